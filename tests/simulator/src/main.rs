@@ -281,6 +281,7 @@ fn print_tally(tally: &Tally) {
         collections,
         trees,
         moved_trees,
+        chunked,
         continued,
         tree_series,
     } = tally.transactions;
@@ -292,7 +293,8 @@ fn print_tally(tally: &Tally) {
     let [runs, tree_runs, series_runs] = tally.collection_runs;
     println!(
         "collections: {collections} changes in {runs} runs, {trees} of trees in {tree_runs} runs, \
-         {tree_series} series in {series_runs} runs; {moved_trees} moved, {continued} continued"
+         {tree_series} series in {series_runs} runs; {moved_trees} moved, {continued} continued; \
+         {chunked} of strings"
     );
     let WatchCounts {
         events,

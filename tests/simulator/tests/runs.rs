@@ -27,8 +27,8 @@ fn a_few_dozen_seeds_break_no_rule() {
         tally.transactions;
     let reached = [applied, repeated, outdated, partial_changes, aborted, series];
     assert!(!reached.contains(&0), "the runs miss a case: {:?}", tally.transactions);
-    let Counts { trees, moved_trees, continued, tree_series, .. } = tally.transactions;
-    let reached = [trees, moved_trees, continued, tree_series];
+    let Counts { trees, moved_trees, chunked, continued, tree_series, .. } = tally.transactions;
+    let reached = [trees, moved_trees, chunked, continued, tree_series];
     assert!(!reached.contains(&0), "the runs miss a case: {:?}", tally.transactions);
     let WatchCounts {
         events,

@@ -67,7 +67,7 @@ fn items_of(command: &Command) -> u64 {
 }
 
 fn memory_bytes(key: Key, item: &Item) -> u64 {
-    let bytes = item.bytes().len();
-    let of_tree = if item.is_tree() { Totals::BYTES + bytes / 8 } else { 0 };
+    let bytes = if item.is_string() { item.value.len() } else { item.bytes().len() };
+    let of_tree = if item.is_tree() && !item.is_string() { Totals::BYTES + bytes / 8 } else { 0 };
     ITEM_OVERHEAD_BYTES + (key_name(key).len() + bytes + of_tree) as u64
 }

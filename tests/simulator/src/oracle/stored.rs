@@ -25,7 +25,10 @@ pub(super) type Element = (Bytes, Bytes);
 /// What precedes a member in the key of a tree: its section and its hash.
 const HASHED_BYTES: usize = 5;
 
-/// The entries of a collection.
+/// The length of each chunk of a string but the last.
+const CHUNK_BYTES: usize = 163;
+
+/// The entries of a collection, or the chunks of a string.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub(crate) struct Stored {
     pub(crate) packed: Bytes,
@@ -40,6 +43,21 @@ impl std::fmt::Debug for Stored {
 }
 
 impl Stored {
+    /// The tree with the chunks of a string.
+    pub(super) fn of_string(string: &[u8]) -> Stored {
+        let mut packed = Vec::new();
+        for (number, chunk) in (0_u32..).zip(string.chunks(CHUNK_BYTES)) {
+            Entry::new(&number.to_be_bytes(), chunk).pack(&mut packed);
+        }
+        Stored { packed: packed.into(), is_tree: true }
+    }
+
+    /// The string that has these chunks. `None` if they are not cut and numbered as they must be.
+    pub(super) fn string(&self) -> Option<Bytes> {
+        let string = Vec::from_iter(Entries(&self.packed).map(|chunk| chunk.value)).concat();
+        (Stored::of_string(&string) == *self).then(|| string.into())
+    }
+
     /// The tree that these splices make of it.
     pub(super) fn spliced(&self, splices: Splices<'_>) -> Stored {
         let mut entries: Vec<_> = Entries(&self.packed).collect();

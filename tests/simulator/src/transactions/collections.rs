@@ -2,6 +2,7 @@
 //!
 //! A run has one or two types, each with two keys in both databases. Most commands go to the first
 //! key in database 0, so that it becomes a tree of some leaves before a flush or a `DEL` ends it.
+//! In some runs, one of the types is strings that are long enough to have chunks.
 
 use bytes::Bytes;
 use model::operation::ItemType;
@@ -63,8 +64,12 @@ impl Collections {
     /// `None` in a run without them.
     pub(super) fn new(plan: &Plan, other_db: u8, shared: &[Key], reads: u64) -> Option<Self> {
         let rng = &mut Rng::new(plan.seed, 68);
+        let mut types = [*rng.pick(&TYPES), *rng.pick(&TYPES)];
+        if Rng::new(plan.seed, 166).chance(250) {
+            types[1] = ItemType::String;
+        }
         plan.has_collections().then(|| Collections {
-            types: [*rng.pick(&TYPES), *rng.pick(&TYPES)],
+            types,
             element_bytes: *rng.pick(&[64, 300, 300, 700]),
             other_db,
             shared: shared.into(),
@@ -96,7 +101,8 @@ impl Inventor<'_> {
             return Transaction::single(self.read_all(key));
         }
         match self.rng.below(100) {
-            0..35 => Transaction::single(self.add(key)),
+            // The entry of an edited string would not tell its operation.
+            0..35 if self.item_type != ItemType::String => Transaction::single(self.add(key)),
             35..38 => Transaction::single(Command::Watch(vec![key])),
             38..58 => {
                 let (by_sha, commands) = (self.rng.chance(400), self.commands());
@@ -151,7 +157,11 @@ impl Inventor<'_> {
                 let value = self.value().repeat(3).into();
                 Verb::Record(value, self.rng.between(self.most() / 4, self.most() / 2) as usize)
             }
-            ItemType::Hash | ItemType::String => {
+            ItemType::String => {
+                let at = self.rng.below(FULL_BYTES * 3 / 4) as usize;
+                return Command::SetRange(key, at, self.value());
+            }
+            ItemType::Hash => {
                 let (count, is_burst) = (self.count(), self.rng.chance(40));
                 let ranks = if is_burst { self.burst() } else { self.ranks(count) };
                 let mut value = || if is_burst { value_of(self.number) } else { self.value() };
@@ -166,6 +176,11 @@ impl Inventor<'_> {
     fn change(&mut self, key: Key) -> Command {
         let (rank, kind) = (self.rng.below(self.most()), self.rng.below(10));
         let verb = match (self.item_type, kind) {
+            (ItemType::String, 0) => {
+                let value = self.value().repeat(self.most() as usize * 3 / 4).into();
+                return Command::Set { key, value, only_new: false, lasts_ms: None };
+            }
+            (ItemType::String, _) => return Command::Append(key, self.value()),
             (ItemType::List, 0..3) => {
                 Verb::Pop { is_left: self.rng.chance(500), count: self.count().min(6) as usize }
             }
@@ -190,6 +205,10 @@ impl Inventor<'_> {
     /// A read with a short reply in a certain order.
     fn read(&mut self, key: Key) -> Command {
         let verb = match self.item_type {
+            ItemType::String => {
+                let first = self.rng.below(FULL_BYTES) as usize;
+                return Command::GetRange(key, [first, first + self.rng.below(600) as usize]);
+            }
             ItemType::List if self.rng.chance(700) => Verb::Range(self.span()),
             ItemType::SortedSet if self.rng.chance(700) => Verb::Ranks(self.span()),
             ItemType::Stream if self.rng.chance(700) => Verb::Newest(2),
@@ -206,7 +225,8 @@ impl Inventor<'_> {
             ItemType::Set => Verb::Members,
             ItemType::SortedSet => Verb::Ranks([0, -1]),
             ItemType::Stream => Verb::Newest(self.most() as usize),
-            ItemType::Hash | ItemType::String => return Command::HashGetAll(key),
+            ItemType::String => return Command::Get(key),
+            ItemType::Hash => return Command::HashGetAll(key),
         };
         Command::Collection(key, verb)
     }
@@ -276,6 +296,8 @@ impl Inventor<'_> {
         match self.rng.below(100) {
             0..75 => self.keys()[0],
             75..97 => self.keys()[1],
+            // The model of memcached's commands knows no chunks.
+            _ if self.item_type == ItemType::String => self.keys()[1],
             _ => key_in(self.db, *self.rng.pick(&self.all.shared)),
         }
     }

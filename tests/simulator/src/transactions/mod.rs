@@ -88,6 +88,10 @@ pub(crate) enum Command {
     },
     Increment(Key, i64),
     Append(Key, Bytes),
+    /// Writes at an offset.
+    SetRange(Key, usize, Bytes),
+    /// Reads from one offset through another.
+    GetRange(Key, [usize; 2]),
     Delete(Key),
     /// Lets an item expire in so many milliseconds.
     Expire(Key, u64),
@@ -152,6 +156,8 @@ impl Command {
             | Command::Set { key, .. }
             | Command::Increment(key, _)
             | Command::Append(key, _)
+            | Command::SetRange(key, ..)
+            | Command::GetRange(key, _)
             | Command::Delete(key)
             | Command::Expire(key, _)
             | Command::HashSet(key, _)
@@ -174,6 +180,7 @@ impl Command {
             Command::Echo(_)
             | Command::Select(_)
             | Command::Get(_)
+            | Command::GetRange(..)
             | Command::MultiGet(_)
             | Command::Item(_)
             | Command::Watch(_)

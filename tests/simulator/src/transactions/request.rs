@@ -54,6 +54,8 @@ impl Command {
             }
             Command::Increment(_, by) => ("INCRBY", vec![word(by)]),
             Command::Append(_, value) => ("APPEND", vec![value.clone()]),
+            Command::SetRange(_, at, part) => ("SETRANGE", vec![word(at), part.clone()]),
+            Command::GetRange(_, ends) => ("GETRANGE", ends.iter().map(word).collect()),
             Command::Delete(_) => ("DEL", vec![]),
             Command::Expire(_, ms) => ("PEXPIRE", vec![word(ms)]),
             Command::Rename(..) => ("RENAME", vec![]),

@@ -100,10 +100,13 @@ impl Store {
             }
             Command::Increment(key, by) => Value::Integer(self.increment(*key, *by)?),
             Command::Append(key, more) => {
-                let value = [self.string(*key)?.unwrap_or_default(), more.clone()].concat();
-                let length = value.len() as i64;
-                self.change(*key, ItemType::String, value.into());
-                Value::Integer(length)
+                let end = self.string(*key)?.map_or(0, |value| value.len());
+                self.set_range(*key, end, more)?
+            }
+            Command::SetRange(key, at, part) => self.set_range(*key, *at, part)?,
+            Command::GetRange(key, [first, last]) => {
+                let value = self.string(*key)?.unwrap_or_default();
+                Value::Bulk(value.into_iter().take(last + 1).skip(*first).collect())
             }
             Command::Delete(key) => Value::Integer(self.items.remove(key).is_some().into()),
             Command::Expire(key, ms) => {
@@ -270,6 +273,15 @@ impl Store {
             true => drop(self.items.remove(&key)),
             false => self.change(key, item_type, value_of(item_type, elements)),
         }
+    }
+
+    fn set_range(&mut self, key: Key, at: usize, part: &[u8]) -> Reply {
+        let mut value = self.string(key)?.unwrap_or_default().to_vec();
+        let length = value.len().max(at + part.len());
+        value.resize(length, 0);
+        value[at..at + part.len()].copy_from_slice(part);
+        self.change(key, ItemType::String, value.into());
+        Ok(Value::Integer(length as i64))
     }
 
     fn increment(&mut self, key: Key, by: i64) -> Reply<i64> {

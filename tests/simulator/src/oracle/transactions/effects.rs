@@ -66,10 +66,11 @@ fn is_final(effect: &Effect<'_>) -> bool {
 
 /// An item with this value, or with these entries.
 fn item_of(item_type: ItemType, stored: Stored) -> Option<Item> {
-    if item_type == ItemType::String {
-        return Some(Item { value: stored.packed, ..Item::default() });
-    }
-    let value = value_of(item_type, stored.elements(item_type)?);
+    let value = match item_type {
+        ItemType::String if stored.is_tree => stored.string()?,
+        ItemType::String => return Some(Item { value: stored.packed, ..Item::default() }),
+        _ => value_of(item_type, stored.elements(item_type)?),
+    };
     Some(Item { item_type, value, stored: Some(stored), ..Item::default() })
 }
 
@@ -81,11 +82,19 @@ fn put(old: Option<Item>, put: &Put<'_>) -> Option<Item> {
     Some(Item { flags: put.flags, ..item_of(put.item_type, Stored { packed, is_tree: false })? })
 }
 
+/// The tree that an item stands for as the base of splices.
+fn base_of(item: &Item) -> Option<Stored> {
+    match &item.stored {
+        None => Some(Stored::of_string(&item.value)),
+        Some(stored) => stored.is_tree.then(|| stored.clone()),
+    }
+}
+
 /// Like [`put`]. Each of the `held` trees may be used once.
 fn splice(old: Option<Item>, spliced: &Spliced<'_>, held: &mut [Option<Stored>]) -> Option<Item> {
     let base = match spliced.base {
         Base::Empty => Stored::default(),
-        Base::Own => old.filter(Item::is_tree)?.stored?,
+        Base::Own => base_of(&old?)?,
         Base::Held(number) => held.get_mut(number)?.take()?,
     };
     let stored = base.spliced(spliced.splices);
@@ -133,7 +142,7 @@ impl Entry {
                 Edit::Put(it) => stamped(put(old, &it)?, it.token, it.deadline_ms),
                 Edit::Hold => {
                     // It also gets the tree of an item that this entry has flushed.
-                    held.push(model.items.get(&key).filter(|it| it.is_tree())?.stored.clone());
+                    held.push(Some(base_of(model.items.get(&key)?)?));
                     old
                 }
                 Edit::Splice(it) => stamped(splice(old, &it, &mut held)?, it.token, it.deadline_ms),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use model::collections::LEAF_BYTES;
+use model::operation::ItemType;
 use model::transaction::{Edit, Effects};
 use model::version::TRANSACTIONS;
 use raft::{Index, Term};
@@ -75,6 +76,7 @@ impl Entries {
             Edit::Splice(spliced) if !spliced.is_last => counts.continued += 1,
             Edit::Splice(spliced) => {
                 counts.collections += 1;
+                counts.chunked += u64::from(spliced.item_type == ItemType::String);
                 counts.trees += u64::from(spliced.tree_bytes > LEAF_BYTES);
             }
         }

@@ -61,6 +61,8 @@ pub struct Counts {
     pub trees: u64,
     /// Trees that `RENAME` or `COPY` have passed on without their entries.
     pub moved_trees: u64,
+    /// Changes of strings in chunks.
+    pub chunked: u64,
     /// Changes of a tree that another one continues.
     pub continued: u64,
     /// Series that change a tree.
@@ -79,6 +81,7 @@ impl std::ops::AddAssign for Counts {
         self.dropped_series += other.dropped_series;
         self.collections += other.collections;
         self.trees += other.trees;
+        self.chunked += other.chunked;
         self.moved_trees += other.moved_trees;
         self.continued += other.continued;
         self.tree_series += other.tree_series;

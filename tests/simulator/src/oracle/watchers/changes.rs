@@ -37,17 +37,19 @@ impl Change {
         let head = Event { id, kind, db, item_type, flags, cas, deadline_ms, ..Event::default() };
         let value = match (item_type, &item.stored) {
             (ItemType::Hash, Some(stored)) => pack(&stored.elements(item_type).unwrap_or_default()),
-            (_, Some(_)) => Bytes::new(),
-            (_, None) => item.value.clone(),
+            (ItemType::String, _) => item.value.clone(),
+            _ => Bytes::new(),
         };
-        Change { head, key: key_name(key), value, due_ms: None, may_be_deferred: false }
+        let may_be_deferred = item.is_string() && item.is_tree();
+        Change { head, key: key_name(key), value, due_ms: None, may_be_deferred }
     }
 
     /// The most bytes that it takes in a history. A server may take a hash for a byte shorter for
     /// each field.
     pub(super) fn recorded_bytes(&self) -> usize {
         let least_bytes = || self.value.len() - Entries(&self.value).count();
-        match self.may_be_deferred && least_bytes() > LEAF_BYTES {
+        let is_string = self.head.item_type == ItemType::String;
+        match self.may_be_deferred && (is_string || least_bytes() > LEAF_BYTES) {
             true => Event { value: &[0], ..self.event() }.encoded_bytes(),
             false => self.event().encoded_bytes(),
         }
@@ -179,7 +181,7 @@ impl Changes {
             change.head.id = self.next;
             let is_long_hash =
                 change.head.item_type == ItemType::Hash && change.value.len() > LEAF_BYTES;
-            change.may_be_deferred = self.defers && is_long_hash;
+            change.may_be_deferred |= self.defers && is_long_hash;
             self.next.number += 1;
             self.all.push(change);
         }
