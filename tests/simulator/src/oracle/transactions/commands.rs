@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use model::operation::{CACHED_SCRIPT, ItemType, Marks};
-use model::transaction::Shape;
+use model::transaction::{ReplyForm, Shape};
 use raft::Index;
 
 use super::collections::{self, set as set_field};
@@ -18,6 +18,9 @@ use crate::transactions::{Command, OVERDRAFT, Script, Transaction, Value, Verb, 
 pub(super) const NEW: u64 = 0;
 
 const WRONG_TYPE: &str = "WRONGTYPE";
+
+/// The code of an error that drops its whole transaction, also from within a script.
+const LIMIT: &str = "STORELIMIT";
 
 /// The reply to a command, or the code of its error.
 type Reply<T = Value> = Result<T, &'static str>;
@@ -59,6 +62,10 @@ impl Store {
         let before = self.clone();
         let commands = if holds { &transaction.then } else { &transaction.otherwise };
         let mut replies = self.execute_all(commands);
+        if replies.iter().any(has_limit) {
+            *self = before;
+            return Value::error(if transaction.form == ReplyForm::Packed { "ERR" } else { LIMIT });
+        }
         let error = replies.iter().find(|reply| matches!(reply, Value::Error(_))).cloned();
         match (transaction.shape, error) {
             (Shape::Single, _) => replies.remove(0),
@@ -163,7 +170,7 @@ impl Store {
     fn collection(&mut self, key: Key, verb: &Verb) -> Reply {
         let (item_type, second) = (verb.item_type(), verb.second_key());
         if self.is_older && item_type != ItemType::Hash {
-            return Err("ERR");
+            return Err(LIMIT);
         }
         let mut before = [self.elements(key, item_type)?, Vec::new()];
         let has_no_source = matches!(verb, Verb::Move(_)) && before[0].is_empty();
@@ -310,6 +317,13 @@ impl Store {
         let (index, marks) = (self.revision + 1, Marks::default());
         self.items.insert(key, Item { cas: NEW, stored: None, index, marks, ..item });
         self.stored.insert(key);
+    }
+}
+
+fn has_limit(reply: &Value) -> bool {
+    match reply {
+        Value::Array(parts) => parts.iter().any(has_limit),
+        _ => matches!(reply, Value::Error(code) if code == LIMIT),
     }
 }
 

@@ -175,8 +175,7 @@ impl Entry {
         }
         let mut store = Store::new(model.items.clone(), self.index - 1, self.clock_ms);
         // What only reads may get an entry for its place in a pipeline, and need not be refused.
-        let may_run = case.transaction.commands().all(Command::only_reads)
-            && !self.reply.parts().contains(&Value::error("ERR"));
+        let may_run = case.transaction.commands().all(Command::only_reads);
         store.is_older = self.index < case.collections_from && !may_run;
         let reply = store.run(case.transaction, holds);
         if reply != self.reply {
