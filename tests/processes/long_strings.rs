@@ -43,7 +43,8 @@ fn clients_of_memcached_see_them_as_plain_items() {
     assert!(memcached.get("s").unwrap().unwrap() == whole && redis.ask("GET s") == whole);
     assert!(memcached.ask_until("gat 0 s\r\n", "END").unwrap()[1] == whole);
 
-    assert!(redis.ask("XREAD STREAMS changes:s 0-1").contains(&whole));
+    // This version is rebuilt from the next one.
+    assert!(redis.ask("XREAD STREAMS changes:s 0-1").contains(&format!("{long}a")));
     let told = redis.ask("XREAD STREAMS changes:huge 0-1");
     assert!(told.len() < 1000 && told.contains("string"), "{told:.1000}");
 
