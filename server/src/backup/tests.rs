@@ -166,7 +166,7 @@ fn a_backup_travels_over_a_link_with_back_pressure() {
     let mut file = File::create(&path).unwrap();
     let mut most = 0;
     let fetched = fetch::<BackupMeta>(peer, &key, link::Wanted::Backup, &mut file, |so_far| {
-        most = so_far.bytes
+        most = so_far.bytes;
     })
     .unwrap();
     assert_eq!(most, fetched.bytes);

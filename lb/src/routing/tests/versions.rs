@@ -1,6 +1,7 @@
 //! Servers with an older program.
 
 use model::transaction::{Builder, ReplyForm, Shape, Transaction};
+use model::version::{LONG_WORK, TRANSACTIONS};
 
 use super::*;
 

@@ -33,6 +33,15 @@ pub(super) fn mode(text: &str) -> Result<u32, String> {
     }
 }
 
+/// Parses the memory for the buffers of clients: a size, or `auto`.
+pub(crate) fn buffers(text: &str) -> Result<u64, String> {
+    if text == "auto" { Ok(buffers_within(usable_bytes())) } else { size(text) }
+}
+
+fn buffers_within(usable_bytes: Option<u64>) -> u64 {
+    (usable_bytes.unwrap_or(u64::MAX) / 4).min(DEFAULT_MAX_BUFFER_BYTES)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -46,20 +55,6 @@ mod tests {
             assert!(mode(bad).unwrap_err().contains("770"), "{bad}");
         }
     }
-}
-
-/// Parses the memory for the buffers of clients: a size, or `auto`.
-pub(crate) fn buffers(text: &str) -> Result<u64, String> {
-    if text == "auto" { Ok(buffers_within(usable_bytes())) } else { size(text) }
-}
-
-fn buffers_within(usable_bytes: Option<u64>) -> u64 {
-    (usable_bytes.unwrap_or(u64::MAX) / 4).min(DEFAULT_MAX_BUFFER_BYTES)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
 
     #[test]
     fn buffers_follow_the_memory_unless_they_are_given() {
