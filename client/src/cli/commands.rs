@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use common::input::expiry::Expiry;
+use model::limits::DEFAULT_MAX_VALUE_BYTES;
 use model::operation::{Delta, StoreVerb};
 use serde_json::{Map, Value as Json};
 use tokio::time::sleep;
@@ -165,6 +166,13 @@ impl Executor<'_, '_> {
             writeln!(self.console.stderr, "Error: the value is too large: {why}")?;
             return Ok(SAID_NO);
         };
+        // These commands have the item size in every database, although a transaction could store more.
+        if self.database.chosen.is_some_and(|db| db != 0)
+            && value.len() > DEFAULT_MAX_VALUE_BYTES
+            && let Some(limit) = self.value_limit().await.filter(|limit| value.len() > *limit)
+        {
+            return Err(Error::TooLarge { bytes: value.len(), limit: Some(limit) }.into());
+        }
         let exptime = self.exptime(with.exptime)?;
         let outcome = match self.database.store(verb, key, with.flags, exptime, &value).await {
             // Outside database 0, it is a transaction that was refused.
