@@ -89,7 +89,8 @@ def peak_bytes(pid: int) -> int:
 
 def large(options: argparse.Namespace) -> None:
     head("command", "MiB", "system", "seconds", "longest read", "peak memory / value", "elections")
-    for steps, mib in [(string, options.mib), *((it, options.mib // 4) for it in (element, message))]:
+    for steps, share in [(string, 1), (element, 4), (message, 4)]:
+        mib = max(1, options.mib // share)
         value = os.urandom(MIB) * mib
         for system, address in [("store", BALANCER), ("Valkey", SINGLE_VALKEY)]:
             with contextlib.ExitStack() as stack:

@@ -114,7 +114,8 @@ fn a_transaction_is_all_or_nothing() {
     assert!(matches!(&failed, TransactionError::Failed(why) if why.starts_with("WRONGTYPE")));
     let sets = |count| (0..count).map(|n: u8| Op::set(n.to_string(), vec![n; 800_000])).collect();
     assert_eq!(after_a_write(sets(3)), TransactionError::OutOfMemory);
-    assert!(matches!(after_a_write(sets(90)), TransactionError::Invalid(_)));
+    let too_many = vec![Op::get("0"); model::limits::MAX_COMMANDS];
+    assert!(matches!(after_a_write(too_many), TransactionError::Invalid(_)));
     assert_eq!(store.results(sets(2)).len(), 2);
     the_command_line_has_them(&cluster);
 }

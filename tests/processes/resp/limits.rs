@@ -2,16 +2,15 @@
 
 use std::net::SocketAddr;
 
-use model::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_TRANSACTION_BYTES};
+use model::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_ELEMENT_BYTES};
 
 use support::cluster::TestCluster;
 use support::resp::{Redis, ask_all, command, pipeline};
 
 pub(super) fn large_requests_and_replies(node: SocketAddr) {
     let mut client = Redis::open(node).unwrap();
-    let value = "v".repeat(DEFAULT_MAX_VALUE_BYTES);
+    let value = "v".repeat(DEFAULT_MAX_VALUE_BYTES + 1);
     assert_eq!(client.call(&["SET", "large", &value]), "+OK");
-    assert!(client.call(&["SET", "large", &format!("{value}v")]).starts_with("-STORELIMIT"));
 
     // A node that forwards this batch gets its replies in parts.
     client.send(pipeline("GET large; GET large; GET large; WATCH large; PING")).unwrap();
@@ -19,10 +18,10 @@ pub(super) fn large_requests_and_replies(node: SocketAddr) {
     assert_eq!([client.reply(), client.reply()], ["+OK", "+PONG"]);
     assert_eq!(ask_all(&mut client, "MULTI; DEL large; EXEC"), "+OK; +QUEUED; [:1]");
 
-    let too_large = "v".repeat(MAX_TRANSACTION_BYTES);
-    let bytes = command(&["SET", "large", &too_large]);
+    let too_large = "v".repeat(MAX_ELEMENT_BYTES + 1);
+    let bytes = command(&["RPUSH", "large", &too_large]);
     client.send(&bytes[..100]).unwrap();
-    assert!(client.reply().contains("too large, not executed"), "it is refused at once");
+    assert!(client.reply().starts_with("-STORELIMIT the element"), "it is refused at once");
     client.send(&bytes[100..]).unwrap();
     client.expect(&[("EXISTS large", ":0")]);
 }

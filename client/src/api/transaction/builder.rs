@@ -83,10 +83,14 @@ impl Transaction {
 
     /// Refuses what no server accepts.
     pub(crate) fn check(&self) -> Result<(), TransactionError> {
+        self.check_within(MAX_TRANSACTION_BYTES)
+    }
+
+    pub(super) fn check_within(&self, most_bytes: usize) -> Result<(), TransactionError> {
         let sizes = [
             (self.then.len() + self.otherwise.len(), MAX_COMMANDS, "operations"),
             (self.words, MAX_WORDS, "conditions and arguments"),
-            (self.body.bytes(), MAX_TRANSACTION_BYTES, "bytes"),
+            (self.body.bytes(), most_bytes, "bytes"),
         ];
         let excess = sizes.into_iter().find(|(count, most, _)| count > most);
         let excess =

@@ -138,12 +138,14 @@ async fn what_exceeds_a_limit_is_not_sent() {
         (new().otherwise([Op::command([""; 0])]), "no words"),
         (new().then(vec![Op::get("k"); MAX_COMMANDS + 1]), "1000000 operations"),
         (new().then([Op::command(vec![""; 8_000_001])]), "8000000 conditions and arguments"),
-        (new().then([Op::set("k", vec![0; 66 << 20])]), "bytes; split it"),
     ] {
         let error = patient(&server).transact(&transaction).await.unwrap_err();
         assert!(matches!(&error, TransactionError::Invalid(it) if it.contains(why)), "{error}");
     }
     assert!(server.log().is_empty());
+    // The real limit would take gigabytes.
+    let error = new().then([Op::set("k", long)]).check_within(long.len()).unwrap_err();
+    assert!(error.to_string().contains("4097 bytes; split it"), "{error}");
 }
 
 #[tokio::test]

@@ -161,8 +161,8 @@ fn every_command_keeps_the_promises_of_its_line() {
     assert!(never_succeeded.remove("channels.poll") && never_succeeded.remove("pubsub"));
     // No random word has the checksum of a payload.
     assert!(never_succeeded.remove("restore"));
-    // No random word is the SHA-1 of a script, or a subcommand of `SCRIPT`.
-    let of_scripts = ["evalsha", "evalsha_ro", "script"];
+    // No random word is the SHA-1 of a script, or a subcommand of `SCRIPT`, and no script runs.
+    let of_scripts = ["evalsha", "evalsha_ro", "script", "script|kill"];
     // Watches are no part of transactions.
     let of_watches = ["changes.list", "changes.poll", "waiters.poll"];
     assert_eq!(never_succeeded, of_scripts.into_iter().chain(of_watches).collect());
