@@ -101,6 +101,8 @@ impl Checkpoints {
                 log.grown_bytes().saturating_sub(self.delay_bytes)
                     >= self.after_bytes.max(self.data_bytes)
                     && keystore.applied() > self.newest
+                    // Each checkpoint would write all of its parts again.
+                    && !keystore.has_large_series()
             }
         };
         let pauses = self.failed.is_some_and(|at| elapsed(now, at) < RETRY_AFTER);

@@ -256,6 +256,10 @@ impl Health {
         if !driver.node().is_leader() {
             return self.report_pace(at, driver, log, devices);
         }
+        // That slows any leader down, and the next one would have to begin it anew.
+        if driver.keystore().has_large_series() {
+            self.may_hand_over_at = self.may_hand_over_at.max(at + NAMED_AFTER_US);
+        }
         if self.slow_network_since.is_some() {
             self.compare_networks(at, driver, devices);
         }

@@ -85,7 +85,8 @@ impl Executor {
         let view = View { keystore, lookahead: looks_ahead.then_some(lookahead), now, facts };
         let done = transaction.run(&view, scripts, thresholds.turn);
         let script_time = transaction.needs().interpreter.then(|| scripts.take_time());
-        pacing.charge(done.work_bytes, script_time);
+        // A run ends before the work that would take it far beyond its budget.
+        pacing.charge(done.work_bytes.min(2 * Budget::TURN.work_bytes), script_time);
         done
     }
 

@@ -287,6 +287,12 @@ impl Keystore {
         if self.is_half_applied() { 0 } else { self.series.parts.len() }
     }
 
+    /// Whether a series of over 32 MiB is under way.
+    pub fn has_large_series(&self) -> bool {
+        let parts = &self.series.parts;
+        parts.back().is_some_and(|last| parts.len() * last.len() > 32 * 1024 * 1024)
+    }
+
     /// Whether the last entry is [unfinished](Applied::Unfinished).
     #[inline]
     pub fn is_half_applied(&self) -> bool {
