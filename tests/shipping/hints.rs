@@ -19,6 +19,7 @@ const FOLDER: &str = "it's my data";
 const MENTIONS: &[&str] = &[
     "store backup",
     "store restore",
+    "store restore --log",
     "store recover",
     "store log",
     "store keystore",
@@ -40,6 +41,9 @@ const MENTIONS: &[&str] = &[
     "store user passwd {name} --drop-old",
     // `handover/sentinel.rs` plays this.
     "store removelb {name}",
+    // `moving_in` plays the first, and the manual the second.
+    "store migrate --repair",
+    "store config set {NOTIFY_KEYSPACE_EVENTS} '{events}'",
     // `watch.rs` plays this.
     "client watch --list",
     // A line of the audit log, about Redis's command.
