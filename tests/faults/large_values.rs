@@ -63,7 +63,7 @@ fn a_job_is_pushed_and_popped_once_while_leaders_die() {
                 ("RPUSH jobs V", ":1"),
                 ("RPOPLPUSH jobs active", "V"),
                 ("BRPOP active 0", "[active, V]"),
-                ("DBSIZE", ":0"),
+                ("EXISTS jobs active", ":0"),
             ] {
                 expect(&mut client, &value, step);
             }

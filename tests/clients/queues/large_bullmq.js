@@ -3,6 +3,7 @@
 const assert = require("node:assert/strict");
 const { randomBytes } = require("node:crypto");
 const { Queue, QueueEvents, Worker } = require("bullmq");
+const Redis = require("ioredis");
 const { forbid, playRounds } = require("./ledger.js");
 
 const options = { connection: { url: process.env.REDIS_URL } };
@@ -14,6 +15,7 @@ async function shout(job) {
 
 async function produce() {
   const queue = forbid(new Queue("large", options), "error");
+  const redis = new Redis(process.env.REDIS_URL);
   const events = new QueueEvents("large", { ...options, lastEventId: "0-0" });
   forbid(events, "error", "failed", "stalled");
   await playRounds(async (number) => {
@@ -24,9 +26,9 @@ async function produce() {
     assert.ok((await queue.getJob(job.id)).returnvalue === text.toUpperCase(), "its hash");
     await job.remove();
     // Each result is in an event, too.
-    await (await queue.client).xtrim(queue.keys.events, "MAXLEN", 0);
+    await redis.xtrim("bull:large:events", "MAXLEN", 0);
   });
-  await Promise.all([events.close(), queue.close()]);
+  await Promise.all([events.close(), queue.close(), redis.quit()]);
 }
 
 if (process.argv[2] === "work") {
