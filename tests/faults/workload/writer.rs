@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use common::port::MAX_PAUSE;
 use support::cluster::PATIENCE;
 
 use super::client::{Client, Failure};
@@ -78,6 +79,8 @@ impl Writer {
     }
 
     /// Writes until every kind was refused in a row. Returns these refusals.
+    ///
+    /// The write that meets the fault is already in a leader's log, so it waits for a whole pause.
     pub(super) fn write_until_refused(&mut self) -> Result<Vec<String>, String> {
         let began = Instant::now();
         let mut refusals = Vec::new();
@@ -87,7 +90,7 @@ impl Writer {
                     refusals.push(refusal);
                     self.pass_turn();
                 }
-                _ if began.elapsed() < PATIENCE => refusals.clear(),
+                _ if began.elapsed() < MAX_PAUSE + PATIENCE => refusals.clear(),
                 last => return Err(format!("{} does not refuse writes: {last:?}", self.node)),
             }
         }
