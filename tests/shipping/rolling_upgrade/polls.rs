@@ -89,6 +89,15 @@ fn waiting_clients_are_served_across_235719dd_and_this_program() {
     let from = ROLLING[2];
     let Some(old) = from.programs().map(|programs| programs.prefix()) else { return };
     let mut upgrade = Upgrade { cluster: start_cluster(&old), rounds: &[], from };
+    // A new cluster begins in format 1, whose checkpoints have no history for the watches.
+    eventually("the release's format", PATIENCE, || {
+        let format = upgrade.number(&upgrade.cluster.leader()?, "format_version")?;
+        (format == u64::from(from.format)).then_some(()).ok_or(format!("format {format}"))
+    });
+    assert_eq!(answer(upgrade.cluster.lb_client(), &["SET", "first", "entry"]), "+OK");
+    for server in SERVERS {
+        upgrade.reaches_commit(server, "raft_applied", upgrade.commit());
+    }
     let mut served = 0;
     for (server, format) in
         SERVERS.into_iter().zip([from.format, from.format, Versions::own().newest])
