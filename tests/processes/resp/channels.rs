@@ -119,6 +119,26 @@ fn a_publish_does_not_overtake_a_subscribe_that_its_node_has_only_received() {
     }
 }
 
+/// This is how Celery waits for one result after another.
+#[test]
+fn a_read_does_not_overtake_a_subscribe_behind_an_unsubscribe() {
+    let cluster = TestCluster::start(1);
+    let [mut listener, mut client] = [(); 2].map(|()| Redis::open(cluster.lb_client()).unwrap());
+    let mut worker = Redis::open(cluster.client_address("srv-1")).unwrap();
+    listener.expect(&[("SUBSCRIBE result-0", "[subscribe, result-0, :1]")]);
+    for number in 1..200 {
+        let channel = format!("result-{number}");
+        listener.send(command(&["UNSUBSCRIBE"])).unwrap();
+        // The node is at another point of that command each time.
+        std::thread::sleep(std::time::Duration::from_micros(number % 20 * 10));
+        listener.send(command(&["SUBSCRIBE", &channel])).unwrap();
+        assert_eq!(client.call(&["EXISTS", &channel]), ":0");
+        assert_eq!(worker.call(&["PUBLISH", &channel, "done"]), ":1", "{number}");
+        let [.., message] = [(); 3].map(|()| listener.reply());
+        assert_eq!(message, format!("[message, {channel}, done]"));
+    }
+}
+
 #[test]
 fn subscribers_miss_and_repeat_no_message_when_their_load_balancer_restarts() {
     let home = Background::new();

@@ -148,8 +148,16 @@ impl<C: Codec> Connection<C> {
 
     /// Whether the next batch may send messages.
     #[inline]
-    pub(in crate::port) fn may_publish(&self) -> bool {
+    fn may_publish(&self) -> bool {
         self.decoder.requests.iter().filter_map(Request::transaction).any(Transaction::may_publish)
+    }
+
+    /// Whether the next batch must not overtake a subscription that the port has only received.
+    #[inline]
+    pub(in crate::port) fn follows_unread(&self) -> bool {
+        let pending = &self.config.pending_subscriptions;
+        let mut transactions = self.decoder.requests.iter().filter_map(Request::transaction);
+        transactions.any(|it| it.may_publish() || pending.may_name_channel(it))
     }
 
     /// The other connections have read what they had received before this one's batch.
@@ -165,7 +173,7 @@ impl<C: Codec> Connection<C> {
         }
         // The batch of a subscriber is usually its last `SUBSCRIBE`, which is back in a moment.
         let is_sent = self.exchange.is_out || self.decoder.has_requests();
-        let waits = self.behind_subscription != 0 || self.may_publish();
+        let waits = self.behind_subscription != 0 || self.follows_unread();
         let is_subscribing = is_sent && !waits && self.decoder.codec.has_subscriptions();
         self.wants_input() || is_subscribing
     }

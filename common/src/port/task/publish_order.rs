@@ -1,4 +1,5 @@
-//! Keeps a connection's messages from overtaking subscriptions that other connections have not read yet.
+//! Keeps a connection's messages, and its reads of keys that are named like channels, from overtaking
+//! subscriptions that other connections have not read yet.
 
 use std::task::{Context, Poll, ready};
 
@@ -23,7 +24,7 @@ impl PublishOrder {
     /// Whether the next batch must [wait](PublishOrder::await_others) first.
     #[inline]
     pub(super) fn holds<C: Codec>(&self, connection: &Connection<C>) -> bool {
-        !self.has_waited && connection.may_publish()
+        !self.has_waited && connection.follows_unread()
     }
 
     /// Only a thread that is stuck makes this take long. It then ends after the time of a request.

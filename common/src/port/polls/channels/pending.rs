@@ -14,8 +14,8 @@
 //! **Invariant.** It never waits for later ones, so no two connections wait for each other.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Waker;
 
 use bytes::Bytes;
@@ -31,6 +31,18 @@ pub struct PendingSubscriptions {
     table: Mutex<Table>,
     /// Every batch reads this, so it is outside of the lock.
     newest: AtomicU64,
+    stems: OnceLock<Box<Stems>>,
+}
+
+/// A Bloom filter of how the names of all channels so far begin.
+#[derive(Debug)]
+struct Stems([AtomicBool; 4096]);
+
+impl Stems {
+    fn of(&self, name: &[u8]) -> &AtomicBool {
+        let stem = name.iter().take(4).fold(0, |stem, byte| stem * 131 + usize::from(*byte));
+        &self.0[stem % self.0.len()]
+    }
 }
 
 #[derive(Default, Debug)]
@@ -71,6 +83,8 @@ impl PendingSubscriptions {
     pub(in crate::port) fn add(self: &Arc<Self>, topic: &Topic) -> PendingSubscription {
         let Topic { kind, name } = topic.clone();
         let is_pattern = kind == TopicKind::Pattern;
+        let empty = || Box::new(Stems(std::array::from_fn(|_| AtomicBool::new(false))));
+        self.stems.get_or_init(empty).of(&name).store(true, Ordering::Relaxed);
         let mut table = locked(&self.table);
         table.arrivals += 1;
         let number = table.arrivals;
@@ -84,6 +98,17 @@ impl PendingSubscriptions {
         }
         self.newest.store(number, Ordering::Release);
         PendingSubscription { all: Arc::clone(self), name, number }
+    }
+
+    /// Whether a transaction only reads, and its first key begins like a channel of this port. Then it
+    /// is worth a look for subscriptions that are still in their sockets.
+    #[inline]
+    pub(in crate::port) fn may_name_channel(&self, transaction: &Transaction) -> bool {
+        let Some(stems) = self.stems.get().filter(|_| !transaction.needs().entry) else {
+            return false;
+        };
+        let key = transaction.key_of_get().or_else(|| Some(transaction.keys().next()?.1));
+        key.is_some_and(|key| stems.of(key).load(Ordering::Relaxed))
     }
 
     /// The number of the last arrival, or 0 if nothing is pending.
