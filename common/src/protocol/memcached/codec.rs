@@ -115,7 +115,7 @@ impl Codec for Memcached {
     }
 
     /// libmemcached takes an error after a `get` for a miss, and PHP and Python with it.
-    /// docs/clients.md has the others.
+    /// docs/memcached.md has the others.
     #[inline]
     fn hides_errors(asked: Option<&Vec<Asked>>, earlier: usize, left: &[Request]) -> bool {
         let is_text_get = |request: &Request| {
