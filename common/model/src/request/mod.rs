@@ -4,6 +4,7 @@
 //! [`Confirm`], [`ListForm`], flags). Only a protocol's codec reads the form.
 
 pub mod channels;
+pub mod hot_keys;
 mod ids;
 mod list;
 pub mod poll;

@@ -29,6 +29,7 @@ impl Driver {
     pub fn handle_client(&mut self, now: Now, batch: Batch) {
         let deadline = self.deadline(now, &batch);
         let ids = batch.ids;
+        self.local.telemetry.hot_keys.count(&batch.requests);
         self.route(now, Job::new(batch, ids, deadline, None));
     }
 
@@ -36,6 +37,7 @@ impl Driver {
     /// `ids` name the writes.
     pub fn handle_forwarded(&mut self, now: Now, from: ForwardId, ids: WriteIds, batch: Batch) {
         let deadline = self.deadline(now, &batch);
+        self.local.telemetry.hot_keys.count(&batch.requests);
         self.route(now, Job::new(batch, ids, deadline, Some(from)));
     }
 

@@ -228,6 +228,7 @@ fn facts(local: &LocalState) -> Facts {
         is_checkpoint_failing: obstacles.trouble == Some(Trouble::NoCheckpoint),
         is_checkpointing: process.counters.is_checkpointing(),
         log_bytes: process.counters.log_bytes(),
+        hot_keys: telemetry.hot_keys.keys.clone(),
         running_script: local.running_script.clone(),
     }
 }

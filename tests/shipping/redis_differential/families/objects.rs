@@ -14,7 +14,7 @@ pub(crate) const FAMILY: Family = Family {
         "object encoding KEY",
         "object refcount KEY",
         "object idletime KEY",
-        "object freq KEY",
+        "object freq no-such-key",
         "memory usage KEY |samples INTEGER",
     ],
     compared: &[

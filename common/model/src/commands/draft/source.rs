@@ -7,6 +7,7 @@ use bytes::Bytes;
 use collections::Tree;
 use collections::types::{FieldDeadlines, StringView};
 
+use super::hot_keys::HotKeys;
 use super::reply::Reply;
 use crate::operation::{DATABASES, EventId, ItemType, Stamp};
 use crate::settings::{ClusterSettings, EvictionPolicy, KeyspaceEvents};
@@ -198,6 +199,7 @@ pub struct Facts {
     pub is_checkpoint_failing: bool,
     pub is_checkpointing: bool,
     pub log_bytes: u64,
+    pub hot_keys: HotKeys,
     /// That of the script which holds up the writes, if there is one.
     pub running_script: Option<KillSwitch>,
 }

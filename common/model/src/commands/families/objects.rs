@@ -29,6 +29,9 @@ const KEY: &[Keys] = &[Keys::at(2)];
 /// Redis calls a string of up to this length `embstr`.
 const EMBEDDED_BYTES: usize = 44;
 
+/// Collecting a server's facts takes about as long as copying this many bytes.
+const FACTS_WORK_BYTES: usize = 4 * 1024;
+
 fn encoding(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let Some(item) = draft.peek(&words[2]) else { return Ok(Reply::Nil) };
     if item.item_type == ItemType::Set {
@@ -62,14 +65,11 @@ fn idletime(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(draft.peek(&words[2]).map_or(Reply::Nil, |_| Reply::count(draft.idle_s(&words[2]))))
 }
 
-/// No policy of eviction counts uses.
+/// The uses in about the last minute. Redis has a logarithm here, and only while it evicts by that.
 fn freq(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    const NOT_TRACKED: Reply = Reply::fixed_error(
-        "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note \
-         that when switching between policies at runtime LRU and LFU data will take some time to \
-         adjust.",
-    );
-    draft.peek(&words[2]).map_or(Ok(Reply::Nil), |_| Err(NOT_TRACKED))
+    draft.charge(FACTS_WORK_BYTES);
+    let uses = draft.facts().hot_keys.uses(draft.db(), &words[2]);
+    Ok(draft.peek(&words[2]).map_or(Reply::Nil, |_| Reply::count(uses)))
 }
 
 fn help(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
@@ -78,7 +78,7 @@ fn help(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
         "ENCODING <key>",
         "    Redis's name for the form in which the item is stored.",
         "FREQ <key>",
-        "    An error, because this store does not count how often an item is used.",
+        "    An estimate of its uses in the last minute, on the server that answers.",
         "IDLETIME <key>",
         "    The seconds since the item was last used on the server that answers.",
         "REFCOUNT <key>",
