@@ -15,6 +15,9 @@ from .cases import BYTES_PER_ELEMENT, CALLS_PER_COPY, Case, each, making, member
 # The database with the values, of which each case gets copies.
 ORIGINALS = 15
 SCRIPT = "return(redis.call('hget',KEYS[1],ARGV[1]))"
+LIBRARY = b"""#!lua name=field
+redis.register_function{function_name='field', flags={'no-writes'},
+  callback=function(keys, args) return redis.call('hget', keys[1], args[1]) end}"""
 END = "end-of-the-pipeline"
 
 
@@ -63,12 +66,17 @@ class Server(NamedTuple):
         self.run(lines)
 
     def long_words(self, case: Case, size: int) -> dict[str, bytes]:
-        words = {"SCRIPT": SCRIPT.encode()}
+        words = {"SCRIPT": SCRIPT.encode(), "LIBRARY": LIBRARY, "FUNCTION": b"field"}
         if "VALUE" in case.text:
             words["VALUE"] = b"v" * size * BYTES_PER_ELEMENT
         if "SHA" in case.text:
             self.run([f"script load {SCRIPT}"])
             words["SHA"] = hashlib.sha1(SCRIPT.encode()).hexdigest().encode()
+        if "FUNCTION" in case.text or "LIBRARIES" in case.text:
+            load = pipeline(["function load replace LIBRARY"], words)
+            exchange(Connection(self.address).socket, load, Case("preparing", []))
+            head, _, rest = self.run(["function dump"]).partition(b"\r\n")
+            words["LIBRARIES"] = rest[: int(head[1:])]
         if "PAYLOAD" in case.text:
             head, _, rest = self.run([f"dump {case.values().pop()}:0"]).partition(b"\r\n")
             words["PAYLOAD"] = rest[: int(head[1:])]

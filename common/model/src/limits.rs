@@ -97,6 +97,9 @@ pub const MAX_REPLY_DEPTH: usize = 64;
 /// Most memory for loaded scripts. They are part of the replicated state.
 pub const MAX_SCRIPTS_BYTES: u64 = 16 * 1024 * 1024;
 
+/// Most bytes of all libraries of functions, with the names and descriptions of these.
+pub const MAX_LIBRARIES_BYTES: usize = 16 * 1024 * 1024;
+
 /// Longest command line in bytes, without its data block. It is as much as memcached reads at once.
 /// A connection that sends more without a line end is closed. A `get` of several keys may be
 /// longer: [`MAX_GET_LINE_BYTES`].

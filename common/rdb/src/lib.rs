@@ -30,4 +30,4 @@ pub use payload::Payload;
 pub use piece::{Piece, ValueType, Visitor};
 pub use snapshot::{Key, Section, Snapshot};
 pub use stream::estimate_entries_read;
-pub use write::{Format, Outline, Record, SnapshotWriter, Value};
+pub use write::{Format, Outline, Record, SnapshotWriter, Value, payload_of_libraries};

@@ -1,13 +1,14 @@
-//! One value, as `DUMP` returns it and `RESTORE` takes it.
+//! One value, as `DUMP` returns it and `RESTORE` takes it. That of `FUNCTION DUMP` has libraries.
 //!
 //! ```text
-//! payload  code value version:u16 checksum:u64
+//! payload  (code value | (LIBRARY string)*) version:u16 checksum:u64
 //! ```
 
 use crate::checksum::crc64;
 use crate::error::{Result, require};
 use crate::input::Input;
 use crate::piece::{ValueType, Visitor};
+use crate::snapshot::LIBRARY;
 use crate::value::{self, Dialect};
 
 /// A payload with the right checksum.
@@ -30,6 +31,22 @@ impl<'a> Payload<'a> {
     pub fn value_type(&self) -> Result<ValueType> {
         let mut input = Input::new(self.body);
         Ok(value::begin(input.byte()?, self.dialect, &mut input)?.0)
+    }
+
+    /// The code of its libraries. `None` if they take more than `limit` bytes of memory.
+    pub fn libraries(&self, mut limit: usize) -> Result<Option<Vec<Vec<u8>>>> {
+        let mut input = Input::new(self.body);
+        let mut libraries = Vec::new();
+        while !input.is_at_end()? {
+            require(input.byte()? == LIBRARY, "given type is not a function")?;
+            let Some(code) = input.string(limit)? else { return Ok(None) };
+            let Some(left) = limit.checked_sub(size_of_val(&code) + code.len()) else {
+                return Ok(None);
+            };
+            limit = left;
+            libraries.push(code);
+        }
+        Ok(Some(libraries))
     }
 
     /// Like [`Snapshot::value`](crate::Snapshot::value).

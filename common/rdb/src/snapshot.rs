@@ -14,7 +14,7 @@ use crate::value::{self, Dialect, Layout};
 /// In Valkey's dialect, this is an import of slots.
 const KEY_METADATA: u8 = 243;
 const SLOT_SIZES: u8 = 244;
-const FUNCTIONS: u8 = 245;
+pub(crate) const LIBRARY: u8 = 245;
 const MODULE_DATA: u8 = 247;
 const IDLE_TIME: u8 = 248;
 const FREQUENCY: u8 = 249;
@@ -25,7 +25,7 @@ const EXPIRY_S: u8 = 253;
 pub(crate) const DATABASE: u8 = 254;
 pub(crate) const END: u8 = 255;
 
-/// Most bytes of a key or of an auxiliary field, which may be a script.
+/// Most bytes of a key, a library or an auxiliary field, which may be a script.
 const MAX_TEXT_BYTES: usize = 8 * 1024 * 1024;
 
 /// A part of a snapshot.
@@ -35,8 +35,8 @@ pub enum Section {
     Key(Key),
     /// A name and a value, such as `lua` and a loaded script.
     Auxiliary(Vec<u8>, Vec<u8>),
-    /// A library of `FUNCTION LOAD`.
-    Functions,
+    /// The code of a library of functions. `None` if it has more than 8 MiB.
+    Library(Option<Vec<u8>>),
 }
 
 /// What comes before a value.
@@ -102,7 +102,7 @@ impl<R: BufRead> Snapshot<R> {
                         return Ok(Some(Section::Auxiliary(name, text)));
                     }
                 }
-                FUNCTIONS => return input.skip_string().map(|()| Some(Section::Functions)),
+                LIBRARY => return Ok(Some(Section::Library(input.string(MAX_TEXT_BYTES)?))),
                 MODULE_DATA => input.number().and_then(|_id| input.skip_module_data())?,
                 KEY_METADATA if self.dialect == Dialect::Valkey => {
                     return Err(Error::Unsupported("an unfinished import of slots".to_owned()));

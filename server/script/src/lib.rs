@@ -1,4 +1,4 @@
-//! Runs the Lua scripts of Redis clients.
+//! Runs the Lua scripts and functions of Redis clients.
 //!
 //! A leader has one interpreter on its loop, with small [`Limits`], and one for a thread, where a
 //! script that needs more runs again. All users share their Lua states. Hence two promises:
@@ -17,6 +17,7 @@
 //! | `limits`, `clock`, `meter` | the limits; the time of a transaction; the checks during a run |
 //! | `machine`, `source` | the Lua state with its compiled scripts; what may be compiled |
 //! | `sandbox.lua` | the globals that a script sees |
+//! | `functions.lua` | how a library registers its functions, and how one is called |
 //! | `native`, `libraries/` | the functions that are written in Rust |
 //! | `replies`, `numbers` | conversions between Lua's values and those of commands |
 
@@ -35,11 +36,12 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::transaction::{Aborted, Call, Interpreter, KillSwitch, Reply, Script};
+use model::transaction::{Aborted, Call, Interpreter, KillSwitch, Purpose, Reply, Script};
 
 use limits::Limits;
 use machine::Machine;
 use meter::Meter;
+use source::Kind;
 
 /// The interpreter of one server. It makes its Lua state for the first script.
 #[derive(Default)]
@@ -88,6 +90,7 @@ impl Scripts {
     /// has become too large. That frees all at once, and the next script starts afresh.
     fn within_limits<T>(
         &mut self,
+        purpose: Purpose<'_>,
         work: impl FnOnce(&mut Machine) -> mlua::Result<T>,
     ) -> Result<T, Aborted> {
         let failed = |error| failed(&error, &self.meter.limits);
@@ -96,7 +99,7 @@ impl Scripts {
             none => none.insert(Machine::new(&self.meter).map_err(failed)?),
         };
         self.is_timing = true;
-        let result = machine.begin().and_then(|()| work(machine));
+        let result = machine.begin(purpose).and_then(|()| work(machine));
         let aborted = self.meter.take_abort();
         let has_failed = result.is_err() && aborted.is_none();
         let result = match aborted {
@@ -123,7 +126,8 @@ fn failed(error: &mlua::Error, limits: &Limits) -> Aborted {
 
 impl Interpreter for Scripts {
     fn compile(&mut self, sha: &str, source: &[u8]) -> Result<(), Reply> {
-        let compiled = self.within_limits(|machine| machine.compile(sha, source));
+        let compiled =
+            self.within_limits(Purpose::Eval, |machine| machine.compile(Kind::Script, sha, source));
         compiled.map_err(|Aborted(error)| error)?.map(drop)
     }
 
@@ -132,9 +136,12 @@ impl Interpreter for Scripts {
     }
 
     fn run(&mut self, script: Script<'_>, call: &mut Call<'_>) -> Result<Reply, Aborted> {
-        self.within_limits(|machine| match machine.compile(script.sha, script.source)? {
-            Ok(function) => machine.run(&function, script, call),
-            Err(error) => Ok(error),
+        let kind = Kind::of(script.purpose);
+        self.within_limits(script.purpose, |machine| {
+            match machine.compile(kind, script.sha, script.source)? {
+                Ok(function) => machine.run(&function, script, call),
+                Err(error) => Ok(error),
+            }
         })
     }
 }

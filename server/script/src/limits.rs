@@ -72,10 +72,15 @@ pub const MAX_NESTING: usize = 100;
 /// Most results of a function. mlua can refer to 8,000 values at a time.
 pub(crate) const MAX_RESULTS: usize = 7_000;
 
+/// Most steps of a library's code outside of its functions. Redis allows half a second, which is
+/// about as much.
+pub(crate) const MAX_LOAD_STEPS: usize = 50_000_000;
+
 /// A limit that a script has exceeded.
 #[derive(Clone, Debug)]
 pub(crate) enum Limit {
     Time,
+    LoadTime,
     Memory,
     Source,
     Complexity,
@@ -106,6 +111,10 @@ impl Limits {
             ),
             Limit::Source => {
                 (format!("the size limit of {} KiB", self.source_bytes >> 10), "pass data in ARGV")
+            }
+            Limit::LoadTime => {
+                let text = "ERR Error registering functions: ERR FUNCTION LOAD timeout";
+                return Aborted(Reply::fixed_error(text));
             }
             Limit::Command(aborted) => return aborted,
             Limit::Complexity => {

@@ -11,29 +11,37 @@ use mlua::{
     Error, Function, Lua, LuaOptions, LuaString, MultiValue, RegistryKey, Result, StdLib, Table,
     Value,
 };
-use model::transaction::{Call, Reply, Script};
+use model::transaction::{Call, Purpose, Reply, Script};
 
 use crate::libraries::{self, RunState, errors, redis};
 use crate::meter::{Meter, lift_memory_limit};
-use crate::native::{Native, SCRIPT_NAME};
-use crate::{replies, source};
+use crate::native::Native;
+use crate::replies;
+use crate::source::{self, Kind};
 
 pub(crate) struct Machine {
-    /// By their SHA-1.
-    compiled: BTreeMap<Box<str>, RegistryKey>,
+    scripts: Sources,
+    libraries: Sources,
     meter: Arc<Meter>,
     state: Arc<RunState>,
-    /// The globals as scripts see them: read-only.
-    environment: Table,
     /// Lua's own `xpcall`, and the handler that notes the line of an error.
     xpcall: Function,
     locate: Function,
-    /// Wraps a compiled script for `xpcall`.
-    with_one_result: Function,
     keys: Slot,
     arguments: Slot,
     call: Slot,
+    rank: Slot,
     lua: Lua,
+}
+
+/// The sources of one [`Kind`].
+struct Sources {
+    /// By their SHA-1.
+    compiled: BTreeMap<Box<str>, RegistryKey>,
+    /// The globals as they see them: read-only.
+    environment: Table,
+    /// Wraps a compiled source for `xpcall`.
+    wrap: Function,
 }
 
 /// A field that each run sets anew.
@@ -59,21 +67,26 @@ impl Machine {
         let state = Arc::new(RunState::default());
         let (xpcall, helpers) =
             (lua.globals().get("xpcall")?, libraries::add(&lua, meter, &state)?);
-        let sandbox =
-            lua.load(include_str!("sandbox.lua")).set_name(format!("={}", errors::SANDBOX_NAME));
-        let (environment, globals): (Table, Table) = sandbox.call(&helpers)?;
+        let own =
+            |source: &'static str| lua.load(source).set_name(format!("={}", errors::SANDBOX_NAME));
+        let (of_scripts, globals): (Table, Table) =
+            own(include_str!("sandbox.lua")).call(&helpers)?;
+        let of_libraries = own(include_str!("functions.lua")).call((&helpers, &globals))?;
+        let sources = |environment: Table, wrap: &str| {
+            helpers.get(wrap).map(|wrap| Sources { compiled: BTreeMap::new(), environment, wrap })
+        };
         let slot = |table, name| lua.create_string(name).map(|name| Slot(table, name));
         let machine = Machine {
-            compiled: BTreeMap::new(),
+            scripts: sources(of_scripts, "with_one_result")?,
+            libraries: sources(of_libraries, "as_library")?,
             meter: Arc::clone(meter),
             state,
-            environment,
             xpcall,
             locate: helpers.get("locate")?,
-            with_one_result: helpers.get("with_one_result")?,
             keys: slot(globals.clone(), "KEYS")?,
             arguments: slot(globals, "ARGV")?,
             call: slot(lua.globals().get("redis")?, "call")?,
+            rank: slot(helpers, "rank")?,
             lua,
         };
         meter.attach(&machine.lua)?;
@@ -81,8 +94,8 @@ impl Machine {
     }
 
     /// Comes before each use.
-    pub(crate) fn begin(&self) -> Result<()> {
-        self.meter.begin(&self.lua)
+    pub(crate) fn begin(&self, purpose: Purpose<'_>) -> Result<()> {
+        self.meter.begin(&self.lua, purpose)
     }
 
     /// Comes after each use. Returns whether the machine should be kept.
@@ -99,27 +112,32 @@ impl Machine {
     /// The function of a script, or the reply that says why it has none.
     pub(crate) fn compile(
         &mut self,
+        kind: Kind,
         sha: &str,
         source: &[u8],
     ) -> Result<std::result::Result<Function, Reply>> {
-        if let Some(key) = self.compiled.get(sha) {
+        let (sources, what) = match kind {
+            Kind::Script => (&mut self.scripts, "script (new function)"),
+            Kind::Library => (&mut self.libraries, "function"),
+        };
+        if let Some(key) = sources.compiled.get(sha) {
             return self.lua.registry_value(key).map(Ok);
         }
         source::check(source, &self.meter.limits).map_err(|limit| self.meter.abort(limit))?;
         self.meter.before_long_step(&self.lua)?;
         lift_memory_limit(&self.lua)?;
-        let chunk = self.lua.load(source).set_name(format!("@{SCRIPT_NAME}"));
-        let chunk = chunk.set_mode(ChunkMode::Text).set_environment(self.environment.clone());
+        let chunk = self.lua.load(source).set_name(format!("@{}", kind.name()));
+        let chunk = chunk.set_mode(ChunkMode::Text).set_environment(sources.environment.clone());
         let compiled = chunk.into_function();
         let result = match compiled {
             Ok(function) => {
-                let function: Function = self.with_one_result.call(function)?;
-                self.compiled.insert(sha.into(), self.lua.create_registry_value(&function)?);
+                let function: Function = sources.wrap.call(function)?;
+                sources.compiled.insert(sha.into(), self.lua.create_registry_value(&function)?);
                 Ok(Ok(function))
             }
-            Err(Error::SyntaxError { message, .. } | Error::RuntimeError(message)) => Ok(Err(
-                Reply::error(format!("ERR Error compiling script (new function): {message}")),
-            )),
+            Err(Error::SyntaxError { message, .. } | Error::RuntimeError(message)) => {
+                Ok(Err(Reply::error(format!("ERR Error compiling {what}: {message}"))))
+            }
             Err(other) => Err(other),
         };
         // The function is kept even if this run has no time left for it.
@@ -144,6 +162,11 @@ impl Machine {
                     })
                 })?;
                 self.call.set(Value::Function(command))?;
+                match script.purpose {
+                    Purpose::Eval => {}
+                    Purpose::Register => self.rank.set(Value::Nil)?,
+                    Purpose::Call { rank, .. } => self.rank.set(Value::Number(rank as f64))?,
+                }
                 self.keys.set_strings(native, script.keys)?;
                 self.arguments.set_strings(native, script.arguments)
             })?;
@@ -151,7 +174,7 @@ impl Machine {
         })?;
         Native::run(context, "", MultiValue::new(), |native| match is_ok {
             true => replies::from_lua(native, &result, state.is_resp3.load(Relaxed)),
-            false => errors::reply(native, result, script.sha, state.error_line.load(Relaxed)),
+            false => errors::reply(native, result, script, state.error_line.load(Relaxed)),
         })
     }
 }

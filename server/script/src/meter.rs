@@ -10,10 +10,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mlua::{HookTriggers, Lua, Result, VmState};
-use model::transaction::{Aborted, KillSwitch};
+use model::transaction::{Aborted, KillSwitch, Purpose};
 
 use crate::clock::Clock;
-use crate::limits::{Limit, Limits, MAX_CACHE_BYTES};
+use crate::limits::{Limit, Limits, MAX_CACHE_BYTES, MAX_LOAD_STEPS};
+use crate::source::Kind;
 
 /// Less garbage than this is not worth a collection.
 const GARBAGE_BYTES: usize = 128 * 1024;
@@ -31,7 +32,11 @@ pub(crate) struct Meter {
 #[derive(Default)]
 struct Readings {
     clock: Clock,
-    kill_switch: KillSwitch,
+    /// Only a script on a thread has one.
+    kill_switch: Option<KillSwitch>,
+    kind: Kind,
+    /// The steps so far, if a library is being loaded.
+    load_steps: Option<usize>,
     /// Why the script must end. Once it is set, every check fails.
     aborted: Option<Limit>,
     /// The memory that the Lua state may have during this run.
@@ -58,8 +63,14 @@ impl Readings {
     }
 
     fn spend(&mut self, steps: usize, used_bytes: usize, limits: &Limits) -> Result<()> {
-        if self.kill_switch.is_on() {
-            return Err(self.abort(Aborted(KillSwitch::REPLY)));
+        if let Some(error) = self.kill_switch.as_ref().and_then(KillSwitch::error).cloned() {
+            return Err(self.abort(Aborted(error)));
+        }
+        if let Some(load_steps) = &mut self.load_steps {
+            *load_steps += steps;
+            if *load_steps > MAX_LOAD_STEPS {
+                return Err(self.abort(Limit::LoadTime));
+            }
         }
         if self.aborted.is_some() || self.clock.is_up(steps, limits.time) {
             return Err(self.abort(Limit::Time));
@@ -81,7 +92,12 @@ impl Meter {
     }
 
     pub(crate) fn set_kill_switch(&self, switch: KillSwitch) {
-        self.readings().kill_switch = switch;
+        self.readings().kill_switch = Some(switch);
+    }
+
+    /// The name of the running source in error messages.
+    pub(crate) fn source_name(&self) -> &'static str {
+        self.readings().kind.name()
     }
 
     pub(crate) fn ignore_the_clock(&self) {
@@ -113,8 +129,13 @@ impl Meter {
     }
 
     /// Begins a run.
-    pub(crate) fn begin(&self, lua: &Lua) -> Result<()> {
+    pub(crate) fn begin(&self, lua: &Lua, purpose: Purpose<'_>) -> Result<()> {
         let (mut readings, used) = (self.readings(), lua.used_memory());
+        if let Some(switch) = &readings.kill_switch {
+            switch.show(purpose);
+        }
+        readings.kind = Kind::of(purpose);
+        readings.load_steps = matches!(purpose, Purpose::Register).then_some(0);
         readings.base_bytes = used;
         readings.most_bytes = used + self.limits.memory_bytes;
         readings.plan_collection(used);

@@ -10,9 +10,6 @@ use crate::limits::{Limit, MAX_NESTING, MAX_RESULTS};
 use crate::meter::{Meter, lift_memory_limit};
 use crate::numbers;
 
-/// The name of a script's source in error messages.
-pub(crate) const SCRIPT_NAME: &str = "user_script";
-
 /// The limits are checked after so many steps.
 const STEPS_PER_CHECK: usize = 256;
 
@@ -116,8 +113,9 @@ impl<'a> Native<'a> {
 
     /// An error that the script may catch. It names the script's line.
     pub(crate) fn error(&self, text: impl Display) -> Error {
-        match script_line(self.lua) {
-            Some(line) => Error::runtime(format!("{SCRIPT_NAME}:{line}: {text}")),
+        let source = self.meter.source_name();
+        match script_line(self.lua, source) {
+            Some(line) => Error::runtime(format!("{source}:{line}: {text}")),
             None => Error::runtime(text),
         }
     }
@@ -214,13 +212,11 @@ pub(crate) fn type_name(value: &Value) -> &'static str {
 }
 
 /// The line at which the script is. `None` if it has left by a tail call.
-pub(crate) fn script_line(lua: &Lua) -> Option<usize> {
+pub(crate) fn script_line(lua: &Lua, source: &str) -> Option<usize> {
     // Above it are a few functions of the sandbox, and one for each table that is being visited.
     let frames = (0..MAX_NESTING + 8).map_while(|level| {
         lua.inspect_stack(level, |frame| {
-            frame
-                .current_line()
-                .filter(|_| frame.source().short_src.as_deref() == Some(SCRIPT_NAME))
+            frame.current_line().filter(|_| frame.source().short_src.as_deref() == Some(source))
         })
     });
     frames.flatten().next()

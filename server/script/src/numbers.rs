@@ -5,19 +5,20 @@ pub(crate) fn argument(number: f64) -> String {
     model::commands::double_text(number + 0.0)
 }
 
-/// A finite number with 14 significant digits, as C's `%.14g` prints it.
-pub(crate) fn rounded(number: f64) -> String {
-    const DIGITS: i32 = 14;
+/// A finite number with up to 14 significant digits, as C's `%.*g` prints it.
+pub(crate) fn rounded(number: f64, digits: i32) -> String {
     fn trim(text: &str) -> &str {
         if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { text }
     }
-    if number.fract() == 0.0 && (1.0..1e14).contains(&number.abs()) {
+    if number.fract() == 0.0
+        && (1.0..10_i64.pow(digits.unsigned_abs()) as f64).contains(&number.abs())
+    {
         return (number as i64).to_string();
     }
-    let scientific = format!("{number:.*e}", DIGITS as usize - 1);
+    let scientific = format!("{number:.*e}", digits as usize - 1);
     match split(&scientific) {
-        (_, exponent @ -4..DIGITS) => {
-            trim(&format!("{number:.*}", (DIGITS - 1 - exponent) as usize)).to_owned()
+        (_, exponent) if (-4..digits).contains(&exponent) => {
+            trim(&format!("{number:.*}", (digits - 1 - exponent) as usize)).to_owned()
         }
         (mantissa, exponent) => format!("{}e{exponent:+03}", trim(mantissa)),
     }

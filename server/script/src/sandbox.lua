@@ -32,6 +32,8 @@ local function view(contents)
   return result
 end
 
+helpers.view, helpers.refuse = view, refuse
+
 function globals.rawget(t, key) return (rawget(shown[t] or t, key)) end
 
 function globals.rawset(t, key, value)
@@ -75,14 +77,16 @@ function redis.pcall(...) return (redis.call(protected, ...)) end
 -- What would tell of addresses, or of other scripts
 
 -- Tables and functions are numbered in each run. KEYS is new in each, so it marks the numbering.
+-- The call of a function has no KEYS, and brings a mark of its own.
 local numbers, count = {}, 0
 
 function globals.tostring(...)
   local text, kind = tostring(...), type((...))
   if kind ~= "table" and kind ~= "function" then return text end
   if type(text) ~= "string" or sub(text, 1, #kind + 4) ~= kind .. ": 0x" then return text end
-  if not numbers[globals.KEYS] then
-    numbers, count = setmetatable({ [globals.KEYS] = 0 }, { __mode = "k" }), 0
+  local mark = rawget(globals, "KEYS") or helpers.run_mark
+  if not numbers[mark] then
+    numbers, count = setmetatable({ [mark] = 0 }, { __mode = "k" }), 0
   end
   local value = ...
   if not numbers[value] then

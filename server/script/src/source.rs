@@ -1,8 +1,10 @@
-//! Refuses sources that could take long to compile.
+//! The kinds of sources. Refuses those that could take long to compile.
 //!
 //! Lua's compiler is quadratic in two places. It walks a list of jumps for each branch that joins
 //! the list, and it walks the variables in scope for each name. Counting words gives an upper bound
 //! for both. Words in comments and strings count, too.
+
+use model::transaction::Purpose;
 
 use crate::limits::{Limit, Limits};
 
@@ -11,6 +13,27 @@ const JUMP_STEPS: usize = 4;
 
 /// Lua's limit of local variables in one function.
 const FUNCTION_VARIABLES: usize = 200;
+
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum Kind {
+    #[default]
+    Script,
+    Library,
+}
+
+impl Kind {
+    pub(crate) fn of(purpose: Purpose<'_>) -> Kind {
+        if matches!(purpose, Purpose::Eval) { Kind::Script } else { Kind::Library }
+    }
+
+    /// The name of such a source in error messages.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Kind::Script => "user_script",
+            Kind::Library => "user_function",
+        }
+    }
+}
 
 pub(crate) fn check(source: &[u8], limits: &Limits) -> Result<(), Limit> {
     if source.len() > limits.source_bytes {

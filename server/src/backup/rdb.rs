@@ -1,10 +1,10 @@
-//! Writes the clients' items as an RDB file, which Redis and Valkey load.
+//! Writes the clients' items and functions as an RDB file, which Redis and Valkey load.
 
 use std::io::{self, Write};
 use std::path::Path;
 
 use common::quic::backups::link::AboutRdb;
-use model::commands::rdb_value;
+use model::commands::{libraries_in, rdb_value};
 use model::operation::{DATABASES, ItemType};
 use model::rdb::{Format, Outline, Record, SnapshotWriter, Value};
 use state::keystore::Frozen;
@@ -12,7 +12,12 @@ use storage::backup_file::Opened;
 
 use crate::inspect::print::with_own_deadline;
 
-type Visit<'a> = &'a mut dyn FnMut(&Record<'_>) -> io::Result<()>;
+enum Part<'a> {
+    Key(&'a Record<'a>),
+    Library(&'a [u8]),
+}
+
+type Visit<'a> = &'a mut dyn FnMut(Part<'_>) -> io::Result<()>;
 
 /// The items of one moment.
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +35,10 @@ impl Items<'_> {
     /// The format cannot hold an item, or the backup cannot be read.
     pub fn outline(self, format: Format) -> io::Result<Outline> {
         let mut outline = Outline::new(format);
-        self.each(&mut |record| outline.add(record))?;
+        self.each(&mut |part| match part {
+            Part::Key(record) => outline.add(record),
+            Part::Library(code) => outline.add_library(code),
+        })?;
         Ok(outline)
     }
 
@@ -40,7 +48,10 @@ impl Items<'_> {
     /// Those of `out`, or the backup cannot be read.
     pub fn write(self, outline: &Outline, out: &mut dyn Write) -> io::Result<()> {
         let mut writer = SnapshotWriter::new(outline, out)?;
-        self.each(&mut |record| writer.add(record))?;
+        self.each(&mut |part| match part {
+            Part::Key(record) => writer.add(record),
+            Part::Library(code) => writer.add_library(code),
+        })?;
         writer.finish()
     }
 
@@ -69,13 +80,17 @@ pub fn about(outline: &Outline) -> AboutRdb {
 /// Redis's time of expiry is the last millisecond of a key, which is one before its deadline.
 fn each_of(frozen: &Frozen, visit: Visit<'_>) -> io::Result<()> {
     let stamp = frozen.position().stamp();
-    for item in frozen.items().filter(|item| item.db < DATABASES) {
+    for item in frozen.items() {
+        if item.db >= DATABASES {
+            libraries_in(&item).iter().try_for_each(|code| visit(Part::Library(code)))?;
+            continue;
+        }
         let value = match item.item_type {
             ItemType::String => Value::String(item.string()),
             other => rdb_value(other, item.collection(), stamp.clock_ms, stamp.offset_ms + 1),
         };
         let expires_ms = with_own_deadline(item, stamp).deadline_ms.checked_sub(1);
-        visit(&Record { db: item.db, key: item.key, expires_ms, value })?;
+        visit(Part::Key(&Record { db: item.db, key: item.key, expires_ms, value }))?;
     }
     Ok(())
 }

@@ -4,6 +4,7 @@ mod access;
 mod blocking;
 mod channels;
 mod collections;
+mod functions;
 mod limits;
 mod notifications;
 mod tools;
@@ -43,7 +44,7 @@ fn both_versions_are_spoken(node: SocketAddr) {
     let replies: Vec<_> = replies.split("; ").collect();
     assert_eq!([replies[0], replies[2], replies[4]], ["[a b, 1]", "%[a b, 1]", "[a b, 1]"]);
     assert!(replies[1].starts_with("%[server, redis, version, 7.2.4, proto, :3"), "{replies:?}");
-    assert!(client.ask("FCALL name 0").starts_with("-ERR unknown command 'FCALL'"));
+    assert!(client.ask("FT.INFO name").starts_with("-ERR unknown command 'FT.INFO'"));
     assert_eq!(ask_all(&mut client, "DEL h; QUIT"), ":1; +OK");
     assert!(client.is_closed());
 }

@@ -16,13 +16,13 @@ use support::resp::Redis;
 use support::{Running, collections, eventually};
 
 /// A command that is in step. Killed when dropped.
-struct Following {
+pub(super) struct Following {
     child: Running,
     said: Said,
 }
 
 impl Following {
-    fn start(cluster: &TestCluster, from: &str) -> Following {
+    pub(super) fn start(cluster: &TestCluster, from: &str) -> Following {
         let line = format!("migrate --follow --lb {} --from {from}", cluster.lb_client());
         // The tests themselves may run under `nohup`.
         let words = ["--default-signal=HUP", store_program()].into_iter().chain(line.split(' '));
@@ -34,11 +34,11 @@ impl Following {
         following
     }
 
-    fn press_enter(&mut self) {
+    pub(super) fn press_enter(&mut self) {
         self.child.stdin.as_ref().unwrap().write_all(b"\n").unwrap();
     }
 
-    fn frozen(&self, meanwhile: impl FnOnce()) {
+    pub(super) fn frozen(&self, meanwhile: impl FnOnce()) {
         let pid = self.child.id();
         signal(pid, Signal::SIGSTOP);
         eventually("it stops", PATIENCE, || is_stopped(pid).then_some(()).ok_or_else(String::new));
@@ -47,7 +47,7 @@ impl Following {
     }
 
     #[track_caller]
-    fn ends(mut self, code: i32, texts: &[&str]) {
+    pub(super) fn ends(mut self, code: i32, texts: &[&str]) {
         let status = self.child.end();
         let said: String = std::iter::from_fn(|| self.said.next()).collect();
         let said = said + &read_to_string(self.child.stderr.take().unwrap()).unwrap();
@@ -65,7 +65,7 @@ impl Drop for Following {
 }
 
 #[track_caller]
-fn wait_for(redis: &mut Redis, line: &str, wanted: &str) {
+pub(super) fn wait_for(redis: &mut Redis, line: &str, wanted: &str) {
     eventually(line, PATIENCE, || match redis.ask(line) {
         reply if reply == wanted => Ok(()),
         reply => Err(reply),

@@ -7,6 +7,7 @@
 mod encodings;
 mod files;
 mod follow;
+mod functions;
 mod payloads;
 mod sources;
 mod way_back;

@@ -22,7 +22,7 @@ fn redis_cli(cluster: &TestCluster, node: SocketAddr) -> Finished {
 }
 
 /// A server that has loaded `dump.rdb`, which must have this header.
-fn loaded(cluster: &TestCluster, program: &str, header: &str) -> Original {
+pub(super) fn loaded(cluster: &TestCluster, program: &str, header: &str) -> Original {
     let file = fs::read(cluster.cwd().join("dump.rdb")).unwrap();
     assert_eq!(String::from_utf8_lossy(&file[..9]), header);
     let options = format!("--sanitize-dump-payload yes --dir {}", cluster.cwd().display());

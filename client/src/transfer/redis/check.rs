@@ -19,7 +19,7 @@ use crate::transfer::whole::Whole;
 
 /// The commands of operators and replicas, and those whose refusal clients expect.
 const OF_OPERATORS: &str = "acl bgrewriteaof bgsave client|capa client|no-evict client|pause \
-    client|unpause cluster command commandlog config debug failover function|list function|stats \
+    client|unpause cluster command commandlog config debug failover \
     lastsave latency lolwut memory module monitor psync replconf replicaof save script|kill \
     shutdown slaveof sync";
 

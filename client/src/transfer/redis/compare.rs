@@ -7,6 +7,7 @@ use common::os::time::unix_ms;
 use tokio::time::Instant;
 
 use super::left::place;
+use super::libraries::Libraries;
 use super::reader::Reader;
 use super::report::CopyError;
 use super::target::Limit;
@@ -55,10 +56,11 @@ pub(super) struct Comparer<'a> {
 
 impl Comparer<'_> {
     pub(super) async fn run(&self, reader: &mut Reader) -> Result<Comparison, CopyError> {
+        let of_libraries = Libraries::of_redis(reader).await?.differences(self.cluster).await?;
         let (out, batches) = Outlet::new(Purpose::Measure);
         let (left, comparison) = tokio::join!(reader.read(self.limit, out), self.take(batches));
         let mut comparison = comparison?;
-        left?.lines().into_iter().for_each(|line| comparison.note(line));
+        left?.lines().into_iter().chain(of_libraries).for_each(|line| comparison.note(line));
         Ok(comparison)
     }
 

@@ -32,15 +32,15 @@ pub struct Left {
     /// For each reason and type: the number of keys, and the first of them.
     kinds: BTreeMap<(Reason, String), (u64, String)>,
     pub(super) in_other_databases: u64,
-    /// Those of `FUNCTION LOAD`.
-    pub(super) libraries: u64,
+    /// The number of libraries of functions, and the reason for the first.
+    libraries: (u64, String),
 }
 
 impl Left {
     /// The number of all keys and libraries of functions.
     pub fn all(&self) -> u64 {
         let counts = self.kinds.values().map(|(count, _)| *count);
-        counts.chain([self.in_other_databases, self.libraries]).fold(0, u64::saturating_add)
+        counts.chain([self.in_other_databases, self.libraries.0]).fold(0, u64::saturating_add)
     }
 
     /// One line for each type and reason, with a key as an example.
@@ -64,8 +64,8 @@ impl Left {
             let (count, last) = (self.in_other_databases, DATABASES - 1);
             lines.push(format!("{count} in databases above {last}, which the store does not have"));
         }
-        if let count @ 1.. = self.libraries {
-            lines.push(format!("{count} libraries of functions: the store lacks FUNCTION"));
+        if let (count @ 1.., why) = &self.libraries {
+            lines.push(format!("{count} libraries of functions: {why}"));
         }
         lines
     }
@@ -77,6 +77,13 @@ impl Left {
             .retain(|(reason, _), _| ![Reason::Changed, Reason::KeepsChanging].contains(reason));
         let changing = all - self.all();
         (self, changing)
+    }
+
+    pub(super) fn note_libraries(&mut self, count: u64, why: String) {
+        match &mut self.libraries {
+            (0, _) if count > 0 => self.libraries = (count, why),
+            (all, _) => *all = all.saturating_add(count),
+        }
     }
 
     pub(super) fn note(&mut self, reason: Reason, item_type: &[u8], db: u8, key: &[u8]) {

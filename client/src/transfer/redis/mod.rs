@@ -8,6 +8,7 @@
 //! | `pages` | reads one item |
 //! | `replies` | turns its replies into elements |
 //! | `queue` | the same connection for the queue of `store up --demo` |
+//! | `libraries` | copies its functions |
 //! | `left` | counts what is not copied |
 //! | `info` | what it tells about itself |
 //! | `snapshot`, `pieces` | read an RDB file |
@@ -25,6 +26,7 @@ mod follow;
 mod info;
 mod journal;
 mod left;
+mod libraries;
 mod link;
 mod pages;
 mod pieces;
@@ -47,6 +49,7 @@ use check::Survey;
 use compare::Comparer;
 use extra::Sweeper;
 use info::Info;
+use libraries::Libraries;
 use reader::Reader;
 use target::Limit;
 
@@ -115,15 +118,18 @@ impl Source {
         let wish = if keep || self.is_cluster_node() { ExtraKeys::Ignore } else { self.extra_keys };
         let mut sweeper = Sweeper::begin(to, &self.name, self.reader.only, wish).await?;
         let (out, wholes) = Outlet::new(Purpose::Copy);
-        let reading = async { Ok(self.reader.read(limit, out).await?) };
-        let copied =
-            match Report::of_copy(reading, wholes, to, keep, |it| sweeper.note(it), progress).await
-            {
-                Ok(report) if report.is_whole() => {
-                    self.flaw_of_copy(to, limit, keep).await.map(|flaw| Report { flaw, ..report })
-                }
-                flawed => flawed,
-            };
+        let copying = async {
+            let libraries = Libraries::of_redis(&mut self.reader).await?;
+            let reading = async { Ok(self.reader.read(limit, out).await?) };
+            let mut report =
+                Report::of_copy(reading, wholes, to, keep, |it| sweeper.note(it), progress).await?;
+            libraries.store(to, keep, &mut report).await?;
+            if report.is_whole() {
+                report.flaw = self.flaw_of_copy(to, limit, keep).await?;
+            }
+            Ok(report)
+        };
+        let copied = copying.await;
         sweeper.end(to, copied).await
     }
 
@@ -140,7 +146,9 @@ impl Source {
         let (out, batches) = Outlet::new(Purpose::Measure);
         let read = self.reader.read(Limit::of(to).await?, out);
         let (left, survey) = tokio::join!(read, Survey::of(batches, progress));
-        let mut forecast = survey.forecast(left?, to).await?;
+        let mut left = left?;
+        Libraries::of_redis(&mut self.reader).await?.check(to, &mut left).await?;
+        let mut forecast = survey.forecast(left, to).await?;
         forecast.add_usage(&usage);
         settings::compare(&mut self.reader.link, &usage, to, &mut forecast).await?;
         Ok(forecast)

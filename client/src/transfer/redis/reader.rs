@@ -107,7 +107,6 @@ impl Reader {
         // A server that lists no database may be no data server at all. It then refuses SCAN.
         let mut databases = BTreeMap::from([(only.unwrap_or(0), may_expire && !has_counts)]);
         let (mut keys, mut left) = (0_u64, Left::default());
-        left.libraries = info.number("number_of_libraries").unwrap_or(0);
         for (db, counts) in info.with_prefix("db") {
             let count = |name| count_in(counts, name).min(u32::MAX.into());
             match db.parse().ok().filter(|db| *db < DATABASES) {

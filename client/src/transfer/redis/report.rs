@@ -21,6 +21,8 @@ pub struct Report {
     pub written: Written,
     /// How many of the stored items are gone again, because the cluster has evicted them.
     pub evicted: u64,
+    /// How many libraries of functions were loaded.
+    pub libraries: u64,
     /// The keys that were not sent.
     pub left: Left,
     /// Why the copy is not whole or not current, apart from these counts.
@@ -43,7 +45,7 @@ impl Report {
         let writing = write_records(to, records, keep, progress);
         let (left, sent, written) = tokio::join!(reading, send_parts(wholes, out, note), writing);
         let (written, evicted) = sent.and(written)?;
-        Ok(Report { written, evicted, left: left?, flaw: None, extra: Vec::new() })
+        Ok(Report { written, evicted, libraries: 0, left: left?, flaw: None, extra: Vec::new() })
     }
 
     /// Whether the cluster has got everything.

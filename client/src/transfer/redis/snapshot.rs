@@ -12,6 +12,7 @@ use tokio::task::spawn_blocking;
 use super::check::{Forecast, Survey};
 use super::extra::{ExtraKeys, Sweeper};
 use super::left::{Left, Reason};
+use super::libraries::Libraries;
 use super::pieces::Pieces;
 use super::report::{CopyError, Report};
 use super::target::Limit;
@@ -88,7 +89,9 @@ impl RdbFile {
         let (out, batches) = Outlet::new(Purpose::Measure);
         let read = Loader::of_all(Limit::of(to).await?).read(self.file, out);
         let (rest, survey) = tokio::join!(read, Survey::of(batches, progress));
-        survey.forecast(rest?.left, to).await
+        let Rest { mut left, libraries, .. } = rest?;
+        libraries.check(to, &mut left).await?;
+        survey.forecast(left, to).await
     }
 }
 
@@ -127,6 +130,7 @@ pub(super) struct Loader {
 struct Rest {
     left: Left,
     scripts: Vec<Vec<u8>>,
+    libraries: Libraries,
 }
 
 impl Loader {
@@ -144,12 +148,15 @@ impl Loader {
     ) -> Result<Report, CopyError> {
         let (out, wholes) = Outlet::new(Purpose::Copy);
         let mut scripts = Vec::new();
+        let mut libraries = Libraries::default();
         let reading = async {
             let rest = self.read(file, out).await?;
             scripts = rest.scripts;
+            libraries = rest.libraries;
             Ok(rest.left)
         };
-        let report = Report::of_copy(reading, wholes, to, keep, note, progress).await?;
+        let mut report = Report::of_copy(reading, wholes, to, keep, note, progress).await?;
+        libraries.store(to, keep, &mut report).await?;
         for script in scripts {
             // Loaded scripts are a cache: a client that gets `NOSCRIPT` sends its script again.
             match to.command([&b"script"[..], b"load", &script]).await.map_err(Error::from) {
@@ -186,7 +193,7 @@ impl Loader {
                     rest.scripts.extend((script_bytes <= MAX_SCRIPTS_BYTES / 2).then_some(script));
                 }
                 Section::Auxiliary(..) => {}
-                Section::Functions => rest.left.libraries += 1,
+                Section::Library(code) => rest.libraries.add(code),
             }
         }
         runtime.block_on(out.flush());

@@ -45,6 +45,7 @@ pub use families::changes::{entry_fields, stream_prefix};
 pub use families::channels::check_channel;
 pub use families::channels::registry::{PORTS, subscriptions_key};
 pub use families::field_expiry::REMOVE_EXPIRED_FIELDS;
+pub use families::functions::catalog::libraries_in;
 pub use families::held_expiry::{RELEASE_EXPIRIES, held_ms};
 pub use families::info::REDIS_VERSION;
 pub use families::moves::{HELD_BY_OTHER, HOLD_LEASE, HOLDS, abandoned_holds};

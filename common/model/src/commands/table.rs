@@ -29,6 +29,7 @@ static FAMILIES: &[(&str, &[Spec])] = &[
     ("channels", families::channels::COMMANDS),
     ("transactions", families::connection::TRANSACTIONS),
     ("scripts", families::scripts::COMMANDS),
+    ("scripts", families::functions::COMMANDS),
     ("the connection", families::connection::COMMANDS),
     ("the server", families::server::COMMANDS),
     ("the server", families::info::COMMANDS),

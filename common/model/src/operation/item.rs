@@ -14,7 +14,8 @@ pub const SCRIPTS_DB: u8 = DATABASES;
 /// The flags of a script that only `EVAL` has stored. Such a script may be evicted.
 pub const CACHED_SCRIPT: u32 = 1;
 
-/// The database of the subscriptions to channels, from format 4 on, and of unacknowledged pops.
+/// The database of the subscriptions to channels, from format 4 on, of unacknowledged pops, and of
+/// the libraries of functions.
 pub const CHANNELS_DB: u8 = SCRIPTS_DB + 1;
 
 /// The number of databases with those of the scripts and the subscriptions.

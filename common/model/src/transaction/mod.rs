@@ -35,8 +35,8 @@ use crate::version::{LARGE_VALUES, LONG_WORK, NEWEST, TRANSACTIONS};
 
 pub use crate::commands::draft::{
     Aborted, BYTES_PER_ITEM, Base, Budget, Call, Draft, Edit, Effect, Effects, Facts,
-    HistorySummary, Interpreter, Item, KillSwitch, Measured, Put, REPLY_TOO_LARGE, Reply, Scope,
-    Script, Size, Source, Spliced, Stored,
+    HistorySummary, Interpreter, Item, KillSwitch, Measured, Purpose, Put, REPLY_TOO_LARGE, Reply,
+    Scope, Script, Size, Source, Spliced, Stored,
 };
 pub use body::{Builder, Commands, Parts, Shape, Words, put_single};
 pub use condition::{Condition, Test};
@@ -355,12 +355,19 @@ impl Transaction {
     }
 
     /// Whether it must run at the leader although it only reads. The cursor of a `SCAN` is valid at
-    /// one server, and only the leader has a script to kill.
+    /// one server, and only the leader has a script to show or kill.
     pub fn needs_leader(&self) -> bool {
         let is_scan = |words| Spec::of(words).is_some_and(|spec| spec.name == "scan");
+        let is_of_scripts = |mut words: Words<'_>| {
+            let name = words.next().unwrap_or_default();
+            name.eq_ignore_ascii_case(b"script") || name.eq_ignore_ascii_case(b"function")
+        };
         match self.needs.any_key {
             true => self.needs.long_work || self.parts().commands().any(is_scan),
-            false => self.key_of_get().is_none() && self.single("script").is_some(),
+            false => {
+                self.key_of_get().is_none()
+                    && self.parts().commands().next().is_some_and(is_of_scripts)
+            }
         }
     }
 

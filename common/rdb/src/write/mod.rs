@@ -9,4 +9,4 @@ mod value;
 
 pub use format::Format;
 pub use snapshot::{Outline, Record, SnapshotWriter};
-pub use value::Value;
+pub use value::{Value, payload_of_libraries};

@@ -2,7 +2,9 @@
 
 use std::io::{Result, Write};
 
-use super::format::{Format, REDIS_5};
+use super::format::{Format, REDIS_5, REDIS_7_0};
+use crate::checksum::crc64;
+use crate::snapshot::LIBRARY;
 
 #[derive(Debug)]
 pub(super) struct Output<W> {
@@ -24,6 +26,11 @@ impl<W: Write> Output<W> {
         self.version = self.version.max(version);
         self.raw(&[code])?;
         key.map_or(Ok(()), |key| self.text(key))
+    }
+
+    pub(super) fn library(&mut self, code: &[u8]) -> Result<()> {
+        self.begin((LIBRARY, REDIS_7_0), None)?;
+        self.text(code)
     }
 
     pub(super) fn raw(&mut self, bytes: &[u8]) -> Result<()> {
@@ -55,5 +62,15 @@ impl<W: Write> Output<W> {
     /// A time in Unix milliseconds, or -1 for none.
     pub(super) fn time(&mut self, ms: Option<u64>) -> Result<()> {
         self.raw(&ms.map_or(-1, |ms| i64::try_from(ms).unwrap_or(i64::MAX)).to_le_bytes())
+    }
+}
+
+impl Output<Vec<u8>> {
+    /// Adds the version and the checksum.
+    pub(super) fn into_payload(self) -> Vec<u8> {
+        let mut payload = self.out;
+        payload.extend(self.version.to_le_bytes());
+        payload.extend(crc64(0, &payload).to_le_bytes());
+        payload
     }
 }

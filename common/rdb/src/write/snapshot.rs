@@ -84,6 +84,11 @@ impl Outline {
         self.body.add(record)
     }
 
+    /// Adds the code of a library of functions.
+    pub fn add_library(&mut self, code: &[u8]) -> Result<()> {
+        self.body.out.library(code)
+    }
+
     /// The number of keys.
     pub fn keys(&self) -> u64 {
         self.sizes.values().map(|[keys, _]| keys).sum()
@@ -130,6 +135,11 @@ impl<W: Write> SnapshotWriter<W> {
     /// Writes a key.
     pub fn add(&mut self, record: &Record<'_>) -> Result<()> {
         self.0.add(record)
+    }
+
+    /// Writes the code of a library of functions. It may stand between any two keys.
+    pub fn add_library(&mut self, code: &[u8]) -> Result<()> {
+        self.0.out.library(code)
     }
 
     /// Writes the end, without which no server loads the snapshot.

@@ -7,7 +7,6 @@ use collections::types::{Hash, List, Set, SortedSet, Stream, StringView};
 use super::format::{Format, REDIS_5, REDIS_7_4, VALKEY_9};
 use super::output::Output;
 use super::stream;
-use crate::checksum::crc64;
 
 /// A value to be written.
 #[derive(Debug)]
@@ -39,10 +38,7 @@ impl Value<'_> {
         let known_bytes = if let Value::String(string) = self { string.len() } else { 0 };
         let mut out = Output::new(Vec::with_capacity(known_bytes + FRAME_BYTES), Format::Redis);
         self.write(None, &mut out).expect("this format has all values, and memory takes all bytes");
-        let mut payload = out.out;
-        payload.extend(out.version.to_le_bytes());
-        payload.extend(crc64(0, &payload).to_le_bytes());
-        payload
+        out.into_payload()
     }
 
     pub(super) fn write(&self, key: Option<&[u8]>, out: &mut Output<impl Write>) -> Result<()> {
@@ -111,4 +107,13 @@ fn write_hash(
         }
     }
     Ok(())
+}
+
+/// The code of libraries, as `FUNCTION DUMP` returns it.
+pub fn payload_of_libraries<'a>(libraries: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+    let mut out = Output::new(Vec::new(), Format::Redis);
+    for code in libraries {
+        out.library(code).expect("memory takes all bytes");
+    }
+    out.into_payload()
 }

@@ -9,13 +9,13 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use mlua::{Error, Result, Value};
-use model::transaction::Reply;
+use model::transaction::{Purpose, Reply, Script};
 
 use super::RunState;
 use crate::limits::Limit;
-use crate::native::{Library, Native, SCRIPT_NAME, cause, script_line, type_name};
+use crate::native::{Library, Native, cause, script_line, type_name};
 
-/// The name of `sandbox.lua` in Lua's messages. Its lines mean nothing to a user.
+/// The name of our own Lua files in Lua's messages. Their lines mean nothing to a user.
 pub(crate) const SANDBOX_NAME: &str = "[sandbox]";
 
 /// What Lua raises when an allocation fails.
@@ -41,9 +41,10 @@ pub(super) fn coded(text: impl Into<Bytes>) -> Error {
 pub(super) fn add(helpers: &Library<'_>, state: &Arc<RunState>) -> Result<()> {
     helpers.add("caught", |native| caught(native, native.value(1).clone(), None))?;
     let state = Arc::clone(state);
+    let meter = Arc::clone(helpers.meter);
     // It checks no limit: Lua would call it again for its own error.
     let locate = helpers.lua.create_function(move |lua, error: Value| {
-        state.error_line.store(script_line(lua).unwrap_or(1), Relaxed);
+        state.error_line.store(script_line(lua, meter.source_name()).unwrap_or(1), Relaxed);
         Ok(error)
     })?;
     helpers.table.set("locate", locate)
@@ -71,7 +72,8 @@ fn caught(native: &Native<'_>, error: Value, line: Option<usize>) -> Result<Valu
                 return Ok(error.clone());
             };
             let message = rest.splitn(2, |byte| *byte == b' ').last().unwrap_or(rest);
-            let place = line.map(|line| format!("{SCRIPT_NAME}:{line}: ")).unwrap_or_default();
+            let source = native.meter.source_name();
+            let place = line.map(|line| format!("{source}:{line}: ")).unwrap_or_default();
             native.new_string([place.as_bytes(), message].concat())
         }
         _ => Ok(error),
@@ -79,7 +81,12 @@ fn caught(native: &Native<'_>, error: Value, line: Option<usize>) -> Result<Valu
 }
 
 /// The reply of a script that has ended with this error.
-pub(crate) fn reply(native: &Native<'_>, error: Value, sha: &str, line: usize) -> Result<Reply> {
+pub(crate) fn reply(
+    native: &Native<'_>,
+    error: Value,
+    script: Script<'_>,
+    line: usize,
+) -> Result<Reply> {
     let error = caught(native, error, Some(line))?;
     let mut text = match (&error, native.text_of(&error)?) {
         (_, Some(text)) => [b"ERR ", &*text.as_bytes()].concat(),
@@ -90,6 +97,13 @@ pub(crate) fn reply(native: &Native<'_>, error: Value, sha: &str, line: usize) -
         (Value::Boolean(is_true), _) => format!("ERR {is_true}").into(),
         (other, _) => format!("ERR {}", type_name(other)).into(),
     };
-    text.extend(format!(" script: {sha}, on @{SCRIPT_NAME}:{line}.").bytes());
+    let name = match script.purpose {
+        Purpose::Eval => script.sha.into(),
+        Purpose::Call { command, .. } => String::from_utf8_lossy(&command[1]),
+        Purpose::Register => {
+            return Ok(Reply::error([b"ERR Error registering functions: ", &text[..]].concat()));
+        }
+    };
+    text.extend(format!(" script: {name}, on @{}:{line}.", native.meter.source_name()).bytes());
     Ok(Reply::error(text))
 }

@@ -1,14 +1,11 @@
-//! The table `cjson`, with the settings that Redis gives it. Strings are bytes: they need not be
-//! UTF-8.
+//! The table `cjson`. Strings are bytes: they need not be UTF-8.
 
 use mlua::{Error, Result, Table, Value};
 
+use super::json_settings::{Settings, Shared, Switch};
 use crate::limits::{Limit, MAX_NESTING};
 use crate::native::{Library, Native, as_number, type_name};
 use crate::numbers;
-
-/// The depth at which Redis raises an error. Scripts may count on catching that.
-const TOO_DEEP_FOR_REDIS: usize = 1001;
 
 /// Bytes that are written as a backslash and a letter.
 const ESCAPES: [(u8, u8); 8] = [
@@ -22,18 +19,26 @@ const ESCAPES: [(u8, u8); 8] = [
     (b'\t', b't'),
 ];
 
-pub(super) fn add(cjson: &Library<'_>) -> Result<()> {
+pub(super) fn add(cjson: &Library<'_>, settings: &Shared) -> Result<()> {
     cjson.table.set("null", Value::NULL)?;
-    cjson.add("encode", |native| {
+    cjson.table.set("_NAME", "cjson")?;
+    cjson.table.set("_VERSION", "2.1.0")?;
+    cjson.add("new", new)?;
+    settings.add_functions(cjson)?;
+    let shared = settings.clone();
+    cjson.add("encode", move |native| {
         one_argument(native)?;
-        let mut encoder = Encoder { native, out: Vec::new(), open: Vec::new() };
+        let mut encoder =
+            Encoder { native, settings: shared.get(), out: Vec::new(), open: Vec::new() };
         encoder.value(native.value(1), 0)?;
         native.new_string(encoder.out)
     })?;
-    cjson.add("decode", |native| {
+    let shared = settings.clone();
+    cjson.add("decode", move |native| {
         one_argument(native)?;
         let text = native.string(1)?.as_bytes();
-        let mut decoder = Decoder { native, text: &text, at: 0, token_start: 0 };
+        let mut decoder =
+            Decoder { native, settings: shared.get(), text: &text, at: 0, token_start: 0 };
         let first = decoder.token()?;
         let value = decoder.value(first, 0)?;
         match decoder.token()? {
@@ -41,6 +46,14 @@ pub(super) fn add(cjson: &Library<'_>) -> Result<()> {
             other => Err(decoder.unexpected("the end", &other)),
         }
     })
+}
+
+/// Another table like `cjson`, with settings of its own.
+fn new(native: &Native<'_>) -> Result<Table> {
+    native.spend(100)?;
+    let cjson = Library { lua: native.lua, meter: native.meter, table: native.lua.create_table()? };
+    add(&cjson, &Shared::default())?;
+    Ok(cjson.table)
 }
 
 fn one_argument(native: &Native<'_>) -> Result<()> {
@@ -52,6 +65,7 @@ fn one_argument(native: &Native<'_>) -> Result<()> {
 
 struct Encoder<'a> {
     native: &'a Native<'a>,
+    settings: Settings,
     out: Vec<u8>,
     /// The addresses of the tables that are being written.
     open: Vec<usize>,
@@ -68,8 +82,14 @@ impl Encoder<'_> {
 
     fn value(&mut self, value: &Value, depth: usize) -> Result<()> {
         match (value, as_number(value)) {
-            (_, Some(number)) if number.is_finite() => self.put(numbers::rounded(number)),
-            (_, Some(_)) => Err(self.refuse(value, "must not be NaN or Inf")),
+            (_, Some(number)) if number.is_finite() => {
+                self.put(numbers::rounded(number, self.settings.digits as i32))
+            }
+            (_, Some(number)) => match self.settings.encodes_invalid {
+                Switch::Off => Err(self.refuse(value, "must not be NaN or Inf")),
+                Switch::On => self.put(number.to_string().to_lowercase()),
+                Switch::Null => self.put("null"),
+            },
             (Value::Nil | Value::LightUserData(_), _) => self.put("null"),
             (Value::Boolean(is_true), _) => self.put(if *is_true { "true" } else { "false" }),
             (Value::String(text), _) => self.string(&text.as_bytes()),
@@ -96,8 +116,9 @@ impl Encoder<'_> {
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
         let address = table.to_pointer().addr();
         self.open.truncate(depth - 1);
-        if self.open.contains(&address) {
-            let text = format!("Cannot serialise, excessive nesting ({TOO_DEEP_FOR_REDIS})");
+        let too_deep = self.settings.encode_depth + 1;
+        if depth == too_deep || self.open.contains(&address) {
+            let text = format!("Cannot serialise, excessive nesting ({too_deep})");
             return Err(self.native.error(text));
         } else if depth > MAX_NESTING {
             return Err(self.native.meter.abort(Limit::Nesting));
@@ -106,7 +127,10 @@ impl Encoder<'_> {
         let (entries, Some(length @ 1..=0x7fff_ffff)) = self.native.shape(table)? else {
             return self.object(table, depth);
         };
-        if length > 10 && length > 2 * entries {
+        if self.settings.is_sparse(entries, length) {
+            if self.settings.converts_sparse == Switch::On {
+                return self.object(table, depth);
+            }
             return Err(self.native.error("Cannot serialise table: excessively sparse array"));
         }
         for index in 1..=length {
@@ -148,6 +172,7 @@ enum Token {
 
 struct Decoder<'a> {
     native: &'a Native<'a>,
+    settings: Settings,
     text: &'a [u8],
     at: usize,
     /// Where the last token begins, or where it is wrong.
@@ -181,8 +206,8 @@ impl Decoder<'_> {
             Token::Mark(b'{') => (b'}', "comma or object end"),
             other => return Err(self.unexpected("value", &other)),
         };
-        if depth == MAX_NESTING {
-            return Err(self.too_deep()?);
+        if depth == MAX_NESTING.min(self.settings.decode_depth) {
+            return Err(self.too_deep(depth + 1)?);
         }
         let (table, mut token) = (self.native.lua.create_table()?, self.token()?);
         if matches!(token, Token::Mark(mark) if mark == close) {
@@ -205,9 +230,8 @@ impl Decoder<'_> {
     }
 
     /// The error for the table that has just begun: that of Redis if it would refuse the text, too.
-    fn too_deep(&mut self) -> Result<Error> {
-        let mut depth = MAX_NESTING + 1;
-        while depth < TOO_DEEP_FOR_REDIS {
+    fn too_deep(&mut self, mut depth: usize) -> Result<Error> {
+        while depth <= self.settings.decode_depth {
             match self.token()? {
                 Token::Mark(b'[' | b'{') => depth += 1,
                 Token::Mark(b']' | b'}') => depth = depth.saturating_sub(1),
@@ -254,6 +278,7 @@ impl Decoder<'_> {
                 let word = &rest[..rest.iter().take_while(is_part).count()];
                 match (self.number(word)?, first) {
                     (Some(number), _) => (word.len(), Token::Scalar(Value::Number(number))),
+                    (None, b'+') if self.is_strict() => (0, Token::Invalid("invalid token")),
                     (None, b'0'..=b'9' | b'-' | b'+') => (0, Token::Invalid("invalid number")),
                     (None, _) => (0, Token::Invalid("invalid token")),
                 }
@@ -263,10 +288,18 @@ impl Decoder<'_> {
         Ok(token)
     }
 
-    /// Also what JSON lacks and cjson accepts: `+1`, `0x10`, `nan`, `inf`.
+    fn is_strict(&self) -> bool {
+        self.settings.decodes_invalid == Switch::Off
+    }
+
+    /// Unless it is strict, also what JSON lacks: `+1`, `0x10`, `nan`, `inf`.
     fn number(&self, word: &[u8]) -> Result<Option<f64>> {
+        let is_json = || match word.strip_prefix(b"-").unwrap_or(word) {
+            [b'0', b'0'..=b'9' | b'x' | b'X', ..] => false,
+            digits => matches!(digits, [b'0'..=b'9' | b'.', ..]),
+        };
         match str::from_utf8(word).map(str::parse) {
-            _ if word.starts_with(b".") => Ok(None),
+            _ if word.starts_with(b".") || self.is_strict() && !is_json() => Ok(None),
             Ok(Ok(number)) => Ok(Some(number)),
             _ => self.native.lua.coerce_number(self.native.new_string(word)?),
         }

@@ -4,6 +4,7 @@
 mod bit;
 pub(crate) mod errors;
 mod json;
+mod json_settings;
 mod msgpack;
 mod pattern;
 mod random;
@@ -34,6 +35,8 @@ pub(crate) struct RunState {
     pub(crate) error_line: AtomicUsize,
     /// The state of `math.random`; 0 before its first use.
     random: AtomicU64,
+    /// Those of the table `cjson`.
+    json: json_settings::Shared,
     /// The number of runs so far.
     runs: AtomicU64,
 }
@@ -43,6 +46,7 @@ impl RunState {
         self.is_resp3.store(false, Relaxed);
         self.error_line.store(1, Relaxed);
         self.random.store(0, Relaxed);
+        self.json.reset();
         self.runs.store(self.runs.load(Relaxed) + 1, Relaxed);
     }
 }
@@ -60,7 +64,7 @@ pub(crate) fn add(lua: &Lua, meter: &Arc<Meter>, state: &Arc<RunState>) -> Resul
     let helpers = Library { lua, meter, table: lua.create_table()? };
     bit::add(&library("bit")?)?;
     errors::add(&helpers, state)?;
-    json::add(&library("cjson")?)?;
+    json::add(&library("cjson")?, &state.json)?;
     msgpack::add(&library("cmsgpack")?)?;
     random::add(&library("math")?, state)?;
     redis::add(&library("redis")?, &helpers, state)?;

@@ -93,7 +93,13 @@ fn the_clock_aborts_scripts_too() {
 #[test]
 fn time_without_the_processor_does_not_count() {
     let (mut scripts, source) = (Scripts::new(LIMITS), b"redis.call('a') redis.call('b') return 1");
-    let script = model::transaction::Script { sha: "", source, keys: &[], arguments: &[] };
+    let script = model::transaction::Script {
+        sha: "",
+        source,
+        purpose: model::transaction::Purpose::Eval,
+        keys: &[],
+        arguments: &[],
+    };
     let mut stall = |_: &[bytes::Bytes], _| {
         std::thread::sleep(LIMITS.time);
         Ok(Reply::OK)

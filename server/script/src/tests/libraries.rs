@@ -176,7 +176,7 @@ fn numbers_are_printed_as_in_c_and_without_loss() {
         (any::<i32>(), -20..20).prop_map(|(digits, power)| f64::from(digits) * 10_f64.powi(power)),
     ];
     proptest!(seeded(), |(number in numbers)| {
-        prop_assert_eq!(crate::numbers::rounded(number), tostring.call::<String>(number).unwrap());
+        prop_assert_eq!(crate::numbers::rounded(number, 14), tostring.call::<String>(number).unwrap());
         prop_assert_eq!(crate::numbers::argument(number).parse(), Ok(number));
     });
 }

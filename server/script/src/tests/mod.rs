@@ -2,12 +2,13 @@
 
 mod corrections;
 mod edges;
+mod functions;
 mod hostile;
 mod libraries;
 mod redis;
 
 use bytes::Bytes;
-use model::transaction::{Aborted, Interpreter, Reply, Script};
+use model::transaction::{Aborted, Interpreter, Purpose, Reply, Script};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use crate::Scripts;
@@ -48,7 +49,13 @@ fn command(words: &[Bytes], _: bool) -> Result<Reply, Aborted> {
 
 /// Runs a script within the current transaction.
 fn run_within(scripts: &mut Scripts, source: &[u8], arguments: &[Bytes]) -> Result<Reply, Aborted> {
-    let script = Script { sha: &sha(source), source, keys: &["k".into()], arguments };
+    let script = Script {
+        sha: &sha(source),
+        source,
+        purpose: Purpose::Eval,
+        keys: &["k".into()],
+        arguments,
+    };
     scripts.run(script, &mut command)
 }
 

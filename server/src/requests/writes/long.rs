@@ -177,8 +177,8 @@ impl LongWrites {
         let Some(mut write) = self.write.take_if(is_meant) else { return };
         if ran.entries.is_empty() {
             write.abort(&NO_THREAD);
-        } else if write.script.as_ref().is_some_and(KillSwitch::is_on) {
-            write.abort(&KillSwitch::REPLY);
+        } else if let Some(error) = write.script.as_ref().and_then(KillSwitch::error).cloned() {
+            write.abort(&error);
         } else if admit(&mut local.keystore, ran.growth) || !ran.needs_room {
             if ran.entries.len() > 1 || ran.is_reply_unlogged {
                 write.job.encoded_reply = Some(Box::new(ran.reply));

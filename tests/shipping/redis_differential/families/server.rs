@@ -13,7 +13,11 @@ pub(crate) const FAMILY: Family = Family {
             ("COUNT", &["0", "1", "1", "2", "-1"]),
             ("SHA", SHAS),
         ],
-        computed: |filler, word| (word == "SCRIPT").then(|| filler.dice.pick(SCRIPTS).to_owned()),
+        computed: |filler, word| match word {
+            "SCRIPT" => Some(filler.dice.pick(SCRIPTS).to_owned()),
+            "LIBRARY" => Some(filler.dice.pick(LIBRARIES).to_owned()),
+            _ => None,
+        },
     },
     filling: &["set a 10"],
     commands: &[
@@ -33,6 +37,13 @@ pub(crate) const FAMILY: Family = Family {
         "script load SCRIPT",
         "script exists SHA |SHA",
         "script flush |async",
+        "function load |replace LIBRARY",
+        "function list libraryname NAME |withcode",
+        "function delete NAME",
+        "function flush |async",
+        "function stats",
+        "fcall NAME COUNT KEY |VALUE",
+        "fcall_ro NAME COUNT KEY |VALUE",
         "eval SCRIPT COUNT KEY |VALUE",
         "eval_ro SCRIPT COUNT KEY |VALUE",
         "evalsha SHA COUNT KEY |VALUE",
@@ -59,20 +70,12 @@ pub(crate) const FAMILY: Family = Family {
             redis: "-ERR unknown subcommand '",
         },
     ],
-    other_outcomes: &[
-        Difference {
-            reason: "there are no functions",
-            example: "function flush",
-            ours: "(this store lacks the command)",
-            redis: "+OK",
-        },
-        Difference {
-            reason: "every write is synced",
-            example: "config set appendfsync no",
-            ours: "can't set immutable config",
-            redis: "+OK",
-        },
-    ],
+    other_outcomes: &[Difference {
+        reason: "every write is synced",
+        example: "config set appendfsync no",
+        ours: "can't set immutable config",
+        redis: "+OK",
+    }],
     ..Family::EMPTY
 };
 
@@ -87,6 +90,19 @@ const SCRIPTS: &[&str] = &[
     "return (",
 ];
 
+/// Each has one function, as Redis lists several in any order.
+const LIBRARIES: &[&str] = &[
+    "#!lua name=a\nredis.register_function('a', function() return redis.pcall('incr', 'b') end)",
+    "#!LUA name='ab'\nredis.register_function{function_name='AB', description='both', \
+     flags={'allow-oom', 'no-writes'}, callback=function(...) return {...} end}",
+    "#!lua name=7\nredis.register_function('a', function() return 7 end)",
+    "#!lua name=a\nreturn 1",
+    "#!lua name=a\nreturn (",
+    "#!lua name=a-b\n",
+    "#!perl name=a\n",
+    "#!lua\n",
+];
+
 /// Those of the first scripts.
 const SHAS: &[&str] = &[
     "25798f6e367278f6dedc9713a90c526c253106f3",
@@ -97,5 +113,7 @@ const SHAS: &[&str] = &[
 /// The first commands of a round. Without them, most calls of a script by its SHA-1 would fail.
 pub(crate) fn opening() -> impl Iterator<Item = Vec<String>> {
     let loads = SCRIPTS[..SHAS.len()].iter().map(|it| ["script", "load", it].map(str::to_owned));
-    ["flushall", "script flush"].map(words).into_iter().chain(loads.map(Vec::from))
+    let libraries = LIBRARIES[..2].iter().map(|it| ["function", "load", it].map(str::to_owned));
+    let flushes = ["flushall", "script flush", "function flush"].map(words);
+    flushes.into_iter().chain(loads.chain(libraries).map(Vec::from))
 }

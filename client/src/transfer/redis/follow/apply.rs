@@ -16,6 +16,7 @@ use crate::api::transaction::{Op, Transaction, TransactionError};
 use crate::transfer::batch::Batch;
 use crate::transfer::record::select;
 use crate::transfer::redis::left::{place, shown};
+use crate::transfer::redis::libraries::Libraries;
 use crate::transfer::redis::report::CopyError;
 use crate::transfer::redis::snapshot::Loader;
 use crate::transfer::spool::spool_failed;
@@ -60,6 +61,9 @@ async fn load(
     let has_earlier_copy = shared.state.send_if_modified(|state| state.applied.take().is_some());
     if has_earlier_copy {
         shared.in_each("flushdb").await?;
+        if shared.url.db.is_none() && !Libraries::of_cluster(&shared.cluster).await?.is_empty() {
+            shared.cluster.command(["function", "flush"]).await?;
+        }
     }
     let loader = Loader { limit: shared.limit, only: shared.url.db, expiry_here: held_ms };
     let report = loader.load(file, &shared.cluster, false, |_| {}, progress).await?;

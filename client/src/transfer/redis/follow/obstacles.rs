@@ -5,6 +5,7 @@ use model::commands::RELEASE_EXPIRIES;
 use super::receive::NEEDED_RIGHTS;
 use super::shared::Shared;
 use crate::transfer::redis::info::Info;
+use crate::transfer::redis::libraries::Libraries;
 use crate::transfer::redis::link::{Link, Reply, SourceError};
 use crate::transfer::redis::report::CopyError;
 use crate::transfer::spool::check_room;
@@ -54,6 +55,11 @@ pub(super) async fn obstacles(
         }),
     };
     found.extend(why.map(CopyError::Unfit));
+    if shared.url.db.is_none() && !Libraries::of_cluster(&shared.cluster).await?.is_empty() {
+        let why = "the cluster has functions, and --follow needs it empty: remove them with \
+                   FUNCTION FLUSH, or follow one database alone, as in redis://HOST/3";
+        found.push(CopyError::Unfit(why.to_owned()));
+    }
     Ok(found)
 }
 

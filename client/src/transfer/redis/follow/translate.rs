@@ -60,6 +60,15 @@ impl Translator {
             (b"ping" | b"replconf" | b"publish" | b"spublish" | b"pfcount", _) => {}
             (b"script", [verb, _]) if is_among(verb, "load") => return Ok(vec![(0, words)]),
             (b"script", _) => {}
+            (b"function", _) if self.only.is_none() => return Ok(vec![(0, words)]),
+            // The programs of the cluster's other databases may need a library, so none is removed.
+            (b"function", [verb, .., code]) if is_among(verb, "load") => {
+                return Ok(vec![(0, join(&[&name, verb, b"replace", code], &[]))]);
+            }
+            (b"function", [verb, payload, ..]) if is_among(verb, "restore") => {
+                return Ok(vec![(0, join(&[&name, verb, payload, b"replace"], &[]))]);
+            }
+            (b"function", [verb, ..]) if is_among(verb, "delete flush") => {}
             (b"eval" | b"evalsha", _) => {
                 return Err(cannot(
                     "and sent the script, not its writes: set lua-replicate-commands",
@@ -69,7 +78,7 @@ impl Translator {
                 return Ok(databases(self.only).map(|db| (db, join(&[b"flushdb"], &[]))).collect());
             }
             (b"swapdb", both) if !both.iter().any(|db| is_followed(db)) => {}
-            (b"swapdb" | b"function", _) => return Err(lacking()),
+            (b"swapdb", _) => return Err(lacking()),
             _ => {
                 let commands = match (is_here, destination(&words).map_or(is_here, is_followed)) {
                     (true, true) => rewrite(words, now_ms).ok_or_else(lacking)?,

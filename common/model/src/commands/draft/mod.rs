@@ -3,6 +3,7 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `source`, `scope`, `budget` | the state that is read; what the client and the run may do |
+//! | `interpreter` | what runs scripts and functions |
 //! | `items` | the [`Draft`]: that state with the changes so far |
 //! | `messages`, `notifications` | what it publishes |
 //! | `cluster` | facts and settings |
@@ -17,6 +18,7 @@ mod changes;
 mod cluster;
 mod effects;
 mod hot_keys;
+mod interpreter;
 mod items;
 mod messages;
 mod names;
@@ -33,6 +35,7 @@ pub use budget::{BYTES_PER_ITEM, Budget};
 pub use changes::{Item, equal_ends};
 pub use effects::{Base, Edit, Effect, Effects, Put, Spliced};
 pub use hot_keys::{HotKey, HotKeys};
+pub use interpreter::{Aborted, Call, Interpreter, KillSwitch, Purpose, RunningFunction, Script};
 pub use items::Draft;
 pub use messages::{may_hear, may_subscribe, subject};
 pub use names::{CHANGES_PREFIX, check_stream_name};
@@ -40,7 +43,4 @@ pub use open::Open;
 pub use reply::{Answer, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
 pub use scope::Scope;
 pub use sizes::longer_than;
-pub use source::{
-    Aborted, Call, Facts, HistorySummary, Interpreter, KillSwitch, Measured, Script, Size, Source,
-    Stored,
-};
+pub use source::{Facts, HistorySummary, Measured, Size, Source, Stored};

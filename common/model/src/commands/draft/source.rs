@@ -1,14 +1,11 @@
-//! What a transaction reads: the items, facts about the cluster, and the interpreter of scripts.
-
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+//! What a transaction reads: the items, and facts about the cluster.
 
 use bytes::Bytes;
 use collections::Tree;
 use collections::types::{FieldDeadlines, StringView};
 
 use super::hot_keys::HotKeys;
-use super::reply::Reply;
+use super::interpreter::KillSwitch;
 use crate::operation::{DATABASES, EventId, ItemType, Stamp};
 use crate::settings::{ClusterSettings, EvictionPolicy, KeyspaceEvents};
 
@@ -202,66 +199,4 @@ pub struct Facts {
     pub hot_keys: HotKeys,
     /// That of the script which holds up the writes, if there is one.
     pub running_script: Option<KillSwitch>,
-}
-
-/// Ends a script from another thread. Its clones are the same switch.
-#[derive(Clone, Default, Debug)]
-pub struct KillSwitch(Arc<AtomicBool>);
-
-impl KillSwitch {
-    /// The reply to the script.
-    pub const REPLY: Reply = Reply::fixed_error("ERR Script killed by user with SCRIPT KILL...");
-
-    /// Ends the script.
-    pub fn turn_on(&self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-
-    /// Whether the script must end.
-    #[inline]
-    pub fn is_on(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
-    }
-}
-
-/// A script with its arguments.
-#[derive(Clone, Copy, Debug)]
-pub struct Script<'a> {
-    /// The SHA-1 of the source, as 40 hexadecimal digits in lower case.
-    pub sha: &'a str,
-    /// Its source.
-    pub source: &'a [u8],
-    /// The table `KEYS`.
-    pub keys: &'a [Bytes],
-    /// The table `ARGV`.
-    pub arguments: &'a [Bytes],
-}
-
-/// The end of a transaction that has exceeded a limit, with the error for its client. It has no
-/// effect.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Aborted(pub Reply);
-
-/// Runs one command for a script: its name, then its arguments. The flag says whether the script has
-/// chosen RESP3.
-pub type Call<'a> = dyn FnMut(&[Bytes], bool) -> Result<Reply, Aborted> + 'a;
-
-/// Runs scripts. All scripts of one transaction share one limit of time.
-pub trait Interpreter {
-    /// Checks a script without running it.
-    ///
-    /// # Errors
-    /// The reply that says why it is invalid.
-    fn compile(&mut self, sha: &str, source: &[u8]) -> Result<(), Reply>;
-
-    /// Runs a script. One that fails returns a [`Reply::Error`], and its writes so far stay.
-    ///
-    /// # Errors
-    /// The script has exceeded a limit, or `call` has. The script cannot catch that.
-    fn run(&mut self, script: Script<'_>, call: &mut Call<'_>) -> Result<Reply, Aborted>;
-
-    /// Whether a script of the current transaction has exceeded a limit, also while it was compiled.
-    fn has_exceeded(&self) -> bool {
-        false
-    }
 }

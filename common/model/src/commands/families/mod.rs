@@ -10,6 +10,7 @@ pub(super) mod counters;
 pub(super) mod databases;
 pub(super) mod expiry;
 pub(super) mod field_expiry;
+pub(super) mod functions;
 pub(super) mod geo;
 pub(super) mod hashes;
 pub(super) mod held_expiry;

@@ -10,7 +10,7 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use crate::commands::arguments::{is_flush_mode, number};
 use crate::commands::draft::{
-    Aborted, Answer, BYTES_PER_ITEM, Draft, Interpreter, Item, Reply, Script,
+    Aborted, Answer, BYTES_PER_ITEM, Draft, Interpreter, Item, Purpose, Reply, Script,
 };
 use crate::commands::errors::quoting;
 use crate::commands::keys::{Keys, NO_KEY};
@@ -44,7 +44,7 @@ const NOT_FOR_SCRIPTS: Reply =
     Reply::fixed_error("ERR This Redis command is not allowed from script");
 
 /// The result of a rule that uses the interpreter.
-type Run = Result<Reply, Aborted>;
+pub(super) type Run = Result<Reply, Aborted>;
 
 /// How a command names its script.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -54,12 +54,14 @@ enum Named {
 }
 
 /// A script has no effect until its end, so even one that has written can be killed.
-fn kill(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+pub(super) fn kill(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     if draft.scope().is_read_only {
         return Err(crate::commands::NO_PERMISSION);
     }
     let script = draft.facts().running_script;
-    script.ok_or(Reply::fixed_error("NOTBUSY No scripts in execution right now."))?.turn_on();
+    let script = script.ok_or(Reply::fixed_error("NOTBUSY No scripts in execution right now."))?;
+    let family = words[0].to_ascii_uppercase();
+    script.turn_on(quoting("ERR Script killed by user with ", &family, " KILL..."));
     Ok(Reply::OK)
 }
 
@@ -90,17 +92,30 @@ fn run(
         Ok(prepared) => prepared,
         Err(error) => return Ok(error),
     };
-    if (access, loaded.declares) == (Access::Read, Some(Access::Write)) {
+    let (keys, arguments) = words[3..].split_at(key_count);
+    let purpose = Purpose::Eval;
+    let script = Script { sha: loaded.sha(), source: &loaded.source, purpose, keys, arguments };
+    run_with_flags(draft, interpreter, script, loaded.flags, access)
+}
+
+/// Runs a script or a function, for a command with this access.
+pub(super) fn run_with_flags(
+    draft: &mut Draft<'_>,
+    interpreter: &mut dyn Interpreter,
+    script: Script<'_>,
+    flags: Option<ScriptFlags>,
+    access: Access,
+) -> Run {
+    let declares = flags.map(ScriptFlags::access);
+    if (access, declares) == (Access::Read, Some(Access::Write)) {
         let text = "ERR Can not execute a script with write flag using *_ro command.";
         return Ok(Reply::fixed_error(text));
     }
-    let may_write = access == Access::Write && loaded.declares != Some(Access::Read);
-    let (keys, arguments) = words[3..].split_at(key_count);
-    let script = Script { sha: loaded.sha(), source: &loaded.source, keys, arguments };
+    let may_write = access == Access::Write && declares != Some(Access::Read);
     let selected = draft.db();
     let is_resp3 = draft.is_resp3;
-    let mut is_admitted = loaded.allows_oom;
-    draft.needs_room |= loaded.declares.is_some() && !is_admitted;
+    let mut is_admitted = flags.is_some_and(ScriptFlags::allows_oom);
+    draft.needs_room |= flags.is_some() && !is_admitted;
     let result = interpreter.run(script, &mut |words, is_resp3| {
         draft.is_resp3 = is_resp3;
         let reply = call(draft, words, may_write, &mut is_admitted).unwrap_or_else(|error| error);
@@ -125,12 +140,7 @@ fn prepare(
     if named == Named::BySha && words[1].len() != SHA_DIGITS {
         return Err(NOT_LOADED);
     }
-    let key_count = match number(&words[2])? {
-        ..0 => Err("ERR Number of keys can't be negative"),
-        count if count <= words.len() as i64 - 3 => Ok(count as usize),
-        _ => Err("ERR Number of keys can't be greater than number of args"),
-    };
-    let key_count = key_count.map_err(Reply::fixed_error)?;
+    let key_count = key_count(number(&words[2])?, words)?;
     if named == Named::BySha {
         let (sha, script) = stored(draft, &words[1]).ok_or(NOT_LOADED)?;
         return Ok((Loaded::new(sha, &script.value)?, key_count));
@@ -144,6 +154,15 @@ fn prepare(
         }
     }
     Ok((loaded, key_count))
+}
+
+/// Checks the number of keys that the third of these words announces.
+pub(super) fn key_count(count: i64, words: &[Bytes]) -> Result<usize, Reply> {
+    Err(Reply::fixed_error(match count {
+        ..0 => "ERR Number of keys can't be negative",
+        _ if count <= words.len() as i64 - 3 => return Ok(count as usize),
+        _ => "ERR Number of keys can't be greater than number of args",
+    }))
 }
 
 /// Runs one command for a script. Its first write decides whether the memory limit may refuse the script;
@@ -213,27 +232,50 @@ fn flush(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::OK)
 }
 
+/// What a script or a function declares, with a bit for each name. Functions are stored with them.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ScriptFlags(pub(super) u8);
+
+impl ScriptFlags {
+    /// The last three are about states in which no script runs here.
+    const NAMES: [&str; 5] =
+        ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
+
+    /// `None` if no flag has this name.
+    pub(super) fn with(self, name: &[u8]) -> Option<Self> {
+        let bit = Self::NAMES.iter().position(|known| known.as_bytes() == name)?;
+        Some(ScriptFlags(self.0 | 1 << bit))
+    }
+
+    pub(super) fn names(self) -> impl Iterator<Item = &'static str> {
+        (0..Self::NAMES.len()).filter(move |bit| self.0 & 1 << bit != 0).map(|bit| Self::NAMES[bit])
+    }
+
+    fn access(self) -> Access {
+        if self.0 & 1 == 0 { Access::Write } else { Access::Read }
+    }
+
+    fn allows_oom(self) -> bool {
+        self.0 & 2 != 0
+    }
+}
+
 /// A script whose first line was read.
 struct Loaded {
     /// Of its whole text, in lower case.
     sha: Bytes,
     /// Its text without a `#!` line. The line end stays, so that errors name the right lines.
     source: Bytes,
-    /// What its `#!` line says that it does.
-    declares: Option<Access>,
-    /// Whether that line lets it run at the memory limit.
-    allows_oom: bool,
+    /// `None` without that line.
+    flags: Option<ScriptFlags>,
 }
 
 impl Loaded {
     fn new(sha: Bytes, text: &Bytes) -> Result<Loaded, Reply> {
-        /// These flags are about states in which no script runs here.
-        const WITHOUT_EFFECT: [&[u8]; 3] =
-            [b"allow-stale", b"no-cluster", b"allow-cross-slot-keys"];
         /// The line is read at each run.
         const MAX_LINE_BYTES: usize = 512;
         if !text.starts_with(b"#!") {
-            return Ok(Loaded { sha, source: text.clone(), declares: None, allows_oom: false });
+            return Ok(Loaded { sha, source: text.clone(), flags: None });
         }
         let end = text.iter().take(MAX_LINE_BYTES).position(|byte| *byte == b'\n');
         let end = end.ok_or(Reply::fixed_error("ERR Invalid script shebang"))?;
@@ -241,22 +283,16 @@ impl Loaded {
         if let Some(engine) = parts.next().filter(|engine| *engine != b"#!lua") {
             return Err(quoting("ERR Unexpected engine in script shebang: ", engine, ""));
         }
-        let mut declares = Access::Write;
-        let mut allows_oom = false;
+        let mut declared = ScriptFlags::default();
         for part in parts {
             let unknown = || quoting("ERR Unknown lua shebang option: ", part, "");
             let flags = part.strip_prefix(b"flags=").ok_or_else(unknown)?;
             for flag in flags.split(|byte| *byte == b',').filter(|_| !flags.is_empty()) {
-                if flag == b"no-writes" {
-                    declares = Access::Read;
-                } else if flag == b"allow-oom" {
-                    allows_oom = true;
-                } else if !WITHOUT_EFFECT.contains(&flag) {
-                    return Err(quoting("ERR Unexpected flag in script shebang: ", flag, ""));
-                }
+                let unexpected = || quoting("ERR Unexpected flag in script shebang: ", flag, "");
+                declared = declared.with(flag).ok_or_else(unexpected)?;
             }
         }
-        Ok(Loaded { sha, source: text.slice(end..), declares: Some(declares), allows_oom })
+        Ok(Loaded { sha, source: text.slice(end..), flags: Some(declared) })
     }
 
     fn sha(&self) -> &str {
@@ -264,7 +300,7 @@ impl Loaded {
     }
 }
 
-fn sha_of(draft: &mut Draft<'_>, text: &[u8]) -> Bytes {
+pub(super) fn sha_of(draft: &mut Draft<'_>, text: &[u8]) -> Bytes {
     draft.charge(8 * text.len());
     let sha = digest(&SHA1_FOR_LEGACY_USE_ONLY, text);
     let halves = sha.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 0xf]);

@@ -41,6 +41,7 @@ const EXAMPLES: &[&str] = &[
     "channels.register 1 7 all channels string 1",
     "config get *",
     "config set maxmemory 7mb",
+    "function list withcode",
     "geoadd zset 7 1 0",
     "georadius zset 1 1 1e9 km store missing",
     "georadius_ro zset 1 1 1e9 km",
@@ -161,6 +162,10 @@ fn every_command_keeps_the_promises_of_its_line() {
     assert!(never_succeeded.remove("channels.poll") && never_succeeded.remove("pubsub"));
     // No random word has the checksum of a payload.
     assert!(never_succeeded.remove("restore"));
+    // No random word is a library, or the name of one.
+    let of_functions =
+        "fcall fcall_ro function|delete function|kill function|load function|restore";
+    assert!(of_functions.split(' ').all(|name| never_succeeded.remove(name)));
     // No random word is the SHA-1 of a script, or a subcommand of `SCRIPT`, and no script runs.
     let of_scripts = ["evalsha", "evalsha_ro", "script", "script|kill"];
     // Watches are no part of transactions.

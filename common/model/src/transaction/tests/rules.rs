@@ -161,7 +161,8 @@ fn check_refuses_what_redis_does_not_queue() {
         check("config resetstat"),
         "ERR unknown subcommand 'resetstat'. This store lacks it: it has CONFIG GET, CONFIG SET, CONFIG REWRITE."
     );
-    for name in ["fcall", "item.get", "\0get", "get\0", "", "script|load", "xxxxxxxxxxxxxxxxxget"] {
+    for name in ["ft.info", "item.get", "\0get", "get\0", "", "script|load", "xxxxxxxxxxxxxxxxxget"]
+    {
         assert_eq!(check(&format!("{name} a")), unknown(name));
     }
     assert_eq!(check("a\r\nb a"), unknown("a  b"));

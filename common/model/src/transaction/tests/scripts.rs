@@ -61,8 +61,8 @@ fn a_script_calls_only_what_it_may() {
     store.scope.prefix = "my/".into();
     for (script, beginning) in [
         (
-            "fcall my/a 1",
-            "[ERR Unknown Redis command called from script: this store lacks 'fcall']",
+            "json.get my/a 1",
+            "[ERR Unknown Redis command called from script: this store lacks 'json.get']",
         ),
         ("item.get my/a", "[ERR Unknown Redis command"),
         ("script nothing", "[ERR Unknown Redis command"),
@@ -103,4 +103,13 @@ fn a_script_that_reads_too_much_has_no_effect() {
     let script = "setrange a 1000000 x\n".to_owned() + &"get a\n".repeat(200);
     assert!(store.eval("eval", &script).starts_with("STORELIMIT the transaction or script reads"));
     assert!(store.items.is_empty());
+}
+
+#[test]
+fn functions_wait_for_the_end_of_an_upgrade() {
+    let mut store = Store { version: crate::version::FUNCTIONS - 1, ..Store::new() };
+    for line in ["function load x", "function restore x", "function flush", "fcall_ro f 0"] {
+        assert!(store.ask(line).ends_with("not executed: finish the upgrade"), "{line}");
+    }
+    store.play("function list -> []");
 }

@@ -118,7 +118,7 @@ fn only_a_refused_command_aborts_a_multi() {
         ("MULTI\r\nEXEC now", "+OK | -EXECABORT Transaction discarded because of: wrong ..."),
         ("EXEC", "-ERR EXEC without MULTI"),
     ]);
-    for refused in ["GET", "FCALL f 0", "item.get k", "WATCH", "CLIENT KILL", "HELLO 3", "AUTH a b"]
+    for refused in ["GET", "FT.INFO f", "item.get k", "WATCH", "CLIENT KILL", "HELLO 3", "AUTH a b"]
     {
         let mut connection = Connection::open();
         connection.expect(&[("MULTI", "+OK"), (refused, "-ERR ..."), ("GET k", "+QUEUED")]);

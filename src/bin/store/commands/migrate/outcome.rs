@@ -14,6 +14,9 @@ pub(super) const STAY: &str = "the items copied before that stay in the cluster"
 pub(super) fn show_report(report: &Report) {
     show_refused(&report.written);
     say!("{}.", report.written);
+    if report.libraries > 0 {
+        say!("{} libraries of functions loaded.", report.libraries);
+    }
     for line in report.left.lines() {
         say!("Left: {line}.");
     }

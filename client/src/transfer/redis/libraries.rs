@@ -1,0 +1,147 @@
+//! Copies the libraries of functions. They belong to no database, so each copy takes all of them.
+
+use std::collections::BTreeSet;
+
+use model::limits::MAX_LIBRARIES_BYTES;
+use model::rdb::Payload;
+
+use super::left::{Left, shown};
+use super::link::{self, SourceError};
+use super::reader::Reader;
+use super::report::{CopyError, Report};
+use crate::api::cluster::Cluster;
+use crate::api::transaction::{Reply, TransactionError};
+
+const TOO_LARGE: &str = "larger than the store's limits for libraries";
+
+/// The libraries of one side.
+#[derive(Default)]
+pub(super) struct Libraries {
+    codes: BTreeSet<Vec<u8>>,
+    bytes: usize,
+    /// How many more it has, and why they were not read.
+    unread: (u64, String),
+}
+
+impl Libraries {
+    pub(super) async fn of_redis(reader: &mut Reader) -> Result<Self, SourceError> {
+        let count = reader.info.number("number_of_libraries");
+        if count == Some(0) || count.is_none() && !reader.info.is_at_least("redis", [7, 0]) {
+            return Ok(Libraries::default());
+        }
+        let read = match reader.link.ask(&[b"FUNCTION", b"DUMP"], MAX_LIBRARIES_BYTES).await? {
+            link::Reply::Bytes(payload) => Libraries::of_payload(&payload),
+            link::Reply::TooLarge => Err(TOO_LARGE.to_owned()),
+            // Nothing says that it has any.
+            link::Reply::Error(_) if count.is_none() => Ok(Libraries::default()),
+            link::Reply::Error(why) => Err(format!("allow the user +function|dump ({why})")),
+            other => return Err(other.unexpected("FUNCTION DUMP")),
+        };
+        let unread = |why| Libraries { unread: (count.unwrap_or(1), why), ..Libraries::default() };
+        Ok(read.unwrap_or_else(unread))
+    }
+
+    /// A cluster of an earlier release has none.
+    pub(super) async fn of_cluster(cluster: &Cluster) -> Result<Self, CopyError> {
+        match ask(cluster, &[b"dump"]).await? {
+            Ok(Reply::Bytes(payload)) => Libraries::of_payload(&payload).map_err(CopyError::Unfit),
+            Ok(_) => Err(TransactionError::misfit().into()),
+            Err(_) => Ok(Libraries::default()),
+        }
+    }
+
+    fn of_payload(payload: &[u8]) -> Result<Self, String> {
+        let payload = Payload::open(payload).ok_or("this release cannot read their dump")?;
+        let codes = payload.libraries(MAX_LIBRARIES_BYTES).map_err(|error| error.to_string())?;
+        let mut libraries = Libraries::default();
+        for code in codes.ok_or(TOO_LARGE)? {
+            libraries.add(Some(code));
+        }
+        Ok(libraries)
+    }
+
+    /// `None` is code that was too large to be read.
+    pub(super) fn add(&mut self, code: Option<Vec<u8>>) {
+        match code.filter(|code| self.bytes + code.len() <= MAX_LIBRARIES_BYTES) {
+            Some(code) => {
+                self.bytes += size_of_val(&code) + code.len();
+                self.codes.insert(code);
+            }
+            None => self.unread = (self.unread.0 + 1, TOO_LARGE.to_owned()),
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.codes.is_empty()
+    }
+
+    /// Loads them. With `keep`, those that the cluster has under the same names stay.
+    pub(super) async fn store(
+        self,
+        to: &Cluster,
+        keep: bool,
+        report: &mut Report,
+    ) -> Result<(), CopyError> {
+        report.left.note_libraries(self.unread.0, self.unread.1);
+        let load: &[&[u8]] = if keep { &[b"load"] } else { &[b"load", b"replace"] };
+        let mut waiting = self.codes;
+        // A function may have moved since an earlier copy. Its old library must be replaced first.
+        for is_last_try in [false, true] {
+            for code in std::mem::take(&mut waiting) {
+                match ask(to, &[load, &[&code[..]]].concat()).await? {
+                    Ok(_) => report.libraries += 1,
+                    Err(why) if keep && why.starts_with("ERR Library '") => {}
+                    Err(why) if is_last_try => {
+                        report
+                            .left
+                            .note_libraries(1, format!("{why}; for example {}", title(&code)));
+                    }
+                    Err(_) => _ = waiting.insert(code),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes those that a copy would leave.
+    pub(super) async fn check(self, to: &Cluster, left: &mut Left) -> Result<(), CopyError> {
+        let missing = self.differences(to).await?.len() as u64;
+        left.note_libraries(self.unread.0, self.unread.1);
+        // No library has this name, but the command needs the same release and rights as a load.
+        if missing > 0
+            && let Err(why) = ask(to, &[b"delete", b""]).await?
+            && why != "ERR Library not found"
+        {
+            let needs = "they need this release on all nodes, and a user who may write any key";
+            left.note_libraries(missing, needs.to_owned());
+        }
+        Ok(())
+    }
+
+    /// A line for each that was read, and that the cluster does not have with the same code.
+    pub(super) async fn differences(&self, cluster: &Cluster) -> Result<Vec<String>, CopyError> {
+        if self.is_empty() {
+            return Ok(Vec::new());
+        }
+        let ours = Libraries::of_cluster(cluster).await?;
+        let lacking = self.codes.difference(&ours.codes);
+        Ok(lacking
+            .map(|it| format!("the library {} is not the same in the cluster", title(it)))
+            .collect())
+    }
+}
+
+/// Runs a subcommand of `FUNCTION`. The inner error is the text of a refusal.
+async fn ask(cluster: &Cluster, words: &[&[u8]]) -> Result<Result<Reply, String>, CopyError> {
+    match cluster.command([&[&b"function"[..]], words].concat()).await {
+        Ok(reply) => Ok(Ok(reply)),
+        Err(TransactionError::Failed(why)) => Ok(Err(why)),
+        Err(TransactionError::Store(error)) if !error.is_refusal() => Err(error.into()),
+        Err(refusal) => Ok(Err(refusal.to_string())),
+    }
+}
+
+/// The first line, which has the library's name.
+fn title(code: &[u8]) -> String {
+    format!("`{}`", shown(code.split(|byte| *byte == b'\n').next().unwrap_or(code)))
+}

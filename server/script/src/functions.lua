@@ -1,0 +1,112 @@
+-- Runs libraries of functions. Returns the globals that they see.
+--
+-- A library's code runs anew before each call, so that its variables keep nothing: not the data of
+-- another user, and not the half-done work of a run that was dropped.
+
+local helpers, globals = ...
+local error, type, select, next, ipairs = error, type, select, next, ipairs
+local lower = string.lower
+
+local NAME = "server.register_function"
+
+local function fail(text) error({ err = "ERR " .. text }) end
+
+local function as_text(value)
+  if type(value) == "string" or type(value) == "number" then return value .. "" end
+end
+
+local function as_function(value) return type(value) == "function" and value end
+
+-- The caller knows the names of flags.
+local function as_flags(value)
+  if type(value) ~= "table" then return end
+  local flags = {}
+  for index, flag in ipairs(value) do flags[index] = as_text(flag) or "" end
+  return flags
+end
+
+local NAMED = {
+  function_name = { as_text, "a string" },
+  description = { as_text, "a string" },
+  callback = { as_function, "a function" },
+  flags = { as_flags, "a table representing function flags" },
+}
+
+local function check_named(arguments)
+  if type(arguments) ~= "table" then
+    fail("calling " .. NAME .. " with a single argument is only applicable to Lua table "
+      .. "(representing named arguments).")
+  end
+  local found = {}
+  for key, value in next, arguments do
+    local name = as_text(key) or fail("named argument key given to " .. NAME .. " is not a string")
+    name = lower(name)
+    local kind = NAMED[name] or fail("unknown argument given to " .. NAME)
+    found[name] = kind[1](value)
+      or fail(name .. " argument given to " .. NAME .. " must be " .. kind[2])
+  end
+  if not found.function_name then fail(NAME .. " must get a function name argument") end
+  if not found.callback then fail(NAME .. " must get a callback argument") end
+  return found
+end
+
+-- Returns the name, the description and the flags.
+local function check(...)
+  local count, first, second = select("#", ...), ...
+  if count == 1 then
+    local found = check_named(first)
+    return { found.function_name, found.description or false, found.flags or {} }
+  end
+  if count ~= 2 then fail("wrong number of arguments to " .. NAME) end
+  local name = as_text(first) or fail("first argument to " .. NAME .. " must be a string")
+  if not as_function(second) then fail("second argument to " .. NAME .. " must be a function") end
+  return { name, false, {} }
+end
+
+-- What `register_function` does at present. Only the stack of a run keeps that alive, so a run that
+-- is dropped leaves nothing but garbage.
+local current = setmetatable({}, { __mode = "v" })
+
+local function too_late() fail(NAME .. " can only be called on FUNCTION LOAD command") end
+
+-- While its code runs, a library sees only these. So it registers the same functions each time.
+local api = { register_function = function(...) current.register(...) end, log = redis.log }
+for name, value in next, redis do
+  if type(value) ~= "function" then api[name] = value end
+end
+api = helpers.view(setmetatable(api, getmetatable(globals)))
+local while_loading = setmetatable({ redis = api, server = api }, getmetatable(globals))
+
+local lookup = { __newindex = helpers.refuse, __metatable = false }
+
+local function load(code, register)
+  lookup.__index, current.register = while_loading, register
+  code()
+  lookup.__index, current.register = globals, too_late
+end
+
+local function list(code)
+  local registered = {}
+  load(code, function(...) registered[#registered + 1] = check(...) end)
+  return registered
+end
+
+local function call(code, rank)
+  local keys, arguments, callback = globals.KEYS, globals.ARGV, nil
+  globals.KEYS, globals.ARGV, helpers.run_mark = nil, nil, {}
+  load(code, function(first, second)
+    if rank == 0 then callback = second or first.callback or check_named(first).callback end
+    rank = rank - 1
+  end)
+  return (callback(keys, arguments))
+end
+
+-- Each run sets `helpers.rank`: that of the function to call, or nil for the list of all.
+function helpers.as_library(code)
+  return function()
+    if helpers.rank then return (call(code, helpers.rank)) end
+    return (list(code))
+  end
+end
+
+return setmetatable({}, lookup)
