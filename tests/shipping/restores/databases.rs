@@ -27,6 +27,9 @@ fn restores_keep_databases_hashes_odd_keys_and_scripts() {
     home.up(1);
     let (mut client, long) = (Redis::open(home.lb).unwrap(), "k".repeat(4096));
     let sha = client.call(&["SCRIPT", "LOAD", SCRIPT]);
+    let library =
+        format!("#!lua name=l\nredis.register_function('f', function(KEYS) {SCRIPT} end)");
+    assert_eq!(client.call(&["FUNCTION", "LOAD", &library]), "l");
     assert_eq!(client.call(&["SET", "", "empty"]), "+OK");
     assert_eq!(client.call(&[&b"SET"[..], b"a\r\n\x1b\xff", b"odd"]), "+OK");
     client.expect(&[
@@ -38,7 +41,7 @@ fn restores_keep_databases_hashes_odd_keys_and_scripts() {
     home.store("backup a.backup").expect(0);
     let eval = "redis.call('hset', 'user', 'age', 36) redis.call('set', 'later', 1)";
     assert_eq!(client.call(&["EVAL", eval, "0"]), "nil");
-    client.expect(&[("FLUSHALL", "+OK"), ("SCRIPT FLUSH", "+OK")]);
+    client.expect(&[("FLUSHALL", "+OK"), ("SCRIPT FLUSH", "+OK"), ("FUNCTION FLUSH", "+OK")]);
     home.store("down").expect(0);
 
     let log = objects(&home, "log store-data/srv-1");
@@ -85,5 +88,6 @@ fn restores_keep_databases_hashes_odd_keys_and_scripts() {
         ("HGETALL user", "[name, Ada, age, 36]"),
         ("PEXPIRETIME user", &format!(":{EXPIRES_MS}")),
         (&format!("EVALSHA {sha} 1 user"), "Ada"),
+        ("FCALL f 1 user", "Ada"),
     ]);
 }

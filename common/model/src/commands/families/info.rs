@@ -7,6 +7,7 @@ use std::fmt::{Display, Write};
 use bytes::Bytes;
 
 use super::channels::count_topics;
+use super::functions::catalog::Catalog;
 use crate::commands::arguments::is;
 use crate::commands::draft::{Answer, Draft, Facts, Reply};
 use crate::commands::keys::NO_KEY;
@@ -70,6 +71,7 @@ fn clients(_: &mut Draft<'_>, facts: &Facts) -> String {
 
 fn memory(draft: &mut Draft<'_>, facts: &Facts) -> String {
     let scripts = draft.size(SCRIPTS_DB);
+    let [libraries, functions] = Catalog::open(draft).map_or([0; 2], |all| all.counts());
     lines(&[
         ("used_memory", &facts.memory_bytes),
         ("used_memory_human", &for_people(facts.memory_bytes)),
@@ -77,6 +79,8 @@ fn memory(draft: &mut Draft<'_>, facts: &Facts) -> String {
         ("used_memory_rss_human", &for_people(facts.resident_bytes)),
         ("used_memory_scripts", &scripts.bytes),
         ("number_of_cached_scripts", &scripts.items),
+        ("number_of_functions", &functions),
+        ("number_of_libraries", &libraries),
         ("maxmemory", &facts.memory_limit_bytes),
         ("maxmemory_human", &for_people(facts.memory_limit_bytes)),
         ("maxmemory_policy", &facts.policy.redis_name()),
