@@ -16,6 +16,8 @@ SERVER = ("127.0.0.1", 7001)
 ONE_SERVER = ["--servers", 1, "--threads", 1]
 # These copy the whole store to a replica.
 UNMEASURED = {"sync", "replconf"}
+# These write it to the disk.
+UNMEASURED |= {"save", "bgsave", "bgrewriteaof"}
 # A round has calls for about so long, and at least this many.
 ROUND_US = 8000
 FEWEST_CALLS = 3

@@ -189,6 +189,9 @@ pub const LARGE_MESSAGES_BYTES: usize = 4 * MAX_ELEMENT_BYTES;
 /// Most bytes of the messages of one entry. Those who subscribe to many further ones are disconnected.
 pub const MAX_ENTRY_MESSAGE_BYTES: usize = 32 * 1024 * 1024;
 
+/// Most entries of a node's `SLOWLOG`, as in Redis.
+pub const MAX_SLOW_REQUESTS: usize = 128;
+
 /// A subscriber with more unread bytes is disconnected, as by Redis.
 pub const MAX_UNREAD_MESSAGE_BYTES: usize = 32 * 1024 * 1024;
 

@@ -52,6 +52,8 @@ pub(super) const NO_SCRIPT: Flags = 1 << 4;
 pub(super) const INTERNAL: Flags = 1 << 5;
 /// Programs of format 3 have it.
 pub(super) const FORMAT_3: Flags = since(TRANSACTIONS);
+/// See [`Spec::needs_leader`]. It counts only together with [`ANY_KEY`].
+pub(super) const AT_LEADER: Flags = 1 << 40;
 /// See [`Spec::is_standalone`].
 pub(super) const STANDALONE: Flags = 1 << 7;
 /// Redis's `denyoom`: it may need more memory.
@@ -182,6 +184,11 @@ impl Spec {
     /// Whether it is for the store's own programs. No Redis client and no script can name it.
     pub fn is_internal(&self) -> bool {
         self.has(INTERNAL)
+    }
+
+    /// Whether it only reads, but successive calls must reach the same server.
+    pub fn needs_leader(&self) -> bool {
+        self.has(AT_LEADER)
     }
 
     /// Whether a script may call it.

@@ -246,7 +246,8 @@ impl Request {
             // The writes of a batch are all transactions, or none is.
             Request::Transaction(transaction) => {
                 transaction.form == ReplyForm::Packed
-                    || transaction.lists_keys()
+                    || (transaction.needs().any_key
+                        && (transaction.lists_keys() || transaction.saves()))
                     || transaction.is_standalone()
                     || transaction.may_block()
             }

@@ -328,6 +328,18 @@ impl Transaction {
         self.needs.any_key && !self.needs.entry && self.single("keys").is_some_and(is_valid)
     }
 
+    /// Whether it is a single `SAVE` of a client that may send that. It waits for a checkpoint.
+    #[inline]
+    pub fn saves(&self) -> bool {
+        self.needs.any_key && self.is_permitted_save()
+    }
+
+    fn is_permitted_save(&self) -> bool {
+        !self.needs.entry
+            && self.single("save").is_some_and(|words| words.len() == 1)
+            && self.scope == Scope::default()
+    }
+
     /// Whether it is a read that is served outside the table of commands, in a batch of its own: a
     /// [poll](crate::request::poll), a page of a watch, or an `XREAD` of the history.
     #[inline]
@@ -357,13 +369,13 @@ impl Transaction {
     /// Whether it must run at the leader although it only reads. The cursor of a `SCAN` is valid at
     /// one server, and only the leader has a script to show or kill.
     pub fn needs_leader(&self) -> bool {
-        let is_scan = |words| Spec::of(words).is_some_and(|spec| spec.name == "scan");
+        let needs_leader = |words| Spec::of(words).is_some_and(Spec::needs_leader);
         let is_of_scripts = |mut words: Words<'_>| {
             let name = words.next().unwrap_or_default();
             name.eq_ignore_ascii_case(b"script") || name.eq_ignore_ascii_case(b"function")
         };
         match self.needs.any_key {
-            true => self.needs.long_work || self.parts().commands().any(is_scan),
+            true => self.needs.long_work || self.parts().commands().any(needs_leader),
             false => {
                 self.key_of_get().is_none()
                     && self.parts().commands().next().is_some_and(is_of_scripts)

@@ -122,6 +122,8 @@ counters! {
     errors
     /// The memory of the process in bytes; 0 before the first measurement.
     resident_bytes
+    /// The memory of the machine or the limit of the cgroup, in bytes; 0 if that is unknown.
+    usable_bytes
     /// The disk space of its files in bytes; 0 before the first measurement.
     disk_bytes
     /// Bytes of entries that were written to the log.
@@ -225,6 +227,11 @@ impl Counters {
         written.checkpoint_at_ms = unix_ms();
         written.checkpoint_took_ms = took.as_millis() as u64;
         written.checkpoint_bytes = bytes;
+    }
+
+    /// The Unix time of the last checkpoint of this process; 0 if there was none.
+    pub fn checkpoint_at_ms(&self) -> u64 {
+        locked(&self.checkpoints).checkpoint_at_ms
     }
 
     /// What the server has written to its log and its checkpoints.

@@ -16,7 +16,7 @@ use crate::os::time::unix_ms;
 use crate::telemetry::commands::{Calls, CommandStats};
 
 /// Most entries, words of an entry, bytes of a word, and spikes. These are Redis's bounds.
-const MAX_ENTRIES: usize = 128;
+const MAX_ENTRIES: usize = model::limits::MAX_SLOW_REQUESTS;
 const MAX_WORDS: usize = 32;
 const MAX_WORD_BYTES: usize = 128;
 const MAX_SPIKES: usize = 160;

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use super::counters::Counters;
 use crate::os::sync::locked;
-use crate::os::usage::{cgroup, disk_bytes, free_bytes, processor_times, resident_bytes};
+use crate::os::usage::{
+    cgroup, disk_bytes, free_bytes, processor_times, resident_bytes, usable_bytes,
+};
 
 /// The time between two measurements.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -20,6 +22,7 @@ pub fn watch(paths: Vec<PathBuf>, counters: &Arc<Counters>) {
     let measure = move || {
         let mut requests = 0;
         while let Some(counters) = counters.upgrade() {
+            counters.usable_bytes.set(usable_bytes().unwrap_or(0));
             *locked(&counters.disk_free_bytes) = paths.iter().filter_map(|it| free_bytes(it)).min();
             counters.disk_bytes.set(paths.iter().map(|path| disk_bytes(path)).sum());
             counters.resident_bytes.set(resident_bytes());

@@ -81,7 +81,7 @@ impl Checkpoints {
             return;
         }
         if self.frozen.is_none() && self.is_due(now, driver, log) {
-            self.frozen = freeze(driver);
+            self.frozen = freeze(driver).inspect(|_| driver.saves().begin());
         }
         if let Some((state, meta)) = self.frozen.take_if(|(_, meta)| is_durable(driver, meta)) {
             self.is_writing = true;
@@ -106,7 +106,7 @@ impl Checkpoints {
             }
         };
         let pauses = self.failed.is_some_and(|at| elapsed(now, at) < RETRY_AFTER);
-        !pauses && (due || self.renew || self.failed.is_some())
+        !pauses && (due || self.renew || self.failed.is_some() || driver.saves().is_pending())
     }
 
     /// Whether a checkpoint is being written while the log has grown by a quarter of what makes the

@@ -76,6 +76,7 @@ impl Files {
         devices: &mut (impl LogStore + SnapshotStore + LoadBalancers),
     ) {
         let sent = self.snapshots.oldest_sent(now, devices);
+        driver.saves().end(result.is_ok());
         match result {
             Ok(index) => {
                 let tail = match driver.keystore().checkpoint_after() {

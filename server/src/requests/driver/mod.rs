@@ -10,6 +10,7 @@ mod route;
 mod turn;
 
 use common::cluster::control::Report;
+use model::commands::draft::Saves;
 use raft::{Entry, Envelope, NodeId, Output};
 use state::command::Payload;
 use state::keystore::{Keystore, Work};
@@ -129,6 +130,11 @@ impl Driver {
     /// The keystore, for checkpoints and statistics.
     pub fn keystore(&self) -> &Keystore {
         &self.local.keystore
+    }
+
+    /// The checkpoints that clients have asked for.
+    pub fn saves(&self) -> &Saves {
+        &self.local.telemetry.saves
     }
 
     /// The core, for statistics.

@@ -83,6 +83,7 @@ impl Driver {
         keystore.survey_longest();
         self.executor.tick(keystore);
         self.forwarding.unpark |= !self.forwarding.parked.is_empty();
+        telemetry.peak_memory_bytes = telemetry.peak_memory_bytes.max(keystore.memory_bytes());
         telemetry.hot_keys.tick(now.mono().as_secs());
         telemetry.recent.tick(now.mono_us, node.commit(), keystore);
         let waits = node.is_leader() && node.last_index() > node.commit();

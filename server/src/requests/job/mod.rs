@@ -46,6 +46,8 @@ pub(super) struct Job {
     pub(super) waits: Waits,
     /// The cluster's time when this leader first tried to answer its reads.
     pub(super) read_at_ms: Option<u64>,
+    /// The number of the checkpoint that its `SAVE` waits for.
+    pub(super) checkpoint: Option<u64>,
     /// Whether any of its requests is a transaction.
     pub(super) has_transactions: bool,
     /// The position of a read that needs more than a turn.
@@ -96,6 +98,7 @@ impl Job {
             attempt,
             waits,
             read_at_ms: None,
+            checkpoint: None,
             long_read: None,
             encoded_reply: None,
             refused,

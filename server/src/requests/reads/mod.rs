@@ -7,6 +7,7 @@ mod lists;
 mod long;
 mod overtaking;
 mod recalled;
+pub(super) mod saves;
 
 use std::collections::VecDeque;
 use std::time::Duration;

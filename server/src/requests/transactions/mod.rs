@@ -214,6 +214,8 @@ fn facts(local: &LocalState) -> Facts {
         connections: process.counters.current_connections(),
         waiters: process.counters.waiters(),
         memory_bytes: keystore.memory_bytes(),
+        peak_memory_bytes: telemetry.peak_memory_bytes.max(keystore.memory_bytes()),
+        usable_bytes: process.counters.usable_bytes(),
         resident_bytes: process.counters.resident_bytes(),
         memory_limit_bytes: keystore.limits().memory_bytes.unwrap_or(0),
         policy: keystore.limits().policy,
@@ -228,6 +230,8 @@ fn facts(local: &LocalState) -> Facts {
         is_checkpoint_failing: obstacles.trouble == Some(Trouble::NoCheckpoint),
         is_checkpointing: process.counters.is_checkpointing(),
         log_bytes: process.counters.log_bytes(),
+        saves: telemetry.saves.clone(),
+        saved_at_s: process.counters.checkpoint_at_ms().max(process.started_ms) / 1000,
         hot_keys: telemetry.hot_keys.keys.clone(),
         running_script: local.running_script.clone(),
     }

@@ -2,6 +2,7 @@
 //!
 //! | file | contents |
 //! | --- | --- |
+//! | `hot_keys`, `saves` | what a server shares with its commands besides the state |
 //! | `source`, `scope`, `budget` | the state that is read; what the client and the run may do |
 //! | `interpreter` | what runs scripts and functions |
 //! | `items` | the [`Draft`]: that state with the changes so far |
@@ -25,6 +26,7 @@ mod names;
 mod notifications;
 mod open;
 mod reply;
+mod saves;
 mod scope;
 mod sizes;
 mod small_map;
@@ -41,6 +43,7 @@ pub use messages::{may_hear, may_subscribe, subject};
 pub use names::{CHANGES_PREFIX, check_stream_name};
 pub use open::Open;
 pub use reply::{Answer, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
+pub use saves::Saves;
 pub use scope::Scope;
 pub use sizes::longer_than;
 pub use source::{Facts, HistorySummary, Measured, Size, Source, Stored};

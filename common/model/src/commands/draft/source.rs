@@ -6,6 +6,7 @@ use collections::types::{FieldDeadlines, StringView};
 
 use super::hot_keys::HotKeys;
 use super::interpreter::KillSwitch;
+use super::saves::Saves;
 use crate::operation::{DATABASES, EventId, ItemType, Stamp};
 use crate::settings::{ClusterSettings, EvictionPolicy, KeyspaceEvents};
 
@@ -179,7 +180,10 @@ pub struct Facts {
     pub connections: u64,
     pub waiters: u64,
     pub memory_bytes: u64,
+    pub peak_memory_bytes: u64,
     pub resident_bytes: u64,
+    /// The memory of the machine, or the limit of the container.
+    pub usable_bytes: u64,
     /// 0 for none.
     pub memory_limit_bytes: u64,
     pub policy: EvictionPolicy,
@@ -196,6 +200,9 @@ pub struct Facts {
     pub is_checkpoint_failing: bool,
     pub is_checkpointing: bool,
     pub log_bytes: u64,
+    pub saves: Saves,
+    /// The Unix time of the last checkpoint, or else of the start.
+    pub saved_at_s: u64,
     pub hot_keys: HotKeys,
     /// That of the script which holds up the writes, if there is one.
     pub running_script: Option<KillSwitch>,

@@ -11,6 +11,7 @@ use crate::commands::errors::{SYNTAX_ERROR, quoting};
 use crate::commands::glob;
 use crate::commands::keys::NO_KEY;
 use crate::commands::spec::{FORMAT_3, FULL_RIGHTS, NO_SCRIPT, Spec};
+use crate::limits::MAX_SLOW_REQUESTS;
 use crate::operation::DATABASES;
 use crate::settings::{
     EVICT, EvictionPolicy, KeyspaceEvents, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS, default_of,
@@ -47,6 +48,7 @@ fn parameters(draft: &Draft<'_>) -> Vec<(&'static str, String)> {
         (NOTIFY_KEYSPACE_EVENTS, setting(NOTIFY_KEYSPACE_EVENTS).unwrap_or_default()),
         ("proto-max-bulk-len", draft.max_string_bytes().to_string()),
         ("save", String::new()),
+        ("slowlog-max-len", MAX_SLOW_REQUESTS.to_string()),
     ]
 }
 

@@ -72,11 +72,19 @@ fn clients(_: &mut Draft<'_>, facts: &Facts) -> String {
 fn memory(draft: &mut Draft<'_>, facts: &Facts) -> String {
     let scripts = draft.size(SCRIPTS_DB);
     let [libraries, functions] = Catalog::open(draft).map_or([0; 2], |all| all.counts());
+    let ratio = match facts.memory_bytes {
+        0 => 0.0,
+        used => facts.resident_bytes as f64 / used as f64,
+    };
     lines(&[
         ("used_memory", &facts.memory_bytes),
         ("used_memory_human", &for_people(facts.memory_bytes)),
         ("used_memory_rss", &facts.resident_bytes),
         ("used_memory_rss_human", &for_people(facts.resident_bytes)),
+        ("used_memory_peak", &facts.peak_memory_bytes),
+        ("used_memory_peak_human", &for_people(facts.peak_memory_bytes)),
+        ("total_system_memory", &facts.usable_bytes),
+        ("total_system_memory_human", &for_people(facts.usable_bytes)),
         ("used_memory_scripts", &scripts.bytes),
         ("number_of_cached_scripts", &scripts.items),
         ("number_of_functions", &functions),
@@ -84,6 +92,7 @@ fn memory(draft: &mut Draft<'_>, facts: &Facts) -> String {
         ("maxmemory", &facts.memory_limit_bytes),
         ("maxmemory_human", &for_people(facts.memory_limit_bytes)),
         ("maxmemory_policy", &facts.policy.redis_name()),
+        ("mem_fragmentation_ratio", &format_args!("{ratio:.2}")),
     ])
 }
 
@@ -93,9 +102,11 @@ fn persistence(_: &mut Draft<'_>, facts: &Facts) -> String {
     lines(&[
         ("loading", &0),
         ("async_loading", &0),
-        ("rdb_bgsave_in_progress", &0),
+        ("rdb_bgsave_in_progress", &u8::from(facts.saves.is_pending())),
+        ("rdb_last_save_time", &facts.saved_at_s),
+        ("rdb_last_bgsave_status", &status(facts.is_checkpoint_failing)),
         ("aof_enabled", &1),
-        ("aof_rewrite_in_progress", &u8::from(facts.is_checkpointing)),
+        ("aof_rewrite_in_progress", &u8::from(facts.is_checkpointing || facts.saves.is_pending())),
         ("aof_last_bgrewrite_status", &status(facts.is_checkpoint_failing)),
         ("aof_last_write_status", &status(facts.is_log_failing)),
         ("aof_current_size", &facts.log_bytes),

@@ -7,11 +7,11 @@ use crate::commands::draft::{Answer, Draft, REPLY_TOO_LARGE, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::glob;
 use crate::commands::keys::NO_KEY;
-use crate::commands::spec::{ANY_KEY, FORMAT_3, READ_ONLY, Spec};
+use crate::commands::spec::{ANY_KEY, AT_LEADER, FORMAT_3, READ_ONLY, Spec};
 use crate::limits::{MAX_READ_REPLY_BYTES, REPLY_PART_BYTES};
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::read("scan", -2, NO_KEY, scan).with(ANY_KEY | READ_ONLY | FORMAT_3),
+    Spec::read("scan", -2, NO_KEY, scan).with(AT_LEADER | ANY_KEY | READ_ONLY | FORMAT_3),
     Spec::read("keys", 2, NO_KEY, keys).with(ANY_KEY | READ_ONLY | FORMAT_3),
 ];
 

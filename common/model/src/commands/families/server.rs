@@ -2,10 +2,13 @@
 
 use bytes::Bytes;
 
-use crate::commands::arguments::{check_timeout, integer, number};
+use crate::commands::arguments::{check_timeout, integer, is, number};
 use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::errors::{NO_PERMISSION, NOT_IN_A_TRANSACTION, SYNTAX_ERROR};
 use crate::commands::keys::NO_KEY;
-use crate::commands::spec::{ANY_KEY, FAST, FORMAT_3, NO_SCRIPT, READ_ONLY, Spec};
+use crate::commands::spec::{
+    ANY_KEY, AT_LEADER, FAST, FORMAT_3, FULL_RIGHTS, NO_SCRIPT, READ_ONLY, Spec, since,
+};
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("time", 1, NO_KEY, time).with(FAST | FORMAT_3),
@@ -13,7 +16,14 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("role", 1, NO_KEY, role).with(NO_SCRIPT | FAST | FORMAT_3),
     Spec::read("wait", 3, NO_KEY, wait).with(FORMAT_3),
     Spec::read("waitaof", 4, NO_KEY, waitaof).with(NO_SCRIPT | FORMAT_3),
+    Spec::read("save", 1, NO_KEY, save).with(SAVES),
+    Spec::read("bgsave", -1, NO_KEY, bgsave).with(SAVES),
+    Spec::read("bgrewriteaof", 1, NO_KEY, bgrewriteaof).with(SAVES),
+    Spec::read("lastsave", 1, NO_KEY, lastsave).with(AT_LEADER | ANY_KEY | FAST | since(5)),
 ];
+
+/// The flags of a command that has the leader write a checkpoint.
+const SAVES: u64 = AT_LEADER | ANY_KEY | FULL_RIGHTS | NO_SCRIPT | since(5);
 
 /// Seconds and microseconds, by the clock that decides about expiry. It counts milliseconds.
 fn time(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
@@ -29,6 +39,36 @@ fn dbsize(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
 fn role(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     let offset = Reply::count(draft.revision());
     Ok(Reply::Array(vec![Reply::bulk("master"), offset, Reply::Array(Vec::new())]))
+}
+
+/// A rule cannot wait. So a server [answers](crate::transaction::Transaction::saves) each `SAVE` that
+/// is not refused here.
+fn save(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    Err(if draft.scope().is_read_only { NO_PERMISSION } else { NOT_IN_A_TRANSACTION })
+}
+
+/// It always acts as with `SCHEDULE`: a checkpoint under way may lack the newest writes.
+fn bgsave(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    if words.len() > 2 || words.get(1).is_some_and(|option| !is(option, "schedule")) {
+        return Err(SYNTAX_ERROR);
+    }
+    request_checkpoint(draft, "Background saving started")
+}
+
+fn bgrewriteaof(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    request_checkpoint(draft, "Background append only file rewriting started")
+}
+
+fn request_checkpoint(draft: &Draft<'_>, status: &'static str) -> Answer {
+    if draft.scope().is_read_only {
+        return Err(NO_PERMISSION);
+    }
+    draft.facts().saves.request();
+    Ok(Reply::status(status))
+}
+
+fn lastsave(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    Ok(Reply::count(draft.facts().saved_at_s))
 }
 
 fn wait(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {

@@ -160,6 +160,8 @@ fn every_command_keeps_the_promises_of_its_line() {
         }
     }
     assert!(never_succeeded.remove("channels.poll") && never_succeeded.remove("pubsub"));
+    // A server answers it without its rule.
+    assert!(never_succeeded.remove("save"));
     // No random word has the checksum of a payload.
     assert!(never_succeeded.remove("restore"));
     // No random word is a library, or the name of one.

@@ -8,6 +8,7 @@ use common::cluster::control::{Backups, LbList, MemberInfo};
 use common::cluster::ids::ClusterId;
 use common::port::Counters;
 use common::telemetry::counts::{Counted, Counts};
+use model::commands::draft::Saves;
 use model::request::hot_keys::Sampler;
 use model::settings::SettingsReport;
 use state::keystore::{Evicted, Keystore, Reclaimed};
@@ -63,6 +64,9 @@ pub(crate) struct Telemetry {
     pub(crate) roles: RoleLog,
     pub(crate) succession: Succession,
     pub(crate) recent: Recent,
+    pub(crate) saves: Saves,
+    /// The most memory that the items had at any tick.
+    pub(crate) peak_memory_bytes: u64,
     pub(crate) hot_keys: Sampler,
     /// Entries that were computed from another state than they met.
     pub(crate) outdated: u64,
