@@ -18,6 +18,8 @@ ONE_SERVER = ["--servers", 1, "--threads", 1]
 UNMEASURED = {"sync", "replconf"}
 # These write it to the disk.
 UNMEASURED |= {"save", "bgsave", "bgrewriteaof"}
+# Its replies never end.
+UNMEASURED |= {"monitor"}
 # A round has calls for about so long, and at least this many.
 ROUND_US = 8000
 FEWEST_CALLS = 3

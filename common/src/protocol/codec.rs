@@ -102,6 +102,12 @@ pub trait Codec: Send + Sync + 'static {
         None
     }
 
+    /// Whether the client gets the commands of the others.
+    #[inline]
+    fn is_monitor(&self) -> bool {
+        false
+    }
+
     /// Whether the client has subscriptions, or has asked to change them.
     #[inline]
     fn has_subscriptions(&self) -> bool {

@@ -1,6 +1,8 @@
 //! What a codec needs of its node, for the commands that are about the node and its other clients.
 
 use std::fmt::Debug;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use model::commands::Spec;
@@ -19,6 +21,21 @@ pub trait Node: Debug + Send + Sync {
 
     /// Runs a subcommand whose verb is [`Node`](model::commands::Verb::Node), with its arguments.
     fn answer(&self, spec: &Spec, arguments: &[&[u8]]) -> Reply;
+
+    /// A flag that is set while the node has monitors.
+    fn is_monitored(&self) -> Arc<AtomicBool>;
+
+    /// Shows a command of this connection to them.
+    fn show_command(&self, db: u8, words: &mut dyn ExactSizeIterator<Item = &[u8]>);
+
+    /// Makes this connection a monitor.
+    ///
+    /// # Errors
+    /// The node has too many.
+    fn start_monitoring(&self) -> Result<(), Reply>;
+
+    /// Makes it an ordinary connection again.
+    fn stop_monitoring(&self);
 
     /// Whether these sections of `INFO` have any field that only a server knows.
     fn needs_server(&self, sections: &[&[u8]]) -> bool;
@@ -44,6 +61,8 @@ pub struct ClientState {
     pub queued: Option<usize>,
     /// The memory for `MULTI` and `WATCH`.
     pub queued_bytes: usize,
+    /// Whether it has sent `MONITOR`.
+    pub is_monitor: bool,
     /// The numbers of its channels, patterns and shard channels.
     pub subscriptions: [usize; 3],
 }

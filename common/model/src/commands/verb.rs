@@ -15,11 +15,14 @@ pub enum Verb {
     Hello,
     /// A server answers it, and the connection adds the fields of its own node.
     Info,
+    Monitor,
     Multi,
     /// A command about the node or its clients, such as `SLOWLOG GET`.
     Node,
     Ping,
     Quit,
+    /// `READONLY` and `READWRITE`. They change nothing, as every node serves all commands.
+    ReadMode,
     Replconf,
     /// `CLIENT REPLY`.
     Reply,

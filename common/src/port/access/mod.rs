@@ -46,6 +46,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
 use model::settings::ClusterSettings;
+use model::transaction::Scope;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::watch;
@@ -211,6 +212,12 @@ impl Access {
     /// Whether clients need a name and a password.
     pub(super) fn needs_login(&self) -> bool {
         self.in_force.rules().users.is_some()
+    }
+
+    /// The names and rights of the users. `None` if nobody needs to log in.
+    pub(super) fn users(&self) -> Option<Vec<(Vec<u8>, Scope)>> {
+        let users = self.in_force.rules().users?;
+        Some(users.rights().map(|it| (it.name().to_vec(), it.scope())).collect())
     }
 
     /// The gate for a client without TLS, which has no time limit for its login.

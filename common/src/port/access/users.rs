@@ -153,6 +153,10 @@ impl Users {
         })
     }
 
+    pub(super) fn rights(&self) -> impl Iterator<Item = &Rights> {
+        self.0.iter().map(|user| &*user.rights)
+    }
+
     /// Whether there is a user with this name and these rights.
     pub(super) fn has(&self, rights: &Rights) -> bool {
         self.0.iter().any(|user| *user.rights == *rights)

@@ -118,6 +118,7 @@ impl<C: Codec> Connection<C> {
         !self.inbox.is_starved()
             || self.is_readable
             || self.decoder.codec.has_subscriptions()
+            || self.decoder.codec.is_monitor()
             || self.has_input_ended
             || self.undecoded_bytes() > INITIAL_BYTES
             || self.stops_at.is_some()

@@ -3,8 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Connection;
+use bytes::Bytes;
+
+use super::{Connection, Ending, Step};
 use crate::port::introspection::{Load, Registration};
+use crate::port::polls::channels::Mail;
 use crate::protocol::{Codec, Protocol};
 use crate::telemetry::commands::Tally;
 
@@ -18,6 +21,22 @@ impl<C: Codec> Connection<C> {
     /// `CLIENT KILL`. It ends as if its port stopped, but begins no further batch.
     pub(in crate::port) fn handle_kill(&mut self, now: Duration) {
         self.stops_at = Some(*self.killed_at.get_or_insert(now));
+    }
+
+    /// Makes one transition for a monitor whose own commands are answered. Its rights must be reviewed.
+    #[cold]
+    pub(super) fn pass_on_monitored(&mut self, now: Duration) -> Option<Step> {
+        // Until the cluster's users are known, anybody may seem to have all rights.
+        if self.is_confirmed && self.outbox.is_empty() {
+            let registration = self.decoder.registration.as_ref();
+            let Some(pieces) = registration.and_then(|it| it.take_monitored()) else {
+                return self.end(Ending::Revoked);
+            };
+            let share_bytes = pieces.iter().map(Bytes::len).sum();
+            let mail = Mail { pieces, share_bytes, ..Mail::default() };
+            self.outbox.push_mail(now, mail, self.config.counters.replaced_bytes());
+        }
+        if self.has_input_ended { self.end(Ending::Orderly) } else { Some(Step::Wait) }
     }
 
     /// Its commands that are not counted yet.

@@ -346,6 +346,9 @@ impl<C: Codec> Connection<C> {
         if self.draining.is_some() && !self.has_input_ended {
             return self.await_end_of_drain(now);
         }
+        if self.decoder.codec.is_monitor() {
+            return self.pass_on_monitored(now);
+        }
         let idle =
             self.config.idle_timeout.filter(|_| self.outbox.is_empty() && !self.is_subscribed());
         let is_idle =

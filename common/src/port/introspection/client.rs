@@ -59,7 +59,7 @@ pub(in crate::port) struct Load {
 }
 
 /// Who has logged in. A client that needs no login has no name, and all rights.
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(super) struct User {
     name: Option<Bytes>,
     scope: Scope,
@@ -189,6 +189,7 @@ impl Client {
         let Load { input_bytes, output_bytes, output_chunks, .. } = load;
         let [channels, patterns, shards] = state.subscriptions;
         let flags = [
+            ('O', state.is_monitor),
             ('P', state.is_subscribed()),
             ('x', state.queued.is_some()),
             ('b', load.is_blocked),

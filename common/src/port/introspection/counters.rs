@@ -6,6 +6,7 @@ use std::sync::{Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use super::clients::Clients;
+use super::monitors::Monitors;
 use super::slow_log::SlowLog;
 use super::slow_requests::SlowRequests;
 use crate::cluster::control::WrittenToDisk;
@@ -81,6 +82,7 @@ macro_rules! counters {
             pub(in crate::port) slow_requests: SlowRequests,
             pub(in crate::port) commands: CommandStats,
             pub(super) connections: Clients,
+            pub(super) monitors: Monitors,
             pub(super) started: Started,
             /// The addresses of the connected clients, each with its number of connections.
             pub(in crate::port) clients: Mutex<BTreeMap<ClientAddress, usize>>,

@@ -5,13 +5,16 @@
 //! | `counters`, `usage` | the numbers, and the thread that measures the process |
 //! | `client`, `clients` | the connections: `CLIENT LIST`, `KILL` and `UNBLOCK` |
 //! | `slow_log`, `slow_requests` | slow requests: in the log, and for `SLOWLOG` and `LATENCY` |
+//! | `monitors`, `acl` | `MONITOR` and `ACL` |
 //! | `stats`, `info`, `node` | memcached's `stats`, and Redis's commands about the node |
 
+mod acl;
 mod client;
 mod clients;
 mod counters;
 mod info;
 mod isolation;
+mod monitors;
 mod node;
 mod slow_log;
 mod slow_requests;

@@ -1,7 +1,9 @@
 //! Answers the commands by which Redis's tools inspect a node.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
+use bytes::Bytes;
 use model::commands::{NO_PERMISSION, Spec, help};
 use model::transaction::Reply;
 use tokio::net::TcpStream;
@@ -9,8 +11,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::client::Client;
 use super::counters::Counters;
-use super::info;
 use super::slow_requests::histograms;
+use super::{acl, info};
 use crate::port::access::{Access, ClientAddress};
 use crate::protocol::{ClientState, Node};
 
@@ -35,11 +37,17 @@ impl Registration {
             counters.connections.add(|new| Client::new(id.unwrap_or(new), socket, address, stop));
         Arc::new(Registration { client, counters, access })
     }
+
+    /// The lines that wait for this monitor. `None` if its user or its rights have changed.
+    pub(in crate::port) fn take_monitored(&self) -> Option<Vec<Bytes>> {
+        self.counters.monitors.take(&self.client)
+    }
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
         self.counters.connections.remove(&self.client);
+        self.stop_monitoring();
     }
 }
 
@@ -72,9 +80,30 @@ impl Node for Registration {
             "latency|latest" => Ok(slow.latest_spike()),
             "latency|history" => Ok(slow.spikes(arguments)),
             "latency|histogram" => Ok(histograms(commands, arguments)),
+            "acl|whoami" => Ok(Reply::bulk(user.name())),
+            "acl|users" | "acl|list" if !user.has_all_rights() => Err(NO_PERMISSION),
+            "acl|users" => Ok(acl::names(&self.access)),
+            "acl|list" => Ok(acl::rules(&self.access)),
+            "module|list" => Ok(Reply::Array(Vec::new())),
             _ => Ok(help(spec.first_word())),
         };
         answer.unwrap_or_else(|error| error)
+    }
+
+    fn is_monitored(&self) -> Arc<AtomicBool> {
+        self.counters.monitors.exist.clone()
+    }
+
+    fn show_command(&self, db: u8, words: &mut dyn ExactSizeIterator<Item = &[u8]>) {
+        self.counters.monitors.show(&self.client, db, words);
+    }
+
+    fn start_monitoring(&self) -> Result<(), Reply> {
+        self.counters.monitors.add(&self.client)
+    }
+
+    fn stop_monitoring(&self) {
+        self.counters.monitors.remove(&self.client);
     }
 
     fn needs_server(&self, sections: &[&[u8]]) -> bool {

@@ -33,6 +33,7 @@ impl Codec for Resp {
 
     fn set_node(&mut self, node: Arc<dyn Node>) {
         self.state.profile.id = node.client_id();
+        self.state.tools.is_monitored = node.is_monitored();
         self.state.tools.node = Some(node);
         self.state.show();
     }
@@ -129,6 +130,11 @@ impl Codec for Resp {
     #[inline]
     fn is_muted(&self) -> bool {
         self.state.tools.replying != Replying::On
+    }
+
+    #[inline]
+    fn is_monitor(&self) -> bool {
+        self.state.tools.is_monitor
     }
 
     fn wanted_rdb(&self) -> Option<RdbFraming> {

@@ -1,5 +1,7 @@
 //! Converts each command of a connection to one request.
 
+use std::sync::atomic::Ordering;
+
 use bytes::{Bytes, BytesMut};
 use model::commands::{self, NO_PERMISSION, NOT_IN_A_TRANSACTION, Spec, Verb, wrong_arity};
 use model::limits::{MAX_COMMANDS, MAX_WORDS, Sizes};
@@ -113,12 +115,12 @@ impl State {
         }
         let request = match commands::check(command.words()) {
             Err(_) if is_http(command.name()) => return Parsed::Broken,
-            Err(error) => Err(error),
+            Err(error) => Err(self.explain_unknown(command, error)),
             Ok(spec) if self.max_value_bytes.is_none() && !spec.needs_no_login() => Err(NO_AUTH),
             Ok(Spec { verb: Some(verb), .. }) if self.must_pause(*verb) => {
                 return Parsed::Incomplete;
             }
-            Ok(spec) => match self.count(spec) {
+            Ok(spec) => match self.count(spec, command) {
                 None if self.queue.is_none() => {
                     let body = self.body_of(command.words(), command.bytes());
                     let (form, limit) = (self.profile.form, self.max_value_bytes.unwrap_or(0));
@@ -140,8 +142,11 @@ impl State {
     }
 
     /// Counts a command that is let in, and returns its verb.
-    #[inline]
-    fn count(&mut self, spec: &'static Spec) -> Option<Verb> {
+    #[inline(always)]
+    fn count(&mut self, spec: &'static Spec, command: Command<'_>) -> Option<Verb> {
+        if self.tools.is_monitored.load(Ordering::Relaxed) {
+            self.show_to_monitors(spec, command);
+        }
         self.tools.tally.count(spec);
         if spec.verb.is_some() || self.queue.is_some() {
             self.tools.has_changed = true;
@@ -216,6 +221,7 @@ impl State {
                 return self.enqueue(Some(verb), command);
             }
             (Verb::Info | Verb::Node, _) => return self.ask_node(verb, command),
+            (Verb::Monitor, _) => self.start_monitoring()?,
             (Verb::Replconf, _) => self.replconf(command)?,
             (Verb::Sync, _) => return self.sync(),
             (Verb::Reply, _) => self.set_replying(command)?,
@@ -291,6 +297,7 @@ impl State {
                 verb @ (Verb::Client
                 | Verb::Command
                 | Verb::Node
+                | Verb::ReadMode
                 | Verb::Unwatch
                 | Verb::Subscribe(_)
                 | Verb::Unsubscribe(_)),
@@ -382,6 +389,7 @@ impl State {
     fn reset(&mut self) -> Parsed {
         self.discard();
         self.unsubscribe_all();
+        self.stop_monitoring();
         self.profile.reset();
         self.tools.replying = Replying::On;
         if self.scope.is_some() {
@@ -408,7 +416,7 @@ fn answer(verb: Verb, command: Command<'_>, profile: &mut Profile) -> Reply {
         (Verb::Subscribe(TopicKind::Shard), _) => {
             Err(Reply::fixed_error("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client"))
         }
-        // `UNWATCH` within `MULTI` comes too late to change anything. The others get a placeholder.
+        // `UNWATCH` within `MULTI` and `READONLY` change nothing. The others get a placeholder.
         _ => Ok(Reply::OK),
     };
     result.unwrap_or_else(|error| error)

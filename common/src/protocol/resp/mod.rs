@@ -17,7 +17,7 @@
 //! | `parse`, `inline` | bytes to words |
 //! | `codec`, `dispatch` | words to requests |
 //! | `profile`, `login`, `multi`, `subscriptions` | what a connection keeps |
-//! | `tools`, `questions` | the commands about the node and its clients |
+//! | `tools`, `questions`, `monitor` | the commands about the node and its clients |
 //! | `saved` | what a connection takes along to another process |
 //! | `sentinel` | Sentinel's commands, for a port of their own |
 //! | `xread` | the streams of watches |
@@ -33,6 +33,7 @@ mod dropped;
 mod encode;
 mod inline;
 mod login;
+mod monitor;
 mod multi;
 mod parse;
 mod profile;

@@ -11,12 +11,12 @@ use super::tools::Replying;
 use crate::protocol::codec::RespState;
 
 impl Resp {
-    /// `None` within `MULTI`, with subscriptions, and while a command is skipped.
+    /// `None` within `MULTI`, with subscriptions, for a monitor, and while a command is skipped.
     pub(super) fn saved(&mut self) -> Option<RespState> {
         let Resp { parser, state } = self;
         state.settle();
         let is_changing = state.subscriptions.as_ref().is_some_and(|it| it.is_changing());
-        let is_plain = state.queue.is_none() && !is_changing;
+        let is_plain = state.queue.is_none() && !is_changing && !state.tools.is_monitor;
         (is_plain && !parser.is_skipping() && !state.tools.replying.skips()).then(|| RespState {
             is_resp3: state.profile.form == ReplyForm::Resp3,
             is_muted: state.tools.replying == Replying::Off,

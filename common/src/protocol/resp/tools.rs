@@ -2,8 +2,9 @@
 //! mode of `CLIENT REPLY`. That mode holds for whole batches, so a change of it begins one.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
-use model::commands::{NOT_IN_A_TRANSACTION, SYNTAX_ERROR, Verb};
+use model::commands::{NOT_IN_A_TRANSACTION, SYNTAX_ERROR, Spec, Verb, quoting};
 use model::request::Request;
 use model::response::refusal::Refusal;
 use model::transaction::Reply;
@@ -17,6 +18,9 @@ use super::sync::Syncing;
 use crate::protocol::node::{ClientState, Node};
 use crate::telemetry::commands::Tally;
 
+const NO_ACLS: &str = "'. This store has ACL WHOAMI, USERS and LIST. Its users are managed on the \
+    command line, as with `store user add NAME`";
+
 #[derive(Default, Debug)]
 pub(super) struct Tools {
     pub(super) node: Option<Arc<dyn Node>>,
@@ -25,6 +29,9 @@ pub(super) struct Tools {
     pub(super) has_changed: bool,
     /// A command is parsed, and waits for the next batch.
     pub(super) is_paused: bool,
+    /// Whether the node has any monitor, and whether this connection is one.
+    pub(super) is_monitored: Arc<AtomicBool>,
+    pub(super) is_monitor: bool,
     pub(super) replying: Replying,
     pub(super) syncing: Syncing,
 }
@@ -84,12 +91,23 @@ impl State {
         Ok(Reply::OK)
     }
 
+    pub(super) fn node(&self) -> Result<Arc<dyn Node>, Reply> {
+        self.tools.node.clone().ok_or(Reply::fixed_error("ERR this connection belongs to no node"))
+    }
+
+    /// A more helpful `error` for some subcommands that the store lacks.
+    #[cold]
+    pub(super) fn explain_unknown(&self, command: Command<'_>, error: Reply) -> Reply {
+        match (Spec::of(command.words()).map(|spec| spec.name), command.words().nth(1)) {
+            (Some("acl"), Some(name)) => quoting("ERR unknown subcommand '", name, NO_ACLS),
+            _ => error,
+        }
+    }
+
     /// The request for one of the [`Questions`].
     #[cold]
     pub(super) fn ask_node(&mut self, verb: Verb, command: Command<'_>) -> Result<Request, Reply> {
-        let Some(node) = self.tools.node.clone() else {
-            return Err(Reply::fixed_error("ERR this connection belongs to no node"));
-        };
+        let node = self.node()?;
         let state = self.client_state();
         if let Some(queue) = &mut self.queue {
             let state = ClientState { subscriptions: state.subscriptions, ..queue.profile.shown() };
@@ -121,6 +139,7 @@ impl State {
     fn client_state(&self) -> ClientState {
         ClientState {
             queued: self.queue.as_ref().map(Queue::commands),
+            is_monitor: self.tools.is_monitor,
             queued_bytes: self.held_bytes(),
             subscriptions: self.subscription_counts(),
             ..self.profile.shown()

@@ -25,6 +25,8 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("select", 2, NO_KEY, select).with(ANY_KEY | FAST | FORMAT_3).by(Verb::Select),
     Spec::connection("quit", -1, NO_KEY, Verb::Quit).with(NO_AUTH | FAST),
     Spec::connection("reset", 1, NO_KEY, Verb::Reset).with(NO_AUTH | FAST),
+    Spec::connection("readonly", 1, NO_KEY, Verb::ReadMode).with(FAST),
+    Spec::connection("readwrite", 1, NO_KEY, Verb::ReadMode).with(FAST),
     Spec::family("client", CLIENT).with(FORMAT_3),
     Spec::family("command", COMMAND).with(FORMAT_3).also_alone(Verb::Command),
 ];

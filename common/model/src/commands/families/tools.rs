@@ -1,12 +1,15 @@
 //! What tools ask of a node. The node of the client's connection answers.
 
 use crate::commands::keys::NO_KEY;
-use crate::commands::spec::{FORMAT_3, Spec};
+use crate::commands::spec::{FORMAT_3, Spec, since};
 use crate::commands::verb::Verb;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::family("slowlog", SLOWLOG).with(FORMAT_3),
     Spec::family("latency", LATENCY).with(FORMAT_3),
+    Spec::connection("monitor", 1, NO_KEY, Verb::Monitor),
+    Spec::family("acl", ACL).with(since(5)),
+    Spec::family("module", MODULE).with(since(5)),
     Spec::connection("sync", 1, NO_KEY, Verb::Sync),
     Spec::connection("replconf", -1, NO_KEY, Verb::Replconf),
 ];
@@ -25,3 +28,12 @@ const LATENCY: &[Spec] = &[
     Spec::connection("latency|latest", 2, NO_KEY, Verb::Node),
     Spec::connection("latency|reset", -2, NO_KEY, Verb::Node),
 ];
+
+const ACL: &[Spec] = &[
+    Spec::connection("acl|help", 2, NO_KEY, Verb::Node),
+    Spec::connection("acl|list", 2, NO_KEY, Verb::Node),
+    Spec::connection("acl|users", 2, NO_KEY, Verb::Node),
+    Spec::connection("acl|whoami", 2, NO_KEY, Verb::Node),
+];
+
+const MODULE: &[Spec] = &[Spec::connection("module|list", 2, NO_KEY, Verb::Node)];
