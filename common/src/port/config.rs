@@ -19,7 +19,7 @@ use crate::port::access::{
     Access, AccessError, AccessFiles, Proxies, ProxyPlace, UnixSocket, UnixSocketFile,
 };
 use crate::port::batch::RdbSource;
-use crate::port::introspection::{Counters, Isolation};
+use crate::port::introspection::{Counters, Isolation, ShardSource};
 use crate::port::polls::Acks;
 use crate::port::polls::channels::Channels;
 use crate::port::polls::channels::pending::PendingSubscriptions;
@@ -137,6 +137,8 @@ pub struct PortConfig {
     pub dir: Option<Arc<Path>>,
     /// Who answers `SYNC`.
     pub rdb_source: Option<Arc<dyn RdbSource>>,
+    /// Who knows the nodes for `CLUSTER`.
+    pub shard_source: Option<Arc<dyn ShardSource>>,
     /// The hub of its subscribers.
     pub channels: Channels,
     /// The subscriptions that have not taken effect yet.
@@ -187,6 +189,7 @@ impl PortConfig {
             acks: Acks::default(),
             dir: None,
             rdb_source: None,
+            shard_source: None,
             channels: Channels::default(),
             pending_subscriptions: Arc::default(),
             drains: false,

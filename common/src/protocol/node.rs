@@ -16,6 +16,9 @@ pub trait Node: Debug + Send + Sync {
     /// Whether the cluster's users are known. Until then, anybody may seem to have all rights.
     fn knows_users(&self) -> bool;
 
+    /// Whether it answers `CLUSTER`.
+    fn is_cluster_enabled(&self) -> bool;
+
     /// Takes what other clients may see of the connection.
     fn show(&self, state: ClientState);
 

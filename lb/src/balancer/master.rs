@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use common::cluster::control::{LbList, LbReport, LbState, ListedLb, ToServer};
+use common::protocol::resp::Shard;
 use model::limits::{LB_SILENT_AFTER, REPORT_INTERVAL};
 
 use super::Balancer;
@@ -64,6 +65,32 @@ impl Balancer {
     /// What this load balancer's sentinel says.
     pub fn master(&self) -> Master {
         self.standing.master
+    }
+
+    /// What the clients of Redis Cluster are told. They give up within moments, so they cannot wait for
+    /// a master: they get the one that the leader will name next, or else this load balancer.
+    pub fn shard(&self) -> Shard {
+        let Standing { list, master, .. } = &self.standing;
+        let own = self.settings.client;
+        let usable = list.balancers.iter().filter(|lb| {
+            matches!(lb.state, LbState::Live | LbState::Restarting)
+                && !(lb.is_master && *master == Master::Undecided)
+                && (own.ip().is_loopback() || !lb.client.ip().is_loopback())
+                && !self.serves_only_its_host()
+        });
+        let next = usable.clone().find(|lb| lb.may_be_master && lb.state == LbState::Live);
+        let named = match master {
+            Master::At(named) => *named,
+            Master::Undecided | Master::Unknown => next.map_or(own, |lb| lb.client),
+        };
+        let replicas = usable.map(|lb| lb.client).chain([own]).filter(|at| *at != named).collect();
+        Shard {
+            own,
+            master: named,
+            replicas,
+            epoch: list.epoch,
+            is_down: *master == Master::Unknown,
+        }
     }
 
     /// Whether a leader can hear this load balancer, but does not list its state yet.

@@ -1,6 +1,7 @@
 //! The client port. It answers questions about the cluster at once, from the balancer's state, and
 //! routes requests that need the keystore.
 
+use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -8,7 +9,8 @@ use common::cluster::status::{Status, json_statistics};
 use common::os::sync::locked;
 use common::os::time::unix_ms;
 use common::port::stats::{Stats, resets};
-use common::port::{Batch, Counters, Responder, Service};
+use common::port::{Batch, Counters, Responder, Service, ShardSource};
+use common::protocol::resp::Shard;
 use common::quic::backups::{RdbRelay, choose};
 use common::quic::{Endpoint, Link};
 use model::request::Request;
@@ -37,6 +39,18 @@ impl Service for ClientPort {
         let now = self.now();
         let deadline = now + batch.time_left();
         self.proceed(now, Some(Job::new(batch, deadline)));
+    }
+}
+
+impl ShardSource for ClientPort {
+    fn shard(&self) -> Shard {
+        self.balancer().shard()
+    }
+}
+
+impl fmt::Debug for ClientPort {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClientPort").field("port", &self.port).finish_non_exhaustive()
     }
 }
 

@@ -129,6 +129,7 @@ async fn serve(
     let port = ClientPort::new(balancer.clone(), config.policy, started, counters, client.port());
     let port = Arc::new(port);
     port_config.rdb_source = Some(port.clone().rdb_source(endpoint.clone()));
+    port_config.shard_source = Some(port.clone());
     usage::watch(vec![config.dir.clone()], &port_config.counters);
     let node = || Node::new(NodeKind::LoadBalancer, port.clone(), port_config.counters.clone());
     let (orders, administrators) = mpsc::channel(MAX_ADMINISTRATORS);

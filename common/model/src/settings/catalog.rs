@@ -32,6 +32,8 @@ pub const PUBLIC_QUEUES: &str = "public-queues";
 pub const RETURN_IN_DOUBT: &str = "return-in-doubt";
 /// The name by which Sentinel's clients ask for their master.
 pub const SENTINEL_NAME: &str = "sentinel-name";
+/// Whether nodes answer `CLUSTER`, for the clients of Redis Cluster.
+pub const CLUSTER_CLIENTS: &str = "cluster-clients";
 /// `index` or `lease`.
 pub const READS: &str = "reads";
 /// The silence in milliseconds after which a voter is removed; 0 for never.
@@ -72,7 +74,7 @@ const fn setting(name: &'static str, default: &'static str, unit: Unit) -> Setti
 }
 
 /// All settings, in the order in which they are shown.
-pub const ALL: [Setting; 19] = [
+pub const ALL: [Setting; 20] = [
     setting(AUTH_FILE, "", Unit::Users),
     setting(REQUIRE_TLS, "false", Unit::Text),
     setting(MEMORY_LIMIT, "0", Unit::Bytes),
@@ -84,6 +86,7 @@ pub const ALL: [Setting; 19] = [
     setting(PUBLIC_QUEUES, "", Unit::Text),
     setting(RETURN_IN_DOUBT, "", Unit::Text),
     setting(SENTINEL_NAME, "mymaster", Unit::Text),
+    setting(CLUSTER_CLIENTS, "false", Unit::Text),
     setting(READS, "index", Unit::Text),
     setting(DEAD_AFTER, "30000", Unit::Milliseconds),
     setting(BACKUP_TO, "", Unit::Text),

@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering;
 use std::task::Waker;
 
 use model::settings::{
-    AUTH_FILE, ClusterSettings, MAX_ITEM_SIZE, Options, RequiredTls, UNHASHED_USERS,
+    AUTH_FILE, CLUSTER_CLIENTS, ClusterSettings, MAX_ITEM_SIZE, Options, RequiredTls,
+    UNHASHED_USERS,
 };
 use tokio::sync::{oneshot, watch};
 
@@ -76,6 +77,16 @@ impl Access {
     #[inline]
     pub(in crate::port) fn is_confirmed(&self) -> bool {
         !self.is_unconfirmed.load(Ordering::Acquire)
+    }
+
+    /// Whether the port answers `CLUSTER`.
+    pub(in crate::port) fn is_cluster_enabled(&self) -> bool {
+        locked(&self.settings).get(CLUSTER_CLIENTS) == Some(true)
+    }
+
+    /// Whether the port speaks TLS.
+    pub(in crate::port) fn has_tls(&self) -> bool {
+        self.files.tls.is_some()
     }
 
     /// Wakes a task whenever the rules change, or are confirmed.

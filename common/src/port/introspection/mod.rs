@@ -25,4 +25,5 @@ pub(super) use client::{Active, Client, Load};
 pub use counters::Counters;
 pub use isolation::{Isolation, Reach};
 pub(super) use node::Registration;
+pub use node::ShardSource;
 pub use slow_log::{Sender, SlowLog};

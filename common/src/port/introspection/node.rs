@@ -1,5 +1,7 @@
 //! Answers the commands by which Redis's tools inspect a node.
 
+use std::fmt::Debug;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -14,7 +16,14 @@ use super::counters::Counters;
 use super::slow_requests::histograms;
 use super::{acl, info};
 use crate::port::access::{Access, ClientAddress};
+use crate::protocol::resp::{CLUSTER_DISABLED, Shard};
 use crate::protocol::{ClientState, Node};
+
+/// Knows the other nodes at which a port's clients can go on.
+pub trait ShardSource: Debug + Send + Sync {
+    /// What `CLUSTER` tells now.
+    fn shard(&self) -> Shard;
+}
 
 /// The port as the [`Node`] of one connection. The client is listed until it is dropped.
 #[derive(Debug)]
@@ -22,6 +31,7 @@ pub(in crate::port) struct Registration {
     pub(in crate::port) client: Arc<Client>,
     counters: Arc<Counters>,
     access: Arc<Access>,
+    shard_source: Option<Arc<dyn ShardSource>>,
 }
 
 impl Registration {
@@ -32,10 +42,21 @@ impl Registration {
         stop: CancellationToken,
         counters: Arc<Counters>,
         access: Arc<Access>,
+        shard_source: Option<Arc<dyn ShardSource>>,
     ) -> Arc<Self> {
         let client =
             counters.connections.add(|new| Client::new(id.unwrap_or(new), socket, address, stop));
-        Arc::new(Registration { client, counters, access })
+        Arc::new(Registration { client, counters, access, shard_source })
+    }
+
+    /// A node without a source names itself, by the address that its client has reached.
+    fn shard(&self) -> Shard {
+        if let Some(source) = &self.shard_source {
+            return source.shard();
+        }
+        let on_loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, self.counters.tcp_port() as u16));
+        let own = self.client.local_address.parse().unwrap_or(on_loopback);
+        Shard::alone(SocketAddr::new(own.ip().to_canonical(), own.port()))
     }
 
     /// The lines that wait for this monitor. `None` if its user or its rights have changed.
@@ -58,6 +79,10 @@ impl Node for Registration {
 
     fn knows_users(&self) -> bool {
         self.access.is_confirmed()
+    }
+
+    fn is_cluster_enabled(&self) -> bool {
+        self.access.is_cluster_enabled()
     }
 
     fn show(&self, state: ClientState) {
@@ -85,6 +110,10 @@ impl Node for Registration {
             "acl|users" => Ok(acl::names(&self.access)),
             "acl|list" => Ok(acl::rules(&self.access)),
             "module|list" => Ok(Reply::Array(Vec::new())),
+            name if spec.first_word() == "cluster" => match self.is_cluster_enabled() {
+                true => Ok(self.shard().answer(name, arguments, self.access.has_tls())),
+                false => Err(CLUSTER_DISABLED),
+            },
             _ => Ok(help(spec.first_word())),
         };
         answer.unwrap_or_else(|error| error)

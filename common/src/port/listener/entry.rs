@@ -149,6 +149,7 @@ async fn enter(
         shutdown.clone(),
         config.counters.clone(),
         access.clone(),
+        config.shard_source.clone(),
     );
     // Where everybody gets in, a client may be silent for as long as it likes.
     let pending_auth = Some(pending_auth).filter(|_| access.is_guarded()).unwrap_or_default();

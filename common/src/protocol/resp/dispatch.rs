@@ -14,7 +14,7 @@ use super::encode::replied;
 use super::login::{self, Greeting, HELLO_NEEDS_AUTH, NO_AUTH};
 use super::multi::{Awaited, Queue, WATCH_BYTES, Watches};
 use super::parse::{Command, Parser};
-use super::profile::{DEFAULT_USER, Profile};
+use super::profile::{DEFAULT_USER, Mode, Profile};
 use super::subscriptions::{Subscribing, Subscriptions};
 use super::tools::{Replying, Tools};
 use crate::protocol::codec::{Login, Parsed};
@@ -363,6 +363,10 @@ impl State {
     fn log_in(&mut self, verb: Verb, command: Command<'_>) -> Result<Parsed, Reply> {
         if self.queue.is_some() {
             return Err(NOT_IN_A_TRANSACTION);
+        }
+        if self.profile.mode != Mode::Sentinel {
+            self.profile.mode =
+                if self.is_cluster_enabled() { Mode::Cluster } else { Mode::Standalone };
         }
         let (arguments, awaits_login) = (command.arguments(), self.max_value_bytes.is_none());
         let has_users = awaits_login || self.scope.is_some();

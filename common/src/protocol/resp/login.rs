@@ -4,7 +4,7 @@ use bytes::Bytes;
 use model::commands::{REDIS_VERSION, SYNTAX_ERROR, integer, quoting};
 use model::transaction::{Reply, ReplyForm};
 
-use super::profile::{DEFAULT_USER, Profile, client_name};
+use super::profile::{DEFAULT_USER, Mode, Profile, client_name};
 
 pub(super) const NO_AUTH: Reply = Reply::fixed_error("NOAUTH Authentication required.");
 
@@ -89,16 +89,23 @@ impl Greeting {
         if let Some(name) = name {
             profile.name = name;
         }
+        let mode = match profile.mode {
+            Mode::Standalone => "standalone",
+            Mode::Cluster => "cluster",
+            Mode::Sentinel => "sentinel",
+        };
         let fields = [
             ("server", Reply::bulk("redis")),
             ("version", Reply::bulk(REDIS_VERSION)),
             ("proto", Reply::count(profile.version())),
             ("id", Reply::count(profile.id)),
-            ("mode", Reply::bulk(if profile.is_sentinel { "sentinel" } else { "standalone" })),
+            ("mode", Reply::bulk(mode)),
             ("role", Reply::bulk("master")),
             ("modules", Reply::Array(Vec::new())),
         ];
-        let fields = fields.into_iter().filter(|(name, _)| !profile.is_sentinel || *name != "role");
+        let fields = fields
+            .into_iter()
+            .filter(|(name, _)| profile.mode != Mode::Sentinel || *name != "role");
         Reply::Map(fields.map(|(name, value)| (Reply::bulk(name), value)).collect())
     }
 }

@@ -20,12 +20,14 @@
 //! | `tools`, `questions`, `monitor` | the commands about the node and its clients |
 //! | `saved` | what a connection takes along to another process |
 //! | `sentinel` | Sentinel's commands, for a port of their own |
+//! | `cluster` | what the clients of Redis Cluster are told |
 //! | `xread` | the streams of watches |
 //! | `encode`, `scan` | replies to bytes, and what the connection reads in these |
 //! | `refused`, `dropped` | refusals in the words of Redis |
 //!
 //! Source: Redis 7.2, compared with a running server.
 
+mod cluster;
 mod codec;
 mod detect;
 mod dispatch;
@@ -50,6 +52,8 @@ mod xread;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use cluster::CLUSTER_DISABLED;
+pub use cluster::Shard;
 pub(crate) use detect::{ARRAY, is_resp};
 pub use dispatch::Resp;
 pub use inline::quoted_byte;

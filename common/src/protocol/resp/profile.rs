@@ -22,8 +22,16 @@ pub(super) struct Profile {
     pub(super) name: Bytes,
     pub(super) library: Bytes,
     pub(super) library_version: Bytes,
-    /// Whether it is at the port for Sentinel's protocol.
-    pub(super) is_sentinel: bool,
+    /// What `HELLO` says of its node.
+    pub(super) mode: Mode,
+}
+
+/// The kinds of Redis that a node can appear as.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Mode {
+    Standalone,
+    Cluster,
+    Sentinel,
 }
 
 impl Profile {
@@ -36,7 +44,7 @@ impl Profile {
             name: Bytes::new(),
             library: Bytes::new(),
             library_version: Bytes::new(),
-            is_sentinel: false,
+            mode: Mode::Standalone,
         }
     }
 

@@ -9,6 +9,7 @@ use model::request::Request;
 use model::response::refusal::Refusal;
 use model::transaction::Reply;
 
+use super::cluster::CLUSTER_DISABLED;
 use super::dispatch::{Pending, State};
 use super::encode::refusal;
 use super::multi::{Awaited, Queue};
@@ -95,11 +96,16 @@ impl State {
         self.tools.node.clone().ok_or(Reply::fixed_error("ERR this connection belongs to no node"))
     }
 
+    pub(super) fn is_cluster_enabled(&self) -> bool {
+        self.tools.node.as_ref().is_some_and(|node| node.is_cluster_enabled())
+    }
+
     /// A more helpful `error` for some subcommands that the store lacks.
     #[cold]
     pub(super) fn explain_unknown(&self, command: Command<'_>, error: Reply) -> Reply {
         match (Spec::of(command.words()).map(|spec| spec.name), command.words().nth(1)) {
             (Some("acl"), Some(name)) => quoting("ERR unknown subcommand '", name, NO_ACLS),
+            (Some("cluster"), Some(_)) if !self.is_cluster_enabled() => CLUSTER_DISABLED,
             _ => error,
         }
     }
@@ -120,6 +126,9 @@ impl State {
             Request::Transaction(self.single(command.words(), command.bytes())?)
         } else if node.knows_users() {
             self.reply(&Reply::OK)
+        } else if command.name().eq_ignore_ascii_case(b"cluster") {
+            // Clients choose their mode by the reply. So it waits for the settings, as any read does.
+            Request::Transaction(self.single([&b"ping"[..]].into_iter(), command.bytes())?)
         } else {
             return Err(refusal(Refusal::NoLeader));
         };

@@ -13,7 +13,7 @@ use common::telemetry::audit;
 use model::commands::glob::MAX_PATTERN_BYTES;
 use model::limits::MAX_SCRIPT_TIME;
 use model::settings::{
-    ALL, AUTH_FILE, BACKUP_TO, Change, ClusterSettings, Conflict, KeyspaceEvents,
+    ALL, AUTH_FILE, BACKUP_TO, CLUSTER_CLIENTS, Change, ClusterSettings, Conflict, KeyspaceEvents,
     NOTIFY_KEYSPACE_EVENTS, PUBLIC_QUEUES, Prefixes, RDB_FORMAT, REQUIRE_TLS, RETURN_IN_DOUBT,
     RequiredTls, SCRIPT_TIME, SENTINEL_NAME, SINCE_VERSION, Shown, Source, TOO_MANY_USERS, USER,
     VOTERS,
@@ -107,6 +107,9 @@ fn read(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<String>
         PUBLIC_QUEUES => Ok(value.to_owned()),
         RETURN_IN_DOUBT => Ok(value.parse::<Prefixes>().map_err(wrong)?.to_string()),
         RDB_FORMAT => Ok(value.parse::<model::rdb::Format>().map_err(wrong)?.to_string()),
+        CLUSTER_CLIENTS => {
+            Ok(common::input::boolean(value).map_err(|why| wrong(&why))?.to_string())
+        }
         SENTINEL_NAME => {
             let is_plain = |char: char| char.is_ascii_alphanumeric() || ".-_".contains(char);
             match value.trim() {

@@ -49,8 +49,8 @@ fn stored(matches: &ArgMatches, option: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use model::settings::{
-        BACKUP_TO, EVICT, KEEP_LOG, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS, PUBLIC_QUEUES,
-        RDB_FORMAT, RETURN_IN_DOUBT, SCRIPT_TIME, SENTINEL_NAME, VOTERS,
+        BACKUP_TO, CLUSTER_CLIENTS, EVICT, KEEP_LOG, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS,
+        PUBLIC_QUEUES, RDB_FORMAT, RETURN_IN_DOUBT, SCRIPT_TIME, SENTINEL_NAME, VOTERS,
     };
     use server::config::BackupPlan;
 
@@ -63,6 +63,7 @@ mod tests {
             ![
                 AUTH_FILE,
                 BACKUP_TO,
+                CLUSTER_CLIENTS,
                 NOTIFY_KEYSPACE_EVENTS,
                 PUBLIC_QUEUES,
                 REQUIRE_TLS,

@@ -4,7 +4,7 @@ use super::effects::{Edit, Effect};
 use super::items::Draft;
 use super::source::{Facts, Measured};
 use crate::operation::CHANNELS_DB;
-use crate::settings::{Entry, NOTIFY_KEYSPACE_EVENTS};
+use crate::settings::{CLUSTER_CLIENTS, Entry, NOTIFY_KEYSPACE_EVENTS};
 
 impl<'a> Draft<'a> {
     /// A random number. Only effects and replies depend on it, so replicas need not agree.
@@ -41,6 +41,11 @@ impl<'a> Draft<'a> {
     pub fn setting(&self, name: &str) -> Option<&Entry> {
         let changed = self.changed_settings.as_ref().and_then(|changed| changed.entry(name));
         changed.or_else(|| self.source.settings()?.entry(name))
+    }
+
+    /// Whether clients are told that this is a Redis Cluster.
+    pub fn is_cluster_enabled(&self) -> bool {
+        self.setting(CLUSTER_CLIENTS).is_some_and(|entry| entry.value == "true")
     }
 
     /// Changes a setting if the transaction takes effect. The cluster must write format 4.

@@ -41,7 +41,7 @@ fn parameters(draft: &Draft<'_>) -> Vec<(&'static str, String)> {
     vec![
         ("appendfsync", "always".to_owned()),
         ("appendonly", "yes".to_owned()),
-        ("cluster-enabled", "no".to_owned()),
+        ("cluster-enabled", if draft.is_cluster_enabled() { "yes" } else { "no" }.to_owned()),
         ("databases", DATABASES.to_string()),
         ("maxmemory", setting(MEMORY_LIMIT).unwrap_or(facts.memory_limit_bytes.to_string())),
         ("maxmemory-policy", policy.redis_name().to_owned()),

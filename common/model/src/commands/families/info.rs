@@ -34,7 +34,7 @@ const SECTIONS: [(&str, Section); 9] = [
     ("Stats", stats),
     ("Replication", replication),
     ("Modules", |_, _| String::new()),
-    ("Cluster", |_, _| lines(&[("cluster_enabled", &0)])),
+    ("Cluster", |draft, _| lines(&[("cluster_enabled", &u8::from(draft.is_cluster_enabled()))])),
     ("Keyspace", keyspace),
 ];
 
@@ -54,7 +54,7 @@ fn server(draft: &mut Draft<'_>, facts: &Facts) -> String {
         ("store_version", &env!("CARGO_PKG_VERSION")),
         ("store_cluster", &facts.cluster.escape_debug()),
         ("store_server", &facts.server_name.escape_debug()),
-        ("redis_mode", &"standalone"),
+        ("redis_mode", &if draft.is_cluster_enabled() { "cluster" } else { "standalone" }),
         ("os", &format_args!("{} {}", std::env::consts::OS, std::env::consts::ARCH)),
         ("arch_bits", &usize::BITS),
         ("process_id", &facts.pid),

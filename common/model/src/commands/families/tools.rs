@@ -9,6 +9,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::family("latency", LATENCY).with(FORMAT_3),
     Spec::connection("monitor", 1, NO_KEY, Verb::Monitor),
     Spec::family("acl", ACL).with(since(5)),
+    Spec::family("cluster", CLUSTER).with(since(5)),
     Spec::family("module", MODULE).with(since(5)),
     Spec::connection("sync", 1, NO_KEY, Verb::Sync),
     Spec::connection("replconf", -1, NO_KEY, Verb::Replconf),
@@ -37,3 +38,13 @@ const ACL: &[Spec] = &[
 ];
 
 const MODULE: &[Spec] = &[Spec::connection("module|list", 2, NO_KEY, Verb::Node)];
+
+const CLUSTER: &[Spec] = &[
+    Spec::connection("cluster|help", 2, NO_KEY, Verb::Node),
+    Spec::connection("cluster|info", 2, NO_KEY, Verb::Node),
+    Spec::connection("cluster|keyslot", 3, NO_KEY, Verb::Node),
+    Spec::connection("cluster|myid", 2, NO_KEY, Verb::Node),
+    Spec::connection("cluster|nodes", 2, NO_KEY, Verb::Node),
+    Spec::connection("cluster|shards", 2, NO_KEY, Verb::Node),
+    Spec::connection("cluster|slots", 2, NO_KEY, Verb::Node),
+];

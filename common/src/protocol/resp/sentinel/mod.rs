@@ -13,10 +13,12 @@ use model::transaction::{Reply, ReplyForm, Scope};
 use super::dispatch::{Resp, State, is_http};
 use super::login::NO_AUTH;
 use super::parse::{Command, Limits, Step};
+use super::profile::Mode;
 use super::subscriptions::{put_bulk, put_push};
 use crate::protocol::codec::{Codec, Login, Notice, Parsed};
 
 pub use view::SentinelView;
+pub(super) use view::id;
 
 /// The longest command after the login.
 const MAX_COMMAND_BYTES: usize = 4 * 1024;
@@ -45,7 +47,7 @@ impl Sentinel {
     pub(crate) fn new(id: u64) -> Self {
         let mut resp = Resp::before_login();
         resp.state.profile.id = id;
-        resp.state.profile.is_sentinel = true;
+        resp.state.profile.mode = Mode::Sentinel;
         Sentinel { resp, out: BytesMut::new() }
     }
 

@@ -141,7 +141,7 @@ fn words(address: SocketAddr) -> [String; 2] {
 }
 
 /// Forty digits, as with Redis. All sentinels give an address the same.
-fn id(address: SocketAddr) -> String {
+pub(in crate::protocol::resp) fn id(address: SocketAddr) -> String {
     let hash = digest(&SHA256, address.to_string().as_bytes());
     hash.as_ref()[..20].iter().map(|byte| format!("{byte:02x}")).collect()
 }
