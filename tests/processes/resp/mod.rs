@@ -6,7 +6,9 @@ mod channels;
 mod collections;
 mod functions;
 mod limits;
+mod monitor;
 mod notifications;
+mod operators;
 mod tools;
 mod watch;
 

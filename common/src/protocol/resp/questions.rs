@@ -81,8 +81,8 @@ impl Questions {
             |name: &str| info.arguments.iter().any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
         let wants_all =
             info.arguments.is_empty() || ["all", "default", "everything"].into_iter().any(is_named);
-        let server =
-            format!("# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\n");
+        let mode = if info.node.is_cluster_enabled() { "cluster" } else { "standalone" };
+        let server = format!("# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:{mode}\r\n");
         let sections =
             [("server", server.as_str()), ("persistence", "# Persistence\r\nloading:1\r\n")];
         let wanted = sections.into_iter().filter(|(name, _)| wants_all || is_named(name));

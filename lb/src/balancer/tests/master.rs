@@ -71,6 +71,23 @@ fn clients_wait_for_the_successor_of_a_master_that_was_seen_to_end() {
 }
 
 #[test]
+fn cluster_clients_get_the_next_master_without_waiting() {
+    let mut all = list(1, 2, LbState::Live).unwrap();
+    for (port, state) in [(3, LbState::Silent), (4, LbState::Live), (1, LbState::Live)] {
+        let other = list(1, port, state).unwrap().balancers.remove(0);
+        all.balancers.push(ListedLb { is_master: false, ..other });
+    }
+    let (mut world, _) = start(&Some(all));
+    let shard = world.balancer.shard();
+    assert_eq!((shard.master, shard.replicas), (at(2), [at(1), at(4)].into()));
+    world.handle(Input::MasterWatched { client: at(2), is_gone: true });
+    let shard = world.balancer.shard();
+    assert_eq!((shard.master, shard.replicas, shard.is_down), (at(4), [at(1)].into(), false));
+    hear(&mut world, 3_000, &[]);
+    assert!(world.balancer.shard().is_down);
+}
+
+#[test]
 fn one_that_is_cut_off_names_nobody_once_the_leader_misses_it() {
     let (mut world, servers) = start(&list(1, 1, LbState::Live));
     assert_eq!(hear(&mut world, 2_750, &[]), Master::At(at(1)));

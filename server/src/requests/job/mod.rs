@@ -449,7 +449,7 @@ pub(super) enum Step {
     Forward(Box<Job>),
     /// Back to its forwarder, or among the parked batches: this attempt has not executed it.
     Retry(Box<Job>),
-    /// It waits for the cluster's time, or for an entry that carries it.
+    /// It waits for the cluster's time, for an entry that carries it, or for a checkpoint.
     AwaitTime(Box<Job>),
     /// It waits for a later turn, or is refused as busy if its deadline is near.
     Throttle(Box<Job>),
