@@ -17,7 +17,7 @@ use crate::settings::{Class, ClusterSettings, KeyspaceEvents};
 use crate::version::COLLECTIONS;
 
 /// The memory of a change besides its key and its value.
-const CHANGE_BYTES: usize = 192;
+pub(super) const CHANGE_BYTES: usize = 192;
 
 /// Making one part of a reply takes about as long as copying this many bytes.
 const BYTES_PER_PART: usize = 128;
@@ -436,7 +436,7 @@ impl<'a> Draft<'a> {
     }
 
     #[inline]
-    fn change_contents(&mut self, key: &Bytes, item: Item) {
+    pub(super) fn change_contents(&mut self, key: &Bytes, item: Item) {
         let item = item.keeping_own_deadline(self.now.offset_ms);
         self.tokens += 1;
         self.change(key, Some(Changed { item, token: self.tokens }));
@@ -464,7 +464,7 @@ impl<'a> Draft<'a> {
 }
 
 /// See [`ItemView::is_lock`].
-fn is_lock(
+pub(super) fn is_lock(
     (db, key): (u8, &[u8]),
     item_type: ItemType,
     string: StringView<'_>,

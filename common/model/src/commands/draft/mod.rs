@@ -11,6 +11,7 @@
 //! | `names` | the keys that no stream may have |
 //! | `open` | a collection of the draft, while a command uses it |
 //! | `strings` | reads and changes of strings, in one piece or in chunks |
+//! | `swap` | the exchange of two databases |
 //! | `changes`, `small_map` | how the changes are kept, and become effects |
 //! | `effects`, `reply` | the results, in the forms that the log holds |
 
@@ -32,6 +33,7 @@ mod sizes;
 mod small_map;
 mod source;
 mod strings;
+mod swap;
 
 pub use budget::{BYTES_PER_ITEM, Budget};
 pub use changes::{Item, equal_ends};

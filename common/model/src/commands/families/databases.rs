@@ -1,16 +1,18 @@
-//! The commands that move an item between databases, or pick any key of one.
+//! The commands that move items between databases, or pick any key of one.
 
 use bytes::Bytes;
 
-use crate::commands::arguments::database;
+use super::unacked;
+use crate::commands::arguments::{database, integer};
 use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::SAME_OBJECT;
 use crate::commands::keys::{NO_KEY, ONE_KEY};
-use crate::commands::spec::{ANY_KEY, FAST, READ_ONLY, Spec};
+use crate::commands::spec::{ANY_KEY, FAST, FULL_RIGHTS, READ_ONLY, Spec, since};
 use crate::settings::Class;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("move", 3, ONE_KEY, move_item).with(ANY_KEY | FAST),
+    Spec::write("swapdb", 3, NO_KEY, swapdb).with(ANY_KEY | FULL_RIGHTS | FAST | since(5)),
     Spec::read("randomkey", 1, NO_KEY, randomkey).with(READ_ONLY | ANY_KEY),
 ];
 
@@ -29,6 +31,20 @@ fn move_item(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.notify(Class::Generic, "move_from", key);
     draft.within(db, |draft| draft.notify(Class::Generic, "move_to", key));
     Ok(Reply::Integer(1))
+}
+
+fn swapdb(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    for (word, which) in words[1..].iter().zip(["first", "second"]) {
+        if integer(word).is_none_or(|number| i32::try_from(number).is_err()) {
+            return Err(Reply::error(format!("ERR invalid {which} DB index")));
+        }
+    }
+    let both = [database(&words[1])?, database(&words[2])?];
+    if both[0] != both[1] {
+        draft.swap(both)?;
+        unacked::table::swap(draft, both)?;
+    }
+    Ok(Reply::OK)
 }
 
 /// Scans from a random part of the table to the first one with keys that the client may see, and

@@ -36,6 +36,9 @@ fn a_tree_changes_its_place_by_a_hold() {
         ("select 1; flushdb; select 0; move a 1", 1, "select 1; hlen a -> [OK, 700]"),
         ("move a 1; flushdb", 1, "dbsize; select 1; hlen a -> [0, OK, 700]"),
         ("move a 1; flushdb; select 1; move a 0", 1, "dbsize; hlen a -> [1, 700]"),
+        ("swapdb 0 1", 2, "dbsize; select 1; hlen a; hlen b -> [0, OK, 700, 800]"),
+        ("swapdb 0 1; swapdb 1 0", 2, "hlen a; hlen b; select 1; dbsize -> [700, 800, OK, 0]"),
+        ("move a 1; rename b a; swapdb 0 1", 2, "hlen a; select 1; hlen a -> [700, OK, 800]"),
         ("rename a c; flushdb", 0, "dbsize -> 0"),
     ] {
         let mut store = with_trees();
@@ -73,5 +76,17 @@ fn object_and_memory_describe_the_form_of_an_item() {
          object refcount s; object idletime s; object freq none -> [1, 0, nil]
          memory usage s samples 0; memory usage none -> [68, nil]
          memory usage a -> 8627",
+    );
+}
+
+#[test]
+fn a_swap_beyond_its_limit_changes_nothing() {
+    let mut store = Store::new();
+    store.reply(&["set", "a", &"x".repeat(1 << 20)]);
+    let item = store.get(0, b"a").unwrap();
+    store.items.extend((0..1280).map(|n| ((1, n.to_string().into_bytes()), item.clone())));
+    store.play(
+        "set b 1; swapdb 0 1 -> STORELIMIT the two databases are too large...
+         dbsize; swapdb 0 2; dbsize -> [1, OK, 0]",
     );
 }

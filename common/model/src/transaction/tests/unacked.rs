@@ -107,3 +107,13 @@ fn pops_in_doubt_are_listed_returned_and_dropped_by_the_rights_of_a_user() {
     );
     assert!(store.items.is_empty());
 }
+
+#[test]
+fn an_element_returns_to_its_list_after_a_swap() {
+    let mut store = Store::new();
+    store.ask("rpush l a b");
+    store.pop(7, "blpop l 0");
+    store.play("swapdb 3 0 -> OK");
+    assert_eq!(store.settle(&[], &[7]), "1");
+    store.play("exists l; select 3; lrange l 0 -1 -> [0, OK, [a, b]]");
+}

@@ -138,3 +138,17 @@ pub(crate) fn forget(draft: &mut Draft<'_>, databases: &Range<u8>) -> Result<(),
     let tags = tags(draft, |pop, _| databases.contains(&pop.db))?;
     settle(draft, &tags, &[]).map(drop)
 }
+
+/// Lets the pops of two databases that are swapped follow their keys.
+pub(crate) fn swap(draft: &mut Draft<'_>, [one, other]: [u8; 2]) -> Result<(), Reply> {
+    let before = open(draft)?;
+    let mut unacked = open(draft)?;
+    for pop in UnackedPop::all(&before) {
+        draft.spend(before.lookup_bytes() + pop.bytes())?;
+        if [one, other].contains(&pop.db) {
+            let db = if pop.db == one { other } else { one };
+            unacked.insert(&pop.tag.to_be_bytes(), &UnackedPop { db, ..pop }.encode());
+        }
+    }
+    save(draft, unacked)
+}
