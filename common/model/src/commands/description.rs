@@ -131,6 +131,9 @@ fn key_specification(keys: Keys, flags: &'static str) -> Reply {
         Keys::Counted(at) => {
             (index(at), numbers("keynum", ["keynumidx", "firstkey", "keystep"], [0, 1, 1]))
         }
+        Keys::CountedPairs(at) => {
+            (index(at), numbers("keynum", ["keynumidx", "firstkey", "keystep"], [0, 1, 2]))
+        }
         Keys::After(word, from) => (keyword(word, from), range([0, 1, 0])),
         Keys::HalfAfter(word, from) => (keyword(word, from), range([-1, 1, 2])),
     };

@@ -23,6 +23,8 @@ pub enum Keys {
     },
     /// The word at this place says how many keys follow it.
     Counted(usize),
+    /// The same, and a value follows each key.
+    CountedPairs(usize),
     /// The word after each such keyword, from a place on: `STORE key`.
     After(&'static str, usize),
     /// The first half of the words after the first such keyword, from a place on: `STREAMS a b 0 0`.
@@ -47,9 +49,10 @@ impl Keys {
                 (first, words.len().saturating_add_signed(last + 1), step)
             }
             Keys::Range { first, last, step } => (first, last.unsigned_abs() + 1, step),
-            Keys::Counted(at) => {
+            Keys::Counted(at) | Keys::CountedPairs(at) => {
+                let step = if self == Keys::Counted(at) { 1 } else { 2 };
                 let count = words.clone().nth(at).and_then(integer).and_then(|n| n.try_into().ok());
-                (at + 1, count.unwrap_or(0_usize).saturating_add(at + 1), 1)
+                (at + 1, count.unwrap_or(0_usize).saturating_mul(step).saturating_add(at + 1), step)
             }
             Keys::After(_, from) => (from, words.len(), 1),
             Keys::HalfAfter(keyword, from) => {
@@ -66,7 +69,9 @@ impl Keys {
         let mut follows_keyword = false;
         words.take(end).skip(first).step_by(step).filter(move |word| match self {
             Keys::After(keyword, _) => std::mem::replace(&mut follows_keyword, is(word, keyword)),
-            Keys::Range { .. } | Keys::Counted(_) | Keys::HalfAfter(..) => true,
+            Keys::Range { .. } | Keys::Counted(_) | Keys::CountedPairs(_) | Keys::HalfAfter(..) => {
+                true
+            }
         })
     }
 }

@@ -235,7 +235,8 @@ impl Spec {
     #[inline]
     pub fn is_blind<'a>(&self, words: impl Iterator<Item = &'a [u8]>) -> bool {
         // The argument of another option may be taken for one of these. That is on the safe side.
-        let reads = |word| ["nx", "xx", "get", "keepttl", "ifeq"].iter().any(|name| is(word, name));
+        const READING: &[&str] = &["nx", "xx", "get", "keepttl", "ifeq", "ifne", "ifdeq", "ifdne"];
+        let reads = |word| READING.iter().any(|name| is(word, name));
         let has_options = self.has(SET_OPTIONS) && words.size_hint().1 != Some(3);
         self.has(BLIND) && !(has_options && words.skip(3).any(reads))
     }

@@ -21,6 +21,8 @@ static FAMILIES: &[(&str, &[Spec])] = &[
     ("keys", families::sort::COMMANDS),
     ("keys", families::scan::COMMANDS),
     ("hashes", families::field_expiry::COMMANDS),
+    ("hashes", families::field_access::COMMANDS),
+    ("strings", families::comparisons::COMMANDS),
     ("bits", families::bits::COMMANDS),
     ("HyperLogLog", families::hyperloglog::COMMANDS),
     ("strings", families::subsequence::COMMANDS),
@@ -171,7 +173,7 @@ mod tests {
         ("| pops in doubt |", "| [pops in doubt](queues.md#jobs-in-doubt) |"),
         ("| scripts |", "| [scripts](#scripts) |"),
         ("| streams |", "| streams, also those of [watches](watches.md) |"),
-        ("`SET`", "`SET` (also with Valkey's `IFEQ`)"),
+        ("`SET`", "`SET` (also with `IFEQ`, `IFNE`, `IFDEQ`, `IFDNE`)"),
     ];
 
     /// Like "`GET`", "`CONFIG GET`" or "`SCRIPT` (`LOAD`, `FLUSH`)".

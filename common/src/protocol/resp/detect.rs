@@ -17,7 +17,7 @@ use super::inline;
 pub(crate) const ARRAY: u8 = b'*';
 
 /// What may follow the value of Redis's `SET`.
-const SET_OPTIONS: &str = "nx xx get ex px exat pxat keepttl ifeq";
+const SET_OPTIONS: &str = "nx xx get ex px exat pxat keepttl ifeq ifne ifdeq ifdne";
 
 /// What memcached's `watch` takes.
 const LOGS: &str = "rawcmds fetchers mutations evictions deletions sysevents connevents proxyreqs proxyevents proxyuser";

@@ -53,6 +53,19 @@ pub(super) fn remove_expired(
     Ok(())
 }
 
+/// Removes an expired field for each deadline that a command has set. So clients cannot set deadlines
+/// faster than expired fields are removed.
+pub(super) fn keep_pace(
+    draft: &mut Draft<'_>,
+    (key, hash): (&[u8], &mut Hash),
+    deadlines: usize,
+) -> Result<(), Reply> {
+    if draft.notifies(Class::Hash) && hash.expired() > 0 {
+        draft.notify(Class::Hash, "hexpired", key);
+    }
+    remove_expired(draft, hash, deadlines)
+}
+
 fn prune(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let mut hash = draft.open::<Hash>(&words[1])?;
     while hash.expired() > 0 && draft.work_bytes() < Budget::TURN.work_bytes / 2 {
@@ -137,11 +150,7 @@ fn change(draft: &mut Draft<'_>, words: &[Bytes], unit: Unit, name: &str) -> Ans
             REMOVED
         }
     })?;
-    // So clients cannot set deadlines faster than expired fields are removed.
-    if draft.notifies(Class::Hash) && hash.expired() > 0 {
-        draft.notify(Class::Hash, "hexpired", &words[1]);
-    }
-    remove_expired(draft, &mut hash, fields.len())?;
+    keep_pace(draft, (&words[1], &mut hash), fields.len())?;
     if has(&reply, REMOVED) {
         return draft.save_as("hdel", hash).map(|()| reply);
     }

@@ -36,7 +36,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
 ];
 
 /// The hash under a key, for a command that changes it.
-fn open(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<Hash>, Reply> {
+pub(super) fn open(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<Hash>, Reply> {
     let mut hash = draft.open::<Hash>(key)?;
     if draft.version() < COLLECTIONS {
         hash.stay_packed();
@@ -51,7 +51,7 @@ fn open_whole(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<Hash>, Reply> {
     field_expiry::remove_expired(draft, &mut hash, usize::MAX).map(|()| hash)
 }
 
-fn value<'h>(
+pub(super) fn value<'h>(
     draft: &mut Draft<'_>,
     hash: &'h Hash,
     field: &[u8],
@@ -151,7 +151,7 @@ fn hmget(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     values.collect::<Result<_, _>>().map(Reply::Array)
 }
 
-fn value_or_nil(draft: &mut Draft<'_>, hash: &Hash, field: &[u8]) -> Answer {
+pub(super) fn value_or_nil(draft: &mut Draft<'_>, hash: &Hash, field: &[u8]) -> Answer {
     value(draft, hash, field)?.map_or(Ok(Reply::Nil), |value| draft.bulk(value))
 }
 

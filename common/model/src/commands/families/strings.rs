@@ -4,12 +4,13 @@
 use bytes::Bytes;
 use collections::types::StringView;
 
+use super::comparisons::Comparison;
 use super::expiry::{self, Unit};
-use crate::commands::arguments::{is, number};
+use crate::commands::arguments::{integer, is, number};
 use crate::commands::draft::{Answer, Draft, Item, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
 use crate::commands::errors::{SYNTAX_ERROR, wrong_arity};
-use crate::commands::keys::{ALL_KEYS, ONE_KEY, PAIRS};
-use crate::commands::spec::{BLIND, DENY_OOM, FAST, FORMAT_3, SET_OPTIONS, Spec};
+use crate::commands::keys::{ALL_KEYS, Keys, ONE_KEY, PAIRS};
+use crate::commands::spec::{BLIND, DENY_OOM, FAST, FORMAT_3, SET_OPTIONS, Spec, since};
 use crate::limits::MAX_READ_REPLY_BYTES;
 use crate::operation::ItemType;
 
@@ -25,12 +26,12 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("mget", -2, ALL_KEYS, mget).with(FAST | FORMAT_3),
     Spec::write("mset", -3, PAIRS, mset).with(BLIND | DENY_OOM | FORMAT_3),
     Spec::write("msetnx", -3, PAIRS, msetnx).with(DENY_OOM | FORMAT_3),
+    Spec::write("msetex", -4, &[Keys::CountedPairs(1)], msetex).with(DENY_OOM | since(5)),
     Spec::write("append", 3, ONE_KEY, append).with(DENY_OOM | FAST | FORMAT_3),
     Spec::read("strlen", 2, ONE_KEY, strlen).with(FAST | FORMAT_3),
     Spec::read("getrange", 4, ONE_KEY, getrange).with(FORMAT_3),
     Spec::read("substr", 4, ONE_KEY, getrange),
     Spec::write("setrange", 4, ONE_KEY, setrange).with(DENY_OOM | FORMAT_3),
-    Spec::write("delifeq", 3, ONE_KEY, delifeq).with(FAST | FORMAT_3),
 ];
 
 fn get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -72,12 +73,12 @@ fn getrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 enum When<'a> {
     Missing,
     Exists,
-    Equals(&'a Bytes),
+    Compared(Comparison, &'a Bytes),
 }
 
-/// An option of `SET` or `GETEX` about expiry.
+/// An option of `SET`, `GETEX` and their like about expiry.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Lifetime<'a> {
+pub(super) enum Lifetime<'a> {
     /// `KEEPTTL` of `SET`, or `PERSIST` of `GETEX`: the opposite of the command's default.
     Opposite,
     Until(Unit, &'a Bytes),
@@ -91,7 +92,7 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    /// An option other than `IFEQ` may be repeated; the last one counts. `opposite` is the name of
+    /// An option that compares nothing may be repeated; the last one counts. `opposite` is the name of
     /// [`Lifetime::Opposite`].
     fn parse(words: &'a [Bytes], opposite: &str) -> Result<Self, Reply> {
         let (mut options, mut words) = (Options::default(), words.iter());
@@ -103,8 +104,9 @@ impl<'a> Options<'a> {
                 let lifetime = Lifetime::Until(unit, words.next().ok_or(SYNTAX_ERROR)?);
                 let old = options.lifetime.replace(lifetime);
                 old.is_none_or(|old| matches!(old, Lifetime::Until(of, _) if of == unit))
-            } else if is(word, "ifeq") {
-                options.when.replace(When::Equals(words.next().ok_or(SYNTAX_ERROR)?)).is_none()
+            } else if let Some(comparison) = Comparison::of_option(word) {
+                let when = When::Compared(comparison, words.next().ok_or(SYNTAX_ERROR)?);
+                options.when.replace(when).is_none()
             } else if is(word, "get") {
                 options.returns_old = true;
                 true
@@ -130,22 +132,18 @@ fn set(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let keeps_expiry = lifetime == Some(Lifetime::Opposite);
     let old = match when {
         _ if returns_old => string(draft.read(key))?,
-        Some(When::Equals(_)) => string(draft.get(key))?,
+        Some(When::Compared(..)) => string(draft.get(key))?,
         None if !keeps_expiry => None,
         Some(When::Missing | When::Exists) | None => draft.get(key),
     };
-    let stores = when.is_none_or(|when| match when {
-        When::Missing => old.is_none(),
-        When::Exists => old.is_some(),
-        When::Equals(expected) => has_value(draft, old.as_ref(), expected),
-    });
+    let stores = match when {
+        None => true,
+        Some(When::Missing) => old.is_none(),
+        Some(When::Exists) => old.is_some(),
+        Some(When::Compared(comparison, word)) => comparison.holds(draft, old.as_ref(), word)?,
+    };
     if stores && keeps_expiry {
-        let expires_ms = old.as_ref().and_then(|old| old.expires_ms);
-        draft.put_as(
-            "set",
-            key,
-            Item { expires_ms, ..Item::new(ItemType::String, value.clone()) },
-        )?;
+        store_in_place_of(draft, key, value, old.as_ref())?;
     } else if stores {
         store(draft, key, value, expires_ms)?;
     }
@@ -177,12 +175,6 @@ fn getdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(old)
 }
 
-fn delifeq(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let old = string(draft.get(&words[1]))?;
-    let is_equal = has_value(draft, old.as_ref(), &words[2]);
-    Ok(Reply::count(is_equal && draft.delete(&words[1])))
-}
-
 fn getex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let (key, options) = (&words[1], Options::parse(&words[2..], "persist")?);
     let Options { when: None, returns_old: false, lifetime } = options else {
@@ -211,6 +203,37 @@ fn msetnx(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         return Ok(Reply::Integer(0));
     }
     store_all(draft, pairs).map(|()| Reply::Integer(1))
+}
+
+/// `MSETEX count key value... [NX | XX] [EX | PX | EXAT | PXAT time | KEEPTTL]`
+fn msetex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let count = integer(&words[1]).filter(|count| (1..=i32::MAX.into()).contains(count));
+    let count = count.ok_or(Reply::fixed_error("ERR invalid numkeys value or out of range"))?;
+    let (pairs, options) = words[2..].split_at_checked(2 * count as usize).ok_or(SYNTAX_ERROR)?;
+    let (pairs, _) = pairs.as_chunks::<2>();
+    let Options { when, returns_old, lifetime } = Options::parse(options, "keepttl")?;
+    if returns_old || matches!(when, Some(When::Compared(..))) {
+        return Err(SYNTAX_ERROR);
+    }
+    let expires_ms = match lifetime {
+        Some(Lifetime::Until(unit, time)) => Some(unit.positive(draft, time, "msetex")?),
+        Some(Lifetime::Opposite) | None => None,
+    };
+    if let Some(when) = when
+        && pairs.iter().any(|[key, _]| draft.get(key).is_some() != (when == When::Exists))
+    {
+        return Ok(Reply::Integer(0));
+    }
+    pairs.iter().try_for_each(|[key, value]| draft.check(key, value.len()))?;
+    for [key, value] in pairs {
+        if lifetime == Some(Lifetime::Opposite) {
+            let old = draft.get(key);
+            store_in_place_of(draft, key, value, old.as_ref())?;
+        } else {
+            store(draft, key, value, expires_ms)?;
+        }
+    }
+    Ok(Reply::Integer(1))
 }
 
 fn append(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -259,11 +282,6 @@ fn value_or_nil(draft: &mut Draft<'_>, item: Option<Item>) -> Answer {
     item.map_or(Ok(Reply::Nil), |item| draft.whole_string(item).map(Reply::Bulk))
 }
 
-fn has_value(draft: &mut Draft<'_>, item: Option<&Item>, expected: &Bytes) -> bool {
-    draft.charge(expected.len());
-    item.is_some_and(|item| item.string().equals(expected))
-}
-
 fn store(
     draft: &mut Draft<'_>,
     key: &Bytes,
@@ -272,6 +290,17 @@ fn store(
 ) -> Result<(), Reply> {
     let item = Item { expires_ms, ..Item::new(ItemType::String, value.clone()) };
     draft.put_as("set", key, item).map(|()| draft.notify_expiry(key, expires_ms))
+}
+
+/// Like [`store`], with the expiry of the old item.
+fn store_in_place_of(
+    draft: &mut Draft<'_>,
+    key: &Bytes,
+    value: &Bytes,
+    old: Option<&Item>,
+) -> Result<(), Reply> {
+    let expires_ms = old.and_then(|old| old.expires_ms);
+    draft.put_as("set", key, Item { expires_ms, ..Item::new(ItemType::String, value.clone()) })
 }
 
 /// Stores all values, or none.

@@ -132,3 +132,19 @@ fn the_packed_form_of_a_hash_has_only_its_fields() {
     assert_eq!(hash.to_packed(), b"\x05field\x05value");
     assert!((11..=12).contains(&hash.packed_bytes()));
 }
+
+#[test]
+fn hsetex_and_hgetex_take_an_expired_field_for_a_missing_one() {
+    let mut store = Store::new();
+    store.play(
+        "hsetex h px 10 fields 3 a 1 b 2 c 3; hsetex h fields 1 d 4 px 50 fnx -> [1, 1]
+         hgetex h fields 1 c px 20; hpttl h fields 3 a c d -> [[3], [10, 20, 50]]",
+    );
+    store.now_ms += 11;
+    store.play(
+        "hgetex h persist fields 2 a c; hgetdel h fields 1 a -> [[nil, 3], [nil]]
+         hsetex h fxx fields 2 c 5 a 5; hsetex h keepttl fields 2 b 6 d 6 -> [0, 1]
+         hpttl h fields 4 a b c d; hmget h b c d -> [[-2, -1, -1, 39], [6, 3, 6]]
+         hgetdel h fields 3 b c d; exists h -> [[6, 3, 6], 0]",
+    );
+}

@@ -1,0 +1,212 @@
+//! The commands that read or set fields of a hash, and also decide how long these live.
+//!
+//! Errors and events are those of Valkey 9. As in Redis 8, options may also follow the fields.
+
+use bytes::Bytes;
+use collections::types::Hash;
+
+use super::expiry::{Unit, invalid_time};
+use super::field_expiry::{LATEST_MS, keep_pace};
+use super::hashes::{open, value, value_or_nil};
+use super::strings::Lifetime;
+use crate::commands::arguments::{is, number};
+use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::errors::SYNTAX_ERROR;
+use crate::commands::keys::ONE_KEY;
+use crate::commands::spec::{DENY_OOM, FAST, Spec, since};
+use crate::settings::Class;
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::write("hgetex", -5, ONE_KEY, hgetex).with(FAST | since(5)),
+    Spec::write("hsetex", -6, ONE_KEY, hsetex).with(DENY_OOM | FAST | since(5)),
+    Spec::write("hgetdel", -5, ONE_KEY, hgetdel).with(FAST | since(5)),
+];
+
+const WRONG_COUNT: Reply = Reply::fixed_error(
+    "ERR numfields should be greater than 0 and match the provided number of fields",
+);
+
+#[derive(Default)]
+struct Options<'w> {
+    /// Whether the key must exist, or must not.
+    has_key: Option<bool>,
+    /// The same for each of the fields.
+    has_fields: Option<bool>,
+    lifetime: Option<Lifetime<'w>>,
+}
+
+/// What happens to the fields that a command names.
+#[derive(Clone, Copy, PartialEq)]
+enum Fate {
+    Keep,
+    Persist,
+    Deadline(u64),
+    Remove,
+}
+
+impl<'w> Options<'w> {
+    /// Reads the words after the key. Also returns the fields, with their values if it `sets`.
+    fn parse(words: &'w [Bytes], sets: bool) -> Result<(Self, &'w [Bytes]), Reply> {
+        let at = words.windows(2).position(|pair| is(&pair[0], "fields")).ok_or(WRONG_COUNT)?;
+        let mut options = Options::default();
+        options.add(&words[..at], sets).ok_or(SYNTAX_ERROR)?;
+        let (fields, rest) = counted(&words[at + 1..], 1 + usize::from(sets))?;
+        options.add(rest, sets).ok_or(WRONG_COUNT)?;
+        Ok((options, fields))
+    }
+
+    /// `None` if an option is unknown, or contradicts another.
+    fn add(&mut self, mut words: &'w [Bytes], sets: bool) -> Option<()> {
+        while let Some(word) = words.split_off_first() {
+            let is_valid = if let Some(unit) = Unit::of_option(word) {
+                let old = self.lifetime.replace(Lifetime::Until(unit, words.split_off_first()?));
+                old.is_none_or(|old| matches!(old, Lifetime::Until(of, _) if of == unit))
+            } else if is(word, if sets { "keepttl" } else { "persist" }) {
+                *self.lifetime.get_or_insert(Lifetime::Opposite) == Lifetime::Opposite
+            } else {
+                let (condition, wanted) = match &word.to_ascii_lowercase()[..] {
+                    b"nx" => (&mut self.has_key, false),
+                    b"xx" => (&mut self.has_key, true),
+                    b"fnx" => (&mut self.has_fields, false),
+                    b"fxx" => (&mut self.has_fields, true),
+                    _ => return None,
+                };
+                sets && *condition.get_or_insert(wanted) == wanted
+            };
+            is_valid.then_some(())?;
+        }
+        Some(())
+    }
+
+    fn fate(
+        &self,
+        draft: &Draft<'_>,
+        name: &str,
+        [usual, opposite]: [Fate; 2],
+    ) -> Result<Fate, Reply> {
+        let Some(Lifetime::Until(unit, word)) = self.lifetime else {
+            return Ok(self.lifetime.map_or(usual, |_| opposite));
+        };
+        let time = number(word)?;
+        match unit.unix_ms(draft, time, name)? {
+            last_ms if time < 0 || last_ms > LATEST_MS => Err(invalid_time(name)),
+            last_ms if last_ms > draft.now_ms() => {
+                Ok(Fate::Deadline(draft.deadline_after(last_ms)))
+            }
+            _ => Ok(Fate::Remove),
+        }
+    }
+}
+
+impl Fate {
+    /// Returns whether that has changed the field, which must be there.
+    fn apply(self, hash: &mut Hash, field: &[u8]) -> bool {
+        match self {
+            Fate::Persist if hash.deadline_ms(field).is_some() => hash.set_deadline(field, None),
+            Fate::Keep | Fate::Persist => return false,
+            Fate::Deadline(deadline_ms) => hash.set_deadline(field, Some(deadline_ms)),
+            Fate::Remove => return hash.remove(field),
+        }
+        true
+    }
+}
+
+/// Takes a count. Returns so many groups of `width` words, and the rest.
+fn counted(words: &[Bytes], width: usize) -> Result<(&[Bytes], &[Bytes]), Reply> {
+    let count = usize::try_from(number(&words[0])?).ok().filter(|count| *count > 0);
+    count
+        .and_then(|count| words[1..].split_at_checked(count.checked_mul(width)?))
+        .ok_or(WRONG_COUNT)
+}
+
+/// The values of some fields, each of which then meets this fate. Also whether any has changed.
+fn read(
+    draft: &mut Draft<'_>,
+    hash: &mut Hash,
+    fields: &[Bytes],
+    fate: Fate,
+) -> Result<(Reply, bool), Reply> {
+    draft.spend(hash.unpack_bytes())?;
+    let mut values = Vec::new();
+    let mut has_changed = false;
+    for field in fields {
+        draft.spend(hash.lookup_bytes() + 4 * field.len())?;
+        let value = value_or_nil(draft, hash, field)?;
+        has_changed |= value != Reply::Nil && fate.apply(hash, field);
+        values.push(value);
+    }
+    Ok((Reply::Array(values), has_changed))
+}
+
+/// `HGETDEL key FIELDS count field...`
+fn hgetdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    if !is(&words[2], "fields") {
+        return Err(SYNTAX_ERROR);
+    }
+    let (fields, []) = counted(&words[3..], 1)? else { return Err(WRONG_COUNT) };
+    let mut hash = draft.open_to_read::<Hash>(&words[1])?;
+    let (values, has_changed) = read(draft, &mut hash, fields, Fate::Remove)?;
+    if has_changed {
+        draft.save_as("hdel", hash)?;
+    }
+    Ok(values)
+}
+
+/// `HGETEX key [EX | PX | EXAT | PXAT time | PERSIST] FIELDS count field...`
+fn hgetex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let key = &words[1];
+    let (options, fields) = Options::parse(&words[2..], false)?;
+    let mut hash = draft.open_to_read::<Hash>(key)?;
+    let fate = options.fate(draft, "hgetex", [Fate::Keep, Fate::Persist])?;
+    let (values, has_changed) = read(draft, &mut hash, fields, fate)?;
+    match if has_changed { fate } else { Fate::Keep } {
+        Fate::Keep => {}
+        Fate::Persist => draft.save_as("hpersist", hash)?,
+        Fate::Remove => draft.save_as("hexpired", hash)?,
+        Fate::Deadline(_) => {
+            keep_pace(draft, (key, &mut hash), fields.len())?;
+            draft.save(hash)?;
+            draft.notify(Class::Hash, "hexpire", key);
+        }
+    }
+    Ok(values)
+}
+
+/// `HSETEX key [NX | XX] [FNX | FXX] [EX | PX | EXAT | PXAT time | KEEPTTL] FIELDS count field value...`
+fn hsetex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let key = &words[1];
+    let (options, elements) = Options::parse(&words[2..], true)?;
+    let (pairs, _) = elements.as_chunks::<2>();
+    let mut hash = open(draft, key)?;
+    if options.has_key == Some(!hash.exists()) {
+        return Ok(Reply::Integer(0));
+    }
+    let fate = options.fate(draft, "hsetex", [Fate::Persist, Fate::Keep])?;
+    if let Some(wanted) = options.has_fields {
+        for [field, _] in pairs {
+            if value(draft, &hash, field)?.is_some() != wanted {
+                return Ok(Reply::Integer(0));
+            }
+        }
+    }
+    draft.check(key, 0)?;
+    draft.check_elements(elements)?;
+    for [field, value] in pairs {
+        draft.spend(2 * hash.lookup_bytes() + 4 * field.len())?;
+        hash.update(field, value);
+        fate.apply(&mut hash, field);
+    }
+    keep_pace(draft, (key, &mut hash), pairs.len())?;
+    let is_empty = hash.is_empty();
+    draft.save(hash)?;
+    let events: &[&str] = match fate {
+        Fate::Keep | Fate::Persist => &["hset"],
+        Fate::Deadline(_) => &["hset", "hexpire"],
+        Fate::Remove => &["hset", "hexpire", "hexpired"],
+    };
+    events.iter().for_each(|event| draft.notify(Class::Hash, event, key));
+    if is_empty {
+        draft.notify(Class::Generic, "del", key);
+    }
+    Ok(Reply::Integer(1))
+}
