@@ -39,6 +39,8 @@ pub enum Want {
     Group(Bytes),
     /// To read the entries of a stream above this id. `None` is `$`.
     Above(Option<StreamId>),
+    /// To read the last entry of a stream, whichever that is: `+`.
+    Last,
 }
 
 impl Demand {
@@ -67,7 +69,7 @@ impl Demand {
     /// Lets each `$` stand for the last id of its stream. Returns all ids of an `XREAD`.
     pub fn resolve_ids(&mut self, draft: &mut Draft<'_>) -> Vec<Bytes> {
         let resolve = |(key, want): &mut (Bytes, Want)| {
-            let Want::Above(id) = want else { return None };
+            let Want::Above(id) = want else { return (*want == Want::Last).then(|| "+".into()) };
             let last = || draft.open::<Stream>(key).map_or(StreamId::MIN, |it| it.last_id());
             Some(id.get_or_insert_with(last).to_string().into())
         };
@@ -78,7 +80,7 @@ impl Demand {
 impl Want {
     /// Whether the command takes what it gets, so that no other waiter gets that.
     pub fn takes(&self) -> bool {
-        !matches!(self, Want::Above(_))
+        !matches!(self, Want::Above(_) | Want::Last)
     }
 
     /// The number of elements for waiters. As in Redis, they wait on if the key has another type. But
@@ -97,6 +99,7 @@ impl Want {
             Want::List => draft.open::<List>(key).ok()?.len(),
             Want::SortedSet => draft.open::<SortedSet>(key).ok()?.len(),
             Want::Above(id) => above(&*draft.open(key).ok()?, id.unwrap_or(StreamId::MAX)),
+            Want::Last => draft.open::<Stream>(key).ok()?.len().min(1),
             Want::Group(name) => {
                 let stream = draft.open::<Stream>(key).ok()?;
                 above(&stream, stream.group(name)?.last_id)

@@ -140,15 +140,22 @@ impl Stream {
         let Ok((rank, _)) = self.all.search(&id.key(&[])) else { return false };
         self.header.last_id = self.last_id();
         self.header.max_deleted_id = self.header.max_deleted_id.max(id);
-        if rank == self.start() {
-            self.trim(1);
-        } else {
-            self.all.remove_range(rank..rank + 1);
-            self.len -= 1;
-            self.header.removed = self.header.removed.saturating_add(1);
-            self.store_header(0);
-        }
+        let place = rank - self.start();
+        self.trim_at(place..place + 1);
         true
+    }
+
+    /// Like [`Stream::trim`], for the entries at these places. The first entry has the place 0.
+    pub fn trim_at(&mut self, places: Range<usize>) {
+        if places.start == 0 {
+            return self.trim(places.end);
+        }
+        self.header.last_id = self.last_id();
+        let start = self.start();
+        self.all.remove_range(start + places.start..start + places.end);
+        self.len -= places.len();
+        self.header.removed = self.header.removed.saturating_add(places.len() as u64);
+        self.store_header(0);
     }
 
     /// Removes the first entries.

@@ -52,14 +52,15 @@ fn pending_entries_and_consumers_grow_idle() {
 }
 
 #[test]
-fn approximate_trimming_removes_whole_nodes_of_redis() {
+fn approximate_trimming_spares_only_the_first_node_of_redis() {
     filled(1000, "x").play(
-        "xtrim s maxlen ~ 901 -> 0
-         xtrim s maxlen ~ 555 limit 99 -> 0
-         xtrim s maxlen ~ 555 limit 250 -> 200
-         xtrim s maxlen ~ 555 limit 0 -> 200
-         xadd s minid ~ 650 1001 a b; xlen s -> [1001-0, 401]
-         xtrim s maxlen ~ 0 -> 401",
+        "xtrim s maxlen ~ 950 -> 0
+         xtrim s maxlen ~ 555 limit 50 -> 0
+         xtrim s maxlen ~ 555 limit 250 -> 250
+         xtrim s maxlen ~ 555 limit 0 -> 195
+         xtrim s maxlen ~ 554 -> 1
+         xadd s minid ~ 650 1001 a b; xlen s -> [1001-0, 352]
+         xtrim s maxlen ~ 0 -> 352",
     );
     filled(9, &"x".repeat(5000)).play("xtrim s maxlen ~ 2 -> 7");
     filled(10_200, "x").play("xtrim s maxlen ~ 0 -> 10000");

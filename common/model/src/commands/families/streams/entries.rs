@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use collections::types::{Stream, StreamId};
 
+use super::references::References;
 use super::words::{
     ALL_IDS, LOOKUP_BYTES, NO_SUCH_KEY, array, entry_reply, id, id_reply, ids, interval, limit,
     now_ms, open, open_to_read,
@@ -18,6 +19,11 @@ use crate::settings::Class;
 const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4096;
 
+/// In a node, an entry takes at most so many bytes besides its fields, and a field besides its name
+/// and its value. The head of a node takes no more than its first entry.
+const ENTRY_BYTES: usize = 28;
+const FIELD_BYTES: usize = 8;
+
 /// With `~` and without `LIMIT`, Redis removes at most so many entries.
 const DEFAULT_LIMIT: i64 = 10_000;
 
@@ -28,6 +34,7 @@ struct Options {
     is_approximate: bool,
     limit: Option<i64>,
     must_exist: bool,
+    references: Option<References>,
 }
 
 #[derive(Clone, Copy)]
@@ -67,6 +74,11 @@ impl Options {
                     options.set_threshold(name, threshold)?;
                     rest
                 }
+                [name, rest @ ..] if options.references.is_none() => {
+                    let Some(references) = References::of_option(name) else { return Ok(options) };
+                    options.references = Some(references);
+                    rest
+                }
                 _ => return Ok(options),
             }
         }
@@ -97,28 +109,36 @@ impl Options {
     }
 
     /// Trims a stream. Returns how many entries it has lost.
-    fn trim(&self, stream: &mut Stream) -> usize {
-        let mut count = match self.keep {
-            None => 0,
-            Some(Keep::Last(len)) => stream.len().saturating_sub(len),
-            Some(Keep::From(id)) => stream.count_below(id),
+    fn trim(&self, draft: &mut Draft<'_>, stream: &mut Stream) -> Result<usize, Reply> {
+        let (mut count, among) = match self.keep {
+            None => return Ok(0),
+            Some(Keep::Last(len)) => (stream.len().saturating_sub(len), stream.len()),
+            Some(Keep::From(id)) => [stream.count_below(id); 2].into(),
         };
         if self.is_approximate {
             count = count.min(limit(self.limit.unwrap_or(DEFAULT_LIMIT)));
-            if 0 < count && count < stream.len() {
-                count -= count % node_entries(stream);
-            }
         }
-        stream.trim(count);
-        count
+        if count == 0 || (self.is_approximate && is_in_first_node(stream, count)) {
+            return Ok(0);
+        }
+        self.references.unwrap_or_default().trim(draft, stream, count, among)
     }
 }
 
-/// About how many entries Redis would have in the first node. Trimming in such steps spares most
-/// `XADD`s a second splice.
-fn node_entries(stream: &Stream) -> usize {
-    let bytes = stream.range(ALL_IDS).next().map_or(0, |entry| entry.bytes());
-    (NODE_BYTES / bytes.max(1)).clamp(1, NODE_ENTRIES)
+/// Whether Redis surely has the entry at this place in its first node, and so trims nothing.
+///
+/// Where its nodes end depends on entries that are gone. So in any other case `~` trims exactly,
+/// which never leaves more entries than Redis does.
+fn is_in_first_node(stream: &Stream, place: usize) -> bool {
+    if place >= NODE_ENTRIES.min(stream.len()) || stream.entries_added() != stream.len() as u64 {
+        return false;
+    }
+    let first = |count| stream.range(ALL_IDS).take(count);
+    let bytes = first(1).chain(first(place + 1)).map(|entry| {
+        let fields = entry.fields().take(NODE_BYTES / FIELD_BYTES);
+        fields.fold(ENTRY_BYTES, |sum, (name, value)| sum + FIELD_BYTES + name.len() + value.len())
+    });
+    bytes.sum::<usize>() < NODE_BYTES
 }
 
 fn syntax(why: &str) -> Reply {
@@ -157,7 +177,7 @@ impl NewId {
     }
 }
 
-/// `XADD key [NOMKSTREAM] [MAXLEN|MINID [=|~] threshold [LIMIT count]] id field value...`
+/// `XADD key [NOMKSTREAM] [the options of XTRIM] id field value...`
 pub(super) fn xadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let mut rest = &words[2..];
     let options = Options::take(&mut rest, true)?;
@@ -174,7 +194,7 @@ pub(super) fn xadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let id = wanted.after(stream.last_id(), now_ms(draft))?;
     draft.check_elements(rest)?;
     stream.add(id, fields);
-    let removed = options.trim(&mut stream);
+    let removed = options.trim(draft, &mut stream)?;
     draft.save_as("xadd", stream)?;
     if removed > 0 {
         draft.notify(Class::Stream, "xtrim", &words[1]);
@@ -182,7 +202,7 @@ pub(super) fn xadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     id_reply(draft, id)
 }
 
-/// `XTRIM key MAXLEN|MINID [=|~] threshold [LIMIT count]`
+/// `XTRIM key MAXLEN|MINID [=|~] threshold [LIMIT count] [KEEPREF|DELREF|ACKED]`
 pub(super) fn xtrim(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let mut rest = &words[2..];
     let options = Options::take(&mut rest, false)?;
@@ -191,7 +211,7 @@ pub(super) fn xtrim(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     }
     options.check(false)?;
     let mut stream = open(draft, &words[1])?;
-    let removed = options.trim(&mut stream);
+    let removed = options.trim(draft, &mut stream)?;
     draft.save_as("xtrim", stream).map(|()| Reply::count(removed))
 }
 

@@ -5,6 +5,7 @@
 //! | `entries` | adding, trimming and listing entries |
 //! | `read` | `XREAD` and `XREADGROUP` |
 //! | `groups`, `pending` | consumer groups, and the entries that they have not acknowledged |
+//! | `references` | removing entries that groups may still need |
 //! | `info`, `progress` | `XINFO`, and the lag of a group |
 //! | `restore` | what only a copy of a stream needs |
 //! | `words` | keys, ids and the forms of replies |
@@ -15,12 +16,13 @@ mod info;
 mod pending;
 mod progress;
 mod read;
+mod references;
 mod restore;
 mod words;
 
 use crate::commands::keys::{Keys, ONE_KEY};
 use crate::commands::spec::{
-    BLOCKING, DENY_OOM, FAST, FORMAT_3, INTERNAL, READS_CHANGES, STANDALONE, Spec,
+    BLOCKING, DENY_OOM, FAST, FORMAT_3, INTERNAL, READS_CHANGES, STANDALONE, Spec, since,
 };
 
 pub(super) use read::demand;
@@ -33,12 +35,14 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("xrange", -4, ONE_KEY, entries::xrange),
     Spec::read("xrevrange", -4, ONE_KEY, entries::xrevrange),
     Spec::write("xdel", -3, ONE_KEY, entries::xdel).with(FAST),
+    Spec::write("xdelex", -5, ONE_KEY, references::xdelex).with(FAST | since(5)),
     Spec::write("xtrim", -4, ONE_KEY, entries::xtrim),
     Spec::write("xsetid", -3, ONE_KEY, entries::xsetid).with(DENY_OOM | FAST),
     Spec::read("xread", -4, STREAMS, read::xread)
         .with(BLOCKING | STANDALONE | READS_CHANGES | FORMAT_3),
     Spec::write("xreadgroup", -7, STREAMS, read::xreadgroup).with(BLOCKING),
     Spec::write("xack", -4, ONE_KEY, pending::xack).with(FAST),
+    Spec::write("xackdel", -6, ONE_KEY, references::xackdel).with(FAST | since(5)),
     Spec::read("xpending", -3, ONE_KEY, pending::xpending),
     Spec::write("xclaim", -6, ONE_KEY, pending::xclaim).with(FAST),
     Spec::write("xautoclaim", -6, ONE_KEY, pending::xautoclaim).with(FAST),

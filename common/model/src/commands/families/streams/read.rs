@@ -22,11 +22,13 @@ const ONLY_FOR_GROUPS: Reply = Reply::fixed_error(
      option.",
 );
 
-const NOT_FOR_GROUPS: Reply = Reply::fixed_error(
-    "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of \
-     this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would \
-     just return an empty result set.",
-);
+fn not_for_groups(id: char) -> Reply {
+    Reply::error(format!(
+        "ERR The {id} ID is meaningless in the context of XREADGROUP: you want to read the history \
+         of this consumer by specifying a proper ID, or use the > ID to get new messages. The {id} \
+         ID would just return an empty result set."
+    ))
+}
 
 /// `[GROUP group consumer] [COUNT n] [BLOCK ms] [NOACK] STREAMS key... id...`
 struct Read<'w> {
@@ -98,6 +100,7 @@ pub(crate) fn demand(name: &str, words: &[Bytes]) -> Option<Demand> {
         *want = match &word[..] {
             _ if key.starts_with(CHANGES_PREFIX) => return None,
             b"$" if !has_group => Want::Above(None),
+            b"+" if !has_group => Want::Last,
             word if !has_group => Want::Above(Some(id(word).ok()?)),
             word if word == b">" || id(word) == Ok(NEW_ENTRIES) => {
                 Want::Group(read.reader?[0].clone())
@@ -137,6 +140,7 @@ pub(super) fn xread(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         let stream = open_to_read(draft, key)?;
         let entries = stream.range(above(match &word[..] {
             b"$" => stream.last_id(),
+            b"+" => stream.top_id().previous().unwrap_or(StreamId::MIN),
             b">" => return Err(ONLY_FOR_GROUPS),
             word => id(word)?,
         }));
@@ -161,7 +165,7 @@ pub(super) fn xreadgroup(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         draft.spend(LOOKUP_BYTES + group_name.len() + name.len())?;
         group_in(&*open(draft, key)?, key)?;
         starts.push(match &word[..] {
-            b"$" => return Err(NOT_FOR_GROUPS),
+            &[sign @ (b'$' | b'+')] => return Err(not_for_groups(sign.into())),
             b">" => NEW_ENTRIES,
             word => id(word)?,
         });

@@ -1,0 +1,154 @@
+//! Removes entries that groups may still need, as Redis 8 does: `XDELEX`, `XACKDEL` and trimming.
+//!
+//! A group *refers* to an entry until it has read and acknowledged it.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use collections::types::{Group, Stream, StreamId};
+
+use super::words::{ALL_IDS, LOOKUP_BYTES, ids, open};
+use crate::commands::arguments::{count_from, is};
+use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::errors::SYNTAX_ERROR;
+use crate::settings::Class;
+
+/// The replies for one id.
+const NOT_FOUND: i64 = -1;
+const REMOVED: i64 = 1;
+const STILL_NEEDED: i64 = 2;
+
+/// What the removal of an entry does about the references to it.
+#[derive(Clone, Copy, PartialEq, Default)]
+pub(super) enum References {
+    /// It stays pending.
+    #[default]
+    Keep,
+    /// It is no longer pending.
+    Delete,
+    /// It is removed only if there are none.
+    Respect,
+}
+
+impl References {
+    pub(super) fn of_option(word: &[u8]) -> Option<References> {
+        let options = [("keepref", Self::Keep), ("delref", Self::Delete), ("acked", Self::Respect)];
+        options.into_iter().find(|(name, _)| is(word, name)).map(|(_, references)| references)
+    }
+
+    /// Removes up to `count` of the first `among` entries, oldest first. Returns how many.
+    pub(super) fn trim(
+        self,
+        draft: &mut Draft<'_>,
+        stream: &mut Stream,
+        count: usize,
+        among: usize,
+    ) -> Result<usize, Reply> {
+        let groups = self.groups(draft, stream)?;
+        let Some(read_by_all) = groups.iter().map(|group| group.last_id).min() else {
+            stream.trim(count);
+            return Ok(count);
+        };
+        let before = stream.clone();
+        let ids = if self == Self::Respect { StreamId::MIN..=read_by_all } else { ALL_IDS };
+        let mut runs: Vec<Range<usize>> = Vec::new();
+        let mut removed = 0;
+        for (place, entry) in before.range(ids).take(among).enumerate() {
+            if removed == count {
+                break;
+            }
+            if self.release(draft, stream, &groups, entry.id)? {
+                removed += 1;
+                let start = runs.pop_if(|run| run.end == place).map_or(place, |run| run.start);
+                runs.push(start..place + 1);
+            }
+        }
+        runs.into_iter().rev().for_each(|run| stream.trim_at(run));
+        Ok(removed)
+    }
+
+    /// The groups that a removal must look at.
+    fn groups(self, draft: &mut Draft<'_>, stream: &Stream) -> Result<Vec<Group>, Reply> {
+        if self == Self::Keep {
+            return Ok(Vec::new());
+        }
+        stream.groups().map(|(_, group)| draft.step().map(|()| group)).collect()
+    }
+
+    /// Deals with the references to an id. Returns whether its entry may be removed.
+    fn release(
+        self,
+        draft: &mut Draft<'_>,
+        stream: &mut Stream,
+        groups: &[Group],
+        id: StreamId,
+    ) -> Result<bool, Reply> {
+        for group in groups {
+            draft.spend(LOOKUP_BYTES)?;
+            if self == Self::Delete {
+                stream.acknowledge(group, id);
+            } else if group.last_id < id || stream.pending(group, id).is_some() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// Reads `[KEEPREF | DELREF | ACKED] IDS count id...`, in any order.
+fn parse(mut words: &[Bytes]) -> Result<(References, &[Bytes]), Reply> {
+    const TOO_FEW: Reply =
+        Reply::fixed_error("ERR The `numids` parameter must match the number of arguments");
+    let mut references = None;
+    let mut ids = None;
+    while let Some(word) = words.split_off_first() {
+        if is(word, "ids") {
+            let count = words.split_off_first().ok_or(SYNTAX_ERROR)?;
+            let count = count_from(1, count, "ERR Number of IDs must be a positive integer")?;
+            ids = Some(words.split_off(..count).ok_or(TOO_FEW)?);
+        } else if references.replace(References::of_option(word).ok_or(SYNTAX_ERROR)?).is_some() {
+            return Err(SYNTAX_ERROR);
+        }
+    }
+    Ok((references.unwrap_or_default(), ids.ok_or(SYNTAX_ERROR)?))
+}
+
+pub(super) fn xdelex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    remove(draft, &words[1], None, &words[2..])
+}
+
+pub(super) fn xackdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    remove(draft, &words[1], Some(&words[2]), &words[3..])
+}
+
+/// With the name of a group, it first acknowledges each id, and skips those that were not pending.
+fn remove(draft: &mut Draft<'_>, key: &Bytes, name: Option<&Bytes>, words: &[Bytes]) -> Answer {
+    let mut stream = open(draft, key)?;
+    let (references, words) = parse(words)?;
+    let group = name.and_then(|name| stream.group(name));
+    if !stream.exists() || (name.is_some() && group.is_none()) {
+        return Ok(Reply::Array(vec![Reply::Integer(NOT_FOUND); words.len()]));
+    }
+    let groups = references.groups(draft, &stream)?;
+    let old_len = stream.len();
+    let mut outcomes = Vec::new();
+    for id in ids(words)? {
+        draft.spend(3 * LOOKUP_BYTES)?;
+        let outcome = if group.is_some_and(|group| !stream.acknowledge(&group, id)) {
+            NOT_FOUND
+        } else if !references.release(draft, &mut stream, &groups, id)? {
+            STILL_NEEDED
+        } else if stream.remove(id) || group.is_some() {
+            REMOVED
+        } else {
+            NOT_FOUND
+        };
+        outcomes.push(Reply::Integer(outcome));
+    }
+    let has_removed = stream.len() < old_len;
+    draft.save(stream)?;
+    if has_removed {
+        draft.notify(Class::Stream, "xdel", key);
+    }
+    Ok(Reply::Array(outcomes))
+}
