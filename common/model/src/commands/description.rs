@@ -75,7 +75,7 @@ fn named(name: &[u8]) -> Option<&'static Spec> {
     (!spec.is_internal() && spec.name.len() == name.len()).then_some(spec)
 }
 
-/// An entry of `COMMAND INFO`. It has no tips.
+/// An entry of `COMMAND INFO`.
 fn info(spec: &Spec) -> Reply {
     let flags = set_of(labels::flags(spec));
     let mut parts = vec![Reply::bulk(spec.name), Reply::Integer(spec.arity.into()), flags];
@@ -85,7 +85,8 @@ fn info(spec: &Spec) -> Reply {
     };
     parts.extend(range.map(Reply::count));
     parts.push(set_of(labels::categories(spec)));
-    parts.extend([Vec::new(), key_specifications(spec)].map(Reply::Set));
+    let tips = labels::tips(spec).map(Reply::bulk).collect();
+    parts.extend([tips, key_specifications(spec)].map(Reply::Set));
     parts.push(match Vec::from_iter(spec.subcommands().map(info)) {
         none if none.is_empty() => Reply::Set(none),
         members => Reply::Array(members),
@@ -101,15 +102,27 @@ fn set_of(labels: impl Iterator<Item = &'static str>) -> Reply {
 fn key_specifications(spec: &Spec) -> Vec<Reply> {
     let flags = labels::key_flags(spec);
     let keys = match *spec.keys {
+        // The keys of `BY`, `GET` and `STORE` have no places that a specification could name.
+        [first, ref stored @ ..] if matches!(spec.name, "sort" | "sort_ro") => {
+            let others = flags[..=stored.len()].iter().map(|flags| key_specification(None, flags));
+            return [key_specification(Some(first), flags[0])].into_iter().chain(others).collect();
+        }
+        // A client that searches for the keyword must skip the names after `GROUP`.
+        [Keys::HalfAfter(keyword, _)] if spec.name == "xreadgroup" => {
+            &[Keys::HalfAfter(keyword, 4)][..]
+        }
         [Keys::Range { first, last, step }] if flags[0] != flags[1] => {
             &[Keys::at(first), Keys::Range { first: first + step, last, step }]
         }
         _ => spec.keys,
     };
-    keys.iter().enumerate().map(|(at, keys)| key_specification(*keys, flags[at.min(1)])).collect()
+    keys.iter()
+        .enumerate()
+        .map(|(at, keys)| key_specification(Some(*keys), flags[at.min(1)]))
+        .collect()
 }
 
-fn key_specification(keys: Keys, flags: &'static str) -> Reply {
+fn key_specification(keys: Option<Keys>, flags: &'static str) -> Reply {
     let map = |pairs: Vec<(&str, Reply)>| {
         Reply::Map(pairs.into_iter().map(|(name, value)| (Reply::bulk(name), value)).collect())
     };
@@ -124,18 +137,19 @@ fn key_specification(keys: Keys, flags: &'static str) -> Reply {
     };
     let range = |range| numbers("range", ["lastkey", "keystep", "limit"], range);
     let (begin, find) = match keys {
-        Keys::Range { first, last, step } => {
+        None => (step("unknown", Vec::new()), step("unknown", Vec::new())),
+        Some(Keys::Range { first, last, step }) => {
             let last = if last < 0 { last } else { last - first.cast_signed() };
             (index(first), range([last, step.cast_signed(), 0]))
         }
-        Keys::Counted(at) => {
+        Some(Keys::Counted(at)) => {
             (index(at), numbers("keynum", ["keynumidx", "firstkey", "keystep"], [0, 1, 1]))
         }
-        Keys::CountedPairs(at) => {
+        Some(Keys::CountedPairs(at)) => {
             (index(at), numbers("keynum", ["keynumidx", "firstkey", "keystep"], [0, 1, 2]))
         }
-        Keys::After(word, from) => (keyword(word, from), range([0, 1, 0])),
-        Keys::HalfAfter(word, from) => (keyword(word, from), range([-1, 1, 2])),
+        Some(Keys::After(word, from)) => (keyword(word, from), range([0, 1, 0])),
+        Some(Keys::HalfAfter(word, from)) => (keyword(word, from), range([-1, 1, 2])),
     };
     map(vec![("flags", set_of(flags.split(' '))), ("begin_search", begin), ("find_keys", find)])
 }
@@ -147,13 +161,15 @@ fn keys(words: &[&[u8]], part: impl Fn(Reply, &'static str) -> Reply) -> Reply {
     };
     Reply::fixed_error(match Spec::of(words.iter().copied()).filter(is_known) {
         None => "ERR Invalid command specified",
-        Some(spec) if spec.keys.is_empty() => "ERR The command has no key arguments",
+        Some(spec) if spec.keys.is_empty() || labels::key_flags(spec)[0] == "not_key" => {
+            "ERR The command has no key arguments"
+        }
         Some(spec) if !spec.takes(words.len()) => {
             "ERR Invalid number of arguments specified for command"
         }
         Some(spec) => {
             let keys = spec.keys_of(words.iter().copied()).map(Reply::bulk).enumerate();
-            let flags = labels::key_flags(spec);
+            let flags = labels::key_flags_with(spec, words);
             let keys: Vec<_> = keys.map(|(at, key)| part(key, flags[at.min(1)])).collect();
             if !keys.is_empty() || spec.access == Access::Script {
                 return Reply::Array(keys);

@@ -1,6 +1,7 @@
-//! Redis's labels of a command: its flags, its ACL categories and the flags of its keys. Only
-//! `COMMAND` shows them. Those that decide something here come from the command's [`Spec`].
+//! Valkey's labels of a command: its flags, its ACL categories, its tips and the flags of its keys.
+//! Only `COMMAND` shows them. Those that decide something here come from the command's [`Spec`].
 
+use super::arguments::is;
 use super::keys::Keys;
 use super::spec::{Access, BLOCKING, DENY_OOM, FAST, NO_AUTH, NO_SCRIPT, READ_ONLY, Rule, Spec};
 
@@ -27,11 +28,11 @@ const TITLES: &[(&str, &str)] = &[
 /// Commands with other categories than their title says.
 const OTHER_CATEGORIES: &[(&str, &str)] = &[
     ("sort sort_ro", "@set @sortedset @list @dangerous"),
-    ("flushall flushdb keys restore", "@keyspace @dangerous"),
+    ("flushall flushdb keys restore swapdb", "@keyspace @dangerous"),
     ("dbsize", "@keyspace"),
-    ("wait waitaof", "@connection"),
+    ("readonly readwrite wait waitaof", "@connection"),
     ("info", "@dangerous"),
-    ("role", "@admin @dangerous"),
+    ("lastsave role", "@admin @dangerous"),
     ("memory pubsub|help", ""),
 ];
 
@@ -43,7 +44,7 @@ const CATEGORIES: &str = "@keyspace @read @write @set @sortedset @list @hash @st
 /// Commands, and the flags of their keys. Where these differ, `/` follows those of the first key.
 const KEY_FLAGS: &[(&str, &str)] = &[
     ("msetnx setnx", "OW insert"),
-    ("mset psetex restore setex", "OW update"),
+    ("mset msetex psetex restore setex", "OW update"),
     ("del delifeq unlink", "RM delete"),
     (
         "exists hexists hlen hstrlen llen memory object scard sismember strlen touch type watch \
@@ -51,19 +52,22 @@ const KEY_FLAGS: &[(&str, &str)] = &[
         "RO",
     ),
     ("xreadgroup", "RO access"),
-    ("pfcount", "RW access"),
+    ("hgetex pfcount", "RW access"),
+    ("bitfield set", "RW access update variable_flags"),
+    ("delex", "RW delete variable_flags"),
+    ("xackdel", "RW update delete"),
     (
         "blmpop blpop brpop bzmpop bzpopmax bzpopmin getdel lmpop lpop rpop spop zmpop zpopmax \
-         zpopmin",
+         zpopmin hgetdel",
         "RW access delete",
     ),
     (
         "hdel lrem ltrim srem xautoclaim xdel xgroup|delconsumer xgroup|destroy xtrim zrem \
-         zremrangebylex zremrangebyrank zremrangebyscore",
+         zremrangebylex zremrangebyrank zremrangebyscore xdelex",
         "RW delete",
     ),
     (
-        "append hsetnx linsert lpush lpushx pfadd rpush rpushx sadd xgroup|create \
+        "append hsetex hsetnx linsert lpush lpushx pfadd rpush rpushx sadd xgroup|create \
          xgroup|createconsumer",
         "RW insert",
     ),
@@ -85,31 +89,82 @@ const KEY_FLAGS: &[(&str, &str)] = &[
     ("spublish ssubscribe sunsubscribe", "not_key"),
 ];
 
+/// Tips for cluster clients and proxies, each with its commands, in Valkey's order.
+const TIPS: &[(&str, &str)] = &[
+    (
+        "nondeterministic_output",
+        "client|info client|list cluster|info cluster|nodes cluster|shards cluster|slots dump \
+         function|stats hrandfield hscan info lastsave latency|histogram latency|history \
+         latency|latest object pttl scan spop srandmember sscan time ttl xadd xautoclaim xclaim \
+         xinfo|consumers xpending xtrim zrandmember zscan",
+    ),
+    (
+        "request_policy:all_nodes",
+        "client|setinfo client|setname config|rewrite config|set latency \
+         script|flush script|load slowlog",
+    ),
+    (
+        "request_policy:all_shards",
+        "dbsize flushall flushdb function|delete function|flush function|kill function|load \
+         function|restore function|stats info keys ping randomkey script|exists script|kill wait \
+         waitaof",
+    ),
+    ("request_policy:multi_shard", "del exists mget mset msetex touch unlink"),
+    ("request_policy:special", "scan"),
+    ("response_policy:agg_logical_and", "script|exists"),
+    ("response_policy:agg_min", "wait waitaof"),
+    ("response_policy:agg_sum", "dbsize del exists latency|reset slowlog|len touch unlink"),
+    (
+        "response_policy:all_succeeded",
+        "client|setinfo client|setname config|rewrite config|set flushall flushdb \
+         function|delete function|flush function|load function|restore mset msetex ping \
+         script|flush script|load slowlog|reset",
+    ),
+    ("response_policy:one_succeeded", "function|kill script|kill"),
+    (
+        "response_policy:special",
+        "function|stats info latency|histogram latency|history latency|latest randomkey scan",
+    ),
+    ("nondeterministic_output", "randomkey slowlog|get slowlog|len"),
+    (
+        "nondeterministic_output_order",
+        "command function|list hgetall hkeys hvals keys sdiff sinter smembers sunion",
+    ),
+];
+
+/// Valkey lets scripts call these. Here, most of them need a connection.
+const FOR_SCRIPTS: &str = "cluster command lastsave readonly readwrite slowlog waitaof";
+
+/// Valkey runs these while a script is busy.
+const WHILE_BUSY: &str = "client|getname client|id client|reply client|setinfo client|setname \
+    discard function|kill function|stats multi replconf script|kill select unwatch watch";
+
 /// The flags of a command, in Redis's order.
 pub(super) fn flags(spec: &Spec) -> impl Iterator<Item = &'static str> {
     let runs_script = spec.access == Access::Script && !spec.keys.is_empty();
     let needs_no_data = needs_no_data(spec);
+    let among = |names| is_among(spec, names);
+    let may_be_stale = among("cluster script|exists script|flush script|load");
+    let has_movable_keys = spec.keys.iter().any(|keys| !matches!(keys, Keys::Range { .. }));
     let flags = [
-        ("write", spec.access == Access::Write && !is_for_channels(spec) && !is_admin(spec)),
+        ("write", is_write(spec)),
         ("readonly", is_read_only(spec)),
         ("denyoom", spec.has(DENY_OOM)),
         ("admin", is_admin(spec)),
         ("pubsub", is_for_channels(spec)),
-        ("noscript", spec.has(NO_SCRIPT)),
-        ("blocking", spec.has(BLOCKING)),
+        ("noscript", spec.has(NO_SCRIPT) && !is_help(spec) && !among(FOR_SCRIPTS)),
+        ("blocking", spec.has(BLOCKING) || among("wait waitaof")),
         ("loading", needs_no_data),
-        ("stale", needs_no_data || runs_script || spec.name == "script|load"),
+        ("stale", needs_no_data || runs_script || may_be_stale),
         ("skip_monitor", runs_script),
+        ("skip_commandlog", among("exec")),
         ("fast", spec.has(FAST)),
         ("no_auth", spec.has(NO_AUTH)),
         ("no_mandatory_keys", runs_script),
-        ("no_async_loading", spec.name == "sync"),
-        ("no_multi", spec.name == "sync"),
-        ("movablekeys", spec.keys.iter().any(|keys| !matches!(keys, Keys::Range { .. }))),
-        (
-            "allow_busy",
-            spec.has(NO_AUTH) || is_among(spec, "discard multi replconf script|kill unwatch watch"),
-        ),
+        ("no_async_loading", among("bgrewriteaof bgsave save sync")),
+        ("no_multi", among("client|reply multi save sync watch")),
+        ("movablekeys", has_movable_keys || among("sort_ro")),
+        ("allow_busy", spec.has(NO_AUTH) || among(WHILE_BUSY)),
     ];
     let has_flags = !is_container(spec);
     flags.into_iter().filter(move |flag| flag.1 && has_flags).map(|flag| flag.0)
@@ -140,6 +195,34 @@ pub(super) fn key_flags(spec: &Spec) -> [&'static str; 2] {
     flags.split_once('/').map_or([flags; 2], Into::into)
 }
 
+/// Like [`key_flags`], for what the command does with these words.
+pub(super) fn key_flags_with(spec: &Spec, words: &[&[u8]]) -> [&'static str; 2] {
+    let has = |from, option| words.iter().skip(from).any(|word| is(word, option));
+    let flags = match spec.name {
+        "set" if !has(3, "get") => "OW update",
+        "bitfield" if !has(2, "set") && !has(2, "incrby") => "RO access",
+        "set" | "bitfield" => "RW access update",
+        "delex" if words.len() == 2 => "RM delete",
+        "delex" => "RW delete",
+        _ => return key_flags(spec),
+    };
+    [flags; 2]
+}
+
+/// The tips of a command.
+pub(super) fn tips(spec: &Spec) -> impl Iterator<Item = &'static str> {
+    let has_none = is_help(spec)
+        || is_container(spec)
+        || is_among(spec, "command|count command|getkeys command|getkeysandflags");
+    TIPS.iter().filter(move |row| !has_none && is_among(spec, row.1)).map(|row| row.0)
+}
+
+fn is_write(spec: &Spec) -> bool {
+    let changes_no_data = is_for_channels(spec) || is_admin(spec) || is_among(spec, "script");
+    spec.access == Access::Write && !changes_no_data
+        || is_among(spec, "function|delete function|flush function|load function|restore")
+}
+
 fn is_read_only(spec: &Spec) -> bool {
     let reads_keys = spec.access == Access::Read && !spec.keys.is_empty();
     spec.has(READ_ONLY) || reads_keys && spec.verb.is_none() && !is_for_channels(spec)
@@ -149,7 +232,8 @@ fn is_admin(spec: &Spec) -> bool {
     !is_help(spec)
         && is_among(
             spec,
-            "client|kill client|list client|unblock config latency replconf slowlog sync",
+            "acl|list acl|users bgrewriteaof bgsave client|kill client|list client|unblock config \
+             latency module monitor replconf save slowlog sync",
         )
 }
 
@@ -161,8 +245,8 @@ fn is_for_channels(spec: &Spec) -> bool {
 fn needs_no_data(spec: &Spec) -> bool {
     is_help(spec)
         || is_for_channels(spec)
-        || is_among(spec, "config role time")
-        || spec.verb.is_some() && !is_among(spec, "ping sync")
+        || is_among(spec, "acl config lastsave readonly readwrite role time")
+        || spec.verb.is_some() && !is_among(spec, "cluster|keyslot module ping sync")
 }
 
 fn is_help(spec: &Spec) -> bool {
@@ -171,7 +255,7 @@ fn is_help(spec: &Spec) -> bool {
 
 /// Whether it is nothing without a subcommand.
 fn is_container(spec: &Spec) -> bool {
-    matches!(spec.rule, Rule::Family(_)) && spec.verb.is_none()
+    matches!(spec.rule, Rule::Family(_)) && spec.arity != -1
 }
 
 fn look_up(spec: &Spec, table: &[(&str, &'static str)]) -> Option<&'static str> {

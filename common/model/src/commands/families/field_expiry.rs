@@ -10,14 +10,14 @@ use super::expiry::{Unit, invalid_time};
 use crate::commands::arguments::{count_from, is, number};
 use crate::commands::draft::{Answer, Budget, Draft, Reply};
 use crate::commands::keys::ONE_KEY;
-use crate::commands::spec::{DENY_OOM, FAST, INTERNAL, Spec};
+use crate::commands::spec::{FAST, INTERNAL, Spec};
 use crate::settings::Class;
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::write("hexpire", -6, ONE_KEY, hexpire).with(DENY_OOM | FAST),
-    Spec::write("hpexpire", -6, ONE_KEY, hpexpire).with(DENY_OOM | FAST),
-    Spec::write("hexpireat", -6, ONE_KEY, hexpireat).with(DENY_OOM | FAST),
-    Spec::write("hpexpireat", -6, ONE_KEY, hpexpireat).with(DENY_OOM | FAST),
+    Spec::write("hexpire", -6, ONE_KEY, hexpire).with(FAST),
+    Spec::write("hpexpire", -6, ONE_KEY, hpexpire).with(FAST),
+    Spec::write("hexpireat", -6, ONE_KEY, hexpireat).with(FAST),
+    Spec::write("hpexpireat", -6, ONE_KEY, hpexpireat).with(FAST),
     Spec::write("hpersist", -5, ONE_KEY, hpersist).with(FAST),
     Spec::read("httl", -5, ONE_KEY, httl).with(FAST),
     Spec::read("hpttl", -5, ONE_KEY, hpttl).with(FAST),
