@@ -13,6 +13,7 @@ use super::{Original, VALKEY, assert_has, describe, emptied, fill, migrate, play
 use support::cluster::{PATIENCE, TestCluster};
 use support::process::{Said, command, is_stopped, signal, store_program};
 use support::resp::Redis;
+use support::stock::REDIS_8;
 use support::{Running, collections, eventually};
 
 /// A command that is in step. Killed when dropped.
@@ -77,7 +78,7 @@ fn knows(redis: &mut Redis, name: &str) -> bool {
 }
 
 /// Commands that a server rewrites for its replicas, by a command that it needs for them.
-const WRITES: [(&str, &str); 4] = [
+const WRITES: [(&str, &str); 7] = [
     (
         "set",
         "SET a 1 EX 900; SETEX b 900 1; SET a 2 XX KEEPTTL GET; INCRBYFLOAT a 0.1; GETEX b PERSIST;
@@ -94,12 +95,20 @@ const WRITES: [(&str, &str); 4] = [
          HINCRBYFLOAT hash y 0.5; HGETDEL hash FIELDS 1 13; HGETEX hash PERSIST FIELDS 1 0",
     ),
     ("msetex", "MSETEX 2 m 1 n 2 NX EX 900; SET m 3 IFEQ 1"),
+    ("delex", "SET m 4 IFNE 1 EX 900; DELEX n IFEQ 2; SET o 1 IFDNE 0000000000000000; DELEX o"),
+    (
+        "xackdel",
+        "XADD q 1 a b; XADD q 2 a b; XADD q 3 a b; XADD q 4 a b; XADD q 5 a b; XGROUP CREATE q g 0;
+         XREADGROUP GROUP g c STREAMS q >; XACKDEL q g ACKED IDS 1 2; XDELEX q DELREF IDS 1 3;
+         XACK q g 4; XTRIM q ACKED MAXLEN ~ 0 LIMIT 500; XADD q DELREF MAXLEN 2 6 a b",
+    ),
+    ("swapdb", "SWAPDB 0 1; SET swapped 1; SWAPDB 5 6"),
 ];
 
 #[test]
 fn the_snapshot_and_all_later_writes_arrive() {
     let cluster = TestCluster::start(1);
-    for (program, is_diskless) in [(&*redis_server(), "no"), (VALKEY, "yes")] {
+    for (program, is_diskless) in [(&*redis_server(), "no"), (VALKEY, "yes"), (REDIS_8, "yes")] {
         let options = format!("--repl-diskless-sync {is_diskless}");
         let Some(mut original) = Original::start(program, &options) else { return };
         let url = original.url();
@@ -247,7 +256,7 @@ fn a_late_renewal_counts_and_a_lost_backlog_means_a_new_copy() {
 
 #[test]
 fn anything_but_a_true_copy_fails_and_lets_items_expire_again() {
-    let Some(mut original) = Original::start(&redis_server(), "") else { return };
+    let Some(mut original) = Original::start(&redis_server(), "--databases 17") else { return };
     let cluster = TestCluster::start_with(1, "-I 1500k");
     let url = original.url();
     play(&mut original.redis, "SET a 1 EX 900; RPUSH b 1 2; SET c 1; SET d 1");
@@ -266,7 +275,7 @@ fn anything_but_a_true_copy_fails_and_lets_items_expire_again() {
     for end in [Signal::SIGINT, Signal::SIGHUP] {
         fails(&["stopped", end.as_str()], &mut |following, _| signal(following.child.id(), end));
     }
-    fails(&["SWAPDB"], &mut |_, _| play(&mut original.redis, "SWAPDB 1 2"));
+    fails(&["SWAPDB"], &mut |_, _| play(&mut original.redis, "SWAPDB 1 16"));
     fails(&["SETRANGE `c` in database 0", "max-item-size"], &mut |_, _| {
         play(&mut original.redis, "SETRANGE c 2000000 x");
     });

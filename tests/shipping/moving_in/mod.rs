@@ -19,9 +19,7 @@ use tempfile::TempDir;
 use support::cluster::TestCluster;
 use support::process::Finished;
 use support::resp::Redis;
-use support::stock::Stock;
-
-const VALKEY: &str = "./target/valkey/bin/valkey-server";
+use support::stock::{Stock, VALKEY};
 
 /// A real server, and a connection to it.
 struct Original {

@@ -72,16 +72,16 @@ fn a_check_names_what_would_not_work_and_copies_nothing() {
     let cluster = TestCluster::start_with(1, "-m 2 -I 1500k");
     let mut ours = emptied(&cluster);
     let check = original.url() + " --check --follow";
-    play(&mut original.redis, "SET a 1; XGROUP CREATE s g $ MKSTREAM; LASTSAVE");
-    migrate(&cluster, &check).expect(0).says("2 items").says("Note: the store lacks LASTSAVE");
+    play(&mut original.redis, "SET a 1; XGROUP CREATE s g $ MKSTREAM; MEMORY PURGE");
+    migrate(&cluster, &check).expect(0).says("2 items").says("Note: the store lacks MEMORY PURGE");
     play(
         &mut original.redis,
-        "SWAPDB 1 2; CLIENT TRACKING off; SETRANGE huge 2000000 x; XADD changes:a * f v;
+        "CLIENT GETREDIR; CLIENT TRACKING off; SETRANGE huge 2000000 x; XADD changes:a * f v;
          SETRANGE a 900000 x; COPY a b; COPY a c",
     );
     migrate(&cluster, &check)
         .expect(1)
-        .says("Problem: the store lacks SWAPDB")
+        .says("Problem: the store lacks CLIENT GETREDIR")
         .says("Problem: the store lacks CLIENT TRACKING")
         .says("`huge` in database 0")
         .says("`changes:a`")

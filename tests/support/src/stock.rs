@@ -11,6 +11,10 @@ use super::memcached::Connection;
 use super::ports::free_port;
 use super::{Running, eventually, has};
 
+/// Servers with newer commands than `redis-server`, where `tests/clients/install` puts them.
+pub const VALKEY: &str = "./target/valkey/bin/valkey-server";
+pub const REDIS_8: &str = "./target/redis-8/bin/redis-server";
+
 /// Killed when dropped.
 #[derive(Debug)]
 pub struct Stock {

@@ -1,8 +1,8 @@
 //! Turns what a Redis sends to its replicas into commands for the cluster.
 //!
 //! Most commands stay as they are: the Redis has replaced random choices and scripts by their effects.
-//! But each expiry is [held](held_ms), and newer forms become those that the store has. A Redis sends
-//! a command only if it had an effect, so a condition on the whole command can be dropped.
+//! But each expiry is [held](held_ms), and newer forms become those of format 4 where it has any. A
+//! Redis sends a command only if it had an effect, so a condition on the whole command can be dropped.
 
 use model::commands::{Spec, held_ms, integer};
 use model::limits::MAX_ELEMENT_BYTES;
@@ -78,7 +78,10 @@ impl Translator {
                 return Ok(databases(self.only).map(|db| (db, join(&[b"flushdb"], &[]))).collect());
             }
             (b"swapdb", both) if !both.iter().any(|db| is_followed(db)) => {}
-            (b"swapdb", _) => return Err(lacking()),
+            (b"swapdb", both) if both.iter().all(|db| is_followed(db)) => {
+                return Ok(vec![(0, words)]);
+            }
+            (b"swapdb", _) => return Err(cannot("with another database: follow all of them")),
             _ => {
                 let commands = match (is_here, destination(&words).map_or(is_here, is_followed)) {
                     (true, true) => rewrite(words, now_ms).ok_or_else(lacking)?,
@@ -139,6 +142,7 @@ fn rewrite(words: Words, now_ms: u64) -> Option<Vec<Words>> {
             let (pairs, options) = split_fields(rest, 2)?;
             Some(set_fields(key, pairs, &lifetime(&options, now_ms)?))
         }
+        (b"delex", [key, ..]) => Some(vec![join(&[b"del", key], &[])]),
         (b"hgetdel", [key, rest @ ..]) => {
             Some(vec![join(&[b"hdel", key], split_fields(rest, 1)?.0)])
         }
@@ -234,7 +238,7 @@ fn without_limit(mut words: Words) -> Words {
     let mut at = 2;
     while let [option, next, ..] = words.get(at..).unwrap_or_default() {
         match &option.to_ascii_lowercase()[..] {
-            b"nomkstream" => at += 1,
+            b"nomkstream" | b"delref" | b"acked" => at += 1,
             b"maxlen" | b"minid" => at += 2 + usize::from(is_among(next, "= ~")),
             b"limit" => drop(words.drain(at..at + 2)),
             b"keepref" => drop(words.remove(at)),
