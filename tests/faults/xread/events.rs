@@ -49,6 +49,7 @@ fn commands_of_redis(client: &mut Redis) {
         ("HDEL e/h f; HDEL e/h g", "set e/h  type hash field:g 2; delete e/h"),
         ("RENAME e/a away; RENAME away e/b", "delete e/a; set e/b 4"),
         ("EVAL redis.call('INCR','e/b') 0; GETDEL e/b", "set e/b 5; delete e/b"),
+        ("SET e/a 6; SWAPDB 0 9; SWAPDB 0 9", "set e/a 6; flush e/; set e/a 6"),
         ("FLUSHDB", "flush e/"),
     ] {
         let start = present(client);

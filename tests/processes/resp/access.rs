@@ -44,6 +44,8 @@ fn a_prefix_holds_everywhere(shop: &mut Redis) {
         "MSET shop/a 3 other y",
         "RENAME shop/a other",
         "FLUSHDB",
+        "SWAPDB 0 1",
+        "MSETEX 2 shop/a 3 other y",
         "CONFIG SET maxmemory 0",
         "WATCH other",
     ] {

@@ -15,7 +15,7 @@ fn wait_for_waiters(node: SocketAddr, count: usize) {
 }
 
 /// A client that has sent these commands, and is now the only waiter of its node.
-fn blocked(node: SocketAddr, lines: &str) -> Redis {
+pub(super) fn blocked(node: SocketAddr, lines: &str) -> Redis {
     let mut client = Redis::open(node).unwrap();
     client.send(pipeline(lines)).unwrap();
     wait_for_waiters(node, 1);
@@ -54,6 +54,7 @@ fn each_command_waits(node: SocketAddr, producer: &mut Redis) {
     assert_eq!(ask_all(producer, "FLUSHALL; XGROUP CREATE s g $ MKSTREAM"), "+OK; +OK");
     for (command, fill, reply) in [
         ("BLPOP none l 0", "RPUSH l a", "[l, a]"),
+        ("XREAD BLOCK 0 STREAMS s last $ +", "XADD last 1 a b", "[[last, [[1-0, [a, b]]]]]"),
         ("BRPOP l 600", "RPUSH l a", "[l, a]"),
         ("BLMOVE l m LEFT RIGHT 0", "RPUSH l a", "a"),
         ("BRPOPLPUSH l m 0", "EVAL return(redis.call('rpush','l','a')) 0", "a"),

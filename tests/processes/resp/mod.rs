@@ -9,6 +9,7 @@ mod limits;
 mod monitor;
 mod notifications;
 mod operators;
+mod swaps;
 mod tools;
 mod watch;
 

@@ -63,7 +63,9 @@ impl Pair {
         }
         let [ours, redis] = self.sides.each_mut().map(|side| side.ask(words));
         let heard = listeners.as_mut().map(|listeners| listeners.heard());
-        if let Some([ours, redis]) = heard.filter(|[ours, redis]| ours != redis) {
+        // With `~`, we may trim a stream that Redis leaves alone.
+        let only_we_trim = words.iter().any(|it| it == "~") && redis.line == ":0" && ours != redis;
+        if let Some([ours, redis]) = heard.filter(|[ours, redis]| ours != redis && !only_we_trim) {
             return Err(format!(" ours has published {ours:?}\nRedis has published {redis:?}"));
         }
         let agree = self.agree(words, [&ours, &redis]);

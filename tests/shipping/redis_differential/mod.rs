@@ -11,16 +11,19 @@ mod descriptions;
 mod families;
 mod family;
 mod generator;
+mod missing;
+mod newer;
 mod notifications;
 mod reply;
 mod sides;
 mod template;
 
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use generator::{KINDS_OF_ROUNDS, Round};
 use support::cluster::{PATIENCE, TestCluster};
-use support::stock::Stock;
+use support::stock::{REDIS_8, Stock, VALKEY};
 
 /// `None`, and a loud word, without Redis 7.4.
 fn start_redis() -> Option<Stock> {
@@ -31,6 +34,36 @@ fn start_redis() -> Option<Stock> {
 fn further_time() -> Duration {
     let seconds = std::env::var("STORE_DIFFERENTIAL_SECONDS");
     Duration::from_secs(seconds.map_or(0, |seconds| seconds.parse().expect("a number of seconds")))
+}
+
+/// A cluster, a Valkey and a Redis 8, with their addresses.
+fn start_newer() -> Option<((TestCluster, Stock, Stock), [SocketAddr; 3])> {
+    let valkey = Stock::start_like_redis(VALKEY, &[])?;
+    let redis = Stock::start_like_redis(REDIS_8, &[])?;
+    let cluster = TestCluster::start(1);
+    let addresses = [cluster.lb_client(), valkey.address, redis.address];
+    Some(((cluster, valkey, redis), addresses))
+}
+
+#[test]
+fn commands_are_described_as_by_valkey() {
+    let Some((_running, addresses @ [ours, valkey, _])) = start_newer() else { return };
+    descriptions::assert_alike(addresses);
+    descriptions::assert_filters_are_alike([ours, valkey]);
+}
+
+#[test]
+fn the_manual_lists_the_missing_commands() {
+    let Some((_running, addresses)) = start_newer() else { return };
+    missing::assert_listed(addresses);
+}
+
+#[test]
+fn newer_commands_are_answered_as_by_valkey_or_redis_8() {
+    let Some((_running, [ours, valkey, redis])) = start_newer() else { return };
+    newer::assert_trimming_leaves_no_more([ours, valkey]);
+    newer::assert_alike(&newer::OF_VALKEY, [ours, valkey]);
+    newer::assert_alike(&newer::OF_REDIS, [ours, redis]);
 }
 
 #[test]
@@ -49,8 +82,6 @@ fn random_commands_are_answered_as_by_redis() {
     let cluster = TestCluster::start(1);
     let leader = cluster.client_address(&cluster.wait_for_leader(PATIENCE));
     comparison::assert_differences_exist([leader, redis.address]);
-    descriptions::assert_alike([leader, redis.address]);
-    descriptions::assert_filters_are_alike([leader, redis.address]);
     descriptions::assert_keys_are_found([leader, redis.address]);
 
     let begun = Instant::now();

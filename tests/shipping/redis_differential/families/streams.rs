@@ -134,7 +134,7 @@ fn agree([ours, redis]: [&Reply; 2], has_idle: bool, name: &str) -> bool {
         && parts.all(|(at, parts)| agree(parts.into(), has_idle, name_of(at)))
 }
 
-/// With `~`, the sides may stop in different places, less than two nodes apart.
+/// With `~`, we may remove up to a node more.
 fn trimmed_alike(words: &[String], [ours, redis]: [&Reply; 2], sides: &mut Sides) -> bool {
     if ours == redis || !words.iter().any(|word| word == "~") {
         return ours == redis;
@@ -142,5 +142,5 @@ fn trimmed_alike(words: &[String], [ours, redis]: [&Reply; 2], sides: &mut Sides
     let [ours, redis] = sides.each_mut().map(|it| it.ask(&["xlen", &words[1]]).integer().unwrap());
     let shorter = ours.min(redis).to_string();
     sides.iter_mut().for_each(|side| drop(side.ask(&["xtrim", &words[1], "maxlen", &shorter])));
-    ours.abs_diff(redis) < 200
+    (0..100).contains(&(redis - ours))
 }

@@ -1,0 +1,55 @@
+//! `SWAPDB` of databases that take many entries of the log.
+
+use model::operation::lock_value;
+use support::cluster::TestCluster;
+use support::resp::{Redis, ask_all, pipeline};
+
+use super::blocking::blocked;
+
+const FILL: &str = "for n = 1, 4000 do
+    redis.call('set', n, string.rep('x', ARGV[1]))
+    redis.call('rpush', 'tree', ARGV[1])
+end";
+
+#[test]
+fn a_large_swap_is_atomic_wakes_waiters_and_outlasts_a_restart() {
+    let mut cluster = TestCluster::start(3);
+    let lb = cluster.lb_client();
+    let [mut zero, mut one] = [lb; 2].map(|node| Redis::open(node).unwrap());
+    one.expect(&[("SELECT 1", "+OK"), ("RPUSH swapped a", ":1"), ("SET a.lock 1", "+OK")]);
+    assert_eq!(zero.call(&["EVAL", FILL, "0", "10"]), "nil");
+    assert_eq!(one.call(&["EVAL", FILL, "0", "700"]), "nil");
+    let lock = lock_value("me", 7);
+    assert_eq!(zero.call(&["SET", "a.lock", &lock, "EX", "9000"]), "+OK");
+    assert!(zero.ask("SWAPDB 0 1").starts_with("-STORELIMIT a lock"));
+    one.expect(&[("DEL a.lock", ":1"), ("PEXPIREAT 7 4000000000123", ":1")]);
+
+    let mut waiter = blocked(lb, "BLPOP swapped 0");
+    one.send(pipeline("SWAPDB 0 1")).unwrap();
+    let reader = std::thread::spawn(move || {
+        let mut reader = Redis::open(lb).unwrap();
+        while reader.ask("EXISTS done") == ":0" {
+            let replies = ask_all(&mut reader, "MULTI; STRLEN 1; STRLEN 999; EXEC");
+            assert!(
+                replies.ends_with("[:10, :10]") || replies.ends_with("[:700, :700]"),
+                "{replies}"
+            );
+        }
+    });
+    assert_eq!(one.reply(), "+OK");
+    zero.expect(&[("SET done 1", "+OK")]);
+    reader.join().unwrap();
+    assert_eq!(waiter.reply(), "[swapped, a]");
+
+    let names = cluster.running();
+    names.iter().for_each(|name| cluster.kill9(name));
+    names.iter().for_each(|name| cluster.start_server(name));
+    cluster.wait_for_servers(3);
+    zero.expect(&[("LLEN tree", ":4000"), ("LINDEX tree -1", "700")]);
+    one.expect(&[("LLEN tree", ":4000"), ("LINDEX tree -1", "10")]);
+    for node in cluster.nodes() {
+        let lines = "GET a.lock; PEXPIRETIME 7; STRLEN 7; SELECT 1; STRLEN 7; DBSIZE";
+        let replies = ask_all(&mut Redis::open(node).unwrap(), lines);
+        assert_eq!(replies, format!("{lock}; :4000000000123; :700; +OK; :10; :4001"));
+    }
+}
