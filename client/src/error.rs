@@ -199,7 +199,7 @@ pub(crate) const ADVICE_ACCESS: &str =
 
 /// Advice if a port has refused the login.
 pub(crate) const ADVICE_PASSWORD: &str =
-    "correct the file that --login names, or ask the store's operator for a user";
+    "correct the file that --login names or the URL, or ask the store's operator for a user";
 
 /// Advice if neither a load balancer nor its servers answer.
 pub(crate) const ADVICE_LB: &str = "name its load balancer with --lb or STORE_LB, or start a cluster on this machine with `store up`";

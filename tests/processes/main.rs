@@ -43,6 +43,7 @@ mod statistics;
 mod strangers;
 mod transactions;
 mod upgrades;
+mod urls;
 mod users;
 mod watch;
 mod watching;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, value_parser};
-use common::input;
+use common::input::{self, RedisUrl};
 use model::operation::DATABASES;
 
 use super::exit::Stop;
@@ -42,6 +42,7 @@ Examples:
   client delete --prefix user/7/          deletes those keys at once
   client watch user/                      prints their changes
   client --server 127.0.0.1:7001 stats    asks one server, without a load balancer
+  client --lb redis://10.0.0.1:5002/3 list
   client bench --op mix --duration 10s
   client --lb 192.168.1.10,192.168.1.11 get greeting    asks the first one that answers
 
@@ -102,13 +103,28 @@ pub(crate) enum Addresses {
 }
 
 impl Target {
+    /// The addresses as they were typed.
+    fn typed(&self) -> Vec<String> {
+        match self.server.is_empty() {
+            true => lbs::typed_names(&self.lbs),
+            false => input::list(&self.server.join(",")).map(str::to_owned).collect(),
+        }
+    }
+
+    /// The database of a URL, unless that is the default one.
+    pub(super) fn db(&self) -> Option<u8> {
+        // `options` reports a malformed URL.
+        let url = RedisUrl::among(&self.typed()).ok().flatten()?;
+        url.db.filter(|db| *db != 0 && self.unix_socket.is_none())
+    }
+
     /// The options for the library.
     pub(super) fn options(&self) -> Result<Options, Stop> {
-        let access = self.access.read().map_err(|error| Stop::Usage(error.to_string()))?;
-        let access = match self.server.is_empty() {
-            true => access.with_host_names(lbs::typed_names(&self.lbs)),
-            false => access.with_host_names(self.server.iter().flat_map(|list| input::list(list))),
+        let access = match self.unix_socket {
+            Some(_) => self.access.read().map(|access| access.with_host_names(self.typed())),
+            None => self.access.read_for(&self.typed()),
         };
+        let access = access.map_err(|error| Stop::Usage(error.to_string()))?;
         let access = match &self.unix_socket {
             Some(path) => access.at_unix_socket(path.as_path().into()),
             None => access,

@@ -4,6 +4,8 @@ use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 
+use common::input::without_passwords;
+
 use super::console::Console;
 use crate::api::transaction::TransactionError;
 use crate::error::Error;
@@ -72,7 +74,7 @@ pub(super) fn code_of_command(status: ExitStatus) -> u8 {
 /// Prints the help, or what is wrong with the command line. Returns the exit code.
 pub(super) fn explain(error: &clap::Error, console: &mut Console<'_>) -> u8 {
     if error.use_stderr() {
-        let _ = write!(console.stderr, "{error}");
+        let _ = write!(console.stderr, "{}", without_passwords(&error.to_string()));
         USAGE
     } else {
         let _ = write!(console.stdout, "{error}");

@@ -2,12 +2,12 @@
 //!
 //! A load balancer is named by its address for clients, `HOST:PORT`, or `HOST` alone if it
 //! serves them at port 5002. The options `--lb` and the variable `STORE_LB` hold one or several,
-//! separated by commas or blanks.
+//! separated by commas or blanks. Each may be a `redis://` URL.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use clap::Args;
-use common::input::{self, Address};
+use common::input::{self, Address, RedisUrl};
 
 /// Where a load balancer listens for clients, unless told otherwise.
 pub const CLIENT_PORT: u16 = 5002;
@@ -19,17 +19,23 @@ pub const DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST),
 pub const VARIABLE: &str = "STORE_LB";
 
 /// The addresses of a host named `HOST:PORT`, or `HOST`, which stands for `HOST:default_port`.
+/// Of a `redis://` URL, it takes only host and port: see [`read_for`](crate::AccessArgs::read_for).
 ///
 /// # Errors
 /// The name is malformed, or has no address.
 pub fn resolve(name: &str, default_port: u16) -> Result<Vec<SocketAddr>, String> {
-    let found = Address::parse(name).and_then(|address| address.resolve(default_port));
+    let found = Address::for_clients(name).and_then(|address| address.resolve(default_port));
+    if RedisUrl::is_meant(name) {
+        return found;
+    }
     found.map_err(|why| format!("{why}; write it like 192.168.1.10:{default_port}"))
 }
 
 /// The addresses of each host in `lists`, which must name at least one.
 pub(crate) fn resolve_each(lists: &[String], port: u16) -> Result<Vec<Vec<SocketAddr>>, String> {
-    let mut names: Vec<_> = lists.iter().flat_map(|list| input::list(list)).collect();
+    // The command line was split at all commas, also at those of a password.
+    let all = lists.join(",");
+    let mut names: Vec<_> = input::list(&all).collect();
     if names.is_empty() {
         names.push("");
     }
@@ -74,6 +80,7 @@ impl LbNames {
         match (&self.lbip, self.lbport) {
             (None, None) if self.lb.is_empty() => None,
             (None, None) => Some(self.lb.join(",")),
+            (Some(url), _) if RedisUrl::is_meant(url) => Some(url.clone()),
             (host, port) => {
                 let host = host.as_deref().unwrap_or("127.0.0.1");
                 let typed = |it: Address| Address { port: it.port.or(port), ..it }.to_string();

@@ -26,6 +26,7 @@ use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 
 use clap::CommandFactory;
+use common::input::without_passwords;
 use common::os::terminal::Output;
 use tokio::runtime::Runtime;
 
@@ -61,7 +62,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, console: &mut Console<
     let code = match execute(&arguments, console) {
         Ok(code) => code,
         Err(Stop::Usage(text)) => {
-            let _ = writeln!(console.stderr, "Error: {text}");
+            let _ = writeln!(console.stderr, "Error: {}", without_passwords(&text));
             USAGE
         }
         Err(Stop::Store(error)) => {
@@ -86,7 +87,8 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, console: &mut Console<
 
 fn execute(arguments: &Arguments, console: &mut Console<'_>) -> Result<u8, Stop> {
     let Arguments { target, json, db, json_file, command } = arguments;
-    let database = || target.cluster().map(|cluster| Database::new(cluster, *db));
+    let db = db.or_else(|| target.db());
+    let database = || target.cluster().map(|cluster| Database::new(cluster, db));
     if console.is_process && command.ends_with_reader(console.interactive) {
         closed_pipe::end_with_reader();
     }
@@ -98,9 +100,9 @@ fn execute(arguments: &Arguments, console: &mut Console<'_>) -> Result<u8, Stop>
         }
         Command::Shell => shell::run(&runtime()?, database()?, *json, console),
         Command::Txn(args) => txn::run(args, &runtime()?, database()?, *json, console),
-        Command::Dump(_) | Command::Load(_) if db.is_some() => {
-            Err(Stop::Usage("a dump has the items of all databases: leave out --db".into()))
-        }
+        Command::Dump(_) | Command::Load(_) if db.is_some() => Err(Stop::Usage(
+            "a dump has the items of all databases: leave out --db, or the /N of the URL".into(),
+        )),
         Command::Dump(args) => transfer::dump(args, &runtime()?, &target.cluster()?, console),
         Command::Load(args) => {
             transfer::load(args, &runtime()?, &target.cluster()?, *json, console)
@@ -112,10 +114,12 @@ fn execute(arguments: &Arguments, console: &mut Console<'_>) -> Result<u8, Stop>
         Command::Lock(args) => runtime()?.block_on(lock::run(args, &database()?, console)),
         Command::SuperviseLocked(args) => lock::supervise(args),
         Command::RunLocked(args) => lock::become_command(args, console),
-        Command::Bench { plan, redis, .. } if redis.db != 0 && !plan.redis => {
-            Err(Stop::Usage("--db needs --redis".into()))
-        }
         Command::Bench { plan, shape, redis } => {
+            let db = if redis.db == 0 { target.db().unwrap_or(0) } else { redis.db };
+            if db != 0 && !plan.redis {
+                return Err(Stop::Usage("--db needs --redis, and so does the /N of a URL".into()));
+            }
+            let redis = &crate::bench::RedisPlan { db, ..*redis };
             bench::run(plan, redis, shape, target, *json, json_file.as_deref(), console)
         }
     }

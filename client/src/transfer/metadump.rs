@@ -37,7 +37,7 @@ fn parse(line: &[u8]) -> Option<Listed> {
         let at = memchr::memchr(b'=', word)?;
         let (name, value) = (&word[..at], &word[at + 1..]);
         match name {
-            b"key" => listed.key = decode(value)?,
+            b"key" => listed.key = common::input::percent_decoded(value)?,
             // `-1` does not parse as a number.
             b"exp" => listed.expires = parse_number(value),
             b"size" => listed.bytes = usize::try_from(parse_number(value)?).ok()?,
@@ -45,22 +45,6 @@ fn parse(line: &[u8]) -> Option<Listed> {
         }
     }
     (!listed.key.is_empty()).then_some(listed)
-}
-
-/// Decodes bytes that are written as `%0A`.
-pub(super) fn decode(text: &[u8]) -> Option<Vec<u8>> {
-    let mut out = Vec::with_capacity(text.len());
-    let mut bytes = text.iter();
-    while let Some(byte) = bytes.next() {
-        out.push(match byte {
-            b'%' => {
-                let digits = [*bytes.next()?, *bytes.next()?];
-                u8::from_str_radix(std::str::from_utf8(&digits).ok()?, 16).ok()?
-            }
-            other => *other,
-        });
-    }
-    Some(out)
 }
 
 /// Receives the wanted keys. The inner error says why the listing broke off; another one may succeed.

@@ -1,8 +1,9 @@
-//! Addresses: `HOST`, `HOST:PORT`, `[::1]:5002`, and the same as a URL, `memcached://HOST:PORT/`.
+//! Addresses: `HOST`, `HOST:PORT`, `[::1]:5002`, and the same as a URL, `redis://HOST:PORT/`.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
+use super::url::RedisUrl;
 use crate::os::dns::Remote;
 
 /// The schemes by which clients and frameworks name a memcached.
@@ -23,7 +24,27 @@ impl Address {
     /// # Errors
     /// What is wrong with the text. The caller adds an example, as only it knows the usual port.
     pub fn parse(text: &str) -> Result<Address, String> {
-        Self::with_schemes(text, &SCHEMES)
+        if !RedisUrl::is_meant(text) {
+            return Self::with_schemes(text, &SCHEMES);
+        }
+        match RedisUrl::parse(text)? {
+            RedisUrl { address, login: None, .. } => Ok(address),
+            _ => {
+                Err("only an address for clients, as in --lb and STORE_LB, has a login".to_owned())
+            }
+        }
+    }
+
+    /// Parses the address of a port for clients. The caller must honour the rest of a [`RedisUrl`].
+    ///
+    /// # Errors
+    /// As [`parse`](Self::parse).
+    pub fn for_clients(text: &str) -> Result<Address, String> {
+        if !RedisUrl::is_meant(text) {
+            return Self::parse(text);
+        }
+        let Address { host, port } = RedisUrl::parse(text)?.address;
+        Ok(Address { host, port: port.or(Some(RedisUrl::DEFAULT_PORT)) })
     }
 
     /// Like [`parse`](Self::parse), for a port that has other schemes in its URLs.
@@ -34,7 +55,7 @@ impl Address {
         let typed = text.trim();
         if let Some((_, place)) = typed.rsplit_once('@') {
             // What is before the `@` may be a password, so it is not quoted.
-            return Err(format!("`...@{place}` has a user, which is no part of an address"));
+            return Err(format!("`...@{place}` has a user, which only a redis:// URL may have"));
         }
         let place = match typed.split_once("://") {
             Some((scheme, _)) if !schemes.iter().any(|it| it.eq_ignore_ascii_case(scheme)) => {
@@ -122,9 +143,24 @@ impl fmt::Display for Address {
     }
 }
 
-/// The items of a list. Commas, semicolons and blanks separate them.
-pub fn list(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|c: char| matches!(c, ',' | ';') || c.is_whitespace()).filter(|it| !it.is_empty())
+/// The items of a list. Commas, semicolons and blanks separate them, except in the login of a URL.
+pub fn list(mut text: &str) -> impl Iterator<Item = &str> {
+    let separates = |c: char| matches!(c, ',' | ';') || c.is_whitespace();
+    std::iter::from_fn(move || {
+        text = text.trim_start_matches(separates);
+        let url = text.split_once("://").filter(|(scheme, _)| !scheme.contains(separates));
+        let host = url.map_or(0, |(_, rest)| text.len() - rest.len() + login_bytes(rest));
+        let (item, rest) =
+            text.split_at(text[host..].find(separates).map_or(text.len(), |at| host + at));
+        text = rest;
+        Some(item).filter(|item| !item.is_empty())
+    })
+}
+
+/// The length of the login with its `@`, in the text after a `://`. More may follow the URL.
+pub(super) fn login_bytes(text: &str) -> usize {
+    let own = text.split("://").next().and_then(|own| own.lines().next());
+    own.and_then(|own| own.rfind('@')).map_or(0, |at| at + 1)
 }
 
 #[cfg(test)]
@@ -139,6 +175,7 @@ mod tests {
             ("memcached://a:5002", "a:5002"),
             ("MEMCACHE://a:5002/", "a:5002"),
             ("tcp://10.0.0.1", "10.0.0.1"),
+            ("redis://a:7/0", "a:7"),
             ("::1", "::1"),
             ("[::1]", "::1"),
             ("[::1]:7", "[::1]:7"),
@@ -166,7 +203,7 @@ mod tests {
             ("a:", "no port"),
             ("a:70000", "no port"),
             ("http://a:5080", "an address for http"),
-            ("redis://a", "an address for redis"),
+            ("redis://:hunter2@a", "has a login"),
             ("memcached://me:hunter2@a:1", "`...@a:1` has a user"),
         ] {
             let error = Address::parse(text).unwrap_err();
@@ -178,6 +215,15 @@ mod tests {
     fn lists_have_any_separator() {
         for text in ["a,b:1", "a, b:1", " a b:1 ", "a;b:1", "a,b:1,", "a\r\nb:1\r\n"] {
             assert_eq!(list(text).collect::<Vec<_>>(), ["a", "b:1"], "{text:?}");
+        }
+        let urls = ["redis://a", "redis://:p,w; d@b", "c", "redis://:q@d"];
+        assert_eq!(list(&urls.join(",")).collect::<Vec<_>>(), urls);
+    }
+
+    #[test]
+    fn a_url_for_clients_has_the_port_of_redis() {
+        for (text, plain) in [("rediss://me:p@a/3", "a:6379"), ("redis://a:7", "a:7"), ("a", "a")] {
+            assert_eq!(Address::for_clients(text).unwrap().to_string(), plain);
         }
     }
 }

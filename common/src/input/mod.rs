@@ -9,6 +9,7 @@ pub mod cluster_file;
 pub mod command_line;
 pub mod expiry;
 pub mod text_file;
+mod url;
 mod user;
 
 use std::time::Duration;
@@ -16,6 +17,7 @@ use std::time::Duration;
 pub use address::{Address, list};
 pub use model::units::size::{memory_limit, memory_limit_text, size, size_text};
 pub use model::units::time::{duration, duration_text, long_duration, point_in_time};
+pub use url::{RedisUrl, percent_decoded, without_passwords};
 pub use user::user_fields;
 
 /// Parses `true`, `yes`, `on`, `1`, or one of their opposites.

@@ -48,7 +48,7 @@ fn main() -> ExitCode {
     let words = double_dashes(&SINGLE_DASH_NAMES, std::env::args_os());
     let variables = sources::Variables::new(std::env::vars_os());
     let parsed = sources::parse(aliases::reword(&words), &variables);
-    match parsed.and_then(|cli| run(cli.unwrap_or_else(|error| error.exit()))) {
+    match parsed.and_then(|cli| run(cli.unwrap_or_else(|error| output::exit_with(&error)))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             complain!("store: {failure}");

@@ -1,9 +1,11 @@
 //! The commands of the store as methods.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use common::input::{self, Address, RedisUrl};
 use model::operation::{Delta, StoreVerb};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -51,6 +53,34 @@ impl Cluster {
     /// them, too, so it keeps working if all load balancers are gone.
     pub fn new(lbs: Vec<SocketAddr>, options: Options) -> Self {
         Cluster { pool: Arc::new(Pool::new(KnownServers::of_lbs(lbs), options)) }
+    }
+
+    /// A client of the load balancer at `redis://[[user]:password@]host[:port][/db]`, or of several
+    /// with commas between them. `rediss://` uses TLS with the system's authorities. A login or TLS in
+    /// [`Options::access`] takes precedence. It blocks while the system looks up a name.
+    ///
+    /// Also returns the URL's database. A client has no selected one, so pass it to each request:
+    ///
+    /// ```no_run
+    /// # use store_client::{Cluster, Options};
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let (store, db) = Cluster::from_url("redis://:secret@10.0.0.1:5002/3", Options::default())?;
+    /// store.command_in_database(db, ["RPUSH", "jobs", "resize"]).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// A URL is malformed, a host has no address, or the authorities cannot be read. The error never
+    /// has the password.
+    pub fn from_url(url: &str, options: Options) -> io::Result<(Self, u8)> {
+        let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidInput, why);
+        let names: Vec<_> = input::list(url).collect();
+        let first = RedisUrl::parse(names.first().unwrap_or(&"")).map_err(invalid)?;
+        let access = options.access.completed_by(&names)?;
+        let lbs = names.iter().map(|it| Address::for_clients(it)?.resolve(RedisUrl::DEFAULT_PORT));
+        let lbs = lbs.collect::<Result<Vec<_>, _>>().map_err(invalid)?.concat();
+        Ok((Cluster::new(lbs, Options { access, ..options }), first.db.unwrap_or(0)))
     }
 
     /// A client of fixed servers. It prefers the first one, and never looks for others.

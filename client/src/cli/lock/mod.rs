@@ -98,7 +98,9 @@ pub(super) async fn run(
 /// A lock is made by memcached's `add`, which works in database 0, and would replace a collection.
 async fn check_place(name: &str, database: &Database) -> Result<(), Stop> {
     if database.number() != 0 {
-        return Err(Stop::Usage("locks are in database 0: leave out --db".into()));
+        return Err(Stop::Usage(
+            "locks are in database 0: leave out --db, or the /N of the URL".into(),
+        ));
     }
     let key = format!("{name}{LOCK_SUFFIX}");
     check_key(key.as_bytes())?;

@@ -67,7 +67,7 @@ impl ServerCertVerifier for AnyOfHosts {
 
 /// The host name in `HOST` or `HOST:PORT`. An address has none.
 pub(super) fn host_name(typed: &str) -> Option<ServerName<'static>> {
-    let host = Address::parse(typed).ok().filter(Address::is_name)?.host;
+    let host = Address::for_clients(typed).ok().filter(Address::is_name)?.host;
     ServerName::try_from(host.trim_end_matches('.').to_owned()).ok()
 }
 

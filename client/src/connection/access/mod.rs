@@ -8,6 +8,7 @@
 
 mod hosts;
 mod login;
+mod url;
 
 use std::fmt;
 use std::io;

@@ -2,7 +2,8 @@
 //!
 //! Where a port does not let everybody in, they prove that they have the cluster key of the data
 //! folder. They never send the key, or a password that is made from it. The variables in `client --help`
-//! count only where that key is missing or refused: they may be outdated, or give too few rights.
+//! and the login of a URL count only where that key is missing or refused: they may be outdated, or give
+//! too few rights.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -10,13 +11,14 @@ use std::sync::OnceLock;
 
 use clap::{Args, FromArgMatches};
 use client::{Access, AccessArgs};
+use common::input::RedisUrl;
 use common::port::AccessFiles;
 use common::quic::ClusterKey;
 
 use crate::data_dir::DataDir;
 use crate::options::ClientPort;
 use crate::options::command_line::{Command, DEFAULT_DIR};
-use crate::output::complain;
+use crate::output::{CommandResult, Failure, complain};
 
 static DIR: OnceLock<PathBuf> = OnceLock::new();
 static LB_NAMES: OnceLock<Vec<String>> = OnceLock::new();
@@ -59,8 +61,23 @@ fn read() -> anyhow::Result<Access> {
 fn of_variables() -> anyhow::Result<Access> {
     let variables = AccessArgs::augment_args(clap::Command::new("variables").no_binary_name(true));
     let variables = variables.try_get_matches_from([""; 0])?;
-    let access = AccessArgs::from_arg_matches(&variables)?.read()?;
-    Ok(access.with_host_names(LB_NAMES.get().into_iter().flatten()))
+    Ok(AccessArgs::from_arg_matches(&variables)?.read_for(lb_names())?)
+}
+
+fn lb_names() -> &'static [String] {
+    LB_NAMES.get().map_or(&[], Vec::as_slice)
+}
+
+/// The URL by which the load balancers are named, if there is one.
+///
+/// # Errors
+/// It cannot be honoured. So `rediss://` never ends in a connection without TLS.
+pub(crate) fn url() -> CommandResult<Option<RedisUrl>> {
+    let url = RedisUrl::among(lb_names()).map_err(Failure::usage)?;
+    if url.as_ref().is_some_and(|url| url.is_tls) {
+        of_variables().map_err(Failure::usage_of)?;
+    }
+    Ok(url)
 }
 
 /// The files of users and certificates that the nodes of a folder have, each set once.

@@ -70,6 +70,7 @@ impl Cluster {
             return no_folder("is not a folder");
         }
         if let Some(named) = args.lbs.addresses().map_err(Failure::usage)? {
+            access::url()?;
             return Ok(Cluster { data_dir, lbs: Lbs::Named(named) });
         }
         if let Some(lbs) = of_folder(&data_dir)? {
@@ -90,6 +91,7 @@ impl Cluster {
                 vec![lbs::DEFAULT]
             }
         };
+        access::url()?;
         Ok(Cluster { data_dir, lbs: Lbs::Named(lbs) })
     }
 

@@ -168,6 +168,9 @@ pub(crate) fn listen(text: &str) -> Result<IpAddr, String> {
 
 /// Parses an IP address and a port for listening.
 pub(crate) fn listen_at(text: &str) -> Result<SocketAddr, String> {
+    if common::input::RedisUrl::parse(text).is_ok_and(|url| url.is_tls) {
+        return Err("a URL does not turn on TLS at this port: write IP:PORT".to_owned());
+    }
     let place = Address::parse(text).ok().as_ref().and_then(with_port);
     place.ok_or_else(|| format!("`{text}` is not an IP address with a port, e.g. 10.0.0.9:11211"))
 }

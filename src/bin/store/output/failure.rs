@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use common::input::without_passwords;
+
 use super::suggestions;
 use crate::process::reexec;
 
@@ -57,7 +59,7 @@ impl Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&suggestions::typeable(&self.message))
+        f.write_str(&suggestions::typeable(&without_passwords(&self.message)))
     }
 }
 
@@ -67,6 +69,17 @@ impl From<anyhow::Error> for Failure {
         let heals = server::may_heal(&error, reexec::has_served());
         Failure { code, message: chain(&error), heals }
     }
+}
+
+/// Ends the process with the help, or with the fault of its command line.
+pub(crate) fn exit_with(error: &clap::Error) -> ! {
+    let text = error.to_string();
+    let shown = without_passwords(&text);
+    if !error.use_stderr() || shown == text {
+        error.exit();
+    }
+    super::complain!("{}", shown.trim_end());
+    std::process::exit(error.exit_code())
 }
 
 /// The error and its causes, without those that are already in the text.

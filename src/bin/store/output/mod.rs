@@ -20,7 +20,7 @@ use common::os::terminal;
 
 #[cfg(test)]
 pub(crate) use failure::USAGE;
-pub(crate) use failure::{CommandResult, Failure, REMOVED};
+pub(crate) use failure::{CommandResult, Failure, REMOVED, exit_with};
 
 /// Prints a line for people to standard output, with suggested commands ready to be typed. Unlike
 /// `println!`, it does not panic if the reader has gone (`| head`).

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 use clap::Command;
+use common::input::without_passwords;
 
 static COMPLETION: OnceLock<Completion> = OnceLock::new();
 
@@ -61,7 +62,7 @@ fn complete(command: &str, completion: &Completion, program: &dyn Fn(&str) -> St
         let takes_it = known
             .is_some_and(|known| known.get_arguments().any(|arg| arg.get_long() == Some(*option)));
         if takes_it && !words.contains(&format!("--{option}")) {
-            line.push_str(&format!(" --{option} {}", quoted(value)));
+            line.push_str(&format!(" --{option} {}", quoted(&without_passwords(value))));
         }
     }
     line
@@ -75,7 +76,7 @@ pub(crate) fn quoted(word: &str) -> String {
 
 /// This process's command line, ready to be typed again.
 pub(crate) fn own_command_line() -> String {
-    let words = std::env::args_os().map(|word| quoted(&word.to_string_lossy()));
+    let words = std::env::args_os().map(|word| quoted(&without_passwords(&word.to_string_lossy())));
     words.collect::<Vec<_>>().join(" ")
 }
 

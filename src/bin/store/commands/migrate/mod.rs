@@ -80,7 +80,13 @@ fn check_options(args: &MigrateArgs, from: &Source) -> CommandResult {
 
 /// The cluster that gets the items.
 fn target(args: &MigrateArgs) -> CommandResult<client::Cluster> {
-    let lbs = Cluster::find(&args.cluster)?.clients().map_err(Failure::unreachable)?;
+    let cluster = Cluster::find(&args.cluster)?;
+    if !cluster.is_of_folder() && access::url()?.and_then(|url| url.db).is_some_and(|db| db != 0) {
+        return Err(Failure::usage(
+            "each item keeps its database: leave the /N out of the cluster's URL",
+        ));
+    }
+    let lbs = cluster.clients().map_err(Failure::unreachable)?;
     let options = Options { deadline: DEADLINE, access: access::access(), ..Options::default() };
     Ok(client::Cluster::new(lbs, options))
 }
@@ -105,7 +111,11 @@ fn source_access(args: &MigrateArgs) -> CommandResult<Access> {
         tls_name: args.from_tls_name.clone(),
         tls_identity: args.from_tls_identity.clone(),
     };
-    access.read().map_err(|error| Failure::usage(error.to_string()))
+    let access = match &args.from {
+        Some(Source::Redis(url)) if url.is_tls() => access.read_for(&[format!("rediss://{url}")]),
+        _ => access.read(),
+    };
+    access.map_err(|error| Failure::usage(error.to_string()))
 }
 
 /// Fails soon if the memcached does not let us in, and names the options for that.

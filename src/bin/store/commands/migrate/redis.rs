@@ -76,11 +76,6 @@ fn conflict(args: &MigrateArgs, url: &Url) -> Option<&'static str> {
             url.has_login() && args.from_login.is_some(),
             "both --from and --from-login have a login: leave one out",
         ),
-        (
-            url.is_tls() && !has_authorities,
-            "rediss:// needs --from-tls-ca, a file with the authority of the certificate, such as \
-             /etc/ssl/certs/ca-certificates.crt",
-        ),
         (has_authorities && !url.is_tls(), "--from-tls-ca is for TLS: write rediss://"),
     ];
     conflicts.into_iter().find_map(|(applies, why)| applies.then_some(why))

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use client::transfer::rebalance::{Plan, Prefer, RebalanceError, Report};
 use client::{Access, Cluster, Options, lbs};
-use common::input::text_file;
+use common::input::{text_file, without_passwords};
 use serde_json::json;
 
 use crate::cluster::query::wait_for;
@@ -26,12 +26,13 @@ pub(crate) fn run(args: &RebalanceArgs) -> CommandResult {
     let chosen = pools::choose(&String::from_utf8_lossy(&text), args.pool.as_deref());
     let (placement, databases) = chosen.map_err(in_file)?;
     let ring = Ring::new(&placement).map_err(in_file)?;
-    let access = args.access.read().map_err(|error| Failure::usage(error.to_string()))?;
 
     let mut plan = Plan::default();
     let owners = placement.servers.iter().map(|server| (&server.name, &server.address));
     for (name, address) in owners.chain(args.drain.iter().map(|address| (address, address))) {
-        plan.clusters.push((name.escape_debug().to_string(), connect(address, access.clone())?));
+        let access = args.access.read_for(&[address]).map_err(Failure::usage_of)?;
+        let name = without_passwords(name).escape_debug().to_string();
+        plan.clusters.push((name, connect(address, access)?));
     }
     plan.databases = databases;
     plan.is_dry_run = args.dry_run;
@@ -58,7 +59,7 @@ fn connect(address: &str, access: Access) -> CommandResult<Cluster> {
         return Ok(Cluster::with_unix_socket(address, options(access)));
     }
     let addresses = lbs::resolve(address, lbs::CLIENT_PORT).map_err(Failure::usage)?;
-    Ok(Cluster::with_servers(addresses, options(access.with_host_names([address]))))
+    Ok(Cluster::with_servers(addresses, options(access)))
 }
 
 fn failure(error: &RebalanceError) -> Failure {
