@@ -177,6 +177,34 @@ k 2
 }
 
 #[test]
+fn the_command_line_takes_the_commands_of_redis() {
+    let store = Store::start();
+    for (line, printed) in [
+        ("lpush|jobs|a b|--db|2", "(integer) 1\n"),
+        ("--db=2|LRANGE|jobs|0|-1|--json", "{\"reply\":[\"a b\"]}\n"),
+        ("zcount|none|-inf|+inf", "(integer) 0\n"),
+        ("SET|lock|held|NX", "OK\n"),
+        ("set|lock|mine|nx", "(nil)\n"),
+        ("get|lock", "lock held\n"),
+        ("redis|decr|n", "(integer) -1\n"),
+    ] {
+        assert_eq!(store.out(line), printed, "{line}");
+    }
+    for (line, code, why) in [
+        ("lpush", 1, "wrong number of arguments"),
+        ("lpush|jobs|a|--bd=2", 2, "--bd"),
+        ("brpop|jobs|0", 0, "does not wait"),
+        ("subscribe|news", 1, "redis-cli"),
+        ("slowlog|get", 1, "redis-cli"),
+        ("auth|secret", 1, "--login"),
+        ("select|2", 2, "--db"),
+        ("multi", 2, "`shell`"),
+    ] {
+        store.client(line).expect(code).complains(why);
+    }
+}
+
+#[test]
 fn large_collections_are_paged_and_named_by_the_library() {
     const ELEMENTS: usize = 1500;
     let store = Store::start();

@@ -188,6 +188,8 @@ fn what_the_client_reads_otherwise_than_it_may_be_meant_is_named() {
         ("shell txn", r#"set k "a b""#, r#""a b""#, "quotes are part"),
         ("shell txn", r#"set -- k "a b""#, r#""a b""#, ""),
         ("shell txn", "SET k v EX 60", "v EX 60", "does not expire"),
+        ("shell txn", "SET k mine NX", "mine NX", "has no condition"),
+        ("shell", "APPEND k er", "older", "they create no key"),
     ] {
         for name in names.split(' ') {
             let done = fed(name, &format!("set k old\n{line}")).expect(0).complains(warning);

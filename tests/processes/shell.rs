@@ -83,7 +83,7 @@ fn lines_that_are_pasted_together_run_one_by_one() {
     cluster.wait_for_leader(PATIENCE);
     let home = tempfile::TempDir::new().unwrap();
     let mut typist = Typist::sit_down(&cluster, home.path());
-    typist.types("\x1b[200~set a 1\r set secret 2\r# a comment\rSET c 3\x1b[201~\r");
+    typist.types("\x1b[200~set a 1\r set secret 2\r# a comment\rSet c 3\x1b[201~\r");
     (0..3).for_each(|_| typist.sees("Success"));
     typist.sees("store> ");
     typist.leaves();
@@ -101,4 +101,25 @@ fn lines_that_are_typed_ahead_all_run() {
     typist.types(&format!("set n 0\r{}get n\r", "incr n 1\r".repeat(200)));
     typist.sees("n 200");
     typist.leaves();
+}
+
+#[test]
+fn a_line_that_looks_like_redis_is_run_as_redis_runs_it() {
+    let cluster = TestCluster::start(1);
+    cluster.wait_for_leader(PATIENCE);
+    let home = tempfile::TempDir::new().unwrap();
+    let mut typist = Typist::sit_down(&cluster, home.path());
+    for (line, reply) in [
+        ("SET lock \"held by me\" NX", "OK"),
+        ("SET lock mine NX", "(nil)"),
+        ("set lock mine px 500 nx", "(nil)"),
+        ("DECR n", "(integer) -1"),
+        ("set -- text mine NX", "Success"),
+    ] {
+        typist.types(&format!("{line}\r"));
+        typist.sees(reply);
+        typist.sees("store> ");
+    }
+    typist.leaves();
+    assert_eq!(cluster.client("get lock text").expect(0).out, "lock held by me\ntext mine NX\n");
 }

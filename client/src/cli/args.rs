@@ -37,6 +37,8 @@ Examples:
   client set session abc --exptime 1h
   client ttl session
   client incr visits 5
+  client lpush jobs mail                  any command of Redis
+  client SET lock mine NX EX 30           in capitals, it is always Redis's
   client list user/                       the keys that begin with user/
   client list --db 3 --types              the keys of database 3, with their types
   client delete --prefix user/7/          deletes those keys at once
@@ -159,6 +161,12 @@ impl Target {
 pub(crate) enum Command {
     #[command(flatten)]
     Request(Request),
+    /// Run a command of Redis. The word `redis` is needed only before a name that `client` has, too
+    Redis {
+        /// The command and its arguments, e.g. `LPUSH jobs mail`
+        #[arg(value_name = "WORD", required = true)]
+        words: Vec<OsString>,
+    },
     /// Check conditions on several keys, then read and write, all in one step
     Txn(TxnArgs),
     /// Print the changes of the keys with a prefix, or run a command for each
@@ -198,7 +206,9 @@ impl Command {
             Command::Dump(_) => true,
             Command::Watch(args) => args.command.is_empty(),
             Command::Shell => is_interactive,
-            Command::Txn(_) | Command::Load(_) | Command::Bench { .. } => false,
+            Command::Redis { .. } | Command::Txn(_) | Command::Load(_) | Command::Bench { .. } => {
+                false
+            }
             Command::Lock(_) | Command::SuperviseLocked(_) | Command::RunLocked(_) => false,
         }
     }

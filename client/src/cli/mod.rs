@@ -14,6 +14,7 @@ mod interrupt;
 mod keys;
 pub mod lbs;
 mod lock;
+mod redis_line;
 mod request;
 mod shell;
 mod text;
@@ -48,7 +49,8 @@ pub fn command_line() -> clap::Command {
 /// Runs `client` with `arguments`, of which the first is the name of the command. Returns the exit
 /// code: 0 done, 1 refused, 2 wrong command line, 3 unreachable or outcome unknown.
 pub fn run(arguments: impl IntoIterator<Item = OsString>, console: &mut Console<'_>) -> u8 {
-    let arguments = match aliases::parse(&double_dashes(&args::SINGLE_DASH_NAMES, arguments)) {
+    let words = double_dashes(&args::SINGLE_DASH_NAMES, arguments);
+    let arguments = match aliases::parse(&redis_line::reword(&words).unwrap_or(words)) {
         Ok(arguments) => arguments,
         Err(error) => return explain(&error, console),
     };
@@ -97,6 +99,12 @@ fn execute(arguments: &Arguments, console: &mut Console<'_>) -> Result<u8, Stop>
             let mut executor =
                 Executor { database: database()?, console, json: *json, is_shell: false };
             runtime()?.block_on(executor.run(request))
+        }
+        Command::Redis { words } => {
+            let mut executor =
+                Executor { database: database()?, console, json: *json, is_shell: false };
+            let words: Vec<_> = words.iter().map(request::bytes).collect();
+            runtime()?.block_on(shell::redis::run_alone(&words, &mut executor))
         }
         Command::Shell => shell::run(&runtime()?, database()?, *json, console),
         Command::Txn(args) => txn::run(args, &runtime()?, database()?, *json, console),

@@ -9,7 +9,8 @@ quit  Ends the shell
 
 Redis's commands work, too, with the quotes of redis-cli: HSET user:7 name \"Ada Lovelace\"
 SELECT N changes the database for all commands. MULTI and EXEC enclose a transaction.
-A word that is listed above keeps that meaning. For Redis's, write: redis SET k v EX 60";
+For Redis's meaning of a word that is listed above, type it in capitals: INCR visits
+In a script, put `redis` before it: redis SET k v EX 60";
 
 /// One line.
 #[derive(Parser, Debug)]

@@ -3,7 +3,7 @@
 pub(super) mod line;
 mod prompt;
 pub(super) mod quotes;
-mod redis;
+pub(super) mod redis;
 pub(crate) mod split;
 
 use std::io::{self, BufRead, ErrorKind};
@@ -59,7 +59,8 @@ fn run_lines(
     loop {
         is_unread |= unless_closed(executor.console.stdout.flush().map_err(Stop::Io))?.is_none();
         let Some(line) = next_line(&prompt_text(&executor.database, &session))? else { break };
-        let line = &with_lower_case_command(line.trim_ascii())[..];
+        let typed = line.trim_ascii();
+        let line = &with_lower_case_command(typed)[..];
         match line {
             [] | [b'#', ..] => continue,
             b"quit" | b"exit" => break,
@@ -69,10 +70,11 @@ fn run_lines(
             }
             _ => {}
         }
-        let result = if let Some(command) = session.command_in(line) {
+        let result = if let Some(command) = session.command_in(typed, executor.console.interactive)
+        {
             runtime.block_on(session.run(command, executor))
         } else {
-            executor.console.warn(split::warning(line))?;
+            executor.console.warn(split::warning(line).or_else(|| session.warning(typed)))?;
             let reworded = aliases::shell_line(line);
             match Line::try_parse_from(words(reworded.as_deref().unwrap_or(line))) {
                 Ok(line) => runtime.block_on(executor.run(&line.request)),

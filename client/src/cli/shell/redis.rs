@@ -1,7 +1,8 @@
 //! Redis's commands in `client shell`.
 //!
-//! A word that is one of the shell's own verbs keeps that meaning, in any letter case. `redis`
-//! before it sends Redis's command instead. Between `MULTI` and `EXEC`, all lines are Redis's.
+//! A few words, such as `set` and `incr`, are also verbs of the shell. Scripts rely on that meaning, in
+//! any letter case. At a prompt, they are Redis's if they look so: in capitals, or with its options.
+//! After the word `redis`, and between `MULTI` and `EXEC`, they always are.
 
 use std::io::{self, Write};
 
@@ -12,7 +13,7 @@ use serde_json::json;
 
 use super::line::Line;
 use super::quotes::{quoted, words};
-use super::split::split_word;
+use super::split::{is_set_of_redis, split_word};
 use crate::api::transaction::{Op, Output, Reply, Transaction, TransactionError};
 use crate::cli::commands::Executor;
 use crate::cli::database::Database;
@@ -27,10 +28,35 @@ pub(super) fn names() -> impl Iterator<Item = &'static str> {
     Spec::all().map(|spec| spec.name).chain(OF_CONNECTION)
 }
 
+/// Whether a word, in any letter case, is one of the [`names`].
+pub(in crate::cli) fn is_command(word: &[u8]) -> bool {
+    names().any(|name| word.eq_ignore_ascii_case(name.as_bytes()))
+}
+
+fn looks_like_redis(line: &[u8]) -> bool {
+    let has_own_option = line.split(u8::is_ascii_whitespace).any(|word| word.starts_with(b"--"));
+    let is_in_capitals = split_word(line).0.iter().all(u8::is_ascii_uppercase);
+    !has_own_option && (is_in_capitals || is_set_of_redis(line))
+}
+
+/// Runs the one command of a command line, and prints its reply.
+pub(in crate::cli) async fn run_alone(
+    words: &[Vec<u8>],
+    executor: &mut Executor<'_, '_>,
+) -> Result<u8, Stop> {
+    let why = match &words[0].to_ascii_lowercase()[..] {
+        b"multi" => "MULTI needs further lines: send them all to the command `shell`",
+        b"select" => "SELECT would end with this command: give each command --db N",
+        _ => return Session::new().run_words(words, executor).await,
+    };
+    Err(Stop::Usage(why.into()))
+}
+
 /// What a Redis server would remember of a connection.
 pub(super) struct Session {
     own_verbs: clap::Command,
     queue: Option<Queue>,
+    has_warned: bool,
 }
 
 /// The commands since `MULTI`.
@@ -43,23 +69,32 @@ struct Queue {
 
 impl Session {
     pub(super) fn new() -> Self {
-        Session { own_verbs: Line::command(), queue: None }
+        Session { own_verbs: Line::command(), queue: None, has_warned: false }
     }
 
     pub(super) fn is_in_multi(&self) -> bool {
         self.queue.is_some()
     }
 
-    /// The Redis command in a line whose first word is in lower case, if it has one.
-    pub(super) fn command_in<'a>(&self, line: &'a [u8]) -> Option<&'a [u8]> {
+    /// The Redis command in a line as it was typed, if it has one.
+    pub(super) fn command_in<'a>(&self, line: &'a [u8], is_at_prompt: bool) -> Option<&'a [u8]> {
         let (word, rest) = split_word(line);
-        if word == b"redis" {
+        if word.eq_ignore_ascii_case(b"redis") {
             return Some(rest);
         }
-        let is_redis = |name: &str| {
-            self.own_verbs.find_subcommand(name).is_none() && names().any(|known| known == name)
-        };
-        (self.is_in_multi() || str::from_utf8(word).is_ok_and(is_redis)).then_some(line)
+        let name = String::from_utf8_lossy(word).to_ascii_lowercase();
+        let is_own = self.own_verbs.find_subcommand(name).is_some();
+        let is_redis = (!is_own || is_at_prompt && looks_like_redis(line)) && is_command(word);
+        (self.is_in_multi() || is_redis).then_some(line)
+    }
+
+    /// The warning for the first own verb that is written as Redis's, but changes items differently.
+    pub(super) fn warning(&mut self, line: &[u8]) -> Option<&'static str> {
+        let differs = matches!(split_word(line).0, b"INCR" | b"DECR" | b"APPEND" | b"TOUCH");
+        (differs && !std::mem::replace(&mut self.has_warned, true)).then_some(
+            "in a script, INCR, DECR, APPEND and TOUCH are memcached's: they create no key, and DECR \
+             stops at 0. For Redis's, begin the line with `redis`",
+        )
     }
 
     /// Runs a command, and prints its reply.
@@ -76,7 +111,22 @@ impl Session {
             self.queue.iter_mut().for_each(|queue| queue.transaction = None);
             Stop::Usage(why.into())
         })?;
-        let reply = self.reply(&words, &mut executor.database).await;
+        self.run_words(&words, executor).await
+    }
+
+    async fn run_words(
+        &mut self,
+        words: &[Vec<u8>],
+        executor: &mut Executor<'_, '_>,
+    ) -> Result<u8, Stop> {
+        let reply = self.reply(words, &mut executor.database).await;
+        let slices = || words.iter().map(Vec::as_slice);
+        let spec = Spec::of(slices());
+        if matches!(reply, Ok(Reply::Nil)) && spec.is_some_and(|it| it.may_block(slices())) {
+            executor
+                .console
+                .warn(Some("this client does not wait for an element: redis-cli does"))?;
+        }
         let (out, messages) = (&mut *executor.console.stdout, &mut executor.console.stderr);
         match reply {
             Ok(reply) if executor.json => {
@@ -87,6 +137,12 @@ impl Session {
             }
             Ok(reply) => print(&reply, 0, out)?,
             Err(TransactionError::Failed(why)) => {
+                let why = match spec
+                    .filter(|it| it.needs_connection() && !OF_CONNECTION.contains(&it.name))
+                {
+                    Some(spec) => instead_of(spec.first_word()),
+                    None => why,
+                };
                 writeln!(messages, "Error: {why}")?;
                 return Ok(SAID_NO);
             }
@@ -140,6 +196,17 @@ impl Session {
             (_, _, None) => store.cluster.command_in_database(store.number(), words).await,
         }
     }
+}
+
+/// What to do in place of a command that needs a connection of its own.
+fn instead_of(name: &str) -> String {
+    let advice = match name {
+        "auth" | "hello" => "log in with --login FILE, or with a redis:// URL",
+        "watch" | "unwatch" => "use the conditions of the command `txn`, or redis-cli",
+        _ => "send it with redis-cli, to the same address",
+    };
+    let name = name.to_ascii_uppercase();
+    format!("{name} belongs to one connection, but this client moves between servers: {advice}")
 }
 
 /// Prints a reply as `redis-cli` does. Its later lines begin with `indent` blanks.

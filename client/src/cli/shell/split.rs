@@ -12,6 +12,8 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
+use super::quotes;
+
 /// The options of the commands that store a value. Each takes a word.
 const VALUE_OPTIONS: [&[u8]; 3] = [b"--exptime", b"--flags", b"--file"];
 
@@ -53,19 +55,47 @@ pub(crate) fn warning(line: &[u8]) -> Option<&'static str> {
     if line.split(is_blank).any(|word| word == b"--") {
         return None;
     }
-    let words = words(line);
-    if words.iter().any(|word| is_quoted(word.as_encoded_bytes())) {
+    if is_set_of_redis(line) {
         return Some(
-            "these quotes are part of the key or value. For the quotes of redis-cli, begin the line \
-             with `redis`; to keep them without this warning, write -- before the key",
+            "a value is the rest of its line, so Redis's options are stored as text: this SET has no \
+             condition, and does not expire. For Redis's SET, begin the line with `redis`",
         );
     }
-    let (before, number) = split_last_word(words.last()?.as_encoded_bytes());
-    let is_expiry = matches!(&split_last_word(before).1.to_ascii_lowercase()[..], b"ex" | b"px");
-    (words[0] == "set" && is_expiry && number.iter().all(u8::is_ascii_digit)).then_some(
-        "a value is the rest of its line, so this item does not expire: use --exptime, or begin the \
-         line with `redis`",
+    words(line).iter().any(|word| is_quoted(word.as_encoded_bytes())).then_some(
+        "these quotes are part of the key or value. For the quotes of redis-cli, begin the line \
+         with `redis`; to keep them without this warning, write -- before the key",
     )
+}
+
+/// Whether the line is a `set` that ends with Redis's options.
+pub(super) fn is_set_of_redis(line: &[u8]) -> bool {
+    if !split_word(line).0.eq_ignore_ascii_case(b"set") {
+        return false;
+    }
+    let plain = || line.split(is_blank).filter(|it| !it.is_empty()).map(<[u8]>::to_vec).collect();
+    let words = quotes::words(line).unwrap_or_else(|_| plain());
+    has_set_options(&words.iter().map(Vec::as_slice).collect::<Vec<_>>())
+}
+
+/// Whether the words of a `set` have an option of Redis after the value, and end with one. An expiry
+/// counts even after a value of several words.
+pub(crate) fn has_set_options(words: &[&[u8]]) -> bool {
+    let is_any = |word: &[u8], names: &str| {
+        names.split(' ').any(|name| word.eq_ignore_ascii_case(name.as_bytes()))
+    };
+    let mut rest = words.get(3..).unwrap_or_default();
+    loop {
+        rest = match rest {
+            [.., name, time]
+                if is_any(name, "ex px exat pxat") && time.iter().all(u8::is_ascii_digit) =>
+            {
+                return true;
+            }
+            [before @ .., name, _] if is_any(name, "ex px exat pxat ifeq ifne") => before,
+            [before @ .., name] if is_any(name, "nx xx get keepttl") => before,
+            _ => return rest.is_empty() && words.len() > 3,
+        };
+    }
 }
 
 /// Whether `redis-cli` would take the beginning of this text for a quote.
@@ -127,6 +157,16 @@ fn is_value_option(word: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_options_of_redis_are_told_from_prose() {
+        for rest in ["v NX", "v xx get", "v PX 9 NX", "'a b' KEEPTTL", "v IFEQ old", "a b EX 60"] {
+            assert!(is_set_of_redis(format!("SET k {rest}").as_bytes()), "{rest}");
+        }
+        for rest in ["nx", "ex 60", "what you get", "to get there", "'a NX'", "it's my ex wife"] {
+            assert!(!is_set_of_redis(format!("set k {rest}").as_bytes()), "{rest}");
+        }
+    }
 
     #[test]
     fn options_stand_anywhere_but_within_a_value() {

@@ -191,6 +191,11 @@ impl Spec {
         self.has(AT_LEADER)
     }
 
+    /// Whether only a Redis client's connection can answer it.
+    pub fn needs_connection(&self) -> bool {
+        self.verb.is_some() && matches!(self.rule, Rule::Connection | Rule::Family(_))
+    }
+
     /// Whether a script may call it.
     pub fn is_for_scripts(&self) -> bool {
         !self.has(NO_SCRIPT | INTERNAL)
