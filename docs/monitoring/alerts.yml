@@ -281,6 +281,18 @@ groups:
         annotations:
           summary: "Writes to the log take {{ or $labels.instance $labels.server }} longer than 50 ms."
 
+      # For the keys of the setting public-queues. Job libraries keep finished jobs under the excepted
+      # names. `min`, because a server that is cut off sees no pops.
+      - alert: StoreQueueNotDrained
+        expr: >-
+          min by (job, cluster, db, key) (
+            store_queue_undrained_seconds{key!~"(.*:)?(dead|completed|failed|finished|archived)(:.*)?"}
+          ) > 300
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Jobs wait in {{ $labels.key }}, and nobody has taken one for ten minutes."
+
       - alert: StoreWrongPasswords
         expr: rate(store_logins_failed_total[5m]) > 0.1
         for: 5m

@@ -1,4 +1,4 @@
-// The longest lists and streams, and who sees their keys.
+// The queues, and who sees their keys.
 
 import assert from "node:assert/strict";
 import { connect } from "node:net";
@@ -6,20 +6,30 @@ import { connect } from "node:net";
 import { MARKUP, redis } from "./keys.mjs";
 import { checkLook, choose } from "./page.mjs";
 
+/// Waits for these rows. It leaves out the time for which a queue is undrained.
 const shows = (page, id, ...rows) => page.waitForFunction(([id, wanted]) =>
   [...document.getElementById(id).rows]
-    .map(({ cells }) => [...cells].map((cell) => cell.textContent).join(" ")).join() === wanted, [id, rows.join()]);
+    .map((row) => [...row.querySelectorAll("div, small:not(:empty), td:not([data-label=Undrained])")])
+    .map((parts) => parts.map((it) => it.textContent).join(" ")).sort().join() === wanted, [id, rows.sort().join()]);
 
 /// Calls `logIn` on its way.
 export async function checkQueues(opened, store, ip, logIn) {
   const { page } = opened;
   await choose(page, "Overview");
   assert.ok(await page.locator("#queues").isHidden());
-  await redis(ip, "RPUSH secret a b c", `RPUSH q:${MARKUP} a b`, "SELECT 2", "XADD q:events * f v");
-  await shows(page, "longest-lists", "hidden key 0 3", "hidden key 0 2");
+  await redis(ip, "RPUSH secret a b c", `RPUSH q:${MARKUP} a b`, "ZADD q:retry 1700000000 due 9000000000 later",
+    "SELECT 2", ...Array(3).fill("XADD q:events * f v"), "XGROUP CREATE q:events billing 0",
+    "XGROUP CREATE q:events current $", "XREADGROUP GROUP billing ada COUNT 1 STREAMS q:events >");
+  await shows(page, "longest-lists", "hidden key 3", "hidden key 2");
+  await shows(page, "longest-streams", "hidden key database 2 3 2 1 2");
   store("config", "set", "public-queues", "q:*");
-  await shows(page, "longest-lists", "hidden key 0 3", `q:${MARKUP} 0 2`);
-  await shows(page, "longest-streams", "q:events 2 1");
+  await shows(page, "longest-lists", "hidden key 3", `q:${MARKUP} 2`);
+  await shows(page, "longest-zsets", "q:retry 2 1");
+  await shows(page, "longest-streams", "q:events database 2, group billing 3 2 1 2");
+  const undrained = (hasText) => page.locator("#longest-zsets [data-label=Undrained]", { hasText }).waitFor();
+  await undrained(/^\d+ (s|min)$/);
+  await redis(ip, "ZPOPMIN q:retry");
+  await undrained("–");
 
   const clients = [[5002, "BLPOP none 0"], [7001, "BLPOP none 0"], [5002, "SUBSCRIBE news"]].map(([port, line]) => {
     const socket = connect(port, ip).resume();
@@ -36,7 +46,8 @@ export async function checkQueues(opened, store, ip, logIn) {
 
   await logIn(opened);
   await choose(page, "Overview");
-  await shows(page, "longest-lists", "secret 0 3", `q:${MARKUP} 0 2`);
+  await shows(page, "longest-lists", "secret 3", `q:${MARKUP} 2`);
+  await shows(page, "longest-streams", "q:events database 2, group billing 3 2 1 2");
   await redis(ip, "FLUSHALL");
   await shows(page, "longest-lists", "There are none.");
   await choose(page, "Keys");

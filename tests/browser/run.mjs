@@ -18,6 +18,7 @@ import { checkLiveKeys } from "./live.mjs";
 import { DESK, PHONE, checkLook, choose, open, rowOf } from "./page.mjs";
 import { checkQueues } from "./queues.mjs";
 import { checkStates } from "./shown.mjs";
+import { checkTraffic } from "./traffic.mjs";
 
 const PROGRAMS = resolve(process.env.STORE_PROGRAMS ?? join(root, "target/release"));
 const MOST_BYTES = 200 * 1024;
@@ -125,7 +126,7 @@ async function checkOrders(opened, store) {
 
   await page.getByRole("button", { name: "Log out" }).click();
   await page.getByLabel("Token").waitFor();
-  assert.equal(await page.locator("#key-rows tr").count(), 0);
+  assert.equal(await page.locator("#key-rows tr, #hot-keys tr, #slow-requests tr").count(), 0);
 }
 
 await withCluster(({ store, client, ip, url }) => withBrowser(async (browser) => {
@@ -147,6 +148,8 @@ await withCluster(({ store, client, ip, url }) => withBrowser(async (browser) =>
   await checkSettings(opened, ip);
   await checkQueues(opened, store, ip, checkLogin);
   console.log("queues: good");
+  await checkTraffic(opened, ip);
+  console.log("traffic: good");
   await checkKeys(opened, client, ip);
   console.log("keys: good");
   await checkCollections(opened, ip);

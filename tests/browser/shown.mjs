@@ -33,6 +33,14 @@ async function checkFindings({ page }) {
   assert.deepEqual(state, ["Healthy"], "the page has no judgement of its own");
 }
 
+/// A stuck queue comes before a longer one, and so does a stream whose group is behind.
+async function checkStuck({ page }) {
+  assert.deepEqual(await read(page, STATES.well, "#queues th div", "#queues [data-state=warning] > *"), [
+    ["queue:mailers", "queue:default", "celery", "retry", "orders", "bull:video:events"],
+    ["queue:mailers", "3,112", "15 min"],
+  ]);
+}
+
 async function checkCharts({ page }) {
   for (const [name, title, first] of [["young", "19 s", "12:30:05"], ["well", "5 min", "12:26"]]) {
     const [titles, times, amounts] = await read(page, STATES[name], "#load-title", "#operations .time", "#operations .amount");
@@ -93,6 +101,7 @@ export async function checkStates(browser, url) {
     if (view === DESK) {
       await checkCharts(opened);
       await checkFindings(opened);
+      await checkStuck(opened);
       await opened.page.reload();
       await opened.page.locator("#health[data-state]").waitFor();
       await read(opened.page, STATES.well);

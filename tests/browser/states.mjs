@@ -4,12 +4,16 @@ const NOW = Date.UTC(2026, 0, 15, 12, 30, 20);
 const MIB = 2 ** 20;
 export const HOSTILE = `<img src=x onerror="document.title='run'">\u202e\u001b[2J${"W".repeat(200)}`;
 
+const queue = (type, db, key, length, more) =>
+  ({ type, db, key, length, backlog: { waiting: length, undrained_secs: 0, groups: 0, pending: 0, group: null, ...more } });
+
 const LONGEST = [
-  { type: "list", db: 0, key: "queue:default", length: 12_480 },
-  { type: "list", db: 0, key: "queue:mailers", length: 3112 },
-  { type: "list", db: 1, key: "celery", length: 240 },
-  { type: "stream", db: 0, key: "bull:video:events", length: 10_004 },
-  { type: "stream", db: 0, key: "orders", length: 1730 },
+  queue("list", 0, "queue:default", 12_480),
+  queue("list", 0, "queue:mailers", 3112, { undrained_secs: 900 }),
+  queue("list", 1, "celery", 240, { undrained_secs: 4 }),
+  queue("stream", 0, "bull:video:events", 10_004, { waiting: 0 }),
+  queue("stream", 0, "orders", 1730, { waiting: 412, pending: 12, groups: 2, group: "billing" }),
+  queue("zset", 0, "retry", 9000, { waiting: 3 }),
 ];
 
 const server = (number, more) => ({

@@ -132,6 +132,15 @@ fn metrics_show_queues_and_only_their_public_keys() {
     cluster.store("config set public-queues q*").expect(0);
     let mut client = Redis::open(cluster.lb_client()).unwrap();
     client.expect(&[("RPUSH secret a b c", ":3"), ("RPUSH q\" a", ":1"), ("XADD s 1 f v", "1-0")]);
+    for number in 0..10 {
+        client.expect(&[(&format!("RPUSH secret{number} a b"), ":2")]);
+    }
+    client.expect(&[
+        ("XGROUP CREATE s secret 0", "+OK"),
+        ("ZADD qz 1700000000 due 9000000000 later", ":2"),
+        ("XADD qs 1 f v", "1-0"),
+        ("XGROUP CREATE qs g 0", "+OK"),
+    ]);
     client.send(command(&["BLPOP", "none", "0"])).unwrap();
     let mut subscriber = Redis::open(cluster.client_address("srv-1")).unwrap();
     subscriber.expect(&[("SUBSCRIBE news", "[subscribe, news, :1]")]);
@@ -139,6 +148,11 @@ fn metrics_show_queues_and_only_their_public_keys() {
         r#"store_longest_length{type="list",rank="1"} 3"#,
         r#"store_longest_length{type="stream",rank="1"} 1"#,
         r#"store_queue_length{type="list",db="0",key="q\""} 1"#,
+        r#"store_longest_length{type="zset",rank="1"} 2"#,
+        r#"store_queue_waiting{type="zset",db="0",key="qz"} 1"#,
+        r#"store_queue_groups{type="stream",db="0",key="qs"} 1"#,
+        r#"store_queue_pending{type="stream",db="0",key="qs"} 0"#,
+        r#"store_queue_lag{type="stream",db="0",key="qs"} 1"#,
     ];
     for (node, clients) in [
         (lb, ["store_waiters 1", r#"store_lb_server_subscribers{server="srv-1"} 1"#]),
@@ -146,7 +160,7 @@ fn metrics_show_queues_and_only_their_public_keys() {
     ] {
         eventually("the figures are there", PATIENCE, || {
             let text = wait_for(node, "/metrics", 200);
-            assert!(!text.contains("secret"), "{text}");
+            assert!(!text.contains("secret") && !text.contains("rank=\"11"), "{text}");
             let has = |line: &&str| text.lines().any(|it| it == *line);
             if lengths.iter().chain(&clients).all(has) { Ok(()) } else { Err(text) }
         });

@@ -11,6 +11,7 @@ import "./keys.js";
 import { showLoad } from "./load.js";
 import { showQueues } from "./queues.js";
 import { showSettings } from "./settings.js";
+import { showTraffic } from "./traffic.js";
 
 // Updates come each second. The stream ends every two minutes, and begins again at once. Only a
 // longer pause is worth a word.
@@ -38,6 +39,7 @@ function show({ status, findings, backups, events, samples, administered }) {
   showQueues(status);
   showSettings(status);
   showAdministration(status);
+  showTraffic();
 }
 
 function showAsOld() {
@@ -80,6 +82,7 @@ function showView() {
     part(`${link.getAttribute("href")?.slice(1)}-view`).hidden = link !== current;
   }
   part("entrance").hidden = !current.hasAttribute("data-needs-token");
+  showTraffic();
 }
 addEventListener("hashchange", showView);
 showView();

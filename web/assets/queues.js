@@ -1,10 +1,16 @@
-// The longest lists and streams, and the clients that wait. Only an administrator sees all keys.
+// The long and the public queues, and the clients that wait. Only an administrator sees all keys.
 
 /** @import { Queue, Status } from "./update.js" */
 import { isLive } from "./cluster.js";
-import { element, part, patch } from "./dom.js";
-import { exact, visible } from "./format.js";
+import { part, patch } from "./dom.js";
+import { exact, period } from "./format.js";
+import { showRanking } from "./ranking.js";
 import { ask, session } from "./session.js";
+
+/** A queue that is undrained for so long is marked, and comes first. */
+const STUCK_SECS = 60;
+const MOST_ROWS = 20;
+const NONE = "–";
 
 /** @type {Queue[]} As the servers report them. */
 let reported = [];
@@ -42,27 +48,42 @@ async function askForKeys() {
 
 function showLongest() {
   const all = named ?? reported;
-  for (const type of ["list", "stream"]) {
+  /** @type {(queue: Queue) => number} Hidden lists that merely hold data must not bury a public queue. */
+  const urgency = (queue) =>
+    2 * Number(reported.some(({ db, key }) => key !== null && key === queue.key && db === queue.db)) + Number(isStuck(queue));
+  for (const type of ["list", "zset", "stream"]) {
     const queues = all.filter((queue) => queue.type === type);
-    const rows = queues.map((queue) => row(queue, queues[0].length));
-    const none = element("tr", {}, element("td", { colspan: 3, class: "soft" }, "There are none."));
-    patch(part(`longest-${type}s`), ...(rows.length ? rows : [none]));
+    queues.sort((one, other) => urgency(other) - urgency(one) || size(other) - size(one));
+    const more = queues.length - MOST_ROWS;
+    showRanking(`longest-${type}s`, queues.slice(0, MOST_ROWS).map(row), more > 0 ? `And ${more} more.` : undefined);
   }
   part("hidden-keys").hidden = all.every(({ key }) => key !== null);
 }
 
+/** @param {Queue} queue */
+const isStuck = ({ backlog }) => (backlog?.undrained_secs ?? 0) >= STUCK_SECS;
+
 /**
+ * A stream keeps the entries that were read, so its length says little.
  * @param {Queue} queue
- * @param {number} most the length of the longest one
  */
-function row({ key, db, length }, most) {
-  const text = visible(key ?? "hidden key");
-  return element("tr", {},
-    element("th", { scope: "row" },
-      element("div", key === null ? { class: "soft" } : { class: "address", title: text }, text),
-      element("progress", { max: most || 1, value: length, "aria-hidden": "true" })),
-    element("td", { class: "number soft" }, String(db)),
-    element("td", { class: "number" }, exact(length)));
+const size = ({ type, length, backlog }) => (type === "stream" && backlog ? backlog.waiting : length);
+
+/** @param {Queue} queue */
+function row(queue) {
+  const { type, key, db, length, backlog } = queue;
+  const ofGroup = backlog?.groups ? [backlog.pending, backlog.waiting - backlog.pending] : [undefined, undefined];
+  const numbers = [length, ...{ zset: [backlog?.waiting], stream: [backlog?.groups, ...ofGroup] }[type] ?? []];
+  return {
+    name: key,
+    notes: [db > 0 && `database ${db}`, backlog?.group && `group ${backlog.group}`],
+    size: size(queue),
+    figures: [
+      ...numbers.map((number) => (number === undefined ? NONE : exact(number))),
+      backlog?.undrained_secs ? period(backlog.undrained_secs) : NONE,
+    ],
+    standsOut: isStuck(queue),
+  };
 }
 
 session.addEventListener("logout", () => {

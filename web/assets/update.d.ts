@@ -67,6 +67,14 @@ export interface Queue {
   db: number;
   key: string | null;
   length: number;
+  backlog?: { waiting: number; undrained_secs: number; groups: number; pending: number; group: string | null } | null;
+}
+
+/** The answer of /api/traffic. */
+export interface Traffic {
+  hot: { db: number; key: string; uses: number }[];
+  why_no_hot: string | null;
+  slow: { at_ms: number; took_us: number; words: string[]; client: string; name: string }[];
 }
 
 export interface Backups {

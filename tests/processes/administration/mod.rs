@@ -185,6 +185,8 @@ fn nobody_administers_without_the_token() {
     let right = Admin { at: lb, token: TOKEN };
     for path in [
         "/api/login",
+        "/api/longest",
+        "/api/traffic",
         "/api/read",
         "/api/write",
         "/api/keys",

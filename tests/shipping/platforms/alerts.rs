@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use support::cluster::PATIENCE;
 use support::places::beside_another;
 use support::ports::free_port;
-use support::process::{Process, command, finish, run, store_program};
+use support::process::{Process, client_program, command, finish, run, store_program};
 use support::{Running, eventually, has, http};
 use tempfile::TempDir;
 
@@ -38,6 +38,9 @@ const PROBLEMS: &[(&str, &[(&str, &str)])] = &[
     ("SlowRequests", &[(r#"_bucket{le="0.5""#, "0+60x15"), (r#"_bucket{le="+Inf""#, "0+60x15")]),
     ("SlowRequests", &[("_slow_requests_total", "0+2x15"), ("_server_requests_total", "0+99x15")]),
     ("SlowDisk", &[("_log_sync_seconds{", "0.08x15"), ("_log_syncs_total", "0+60x15")]),
+    ("QueueNotDrained", &[(r#"key="jobs""#, "0+60x15")]),
+    // A slow worker, and jobs that are only kept.
+    ("", &[(r#"key="jobs""#, "0+60x7 0+60x7"), (r#"key="bull:mail:failed""#, "0+60x15")]),
     // The average of an idle disk is that of its last writes.
     ("", &[("_log_sync_seconds{", "0.08x15")]),
 ];
@@ -70,27 +73,30 @@ const FINDINGS: &[(&str, &str)] = &[
 struct Cluster {
     nodes: BTreeMap<String, Process>,
     http: SocketAddr,
+    client: String,
     home: PathBuf,
 }
 
 impl Cluster {
     fn start(home: &Path, server_options: &str) -> Cluster {
         let (http, lb) = (SocketAddr::from(([127, 0, 0, 1], free_port())), free_port());
-        let start = |name: String, line: String| {
-            let (dir, port) = (home.display(), free_port());
+        let start = |name: String, line: String, port: u16| {
+            let dir = home.display();
             let line = format!("{line} --foreground --dir {dir} --name {name} --cport {port}");
             let args: Vec<_> = line.split(' ').map(str::to_owned).collect();
             let log = home.with_extension(format!("{name}.log"));
             (name.clone(), Process::start(&name, &args, &log))
         };
         let line = format!("addlb --expect 3 --sport {lb} --http {http}");
+        let port = free_port();
+        let nodes = [start("lb-1".to_owned(), line, port)].into();
         let mut cluster =
-            Cluster { nodes: [start("lb-1".to_owned(), line)].into(), http, home: home.to_owned() };
+            Cluster { nodes, http, client: format!("127.0.0.1:{port}"), home: home.to_owned() };
         cluster.scrape("store_info");
         cluster.nodes.extend((1..=3).map(|number| {
             let port = free_port();
             let line = format!("addsrv --join 127.0.0.1:{lb} --sport {port} {server_options}");
-            start(format!("srv-{number}"), line)
+            start(format!("srv-{number}"), line, free_port())
         }));
         cluster
     }
@@ -111,6 +117,16 @@ impl Cluster {
             if status["wanted_voters"] == 3 { Ok(()) } else { Err(said.out) }
         });
         self.scrape("store_voters_live 3");
+    }
+
+    fn add_public_queues(&self, keys: [&str; 2]) {
+        let public = ["config", "set", "public-queues", "*", "--dir", "."];
+        run(store_program(), &self.home, &public).expect(0);
+        for key in keys {
+            let push = ["--lb", &self.client, "--timeout=60s", "rpush", key, "job"];
+            run(client_program(), &self.home, &push).expect(0);
+            self.scrape(&format!("key=\"{key}\""));
+        }
     }
 
     fn kill9(&mut self, name: &str) {
@@ -145,6 +161,7 @@ fn well(mut series: Series) -> Series {
     for (part, values) in [
         ("store_finding", "0x15"),
         ("_trouble{", "0x15"),
+        ("_undrained_seconds", "0x15"),
         ("store_ready", "1x15"),
         ("_live{", "1x15"),
         ("_voter{", "1x15"),
@@ -186,6 +203,7 @@ fn each_alert_fires_from_the_series_of_a_load_balancer_for_its_cluster_alone() {
     let options = format!("--dead-after 10m --keep-log --backup-to {}/backups", dir.display());
     let mut cluster = Cluster::start(&dir.join("one"), &options);
     cluster.wait_for_voters();
+    cluster.add_public_queues(["jobs", "bull:mail:failed"]);
     let scrape = cluster.scrape("store_backup_log_timestamp_seconds");
     let findings = scrape.lines().filter_map(|line| line.strip_prefix("store_finding{id="));
     for finding in findings.filter(|finding| !finding.contains("hint")) {

@@ -7,7 +7,8 @@
 //!                                         second line
 //! POST /api/keys, /api/item, /api/change  the same for all other items: see `items`
 //! POST /api/watch                         waits for changes of keys: see `watch`
-//! POST /api/longest                       the longest lists and streams, with their keys
+//! POST /api/longest                       the measured queues, with their keys
+//! POST /api/traffic                       hot keys and slow requests
 //! POST /api/transfer   srv-2              the next leader; if empty, the most up-to-date voter
 //! POST /api/remove     srv-3              removes a server, as `store removesrv` does
 //! POST /api/backup                        has a server write a scheduled backup now
@@ -20,6 +21,7 @@ mod calls;
 mod collections;
 mod items;
 mod queues;
+mod traffic;
 mod watch;
 
 use std::net::SocketAddr;
@@ -73,6 +75,7 @@ pub(crate) fn paths(node: &Arc<Node>) -> Router {
     let paths = items
         .route("/api/login", post("The token is right.\n"))
         .route("/api/longest", post(queues::longest))
+        .route("/api/traffic", post(traffic::traffic))
         .route("/api/read", post(read))
         .route("/api/write", write)
         .route("/api/log", post(log));

@@ -58,8 +58,10 @@ const FILES: &[(&str, &str, &str)] = &[
     asset!("listing.js", SCRIPT),
     asset!("load.js", SCRIPT),
     asset!("queues.js", SCRIPT),
+    asset!("ranking.js", SCRIPT),
     asset!("session.js", SCRIPT),
     asset!("settings.js", SCRIPT),
+    asset!("traffic.js", SCRIPT),
     asset!("watch.js", SCRIPT),
 ];
 

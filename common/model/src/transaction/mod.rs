@@ -34,7 +34,7 @@ use crate::limits::{MAX_COMMANDS, MAX_PLAIN_TRANSACTION_BYTES, MAX_WORDS, Sizes}
 use crate::version::{LARGE_VALUES, LONG_WORK, NEWEST, TRANSACTIONS};
 
 pub use crate::commands::draft::{
-    Aborted, BYTES_PER_ITEM, Base, Budget, Call, Draft, Edit, Effect, Effects, Facts,
+    Aborted, BYTES_PER_ITEM, Backlog, Base, Budget, Call, Draft, Edit, Effect, Effects, Facts,
     HistorySummary, Interpreter, Item, KillSwitch, Measured, Purpose, Put, REPLY_TOO_LARGE, Reply,
     Scope, Script, Size, Source, Spliced, Stored,
 };

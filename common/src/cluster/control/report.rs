@@ -106,7 +106,7 @@ pub struct Report {
     /// What it measures of its process.
     #[serde(default)]
     pub vitals: Vitals,
-    /// Its longest lists, then its longest streams.
+    /// Its long and its public lists, streams and sorted sets: in this order, each by falling length.
     #[serde(default)]
     pub longest: Vec<Queue>,
     /// What its driver counts, for metrics.

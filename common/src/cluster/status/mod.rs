@@ -235,7 +235,7 @@ pub struct Said {
     /// Its watches, and their history.
     #[serde(flatten)]
     pub watches: WatchCounts,
-    /// Its longest lists, then its longest streams.
+    /// Its long and its public lists, streams and sorted sets: in this order, each by falling length.
     #[serde(default)]
     pub longest: Vec<Queue>,
     /// How many keys were read.

@@ -10,6 +10,7 @@ use model::request::{Kind, Request};
 use model::transaction::{Reply, ReplyForm, Shape};
 
 use super::client::{Client, User};
+use super::counters::Counters;
 use super::slow_log::describe;
 use crate::os::sync::locked;
 use crate::os::time::unix_ms;
@@ -112,6 +113,13 @@ impl SlowRequests {
             recent.longest_ms = 0;
         }
         Reply::count(resets)
+    }
+}
+
+impl Counters {
+    /// The entries of `SLOWLOG GET`, of all users. They have keys and values.
+    pub fn all_slow_requests(&self) -> Vec<Reply> {
+        locked(&self.slow_requests.0).entries.iter().map(|(_, entry)| entry.clone()).collect()
     }
 }
 

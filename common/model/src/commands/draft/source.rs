@@ -110,7 +110,7 @@ pub trait Source {
         KeyspaceEvents::default()
     }
 
-    /// The longest lists and streams, as this server has measured them last.
+    /// The long and the public queues, as this server has measured them last.
     fn longest(&self) -> &[Measured] {
         &[]
     }
@@ -129,7 +129,7 @@ pub trait Source {
 /// See [`Source::longest`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Measured {
-    /// A list or a stream.
+    /// A list, a stream or a sorted set.
     pub item_type: ItemType,
     /// Its database.
     pub db: u8,
@@ -137,6 +137,28 @@ pub struct Measured {
     pub key: Bytes,
     /// The number of its elements.
     pub length: usize,
+    /// What waits in it.
+    pub backlog: Backlog,
+}
+
+impl Measured {
+    /// Of each type, so many of the longest are reported, whatever their keys.
+    pub const RANKS: usize = 10;
+}
+
+/// The work that waits in a queue. For a stream, it is that of its slowest group.
+#[derive(Clone, PartialEq, Eq, Default, Debug, serde::Serialize, serde::Deserialize)]
+pub struct Backlog {
+    /// The elements of a list, the due members of a sorted set, or a group's lag and pending entries.
+    pub waiting: u64,
+    /// For how long something has waited while nothing was taken.
+    pub undrained_secs: u64,
+    /// The number of a stream's groups.
+    pub groups: u64,
+    /// The entries that the group has read, but not acknowledged.
+    pub pending: u64,
+    /// The name of the group. It is as secret as the key.
+    pub group: Option<String>,
 }
 
 /// See [`Source::history`].

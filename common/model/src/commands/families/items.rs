@@ -5,7 +5,8 @@
 //! | `item.get KEY [MOST]` | nil, or type, value, flags, cas token, expiry as Unix ms or -1 |
 //! | `item.put KEY TYPE VALUE FLAGS EXPIRES` | the new cas token; 0 if it has expired already |
 //! | `item.watch KEY...` | the revision, then for each key whether it has an item, as 1 or 0 |
-//! | `item.longest` | type, database, key and length of the longest lists and streams |
+//! | `item.longest` | for each measured queue: type, database, key, length, and the fields of its `Backlog` |
+//! | `item.hottest` | database, key and uses of the keys that this server is asked for most |
 //! | `item.echo BYTES` | the reply that has this binary form |
 //!
 //! `EXPIRES` is -1 for never, `+N` for in N milliseconds, or else Unix milliseconds. `TYPE` is
@@ -25,10 +26,10 @@ use collections::Entries;
 use collections::types::{FieldDeadlines, Hash, List, Set, SortedSet, Stream, Type};
 
 use crate::commands::arguments::{count_from, is, number};
-use crate::commands::draft::{Answer, Draft, Item, Reply};
+use crate::commands::draft::{Answer, Backlog, Draft, Item, Reply};
 use crate::commands::errors::{NOT_AN_INTEGER, SYNTAX_ERROR, quoting};
 use crate::commands::keys::{ALL_KEYS, NO_KEY, ONE_KEY};
-use crate::commands::spec::{BLIND, DENY_OOM, FORMAT_3, FULL_RIGHTS, INTERNAL, Spec};
+use crate::commands::spec::{BLIND, DENY_OOM, FORMAT_3, FULL_RIGHTS, INTERNAL, Spec, since};
 use crate::limits::MAX_REPLY_DEPTH;
 use crate::operation::ItemType;
 use crate::version::COLLECTIONS;
@@ -38,8 +39,12 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("item.put", 6, ONE_KEY, put).with(INTERNAL | DENY_OOM | FORMAT_3),
     Spec::read("item.watch", -2, ALL_KEYS, watch).with(INTERNAL | FORMAT_3),
     Spec::read("item.longest", 1, NO_KEY, longest).with(INTERNAL | FULL_RIGHTS),
+    Spec::read("item.hottest", 1, NO_KEY, hottest).with(INTERNAL | FULL_RIGHTS | since(5)),
     Spec::read("item.echo", 2, NO_KEY, echo).with(INTERNAL | BLIND | FORMAT_3),
 ];
+
+/// Most keys in the reply to `item.hottest`.
+const HOT_KEYS: usize = 20;
 
 /// Longest argument of `item.echo`. Each of its bytes may become a whole [`Reply`].
 const MAX_ECHO_BYTES: usize = 256 * 1024;
@@ -146,7 +151,18 @@ fn longest(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     let rows = draft.longest().iter().map(|it| {
         let type_name = Reply::bulk(it.item_type.name());
         let key = draft.bulk(&it.key)?;
-        Ok(Reply::Array(vec![type_name, Reply::count(it.db), key, Reply::count(it.length)]))
+        let Backlog { waiting, undrained_secs, groups, pending, ref group } = it.backlog;
+        let mut row = vec![type_name, Reply::count(it.db), key, Reply::count(it.length)];
+        row.extend([waiting, undrained_secs, groups, pending].map(Reply::count));
+        row.push(group.as_ref().map_or(Reply::Nil, Reply::bulk));
+        Ok(Reply::Array(row))
+    });
+    rows.collect::<Result<_, _>>().map(Reply::Array)
+}
+
+fn hottest(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    let rows = draft.facts().hot_keys.hottest(HOT_KEYS).into_iter().map(|it| {
+        Ok(Reply::Array(vec![Reply::count(it.db), draft.bulk(&it.key)?, Reply::count(it.uses)]))
     });
     rows.collect::<Result<_, _>>().map(Reply::Array)
 }

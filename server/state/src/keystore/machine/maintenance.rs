@@ -184,7 +184,9 @@ impl Keystore {
     /// Keeps [`Keystore::longest`] current. Call it several times a second.
     pub fn survey_longest(&mut self) {
         if !self.is_half_applied() {
-            self.data.indexes.longest.survey(&self.data.keyspace);
+            let public = self.data.settings.entry(model::settings::PUBLIC_QUEUES);
+            let pattern = public.map_or("", |entry| &entry.value);
+            self.data.indexes.longest.survey(&self.data.keyspace, pattern);
         }
     }
 

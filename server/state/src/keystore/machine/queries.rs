@@ -203,7 +203,7 @@ impl Keystore {
         self.data.keyspace.sums.mean_step_ms(db)
     }
 
-    /// The longest lists and then the longest streams, as they were measured last.
+    /// The long and the public lists, streams and sorted sets: in this order, each by falling length.
     pub fn longest(&self) -> &[Measured] {
         &self.data.indexes.longest.measured
     }
