@@ -17,7 +17,7 @@ export async function checkQueues(opened, store, ip, logIn) {
   const { page } = opened;
   await choose(page, "Overview");
   assert.ok(await page.locator("#queues").isHidden());
-  await redis(ip, "RPUSH secret a b c", `RPUSH q:${MARKUP} a b`, "ZADD q:retry 1700000000 due 9000000000 later",
+  await redis(ip, "RPUSH secret a b c", `RPUSH q:${MARKUP} a b`, `ZADD q:retry ${Date.now() - 1e8} due ${Date.now() + 1e8} later`,
     "SELECT 2", ...Array(3).fill("XADD q:events * f v"), "XGROUP CREATE q:events billing 0",
     "XGROUP CREATE q:events current $", "XREADGROUP GROUP billing ada COUNT 1 STREAMS q:events >");
   await shows(page, "longest-lists", "hidden key 3", "hidden key 2");

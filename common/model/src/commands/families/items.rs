@@ -6,7 +6,7 @@
 //! | `item.put KEY TYPE VALUE FLAGS EXPIRES` | the new cas token; 0 if it has expired already |
 //! | `item.watch KEY...` | the revision, then for each key whether it has an item, as 1 or 0 |
 //! | `item.longest` | for each measured queue: type, database, key, length, and the fields of its `Backlog` |
-//! | `item.hottest` | database, key and uses of the keys that this server is asked for most |
+//! | `item.hottest` | database, key and uses of the keys that the leader is asked for most |
 //! | `item.echo BYTES` | the reply that has this binary form |
 //!
 //! `EXPIRES` is -1 for never, `+N` for in N milliseconds, or else Unix milliseconds. `TYPE` is
@@ -29,7 +29,9 @@ use crate::commands::arguments::{count_from, is, number};
 use crate::commands::draft::{Answer, Backlog, Draft, Item, Reply};
 use crate::commands::errors::{NOT_AN_INTEGER, SYNTAX_ERROR, quoting};
 use crate::commands::keys::{ALL_KEYS, NO_KEY, ONE_KEY};
-use crate::commands::spec::{BLIND, DENY_OOM, FORMAT_3, FULL_RIGHTS, INTERNAL, Spec, since};
+use crate::commands::spec::{
+    ANY_KEY, AT_LEADER, BLIND, DENY_OOM, FORMAT_3, FULL_RIGHTS, INTERNAL, Spec, since,
+};
 use crate::limits::MAX_REPLY_DEPTH;
 use crate::operation::ItemType;
 use crate::version::COLLECTIONS;
@@ -38,10 +40,13 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("item.get", -2, ONE_KEY, get).with(INTERNAL | FORMAT_3),
     Spec::write("item.put", 6, ONE_KEY, put).with(INTERNAL | DENY_OOM | FORMAT_3),
     Spec::read("item.watch", -2, ALL_KEYS, watch).with(INTERNAL | FORMAT_3),
-    Spec::read("item.longest", 1, NO_KEY, longest).with(INTERNAL | FULL_RIGHTS),
-    Spec::read("item.hottest", 1, NO_KEY, hottest).with(INTERNAL | FULL_RIGHTS | since(5)),
+    Spec::read("item.longest", 1, NO_KEY, longest).with(FOR_DASHBOARD),
+    Spec::read("item.hottest", 1, NO_KEY, hottest).with(FOR_DASHBOARD | since(5)),
     Spec::read("item.echo", 2, NO_KEY, echo).with(INTERNAL | BLIND | FORMAT_3),
 ];
+
+/// These name the keys of all users, and each server has its own figures.
+const FOR_DASHBOARD: u64 = INTERNAL | FULL_RIGHTS | AT_LEADER | ANY_KEY;
 
 /// Most keys in the reply to `item.hottest`.
 const HOT_KEYS: usize = 20;

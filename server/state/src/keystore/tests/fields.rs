@@ -6,7 +6,7 @@ use super::restart::there_and_back;
 use super::trees::NoScripts;
 use super::*;
 
-const NOW_MS: u64 = 1_800_000_000_000;
+pub(super) const NOW_MS: u64 = 1_800_000_000_000;
 const HOUR_MS: u64 = 3_600_000;
 
 /// Runs and applies commands with `; ` between them. Returns the reply of the last one.

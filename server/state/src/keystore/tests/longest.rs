@@ -1,6 +1,6 @@
 //! The longest queues, among more than a keystore can follow.
 
-use super::fields::run;
+use super::fields::{NOW_MS, run};
 use super::restart::there_and_back;
 use super::*;
 
