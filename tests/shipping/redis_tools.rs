@@ -207,7 +207,8 @@ fn a_redis_comes_over_and_what_is_left_is_counted() {
     migrate(&format!("{url}/16")).expect(2).complains("0 to 15");
     migrate(&format!("{url} --serve 127.0.0.1:{}", free_port())).expect(2).complains("--serve");
     migrate(&format!("{url} --keys-from keys")).expect(2).complains("--keys-from");
-    migrate(&url.replace("redis:", "rediss:")).expect(2).complains("--from-tls-ca");
+    let by_tls = url.replace("redis:", "rediss:");
+    migrate(&format!("{by_tls} --from-tls-ca missing.pem")).expect(2).complains("missing.pem");
     fs::write(cluster.cwd().join("login"), "reader:w0rd\n").unwrap();
     migrate(&format!("redis://{at} --from-login login")).expect(3).complains("name a database");
     assert_eq!(

@@ -115,8 +115,8 @@ pub fn without_passwords(message: &str) -> String {
     let mut shown = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
         shown.push_str("://");
-        // This is `FORM`.
-        if piece.starts_with("[[") {
+        // Advice such as `FORM` is no URL. The path of a bucket may have an `@`, and has no login.
+        if piece.starts_with("[[") || piece.starts_with(' ') || shown.ends_with("s3://") {
             shown.push_str(piece);
             continue;
         }
@@ -160,7 +160,13 @@ mod tests {
         ] {
             assert_eq!(without_passwords(message), shown);
         }
-        for same in [FORM, "write rediss://", "http://[::1]:7: no\nme@a", "redis://HOST:PORT/3"] {
+        for same in [
+            FORM,
+            "rediss:// or me@a",
+            "s3://b/me@work",
+            "http://[::1]:7: no\nme@a",
+            "redis://HOST:PORT/3",
+        ] {
             assert_eq!(without_passwords(same), same);
         }
     }

@@ -127,7 +127,7 @@ pub(crate) struct TransferArgs {
     store migrate --from redis://10.0.0.5\n\n\
     This copies the items of a Redis with their remaining times, and counts what it\n\
     leaves. The whole form is redis://[[user]:password@]host[:port][/db]. Without /db, it copies all\n\
-    databases. For TLS, write rediss:// and give --from-tls-ca.\n\n\
+    databases. For TLS, write rediss://. --from-tls-ca names a private authority.\n\n\
     store migrate --from redis://10.0.0.5 --follow\n\n\
     This copies a Redis that is in use, follows its writes, and says when to switch.\n\n\
     store migrate --from dump.rdb\n\n\
