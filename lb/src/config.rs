@@ -64,6 +64,8 @@ pub struct LbConfig {
     pub key_file: PathBuf,
     /// How many fresh servers form a new cluster.
     pub expect: usize,
+    /// The cluster key was made just now, so no cluster can have it yet.
+    pub is_key_new: bool,
     /// Which servers answer reads.
     pub policy: Policy,
     /// Access to the port for clients.
@@ -84,6 +86,7 @@ impl LbConfig {
             dir: dir.to_owned(),
             key_file,
             expect: 2,
+            is_key_new: false,
             policy: Policy::default(),
             clients: PortOptions::default(),
             http: HttpAccess { follows_clients: true, ..HttpAccess::default() },

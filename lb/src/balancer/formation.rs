@@ -4,7 +4,7 @@ use common::cluster::control::Waiting;
 use common::cluster::ids::ClusterId;
 
 use super::{Balancer, Output};
-use crate::cluster::bootstrap::{self, Decision};
+use crate::cluster::bootstrap::{self, BOOTSTRAP_WAIT, Decision};
 use crate::cluster::events::Severity;
 use crate::cluster::registry::Entry;
 use crate::cluster::saved_state::SavedState;
@@ -50,7 +50,14 @@ impl Balancer {
             )));
         }
         let infos: Vec<_> = fresh.iter().filter(able).map(|entry| &entry.report.info).collect();
-        bootstrap::decide(self.now, self.settings.expect, infos.into_iter())
+        let listened = if self.is_key_new { BOOTSTRAP_WAIT } else { self.now };
+        bootstrap::decide(listened, self.settings.expect, infos.into_iter())
+    }
+
+    /// With a key that was made just now, it does not wait for members of an existing cluster.
+    #[must_use]
+    pub fn with_new_key(self, is_key_new: bool) -> Self {
+        Balancer { is_key_new, ..self }
     }
 
     /// Writes what is new to disk, if that is due.

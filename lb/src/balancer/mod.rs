@@ -89,6 +89,7 @@ pub struct Balancer {
     leader: Option<LoggedLeader>,
     /// Since when followers name a leader that does not report here.
     unseen_since: Option<Duration>,
+    is_key_new: bool,
     now: Duration,
     outputs: VecDeque<Output>,
 }
@@ -113,6 +114,7 @@ impl Balancer {
             cursor: 0,
             leader: None,
             unseen_since: None,
+            is_key_new: false,
             now: Duration::ZERO,
             outputs: VecDeque::new(),
         }

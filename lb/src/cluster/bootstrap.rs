@@ -5,7 +5,8 @@
 //! 1. A server that holds data never becomes a first voter.
 //! 2. A load balancer that has seen or remembers a cluster never forms another one.
 //! 3. A load balancer that knows nothing waits for [`BOOTSTRAP_WAIT`]. In this time, every live
-//!    member of an existing cluster reports to it several times.
+//!    member of an existing cluster reports to it several times. It need not wait if its cluster key
+//!    was made just now, as no member could report.
 //!
 //! Several load balancers know nothing of each other. So each server lists its load balancers, and
 //! only the one with the smallest address may form a cluster with that server. No load balancer may

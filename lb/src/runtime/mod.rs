@@ -122,7 +122,8 @@ async fn serve(
         // second during a whole run.
         config_version: unix_ms() / 1000,
     };
-    let balancer = Arc::new(Mutex::new(Balancer::new(settings, saved)));
+    let balancer =
+        Arc::new(Mutex::new(Balancer::new(settings, saved).with_new_key(config.is_key_new)));
     let started = Instant::now();
 
     let counters = port_config.counters.clone();
