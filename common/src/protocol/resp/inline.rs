@@ -11,7 +11,7 @@ use std::ops::Range;
 
 /// Appends the places of the words. Each word replaces its quoted form in `line`, which is never
 /// shorter. `None` if the quotes are unbalanced.
-pub(super) fn split(line: &mut [u8], words: &mut Vec<Range<usize>>) -> Option<()> {
+pub fn split(line: &mut [u8], words: &mut Vec<Range<usize>>) -> Option<()> {
     let mut at = 0;
     while let Some(blanks) = line[at..].iter().position(|byte| !is_blank(*byte)) {
         let start = at + blanks;

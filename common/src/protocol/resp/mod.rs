@@ -56,7 +56,7 @@ pub(crate) use cluster::CLUSTER_DISABLED;
 pub use cluster::Shard;
 pub(crate) use detect::{ARRAY, is_resp};
 pub use dispatch::Resp;
-pub use inline::quoted_byte;
+pub use inline::{quoted_byte, split as split_words};
 pub(crate) use refused::Refused;
 pub(crate) use saved::put_command;
 pub(crate) use scan::{Popped, are_writes_refused, has_failure, without_try_again};

@@ -7,6 +7,7 @@ use crate::data_dir::DataDir;
 use crate::data_dir::command_lock::CommandLock;
 use crate::options::command_line::DownArgs;
 use crate::output::{CommandResult, Failure, complain, say};
+use crate::process::lifeline::{self, Greeting};
 use crate::supervisor::stop::{MOMENT, POLL, end_all, end_orphans};
 
 /// Runs `store down`.
@@ -22,8 +23,9 @@ pub(crate) fn run(args: &DownArgs) -> CommandResult {
             data_dir.dir().display()
         )));
     }
+    let had_foreground = lifeline::tell(data_dir.dir(), &Greeting::Down);
     let began = Instant::now();
-    let (mut lock, mut ended, mut told) = (None, false, false);
+    let (mut lock, mut ended, mut told) = (None, had_foreground, false);
     loop {
         // The last check happens while no other command can start a node.
         let is_last = lock.is_some() || !data_dir.lock_file().exists();

@@ -8,6 +8,7 @@ mod backup;
 mod config;
 mod doctor;
 mod down;
+mod healthcheck;
 mod log_and_keystore;
 mod manual;
 mod migrate;
@@ -34,7 +35,8 @@ use crate::output::CommandResult;
 /// Runs a command.
 pub(crate) fn dispatch(command: Command) -> CommandResult {
     match command {
-        Command::Up(args) => up::run(&args),
+        Command::Up(args) => up::run(args),
+        Command::Healthcheck => healthcheck::run(),
         Command::Addlb(args) => addlb::run(&args),
         Command::Addsrv(args) => addsrv::run(&args),
         Command::Run(args) => run::run(&args),

@@ -4,6 +4,7 @@ use crate::data_dir::DataDir;
 use crate::data_dir::command_lock::CommandLock;
 use crate::options::command_line::StopArgs;
 use crate::output::{CommandResult, complain, say};
+use crate::process::lifeline::{self, Greeting};
 use crate::supervisor::stop::{self, Process};
 
 /// Runs the command.
@@ -17,6 +18,7 @@ pub(crate) fn run(args: &StopArgs) -> CommandResult {
         found = find();
     }
     let found = found?;
+    lifeline::tell(data_dir.dir(), &Greeting::Stop(args.name.clone()));
     if found.is_none() {
         say!("{} does not run.", args.name);
     }

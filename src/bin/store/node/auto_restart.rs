@@ -35,7 +35,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
 /// A node that has served for this long starts to count its failures from zero again.
-const CALM: Duration = Duration::from_secs(60);
+pub(crate) const CALM: Duration = Duration::from_secs(60);
 
 /// Most restarts while a supervisor waits for the start. Their pauses add up to three seconds.
 const MAX_RESTARTS_AT_START: u32 = 5;
@@ -58,7 +58,7 @@ fn failures(node: &Node) -> Option<u32> {
     has_ever.then(|| last_restart().map_or(0, |(failures, _)| failures))
 }
 
-fn pause_after(failures: u32) -> Duration {
+pub(crate) fn pause_after(failures: u32) -> Duration {
     FIRST_PAUSE.saturating_mul(2u32.saturating_pow(failures)).min(LONGEST_PAUSE)
 }
 

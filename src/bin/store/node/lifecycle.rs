@@ -11,7 +11,7 @@ use crate::data_dir::{Node, last_exit};
 use crate::output::{CommandResult, Failure};
 use crate::process::logging::writer::{self, LogFormat};
 use crate::process::logging::{self};
-use crate::process::{handover, open_files, signals};
+use crate::process::{handover, lifeline, open_files, signals};
 
 /// Runs a node in this process until it is asked to stop, or must stay down. The reason is logged,
 /// reported to the parent, and returned.
@@ -25,10 +25,12 @@ pub(crate) fn run(
     if announce {
         announce::enable();
     }
+    let attach = || if announce { lifeline::attach(&node.dir, name) } else { Ok(()) };
     // Only a background process has its standard error in a file of its own.
     let result = logging::start(name, format, announce.then(|| node.log_path()))
         .map_err(Failure::usage)
         .and_then(|()| signals::listen().map(drop).map_err(Failure::from))
+        .and_then(|()| attach().map_err(Failure::from))
         .and_then(|()| Ok(systemd::extend_start().context("cannot start a thread")?))
         .and_then(|()| open_files::raise_limit().map_err(Failure::usage))
         .and_then(|()| auto_restart::restart_on_panic(node))

@@ -18,7 +18,7 @@ use crate::options::command_line::{AddLbArgs, LbArgs};
 use crate::options::sources::precedence::{self, Table};
 use crate::options::{LbOptions, Parsed, RawOptions};
 use crate::output::{CommandResult, Failure};
-use crate::process::{signals, spawn_without_signals};
+use crate::process::{reexec, signals, spawn_without_signals};
 
 /// The pause before a failed introduction is repeated.
 const INTRODUCE_EVERY: Duration = Duration::from_secs(10);
@@ -91,9 +91,10 @@ fn serve(args: &AddLbArgs, data_dir: &DataDir, node: &Node) -> CommandResult {
     let settings =
         LbSettings { client: sockets.client_address, server: sockets.peer_address, options: raw };
     let config = options.config(&node.name, &node.dir, key_file);
-    let config = LbConfig { options: settings.options.settings()?, ..config };
+    let is_key_new = args.new_key == Some(true) && !reexec::has_served();
+    let config = LbConfig { options: settings.options.settings()?, is_key_new, ..config };
     // Otherwise, the command that started this process has it introduced.
-    let introduces_itself = !args.node.announce;
+    let introduces_itself = !args.node.announce || !args.join.is_empty();
     let (join, own) = (args.join.clone(), place.peer.0);
     let (data_dir, node) = (data_dir.clone(), node.clone());
     let ready = move || {

@@ -10,7 +10,7 @@
 //! | `announce` | its reports to the command that started it |
 
 pub(crate) mod announce;
-mod auto_restart;
+pub(crate) mod auto_restart;
 pub(crate) mod fixed_server;
 pub(crate) mod lifecycle;
 pub(crate) mod load_balancer;

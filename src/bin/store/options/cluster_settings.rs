@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use clap::ArgMatches;
-use model::settings::{ALL, AUTH_FILE, EvictionPolicy, Options, REQUIRE_TLS};
+use model::settings::{ALL, AUTH_FILE, EvictionPolicy, KeyspaceEvents, Options, REQUIRE_TLS};
 use server::backup::repository::Location;
 
 use super::{ClientPort, RawOptions, ServerOptions};
@@ -43,6 +43,7 @@ fn stored(matches: &ArgMatches, option: &str) -> Option<String> {
         .or_else(|| get(matches, option).map(bool::to_string))
         .or_else(|| get(matches, option).map(Location::to_string))
         .or_else(|| get(matches, option).map(EvictionPolicy::to_string))
+        .or_else(|| get(matches, option).map(KeyspaceEvents::to_string))
         .or_else(word)
 }
 

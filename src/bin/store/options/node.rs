@@ -20,7 +20,7 @@ use common::input;
 use common::port::{AccessFiles, MAX_PAUSE, PortOptions, TlsFiles, UnixSocketFile};
 use lb::config::{LbConfig, Policy};
 use model::limits::REQUEST_DEADLINE;
-use model::settings::EvictionPolicy;
+use model::settings::{EvictionPolicy, KeyspaceEvents};
 use server::backup::repository::Location;
 use server::config::{BackupPlan, HttpAccess, ServerConfig};
 
@@ -63,6 +63,9 @@ pub(crate) struct ServerOptions {
     /// `volatile-lru` only those that expire
     #[arg(long, default_value = "none", value_name = "POLICY")]
     evict: EvictionPolicy,
+    /// Keyspace notifications to publish, in Redis's letters, e.g. Ex. Empty: none
+    #[arg(long, value_name = "CLASSES")]
+    notify_keyspace_events: Option<KeyspaceEvents>,
     /// Memory for the newest changes, within which watches can resume; 16k to 1g. 0: no watches
     #[arg(long, default_value = "32m", value_parser = values::history_size, value_name = "SIZE")]
     history_size: u64,

@@ -16,6 +16,8 @@ const CONFIG: &str = "config.path";
 const SHARED: &str = "config.shared";
 /// Set if a supervisor gives the variables at each start. It is not recorded.
 const ALL_VARIABLES: &str = "variables.complete";
+/// The options whose earlier values no longer count, with commas between them. It is not recorded.
+const RESETS: &str = "options.reset";
 
 /// Set if the node writes its log as JSON, so that `store start` keeps that.
 const JSON_LOG: &str = "log.json";
@@ -129,6 +131,24 @@ impl RawOptions {
     /// Whether [`OF_ONE_NODE`] at the top of the file belong to another node.
     pub(crate) fn shares_config(&self) -> bool {
         self.has(SHARED)
+    }
+
+    /// Notes that the values which these options had at earlier starts do not count.
+    pub(crate) fn with_resets(self, names: &[&str]) -> RawOptions {
+        if names.is_empty() { self } else { self.with(RESETS, names.join(",")) }
+    }
+
+    /// Takes back [`Self::with_resets`], and returns what is left of the options from `before`.
+    pub(crate) fn take_resets(self, before: &RawOptions) -> (RawOptions, RawOptions) {
+        let names = self.get(RESETS).unwrap_or_default().split(',').filter(|it| before.has(it));
+        let left = names.fold(before.clone(), |left, name| {
+            // The cluster keeps a setting that it has adopted, until its servers have another value.
+            match model::settings::ALL.iter().find(|it| it.name == name.replace('_', "-")) {
+                Some(setting) => left.with(name, setting.default),
+                None => left.without(name).without(&note_of(name)),
+            }
+        });
+        (self.without(RESETS), left)
     }
 
     /// Notes that variables of earlier starts do not count.

@@ -74,9 +74,19 @@ pub(crate) fn quoted(word: &str) -> String {
     shlex::try_quote(word).map_or_else(|_| word.to_owned(), Into::into)
 }
 
-/// This process's command line, ready to be typed again.
+/// This process's command line, ready to be typed again, but without a password.
 pub(crate) fn own_command_line() -> String {
-    let words = std::env::args_os().map(|word| quoted(&without_passwords(&word.to_string_lossy())));
+    let mut is_secret = false;
+    let words = std::env::args_os().map(|word| {
+        let word = word.to_string_lossy();
+        let flag = word.split(['=', ' ']).next().unwrap_or_default().to_ascii_lowercase();
+        let has_secret = matches!(&*flag, "--requirepass" | "--masterauth" | "--primaryauth");
+        match std::mem::replace(&mut is_secret, has_secret && flag.len() == word.len()) {
+            true => "PASSWORD".to_owned(),
+            false if has_secret && !is_secret => format!("{flag}=PASSWORD"),
+            false => quoted(&without_passwords(&word)),
+        }
+    });
     words.collect::<Vec<_>>().join(" ")
 }
 

@@ -1,7 +1,7 @@
 //! Starts nodes as background processes, follows their start, and stops them.
 //!
-//! No process stays behind to watch them: a node restarts itself after a failure, and the lock of its
-//! folder tells whether it runs.
+//! A node restarts itself after a failure, and the lock of its folder tells whether it runs. Only
+//! `store up --foreground` stays to watch them.
 //!
 //! | module | contents |
 //! | --- | --- |
@@ -9,13 +9,17 @@
 //! | `startup` | a server's way from its start to its vote |
 //! | `registrations` | which load balancers have accepted a starting server |
 //! | `reporter` | how a start is reported: as text, or as JSON |
+//! | `foreground` | shows the logs of a folder's nodes, and ends them with this process |
+//! | `watchdog` | starts dead nodes again |
 //! | `stop` | the end of processes |
 
 mod background;
+mod foreground;
 mod registrations;
 mod reporter;
 mod startup;
 pub(crate) mod stop;
+mod watchdog;
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
@@ -28,11 +32,14 @@ use crate::data_dir::DataDir;
 use crate::data_dir::command_lock::CommandLock;
 use crate::options::RawOptions;
 use crate::output::{CommandResult, Failure};
+use crate::process::lifeline;
 use crate::process::logging::writer::{LogFormat, append_to};
 
 pub(crate) use background::Background;
+pub(crate) use foreground::Foreground;
 pub(crate) use reporter::Reporter;
 pub(crate) use startup::Startup;
+pub(crate) use watchdog::Watchdog;
 
 /// Starts the nodes of a data folder. No other command changes the folder until this is dropped.
 pub(crate) struct Supervisor<'a> {
@@ -94,6 +101,7 @@ impl<'a> Supervisor<'a> {
             .args(options.words())
             // systemd has not started this node, and hears nothing of it.
             .env_remove(common::os::systemd::SOCKET)
+            .envs(lifeline::variable())
             .stdin(self.lock.share().context("cannot share the lock")?)
             .stdout(Stdio::piped())
             .stderr(stderr)

@@ -2,14 +2,18 @@
 
 mod demo;
 mod demo_queue;
+mod foreground;
+mod host;
 mod next_steps;
 mod nodes;
+mod redis;
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use crate::cluster::{self, Cluster, access, query};
 use crate::data_dir::DataDir;
+use crate::options::RawOptions;
 use crate::options::command_line::UpArgs;
 use crate::output::{CommandResult, Failure, say};
 use crate::supervisor::Background;
@@ -22,16 +26,21 @@ const LEADER: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(10);
 
 /// Runs the command.
-pub(crate) fn run(args: &UpArgs) -> CommandResult {
+pub(crate) fn run(mut args: UpArgs) -> CommandResult {
     let began = Instant::now();
     let data_dir = DataDir::create(args.data_dir.dir())?;
+    if args.foreground {
+        return foreground::run(args, &data_dir);
+    }
+    redis::prepare(&mut args, &data_dir)?;
+    let args = &args;
     let mut nodes = Nodes::lock(args, &data_dir)?;
     // One host of several has only a part of the cluster. Nodes that it lacks run elsewhere.
     let is_part = args.servers.is_none() && args.ip.is_none() && cluster::is_spread(&data_dir)?;
     let names = nodes.server_names(is_part)?;
     let lb = match is_part && data_dir.load_balancers()?.is_empty() {
         true => None,
-        false => Some(nodes.start_lbs(names.len())?),
+        false => Some(nodes.start_lbs(names.len(), &RawOptions::default())?),
     };
     let mut processes = nodes.start_servers(&names)?;
     nodes.list(&names);

@@ -2,14 +2,13 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use common::cluster::ids::split_number;
-
+use super::host;
 use crate::cluster::{diagnosis, hosts, query};
 use crate::data_dir::{DataDir, LbSettings, ServerSettings};
 use crate::node::announce::LbAddresses;
 use crate::node::server;
 use crate::options::command_line::UpArgs;
-use crate::options::{LbOptions, OF_ONE_NODE, RawOptions, ServerOptions};
+use crate::options::{LbOptions, OF_ONE_NODE, Origin, RawOptions, ServerOptions};
 use crate::output::{CommandResult, Failure, say, table};
 use crate::supervisor::{Background, Reporter, Startup, Supervisor};
 
@@ -61,11 +60,22 @@ impl<'a> Nodes<'a> {
         }
         // A server with a damaged record counts too.
         let unreadable = data_dir.unreadable()?;
-        let left_out =
-            unreadable.iter().filter(|node| split_number(&node.name).0 == "srv-").count();
+        let left_out = unreadable.iter().filter(|node| node.name.starts_with("srv-")).count();
         // Removed servers are replaced only on request.
-        let default = if is_part { 0 } else { DEFAULT_SERVERS.saturating_sub(self.removed.len()) };
-        let wanted = args.servers.map_or(default, usize::from).saturating_sub(left_out);
+        let wanted = match args.servers.map(usize::from) {
+            Some(wanted) if !args.foreground => wanted,
+            None if is_part => 0,
+            // In the foreground, each start has the same command line, so it is no request.
+            wanted => wanted.unwrap_or(DEFAULT_SERVERS).saturating_sub(self.removed.len()),
+        };
+        let wanted = wanted.saturating_sub(left_out);
+        if let Some(host) = host::name(args) {
+            let further = (2..).map(|number| format!("srv-{host}_{number}"));
+            let all = std::iter::once(format!("srv-{host}")).chain(further);
+            let free = all.filter(|name| !names.contains(name) && !self.removed.contains(name));
+            let new: Vec<_> = free.take(wanted.saturating_sub(names.len())).collect();
+            names.extend(new);
+        }
         let taken =
             if names.len() < wanted { hosts::names_elsewhere(data_dir)? } else { Vec::new() };
         while names.len() < wanted {
@@ -76,11 +86,15 @@ impl<'a> Nodes<'a> {
     }
 
     /// Finds or starts the load balancers. Returns the address for clients of the first that answers.
-    /// It will be asked for the leader.
-    pub(super) fn start_lbs(&mut self, servers: usize) -> CommandResult<SocketAddr> {
+    /// It will be asked for the leader. They get `more` options than the typed ones.
+    pub(super) fn start_lbs(
+        &mut self,
+        servers: usize,
+        more: &RawOptions,
+    ) -> CommandResult<SocketAddr> {
         let (args, data_dir) = (self.args, self.supervisor.data_dir);
         // Load balancers must accept the same value sizes as the servers.
-        let mut first = at(args.ip, args.server.raw.only::<LbOptions>());
+        let mut first = at(args.ip, more.or(&args.server.raw.only::<LbOptions>()));
         let further = first.for_further_nodes();
         // The requested ports are for the first load balancer only.
         for (name, port) in [("cport", args.cport), ("sport", args.sport)] {
@@ -88,7 +102,8 @@ impl<'a> Nodes<'a> {
         }
         let known = data_dir.load_balancers()?;
         if known.is_empty() {
-            return self.start_lb("lb-1", &first.with("expect", servers.to_string()), "started");
+            let name = format!("lb-{}", host::name(args).as_deref().unwrap_or("1"));
+            return self.start_lb(&name, &first.with("expect", servers.to_string()), "started");
         }
         let mut answers = None;
         for (place, (node, lb)) in known.iter().enumerate() {
@@ -129,7 +144,7 @@ impl<'a> Nodes<'a> {
     /// Starts the servers that do not run, all at once. Returns the processes that were accepted.
     pub(super) fn start_servers(&mut self, names: &[String]) -> CommandResult<Vec<Background>> {
         let (args, data_dir) = (self.args, self.supervisor.data_dir);
-        let parsed = at(args.ip, args.server.raw.for_further_nodes()).parse()?;
+        let raw = at(args.ip, args.server.raw.for_further_nodes());
         let mut starting = Vec::new();
         for name in names {
             let node = data_dir.node(name);
@@ -139,6 +154,12 @@ impl<'a> Nodes<'a> {
                 self.add_row(name, Some(pid), Some([it.client(), it.peer()]), "runs already");
                 continue;
             }
+            let parsed = match host::load_balancers(args, data_dir, &node)? {
+                Some(lbs) => {
+                    raw.clone().with("join", lbs).with_origin("join", Origin::Typed).parse()?
+                }
+                None => raw.parse()?,
+            };
             let plan = server::plan(&parsed, data_dir, &node)?;
             let process = self.supervisor.start_server(name, &parsed.raw, args.log_format)?;
             starting.push((name, plan, process));
@@ -188,6 +209,11 @@ impl<'a> Nodes<'a> {
         }
     }
 
+    /// The failures of nodes that were refused, or do not answer.
+    pub(super) fn into_failures(self) -> Vec<Failure> {
+        self.failures
+    }
+
     /// Fails if a node that should run does not, or runs with other options than the typed ones.
     pub(super) fn finish(self) -> CommandResult {
         if let Some(first) = self.failures.first() {
@@ -212,8 +238,8 @@ impl<'a> Nodes<'a> {
 /// # Errors
 /// The server could not run with them.
 fn options_differ(args: &UpArgs, settings: &ServerSettings) -> CommandResult<bool> {
-    let raw = args.server.raw.for_further_nodes();
-    let options: ServerOptions = raw.or(&settings.options).read()?;
+    let (raw, before) = args.server.raw.for_further_nodes().take_resets(&settings.options);
+    let options: ServerOptions = raw.or(&before).read()?;
     options.check()?;
     Ok(options != settings.options.read()?)
 }

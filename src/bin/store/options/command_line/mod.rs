@@ -32,6 +32,7 @@ pub(crate) const DEFAULT_DIR: &str = "store-data";
     max_term_width = 100,
     after_help = "Examples:\n  \
         store up                      a load balancer and three servers on this machine\n  \
+        store redis-server            one server in the foreground, with the flags of redis-server\n  \
         store status --watch          what they do\n  \
         store doctor                  what is wrong, and what to do about it\n  \
         store addsrv                  one more server\n  \
@@ -112,6 +113,9 @@ pub(crate) enum Command {
     /// Write the manual pages of `store` and `client` to a folder
     #[command(hide = true)]
     Man(ManArgs),
+    /// The image's health check: fail if the container's `up --foreground` does not serve
+    #[command(hide = true)]
+    Healthcheck,
 }
 
 /// The option of all commands that use a data folder.
@@ -183,7 +187,11 @@ impl Command {
             Command::Log(args) => &args.data_dir,
             Command::Keystore(args) => &args.data_dir,
             Command::Verify(args) => &args.data_dir,
-            Command::Run(_) | Command::Rebalance(_) | Command::Completions(_) | Command::Man(_) => {
+            Command::Run(_)
+            | Command::Rebalance(_)
+            | Command::Completions(_)
+            | Command::Man(_)
+            | Command::Healthcheck => {
                 return None;
             }
             Command::Status(_)

@@ -33,10 +33,12 @@ struct ConfigArgs {
 #[command(after_help = "Examples:\n  \
     store up\n  \
     store up --demo      also kills the leader, and measures the pause\n  \
-    store up --servers 5 --dir /tmp/try --cport 5012 --sport 5011\n\n\
+    store up --servers 5 --dir /tmp/try --cport 5012 --sport 5011\n  \
+    store up --foreground --join a,b,c   on each of the hosts a, b and c\n\n\
+    It also takes the flags of redis-server, such as --port, --bind and --maxmemory.\n\
     Run again, it lists the running nodes and restarts those that are down.")]
 pub(crate) struct UpArgs {
-    /// Servers in the cluster [default: those in the folder, at least 3]
+    /// Servers in the cluster [default: those in the folder, at least 3; with --join, 1 on this host]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=64), value_name = "N")]
     pub(crate) servers: Option<u16>,
     /// Where it is.
@@ -51,6 +53,23 @@ pub(crate) struct UpArgs {
     /// The load balancer's port for servers (UDP) [default: 5001]
     #[arg(long, value_name = "PORT")]
     pub(crate) sport: Option<u16>,
+    /// Stay in the foreground: show the logs, start dead nodes again, and stop all on SIGTERM
+    #[arg(long, conflicts_with = "demo")]
+    pub(crate) foreground: bool,
+    /// With --foreground: all hosts of a new cluster, e.g. `a,b,c`, or any of a running one
+    #[arg(long, value_delimiter = ',', value_parser = values::join, value_name = "HOST[:PORT]")]
+    #[arg(requires = "foreground")]
+    pub(crate) join: Vec<Remote>,
+    /// Clients must log in with this password, as the user `default`. Empty: no longer. The variable
+    /// STORE_REQUIREPASS keeps it out of the list of processes
+    #[arg(long, conflicts_with = "auth_file", value_name = "PASSWORD")]
+    pub(crate) requirepass: Option<String>,
+    /// A configuration file of Redis or Valkey
+    #[arg(value_hint = ValueHint::FilePath, value_name = "REDIS.CONF")]
+    redis_conf: Option<PathBuf>,
+    /// Set by `sources`: the command takes the place of a Redis, which had this snapshot
+    #[arg(long, hide = true)]
+    pub(crate) redis_snapshot: Option<PathBuf>,
     /// Then run a client and a job queue, kill and restart the leader, and tell what they saw
     #[arg(long)]
     pub(crate) demo: bool,
@@ -126,6 +145,9 @@ pub(crate) struct AddLbArgs {
     /// then register here, too [default: the other ones of the data folder]
     #[arg(long, value_delimiter = ',', value_parser = values::join, value_name = "HOST[:PORT]")]
     pub(crate) join: Vec<Remote>,
+    /// For a background process: the command has made the cluster key just now
+    #[arg(long, hide = true, requires = "announce")]
+    pub(crate) new_key: Option<bool>,
     /// Options of all nodes.
     #[command(flatten)]
     pub(crate) node: NodeArgs,

@@ -132,6 +132,11 @@ impl<'a> Line<'a> {
         before + self.tail.len().saturating_sub(1)
     }
 
+    pub(super) fn first_operand(&self) -> Option<&OsStr> {
+        let before = self.parts.iter().find(|part| part.kind == Kind::Operand);
+        before.map(|part| &part.words[0]).or(self.tail.get(1)).map(OsString::as_os_str)
+    }
+
     pub(super) fn asks_for_help(&self) -> bool {
         let is_help = |flag: &str| matches!(flag, "-h" | "--help");
         self.parts.iter().any(|part| matches!(&part.kind, Kind::Unknown(flag) if is_help(flag)))

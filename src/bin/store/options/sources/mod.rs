@@ -12,11 +12,13 @@
 //! | `value` | checks a value of either, so that its error names the source |
 //! | `precedence` | combines these with the options of a node's last start |
 //! | `memcached_flags` | memcached's flags |
+//! | `redis` | redis-server's flags, and its configuration file |
 
 mod config_file;
 mod line;
 mod memcached_flags;
 pub(crate) mod precedence;
+mod redis;
 #[cfg(test)]
 mod tests;
 mod value;
@@ -38,8 +40,19 @@ pub(crate) use variables::Variables;
 pub(super) const STARTING: [&str; 6] = ["up", "addlb", "addsrv", "run", "start", "restart"];
 
 /// The options of those commands, but not of the nodes themselves.
-const OF_THE_COMMAND: [&str; 10] =
-    ["all", "config", "demo", "existing", "folder", "force", "help", "json", "key", "wait"];
+const OF_THE_COMMAND: [&str; 11] = [
+    "all",
+    "config",
+    "demo",
+    "existing",
+    "folder",
+    "force",
+    "help",
+    "json",
+    "key",
+    "requirepass",
+    "wait",
+];
 
 /// The options that `ip` stands for.
 const ADDRESSES: [&str; 2] = ["cip", "sip"];
@@ -53,12 +66,13 @@ pub(super) fn is_of_nodes(option: &Arg) -> bool {
 /// error is that of the command line itself, or its help.
 ///
 /// # Errors
-/// A variable, the file or a flag of memcached cannot be used.
+/// A variable, the file or a flag of memcached or Redis cannot be used.
 pub(crate) fn parse(
     words: Vec<OsString>,
     variables: &Variables,
 ) -> CommandResult<Result<Cli, clap::Error>> {
     let definition = Cli::command();
+    let (words, mut redis) = redis::Directives::take(words, &definition)?;
     let name = words.get(1).and_then(|word| word.to_str()).unwrap_or_default();
     let Some(command) = definition.find_subcommand(name) else {
         memcached_flags::refuse_without_command(&words)?;
@@ -75,7 +89,15 @@ pub(crate) fn parse(
         notes = RawOptions::of_notes(line.values("note"));
     } else if starts_nodes && !line.asks_for_help() {
         variables.misspelt(&definition).iter().for_each(|note| complain!("store: warning: {note}"));
+        redis.read_sources(&mut line, variables)?;
         notes = add_options(&mut line, variables)?;
+        redis.translate(&mut line, &mut notes)?.iter().for_each(|note| complain!("store: {note}"));
+        if line.has("foreground") {
+            notes = notes.with_all_variables();
+        } else if command.get_name() == "up" && notes.origin("join") != Origin::Default {
+            // Then the key and the variable are those of `addsrv` and `addlb`.
+            line.remove("join");
+        }
     } else if let Some(dir) = variables.get("dir").filter(|_| line.is_open("dir")) {
         line.add("dir", dir);
     }
@@ -85,6 +107,11 @@ pub(crate) fn parse(
         }
         cli
     }))
+}
+
+/// Whether this is a command line of `store up`, in any of its forms.
+pub(crate) fn is_up(words: &[OsString]) -> bool {
+    words.get(1).is_some_and(|word| word == "up") || redis::arguments(words).is_some()
 }
 
 /// Adds the options of variables and of the file that were not typed. Returns the notes about them.
@@ -130,7 +157,7 @@ fn add_options(line: &mut Line<'_>, variables: &Variables) -> CommandResult<RawO
     if let origin @ (Origin::Variable | Origin::File) = notes.origin("ip") {
         notes = ADDRESSES.iter().fold(notes, |notes, name| notes.with_origin(name, origin));
     }
-    Ok(if line.has("foreground") { notes.with_all_variables() } else { notes })
+    Ok(notes)
 }
 
 /// The absolute path of the configuration file, if one is named. Empty: an earlier one is taken back.

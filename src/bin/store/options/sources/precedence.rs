@@ -35,7 +35,8 @@ pub(crate) fn combine<T: Args + Clone>(
     if reexec::has_served() {
         // After a crash, the node runs on as it did. Its file may be in the middle of an edit.
         let (given, _) = now.raw.without_idle_notes().take_all_variables();
-        return Ok(Parsed { values: now.values.clone(), raw: given.or(before) });
+        let (given, before) = given.take_resets(before);
+        return Ok(Parsed { values: now.values.clone(), raw: given.or(&before) });
     }
     let (parsed, warnings) = with_warnings(now, before, table)?;
     let mut warned = WARNED.lock().unwrap_or_else(PoisonError::into_inner);
@@ -51,6 +52,7 @@ pub(super) fn with_warnings<T: Args + Clone>(
     table: Table,
 ) -> CommandResult<(Parsed<T>, Vec<String>)> {
     let (given, has_all_variables) = now.raw.without_idle_notes().take_all_variables();
+    let (given, before) = given.take_resets(before);
     let mut warnings = Vec::new();
     let given = given.without_origin(Origin::File);
     let mut kept = before.without_origin(Origin::File);

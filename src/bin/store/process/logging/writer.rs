@@ -12,6 +12,7 @@
 use std::fs::{self, File};
 use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -35,6 +36,9 @@ const LAST_LINES: Duration = Duration::from_secs(1);
 
 /// Those of this process, once it logs.
 pub(super) static LINES: OnceLock<LogLines> = OnceLock::new();
+
+/// Where a copy of each line goes: to the `store up --foreground` that shows it.
+pub(in crate::process) static COPY: OnceLock<UnixStream> = OnceLock::new();
 
 /// How log lines are written.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, clap::ValueEnum)]
@@ -203,6 +207,9 @@ impl<W: Write> Writer<W> {
         }
         // There is nowhere to complain of the place for complaints.
         let _ = self.out.write_all(line);
+        if let Some(mut copy) = COPY.get() {
+            let _ = copy.write_all(line);
+        }
     }
 }
 

@@ -1,0 +1,61 @@
+//! `store healthcheck`: the health check of the image.
+//!
+//! It cannot know the container's command, so it finds the data folder in the list of processes. It
+//! gets in with the cluster key, whatever the port, the password and TLS are. A container with
+//! another command, such as `addsrv`, always passes: its nodes have `/ready`.
+
+use std::ffi::{OsStr, OsString};
+use std::fs;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Context;
+use client::Access;
+use common::cluster::readiness;
+use common::quic::ClusterKey;
+
+use crate::cluster::query;
+use crate::data_dir::DataDir;
+use crate::options::sources;
+use crate::output::{CommandResult, Failure};
+
+/// The load balancer must answer within this time.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Runs the command. Docker knows only the exit codes 0 and 1.
+pub(crate) fn run() -> CommandResult {
+    let lines = command_lines()?;
+    if !lines.iter().any(|words| sources::is_up(words)) {
+        return Ok(());
+    }
+    let lbs = lines.iter().filter(|words| words.get(1).is_some_and(|word| word == "addlb"));
+    let dir = lbs.flatten().find_map(|word| word.as_bytes().strip_prefix(b"--dir="));
+    let dir = Path::new(OsStr::from_bytes(dir.context("no load balancer runs")?));
+    serves(&DataDir::at(dir)?).map_err(|failure| Failure::refused(failure.message))
+}
+
+/// The command lines of the processes of this program.
+fn command_lines() -> CommandResult<Vec<Vec<OsString>>> {
+    let processes = fs::read_dir("/proc").context("cannot read /proc")?.flatten();
+    let own = std::env::current_exe().ok();
+    let processes = processes.filter(|it| is_of(&it.path(), own.as_deref()));
+    let lines = processes.filter_map(|process| fs::read(process.path().join("cmdline")).ok());
+    let word = |word: &[u8]| OsStr::from_bytes(word).to_owned();
+    Ok(lines.map(|line| line.split(|byte| *byte == 0).map(word).collect()).collect())
+}
+
+/// Whether a process may run this program. That of another user does not tell.
+fn is_of(process: &Path, program: Option<&Path>) -> bool {
+    fs::read_link(process.join("exe")).ok().is_none_or(|it| Some(&*it) == program)
+}
+
+fn serves(data_dir: &DataDir) -> CommandResult {
+    let lbs = data_dir.load_balancers()?;
+    let (_, lb) = lbs.first().context("the load balancer does not serve yet")?;
+    let key = ClusterKey::load(&data_dir.key_file()).map_err(Failure::usage_of)?;
+    let access = Access::default().or(Access::by_key(&key));
+    let peer = query::wait_for(client::status::ask(lb.client, TIMEOUT, &access))?;
+    let status = peer.and_then(client::status::Peer::load_balancer).map_err(Failure::refused)?;
+    readiness::balancer(&status).map_err(|not| Failure::refused(not.why))
+}

@@ -1,0 +1,128 @@
+//! `store up --foreground`: starts the nodes of this host, and keeps them running.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use common::cluster::readiness;
+use common::os::systemd;
+use common::quic::ClusterKey;
+use serde_json::json;
+use tracing::{error, warn};
+
+use super::nodes::Nodes;
+use super::{POLL, host, redis};
+use crate::cluster::{self, Cluster};
+use crate::data_dir::{DataDir, Settings};
+use crate::options::RawOptions;
+use crate::options::command_line::UpArgs;
+use crate::output::{CommandResult, Failure, emit};
+use crate::process::logging::writer::LogFormat;
+use crate::supervisor::{Foreground, Watchdog};
+
+/// The time between two looks at the nodes, once the first second is over.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// Runs the command.
+pub(super) fn run(mut args: UpArgs, data_dir: &DataDir) -> CommandResult {
+    Foreground::begin(data_dir, args.log_format)?.run(move |foreground| {
+        let data_dir = &foreground.data_dir;
+        redis::prepare(&mut args, data_dir)?;
+        if !args.join.is_empty() {
+            args.servers.get_or_insert(1);
+            host::wait_for_names(&mut args.join, data_dir)?;
+        }
+        let given = args.ip;
+        let is_part = args.servers.is_none() && given.is_none() && cluster::is_spread(data_dir)?;
+        while !foreground.is_ending() {
+            args.ip = host::address(given, &args, data_dir)?;
+            start(&args, data_dir, is_part)?;
+            // An address that the command has chosen by itself may go away, as on a laptop.
+            let chosen = args.ip.filter(|_| given.is_none() && args.join.is_empty());
+            watch(&args, foreground, || chosen.is_some_and(|ip| !host::has(ip)));
+        }
+        Ok(())
+    })
+}
+
+fn start(args: &UpArgs, data_dir: &DataDir, is_part: bool) -> CommandResult {
+    let mut nodes = Nodes::lock(args, data_dir)?;
+    let mut for_lbs = for_lbs(args);
+    if !data_dir.key_file().exists() {
+        host::may_make_key(args, data_dir)?;
+        ClusterKey::load_or_create(&data_dir.place_for_key()).map_err(Failure::usage_of)?;
+        // The servers of this folder would get the new key, too.
+        for_lbs = for_lbs.with("new_key", data_dir.nodes()?.is_empty().to_string());
+    }
+    let names = nodes.server_names(is_part)?;
+    if !(is_part && data_dir.load_balancers()?.is_empty()) {
+        let expected = names.len().max(1) * host::count(args);
+        if !args.join.is_empty() {
+            // The list may have been corrected since a start that formed no cluster.
+            for_lbs = for_lbs.with("expect", expected.to_string());
+        }
+        nodes.start_lbs(expected, &for_lbs)?;
+    }
+    nodes.start_servers(&names)?;
+    let failures = nodes.into_failures();
+    let Some(first) = failures.first() else { return Ok(()) };
+    let failure = Failure { message: Failure::messages(&failures), ..*first };
+    // One damaged server does not keep the others from serving.
+    let servers = || names.iter().map(|name| data_dir.node(name));
+    let are_known = servers().all(
+        |node| matches!(node.readable_settings(), Some(Settings::Server(it)) if it.registered),
+    );
+    if !are_known || servers().all(|node| node.running().is_none()) {
+        return Err(failure);
+    }
+    error!("{failure}");
+    Ok(())
+}
+
+/// With this, a load balancer introduces itself to the servers of the other hosts.
+fn for_lbs(args: &UpArgs) -> RawOptions {
+    let join = host::listed(&args.join).into_iter();
+    join.fold(RawOptions::default(), |raw, join| raw.with("join", join))
+}
+
+/// Keeps the nodes running until the end, or stops them once this host `has_moved`.
+fn watch(args: &UpArgs, foreground: &Foreground, has_moved: impl Fn() -> bool) {
+    let mut watchdog = Watchdog::new(foreground, for_lbs(args));
+    let began = Instant::now();
+    let mut is_ready = false;
+    let mut last = Ok(());
+    while !foreground.is_ending() {
+        if has_moved() {
+            warn!("this host has lost its address, so all nodes start again at another one");
+            return foreground.stop_nodes();
+        }
+        let looked = watchdog.look();
+        if let Some(failure) = looked.as_ref().err().filter(|_| looked != last) {
+            error!("cannot start dead nodes: {failure}");
+        }
+        last = looked;
+        is_ready = is_ready || announce_if_ready(args).is_some();
+        std::thread::sleep(if began.elapsed().as_secs() == 0 { POLL } else { LOOK_EVERY });
+    }
+}
+
+/// Says so if the cluster serves. Scripts and Testcontainers wait for these words of Redis on
+/// standard output.
+fn announce_if_ready(args: &UpArgs) -> Option<()> {
+    let status = Cluster::of_folder(&args.data_dir).ok()?.status().ok()?;
+    readiness::balancer(&status).ok()?;
+    let client = status.lb.as_ref()?.client;
+    let at =
+        SocketAddr::new(args.server.values.server.listen.unwrap_or(client.ip()), client.port());
+    let message = format!("Ready to accept connections at {at}");
+    systemd::started(&message);
+    match args.log_format {
+        LogFormat::Text => emit!("{message}"),
+        LogFormat::Json => {
+            let now = jiff::Timestamp::now().to_string();
+            let line =
+                json!({ "timestamp": now, "level": "INFO", "fields": { "message": message } });
+            emit!("{line}");
+        }
+    }
+    Some(())
+}

@@ -1,0 +1,152 @@
+//! The place of a `store up --foreground` among the hosts of its cluster.
+//!
+//! Each host has a load balancer, and its servers register with that and with those of `--join`. So
+//! the rules for several load balancers apply: only one founds the cluster, and only once all have
+//! answered that they know none.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use common::os::dns::Remote;
+use nix::ifaddrs::getifaddrs;
+use nix::net::if_::InterfaceFlags;
+use storage::identity::Folder;
+use tracing::warn;
+
+use crate::data_dir::{DataDir, Node, Settings};
+use crate::node::sockets::LOOPBACK;
+use crate::options::command_line::UpArgs;
+use crate::options::values::LB_SERVER_PORT;
+use crate::output::{CommandResult, Failure};
+
+/// The pause before a name is looked up again.
+const LOOK_UP_EVERY: Duration = Duration::from_millis(250);
+
+/// Waits until the hosts have addresses: a container has none before its start. A server that has
+/// run before remembers them.
+pub(super) fn wait_for_names(hosts: &mut [Remote], data_dir: &DataDir) -> CommandResult {
+    let known: Vec<_> = data_dir.servers()?.into_iter().flat_map(|(_, it)| it.lbs).collect();
+    let is_new = |host: &Remote| known.iter().all(|it| it.to_string() != host.to_string());
+    for host in hosts.iter_mut().filter(|host| !host.is_found() && is_new(host)) {
+        warn!("waiting until {host} of --join can be looked up");
+        while !host.is_found() {
+            std::thread::sleep(LOOK_UP_EVERY);
+            *host = host.clone().looked_up();
+        }
+    }
+    Ok(())
+}
+
+/// Whether this host has the address.
+pub(super) fn has(ip: IpAddr) -> bool {
+    !UdpSocket::bind((ip, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
+}
+
+/// The addresses of this host at which others may reach it, those of IPv4 first.
+fn outer_addresses() -> Vec<IpAddr> {
+    let all = getifaddrs().into_iter().flatten();
+    let all = all.filter(|it| it.flags.contains(InterfaceFlags::IFF_UP)).filter_map(|it| {
+        let address = it.address?;
+        let v4 = address.as_sockaddr_in().map(|it| it.ip()).filter(|ip| !ip.is_link_local());
+        let v6 = address.as_sockaddr_in6().map(|it| it.ip());
+        v4.map(IpAddr::V4).or(v6.filter(|ip| !ip.is_unicast_link_local()).map(IpAddr::V6))
+    });
+    let mut all: Vec<_> = all.filter(|ip| !ip.is_loopback() && has(*ip)).collect();
+    all.sort_by_key(IpAddr::is_ipv6);
+    all
+}
+
+/// The address by which others know this host: the `given` one, or its own in `--join`. Nodes that
+/// listen at all addresses get one that it has today. `None`: the nodes keep theirs.
+pub(super) fn address(
+    given: Option<IpAddr>,
+    args: &UpArgs,
+    data_dir: &DataDir,
+) -> CommandResult<Option<IpAddr>> {
+    let outer = outer_addresses();
+    let hosts = || args.join.iter().map(|host| host.address().ip());
+    let recorded = data_dir.nodes()?.iter().find_map(Node::readable_settings);
+    let recorded = recorded.map(|settings| settings.peer().ip());
+    let everywhere = args.server.values.server.listen.filter(IpAddr::is_unspecified);
+    let any = everywhere.map(|listen| {
+        let first = outer.first().copied().filter(|ip| ip.is_ipv4() || listen.is_ipv6());
+        recorded.filter(|ip| outer.contains(ip)).or(first).unwrap_or(LOOPBACK)
+    });
+    let chosen = given.or(hosts().find(|ip| outer.contains(ip))).or(any);
+    if args.join.is_empty() {
+        return Ok(chosen);
+    }
+    let own = chosen.or(recorded).unwrap_or(LOOPBACK);
+    if own.is_loopback() && hosts().any(|ip| !ip.is_loopback()) {
+        return Err(Failure::usage(format!(
+            "the hosts of --join cannot reach this one at {own}: give its address with --ip"
+        )));
+    }
+    Ok(Some(own))
+}
+
+/// This host as `--join` would name it. `None` without that option.
+fn own(args: &UpArgs) -> Option<SocketAddr> {
+    let ip = args.ip.filter(|_| !args.join.is_empty())?;
+    Some(SocketAddr::new(ip, args.sport.unwrap_or(LB_SERVER_PORT)))
+}
+
+/// What the names of new nodes end with, such as `10-0-0-2`. Hosts that start at the same time could
+/// not agree on numbers.
+pub(super) fn name(args: &UpArgs) -> Option<String> {
+    let own = own(args)?;
+    let ip = own.ip().to_string().replace(['.', ':'], "-");
+    Some(if own.port() == LB_SERVER_PORT { ip } else { format!("{ip}-{}", own.port()) })
+}
+
+/// The number of hosts, with this one.
+pub(super) fn count(args: &UpArgs) -> usize {
+    BTreeSet::from_iter(args.join.iter().map(Remote::address).chain(own(args))).len().max(1)
+}
+
+/// Only the first host of `--join` makes a key. Another one would shut itself out.
+pub(super) fn may_make_key(args: &UpArgs, data_dir: &DataDir) -> CommandResult {
+    match args.join.first().filter(|first| Some(first.address()) != own(args)) {
+        Some(first) => Err(Failure::usage(format!(
+            "this host has no cluster key: copy cluster.key from the data folder of {first} to {}",
+            data_dir.place_for_key().display()
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// The value of `--join` for a server: the given hosts, this one at today's address, and the others
+/// that the server knows. `None`: the server chooses.
+pub(super) fn load_balancers(
+    args: &UpArgs,
+    data_dir: &DataDir,
+    server: &Node,
+) -> CommandResult<Option<String>> {
+    if !args.foreground {
+        return Ok(None);
+    }
+    let own: Vec<_> = data_dir.load_balancers()?.into_iter().map(|(_, lb)| lb.server).collect();
+    let mut more: Vec<_> = own.iter().copied().map(Remote::from).collect();
+    if let Some(Settings::Server(before)) = server.readable_settings() {
+        let was_own =
+            |at| own.iter().any(|own| at == SocketAddr::new(before.peer.ip(), own.port()));
+        // One that has no cluster yet would wait for ever for a host that was mistyped.
+        let is_member = matches!(Folder::look(&server.dir), Ok(Some(it)) if it.cluster.is_some());
+        let kept = before.lbs.iter().filter(|lb| !was_own(lb.address()));
+        more.extend(kept.filter(|_| is_member || args.join.is_empty()).cloned());
+    }
+    let mut all = args.join.clone();
+    for lb in more {
+        if all.iter().all(|it| it.address() != lb.address() && it.to_string() != lb.to_string()) {
+            all.push(lb);
+        }
+    }
+    Ok(listed(&all))
+}
+
+/// The hosts as the value of an option, if there are any.
+pub(super) fn listed(hosts: &[Remote]) -> Option<String> {
+    hosts.iter().map(Remote::to_string).reduce(|list, host| format!("{list},{host}"))
+}

@@ -1,0 +1,58 @@
+//! What `store up` does for Redis's directives once it knows the data folder.
+
+use std::net::UdpSocket;
+
+use anyhow::Context;
+use common::os::files::{Disk, FileSystem as _};
+
+use crate::cluster::access;
+use crate::data_dir::DataDir;
+use crate::node::sockets::LOOPBACK;
+use crate::options::command_line::UpArgs;
+use crate::options::values::LB_SERVER_PORT;
+use crate::output::{CommandResult, complain, suggestions};
+
+/// Completes the options.
+pub(super) fn prepare(args: &mut UpArgs, data_dir: &DataDir) -> CommandResult {
+    set_password(args, data_dir)?;
+    let Some(snapshot) = &args.redis_snapshot else { return Ok(()) };
+    let lbs = data_dir.load_balancers()?;
+    if lbs.is_empty() && snapshot.exists() {
+        let snapshot = suggestions::path(snapshot);
+        complain!(
+            "store: warning: Redis's data are not loaded: `store migrate --from {snapshot}` copies \
+             them in, once this store serves"
+        );
+    }
+    // Several Redis on one host differ only in --port and --dir.
+    let ip = args.server.values.server.listen.or(args.ip).unwrap_or(LOOPBACK);
+    if lbs.is_empty() && args.join.is_empty() && UdpSocket::bind((ip, LB_SERVER_PORT)).is_err() {
+        args.sport.get_or_insert(0);
+    }
+    Ok(())
+}
+
+/// Turns `--requirepass` into a file of users. So each port asks for the password from its first
+/// connection on, and no node has it on its command line.
+fn set_password(args: &mut UpArgs, data_dir: &DataDir) -> CommandResult {
+    let file = data_dir.dir().join("requirepass");
+    let is_in_use = || access::files(data_dir).iter().any(|it| it.users.as_ref() == Some(&file));
+    let raw = &mut args.server.raw;
+    match args.requirepass.as_deref() {
+        None if !raw.has("auth_file") && is_in_use() => {
+            complain!("store: the password of an earlier start stays: --requirepass '' removes it");
+        }
+        Some("") if is_in_use() => *raw = raw.clone().with("auth_file", ""),
+        None | Some("") => {}
+        Some(password) => {
+            let line = format!("default:{}\n", password.replace(':', "\\:")).into_bytes();
+            // A full disk must not keep nodes from starting.
+            if !std::fs::read(&file).is_ok_and(|before| before == line) {
+                Disk::replace(&file, &line)
+                    .with_context(|| format!("cannot write {}", file.display()))?;
+            }
+            *raw = raw.clone().with("auth_file", file.to_string_lossy());
+        }
+    }
+    Ok(())
+}

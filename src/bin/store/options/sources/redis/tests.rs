@@ -1,0 +1,143 @@
+//! Tests of Redis's flags and files, up to the command line of `store up` that they become.
+
+use clap::{CommandFactory, Parser};
+
+use super::*;
+use crate::options::RawOptions;
+use crate::options::command_line::Cli;
+
+/// The sorted options and the notes for a line of a shell. `FILE` is a redis.conf with this text.
+fn read(line: &str, text: impl AsRef<[u8]>) -> Result<(String, String), String> {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("redis.conf").display().to_string();
+    std::fs::write(&file, text).unwrap();
+    let words = shlex::split(&line.replace("FILE", &file)).unwrap();
+    let (variables, words): (Vec<_>, Vec<_>) =
+        words.iter().partition(|it| it.starts_with("STORE_"));
+    let variables = variables.iter().map(|variable| variable.split_once('=').unwrap());
+    let variables = Variables::new(variables.map(|(name, text)| (name.into(), text.into())));
+    let definition = Cli::command();
+    let translate = || -> CommandResult<_> {
+        let (words, mut all) =
+            Directives::take(words.iter().map(Into::into).collect(), &definition)?;
+        let mut line = Line::read(definition.find_subcommand(&words[1]).unwrap(), words);
+        all.read_sources(&mut line, &variables)?;
+        let mut origins = super::super::add_options(&mut line, &variables)?;
+        let notes = all.translate(&mut line, &mut origins)?;
+        Ok((line.into_words(), notes))
+    };
+    let (words, notes) = translate().map_err(|failure| failure.message)?;
+    Cli::try_parse_from(&words).map_err(|error| error.to_string())?;
+    let options = words.iter().filter_map(|word| word.to_str()?.strip_prefix("--"));
+    let mut options: Vec<_> = options.filter(|it| !it.starts_with("redis-snapshot")).collect();
+    options.sort_unstable();
+    Ok((options.join(" "), notes.join("\n")))
+}
+
+#[test]
+fn redis_server_is_called_in_all_its_ways() {
+    for line in [
+        "store redis-server --requirepass x --appendonly yes",
+        "/usr/bin/valkey-server --save '' --requirepass=x",
+        "store --save 60 1 '--requirepass \"x\"'",
+        "store FILE",
+        "redis-server --save 60 1 FILE",
+        "STORE_REQUIREPASS=x store redis-server",
+        "store up --foreground --servers=1 --config FILE",
+    ] {
+        let wanted = "cport=6379 foreground listen=0.0.0.0 requirepass=x servers=1";
+        assert_eq!(read(line, "requirepass x").unwrap().0, wanted, "{line}");
+    }
+    let (detached, _) = read("redis-server --daemonize yes --dir /d", "").unwrap();
+    assert_eq!(detached, "cport=6379 dir=/d/store-data ip=127.0.0.1 servers=1");
+}
+
+#[test]
+fn flags_become_options() {
+    for (flags, wanted) in [
+        ("--port 0 --dir=d", "cport=0 dir=d"),
+        ("--maxmemory 2000000", "memory-limit=2000000b"),
+        (
+            "--maxmemory 1G --maxmemory-policy allkeys-lfu",
+            "evict=allkeys-lru memory-limit=1000000000b",
+        ),
+        ("--maxmemory 0 --maxmemory-policy allkeys-lru", "memory-limit=0b"),
+        ("--timeout 5 --maxclients 9", "idle-timeout=5s max-connections=9"),
+        ("--unixsocket s --unixsocketperm 770", "unix-mask=770 unix-socket=s"),
+        ("--bind 127.0.0.1 -::1", "ip=127.0.0.1"),
+        ("--bind '* -::*'", "ip=127.0.0.1"),
+        ("--bind '* -::*' --protected-mode no", "listen=0.0.0.0"),
+        ("--bind 127.0.0.1 10.0.0.1 --requirepass -x", "ip=10.0.0.1 requirepass=-x"),
+        (
+            "--port 0 --tls-port 1 --tls-cert-file c --tls-key-file k --tls-ca-cert-file a",
+            "cport=1 tls-cert=c tls-client-ca=a tls-key=k",
+        ),
+        ("STORE_CPORT=1 --port 2", "cport=2"),
+        ("STORE_CPORT=1 FILE", "cport=1 ip=127.0.0.1"),
+        ("STORE_PROTECTED_MODE=no FILE --port 2", "cport=2 ip=127.0.0.1"),
+    ] {
+        let (found, _) = read(&format!("store up {flags}"), "port 3\nprotected-mode yes").unwrap();
+        assert_eq!(found, wanted, "{flags}");
+    }
+}
+
+#[test]
+fn a_file_is_read_as_people_save_it_and_needless_lines_are_named_once() {
+    let text = "# Größe isn't set\n  PORT 1\nport\t2 \n\nsave 1 1\nsave 2 2\ndir '/a b'\nunixsocket s\n\
+                requirepass \"\\x41 #\\\"\"\nbind ::1\nnotify-keyspace-events \"\"";
+    let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+    let utf16 = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let latin1 = text.chars().map(|letter| letter as u8).collect();
+    for saved in [text.into(), windows.into_bytes(), utf16, latin1] {
+        let (options, notes) = read("store up --include FILE", saved).unwrap();
+        assert_eq!(
+            options,
+            "cport=2 dir=/a b/store-data ip=::1 requirepass=A #\" unix-socket=/a b/s"
+        );
+        assert_eq!(notes, "no effect, as every write is on disk before its reply: save");
+    }
+}
+
+#[test]
+fn what_must_not_be_ignored_is_refused_without_its_secret() {
+    for (text, wanted) in [
+        ("requirpass secret", "did you mean `requirepass`?"),
+        ("secret", "not known"),
+        ("requirepass my secret", "one value"),
+        ("requirepass \"secret", "unbalanced"),
+        ("requirepass \"secret\\nother:user\"", "control character"),
+        ("user app on >secret ~* +@all", "store user add"),
+        ("aclfile users.acl", "store user add"),
+        ("rename-command FLUSHALL secret", "does not work here"),
+        ("replicaof a 1", "--join"),
+        ("port 0\nunixsocket s", "cannot be closed"),
+        ("bind ::", "--listen"),
+        ("tls-port 1", "tls-cert-file"),
+        ("tls-port 1\ntls-cert-file c\ntls-key-file k", "tls-auth-clients no"),
+        ("tls-protocols TLSv1.3", "1.2 and 1.3"),
+        ("maxmemory 1.5g", "like 256mb"),
+        ("protected-mode maybe", "yes or no"),
+    ] {
+        let why = read("redis-server FILE", text).unwrap_err();
+        assert!(
+            why.contains("line 1: ") && why.contains(wanted) && !why.contains("secret"),
+            "{why}"
+        );
+    }
+    for (line, wanted) in [
+        ("redis-server --requirepass --appendonly yes", "one value"),
+        ("store up --requirepass x -Y users", "--auth-file"),
+        ("store up --tls-cert-file c --tls-key-file k", "--tls-port"),
+        ("STORE_REQUIREPASS=x store addlb", "--auth-file"),
+    ] {
+        assert!(read(line, "").unwrap_err().contains(wanted), "{line}");
+    }
+}
+
+#[test]
+fn a_reset_ends_an_option_and_gives_a_setting_its_default() {
+    let before = RawOptions::default().with("listen", "0.0.0.0").with("evict", "lru");
+    let now = RawOptions::default().with_resets(&["listen", "evict", "memory_limit"]);
+    let left = RawOptions::default().with("evict", "none");
+    assert_eq!(now.take_resets(&before), (RawOptions::default(), left));
+}

@@ -1,0 +1,335 @@
+//! Turns Redis's directives into our options. Where the two differ, the store is never more open than
+//! Redis would be.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::net::{IpAddr, Ipv4Addr};
+
+use model::limits::MAX_LOGIN_BYTES;
+
+use super::super::line::Line;
+use super::super::{ADDRESSES, value};
+use super::catalog::{self, Handling};
+use super::{Directive, Directives};
+use crate::options::command_line::DEFAULT_DIR;
+use crate::options::{Origin, RawOptions, values};
+use crate::output::CommandResult;
+
+/// As in Redis, these end when their directive is gone. A password and TLS do not.
+const RESET: [&str; 7] = [
+    "evict",
+    "idle_timeout",
+    "max_connections",
+    "memory_limit",
+    "notify_keyspace_events",
+    "unix_mask",
+    "unix_socket",
+];
+
+const PROTECTED: &str = "protected mode: without a password, only this host is served. Give \
+    --requirepass, or --protected-mode no";
+
+struct Translation<'a, 'b> {
+    directives: &'a Directives,
+    line: &'a mut Line<'b>,
+    origins: &'a mut RawOptions,
+    /// Whether the directives are a whole configuration, so that Redis's defaults count.
+    is_whole: bool,
+    resets: Vec<&'static str>,
+    /// The directives without effect, by the reason.
+    needless: BTreeMap<&'static str, BTreeSet<&'a str>>,
+    notes: Vec<String>,
+}
+
+impl Directives {
+    /// Adds the options to a `line` that has those of our own sources, with their `origins`. Returns
+    /// notes about what works otherwise than in Redis.
+    pub(in crate::options::sources) fn translate(
+        &self,
+        line: &mut Line<'_>,
+        origins: &mut RawOptions,
+    ) -> CommandResult<Vec<String>> {
+        let is_whole = self.is_server || self.has_file;
+        let resets = if is_whole { RESET.to_vec() } else { Vec::new() };
+        let (needless, notes) = Default::default();
+        let mut it =
+            Translation { directives: self, line, origins, is_whole, resets, needless, notes };
+        it.sort_out()?;
+        it.process()?;
+        it.password()?;
+        it.ports()?;
+        it.addresses()?;
+        it.memory()?;
+        it.clients()?;
+        *it.origins = it.origins.clone().with_resets(&it.resets);
+        let needless = it.needless.into_iter().map(|(why, names)| {
+            format!("no effect, as {why}: {}", Vec::from_iter(names).join(", "))
+        });
+        Ok(needless.chain(it.notes).collect())
+    }
+}
+
+impl Translation<'_, '_> {
+    /// Sets an option. Our own sources win, except that a typed directive overrides what is not typed.
+    fn set(&mut self, from: &Directive, name: &str, value: impl AsRef<OsStr>) -> CommandResult {
+        let option = self.line.option(name).expect("only `up` has directives");
+        let value = value::check(option, value.as_ref()).map_err(|why| from.error(&why))?;
+        if from.place.is_none() && self.origins.origin(name) != Origin::Default {
+            self.line.remove(name);
+            for name in ADDRESSES.into_iter().filter(|_| name == "ip").chain([name]) {
+                *self.origins = self.origins.clone().with_origin(name, Origin::Typed);
+            }
+        }
+        if self.line.has(name) {
+            let long = option.get_long().unwrap_or_default();
+            self.notes.push(format!("--{long} overrides Redis's {}", from.name));
+        }
+        self.set_default(name, value);
+        Ok(())
+    }
+
+    fn set_default(&mut self, name: &str, value: impl AsRef<OsStr>) {
+        if self.line.is_open(name) {
+            self.line.add(name, value.as_ref());
+        }
+    }
+
+    /// Sets an option to the file of a directive, if that names one.
+    fn set_file(&mut self, directive: &str, name: &str) -> CommandResult {
+        let all = self.directives;
+        match all.get(directive) {
+            Some(it) if !it.value()?.is_empty() => self.set(it, name, all.path(it.value()?)?),
+            _ => Ok(()),
+        }
+    }
+
+    fn has_value(&self, name: &str) -> bool {
+        self.line.values(name).any(|value| !value.is_empty())
+    }
+
+    fn skip(&mut self, name: &str, why: &'static str) {
+        if let Some(directive) = self.directives.get(name) {
+            self.needless.entry(why).or_default().insert(&directive.name);
+        }
+    }
+
+    fn sort_out(&mut self) -> CommandResult {
+        for directive in &self.directives.all {
+            match catalog::find(&directive.name) {
+                Some(Handling::Needless(why)) => self.skip(&directive.name, why),
+                Some(Handling::Only(harmless, advice))
+                    if !harmless.contains(&&*directive.values.join(" ").to_ascii_lowercase()) =>
+                {
+                    let why = format!("it does not work here, so remove it. Instead, {advice}");
+                    return Err(directive.error(&why));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn process(&mut self) -> CommandResult {
+        let all = self.directives;
+        if let Some(dir) = all.get("dir") {
+            self.set(dir, "dir", all.path(DEFAULT_DIR)?)?;
+        }
+        if self.is_whole {
+            let snapshot = all.value("dbfilename")?.filter(|name| !name.is_empty());
+            self.set_default("redis_snapshot", all.path(snapshot.unwrap_or("dump.rdb"))?);
+        }
+        let detaches = all.get("daemonize").map(Directive::is_yes).transpose()?;
+        if all.is_server {
+            self.set_default("servers", "1");
+            // A container ends with its first process.
+            if detaches != Some(true) || std::process::id() == 1 {
+                self.set_default("foreground", "true");
+            }
+        }
+        match (detaches, self.line.has("foreground")) {
+            (Some(true), true) => self.skip("daemonize", "this process stays in the foreground"),
+            (Some(false), false) => self.skip("daemonize", "--foreground is not given"),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn password(&mut self) -> CommandResult {
+        let Some(directive) = self.directives.get("requirepass") else { return Ok(()) };
+        let password = directive.value()?;
+        if self.line.has("auth_file") && !password.is_empty() {
+            return Err(directive.error("there is --auth-file: add the user `default` to that"));
+        }
+        if password.len() + "default".len() >= MAX_LOGIN_BYTES || password.trim_ascii() != password
+        {
+            return Err(directive.error("choose up to 1000 bytes, without blanks at their ends"));
+        }
+        self.set(directive, "requirepass", password)
+    }
+
+    fn ports(&mut self) -> CommandResult {
+        let all = self.directives;
+        self.set_file("unixsocket", "unix_socket")?;
+        if let Some(mode) = all.get("unixsocketperm").filter(|it| it.values != ["0"]) {
+            self.set(mode, "unix_mask", mode.value()?)?;
+        }
+        if let Some(port) = all.get("tls-port").filter(|it| it.values != ["0"]) {
+            return self.tls(port);
+        }
+        for name in ["tls-cert-file", "tls-key-file", "tls-ca-cert-file", "tls-auth-clients"] {
+            match all.get(name).filter(|it| it.place.is_none() && all.get("tls-port").is_none()) {
+                Some(typed) => return Err(typed.error("TLS also needs --tls-port")),
+                None => self.skip(name, "there is no tls-port"),
+            }
+        }
+        // On its own, `--port 0` is memcached's flag, and means any port.
+        let is_of_redis = self.is_whole || all.get("unixsocket").is_some();
+        match all.get("port") {
+            Some(port) if is_of_redis && port.value()?.parse() == Ok(0_u16) => {
+                return Err(port.error("the TCP port cannot be closed: give one, and a password"));
+            }
+            Some(port) => self.set(port, "cport", port.value()?)?,
+            None if self.is_whole => self.set_default("cport", "6379"),
+            None => {}
+        }
+        Ok(())
+    }
+
+    fn tls(&mut self, port: &Directive) -> CommandResult {
+        let all = self.directives;
+        self.set(port, "cport", port.value()?)?;
+        if all.value("port")? != Some("0") {
+            self.notes.push("only the tls-port is served, and no port without TLS".to_owned());
+        }
+        self.set_file("tls-cert-file", "tls_cert")?;
+        self.set_file("tls-key-file", "tls_key")?;
+        if !self.has_value("tls_cert") || !self.has_value("tls_key") {
+            return Err(port.error("it needs tls-cert-file and tls-key-file"));
+        }
+        if let Some(clients) = all.get("tls-auth-clients")
+            && (clients.value()?.eq_ignore_ascii_case("optional") || !clients.is_yes()?)
+        {
+            self.skip("tls-ca-cert-file", "clients need no certificates");
+            self.set_default("tls_client_ca", "");
+            return Ok(());
+        }
+        self.set_file("tls-ca-cert-file", "tls_client_ca")?;
+        match self.has_value("tls_client_ca") {
+            true => Ok(()),
+            false => Err(port.error("it needs tls-ca-cert-file, or tls-auth-clients no")),
+        }
+    }
+
+    fn addresses(&mut self) -> CommandResult {
+        let all = self.directives;
+        let bind = all.get("bind");
+        let mode = all.get("protected-mode");
+        let is_protected = mode.map_or(Ok(true), Directive::is_yes)?;
+        if bind.is_none() && !self.is_whole {
+            if is_protected {
+                self.skip("protected-mode", "--ip and --listen choose who is served");
+            }
+            return Ok(());
+        }
+        self.resets.push("listen");
+        let is_placed = ["ip", "listen", "join"].iter().any(|name| self.line.has(name));
+        let mut ip = match bind {
+            Some(bind) => self.one_address(bind)?,
+            None if is_placed && is_protected => return Ok(()),
+            None => Ipv4Addr::UNSPECIFIED.into(),
+        };
+        let has_login = self.has_value("requirepass") || self.has_value("auth_file");
+        if is_protected && !has_login && !ip.is_loopback() {
+            if let Some(bind) = bind.filter(|_| is_placed) {
+                return Err(bind.error(PROTECTED));
+            }
+            self.notes.push(PROTECTED.to_owned());
+            ip = Ipv4Addr::LOCALHOST.into();
+        }
+        let name = if ip.is_unspecified() { "listen" } else { "ip" };
+        match bind {
+            Some(bind) => self.set(bind, name, ip.to_string())?,
+            None => self.set_default(name, ip.to_string()),
+        }
+        Ok(())
+    }
+
+    /// A node listens at one address, so this is the one of `bind` that serves the most clients.
+    fn one_address(&mut self, bind: &Directive) -> CommandResult<IpAddr> {
+        let mut all = Vec::new();
+        for word in bind.values.iter().flat_map(|value| value.split_whitespace()) {
+            // A dash marks an address that Redis can do without.
+            let ip = match word.trim_start_matches('-') {
+                "*" => values::listen("0.0.0.0"),
+                "::*" => values::listen("::"),
+                host => values::listen(host).or_else(|_| values::ip(host)),
+            };
+            all.push((word.starts_with('-'), ip.map_err(|why| bind.error(&why))?));
+        }
+        // Ours would take IPv4, too.
+        let usable = all.iter().filter(|(_, ip)| ip.is_ipv4() || !ip.is_unspecified());
+        let best = usable.min_by_key(|(is_optional, ip)| {
+            (!ip.is_unspecified(), *is_optional, ip.is_loopback(), ip.is_ipv6())
+        });
+        let &(_, best) =
+            best.ok_or_else(|| bind.error("name one address, or use --listen :: for all"))?;
+        if all.iter().any(|(is_optional, ip)| !is_optional && *ip != best) {
+            self.notes.push(format!("of the addresses of bind, only {best} is served"));
+        }
+        Ok(best)
+    }
+
+    fn memory(&mut self) -> CommandResult {
+        let all = self.directives;
+        if let Some(limit) = all.get("maxmemory") {
+            // For Redis, a number counts bytes, and only `kb`, `mb` and `gb` are powers of 1024.
+            let text = limit.value()?.to_ascii_lowercase();
+            let (digits, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
+            let unit = match unit {
+                _ if digits.is_empty() => None,
+                "" => Some("b"),
+                "k" => Some("000b"),
+                "m" => Some("000000b"),
+                "g" => Some("000000000b"),
+                "b" | "kb" | "mb" | "gb" => Some(unit),
+                _ => None,
+            };
+            let unit = unit.ok_or_else(|| limit.error("write it like 256mb or 2gb"))?;
+            self.set(limit, "memory_limit", format!("{digits}{unit}"))?;
+        }
+        let Some(policy) = all.get("maxmemory-policy") else { return Ok(()) };
+        let asked = policy.value()?.to_ascii_lowercase();
+        let nearest = match &*asked {
+            "allkeys-lfu" | "allkeys-random" => "allkeys-lru",
+            "volatile-lfu" | "volatile-random" | "volatile-ttl" => "volatile-lru",
+            same => same,
+        };
+        let is_limit = |it: &OsStr| common::input::memory_limit(&it.to_string_lossy()) != Ok(0);
+        if nearest.ends_with("-lru") && !self.line.values("memory_limit").any(is_limit) {
+            self.skip("maxmemory-policy", "there is no maxmemory");
+            return Ok(());
+        }
+        if nearest != asked {
+            self.notes.push(format!("maxmemory-policy {asked} works as {nearest}"));
+        }
+        self.set(policy, "evict", nearest)
+    }
+
+    fn clients(&mut self) -> CommandResult {
+        let all = self.directives;
+        // As an option, the empty value would undo a client's CONFIG SET.
+        if let Some(events) = all.get("notify-keyspace-events").filter(|it| it.values != [""]) {
+            self.set(events, "notify_keyspace_events", events.value()?)?;
+        }
+        if let Some(most) = all.get("maxclients") {
+            self.set(most, "max_connections", most.value()?)?;
+        }
+        if let Some(seconds) = all.get("timeout") {
+            self.set(seconds, "idle_timeout", format!("{}s", seconds.value()?))?;
+        }
+        match all.get("hide-user-data-from-log") {
+            Some(hides) if hides.is_yes()? => self.set(hides, "log_slow", "0"),
+            _ => Ok(()),
+        }
+    }
+}

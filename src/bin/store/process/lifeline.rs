@@ -1,0 +1,105 @@
+//! The connection between a `store up --foreground` and each node of its data folder.
+//!
+//! The command listens at an abstract Unix socket that is named after the folder. Every background
+//! node connects to it, whichever command has started that node. It sends a [`Greeting`], and then
+//! its log. When the other side closes the connection, the node stops. The kernel closes it even
+//! after `kill -9`, so no node is left behind.
+
+use std::io::{self, Write};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::ensure;
+use common::os::files::folder_of;
+use nix::sys::signal::{Signal, kill};
+use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
+use nix::unistd::{Pid, Uid};
+use serde::{Deserialize, Serialize};
+
+use super::logging::writer;
+use super::spawn_without_signals;
+
+/// Set for a node that must not run without its lifeline.
+const REQUIRED: &str = "STORE_BEGAN_ATTACHED";
+
+/// A command waits this long for its order to be carried out.
+const ORDER_TIMEOUT: Duration = Duration::from_secs(20);
+
+static LISTENS: AtomicBool = AtomicBool::new(false);
+
+/// The first line on a connection, as JSON. The end of the connection confirms an order.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Greeting {
+    /// The node of this name has started.
+    Node(String),
+    /// `store stop`: this node is to stay down.
+    Stop(String),
+    /// `store down`: everything is to end.
+    Down,
+}
+
+fn address(data_dir: &Path) -> io::Result<SocketAddr> {
+    let folder = data_dir.metadata()?;
+    SocketAddr::from_abstract_name(format!("store-up-{}-{}", folder.dev(), folder.ino()))
+}
+
+/// Listens for the nodes of a folder. Only one process can.
+pub(crate) fn listen(data_dir: &Path) -> io::Result<UnixListener> {
+    let listener = UnixListener::bind_addr(&address(data_dir)?)?;
+    LISTENS.store(true, Ordering::Relaxed);
+    Ok(listener)
+}
+
+/// The variable for the nodes that this process starts. It may be killed before they connect.
+pub(crate) fn variable() -> Option<(&'static str, &'static str)> {
+    LISTENS.load(Ordering::Relaxed).then_some((REQUIRED, "1"))
+}
+
+/// Whether the other side is this user, root, or the folder's owner. An abstract socket has no
+/// permissions of its own.
+pub(crate) fn is_trusted(stream: &UnixStream, data_dir: &Path) -> bool {
+    getsockopt(stream, PeerCredentials).is_ok_and(|peer| {
+        [0, Uid::effective().as_raw()].contains(&peer.uid())
+            || data_dir.metadata().is_ok_and(|folder| folder.uid() == peer.uid())
+    })
+}
+
+fn connect(data_dir: &Path, greeting: &Greeting) -> Option<UnixStream> {
+    let stream = UnixStream::connect_addr(&address(data_dir).ok()?).ok();
+    let mut stream = stream.filter(|stream| is_trusted(stream, data_dir))?;
+    stream.write_all((serde_json::to_string(greeting).ok()? + "\n").as_bytes()).ok()?;
+    Some(stream)
+}
+
+/// Gives an order to the folder's `store up --foreground`. Returns whether there was one.
+pub(crate) fn tell(data_dir: &Path, order: &Greeting) -> bool {
+    connect(data_dir, order).is_some_and(|stream| {
+        let _ = stream.set_read_timeout(Some(ORDER_TIMEOUT));
+        wait_for_end(&stream);
+        true
+    })
+}
+
+/// Ties this process, which is the node in `dir`, to its folder's `store up --foreground`, if any.
+pub(crate) fn attach(dir: &Path, name: &str) -> anyhow::Result<()> {
+    let Some(stream) = connect(folder_of(dir), &Greeting::Node(name.to_owned())) else {
+        ensure!(std::env::var_os(REQUIRED).is_none(), "the command that started it has ended");
+        return Ok(());
+    };
+    let stream = writer::COPY.get_or_init(|| stream);
+    let follow = move || {
+        wait_for_end(stream);
+        let _ = kill(Pid::this(), Signal::SIGTERM);
+    };
+    ensure!(spawn_without_signals("lifeline", follow), "cannot start a thread");
+    Ok(())
+}
+
+fn wait_for_end(mut stream: &UnixStream) {
+    let _ = io::copy(&mut stream, &mut io::sink());
+}
