@@ -22,6 +22,7 @@ mod doctor;
 mod elsewhere;
 mod entrances;
 mod eviction;
+mod foreground;
 mod frames;
 mod golden_folders;
 mod golden_maker;

@@ -1,6 +1,6 @@
 //! What `packaging/release` makes. The archive is unpacked in an empty folder, with its checksums,
-//! manual pages and completions. Its programs become the image of the Containerfile, which holds
-//! nothing else: a load balancer and a server run there as first processes and as an ordinary user,
+//! manual pages and completions. Its programs become the image of the Containerfile, without its
+//! base. Single nodes and the default command run there as first processes and as an ordinary user,
 //! elect, store, and end on SIGTERM. Needs root.
 //!
 //! The programs are those under test, with their shared libraries. To try a real release:
@@ -9,6 +9,7 @@
 //! packaging/release && STORE_RELEASE=target/package cargo test --test shipping archive::
 //! ```
 
+use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
@@ -18,9 +19,11 @@ use nix::sys::signal::Signal;
 use nix::unistd::Uid;
 use support::cluster::PATIENCE;
 use support::memcached::Connection;
+use support::network::Network;
 use support::places::beside_another;
 use support::ports::free_port;
-use support::process::{finish, signal, store_program};
+use support::process::{Finished, finish, signal, store_program};
+use support::resp::Redis;
 use support::{eventually, skipped};
 use tempfile::TempDir;
 
@@ -65,6 +68,8 @@ struct Image {
     workdir: String,
     variables: Vec<(String, String)>,
     entrypoint: Vec<String>,
+    default_command: Vec<String>,
+    health_check: Vec<String>,
 }
 
 impl Image {
@@ -76,7 +81,8 @@ impl Image {
             match line.split_once(' ') {
                 Some(("RUN", script)) if script.contains("packaging/build") => {
                     let script = script.replace(" /image", &format!(" {}", image.root.display()));
-                    let copy = format!("mkdir -p $1; cp {}/* $1", programs.display());
+                    let copy =
+                        format!("mkdir -p $1; cp {}/{{store,client}} $1", programs.display());
                     let script = format!("packaging/build() {{ {copy}; }}\n{script}");
                     finish(Command::new("bash").args(["-ec", &script])).expect(0);
                 }
@@ -93,9 +99,21 @@ impl Image {
                 Some(("ENTRYPOINT", words)) => {
                     image.entrypoint = serde_json::from_str(words).unwrap();
                 }
+                Some(("CMD", words)) => {
+                    image.default_command = serde_json::from_str(words).unwrap()
+                }
+                Some(("HEALTHCHECK", rest)) => {
+                    let (_, words) = rest.split_once("CMD").unwrap();
+                    image.health_check = serde_json::from_str(words).unwrap();
+                }
                 _ => {}
             }
         }
+        // The engine provides these.
+        for folder in ["proc", "dev"] {
+            fs::create_dir(image.root.join(folder)).unwrap();
+        }
+        fs::write(image.root.join("dev/null"), "").unwrap();
         for folder in ["", "data", "key"] {
             chown(image.root.join(folder), Some(image.user), Some(image.user)).unwrap();
         }
@@ -117,7 +135,13 @@ impl Image {
     }
 
     fn start(&self, line: &str) -> Container {
-        let mut unshare = Command::new("/usr/bin/unshare");
+        self.start_in(&[], line)
+    }
+
+    /// Starts a container in the network that the command `network` enters.
+    fn start_in(&self, network: &[String], line: &str) -> Container {
+        let mut unshare = Command::new("/usr/bin/env");
+        unshare.args(network).args(["/usr/bin/unshare", "--mount-proc"]);
         let user = self.user.to_string();
         unshare.args(["--pid", "--fork", "--kill-child", "--setuid", &user, "--setgid", &user]);
         unshare.args(["--wd", &self.workdir]);
@@ -133,10 +157,28 @@ struct Container(Child);
 impl Container {
     /// Signals the first process, as the engine does at `docker stop`.
     fn signal(&self, sent: Signal) {
+        self.first_process().into_iter().for_each(|pid| signal(pid, sent));
+    }
+
+    fn first_process(&self) -> Option<u32> {
         let children = format!("/proc/{0}/task/{0}/children", self.0.id());
-        if let Ok(pid) = fs::read_to_string(children).unwrap_or_default().trim().parse() {
-            signal(pid, sent);
-        }
+        fs::read_to_string(children).ok()?.trim().parse().ok()
+    }
+
+    /// As `docker exec`.
+    fn exec(&self, image: &Image, words: &[impl AsRef<OsStr>]) -> Finished {
+        let mut enter = Command::new("/usr/bin/nsenter");
+        let user = image.user.to_string();
+        enter.args(["--pid", "--net", "--mount", "--root", "--wd", "-S", &user, "-G", &user]);
+        enter.args(["--target", &self.first_process().unwrap().to_string()]).args(words);
+        finish(enter.env_clear().envs(image.variables.iter().cloned()))
+    }
+
+    fn wait_until_healthy(&self, image: &Image) {
+        eventually("it is healthy", PATIENCE, || match self.exec(image, &image.health_check) {
+            passed if passed.code == 0 => Ok(()),
+            failed => Err(format!("{failed:?}")),
+        });
     }
 
     fn stop(&mut self) {
@@ -189,6 +231,41 @@ fn a_release_runs_in_an_empty_container() {
     });
     let pid = fs::read_to_string(image.root.join("data/store-data/srv-1/lock")).unwrap();
     assert_eq!(pid.trim(), "1", "it is the first process there");
+    server.wait_until_healthy(&image);
     server.stop();
     lb.stop();
+}
+
+#[test]
+fn the_image_takes_the_place_of_redis_and_returns_at_another_address() {
+    let _place = beside_another();
+    let Some(network) = Network::create_or_skip(2, "the image's default command") else { return };
+    let dir = TempDir::new().unwrap();
+    let released =
+        std::env::var_os("STORE_RELEASE").map(|_| unpack(&release(dir.path()), dir.path()));
+    let built = Path::new(store_program()).with_file_name("");
+    let image = Image::make(dir.path().join("image"), &released.map_or(built, |it| it.join("bin")));
+    image.add_libraries();
+    let start = |host: usize, line: &str| {
+        let place = &network.places()[host];
+        let container = image.start_in(&place.prefix, line);
+        let open = || Redis::open((place.ip, 6379).into()).map_err(|error| error.to_string());
+        let client = eventually("it listens", PATIENCE, open);
+        container.wait_until_healthy(&image);
+        (container, client)
+    };
+    let (mut first, mut client) = start(0, &image.default_command.join(" "));
+    client.expect(&[("SET color blue", "+OK")]);
+    assert!(image.root.join("data/store-data/cluster.key").exists(), "one volume has everything");
+    first.stop();
+
+    let (mut second, mut client) = start(1, "redis-server --requirepass x --appendonly yes");
+    assert!(client.ask("GET color").starts_with("-NOAUTH"));
+    client.expect(&[("AUTH x", "+OK"), ("GET color", "blue")]);
+    second.exec(&image, &["store", "stop", "srv-1"]).expect(0);
+    eventually("it is unhealthy", PATIENCE, || match second.exec(&image, &image.health_check) {
+        failed if failed.code == 1 => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    second.stop();
 }

@@ -44,6 +44,8 @@ const MENTIONS: &[&str] = &[
     // `moving_in` plays the first, and the manual the second.
     "store migrate --repair",
     "store config set {NOTIFY_KEYSPACE_EVENTS} '{events}'",
+    // `moving_in/files.rs` plays this.
+    "store migrate --from {snapshot}",
     // `watch.rs` plays this.
     "client watch --list",
     // A line of the audit log, about Redis's command.

@@ -3,12 +3,19 @@
 //!
 //! Each host is a network namespace with a data folder. This needs root, `ip` and `nft`.
 
+use std::collections::BTreeMap;
 use std::fs;
+use std::process::Command;
 
+use nix::sys::signal::Signal;
 use serde_json::Value;
 use support::background::Background;
+use support::cluster::PATIENCE;
+use support::eventually;
+use support::foreground::Foreground;
 use support::network::Network;
 use support::process::{Finished, command, finish, store_program};
+use support::resp::Redis;
 
 /// The hosts A, B and C.
 struct Hosts {
@@ -18,6 +25,60 @@ struct Hosts {
 }
 
 impl Hosts {
+    fn with_tools() -> Option<Hosts> {
+        let network = Network::create_or_skip(3, "three hosts")?;
+        let has_tools = support::has(&["openssl", "curl", "redis-cli"], "three hosts");
+        has_tools.then(|| Hosts { home: Background::new(), network })
+    }
+
+    /// A line of the page in a host's shell. Each host has a folder, so `scp` becomes `cp`.
+    fn shell(&self, host: usize, line: &str) -> Command {
+        let folder = |host: usize| self.home.cwd().join(format!("host-{host}"));
+        let mut line = line.replace("scp ", "cp ");
+        for other in 0..3 {
+            fs::create_dir_all(folder(other)).unwrap();
+            let address = format!("10.0.0.{}", other + 1);
+            line = line.replace(&format!(" {address}:"), &format!(" ../host-{other}/"));
+            line = line.replace(&address, &self.ip(other));
+        }
+        let mut words: Vec<_> =
+            self.network.places()[host].prefix.iter().map(String::as_str).collect();
+        words.extend(["sh", "-c", &line]);
+        command(words[0], &folder(host), &words[1..])
+    }
+
+    fn types(&self, host: usize, line: &str) -> Finished {
+        finish(&mut self.shell(host, line))
+    }
+
+    /// Plays lines that name their hosts. A command in the foreground replaces the one `running` there.
+    fn play(&self, lines: &[String], running: &mut BTreeMap<usize, Foreground>) {
+        for line in lines {
+            let (line, names) = line.rsplit_once("# on ").expect("each command names its hosts");
+            for host in names.chars().filter_map(|name| "ABC".find(name)) {
+                if !line.contains("--foreground") && !line.contains("redis-server") {
+                    self.types(host, line).expect(0);
+                    continue;
+                }
+                if let Some(mut before) = running.remove(&host) {
+                    before.stop(Signal::SIGINT);
+                }
+                running.insert(
+                    host,
+                    Foreground::start(&mut self.shell(host, &format!("exec {line}"))),
+                );
+            }
+            running.values().for_each(Foreground::wait_until_ready);
+        }
+    }
+
+    fn await_three_voters(&self) {
+        eventually("three voters", PATIENCE, || match self.types(2, "store config get voters") {
+            told if told.out == "3\n" => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+    }
+
     fn ip(&self, host: usize) -> String {
         self.network.places()[host].ip.to_string()
     }
@@ -75,34 +136,74 @@ fn a_cluster_on_several_hosts_is_made_as_documented_and_outlives_their_restarts(
     wrong_port.complains(&format!("servers register with it at {a}:5001"));
 }
 
-/// Plays `docs/hosts.md`. Each host has a folder of its own, so `scp` becomes `cp`.
+/// The commands of `docs/hosts.md`: those for three hosts, and those for growing from one.
+fn page() -> [Vec<String>; 2] {
+    let steps = super::documents::steps("docs/hosts.md".as_ref());
+    let mut lines: Vec<_> = steps.into_iter().map(|step| step.line).collect();
+    let growing = lines.iter().position(|line| line.starts_with("store redis-server")).unwrap();
+    let growing = lines.split_off(growing);
+    [lines, growing]
+}
+
 #[test]
-fn three_hosts_get_tls_and_passwords_as_their_page_says() {
-    let Some(network) = Network::create_or_skip(3, "three hosts with TLS") else { return };
-    if !support::has(&["openssl", "curl", "redis-cli"], "three hosts with TLS") {
-        return;
-    }
-    let hosts = Hosts { home: Background::new(), network };
-    let folder = |host: usize| hosts.home.cwd().join(format!("host-{host}"));
-    let types = |host: usize, line: &str| {
-        let mut line = line.replace("scp ", "cp ");
-        for other in 0..3 {
-            let address = format!("10.0.0.{}", other + 1);
-            line = line.replace(&format!(" {address}:"), &format!(" ../host-{other}/"));
-            line = line.replace(&address, &hosts.ip(other));
-        }
-        fs::create_dir_all(folder(host)).unwrap();
-        let mut words: Vec<_> =
-            hosts.network.places()[host].prefix.iter().map(String::as_str).collect();
-        words.extend(["sh", "-c", &line]);
-        finish(&mut command(words[0], &folder(host), &words[1..]))
-    };
-    for step in super::documents::steps("docs/hosts.md".as_ref()) {
-        let (line, names) = step.line.rsplit_once("# on ").expect("each command names its hosts");
-        for name in names.split(" and ") {
-            types("ABC".find(name).unwrap(), line).expect(0);
-        }
-    }
+fn three_hosts_take_one_command_each_and_outlive_the_loss_of_one() {
+    let Some(hosts) = Hosts::with_tools() else { return };
+    let mut running = BTreeMap::new();
+    hosts.play(&page()[0], &mut running);
+    hosts.await_three_voters();
+    running.remove(&0);
+    let cli = "REDISCLI_AUTH=secret redis-cli --tls --cacert ca.pem";
+    let master = "-h 10.0.0.3 -p 26379 sentinel get-master-addr-by-name mymaster | head -1";
+    let get = format!(
+        "m=$({cli} {master}) && [ \"$m\" = 10.0.0.2 -o \"$m\" = 10.0.0.3 ] && {cli} -h $m get greeting"
+    );
+    eventually("another host serves", PATIENCE, || match hosts.types(0, &get) {
+        got if got.out == "hello\n" => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+}
+
+#[test]
+fn one_host_grows_to_three_without_a_stop() {
+    let Some(hosts) = Hosts::with_tools() else { return };
+    let mut running = BTreeMap::new();
+    let [_, lines] = page();
+    hosts.play(&lines[..1], &mut running);
+    let connect =
+        |host: usize| Redis::open((hosts.network.places()[host].ip, 6379).into()).unwrap();
+    let mut client = connect(0);
+    client.expect(&[("AUTH secret", "+OK"), ("INCR visits", ":1")]);
+    let keyless = "store up --foreground --dir other --ip 10.0.0.2 --join 10.0.0.1";
+    hosts.types(1, keyless).expect(2).complains("this host has no cluster key");
+    hosts.play(&lines[1..], &mut running);
+    hosts.await_three_voters();
+    client.expect(&[("INCR visits", ":2")]);
+    running.remove(&0).unwrap().stop(Signal::SIGTERM);
+    connect(2).expect(&[("AUTH secret", "+OK"), ("INCR visits", ":3")]);
+}
+
+/// A cluster that is made node by node. `TLS` stands for the options with the certificate.
+const NODE_BY_NODE: &str = "\
+    store addlb --cip 10.0.0.1 --sip 10.0.0.1 --expect 3 --sentinel-port 26379 TLS # on A
+    mkdir -m 700 store-data && cp -p ../host-0/store-data/cluster.key store-data # on B and C
+    store addsrv --cip 10.0.0.1 --sip 10.0.0.1 --join 10.0.0.1 TLS # on A
+    store addsrv --cip 10.0.0.2 --sip 10.0.0.2 --join 10.0.0.1 TLS # on B
+    store addsrv --cip 10.0.0.3 --sip 10.0.0.3 --join 10.0.0.1 TLS # on C
+    openssl rand -hex 16 > password && store user add app --password-file password # on A
+    store addlb --name lb-2 --cip 10.0.0.2 --sip 10.0.0.2 --join 10.0.0.1 --sentinel-port 26379 TLS # on B
+    echo app:$(cat password) > app.login # on A
+    client --lb 10.0.0.1,10.0.0.2 --tls-ca ca.pem --login app.login set greeting hello # on A
+    store status # on C";
+
+#[test]
+fn three_hosts_get_tls_and_passwords_node_by_node() {
+    let Some(hosts) = Hosts::with_tools() else { return };
+    let types = |host: usize, line: &str| hosts.types(host, line);
+    let [mut lines, _] = page();
+    lines.retain(|line| line.starts_with("openssl req") || line.starts_with("scp -p cert.pem"));
+    let with_tls = |line: &str| line.replace("TLS", "--tls-cert cert.pem --tls-key key.pem");
+    lines.extend(NODE_BY_NODE.lines().map(with_tls));
+    hosts.play(&lines, &mut BTreeMap::new());
     let get = "client --lb 10.0.0.1,10.0.0.2 --tls-ca ca.pem get greeting --timeout 20s";
     types(0, get).expect(3).complains("unauthenticated");
     // As Python does from 3.13 on.
@@ -123,10 +224,8 @@ fn three_hosts_get_tls_and_passwords_as_their_page_says() {
     types(0, &format!("{get} --login app.login")).expect(0).says("greeting hello");
     let sentinel = "REDISCLI_AUTH=$(cat password) redis-cli -h 10.0.0.2 -p 26379 --user app --tls \
                     --cacert ca.pem sentinel get-master-addr-by-name mymaster";
-    support::eventually("lb-2 is the master", support::cluster::PATIENCE, || {
-        match types(0, sentinel) {
-            named if named.out == format!("{}\n5002\n", hosts.ip(1)) => Ok(()),
-            other => Err(format!("{other:?}")),
-        }
+    eventually("lb-2 is the master", PATIENCE, || match types(0, sentinel) {
+        named if named.out == format!("{}\n5002\n", hosts.ip(1)) => Ok(()),
+        other => Err(format!("{other:?}")),
     });
 }

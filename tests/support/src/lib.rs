@@ -23,6 +23,7 @@ pub mod cluster;
 pub mod collections;
 pub mod dice;
 pub mod errors;
+pub mod foreground;
 pub mod http;
 pub mod journal;
 pub mod kubernetes;

@@ -1,0 +1,130 @@
+//! `store up --foreground`, also as `store redis-server`. `tests/shipping` has it on several hosts and
+//! in a container.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::os::unix::net::UnixStream;
+
+use common::os::folder_lock::holder;
+use nix::sys::signal::Signal;
+use support::background::Background;
+use support::certificates::{with_tls, write_certificates};
+use support::cluster::PATIENCE;
+use support::eventually;
+use support::foreground::Foreground;
+use support::process::{command, signal, store_program};
+use support::resp::Redis;
+
+/// Starts `store`, and waits until it serves. `IP` stands for the folder's address.
+fn start(home: &Background, line: &str, variables: &[(&str, &str)]) -> Foreground {
+    let line = line.replace("IP", &home.lb.ip().to_string());
+    let mut store = command(store_program(), home.cwd(), &line.split(' ').collect::<Vec<_>>());
+    let up = Foreground::start(store.envs(variables.iter().copied()));
+    up.wait_until_ready();
+    up
+}
+
+fn pid(home: &Background, node: &str) -> Option<u32> {
+    holder(&home.home().join(node))
+}
+
+fn kill_and_await_return(home: &Background, node: &str) {
+    let killed = pid(home, node).unwrap();
+    signal(killed, Signal::SIGKILL);
+    eventually("it is back", PATIENCE, || {
+        pid(home, node).filter(|pid| *pid != killed).ok_or_else(String::new)
+    });
+}
+
+fn connect(address: SocketAddr) -> Redis {
+    eventually("it listens", PATIENCE, || Redis::open(address).map_err(|error| error.to_string()))
+}
+
+#[test]
+fn dead_nodes_return_but_stopped_ones_do_not_and_a_signal_ends_all() {
+    let home = Background::new();
+    let mut up = start(&home, "up --foreground --servers 1 --ip IP", &[]);
+    connect(home.lb).expect(&[("SET color blue", "+OK")]);
+    for node in ["srv-1", "lb-1"] {
+        kill_and_await_return(&home, node);
+        up.says(&format!("{node:<5} | "));
+        connect(home.lb).expect(&[("GET color", "blue")]);
+    }
+    home.store("up --foreground").expect(1).complains("is in use");
+
+    home.store("stop lb-1").expect(0);
+    kill_and_await_return(&home, "srv-1");
+    assert_eq!(pid(&home, "lb-1"), None);
+    // It also looks after a node that another command has started.
+    home.store("start lb-1").expect(0);
+    kill_and_await_return(&home, "lb-1");
+    connect(home.lb).expect(&[("GET color", "blue")]);
+    up.stop(Signal::SIGTERM);
+    assert_eq!(home.pids(), [0_u32; 0]);
+}
+
+#[test]
+fn no_node_outlives_it() {
+    let home = Background::new();
+    let mut up = start(&home, "up --servers 1 --ip IP", &[("STORE_FOREGROUND", "true")]);
+    home.store("restart lb-1").expect(0);
+    up.process.kill9();
+    eventually("all nodes end", PATIENCE, || match home.pids() {
+        none if none.is_empty() => Ok(()),
+        left => Err(format!("{left:?}")),
+    });
+
+    fs::write(home.cwd().join("store.toml"), "foreground = true\nlog-format = 'json'").unwrap();
+    let mut up = start(&home, "up --servers 1 --config store.toml", &[]);
+    home.store("down").expect(0).says("Everything is stopped");
+    assert!(up.process.end().success());
+    let output = up.output();
+    let lines: Vec<serde_json::Value> = output.lines().map(|line| line.parse().unwrap()).collect();
+    assert!(lines.iter().any(|line| line["node"] == "srv-1"), "{output}");
+}
+
+#[test]
+fn a_start_that_fails_leaves_nothing_running() {
+    let home = Background::new();
+    let _taken = std::net::TcpListener::bind(home.lb).unwrap();
+    home.store(&format!("up --foreground --ip {}", home.lb.ip())).expect(2).complains("is taken");
+    assert_eq!(home.pids(), [0_u32; 0]);
+}
+
+#[test]
+fn a_redis_conf_is_in_force_and_so_are_its_edits() {
+    let home = Background::new();
+    let address = SocketAddr::new(home.lb.ip(), 6379);
+    let save = |text: &str| fs::write(home.cwd().join("redis.conf"), text).unwrap();
+    save(
+        "maxmemory 100m\nmaxmemory-policy allkeys-lru\nnotify-keyspace-events Ex\n\
+         unixsocket redis.sock\nappendonly yes",
+    );
+    fs::write(home.cwd().join("dump.rdb"), "").unwrap();
+    let mut up = start(&home, "redis-server redis.conf --bind IP --requirepass se:cret", &[]);
+    up.says("store migrate --from dump.rdb");
+    assert!(connect(address).ask("GET color").starts_with("-NOAUTH"));
+    Redis::over(UnixStream::connect(home.cwd().join("redis.sock")).unwrap()).expect(&[
+        ("AUTH se:cret", "+OK"),
+        ("SET color blue", "+OK"),
+        ("CONFIG GET maxmemory", "[maxmemory, 100000000]"),
+        ("CONFIG GET maxmemory-policy", "[maxmemory-policy, allkeys-lru]"),
+        ("CONFIG GET notify-keyspace-events", "[notify-keyspace-events, xE]"),
+    ]);
+    up.stop(Signal::SIGINT);
+    assert_eq!(up.output().matches("appendonly").count(), 1);
+    assert!(!up.output().contains("se:cret"));
+
+    write_certificates(&home);
+    save("tls-port 6379\ntls-cert-file cert.pem\ntls-key-file key.pem\ntls-auth-clients no");
+    let mut up = start(&home, "redis-server redis.conf --bind IP", &[]);
+    let mut client = with_tls(&home, address);
+    assert!(client.ask("GET color").starts_with("-NOAUTH"), "a password stays");
+    client.expect(&[("AUTH se:cret", "+OK"), ("GET color", "blue")]);
+    eventually("the limit is gone", PATIENCE, || match client.ask("CONFIG GET maxmemory") {
+        reply if reply == "[maxmemory, 0]" => Ok(()),
+        reply => Err(reply),
+    });
+    assert!(!home.cwd().join("redis.sock").exists());
+    up.stop(Signal::SIGTERM);
+}
