@@ -12,7 +12,7 @@ use support::certificates::{with_tls, write_certificates};
 use support::cluster::PATIENCE;
 use support::eventually;
 use support::foreground::Foreground;
-use support::process::{command, signal, store_program};
+use support::process::{command, finish, signal, store_program};
 use support::resp::Redis;
 
 /// Starts `store`, and waits until it serves. `IP` stands for the folder's address.
@@ -127,4 +127,11 @@ fn a_redis_conf_is_in_force_and_so_are_its_edits() {
     });
     assert!(!home.cwd().join("redis.sock").exists());
     up.stop(Signal::SIGTERM);
+}
+
+#[test]
+fn only_as_the_entry_point_of_the_image_it_runs_a_shell() {
+    let mut store = command(store_program(), ".".as_ref(), &["sh", "-c", "exit 7"]);
+    finish(&mut store).expect(2);
+    finish(store.env("STORE_KEY_FILE", "/key/cluster.key")).expect(7);
 }

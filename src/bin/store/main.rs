@@ -41,6 +41,10 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const SINGLE_DASH_NAMES: [&str; 6] = ["cip", "cport", "sip", "sport", "lbip", "lbport"];
 
 fn main() -> ExitCode {
+    if let Err(error) = process::image::run_tool() {
+        complain!("store: this image cannot run that program: {error}");
+        return ExitCode::FAILURE;
+    }
     // A node that restarts may have been asked to stop just before.
     if !process::reexec::has_served() {
         process::signals::let_through();

@@ -39,6 +39,7 @@ use common::os::{files, folder_lock};
 use common::quic::ClusterKey;
 
 use crate::output::{CommandResult, Failure};
+use crate::process::image;
 use crate::process::state::ProcessState;
 
 pub(crate) use settings::{FixedSettings, LbSettings, ServerSettings, Settings};
@@ -55,9 +56,6 @@ const ENDING: Duration = Duration::from_secs(5);
 
 /// The variable with the path of the cluster key, if that is not in the data folder.
 const KEY_VARIABLE: &str = "STORE_KEY_FILE";
-
-/// That variable in the image. Containers with one node each share a volume there.
-const KEY_OF_IMAGE: &str = "/key/cluster.key";
 
 /// The end of a folder's name while `restore` creates the server in it. Such a folder is not yet a
 /// node.
@@ -108,13 +106,13 @@ impl DataDir {
     /// secrets have the key elsewhere.
     pub(crate) fn key_file(&self) -> PathBuf {
         let named = std::env::var_os(KEY_VARIABLE).filter(|path| !path.is_empty());
-        let named = named.filter(|_| !(lacks_key_of_image() && self.own_key_file().exists()));
+        let named = named.filter(|_| !(image::lacks_key() && self.own_key_file().exists()));
         named.map_or_else(|| self.own_key_file(), PathBuf::from)
     }
 
     /// Where a new key for all nodes of this folder belongs. In the image, that is the one volume.
     pub(crate) fn place_for_key(&self) -> PathBuf {
-        if lacks_key_of_image() { self.own_key_file() } else { self.key_file() }
+        if image::lacks_key() { self.own_key_file() } else { self.key_file() }
     }
 
     /// Makes the cluster key if there is none, and returns its path.
@@ -268,11 +266,6 @@ impl Node {
     pub(crate) fn log_path(&self) -> PathBuf {
         self.dir.join("server.log")
     }
-}
-
-fn lacks_key_of_image() -> bool {
-    std::env::var_os(KEY_VARIABLE).is_some_and(|path| path == KEY_OF_IMAGE)
-        && matches!(Path::new(KEY_OF_IMAGE).try_exists(), Ok(false))
 }
 
 /// Whether this folder exists.

@@ -5,11 +5,13 @@
 //! | `signals`, `reexec` | how it ends, and how it starts anew |
 //! | `handover` | how its sockets get to the next process |
 //! | `lifeline` | its connection to a `store up --foreground` |
+//! | `image` | what differs in our container image |
 //! | `open_files` | how many files it may open |
 //! | `logging` | the log of a node, and slow requests as spans |
 //! | `state`, `ports` | whether any process runs, is suspended or exits, and where it listens |
 
 pub(crate) mod handover;
+pub(crate) mod image;
 pub(crate) mod lifeline;
 pub(crate) mod logging;
 pub(crate) mod open_files;
