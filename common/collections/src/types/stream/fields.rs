@@ -39,6 +39,11 @@ impl<'a> StreamEntry<'a> {
     pub fn values_without_names(&self) -> Option<&'a [u8]> {
         self.encoded.strip_prefix(&[0]).filter(|_| self.common_names.is_empty())
     }
+
+    /// The length of its stored fields.
+    pub fn bytes(&self) -> usize {
+        self.encoded.len()
+    }
 }
 
 pub(super) fn encode_names(fields: &[[impl AsRef<[u8]>; 2]]) -> Vec<u8> {
