@@ -120,9 +120,18 @@ class Cluster:
 
     def __exit__(self, *error):
         try:
+            if any(error):
+                self.print_events()
             self.store("down")
         finally:
             self.folder.cleanup()
+
+    def print_events(self):
+        """The end of each node's log, to explain a failure."""
+        for log in sorted(self.path.glob("store-data/*/*.log")):
+            lines = log.read_text(errors="replace").splitlines()
+            for line in [line for line in lines if "slow_log" not in line][-6:]:
+                print(log.parent.name, line[:240], flush=True)
 
     def status(self):
         return json.loads(self.store("status", "--json"))
