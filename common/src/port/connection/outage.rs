@@ -265,6 +265,10 @@ impl<C: Codec> Connection<C> {
         let stays =
             self.pause.presence.is_some() && self.config.isolation.reach() != Reach::OthersMay;
         if !(is_of_disk || (is_harmless && stays)) || (refused.has_lone_exec() && !is_first) {
+            if let Some(why) = refused.reasons().next().filter(|_| stays) {
+                let client = self.decoder.client;
+                tracing::info!(%client, ?why, "closed a connection whose requests have no answer");
+            }
             self.deliver_worded(now, refused.into_answered());
             self.ending.get_or_insert(Ending::Lingering);
             return;

@@ -29,7 +29,6 @@ use common::protocol::Replies;
 use model::limits::{MAX_BATCH_BYTES, MAX_FRAME_BYTES};
 use model::operation::{OpenSession, Operation};
 use model::response::refusal::Refusal;
-use model::transaction::Transaction;
 use model::version::{OLDEST, TRANSACTIONS};
 use raft::{Index, NodeId, Term};
 use state::command::Action;
@@ -218,10 +217,10 @@ impl Forwarding {
         self.sent.take_if(|to, job| matches(to, job)).into_iter().map(|(_, job)| job).collect()
     }
 
-    /// Ends a batch that has waited for its turn in vain. If it is a pop that may have been executed,
-    /// it is sent again instead.
+    /// Ends a batch that has waited for its turn in vain. If it may have been executed, it goes back to
+    /// its forwarder instead: only that knows how long the client waits for the outcome.
     pub(super) fn refuse_busy(&mut self, now: Now, local: &LocalState, job: Box<Job>) {
-        match job.attempt.is_exposed() && job.transactions().any(Transaction::may_block) {
+        match job.attempt.is_exposed() && (job.forwarded.is_some() || job.persists(now.mono())) {
             true => self.retry(now, local, job),
             false => job.give_up(Refusal::Busy),
         }

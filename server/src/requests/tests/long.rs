@@ -87,6 +87,30 @@ fn a_series_that_its_leader_has_not_finished_runs_again_at_the_next() {
 }
 
 #[test]
+fn a_repeated_write_behind_a_stuck_series_waits_as_long_as_its_client() {
+    let mut cluster = led();
+    cluster.command(3, "incr n").is(":1");
+    cluster.slow_disk(2);
+    cluster.slow_disk(3);
+    let long = cluster.command(1, THREE);
+    cluster.advance_ms(100);
+    long.expect_none();
+    let client = std::sync::Arc::new(());
+    let answer = cluster.hand_over(3, transactions::batch("incr n"), |batch| {
+        batch.set_patience(&client, common::port::MAX_PAUSE);
+    });
+    cluster.run();
+    cluster.break_link(3, 1);
+    cluster.advance_ms(2 * PAST_THE_DEADLINE_MS);
+    answer.expect_none();
+    for _ in 0..20 {
+        cluster.play_slowly(2);
+        cluster.advance_ms(100);
+    }
+    answer.is(":2");
+}
+
+#[test]
 fn changes_that_exceed_a_part_are_joined_from_their_fragments() {
     let mut cluster = led();
     for id in 1..=3 {
