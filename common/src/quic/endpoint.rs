@@ -112,6 +112,13 @@ impl Endpoint {
         *locked(&self.0.key) = key.clone();
     }
 
+    /// Lets the links that it dials from now on outlast a pause of some seconds.
+    pub(super) fn tolerate_pauses(&self) {
+        let mut client = self.0.shared.identity().client.clone();
+        client.transport_config(settings::transport(settings::LONG_SILENCE_LIMIT));
+        self.0.shared.identity.send_replace(Identity::of(&self.key(), client));
+    }
+
     /// The cluster key for new links.
     pub(super) fn key(&self) -> ClusterKey {
         locked(&self.0.key).clone()

@@ -336,7 +336,7 @@ pub(super) fn describe(error: &ConnectionError) -> String {
             String::from_utf8_lossy(&close.reason).into_owned()
         }
         ConnectionError::TimedOut => {
-            format!("nothing heard for {} ms", SILENCE_LIMIT.as_millis())
+            format!("nothing heard for {} ms or more", SILENCE_LIMIT.as_millis())
         }
         // A reset carries no more than this. QUIC never sends a close if the window is full, and
         // then the peer gets a reset instead.

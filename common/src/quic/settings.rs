@@ -21,6 +21,10 @@ use crate::auth::cluster_key::ClusterKey;
 /// machine or a starved processor.
 pub const SILENCE_LIMIT: Duration = Duration::from_millis(1000);
 
+/// The same for a transfer that cannot be resumed, such as a backup. The accepting side offers this to
+/// all. QUIC takes the lower of both offers, so the dialling side decides.
+pub(super) const LONG_SILENCE_LIMIT: Duration = Duration::from_secs(10);
+
 /// The interval of the packets on an idle link.
 pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(150);
 
@@ -118,7 +122,7 @@ pub(super) fn endpoint(key: &ClusterKey, address: SocketAddr) -> EndpointConfig 
 }
 
 /// The settings of each link.
-pub(super) fn transport() -> Arc<TransportConfig> {
+pub(super) fn transport(silence_limit: Duration) -> Arc<TransportConfig> {
     let mut mtu = MtuDiscoveryConfig::default();
     mtu.upper_bound(MAX_PAYLOAD_BYTES);
     let lanes = Lane::ALL.len() as u32;
@@ -137,7 +141,7 @@ pub(super) fn transport() -> Arc<TransportConfig> {
         .packet_threshold(LOST_BEHIND_PACKETS)
         .time_threshold(LOST_AFTER_ROUND_TRIPS)
         .keep_alive_interval(Some(KEEP_ALIVE_INTERVAL))
-        .max_idle_timeout(Some(IdleTimeout::try_from(SILENCE_LIMIT).expect("within QUIC's bounds")))
+        .max_idle_timeout(Some(IdleTimeout::try_from(silence_limit).expect("within QUIC's bounds")))
         .mtu_discovery_config(Some(mtu));
     Arc::new(config)
 }
@@ -145,12 +149,11 @@ pub(super) fn transport() -> Arc<TransportConfig> {
 /// The settings for dialling and for accepting.
 pub(super) fn sides(key: &ClusterKey) -> (quinn::ClientConfig, quinn::ServerConfig) {
     let (client_tls, server_tls) = tls::configs(key);
-    let transport = transport();
     let mut client = quinn::ClientConfig::new(client_tls);
-    client.transport_config(transport.clone());
+    client.transport_config(transport(SILENCE_LIMIT));
     let mut server = quinn::ServerConfig::with_crypto(server_tls);
     server
-        .transport_config(transport)
+        .transport_config(transport(LONG_SILENCE_LIMIT))
         .migration(false)
         .max_incoming(MAX_UNSEEN_HANDSHAKES)
         .incoming_buffer_size(UNSEEN_BYTES)

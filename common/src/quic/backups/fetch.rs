@@ -203,6 +203,7 @@ fn converse(
     runtime.block_on(async {
         let endpoint = Endpoint::of_operator(peer, key);
         let endpoint = endpoint.map_err(|error| format!("no UDP socket: {error}"))?;
+        endpoint.tolerate_pauses();
         let (link, hello) = endpoint.connect(peer).await.map_err(|error| error.to_string())?;
         let outcome = match hello.from {
             Party::Member { .. }

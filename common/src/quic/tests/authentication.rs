@@ -122,7 +122,7 @@ async fn a_dialler_that_trusts_anybody_is_still_refused() {
     let stranger = ClusterKey::from_bytes([9; 32]);
     let (tls, _) = tls::configs_verified_by(&stranger, |pin| (Arc::new(AnyServer), Arc::new(pin)));
     let mut client = quinn::ClientConfig::new(tls);
-    client.transport_config(settings::transport());
+    client.transport_config(settings::transport(settings::SILENCE_LIMIT));
     let quinn = quinn::Endpoint::client(([127, 0, 0, 1], 0).into()).unwrap();
     // Its own side of the handshake is done before the server has looked at
     // its key, so the refusal is what it reads, not what it dials.

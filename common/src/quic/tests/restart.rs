@@ -228,10 +228,26 @@ async fn a_peer_that_vanishes_is_noticed_by_silence() {
     time::sleep(Duration::from_millis(1)).await;
     time::pause();
     let begin = Instant::now();
-    assert_eq!(events.closed().await, "nothing heard for 1000 ms");
+    assert_eq!(events.closed().await, "nothing heard for 1000 ms or more");
     let noticed = begin.elapsed();
     let slack = Duration::from_millis(50);
     assert!(noticed <= SILENCE_LIMIT + KEEP_ALIVE_INTERVAL + slack, "after {noticed:?}");
+}
+
+#[tokio::test]
+async fn the_link_of_a_backup_outlasts_a_longer_silence() {
+    let operator = endpoint("operator");
+    operator.tolerate_pauses();
+    let process = Process::start(anywhere(), None);
+    let (link, _) = operator.connect(process.addr).await.unwrap();
+    let mut events = start(&link);
+    exchange(&link, &mut events).await;
+    process.kill();
+    time::sleep(Duration::from_millis(1)).await;
+    time::pause();
+    let begin = Instant::now();
+    events.closed().await;
+    assert!((5..=11).contains(&begin.elapsed().as_secs()), "after {:?}", begin.elapsed());
 }
 
 #[tokio::test]
