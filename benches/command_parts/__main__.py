@@ -18,14 +18,8 @@ for a network namespace, and about two minutes. Leaves no process and no data.
 """
 
 import argparse
-import os
-import shutil
-import signal
-import sys
-import tempfile
 
-from queue_parts import systems
-from queue_parts.connection import Failed
+from queue_parts.runner import run_parts
 
 from . import costs, expiry
 
@@ -41,21 +35,7 @@ def main() -> None:
     options = parser.parse_args()
     if set(options.parts) - set(PARTS) or options.rounds < 1:
         parser.error("unknown part, or no round; see --help")
-    for program in [systems.STORE, systems.VALKEY]:
-        if not shutil.which(program):
-            sys.exit(f"{program} is missing; see --help")
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by SIGTERM"))
-    (systems.ROOT / "target").mkdir(exist_ok=True)
-    tempfile.tempdir = str(systems.ROOT / "target")
-    version = systems.run(systems.VALKEY, "--version").split()[:3]
-    print(f"{os.cpu_count()} cores, load {os.getloadavg()[0]:.2f},", *version)
-    for part in options.parts:
-        print(f"\n{part}\n", flush=True)
-        systems.enter_own_network()
-        try:
-            PARTS[part](options)
-        except (Failed, OSError) as error:
-            sys.exit(f"FAILED: {error}")
+    run_parts(PARTS, options)
 
 
 if __name__ == "__main__":
