@@ -31,7 +31,7 @@
 #   store-lease      with `--reads lease`
 #   store-spread     the clients are spread over all servers
 #   store-5          five servers
-#   floor            about the least that three servers have to do (server/examples/floor.rs)
+#   floor            three bare servers without elections or recovery (server/examples/floor.rs)
 #
 # VALKEY_SERVER names Valkey's program, if that is not on the PATH:
 #
@@ -64,7 +64,7 @@ while (($#)); do
         -h | --help) sed -n '2,/^[^#]/s/^# \{0,1\}//p' "$0" && exit ;;
         --docs)
             rounds=3 seconds=1.5 loads=1,50,50x16,50:trace
-            only=memcached,redis,valkey,etcd,floor,store,store-lb,store-redis
+            only=memcached,redis,valkey,etcd,store,store-lb,store-redis
             shift
             ;;
         --targets) rounds=5 seconds=2 loads=1,50,50:mix,200,50x16,50x16k1000000 only=$every && shift ;;
