@@ -39,9 +39,7 @@ pub use budget::{BYTES_PER_ITEM, Budget};
 pub use changes::{Item, equal_ends};
 pub use effects::{Base, Edit, Effect, Effects, Put, Spliced};
 pub use hot_keys::{HotKey, HotKeys};
-pub use interpreter::{
-    Aborted, Backlog, Call, Interpreter, KillSwitch, Purpose, RunningFunction, Script,
-};
+pub use interpreter::{Aborted, Call, Interpreter, KillSwitch, Purpose, RunningFunction, Script};
 pub use items::Draft;
 pub use messages::{may_hear, may_subscribe, subject};
 pub use names::{CHANGES_PREFIX, check_stream_name};
@@ -50,4 +48,4 @@ pub use reply::{Answer, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
 pub use saves::Saves;
 pub use scope::Scope;
 pub use sizes::longer_than;
-pub use source::{Facts, HistorySummary, Measured, Size, Source, Stored};
+pub use source::{Backlog, Facts, HistorySummary, Measured, Size, Source, Stored};
