@@ -90,8 +90,11 @@ impl<'a> Library<'a> {
     }
 }
 
+/// A function's name, description and flags.
+type Registration<'a> = (&'a [u8], Option<&'a [u8]>, ScriptFlags);
+
 /// See [`Purpose::Register`]. The interpreter has checked all but the flags.
-fn parts_of(registration: &Reply) -> Option<(&[u8], Option<&[u8]>, ScriptFlags)> {
+fn parts_of(registration: &Reply) -> Option<Registration<'_>> {
     fn text(reply: &Reply) -> Option<&[u8]> {
         if let Reply::Bulk(text) = reply { Some(text) } else { None }
     }
