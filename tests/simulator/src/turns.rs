@@ -15,6 +15,20 @@ impl Plan {
 }
 
 impl World {
+    /// Lets a follower take up to 200 ms for a few expiries, as it would for very many. Meanwhile the
+    /// leader acknowledges later writes. Runs with watchers are spared, as these time the expiries.
+    pub(crate) fn prolong_expiry(&mut self, host: usize) {
+        let may_stall = !self.healed && self.now % 250_000 < 200_000 && !self.plan.has_watchers();
+        if let Some(process) = self.hosts[host].process.as_mut().filter(|_| may_stall)
+            && let driver = process.replica.driver_mut()
+            && driver.keystore().is_preparing()
+            && !driver.node().is_leader()
+        {
+            driver.keystore_mut().use_up_turn();
+            process.timer_at = process.timer_at.max(self.now + 2_000);
+        }
+    }
+
     /// Checks the work that a server has counted in its last turn.
     pub(crate) fn check_work(&mut self, host: usize) {
         let work = self.hosts[host].driver().map(server::requests::Driver::last_work);

@@ -391,6 +391,7 @@ impl World {
                 false => in_part.push((batch, finished)),
             }
         }
+        self.prolong_expiry(host);
         self.set_timer(host);
         self.measure_leadership(host);
         self.check_parked(host);

@@ -29,6 +29,12 @@ impl Keystore {
         self.data.budget = Budget { slots: slots.max(4), work: Work::default() };
     }
 
+    /// Leaves this turn no time for any work.
+    #[cfg(feature = "simulation")]
+    pub fn use_up_turn(&mut self) {
+        self.data.budget.work.spent = self.data.budget.slots;
+    }
+
     /// The slots that this turn has left for a kind of work.
     #[inline]
     pub fn slots_left(&self, share: Share) -> usize {
