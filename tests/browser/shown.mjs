@@ -36,7 +36,7 @@ async function checkFindings({ page }) {
 /// A stuck queue comes before a longer one, and so does a stream whose group is behind.
 async function checkStuck({ page }) {
   assert.deepEqual(await read(page, STATES.well, "#queues th div", "#queues [data-state=warning] > *"), [
-    ["queue:mailers", "queue:default", "celery", "retry", "orders", "bull:video:events"],
+    ["queue:mailers", "queue:default", "celery", "hidden key", "retry", "orders", "bull:video:events"],
     ["queue:mailers", "3,112", "15 min"],
   ]);
 }

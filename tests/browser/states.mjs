@@ -8,6 +8,7 @@ const queue = (type, db, key, length, more) =>
   ({ type, db, key, length, backlog: { waiting: length, undrained_secs: 0, groups: 0, pending: 0, group: null, ...more } });
 
 const LONGEST = [
+  queue("list", 0, null, 20_000, { undrained_secs: 7200 }),
   queue("list", 0, "queue:default", 12_480),
   queue("list", 0, "queue:mailers", 3112, { undrained_secs: 900 }),
   queue("list", 1, "celery", 240, { undrained_secs: 4 }),

@@ -48,9 +48,7 @@ async function askForKeys() {
 
 function showLongest() {
   const all = named ?? reported;
-  /** @type {(queue: Queue) => number} Hidden lists that merely hold data must not bury a public queue. */
-  const urgency = (queue) =>
-    2 * Number(reported.some(({ db, key }) => key !== null && key === queue.key && db === queue.db)) + Number(isStuck(queue));
+  const urgency = (/** @type {Queue} */ queue) => 2 * Number(isStuck(queue)) + Number(isPublic(queue));
   for (const type of ["list", "zset", "stream"]) {
     const queues = all.filter((queue) => queue.type === type);
     queues.sort((one, other) => urgency(other) - urgency(one) || size(other) - size(one));
@@ -61,7 +59,14 @@ function showLongest() {
 }
 
 /** @param {Queue} queue */
-const isStuck = ({ backlog }) => (backlog?.undrained_secs ?? 0) >= STUCK_SECS;
+const isPublic = ({ db, key }) => key !== null && reported.some((it) => it.key === key && it.db === db);
+
+/**
+ * A list or a sorted set may merely hold data, unless an operator has called it a queue.
+ * @param {Queue} queue
+ */
+const isStuck = (queue) =>
+  (queue.backlog?.undrained_secs ?? 0) >= STUCK_SECS && (queue.type === "stream" || isPublic(queue));
 
 /**
  * A stream keeps the entries that were read, so its length says little.
