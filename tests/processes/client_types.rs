@@ -165,6 +165,7 @@ k 2
     for (script, code, why) in [
         ("lpush h a", 1, "Error: WRONGTYPE"),
         ("select 16", 1, "out of range"),
+        ("LPSH jobs a", 2, "exists: 'lpush'"),
         ("exec", 1, "no MULTI"),
         ("redis", 2, "needs a command"),
         ("multi\ndel h\nlpush k a\nexec", 1, "WRONGTYPE"),
@@ -191,6 +192,7 @@ fn the_command_line_takes_the_commands_of_redis() {
         assert_eq!(store.out(line), printed, "{line}");
     }
     for (line, code, why) in [
+        ("lpsh|jobs|a", 2, "exists: 'lpush'"),
         ("lpush", 1, "wrong number of arguments"),
         ("lpush|jobs|a|--bd=2", 2, "--bd"),
         ("brpop|jobs|0", 0, "does not wait"),

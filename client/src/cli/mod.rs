@@ -36,6 +36,7 @@ use commands::Executor;
 use console::Messages;
 use database::Database;
 use exit::{DONE, Stop, USAGE, exit_code, explain};
+use shell::redis::with_suggestion;
 use values::double_dashes;
 
 pub use console::Console;
@@ -52,7 +53,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, console: &mut Console<
     let words = double_dashes(&args::SINGLE_DASH_NAMES, arguments);
     let arguments = match aliases::parse(&redis_line::reword(&words).unwrap_or(words)) {
         Ok(arguments) => arguments,
-        Err(error) => return explain(&error, console),
+        Err(error) => return explain(&with_suggestion(error, command_line()), console),
     };
     let is_own = console.is_process;
     let console = &mut Console {

@@ -8,7 +8,7 @@ pub(crate) mod split;
 
 use std::io::{self, BufRead, ErrorKind};
 
-use clap::Parser;
+use clap::{CommandFactory, Parser};
 use common::input::text_file::Lines;
 use tokio::runtime::Runtime;
 
@@ -19,7 +19,7 @@ use super::database::Database;
 use super::exit::{DONE, Stop, USAGE, exit_code, explain};
 use line::Line;
 use prompt::Prompt;
-use redis::Session;
+use redis::{Session, with_suggestion};
 use split::{with_lower_case_command, words};
 
 /// Longest line. It has room for a value of 1 MiB and more.
@@ -78,7 +78,9 @@ fn run_lines(
             let reworded = aliases::shell_line(line);
             match Line::try_parse_from(words(reworded.as_deref().unwrap_or(line))) {
                 Ok(line) => runtime.block_on(executor.run(&line.request)),
-                Err(error) => Ok(explain(&error, executor.console)),
+                Err(error) => {
+                    Ok(explain(&with_suggestion(error, Line::command()), executor.console))
+                }
             }
         };
         let code = unless_closed(code_of_line(result, executor.console))?;

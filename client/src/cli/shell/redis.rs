@@ -4,9 +4,11 @@
 //! any letter case. At a prompt, they are Redis's if they look so: in capitals, or with its options.
 //! After the word `redis`, and between `MULTI` and `EXEC`, they always are.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use clap::CommandFactory;
+use clap::error::{ContextKind, ContextValue};
 use common::os::terminal::escaped;
 use model::commands::{Spec, database};
 use serde_json::json;
@@ -31,6 +33,24 @@ pub(super) fn names() -> impl Iterator<Item = &'static str> {
 /// Whether a word, in any letter case, is one of the [`names`].
 pub(in crate::cli) fn is_command(word: &[u8]) -> bool {
     names().any(|name| word.eq_ignore_ascii_case(name.as_bytes()))
+}
+
+/// The error for a mistyped command, with the nearest name among all. Without those of Redis, the
+/// suggestion for `lpsh` would be `flush`.
+pub(in crate::cli) fn with_suggestion(mut error: clap::Error, own: clap::Command) -> clap::Error {
+    let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidSubcommand) else {
+        return error;
+    };
+    let others: BTreeSet<_> = names().filter(|name| own.find_subcommand(name).is_none()).collect();
+    let all = own.no_binary_name(true).subcommands(others.into_iter().map(clap::Command::new));
+    if let Err(again) = all.try_get_matches_from([typed.to_ascii_lowercase()])
+        && let Some(ContextValue::Strings(similar)) = again.get(ContextKind::SuggestedSubcommand)
+        && let Some(nearest) = similar.last()
+        && error.kind() == again.kind()
+    {
+        error.insert(ContextKind::SuggestedSubcommand, ContextValue::String(nearest.clone()));
+    }
+    error
 }
 
 fn looks_like_redis(line: &[u8]) -> bool {
