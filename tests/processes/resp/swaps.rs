@@ -6,7 +6,7 @@ use support::resp::{Redis, ask_all, pipeline};
 
 use super::blocking::blocked;
 
-const FILL: &str = "for n = 1, 4000 do
+const FILL: &str = "for n = 1, 1000 do
     redis.call('set', n, string.rep('x', ARGV[1]))
     redis.call('rpush', 'tree', ARGV[1])
 end";
@@ -16,9 +16,10 @@ fn a_large_swap_is_atomic_wakes_waiters_and_outlasts_a_restart() {
     let mut cluster = TestCluster::start(3);
     let lb = cluster.lb_client();
     let [mut zero, mut one] = [lb; 2].map(|node| Redis::open(node).unwrap());
+    zero.expect(&[("FLUSHALL", "+OK")]);
     one.expect(&[("SELECT 1", "+OK"), ("RPUSH swapped a", ":1"), ("SET a.lock 1", "+OK")]);
     assert_eq!(zero.call(&["EVAL", FILL, "0", "10"]), "nil");
-    assert_eq!(one.call(&["EVAL", FILL, "0", "700"]), "nil");
+    assert_eq!(one.call(&["EVAL", FILL, "0", "3000"]), "nil");
     let lock = lock_value("me", 7);
     assert_eq!(zero.call(&["SET", "a.lock", &lock, "EX", "9000"]), "+OK");
     assert!(zero.ask("SWAPDB 0 1").starts_with("-STORELIMIT a lock"));
@@ -31,7 +32,7 @@ fn a_large_swap_is_atomic_wakes_waiters_and_outlasts_a_restart() {
         while reader.ask("EXISTS done") == ":0" {
             let replies = ask_all(&mut reader, "MULTI; STRLEN 1; STRLEN 999; EXEC");
             assert!(
-                replies.ends_with("[:10, :10]") || replies.ends_with("[:700, :700]"),
+                replies.ends_with("[:10, :10]") || replies.ends_with("[:3000, :3000]"),
                 "{replies}"
             );
         }
@@ -45,11 +46,11 @@ fn a_large_swap_is_atomic_wakes_waiters_and_outlasts_a_restart() {
     names.iter().for_each(|name| cluster.kill9(name));
     names.iter().for_each(|name| cluster.start_server(name));
     cluster.wait_for_servers(3);
-    zero.expect(&[("LLEN tree", ":4000"), ("LINDEX tree -1", "700")]);
-    one.expect(&[("LLEN tree", ":4000"), ("LINDEX tree -1", "10")]);
+    zero.expect(&[("LLEN tree", ":1000"), ("LINDEX tree -1", "3000")]);
+    one.expect(&[("LLEN tree", ":1000"), ("LINDEX tree -1", "10")]);
     for node in cluster.nodes() {
         let lines = "GET a.lock; PEXPIRETIME 7; STRLEN 7; SELECT 1; STRLEN 7; DBSIZE";
         let replies = ask_all(&mut Redis::open(node).unwrap(), lines);
-        assert_eq!(replies, format!("{lock}; :4000000000123; :700; +OK; :10; :4001"));
+        assert_eq!(replies, format!("{lock}; :4000000000123; :3000; +OK; :10; :1001"));
     }
 }

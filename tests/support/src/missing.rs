@@ -35,6 +35,7 @@ const PROGRAMS: &[(&str, &str, Versions)] = &[
     ("redis-cli", "--version", Since("7")),
     ("redis-server", "--version", Only("7.4")),
     ("systemd-analyze", "--version", Since("252")),
+    ("./target/redis-8/bin/redis-server", "--version", Only("8.8")),
     ("./target/valkey/bin/valkey-server", "--version", Only("9.1")),
     ("weed", "version", Since("4.18")),
 ];
