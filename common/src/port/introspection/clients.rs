@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use model::commands::draft::Answer;
-use model::commands::{NOT_AN_INTEGER, SYNTAX_ERROR, integer, quoting, wrong_arity};
+use model::commands::{NOT_AN_INTEGER, SYNTAX_ERROR, integer, quoting};
 use model::transaction::Reply;
 
 use super::client::{Client, User};
@@ -100,7 +100,11 @@ impl Clients {
             [_, _] => {
                 return Err(Reply::error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR"));
             }
-            _ => return Err(wrong_arity("client|unblock")),
+            _ => {
+                return Err(Reply::fixed_error(
+                    "ERR unknown subcommand or wrong number of arguments for 'unblock'. Try CLIENT HELP.",
+                ));
+            }
         };
         let id = integer(id).ok_or(NOT_AN_INTEGER)?.cast_unsigned();
         let client = locked(&self.open).get(&id).cloned();
