@@ -29,6 +29,7 @@ pub(super) enum Scanned {
     Keys,
     Fields,
     Members,
+    ScoredMembers,
 }
 
 pub(super) struct Options<'a> {
@@ -44,7 +45,9 @@ impl<'a> Options<'a> {
     pub(super) fn parse(words: &'a [Bytes], of: Scanned) -> Result<Self, Reply> {
         let (mut options, mut words) = (Options::DEFAULT, words.iter());
         while let Some(name) = words.next() {
-            if of == Scanned::Fields && is(name, "novalues") {
+            if (of == Scanned::Fields && is(name, "novalues"))
+                || (of == Scanned::ScoredMembers && is(name, "noscores"))
+            {
                 options.has_values = false;
                 continue;
             }

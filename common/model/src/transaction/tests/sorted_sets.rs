@@ -136,3 +136,8 @@ fn a_scope_covers_all_keys_of_sorted_sets() {
         assert!(allows(&line.replace("KEY", "my:c")) && !allows(line), "{line}");
     }
 }
+
+#[test]
+fn zscan_can_leave_out_the_scores() {
+    Store::new().play("zadd z 1 a 2 b 3 ab; zscan z 0 NOSCORES match a* -> [3, [0, [a, ab]]]");
+}

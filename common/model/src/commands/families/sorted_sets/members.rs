@@ -183,13 +183,16 @@ pub(super) fn zscan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     if !set.exists() {
         return Ok(scan::page(0, Vec::new()));
     }
-    let options = scan::Options::parse(&words[3..], Scanned::Members)?;
+    let options = scan::Options::parse(&words[3..], Scanned::ScoredMembers)?;
     let (members, next) = set.page(cursor, options.count);
     let mut parts = Vec::new();
     for (member, score) in members {
         draft.step()?;
         if options.wants(draft, member)? {
-            parts.extend([draft.bulk(member)?, draft.bulk(double::text(score).as_bytes())?]);
+            parts.push(draft.bulk(member)?);
+            if options.has_values {
+                parts.push(draft.bulk(double::text(score).as_bytes())?);
+            }
         }
     }
     Ok(scan::page(next, parts))
