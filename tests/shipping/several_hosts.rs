@@ -192,7 +192,7 @@ const NODE_BY_NODE: &str = "\
     openssl rand -hex 16 > password && store user add app --password-file password # on A
     store addlb --name lb-2 --cip 10.0.0.2 --sip 10.0.0.2 --join 10.0.0.1 --sentinel-port 26379 TLS # on B
     echo app:$(cat password) > app.login # on A
-    client --lb 10.0.0.1,10.0.0.2 --tls-ca ca.pem --login app.login set greeting hello # on A
+    client --lb 10.0.0.1,10.0.0.2 --tls-ca ca.pem --login app.login set greeting hello --timeout 20s # on A
     store status # on C";
 
 #[test]

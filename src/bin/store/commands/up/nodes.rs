@@ -10,6 +10,7 @@ use crate::node::server;
 use crate::options::command_line::UpArgs;
 use crate::options::{LbOptions, OF_ONE_NODE, Origin, RawOptions, ServerOptions};
 use crate::output::{CommandResult, Failure, say, table};
+use crate::process::logging::writer::LogFormat;
 use crate::supervisor::{Background, Reporter, Startup, Supervisor};
 
 /// The default number of servers in a new cluster.
@@ -164,10 +165,12 @@ impl<'a> Nodes<'a> {
             let process = self.supervisor.start_server(name, &parsed.raw, args.log_format)?;
             starting.push((name, plan, process));
         }
+        let is_json = args.foreground && args.log_format == LogFormat::Json;
+        let reporter = if is_json { Reporter::Json } else { Reporter::Text };
         // All of them read their files at the same time, and then register.
         let serving = starting.into_iter().map(|(name, plan, process)| {
             let what = if plan.registered { "restarted" } else { "started" };
-            (name, what, Startup::wait_serving(process, data_dir, &plan, Reporter::Text))
+            (name, what, Startup::wait_serving(process, data_dir, &plan, reporter))
         });
         let mut serving: Vec<_> = serving.collect();
         // The first failure decides the exit code, and one that never served may cause the others.

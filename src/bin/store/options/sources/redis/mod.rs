@@ -19,7 +19,7 @@ use common::input::text_file;
 use common::protocol::resp::split_words;
 
 use super::Variables;
-use super::line::Line;
+use super::line::{Kind, Line};
 use crate::output::{CommandResult, Failure};
 
 /// How deep files may include each other.
@@ -170,7 +170,10 @@ impl Directives {
         if config.is_some() {
             line.remove("config");
         }
-        for file in config.into_iter().chain(line.first_operand().map(PathBuf::from)) {
+        // The value of a misspelt flag is no file. The parser will refuse that flag.
+        let is_sound = !line.parts.iter().any(|part| matches!(part.kind, Kind::Unknown(_)));
+        let operand = line.first_operand().filter(|_| is_sound).map(PathBuf::from);
+        for file in config.into_iter().chain(operand) {
             self.read_file(&file, 0)?;
         }
         self.all.extend(variable("requirepass"));
@@ -179,9 +182,9 @@ impl Directives {
 
     fn read_file(&mut self, path: &Path, depth: usize) -> CommandResult {
         self.has_file = true;
-        let bytes = text_file::read_decoded(path)
+        let bytes = text_file::read(path)
             .map_err(|error| Failure::usage(format!("{error}; a redis.conf is expected there")))?;
-        for (number, line) in (1..).zip(bytes.split(|byte| *byte == b'\n')) {
+        for (number, line) in (1..).zip(text_file::decode(&bytes).split(|byte| *byte == b'\n')) {
             if line.trim_ascii().starts_with(b"#") {
                 continue;
             }

@@ -126,6 +126,8 @@ fn what_must_not_be_ignored_is_refused_without_its_secret() {
     }
     for (line, wanted) in [
         ("redis-server --requirepass --appendonly yes", "one value"),
+        ("redis-server --requirpass x", "unexpected argument '--requirpass'"),
+        ("redis-server /no/redis.conf", "/no/redis.conf: No such"),
         ("store up --requirepass x -Y users", "--auth-file"),
         ("store up --tls-cert-file c --tls-key-file k", "--tls-port"),
         ("STORE_REQUIREPASS=x store addlb", "--auth-file"),
