@@ -28,8 +28,11 @@ const LOOK_UP_EVERY: Duration = Duration::from_millis(250);
 /// run before remembers them.
 pub(super) fn wait_for_names(hosts: &mut [Remote], data_dir: &DataDir) -> CommandResult {
     let known: Vec<_> = data_dir.servers()?.into_iter().flat_map(|(_, it)| it.lbs).collect();
-    let is_new = |host: &Remote| known.iter().all(|it| it.to_string() != host.to_string());
-    for host in hosts.iter_mut().filter(|host| !host.is_found() && is_new(host)) {
+    for host in hosts.iter_mut().filter(|host| !host.is_found()) {
+        if let Some(before) = known.iter().find(|it| it.to_string() == host.to_string()) {
+            *host = before.clone();
+            continue;
+        }
         warn!("waiting until {host} of --join can be looked up");
         while !host.is_found() {
             std::thread::sleep(LOOK_UP_EVERY);
@@ -149,4 +152,25 @@ pub(super) fn load_balancers(
 /// The hosts as the value of an option, if there are any.
 pub(super) fn listed(hosts: &[Remote]) -> Option<String> {
     hosts.iter().map(Remote::to_string).reduce(|list, host| format!("{list},{host}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::data_dir::ServerSettings;
+
+    #[test]
+    fn a_host_whose_name_is_gone_is_where_it_was() {
+        let temp = tempfile::tempdir().unwrap();
+        let data_dir = DataDir::at(temp.path()).unwrap();
+        let node = data_dir.node("srv-1");
+        let address = SocketAddr::new(LOOPBACK, LB_SERVER_PORT);
+        let known = vec![Remote::Named { name: "a.test:5001".to_owned(), address }];
+        std::fs::create_dir(&node.dir).unwrap();
+        node.record(&Settings::Server(ServerSettings::new(address, address, known.clone())))
+            .unwrap();
+        let mut hosts = vec![Remote::named("a.test", LB_SERVER_PORT)];
+        wait_for_names(&mut hosts, &data_dir).unwrap();
+        assert_eq!(hosts, known);
+    }
 }
