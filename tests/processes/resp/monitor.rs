@@ -55,7 +55,7 @@ fn a_monitor_sees_what_its_user_may_see_and_no_password() {
     shop.expect(&[("PING", "+PONG")]);
     assert!(of_shop.ask("PING").starts_with("-NOAUTH"));
     assert_eq!(seen(&mut of_all, 2), "0 RESET; 2 PING");
-    home.store("user set reader --prefix r/").expect(0);
+    fs::write(home.cwd().join("users"), "reader:pw:r/:r\n").unwrap();
     assert!(of_all.is_closed());
 }
 
