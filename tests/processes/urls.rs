@@ -47,7 +47,9 @@ fn a_url_has_the_login_and_the_database() {
     with_url("client --timeout 60s --db 0 get color").expect(1).complains("not found");
     with_url("store status").expect(0).says("srv-1");
     with_url(&format!("store status --lb redis://:hunter2@{lb}")).expect(0).says("srv-1");
-    with_url(&format!("client --lb redis://:hunter3@{lb} get color")).expect(3).complains("login");
+    with_url(&format!("client --timeout 60s --lb redis://:hunter3@{lb} get color"))
+        .expect(3)
+        .complains("login");
     with_url("client dump").expect(2).complains("all databases");
     with_url(&format!("store migrate --from {url}")).expect(2).complains("keeps its database");
 
@@ -66,7 +68,7 @@ fn rediss_trusts_the_authorities_of_the_system_or_the_named_ones() {
     let trusting = |file, line| typed(&home, &[("STORE_LB", &url), ("SSL_CERT_FILE", file)], line);
     trusting("../ca.pem", "client --timeout 60s set a 1").expect(0);
     trusting("../ca.pem", "store status").expect(0).says("srv-1");
-    trusting("../clients.pem", "client get a").expect(3).complains("does not trust");
+    trusting("../clients.pem", "client --timeout 60s get a").expect(3).complains("does not trust");
     trusting("../clients.pem", "client --timeout 60s --tls-ca ../ca.pem get a").expect(0);
     trusting("missing.pem", "store status").expect(2).complains("missing.pem");
 }

@@ -283,7 +283,8 @@ impl Executor<'_, '_> {
         match number {
             Some(number) => self.print(number, || [lines::name(key), ("number", number.into())]),
             None => {
-                let text = "not found: set the key to a number first";
+                let text =
+                    "not found: set the key to a number first. Redis's INCR and DECR begin at 0";
                 self.say(key, "not_found", SAID_NO, text)
             }
         }
