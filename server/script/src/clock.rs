@@ -67,17 +67,20 @@ impl Clock {
 
     /// Returns the time so far, and begins anew.
     pub(crate) fn take(&mut self, limit: Duration) -> Duration {
-        match std::mem::take(self) {
+        let time = self.so_far(limit);
+        *self = if let Clock::Steps(_) = self { Clock::Steps(0) } else { Clock::Idle };
+        time
+    }
+
+    pub(crate) fn so_far(&self, limit: Duration) -> Duration {
+        match *self {
             Clock::Idle => Duration::ZERO,
             Clock::Running { started, first: None, .. } => started.elapsed().min(limit),
             Clock::Running { started, first: Some((origin, before)), .. } => {
                 let now = processor_time().unwrap_or_else(|| started.elapsed());
                 now.saturating_sub(origin) + before.min(limit)
             }
-            Clock::Steps(count) => {
-                *self = Clock::Steps(0);
-                time_of(count).min(limit)
-            }
+            Clock::Steps(count) => time_of(count).min(limit),
         }
     }
 }

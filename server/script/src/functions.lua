@@ -42,8 +42,8 @@ local function check_named(arguments)
     local name = as_text(key) or fail("named argument key given to " .. NAME .. " is not a string")
     name = lower(name)
     local kind = NAMED[name] or fail("unknown argument given to " .. NAME)
-    found[name] = kind[1](value)
-      or fail(name .. " argument given to " .. NAME .. " must be " .. kind[2])
+    local argument = name == "flags" and " argument to " or " argument given to "
+    found[name] = kind[1](value) or fail(name .. argument .. NAME .. " must be " .. kind[2])
   end
   if not found.function_name then fail(NAME .. " must get a function name argument") end
   if not found.callback then fail(NAME .. " must get a callback argument") end

@@ -112,6 +112,11 @@ impl Meter {
         self.readings().clock.take(self.limits.time)
     }
 
+    /// The time of this transaction's scripts so far.
+    pub(crate) fn time(&self) -> Duration {
+        self.readings().clock.so_far(self.limits.time)
+    }
+
     /// Ends the script. Returns the error that unwinds it.
     pub(crate) fn abort(&self, reason: impl Into<Limit>) -> mlua::Error {
         self.readings().abort(reason)

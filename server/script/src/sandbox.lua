@@ -9,12 +9,12 @@ local error, type, select, tonumber, tostring = error, type, select, tonumber, t
 local pcall, rawget, rawset, setmetatable, unpack = pcall, rawget, rawset, setmetatable, unpack
 local sub, format, gsub, concat = string.sub, string.format, string.gsub, table.concat
 local insert, remove, sort = table.insert, table.remove, table.sort
-local foreach, foreachi = table.foreach, table.foreachi
+local foreach, foreachi, next, pairs = table.foreach, table.foreachi, next, pairs
 
 local globals = {
   _VERSION = _VERSION, assert = assert, error = error, getmetatable = getmetatable,
-  ipairs = ipairs, next = next, pairs = pairs, rawequal = rawequal, select = select,
-  setmetatable = setmetatable, tonumber = tonumber, type = type,
+  ipairs = ipairs, next = next, rawequal = rawequal, select = select,
+  tonumber = tonumber, type = type,
 }
 
 -- Read-only tables
@@ -26,13 +26,29 @@ local shown = {}
 
 local function refuse() error(READ_ONLY, 2) end
 
+-- What `getmetatable` returns for a view: another one, which shows nothing.
+local hidden = false
+
 local function view(contents)
-  local result = setmetatable({}, { __index = contents, __newindex = refuse, __metatable = false })
+  local result = setmetatable({}, { __index = contents, __newindex = refuse, __metatable = hidden })
   shown[result] = contents
   return result
 end
 
+hidden = view {}
 helpers.view, helpers.refuse = view, refuse
+
+function globals.setmetatable(t, ...)
+  if shown[t] then error(READ_ONLY, 0) end
+  return (setmetatable(t, ...))
+end
+
+-- Lua's own `pairs` would hand out the table behind a view.
+function globals.pairs(t)
+  local contents = shown[t]
+  if not contents then return pairs(t) end
+  return function(_, key) return next(contents, key) end, t, nil
+end
 
 function globals.rawget(t, key) return (rawget(shown[t] or t, key)) end
 
@@ -107,6 +123,8 @@ function globals.unpack(t, first, last)
     local from, to = tonumber(first) or 1, tonumber(last) or #t
     if not (is_index(from) and is_index(to)) then error("too many results to unpack") end
   end
+  -- Each argument takes the room of a result.
+  if first == nil and last == nil then return unpack(t) end
   return unpack(t, first, last)
 end
 
@@ -194,7 +212,7 @@ string.gfind, string.dump = string.gmatch, nil
 
 -- The whole
 
-local libraries = { "bit", "cjson", "cmsgpack", "math", "redis", "string", "struct", "table" }
+local libraries = { "bit", "cjson", "cmsgpack", "math", "os", "redis", "string", "struct", "table" }
 for _, name in ipairs(libraries) do globals[name] = view(_G[name]) end
 globals.server = globals.redis
 getmetatable("").__metatable = view { __index = globals.string }

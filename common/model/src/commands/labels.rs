@@ -133,7 +133,7 @@ const TIPS: &[(&str, &str)] = &[
 ];
 
 /// Valkey lets scripts call these. Here, most of them need a connection.
-const FOR_SCRIPTS: &str = "cluster command lastsave readonly readwrite slowlog waitaof";
+const FOR_SCRIPTS: &str = "cluster command lastsave readonly readwrite slowlog";
 
 /// Valkey runs these while a script is busy.
 const WHILE_BUSY: &str = "client|getname client|id client|reply client|setinfo client|setname \
@@ -144,7 +144,7 @@ pub(super) fn flags(spec: &Spec) -> impl Iterator<Item = &'static str> {
     let runs_script = spec.access == Access::Script && !spec.keys.is_empty();
     let needs_no_data = needs_no_data(spec);
     let among = |names| is_among(spec, names);
-    let may_be_stale = among("cluster script|exists script|flush script|load");
+    let may_be_stale = among("cluster script|exists script|flush script|load script|show");
     let has_movable_keys = spec.keys.iter().any(|keys| !matches!(keys, Keys::Range { .. }));
     let flags = [
         ("write", is_write(spec)),

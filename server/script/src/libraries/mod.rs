@@ -66,6 +66,7 @@ pub(crate) fn add(lua: &Lua, meter: &Arc<Meter>, state: &Arc<RunState>) -> Resul
     errors::add(&helpers, state)?;
     json::add(&library("cjson")?, &state.json)?;
     msgpack::add(&library("cmsgpack")?)?;
+    library("os")?.add("clock", |native| Ok(native.meter.time().as_secs_f64()))?;
     random::add(&library("math")?, state)?;
     redis::add(&library("redis")?, &helpers, state)?;
     strings::add(&library("string")?, &library("table")?, &helpers)?;

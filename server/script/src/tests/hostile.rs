@@ -230,7 +230,7 @@ fn huge_counts_are_errors() {
     );
     // Around the most values that Lua and mlua can hold.
     let mut scripts = scripts();
-    for count in (7950..8010).step_by(3) {
+    for count in (7950..8010).step_by(3).chain([7997, 7999, 8000]) {
         let source = format!(
             "local t = {{}} for i = 1, {count} do t[i] = 'echo' end
             pcall(function() redis.call(unpack(t)) end)
@@ -245,13 +245,16 @@ fn huge_counts_are_errors() {
 #[test]
 fn nothing_outside_of_the_sandbox_is_reachable() {
     let mut scripts = scripts();
-    let names = "io os package require module debug load loadstring loadfile dofile setfenv \
+    let names = "io package require module debug load loadstring loadfile dofile setfenv \
         getfenv newproxy coroutine print gcinfo";
     for name in names.split(' ') {
         let found = run(&mut scripts, &format!("return {name}"));
         assert!(found.contains("nonexistent global variable"), "{name}: {found}");
     }
     assert_eq!(run(&mut scripts, "return {string.dump == nil, ('').dump == nil}"), "[1 1]");
+    let of_os =
+        "local names = {} for name in pairs(os) do names[#names + 1] = name end return names";
+    assert_eq!(run(&mut scripts, of_os), "['clock']");
     let bytecode = mlua::Lua::new().load("return 1").into_function().unwrap().dump(false);
     let refusal = scripts.compile(&sha(&bytecode), &bytecode).unwrap_err();
     assert!(show(&refusal).starts_with("-ERR Error compiling script"), "{refusal:?}");
@@ -273,6 +276,9 @@ fn no_script_changes_what_another_sees() {
         "rawget(_G, 'math').x = 1",
         "table.insert(math, 1)",
         "table.insert(_G, 1, 1)",
+        "select(2, pairs(math)).x = 1",
+        "select(2, pairs(getmetatable(''))()).x = 1",
+        "rawset(getmetatable(_G), 'x', 1)",
         "setmetatable(_G, nil)",
         "setmetatable(string, {})",
         "getmetatable(_G).__index.x = 1",

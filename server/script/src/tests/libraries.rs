@@ -118,6 +118,7 @@ fn the_guarded_functions_of_lua_work() {
         return {('a=1'):gsub('%w', {a='x'})} => ['x=1' 2]
         return {tostring(1.5), tostring(nil), tostring({})} => ['1.5' 'nil' 'table: 0x00000001']
         return tostring(setmetatable({}, {__tostring=function() return 'it' end})) => 'it'
+        local began = os.clock() while os.clock() < began + 0.001 do end return began < 0.001 => 1
         return {rawget(_G, 'none') == nil, rawget(_G, 'KEYS'), rawset({}, 1, 2)} => [1 ['k'] [2]]
         local s = 'x' for i = 1, 22 do s = s .. s end return #s => 4194304
         local s = ('x'):rep(2^20) return #string.format('%s%s', s, s .. s .. s) => 4194304

@@ -52,6 +52,8 @@ pub struct Draft<'a> {
     pub(crate) reply_bytes: usize,
     /// Whether that reply is for RESP3.
     pub(crate) is_resp3: bool,
+    /// Whether a script has called the current command.
+    pub(crate) is_in_script: bool,
     /// Whether the transaction gets an entry of the log.
     pub(crate) is_logged: bool,
     /// Whether it has run a command that the memory limit may refuse.
@@ -85,6 +87,7 @@ impl<'a> Draft<'a> {
             reads: (0, 0),
             reply_bytes: 0,
             is_resp3: false,
+            is_in_script: false,
             is_logged: false,
             needs_room: false,
         }

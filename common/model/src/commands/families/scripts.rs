@@ -34,6 +34,7 @@ const SCRIPT: &[Spec] = &[
     Spec::read("script|exists", -3, NO_KEY, exists).with(NO_SCRIPT | ANY_KEY | FORMAT_3),
     Spec::write("script|flush", -2, NO_KEY, flush).with(NO_SCRIPT | BLIND | FULL_RIGHTS | FORMAT_3),
     Spec::read("script|kill", 2, NO_KEY, kill).with(NO_SCRIPT | FULL_RIGHTS | since(5)),
+    Spec::read("script|show", 3, NO_KEY, show).with(NO_SCRIPT | ANY_KEY | FULL_RIGHTS | since(5)),
 ];
 
 const SHA_DIGITS: usize = 40;
@@ -116,6 +117,7 @@ pub(super) fn run_with_flags(
     let is_resp3 = draft.is_resp3;
     let mut is_admitted = flags.is_some_and(ScriptFlags::allows_oom);
     draft.needs_room |= flags.is_some() && !is_admitted;
+    draft.is_in_script = true;
     let result = interpreter.run(script, &mut |words, is_resp3| {
         draft.is_resp3 = is_resp3;
         let reply = call(draft, words, may_write, &mut is_admitted).unwrap_or_else(|error| error);
@@ -127,6 +129,7 @@ pub(super) fn run_with_flags(
     });
     draft.select(selected);
     draft.is_resp3 = is_resp3;
+    draft.is_in_script = false;
     result
 }
 
@@ -222,6 +225,11 @@ fn load_text(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, text: &By
 fn exists(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let found = words[2..].iter().map(|sha| Reply::count(stored(draft, sha).is_some()));
     Ok(Reply::Array(found.collect()))
+}
+
+fn show(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let (_, script) = stored(draft, &words[2]).ok_or(NOT_LOADED)?;
+    draft.bulk(&script.value)
 }
 
 fn flush(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {

@@ -15,7 +15,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("dbsize", 1, NO_KEY, dbsize).with(ANY_KEY | READ_ONLY | FAST | FORMAT_3),
     Spec::read("role", 1, NO_KEY, role).with(NO_SCRIPT | FAST | FORMAT_3),
     Spec::read("wait", 3, NO_KEY, wait).with(FORMAT_3),
-    Spec::read("waitaof", 4, NO_KEY, waitaof).with(NO_SCRIPT | FORMAT_3),
+    Spec::read("waitaof", 4, NO_KEY, waitaof).with(FORMAT_3),
     Spec::read("save", 1, NO_KEY, save).with(SAVES),
     Spec::read("bgsave", -1, NO_KEY, bgsave).with(SAVES),
     Spec::read("bgrewriteaof", 1, NO_KEY, bgrewriteaof).with(SAVES),

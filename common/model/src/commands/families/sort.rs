@@ -272,8 +272,9 @@ fn sort_ro(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 
 fn run(draft: &mut Draft<'_>, key: &Bytes, mut options: Options<'_>) -> Answer {
     let sortable = Sortable::of(draft.read(key))?;
-    // Redis stores no list in the accidental order of a set.
-    if options.keeps_order && options.store.is_some() && matches!(sortable, Sortable::Set(_)) {
+    // Redis stores no list in the accidental order of a set, and hides that order from scripts.
+    let needs_order = options.store.is_some() || draft.is_in_script;
+    if options.keeps_order && needs_order && matches!(sortable, Sortable::Set(_)) {
         options = Options { by: None, keeps_order: false, is_alpha: true, ..options };
     }
     let elements = sortable.select(draft, &options)?;

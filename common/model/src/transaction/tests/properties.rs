@@ -177,7 +177,7 @@ fn every_command_keeps_the_promises_of_its_line() {
         "fcall fcall_ro function|delete function|kill function|load function|restore";
     assert!(of_functions.split(' ').all(|name| never_succeeded.remove(name)));
     // No random word is the SHA-1 of a script, or a subcommand of `SCRIPT`, and no script runs.
-    let of_scripts = ["evalsha", "evalsha_ro", "script", "script|kill"];
+    let of_scripts = ["evalsha", "evalsha_ro", "script", "script|kill", "script|show"];
     // Watches are no part of transactions.
     let of_watches = ["changes.list", "changes.poll", "waiters.poll"];
     assert_eq!(never_succeeded, of_scripts.into_iter().chain(of_watches).collect());

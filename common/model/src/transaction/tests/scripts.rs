@@ -113,3 +113,13 @@ fn functions_wait_for_the_end_of_an_upgrade() {
     }
     store.play("function list -> []");
 }
+
+#[test]
+fn a_script_is_shown_and_gets_the_members_of_a_set_in_order() {
+    let mut store = Store::new();
+    store.play("sadd set b c a -> 3");
+    let sha = super::show(&store.reply(&["script", "load", "sort set by nothing"]));
+    assert_eq!(store.ask(&format!("script show {sha}")), "sort set by nothing");
+    assert_eq!(store.ask(&format!("evalsha {sha} 0")), "[[a, b, c]]");
+    assert!(store.ask("script show other").starts_with("NOSCRIPT"));
+}

@@ -160,12 +160,8 @@ impl Catalog {
         self.libraries.insert(library, &stored);
         for function in functions {
             draft.spend(BYTES_PER_ITEM + self.functions.lookup_bytes())?;
-            match self.function(function.name) {
-                Some(other) if other.library == library => {
-                    return Err(Reply::fixed_error("ERR Function already exists in the library"));
-                }
-                Some(_) => return Err(quoting("ERR Function ", function.name, " already exists")),
-                None => {}
+            if self.function(function.name).is_some() {
+                return Err(quoting("ERR Function ", function.name, " already exists"));
             }
             let stored = function.encode();
             self.check_room(&stored)?;

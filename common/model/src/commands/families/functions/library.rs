@@ -1,5 +1,7 @@
 //! Checks the code of a library: its first line, and the functions that it registers.
 
+use std::collections::BTreeSet;
+
 use super::catalog::{Catalog, Function};
 use crate::commands::arguments::is;
 use crate::commands::draft::{Aborted, Draft, Interpreter, Purpose, Reply, Script};
@@ -79,11 +81,15 @@ impl<'a> Library<'a> {
             Ok(_) => return Err(Reply::fixed_error("ERR No functions registered")),
         };
         let mut functions = Vec::new();
+        let mut names = BTreeSet::new();
         for (rank, registration) in registered.iter().enumerate() {
             let (name, description, flags) = parts_of(registration).ok_or(Reply::fixed_error(
                 "ERR Error registering functions: ERR unknown flag given",
             ))?;
             check_name("Function", name)?;
+            if !names.insert(name.to_ascii_lowercase()) {
+                return Err(Reply::fixed_error("ERR Function already exists in the library"));
+            }
             functions.push(Function { name, library: &self.name, sha, rank, flags, description });
         }
         catalog.insert(draft, (&self.name, self.code), &functions)
