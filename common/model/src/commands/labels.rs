@@ -128,7 +128,7 @@ const TIPS: &[(&str, &str)] = &[
     ("nondeterministic_output", "randomkey slowlog|get slowlog|len"),
     (
         "nondeterministic_output_order",
-        "command function|list hgetall hkeys hvals keys sdiff sinter smembers sunion",
+        "command function|list hgetall hkeys hvals keys module|list sdiff sinter smembers sunion",
     ),
 ];
 
