@@ -81,7 +81,7 @@ fn command_tells_of_all_commands_that_clients_can_send() {
         ("COMMAND INFO MSET", "*1 *10 $4 mset :-3 *2 +write +denyoom :1 :-1 :2 *3 +@write ..."),
         ("COMMAND INFO watch", "*1 *10 $5 watch :-2 *6 +noscript +loading +stale +fast ..."),
         ("COMMAND INFO CLIENT|id", "*1 *10 $9 client|id :2 *4 +noscript +loading +stale ..."),
-        ("COMMAND LIST FILTERBY PATTERN MSET*", "*2 $4 mset $6 msetnx"),
+        ("COMMAND LIST FILTERBY PATTERN MSET*", "*3 $4 mset $6 msetnx $6 msetex"),
         ("COMMAND LIST FILTERBY ACLCAT hyperloglog", "*3 $5 pfadd $7 pfcount $7 pfmerge"),
         ("COMMAND LIST FILTERBY color red", "-ERR syntax error"),
         ("COMMAND GETKEYSANDFLAGS copy a b", "*2 *2 $1 a *2 +RO +access *2 $1 b *2 +OW +update"),
