@@ -87,10 +87,7 @@ fn info(spec: &Spec) -> Reply {
     parts.push(set_of(labels::categories(spec)));
     let tips = labels::tips(spec).map(Reply::bulk).collect();
     parts.extend([tips, key_specifications(spec)].map(Reply::Set));
-    parts.push(match Vec::from_iter(spec.subcommands().map(info)) {
-        none if none.is_empty() => Reply::Set(none),
-        members => Reply::Array(members),
-    });
+    parts.push(Reply::Array(spec.subcommands().map(info).collect()));
     Reply::Array(parts)
 }
 
