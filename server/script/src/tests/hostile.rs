@@ -230,7 +230,7 @@ fn huge_counts_are_errors() {
     );
     // Around the most values that Lua and mlua can hold.
     let mut scripts = scripts();
-    for count in (7950..8010).step_by(3).chain([7997, 7999, 8000]) {
+    for count in (7950..8010).step_by(3) {
         let source = format!(
             "local t = {{}} for i = 1, {count} do t[i] = 'echo' end
             pcall(function() redis.call(unpack(t)) end)

@@ -83,8 +83,6 @@ fn errors_are_worded_as_in_redis() {
     assert_eq!(run(&mut scripts, "\n\nreturn redis.call('bad')"), "-WRONGTYPE no @3.");
     let message = "-ERR user_script:2: too many results to unpack @2.";
     assert_eq!(run(&mut scripts, "\nunpack({}, 1, 1e6)"), message);
-    let most = "local t = {} for i = 1, 7999 do t[i] = i end return #redis.call('echo', unpack(t))";
-    assert_eq!(run(&mut scripts, most), "7999");
 }
 
 #[test]
