@@ -22,7 +22,6 @@ static FAMILIES: &[(&str, &[Spec])] = &[
     ("keys", families::scan::COMMANDS),
     ("hashes", families::field_expiry::COMMANDS),
     ("hashes", families::field_access::COMMANDS),
-    ("strings", families::comparisons::COMMANDS),
     ("bits", families::bits::COMMANDS),
     ("HyperLogLog", families::hyperloglog::COMMANDS),
     ("strings", families::subsequence::COMMANDS),

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use collections::types::StringView;
 
-use super::comparisons::Comparison;
+use super::comparisons::{Comparison, digest_of};
 use super::expiry::{self, Unit};
 use crate::commands::arguments::{integer, is, number};
 use crate::commands::draft::{Answer, Draft, Item, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
@@ -32,6 +32,9 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("getrange", 4, ONE_KEY, getrange).with(FORMAT_3),
     Spec::read("substr", 4, ONE_KEY, getrange),
     Spec::write("setrange", 4, ONE_KEY, setrange).with(DENY_OOM | FORMAT_3),
+    Spec::write("delifeq", 3, ONE_KEY, delifeq).with(FAST | FORMAT_3),
+    Spec::write("delex", -2, ONE_KEY, delex).with(FAST | since(5)),
+    Spec::read("digest", 2, ONE_KEY, digest).with(FAST | since(5)),
 ];
 
 fn get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -173,6 +176,35 @@ fn getdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let old = get(draft, words)?;
     draft.delete(&words[1]);
     Ok(old)
+}
+
+fn digest(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let Some(item) = string(draft.read(&words[1]))? else { return Ok(Reply::Nil) };
+    digest_of(draft, &item).map(Reply::bulk)
+}
+
+fn delifeq(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let old = string(draft.get(&words[1]))?;
+    let holds = Comparison::SameValue.holds(draft, old.as_ref(), &words[2])?;
+    Ok(Reply::count(holds && draft.delete(&words[1])))
+}
+
+/// `DELEX key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]`
+fn delex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    const NO_STRING: Reply =
+        Reply::fixed_error("ERR Key should be of string type if conditions are specified");
+    const UNKNOWN: Reply =
+        Reply::fixed_error("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
+    let holds = match (&words[2..], draft.get(&words[1])) {
+        ([], _) => true,
+        ([_, _], None) => false,
+        ([_, _], Some(item)) if item.item_type != ItemType::String => return Err(NO_STRING),
+        ([option, word], Some(item)) => {
+            Comparison::of_option(option).ok_or(UNKNOWN)?.holds(draft, Some(&item), word)?
+        }
+        _ => return Err(wrong_arity("delex")),
+    };
+    Ok(Reply::count(holds && draft.delete(&words[1])))
 }
 
 fn getex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
