@@ -60,7 +60,7 @@ fn copies_payloads_and_files_have_the_libraries() {
 
 #[test]
 fn following_takes_each_change_of_the_libraries() {
-    let Some(mut original) = Original::start(VALKEY, "--enable-debug-command yes") else { return };
+    let Some(mut original) = Original::start(VALKEY, "--repl-backlog-size 16kb") else { return };
     let cluster = TestCluster::start(1);
     let url = original.url();
     let theirs = &mut original.redis;
@@ -72,11 +72,15 @@ fn following_takes_each_change_of_the_libraries() {
     play(theirs, "FUNCTION FLUSH");
     load(theirs, "b", "f", 2);
     wait_for(&mut ours, "FCALL f 0", ":2");
-    // Only a new snapshot tells of this deletion.
+    // The backlog overflows, so only a new snapshot tells of this deletion.
     following.frozen(|| {
-        play(theirs, "CLIENT KILL TYPE replica; DEBUG CHANGE-REPL-ID; FUNCTION DELETE b")
+        play(theirs, "CLIENT KILL TYPE replica; FUNCTION DELETE b");
+        for _ in 0..8 {
+            assert_eq!(theirs.call(&["SET", "filler", &"x".repeat(50_000)]), "+OK");
+        }
     });
     wait_for(&mut ours, "FCALL f 0", NOT_FOUND);
+    assert!(theirs.ask("INFO stats").contains("sync_full:2"));
     assert_eq!(ask_with(theirs, "FUNCTION RESTORE _", &dump), "+OK");
     wait_for(&mut ours, "FCALL f 0", ":1");
     following.press_enter();

@@ -12,7 +12,7 @@ use crate::commands::arguments::{is_flush_mode, number};
 use crate::commands::draft::{
     Aborted, Answer, BYTES_PER_ITEM, Draft, Interpreter, Item, Purpose, Reply, Script,
 };
-use crate::commands::errors::quoting;
+use crate::commands::errors::{NO_PERMISSION, quoting};
 use crate::commands::keys::{Keys, NO_KEY};
 use crate::commands::spec::{
     ANY_KEY, Access, BLIND, FORMAT_3, FULL_RIGHTS, NO_SCRIPT, PUBLISHES, READ_ONLY, Rule, Spec,
@@ -57,7 +57,7 @@ enum Named {
 /// A script has no effect until its end, so even one that has written can be killed.
 pub(super) fn kill(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     if draft.scope().is_read_only {
-        return Err(crate::commands::NO_PERMISSION);
+        return Err(NO_PERMISSION);
     }
     let script = draft.facts().running_script;
     let script = script.ok_or(Reply::fixed_error("NOTBUSY No scripts in execution right now."))?;
