@@ -71,10 +71,14 @@ fn redis_clients_use_every_entrance_and_are_seen_there() {
     home.store("user add shop --password-file password").expect(0);
 
     // The load balancer knows only the hash of this password.
-    let socket = UnixStream::connect(home.cwd().join("lb.sock")).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
-    let mut local = Redis::over(socket);
-    assert!(local.ask("HELLO 3 AUTH shop guess").starts_with("-WRONGPASS"));
+    let connect = || {
+        let socket = UnixStream::connect(home.cwd().join("lb.sock")).unwrap();
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        Redis::over(socket)
+    };
+    // After a wrong password, the time limit for a login no longer waits for hashes.
+    assert!(connect().ask("HELLO 3 AUTH shop guess").starts_with("-WRONGPASS"));
+    let mut local = connect();
     assert!(local.call(&["HELLO", "3", "AUTH", "shop", "correct horse"]).starts_with("%[server"));
     local.expect(&[("HSET basket pears 3", ":1")]);
 
