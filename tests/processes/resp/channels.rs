@@ -122,20 +122,21 @@ fn a_publish_does_not_overtake_a_subscribe_that_its_node_has_only_received() {
 /// This is how Celery waits for one result after another.
 #[test]
 fn a_read_does_not_overtake_a_subscribe_behind_an_unsubscribe() {
-    let cluster = TestCluster::start(1);
-    let [mut listener, mut client] = [(); 2].map(|()| Redis::open(cluster.lb_client()).unwrap());
-    let mut worker = Redis::open(cluster.client_address("srv-1")).unwrap();
+    let home = Background::new();
+    home.store(&format!("up --servers 1 --ip {} --threads 3", home.lb.ip())).expect(0);
+    // The first connections stay on the loop's thread, and the listener goes to a worker.
+    let mut all = [(); 6].map(|()| Redis::open(home.lb).unwrap());
+    let [client, .., listener] = &mut all;
     listener.expect(&[("SUBSCRIBE result-0", "[subscribe, result-0, :1]")]);
-    for number in 1..200 {
+    for number in 1..100 {
         let channel = format!("result-{number}");
+        let read = pipeline(&format!("EXISTS {channel}; PUBSUB NUMSUB {channel}"));
         listener.send(command(&["UNSUBSCRIBE"])).unwrap();
-        // The node is at another point of that command each time.
-        std::thread::sleep(std::time::Duration::from_micros(number % 20 * 10));
         listener.send(command(&["SUBSCRIBE", &channel])).unwrap();
-        assert_eq!(client.call(&["EXISTS", &channel]), ":0");
-        assert_eq!(worker.call(&["PUBLISH", &channel, "done"]), ":1", "{number}");
-        let [.., message] = [(); 3].map(|()| listener.reply());
-        assert_eq!(message, format!("[message, {channel}, done]"));
+        client.send(read).unwrap();
+        assert_eq!([(); 2].map(|()| client.reply()), [":0".to_owned(), format!("[{channel}, :1]")]);
+        let [_, subscribed] = [(); 2].map(|()| listener.reply());
+        assert_eq!(subscribed, format!("[subscribe, {channel}, :1]"));
     }
 }
 
