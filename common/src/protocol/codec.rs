@@ -15,6 +15,7 @@ use super::node::Node;
 use super::replies::Replies;
 use super::subscription::{Change, Topic};
 use crate::telemetry::commands::Tally;
+use crate::telemetry::errors::ErrorStats;
 
 /// A protocol: bytes to [`Request`]s, and [`Response`]s to bytes.
 ///
@@ -192,6 +193,16 @@ pub trait Codec: Send + Sync + 'static {
     fn count_refusals_among(replies: &Replies, _requests: usize) -> u64 {
         Self::count_refusals(replies)
     }
+
+    /// Like [`Codec::count_refusals_among`]. Replies without a refusal are final, so their errors are
+    /// recorded, too.
+    #[inline]
+    fn inspect(replies: &Replies, requests: usize, _stats: &ErrorStats) -> u64 {
+        Self::count_refusals_among(replies, requests)
+    }
+
+    /// Records the errors among final replies, if the protocol has codes for them.
+    fn record_errors(_replies: &Replies, _stats: &ErrorStats) {}
 
     /// Whether the first of these encoded replies is a refusal.
     fn begins_with_refusal(replies: &Replies) -> bool;

@@ -100,8 +100,16 @@ impl CommandStats {
     /// The commands that were called, by name.
     pub fn all(&self) -> Vec<&Calls> {
         let mut all: Vec<_> = self.0.iter().filter_map(|slot| Some(&**slot.get()?)).collect();
+        all.retain(|calls| calls.count() > 0);
         all.sort_unstable_by_key(|calls| calls.spec.name);
         all
+    }
+
+    /// Forgets all calls, and returns their number.
+    pub fn reset(&self) -> u64 {
+        let all = self.all();
+        all.iter().for_each(|calls| calls.sum_us.store(0, Ordering::Relaxed));
+        all.iter().flat_map(|calls| &calls.buckets).map(|it| it.swap(0, Ordering::Relaxed)).sum()
     }
 
     #[inline]

@@ -3,6 +3,7 @@
 pub mod audit;
 pub mod commands;
 pub mod counts;
+pub mod errors;
 pub mod histogram;
 pub(crate) mod limited_log;
 pub mod log_levels;

@@ -125,6 +125,36 @@ fn the_exporter_has_no_complaint(cluster: &TestCluster, node: SocketAddr) {
 }
 
 #[test]
+fn statistics_count_errors_and_begin_anew_at_a_reset() {
+    let cluster = TestCluster::start(1);
+    for node in [cluster.lb_client(), cluster.client_address("srv-1")] {
+        let mut client = Redis::open(node).unwrap();
+        client.expect(&[("SET a -ERR", "+OK"), ("CONFIG RESETSTAT", "+OK")]);
+        ask_all(&mut client, "GET a; GET none");
+        has_lines(&client.ask("INFO"), &["keyspace_hits:1", "keyspace_misses:1"]).unwrap();
+
+        ask_all(&mut client, "GET a; INCR a; NOSUCH; LPOP a; BLPOP a 0");
+        client.call(&["EVAL", "return {err = 'alice has no credit'}", "0"]);
+        client.call(&["EVAL", "return {err = 'OOM for a test'}", "0"]);
+        ask_all(&mut client, "MULTI; CONFIG RESETSTAT; DISCARD");
+        let errors = [
+            "errorstat_ERR:count=2",
+            "errorstat_OOM:count=1",
+            "errorstat_OTHER:count=1",
+            "errorstat_WRONGTYPE:count=2",
+            "total_error_replies:6",
+        ];
+        has_lines(&client.ask("INFO"), &errors).unwrap();
+
+        ask_all(&mut client, "MULTI; CONFIG RESETSTAT; EXEC");
+        let info = client.ask("INFO all");
+        has_lines(&info, &["keyspace_hits:0", "keyspace_misses:0", "total_error_replies:0"])
+            .unwrap();
+        assert!(!info.contains("errorstat_") && !info.contains("cmdstat_get:"), "{info}");
+    }
+}
+
+#[test]
 fn users_see_and_kill_by_their_rights() {
     let home = Background::new();
     fs::write(home.cwd().join("users"), "admin:pw\ndefault:pw:shop/:rw\nreader:pw::r\n").unwrap();
@@ -147,6 +177,10 @@ fn users_see_and_kill_by_their_rights() {
 
     assert!(reader.ask("CLIENT LIST").contains(" user=admin "));
     assert!(reader.ask("SLOWLOG RESET").starts_with("-NOPERM"));
+    for user in [&mut reader, &mut shop] {
+        assert!(user.ask("CONFIG RESETSTAT").starts_with("-NOPERM"));
+    }
+    has_lines(&reader.ask("INFO errorstats"), &["errorstat_NOPERM:count=3"]).unwrap();
     reader.expect(&[(&unblock, ":0"), ("CLIENT KILL TYPE normal", ":0")]);
     assert_eq!(shop.ask("CLIENT LIST").lines().count(), 2);
     shop.expect(&[("SLOWLOG GET", "[]"), (&unblock, ":0"), ("CLIENT KILL TYPE normal", ":1")]);

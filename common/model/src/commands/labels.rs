@@ -100,7 +100,7 @@ const TIPS: &[(&str, &str)] = &[
     ),
     (
         "request_policy:all_nodes",
-        "client|setinfo client|setname config|rewrite config|set latency \
+        "client|setinfo client|setname config|resetstat config|rewrite config|set latency \
          script|flush script|load slowlog",
     ),
     (
@@ -116,7 +116,7 @@ const TIPS: &[(&str, &str)] = &[
     ("response_policy:agg_sum", "dbsize del exists latency|reset slowlog|len touch unlink"),
     (
         "response_policy:all_succeeded",
-        "client|setinfo client|setname config|rewrite config|set flushall flushdb \
+        "client|setinfo client|setname config|resetstat config|rewrite config|set flushall flushdb \
          function|delete function|flush function|load function|restore mset msetex ping \
          script|flush script|load slowlog|reset",
     ),

@@ -27,6 +27,8 @@ pub enum Verb {
     /// `CLIENT REPLY`.
     Reply,
     Reset,
+    /// `CONFIG RESETSTAT`. A server runs it, and then the node of the connection.
+    ResetStats,
     Select,
     Subscribe(TopicKind),
     Sync,

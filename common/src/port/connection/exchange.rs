@@ -183,7 +183,7 @@ impl<C: Codec> Connection<C> {
 
     /// The answer to a [`Step::Watch`], or the reply to a blocking command. These have had their pause.
     pub fn handle_watched(&mut self, now: Duration, mut out: Replies) {
-        let refusals = C::count_refusals_among(&out, 1);
+        let refusals = C::inspect(&out, 1, &self.config.counters.error_stats);
         self.pause.end();
         self.exchange.began = now;
         self.exchange.replaced = self.config.counters.replaced_bytes();
@@ -239,6 +239,7 @@ impl<C: Codec> Connection<C> {
             _ if self.decoder.codec.is_muted() && self.exchange.is_rest => {}
             _ if self.decoder.codec.is_muted() => self.decoder.codec.end_muted_batch(),
             Delivery::HasRefusals if self.protocol == Protocol::Resp => {
+                C::record_errors(&out, &self.config.counters.error_stats);
                 let since = self.exchange.began.min(self.read_at);
                 let is_late = now - since >= self.config.answer_within / 2;
                 let has_more = self.has_more();
@@ -254,6 +255,7 @@ impl<C: Codec> Connection<C> {
     pub(super) fn deliver_worded(&mut self, now: Duration, out: Replies) {
         self.read_at = now;
         if !out.is_empty() {
+            C::record_errors(&out, &self.config.counters.error_stats);
             self.deliver(now, &[], out, Delivery::Pending);
         }
     }

@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, Weak};
 use std::time::{Duration, Instant};
 
+use model::commands::draft::Baseline;
+
 use super::clients::Clients;
 use super::monitors::Monitors;
 use super::slow_log::SlowLog;
@@ -14,6 +16,7 @@ use crate::os::sync::locked;
 use crate::os::time::unix_ms;
 use crate::port::access::{Access, ClientAddress};
 use crate::telemetry::commands::CommandStats;
+use crate::telemetry::errors::ErrorStats;
 use crate::telemetry::histogram::Histogram;
 use crate::telemetry::vitals::Vitals;
 
@@ -81,12 +84,16 @@ macro_rules! counters {
             slow: SlowLog,
             pub(in crate::port) slow_requests: SlowRequests,
             pub(in crate::port) commands: CommandStats,
+            /// The calls that `CONFIG RESETSTAT` has taken out of `commands`.
+            pub(super) forgotten_calls: Counter,
+            pub(in crate::port) error_stats: ErrorStats,
             pub(super) connections: Clients,
             pub(super) monitors: Monitors,
             pub(super) started: Started,
             /// The addresses of the connected clients, each with its number of connections.
             pub(in crate::port) clients: Mutex<BTreeMap<ClientAddress, usize>>,
-            at_reset: Mutex<[u64; 6]>,
+            stats_baseline: Baseline<6>,
+            pub(super) info_baseline: Baseline<6>,
         }
 
         impl Counters {
@@ -174,6 +181,7 @@ impl Counters {
     /// How many requests came, in all protocols.
     pub(super) fn requests(&self) -> u64 {
         self.commands.all().iter().map(|calls| calls.count()).sum::<u64>()
+            + self.forgotten_calls.get()
             + self.memcached_requests()
     }
 
@@ -306,16 +314,12 @@ impl Counters {
 
     /// From now on, [`Counters::since_reset`] begins at 0. Everything else counts on.
     pub(in crate::port) fn reset(&self) {
-        let now = self.resettable().map(|(_, total)| total);
-        *locked(&self.at_reset) = now;
+        self.stats_baseline.reset(self.resettable());
     }
 
     /// These totals since the last `stats reset`.
     pub(super) fn since_reset(&self) -> [(&'static str, u64); 6] {
-        let then = *locked(&self.at_reset);
-        let mut totals = self.resettable();
-        totals.iter_mut().zip(then).for_each(|((_, total), then)| *total -= then);
-        totals
+        self.stats_baseline.since(self.resettable())
     }
 
     pub(in crate::port) fn opened(&self, client: ClientAddress) {

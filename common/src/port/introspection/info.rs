@@ -8,12 +8,13 @@ use crate::os::usage::processor_times;
 /// A title, whether a server has more to tell, and the lines of this node.
 type Section = (&'static str, bool, fn(&Counters) -> Vec<String>);
 
-const SECTIONS: [Section; 5] = [
+const SECTIONS: [Section; 6] = [
     ("Server", true, server),
     ("Clients", false, clients),
     ("Stats", true, stats),
     ("CPU", false, cpu),
     ("Commandstats", false, commands),
+    ("Errorstats", false, errors),
 ];
 
 pub(super) fn needs_server(names: &[&[u8]]) -> bool {
@@ -72,16 +73,30 @@ fn clients(counters: &Counters) -> Vec<String> {
     ])
 }
 
+/// The node's part of `CONFIG RESETSTAT`. What the metrics show counts on.
+pub(super) fn reset(counters: &Counters) {
+    counters.info_baseline.reset(totals(counters));
+    counters.forgotten_calls.add(counters.commands.reset());
+    counters.error_stats.reset();
+}
+
 fn stats(counters: &Counters) -> Vec<String> {
-    lines(&[
+    let others = lines(&[
+        ("instantaneous_ops_per_sec", counters.requests_per_second()),
+        ("total_error_replies", counters.error_stats.all().values().sum()),
+    ]);
+    [lines(&counters.info_baseline.since(totals(counters))), others].concat()
+}
+
+fn totals(counters: &Counters) -> [(&'static str, u64); 6] {
+    [
         ("total_connections_received", counters.total_connections()),
         ("total_commands_processed", counters.requests()),
-        ("instantaneous_ops_per_sec", counters.requests_per_second()),
         ("total_net_input_bytes", counters.bytes_read()),
         ("total_net_output_bytes", counters.bytes_written()),
         ("rejected_connections", counters.rejected_connections()),
         ("acl_access_denied_auth", counters.failed_logins()),
-    ])
+    ]
 }
 
 fn cpu(_: &Counters) -> Vec<String> {
@@ -99,6 +114,11 @@ fn commands(counters: &Counters) -> Vec<String> {
         format!("cmdstat_{name}:calls={count},usec={sum_us},usec_per_call={mean_us:.2}")
     });
     lines.collect()
+}
+
+fn errors(counters: &Counters) -> Vec<String> {
+    let counts = counters.error_stats.all();
+    counts.iter().map(|(code, count)| format!("errorstat_{code}:count={count}")).collect()
 }
 
 fn lines(fields: &[(&str, u64)]) -> Vec<String> {

@@ -105,6 +105,11 @@ impl Node for Registration {
             "latency|latest" => Ok(slow.latest_spike()),
             "latency|history" => Ok(slow.spikes(arguments)),
             "latency|histogram" => Ok(histograms(commands, arguments)),
+            // A server has checked the rights.
+            "config|resetstat" => {
+                info::reset(&self.counters);
+                Ok(Reply::OK)
+            }
             "acl|whoami" => Ok(Reply::bulk(user.name())),
             "acl|users" | "acl|list" if !user.has_all_rights() => Err(NO_PERMISSION),
             "acl|users" => Ok(acl::names(&self.access)),

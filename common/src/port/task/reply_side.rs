@@ -262,7 +262,8 @@ impl<C: Codec> Finish for ReplySide<C> {
         {
             finished.rest.requests.extend(C::next_page(list, &mut finished.out).map(Request::List));
         }
-        let refusals = C::count_refusals_among(&finished.out, finished.requests.len());
+        let refusals =
+            C::inspect(&finished.out, finished.requests.len(), &self.counters.error_stats);
         let mut slot = locked(&self.slot);
         // The task writes large replies, because it can wait for its turn. It also reports write errors.
         let writes = slot.may_write && finished.complete && finished.out.len() <= QUANTUM_BYTES;

@@ -169,6 +169,18 @@ async fn info_has_the_fields_of_the_server_and_of_this_node() {
 }
 
 #[tokio::test]
+async fn a_reset_of_info_leaves_the_counters_of_the_metrics() {
+    let running = start(Memory::holding(), 10).await;
+    let mut client = running.connect().await;
+    let stats = Reply::Text("# Stats\r\n".into());
+    let responses = [Response::Replied(&Reply::OK), Response::Replied(&stats)];
+    let info =
+        ask_with(&running, &mut client, "PING;PING;CONFIG RESETSTAT;INFO stats", &responses).await;
+    assert_has(&info, &["total_connections_received:0 ", "total_commands_processed:1 "]);
+    assert_eq!(running.counters.total_connections(), 1);
+}
+
+#[tokio::test]
 async fn the_slow_log_keeps_the_start_of_the_newest_requests() {
     let config = PortConfig { log_slow: Some(Duration::from_nanos(1)), ..PortConfig::default() };
     let running = start_with(Memory::holding(), config).await;

@@ -21,6 +21,7 @@ use crate::protocol::node::Node;
 use crate::protocol::replies::Replies;
 use crate::protocol::{Change, RdbFraming, Topic};
 use crate::telemetry::commands::Tally;
+use crate::telemetry::errors::ErrorStats;
 
 impl Codec for Resp {
     type Framing = Awaited;
@@ -267,12 +268,25 @@ impl Codec for Resp {
 
     #[inline]
     fn count_refusals(replies: &Replies) -> u64 {
-        scan::count_refusals(replies, usize::MAX)
+        scan::count_errors(replies, usize::MAX).refusals
     }
 
     #[inline]
     fn count_refusals_among(replies: &Replies, requests: usize) -> u64 {
-        scan::count_refusals(replies, requests)
+        scan::count_errors(replies, requests).refusals
+    }
+
+    #[inline]
+    fn inspect(replies: &Replies, requests: usize, stats: &ErrorStats) -> u64 {
+        let errors = scan::count_errors(replies, requests);
+        if errors.all > 0 && errors.refusals == 0 {
+            scan::record_errors(replies, stats);
+        }
+        errors.refusals
+    }
+
+    fn record_errors(replies: &Replies, stats: &ErrorStats) {
+        scan::record_errors(replies, stats);
     }
 
     fn begins_with_refusal(replies: &Replies) -> bool {

@@ -220,7 +220,7 @@ impl State {
                 }
                 return self.enqueue(Some(verb), command);
             }
-            (Verb::Info | Verb::Node, _) => return self.ask_node(verb, command),
+            (Verb::Info | Verb::Node | Verb::ResetStats, _) => return self.ask_node(verb, command),
             (Verb::Monitor, _) => self.start_monitoring()?,
             (Verb::Replconf, _) => self.replconf(command)?,
             (Verb::Sync, _) => return self.sync(),

@@ -7,6 +7,7 @@ use model::response::refusal::Refusal;
 
 use crate::protocol::memcached;
 use crate::protocol::replies::Replies;
+use crate::telemetry::errors::ErrorStats;
 
 const TRY_AGAIN: &[u8] = b"-TRYAGAIN ";
 const UNKNOWN: &[u8] = b"-UNKNOWN ";
@@ -22,16 +23,43 @@ pub(super) fn is_refusal(reply: &[u8]) -> bool {
     REFUSALS.iter().any(|start| reply.starts_with(start))
 }
 
-/// Counts the refusals among the first `most` replies. A value or a part of an array is none.
-pub(super) fn count_refusals(replies: &Replies, most: usize) -> u64 {
+/// The errors among some replies. A value or a part of an array is none.
+#[derive(Default)]
+pub(super) struct Errors {
+    pub(super) all: u64,
+    pub(super) refusals: u64,
+}
+
+/// Counts the errors among the first `most` replies.
+pub(super) fn count_errors(replies: &Replies, most: usize) -> Errors {
     // Many small replies are searched faster than they are read. Large values are skipped.
     let (text, is_whole) = (&replies.text[..], replies.len() == replies.text.len());
-    if is_whole && !memchr::memchr_iter(b'-', text).any(|at| is_refusal(&text[at..])) {
-        return 0;
+    let may_be_error = |at: usize| (at == 0 || text[at - 1] == b'\n') && is_error(&text[at..]);
+    let mut errors = Errors::default();
+    if !is_whole || memchr::memchr_iter(b'-', text).any(may_be_error) {
+        visit_first(replies, most, |_, line| {
+            if is_error(line) {
+                errors.all += 1;
+                errors.refusals += u64::from(is_refusal(line));
+            }
+        });
     }
-    let mut refusals = 0;
-    visit_first(replies, most, |_, line| refusals += u64::from(is_refusal(line)));
-    refusals
+    errors
+}
+
+/// No code begins with a digit, so values that are negative numbers need no closer look.
+fn is_error(line: &[u8]) -> bool {
+    line.starts_with(b"-") && !line.get(1).is_some_and(u8::is_ascii_digit)
+}
+
+/// Adds the errors among these replies to `stats`.
+#[cold]
+pub(super) fn record_errors(replies: &Replies, stats: &ErrorStats) {
+    visit_replies(replies, |_, line| {
+        if is_error(line) {
+            stats.add(&line[1..]);
+        }
+    });
 }
 
 /// Whether this is our own `TRYAGAIN`. A script may return another.

@@ -68,7 +68,7 @@ impl State {
     /// Whether a command must wait until the earlier ones are answered.
     pub(super) fn must_pause(&self, verb: Verb) -> bool {
         let begins_batch = match (verb, &self.queue) {
-            (Verb::Info | Verb::Node | Verb::Reply, None) => true,
+            (Verb::Info | Verb::Node | Verb::Reply | Verb::ResetStats, None) => true,
             (Verb::Exec, Some(queue)) => !queue.questions.is_empty(),
             (Verb::Reset, _) => self.tools.replying != Replying::On,
             _ => false,
@@ -122,7 +122,9 @@ impl State {
         }
         let mut questions = Questions::default();
         questions.add(node.clone(), None, command, state)?;
-        let request = if verb == Verb::Info && node.needs_server(&command.arguments()) {
+        let needs_server = verb == Verb::ResetStats
+            || verb == Verb::Info && node.needs_server(&command.arguments());
+        let request = if needs_server {
             Request::Transaction(self.single(command.words(), command.bytes())?)
         } else if node.knows_users() {
             self.reply(&Reply::OK)

@@ -225,6 +225,7 @@ fn facts(local: &LocalState) -> Facts {
         writes: counts.writes(),
         evictions: counts.of(Counted::Evictions),
         expirations: keystore.expired(),
+        baseline: telemetry.baseline.clone(),
         mean_deadlines_ms: std::array::from_fn(|db| keystore.mean_deadline_ms(db)),
         is_log_failing: obstacles.to_commits().is_some(),
         is_checkpoint_failing: obstacles.trouble == Some(Trouble::NoCheckpoint),

@@ -2,7 +2,7 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `hot_keys`, `saves` | what a server shares with its commands besides the state |
+//! | `baseline`, `hot_keys`, `saves` | what a server shares with its commands besides the state |
 //! | `source`, `scope`, `budget` | the state that is read; what the client and the run may do |
 //! | `interpreter` | what runs scripts and functions |
 //! | `items` | the [`Draft`]: that state with the changes so far |
@@ -15,6 +15,7 @@
 //! | `changes`, `small_map` | how the changes are kept, and become effects |
 //! | `effects`, `reply` | the results, in the forms that the log holds |
 
+mod baseline;
 mod budget;
 mod changes;
 mod cluster;
@@ -35,6 +36,7 @@ mod source;
 mod strings;
 mod swap;
 
+pub use baseline::Baseline;
 pub use budget::{BYTES_PER_ITEM, Budget};
 pub use changes::{Item, equal_ends};
 pub use effects::{Base, Edit, Effect, Effects, Put, Spliced};

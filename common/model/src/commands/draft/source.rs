@@ -4,6 +4,7 @@ use bytes::Bytes;
 use collections::Tree;
 use collections::types::{FieldDeadlines, StringView};
 
+use super::baseline::Baseline;
 use super::hot_keys::HotKeys;
 use super::interpreter::KillSwitch;
 use super::saves::Saves;
@@ -216,6 +217,8 @@ pub struct Facts {
     pub writes: u64,
     pub evictions: u64,
     pub expirations: u64,
+    /// The totals of `INFO` at the last `CONFIG RESETSTAT`.
+    pub baseline: Baseline<5>,
     /// For each database; 0 if none of its items expires.
     pub mean_deadlines_ms: [u64; DATABASES as usize],
     pub is_log_failing: bool,

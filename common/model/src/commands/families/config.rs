@@ -5,12 +5,14 @@
 
 use bytes::Bytes;
 
+use super::info::reset_stats;
 use crate::commands::arguments::is;
 use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::{SYNTAX_ERROR, quoting};
 use crate::commands::glob;
 use crate::commands::keys::NO_KEY;
-use crate::commands::spec::{FORMAT_3, FULL_RIGHTS, NO_SCRIPT, Spec};
+use crate::commands::spec::{ANY_KEY, FORMAT_3, FULL_RIGHTS, NO_SCRIPT, Spec, since};
+use crate::commands::verb::Verb;
 use crate::limits::MAX_SLOW_REQUESTS;
 use crate::operation::DATABASES;
 use crate::settings::{
@@ -24,6 +26,9 @@ const CONFIG: &[Spec] = &[
     Spec::write("config|set", -4, NO_KEY, config_set).with(NO_SCRIPT | FULL_RIGHTS),
     // Each change is durable already.
     Spec::read("config|rewrite", 2, NO_KEY, |_, _| Ok(Reply::OK)).with(NO_SCRIPT),
+    Spec::read("config|resetstat", 2, NO_KEY, reset_stats)
+        .with(ANY_KEY | NO_SCRIPT | FULL_RIGHTS | since(5))
+        .by(Verb::ResetStats),
 ];
 
 /// Collecting the values takes about as long as copying this many bytes.

@@ -10,6 +10,7 @@ use super::channels::count_topics;
 use super::functions::catalog::Catalog;
 use crate::commands::arguments::is;
 use crate::commands::draft::{Answer, Draft, Facts, Reply};
+use crate::commands::errors::NO_PERMISSION;
 use crate::commands::keys::NO_KEY;
 use crate::commands::spec::{ANY_KEY, FORMAT_3, Spec};
 use crate::commands::verb::Verb;
@@ -117,17 +118,34 @@ fn stats(draft: &mut Draft<'_>, facts: &Facts) -> String {
     // A count fails only past the limit of work, which then ends the whole transaction.
     let [channels, patterns, shards] =
         TopicKind::ALL.map(|kind| count_topics(draft, kind).unwrap_or(0));
-    lines(&[
-        // A read of several keys counts once for each.
-        ("total_commands_processed", &(facts.hits + facts.misses + facts.writes)),
-        ("expired_keys", &facts.expirations),
-        ("evicted_keys", &facts.evictions),
-        ("keyspace_hits", &facts.hits),
-        ("keyspace_misses", &facts.misses),
+    let topics = lines(&[
         ("pubsub_channels", &channels),
         ("pubsub_patterns", &patterns),
         ("pubsubshard_channels", &shards),
-    ])
+    ]);
+    let totals = facts.baseline.since(totals(facts));
+    totals.map(|(name, total)| lines(&[(name, &total)])).concat() + &topics
+}
+
+fn totals(facts: &Facts) -> [(&'static str, u64); 5] {
+    [
+        // A read of several keys counts once for each.
+        ("total_commands_processed", facts.hits + facts.misses + facts.writes),
+        ("expired_keys", facts.expirations),
+        ("evicted_keys", facts.evictions),
+        ("keyspace_hits", facts.hits),
+        ("keyspace_misses", facts.misses),
+    ]
+}
+
+/// The server's part of `CONFIG RESETSTAT`.
+pub(super) fn reset_stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    if draft.scope().is_read_only {
+        return Err(NO_PERMISSION);
+    }
+    let facts = draft.facts();
+    facts.baseline.reset(totals(&facts));
+    Ok(Reply::OK)
 }
 
 /// As `ROLE`, it lists no replicas.

@@ -158,8 +158,8 @@ fn check_refuses_what_redis_does_not_queue() {
     assert_eq!(check("config"), "ERR wrong number of arguments for 'config' command");
     assert_eq!(check("config get"), "ERR wrong number of arguments for 'config|get' command");
     assert_eq!(
-        check("config resetstat"),
-        "ERR unknown subcommand 'resetstat'. This store lacks it: it has CONFIG GET, CONFIG SET, CONFIG REWRITE."
+        check("config reload"),
+        "ERR unknown subcommand 'reload'. This store lacks it: it has CONFIG GET, CONFIG SET, CONFIG REWRITE, CONFIG RESETSTAT."
     );
     for name in ["ft.info", "item.get", "\0get", "get\0", "", "script|load", "xxxxxxxxxxxxxxxxxget"]
     {

@@ -8,7 +8,7 @@ use common::cluster::control::{Backups, LbList, MemberInfo};
 use common::cluster::ids::ClusterId;
 use common::port::Counters;
 use common::telemetry::counts::{Counted, Counts};
-use model::commands::draft::Saves;
+use model::commands::draft::{Baseline, Saves};
 use model::request::hot_keys::Sampler;
 use model::settings::SettingsReport;
 use state::keystore::{Evicted, Keystore, Reclaimed};
@@ -56,6 +56,8 @@ pub(crate) struct Telemetry {
     pub(crate) counts: Counts,
     /// The counts at the last `stats reset`.
     pub(super) counts_at_reset: Counts,
+    /// The same for `CONFIG RESETSTAT`.
+    pub(crate) baseline: Baseline<5>,
     /// The seconds since the last use of the item that was evicted last.
     pub(crate) evicted_idle_s: u64,
     /// The blocking pops that no node has acknowledged in time.
