@@ -246,7 +246,7 @@ async fn the_link_of_a_backup_outlasts_a_longer_silence() {
     time::sleep(Duration::from_millis(1)).await;
     time::pause();
     let begin = Instant::now();
-    events.closed().await;
+    link.closed().await;
     assert!((5..=11).contains(&begin.elapsed().as_secs()), "after {:?}", begin.elapsed());
 }
 
