@@ -194,7 +194,16 @@ impl Upgrade<'_> {
     /// Asserts that a new server refuses the transactions that the release lacks, and says why.
     fn refuses_transactions(&self, server: &str) {
         if self.from.format >= COLLECTIONS {
-            // Format 5 has no commands of its own.
+            let library = "#!lua name=early\nredis.register_function('f', function() end)";
+            let commands: [&[&str]; 3] = [
+                &["FUNCTION", "LOAD", library],
+                &["HSETEX", "early", "FIELDS", "1", "a", "1"],
+                &["SWAPDB", "0", "1"],
+            ];
+            for words in commands {
+                let reply = collections::answer(self.cluster.client_address(server), words);
+                assert!(reply.contains("finish the upgrade") || reply.contains("lacks"), "{reply}");
+            }
             return;
         }
         if self.from.format >= TRANSACTIONS {
