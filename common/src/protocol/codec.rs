@@ -54,6 +54,14 @@ pub trait Codec: Send + Sync + 'static {
     /// From now on, the client may send any request, with values of up to `max_value_bytes`.
     fn admit(&mut self, max_value_bytes: usize);
 
+    /// Puts a decoded request under a new limit for values, if this protocol can do that.
+    fn apply_limit(_request: &mut Request, _max_value_bytes: usize) {}
+
+    /// Whether the limit for values must be known before these bytes are decoded.
+    fn needs_limit(&self, _undecoded: BytesMut) -> bool {
+        false
+    }
+
     /// Whether the client is not admitted yet.
     fn awaits_login(&self) -> bool;
 

@@ -185,6 +185,16 @@ impl Transaction {
         })
     }
 
+    /// The same under another limit for values.
+    ///
+    /// # Errors
+    /// It is too large for that limit.
+    pub fn with_limit(&self, max_value_bytes: usize) -> Result<Self, TransactionError> {
+        let new = Self::of_origin(self.origin, self.body.clone(), self.form, max_value_bytes)?;
+        let needs = Needs { long_work: new.needs.long_work, ..self.needs };
+        Ok(Transaction { needs, max_value_bytes, ..self.clone() })
+    }
+
     /// Like [`Transaction::new`], for the body that [`put_single`] has made of these words. That is not
     /// parsed again.
     ///

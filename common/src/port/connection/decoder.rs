@@ -138,6 +138,7 @@ impl<C: Codec> Decoder<C> {
             if request.kind() != Kind::Local && !self.gate.permits(request) {
                 *request = self.codec.answer(Notice::NotPermitted, request.noreply());
             }
+            C::apply_limit(request, config.value_limit());
         }
         self.ends_process &= self.gate.allows_all();
     }

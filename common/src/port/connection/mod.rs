@@ -330,6 +330,9 @@ impl<C: Codec> Connection<C> {
             self.inbox.refill();
             self.read_at = now;
         }
+        if !self.is_confirmed && self.awaits_limit(now) {
+            return Some(Step::Wait);
+        }
         if self.undecoded_bytes() > LONG_DECODING_BYTES {
             return Some(Step::Decode);
         }

@@ -72,6 +72,14 @@ impl<C: Codec> Connection<C> {
         None
     }
 
+    /// Whether decoding waits for the cluster's limit for values. This node's own may differ.
+    #[cold]
+    pub(super) fn awaits_limit(&mut self, now: Duration) -> bool {
+        !self.decoder.codec.awaits_login()
+            && self.decoder.codec.needs_limit(self.inbox.peek())
+            && !self.is_due(now, self.read_at + self.config.answer_within)
+    }
+
     /// Whether a login may still arrive. A subscriber must not get messages meanwhile.
     fn awaits_last_call(&mut self, now: Duration) -> bool {
         if self.has_input_ended || self.is_subscribed() || self.decoder.gate.has_password() {

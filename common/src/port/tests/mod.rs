@@ -22,6 +22,7 @@ mod outages;
 mod parts;
 mod pipelines;
 mod resp;
+mod settings;
 mod slow;
 mod tools;
 mod workers;

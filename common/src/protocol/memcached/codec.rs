@@ -2,12 +2,12 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 use model::operation::{Operation, StoreVerb};
-use model::request::{Form, List, Request, WriteIds};
+use model::request::{Form, Kind, List, Request, WriteIds};
 use model::response::Response;
 
 use super::binary::{Asked, write_replies};
 use super::parse::Parser;
-use super::refusals::{SERVER_ERROR, line_of};
+use super::refusals::{SERVER_ERROR, TOO_LARGE, line_of};
 use super::texts::{
     BAD_LOGIN, BAD_LOGIN_END, BAD_SHUTDOWN, END_LINE, ERROR, LOGIN_FAILED, LOGIN_TOO_LONG,
     NO_SHUTDOWN, NOT_PERMITTED, SASL_MECHANISMS, STORED, UNAUTHENTICATED,
@@ -33,6 +33,20 @@ impl Codec for Memcached {
     #[inline]
     fn admit(&mut self, max_value_bytes: usize) {
         self.0.logged_in(max_value_bytes);
+    }
+
+    fn needs_limit(&self, mut undecoded: BytesMut) -> bool {
+        // With this limit, the head of a write is enough to decode it.
+        let mut parser = Parser::new(0);
+        while let Parsed::Request(request) = parser.next(&mut undecoded) {
+            match request {
+                Request::Answered { close: true, .. } => break,
+                Request::Answered { reply: TOO_LARGE, .. } => return true,
+                _ if request.kind() == Kind::Write => return true,
+                _ => {}
+            }
+        }
+        false
     }
 
     #[inline]

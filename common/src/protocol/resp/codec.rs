@@ -64,6 +64,15 @@ impl Codec for Resp {
         self.state.max_value_bytes = Some(max_value_bytes);
     }
 
+    fn apply_limit(request: &mut Request, max_value_bytes: usize) {
+        if let Request::Transaction(transaction) = request
+            && transaction.max_value_bytes != max_value_bytes
+            && let Ok(limited) = transaction.with_limit(max_value_bytes)
+        {
+            *transaction = limited;
+        }
+    }
+
     #[inline]
     fn awaits_login(&self) -> bool {
         self.state.max_value_bytes.is_none()
