@@ -46,7 +46,7 @@ fn both_versions_are_spoken(node: SocketAddr) {
     let replies = ask_all(&mut client, "HGETALL h; HELLO 3; HGETALL h; HELLO 2; HGETALL h");
     let replies: Vec<_> = replies.split("; ").collect();
     assert_eq!([replies[0], replies[2], replies[4]], ["[a b, 1]", "%[a b, 1]", "[a b, 1]"]);
-    assert!(replies[1].starts_with("%[server, redis, version, 7.2.4, proto, :3"), "{replies:?}");
+    assert!(replies[1].starts_with("%[server, redis, version, 7.4.0, proto, :3"), "{replies:?}");
     assert!(client.ask("FT.INFO name").starts_with("-ERR unknown command 'FT.INFO'"));
     assert_eq!(ask_all(&mut client, "DEL h; QUIT"), ":1; +OK");
     assert!(client.is_closed());

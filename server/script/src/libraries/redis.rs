@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use mlua::{LightUserData, Result, Value};
+use model::commands::REDIS_VERSION;
 use model::transaction::{Call, Reply};
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY};
 
@@ -13,10 +14,8 @@ use super::errors::coded;
 use crate::native::{Library, Native, as_number};
 use crate::{numbers, replies};
 
-const VERSION: &str = "7.2.4";
-
 const CONSTANTS: [(&str, i64); 10] = [
-    ("REDIS_VERSION_NUM", 0x07_02_04),
+    ("REDIS_VERSION_NUM", 0x07_04_00),
     ("LOG_DEBUG", 0),
     ("LOG_VERBOSE", 1),
     ("LOG_NOTICE", 2),
@@ -36,7 +35,7 @@ const WRONG_ARGUMENTS: &str = "ERR wrong number or type of arguments";
 /// Adds all but `call`, which each run sets, and `pcall`, which is in `sandbox.lua`.
 pub(super) fn add(redis: &Library<'_>, helpers: &Library<'_>, state: &Arc<RunState>) -> Result<()> {
     helpers.table.set("protected", PROTECTED)?;
-    redis.table.set("REDIS_VERSION", VERSION)?;
+    redis.table.set("REDIS_VERSION", REDIS_VERSION)?;
     CONSTANTS.into_iter().try_for_each(|(name, value)| redis.table.set(name, value))?;
     redis.add("error_reply", error_reply)?;
     redis.add("status_reply", |native| match (native.arguments.len(), native.value(1)) {

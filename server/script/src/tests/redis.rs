@@ -98,7 +98,7 @@ fn the_other_functions_of_redis_exist() {
         return redis.log(9, 'a') => -ERR Invalid debug level. @1.
         return redis.setresp(4) => -ERR RESP version must be 2 or 3. @1.
         return {redis.replicate_commands(), redis.set_repl(redis.REPL_ALL)} => [1]
-        return {redis.REDIS_VERSION, redis.REDIS_VERSION_NUM} => ['7.2.4' 459268]
+        return {redis.REDIS_VERSION, redis.REDIS_VERSION_NUM} => ['7.4.0' 459776]
         ",
     );
 }

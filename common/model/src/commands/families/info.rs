@@ -20,7 +20,7 @@ pub(crate) const COMMANDS: &[Spec] =
     &[Spec::read("info", -1, NO_KEY, info).with(ANY_KEY | FORMAT_3).by(Verb::Info)];
 
 /// The version of Redis whose behaviour the commands follow. Clients choose their commands by it.
-pub const REDIS_VERSION: &str = "7.2.4";
+pub const REDIS_VERSION: &str = "7.4.0";
 
 /// Collecting and printing the fields takes about as long as copying this many bytes.
 const WORK_BYTES: usize = 32 * 1024;

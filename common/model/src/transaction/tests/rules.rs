@@ -136,7 +136,7 @@ fn the_server_commands_tell_the_facts() {
     assert_eq!(store.ask("info KEYSPACE nothing cluster"), format!("{cluster}\r\n{keyspace}"));
     let all = store.ask("info");
     assert_eq!(all, store.ask("info everything"));
-    for line in ["redis_version:7.2.4", "role:master", "loading:0", "maxmemory_human:1.50M"] {
+    for line in ["redis_version:7.4.0", "role:master", "loading:0", "maxmemory_human:1.50M"] {
         assert!(all.lines().any(|it| it == line), "{line}: {all}");
     }
 }
