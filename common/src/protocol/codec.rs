@@ -236,6 +236,8 @@ pub enum CodecState {
 pub struct RespState {
     pub(super) is_resp3: bool,
     pub(super) is_muted: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) peeks: bool,
     pub(super) db: u8,
     pub(super) name: Vec<u8>,
     pub(super) library: Vec<u8>,

@@ -60,6 +60,10 @@ pub struct ClientState {
     pub resp: u8,
     /// The selected database.
     pub db: u8,
+    /// Whether it has chosen `CLIENT NO-TOUCH`.
+    pub peeks: bool,
+    /// The number of keys that it watches.
+    pub watched: usize,
     /// The number of commands since `MULTI`.
     pub queued: Option<usize>,
     /// The memory for `MULTI` and `WATCH`.

@@ -111,8 +111,31 @@ fn cluster_is_answered_only_with_the_setting() {
             Some(client.ask("CLUSTER SLOTS")).filter(|slots| *slots != own).map_or(Ok(()), Err)
         });
         assert_eq!(["cluster_enabled", "redis_mode"].map(|it| field(client, it)), ["1", "cluster"]);
+        client.expect(&[("CLUSTER MYSHARDID", &format!("{:040}", 1))]);
         assert!(client.ask("HELLO").contains("mode, cluster"));
         client.expect(&[("CONFIG GET cluster-enabled", "[cluster-enabled, yes]")]);
         assert_eq!(ask_all(client, "READONLY; SELECT 1; MSET a 1 b 2"), "+OK; +OK; +OK");
+    }
+}
+
+#[test]
+fn reads_after_no_touch_leave_keys_idle() {
+    let cluster = TestCluster::start(1);
+    let mut client = Redis::open(cluster.lb_client()).unwrap();
+    let idle_s = |client: &mut Redis, key: &str| -> u64 {
+        client.ask(&format!("OBJECT IDLETIME {key}"))[1..].parse().unwrap()
+    };
+    ask_all(&mut client, "MSET peeked 1 touched 1 read 1");
+    eventually("idle keys", PATIENCE, || match idle_s(&mut client, "peeked") {
+        0 => Err("just used".to_owned()),
+        _ => Ok(()),
+    });
+    client.expect(&[("CLIENT NO-TOUCH x", "-ERR syntax error"), ("CLIENT NO-TOUCH ON", "+OK")]);
+    client.expect(&[("TOUCH touched", ":1"), ("GET peeked", "1"), ("WATCH peeked", "+OK")]);
+    let line = client.ask("CLIENT INFO");
+    assert!(line.contains(" flags=T ") && line.contains(" watch=1 "), "{line}");
+    ask_all(&mut client, "MULTI; TOUCH touched; STRLEN peeked; EXEC; RESET; GET read");
+    for used in ["touched", "read"] {
+        assert!(idle_s(&mut client, used) < idle_s(&mut client, "peeked"), "{used}");
     }
 }

@@ -96,7 +96,7 @@ const TIPS: &[(&str, &str)] = &[
         "client|info client|list cluster|info cluster|nodes cluster|shards cluster|slots dump \
          function|stats hrandfield hscan info lastsave latency|histogram latency|history \
          latency|latest object pttl scan spop srandmember sscan time ttl xadd xautoclaim xclaim \
-         xinfo|consumers xpending xtrim zrandmember zscan",
+         xinfo|consumers xpending xtrim zrandmember zscan cluster|myshardid",
     ),
     (
         "request_policy:all_nodes",
@@ -137,7 +137,8 @@ const FOR_SCRIPTS: &str = "cluster command lastsave readonly readwrite slowlog";
 
 /// Valkey runs these while a script is busy.
 const WHILE_BUSY: &str = "client|getname client|id client|reply client|setinfo client|setname \
-    discard function|kill function|stats multi replconf script|kill select unwatch watch";
+    discard function|kill function|stats multi replconf script|kill select unwatch watch \
+    client|no-touch";
 
 /// The flags of a command, in Redis's order.
 pub(super) fn flags(spec: &Spec) -> impl Iterator<Item = &'static str> {

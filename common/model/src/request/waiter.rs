@@ -61,6 +61,7 @@ impl Blocking {
         put_single(self.transaction.parts().db, words.iter().copied(), &mut body);
         let mut single = Transaction::new(body.freeze(), form, self.transaction.max_value_bytes)
             .expect("a command that waits is far below the limits");
+        single.peeks = self.transaction.peeks;
         single.scope = self.transaction.scope.clone();
         single
     }

@@ -54,6 +54,8 @@ pub struct Transaction {
     may_block: bool,
     /// Whether it has a `PUBLISH` or an `SPUBLISH`. Only the node of its client needs to know.
     publishes: bool,
+    /// Whether the items that it reads do not count as used: `CLIENT NO-TOUCH`.
+    pub peeks: bool,
     /// The form of the answer.
     pub form: ReplyForm,
     /// The limit for values of the port that has received it: see [`Sizes::of`].
@@ -178,6 +180,7 @@ impl Transaction {
             origin,
             may_block,
             publishes,
+            peeks: false,
             form,
             max_value_bytes,
             scope: Scope::default(),
@@ -219,6 +222,7 @@ impl Transaction {
             origin: NEWEST,
             may_block,
             publishes: spec.publishes(),
+            peeks: false,
             form,
             max_value_bytes,
             scope,
@@ -250,6 +254,7 @@ impl Transaction {
             origin,
             may_block: false,
             publishes: false,
+            peeks: false,
             form,
             max_value_bytes,
             scope: Scope::default(),

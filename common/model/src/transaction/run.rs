@@ -66,6 +66,7 @@ impl Transaction {
         let parts = self.parts();
         let mut draft = Draft::new(source, &self.scope, self.max_value_bytes, budget);
         draft.select(parts.db);
+        draft.peeks = self.peeks;
         draft.is_resp3 = self.form == ReplyForm::Resp3;
         draft.is_logged = self.needs.entry;
         let result = self.run_commands(&parts, source, &mut draft, interpreter);

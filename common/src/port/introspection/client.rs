@@ -185,7 +185,7 @@ impl Client {
         let active = self.task.get().and_then(|(active, _)| active.upgrade());
         let (idle, command) = active.map_or((self.age(), None), |active| active.activity());
         let Details { state, user, load, .. } = self.details().clone();
-        let ClientState { db, resp, queued_bytes, .. } = state;
+        let ClientState { db, resp, queued_bytes, watched, .. } = state;
         let Load { input_bytes, output_bytes, output_chunks, .. } = load;
         let [channels, patterns, shards] = state.subscriptions;
         let flags = [
@@ -194,12 +194,14 @@ impl Client {
             ('x', state.queued.is_some()),
             ('b', load.is_blocked),
             ('U', matches!(self.origin, ClientAddress::Unix { .. })),
+            ('T', state.peeks),
         ];
         let flags: String = flags.iter().filter(|flag| flag.1).map(|flag| flag.0).collect();
         format!(
             "id={id} addr={address} laddr={local_address} fd={descriptor} name={name} age={age} \
              idle={idle} flags={flags} db={db} sub={channels} psub={patterns} ssub={shards} \
-             multi={queued} qbuf={input_bytes} qbuf-free=0 argv-mem=0 multi-mem={queued_bytes} \
+             multi={queued} watch={watched} \
+             qbuf={input_bytes} qbuf-free=0 argv-mem=0 multi-mem={queued_bytes} \
              obl=0 oll={output_chunks} omem={output_bytes} tot-mem={bytes} events={events} \
              cmd={command} user={user} redir=-1 resp={resp} lib-name={library} lib-ver={version}\n",
             name = word(&state.name),

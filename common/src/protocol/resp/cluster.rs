@@ -20,6 +20,9 @@ const DOWN: Reply =
 
 const SLOTS: u16 = 16384;
 
+/// There is one shard, so its id is the same at every node, whichever is the master.
+const SHARD_ID: &str = "0000000000000000000000000000000000000001";
+
 /// The shard as one node sees it. All addresses are those for clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Shard {
@@ -46,6 +49,7 @@ impl Shard {
         match (name, arguments) {
             ("cluster|keyslot", [key]) => Reply::count(slot_of(key)),
             ("cluster|myid", _) => Reply::bulk(id(self.own)),
+            ("cluster|myshardid", _) => Reply::bulk(SHARD_ID),
             ("cluster|info", _) => Reply::Text(self.info().into()),
             ("cluster|nodes" | "cluster|shards" | "cluster|slots", _) if self.is_down => DOWN,
             ("cluster|nodes", _) => {

@@ -125,7 +125,10 @@ impl State {
                     let body = self.body_of(command.words(), command.bytes());
                     let (form, limit) = (self.profile.form, self.max_value_bytes.unwrap_or(0));
                     match Transaction::of_command((spec, command.words()), body, form, limit) {
-                        Ok(single) => return Parsed::Request(Request::Transaction(single)),
+                        Ok(mut single) => {
+                            single.peeks = self.profile.peeks;
+                            return Parsed::Request(Request::Transaction(single));
+                        }
                         Err(_) => Err(self.too_large()),
                     }
                 }
@@ -262,8 +265,10 @@ impl State {
 
     #[inline]
     fn transaction(&self, body: Bytes) -> Result<Transaction, Reply> {
-        Transaction::new(body, self.profile.form, self.max_value_bytes.unwrap_or(0))
-            .map_err(|_| self.too_large())
+        let new = Transaction::new(body, self.profile.form, self.max_value_bytes.unwrap_or(0));
+        let mut transaction = new.map_err(|_| self.too_large())?;
+        transaction.peeks = self.profile.peeks;
+        Ok(transaction)
     }
 
     /// The length of the longest transaction.

@@ -107,6 +107,10 @@ pub(super) struct Watches {
 }
 
 impl Watches {
+    pub(super) fn count(&self) -> usize {
+        self.keys.len()
+    }
+
     /// Whether there is room for these keys, too.
     pub(super) fn have_room(&self, keys: &[&[u8]], most_bytes: usize) -> bool {
         self.bytes + keys.iter().map(|key| key.len() + WATCH_BYTES).sum::<usize>() <= most_bytes

@@ -1,7 +1,7 @@
 //! What a client has chosen for its connection, and `CLIENT`, which tells of it.
 
 use bytes::Bytes;
-use model::commands::{database, help, quoting};
+use model::commands::{SYNTAX_ERROR, database, help, quoting};
 use model::transaction::{Reply, ReplyForm};
 
 use crate::protocol::node::ClientState;
@@ -19,6 +19,8 @@ pub(super) struct Profile {
     pub(super) id: u64,
     pub(super) form: ReplyForm,
     pub(super) db: u8,
+    /// `CLIENT NO-TOUCH`.
+    pub(super) peeks: bool,
     pub(super) name: Bytes,
     pub(super) library: Bytes,
     pub(super) library_version: Bytes,
@@ -41,6 +43,7 @@ impl Profile {
             id: 0,
             form: ReplyForm::Resp2,
             db: 0,
+            peeks: false,
             name: Bytes::new(),
             library: Bytes::new(),
             library_version: Bytes::new(),
@@ -50,6 +53,7 @@ impl Profile {
 
     /// `RESET`. The library stays the same.
     pub(super) fn reset(&mut self) {
+        self.peeks = false;
         (self.form, self.db, self.name) = (ReplyForm::Resp2, 0, Bytes::new());
     }
 
@@ -65,6 +69,9 @@ impl Profile {
             (b"id", _) => return Ok(Reply::count(self.id)),
             (b"getname", _) if self.name.is_empty() => return Ok(Reply::Nil),
             (b"getname", _) => return Ok(Reply::Bulk(self.name.clone())),
+            (b"no-touch", [word]) if word.eq_ignore_ascii_case(b"on") => self.peeks = true,
+            (b"no-touch", [word]) if word.eq_ignore_ascii_case(b"off") => self.peeks = false,
+            (b"no-touch", _) => return Err(SYNTAX_ERROR),
             (b"setname", [name]) => self.name = client_name(name)?,
             (b"setinfo", [what, value]) => {
                 let field = match &what.to_ascii_lowercase()[..] {
@@ -92,6 +99,7 @@ impl Profile {
             library,
             library_version,
             db,
+            peeks: self.peeks,
             resp: self.version(),
             ..ClientState::default()
         }

@@ -21,6 +21,7 @@ impl Resp {
             is_resp3: state.profile.form == ReplyForm::Resp3,
             is_muted: state.tools.replying == Replying::Off,
             db: state.profile.db,
+            peeks: state.profile.peeks,
             name: state.profile.name.to_vec(),
             library: state.profile.library.to_vec(),
             library_version: state.profile.library_version.to_vec(),
@@ -33,6 +34,7 @@ impl Resp {
         state.profile.form = if saved.is_resp3 { ReplyForm::Resp3 } else { ReplyForm::Resp2 };
         state.tools.replying = if saved.is_muted { Replying::Off } else { Replying::On };
         state.profile.db = saved.db;
+        state.profile.peeks = saved.peeks;
         state.profile.name = saved.name.into();
         state.profile.library = saved.library.into();
         state.profile.library_version = saved.library_version.into();

@@ -150,6 +150,7 @@ impl State {
     fn client_state(&self) -> ClientState {
         ClientState {
             queued: self.queue.as_ref().map(Queue::commands),
+            watched: self.watches.count(),
             is_monitor: self.tools.is_monitor,
             queued_bytes: self.held_bytes(),
             subscriptions: self.subscription_counts(),

@@ -139,7 +139,8 @@ fn answer_transaction(local: &mut LocalState, executor: &mut Executor, job: &mut
 #[inline]
 fn answer_get(local: &mut LocalState, job: &mut Job, room: usize) -> Option<()> {
     let mut to = job.batch.responder(job.cursor);
-    let key = to.request.transaction().filter(|it| it.form != ReplyForm::Packed)?.key_of_get()?;
+    let get = to.request.transaction().filter(|it| it.form != ReplyForm::Packed && !it.peeks)?;
+    let key = get.key_of_get()?;
     let found = &local.keystore.look(key, true).ok().filter(|found| bytes_of(found) <= room)?;
     to.send(Response::Item(Hit { found, share: &|| local.keystore.share(key) }));
     local.telemetry.counts.add_get(1, 1);

@@ -52,6 +52,8 @@ pub struct Draft<'a> {
     pub(crate) reply_bytes: usize,
     /// Whether that reply is for RESP3.
     pub(crate) is_resp3: bool,
+    /// Whether no item that it reads counts as used.
+    pub(crate) peeks: bool,
     /// Whether a script has called the current command.
     pub(crate) is_in_script: bool,
     /// Whether the transaction gets an entry of the log.
@@ -87,6 +89,7 @@ impl<'a> Draft<'a> {
             reads: (0, 0),
             reply_bytes: 0,
             is_resp3: false,
+            peeks: false,
             is_in_script: false,
             is_logged: false,
             needs_room: false,
@@ -193,8 +196,11 @@ impl<'a> Draft<'a> {
         self.has_read = true;
         self.charge(BYTES_PER_ITEM);
         let Some(changed) = self.change_of(self.db, key) else {
-            let stored =
-                self.source.read(self.db, key).filter(|it| self.stays(self.db, key, it))?;
+            let stored = match self.peeks {
+                true => self.source.get(self.db, key),
+                false => self.source.read(self.db, key),
+            };
+            let stored = stored.filter(|it| self.stays(self.db, key, it))?;
             let cas = stored.cas;
             return Some((self.item_of(key, stored), cas));
         };

@@ -38,6 +38,7 @@ const CLIENT: &[Spec] = &[
     Spec::connection("client|info", 2, NO_KEY, Verb::Node),
     Spec::connection("client|kill", -3, NO_KEY, Verb::Node),
     Spec::connection("client|list", -2, NO_KEY, Verb::Node),
+    Spec::connection("client|no-touch", 3, NO_KEY, Verb::Client),
     Spec::connection("client|reply", 3, NO_KEY, Verb::Reply),
     Spec::connection("client|setinfo", 4, NO_KEY, Verb::Client),
     Spec::connection("client|setname", 3, NO_KEY, Verb::Client),

@@ -35,8 +35,12 @@ fn exists(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 }
 
 /// Like `EXISTS`, but it counts as a use of the items.
+/// It counts as a use even after `CLIENT NO-TOUCH`.
 fn touch(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    Ok(Reply::count(words[1..].iter().filter(|key| draft.get(key).is_some()).count()))
+    let peeks = std::mem::take(&mut draft.peeks);
+    let found = words[1..].iter().filter(|key| draft.get(key).is_some()).count();
+    draft.peeks = peeks;
+    Ok(Reply::count(found))
 }
 
 fn type_of(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {

@@ -18,7 +18,7 @@
 //!              Bit 7: a node of version 4 or later has taken it from its client
 //! transaction with origin   origin:u8, then as above. The origin is the newest version of the node
 //!              that has taken it from its client. Bit 7: a delivery tag:u64 follows
-//!              max_value_bytes. Since version 5
+//!              max_value_bytes. Bit 7 of the form: it peeks. Since version 5
 //! replied    the bytes as a value. Since version 3
 //! stats      what as a value
 //! answered   close:u8, reply as a value
@@ -72,6 +72,9 @@ const CACHEDUMP: u8 = 21;
 const TRANSACTION: u8 = 22;
 const REPLIED: u8 = 23;
 const TRANSACTION_WITH_ORIGIN: u8 = 24;
+
+/// [`Transaction::peeks`], in the byte of the form.
+const PEEKS: u8 = 0x80;
 
 /// By their codes.
 const REPLY_FORMS: [ReplyForm; 3] = [ReplyForm::Packed, ReplyForm::Resp2, ReplyForm::Resp3];
@@ -234,7 +237,8 @@ fn put_transaction_head(transaction: &Transaction, version: u32, out: &mut impl 
         let origin = transaction.origin();
         if version >= NUMBERED_ORIGIN {
             let bits = bits | u8::from(has_tag) << 7;
-            out.put_slice(&[TRANSACTION_WITH_ORIGIN, origin as u8, *form as u8, bits]);
+            let form = *form as u8 | if transaction.peeks { PEEKS } else { 0 };
+            out.put_slice(&[TRANSACTION_WITH_ORIGIN, origin as u8, form, bits]);
         } else {
             out.put_slice(&[TRANSACTION, *form as u8, bits | u8::from(origin >= COLLECTIONS) << 7]);
         }
@@ -360,7 +364,8 @@ impl Decoder<'_> {
         let has_tag = kind == TRANSACTION_WITH_ORIGIN && bits >> 7 != 0;
         let delivery_tag = if has_tag { u64::from_le_bytes(self.array()?) } else { 0 };
         let (prefix, body) = (self.value()?, self.value()?);
-        let form = REPLY_FORMS.get(usize::from(form)).ok_or(TransactionError::Malformed);
+        let peeks = form & PEEKS != 0;
+        let form = REPLY_FORMS.get(usize::from(form & !PEEKS)).ok_or(TransactionError::Malformed);
         let transaction = form.and_then(|form| {
             if bits & 4 == 0 {
                 return Transaction::of_origin(origin, body, *form, max_value_bytes);
@@ -372,6 +377,7 @@ impl Decoder<'_> {
         });
         let mut transaction =
             transaction.map_err(|why| DecodeError::Transaction(self.index, why))?;
+        transaction.peeks = peeks;
         transaction.scope = Scope { prefix, is_read_only: bits & 1 != 0 };
         transaction.delivery_tag = delivery_tag;
         if bits & 2 != 0 {

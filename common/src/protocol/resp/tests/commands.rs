@@ -69,7 +69,7 @@ fn client_tells_of_the_connection() {
         ("CLIENT SETNAME app\r\nSELECT 3", "+OK | +OK"),
         ("CLIENT ID 1", "-ERR wrong number of arguments for 'client|id' command"),
         ("CLIENT TRACKING on", "-ERR unknown subcommand 'TRACKING'. Try CLIENT HELP."),
-        ("CLIENT HELP", "*11 +Subcommands are: +GETNAME ..."),
+        ("CLIENT HELP", "*12 +Subcommands are: +GETNAME ..."),
     ]);
 }
 
