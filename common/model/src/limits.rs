@@ -249,7 +249,11 @@ pub const SESSION_TTL: Duration = Duration::from_secs(5 * 60);
 
 /// A forwarder that has not used its session for this long opens another one. A write must not
 /// outlive the session under which it is sent.
-pub const SESSION_RENEWED_AFTER: Duration = Duration::from_secs(4 * 60);
+pub const SESSION_RENEWED_AFTER: Duration = Duration::from_secs(3 * 60);
+
+/// A write without effects gets an entry if no entry has used its session for this long. So a
+/// session is at most this much older than its forwarder thinks.
+pub const SESSION_REFRESHED_AFTER: Duration = Duration::from_secs(60);
 
 /// Largest frame on a UDP link. It has room for a whole batch of requests with its values, or for a
 /// batch of log entries.
@@ -294,7 +298,10 @@ pub const UNSEEN_AFTER: Duration = Duration::from_secs(2);
 pub const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 
 const _: () = assert!(
-    SESSION_RENEWED_AFTER.as_secs() + 4 * MAX_REQUEST_DEADLINE.as_secs() < SESSION_TTL.as_secs()
+    SESSION_REFRESHED_AFTER.as_secs()
+        + SESSION_RENEWED_AFTER.as_secs()
+        + 4 * MAX_REQUEST_DEADLINE.as_secs()
+        < SESSION_TTL.as_secs()
 );
 const _: () = assert!(MAX_UNANSWERED_WRITES > 16 * MAX_BATCH_REQUESTS as u64);
 const _: () = assert!(MAX_PARKED_BATCHES >= 6 * DEFAULT_MAX_CONNECTIONS);

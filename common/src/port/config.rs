@@ -8,7 +8,7 @@ use std::time::Duration;
 use model::limits::{
     DEFAULT_MAX_BUFFER_BYTES, DEFAULT_MAX_CONNECTIONS, DEFAULT_MAX_VALUE_BYTES,
     MAX_FORWARDED_REPLY_BYTES, MAX_KEY_BYTES, MAX_PIPELINE_BYTES, MAX_STRING_BYTES,
-    REQUEST_DEADLINE, SESSION_RENEWED_AFTER, SESSION_TTL, Sizes,
+    REQUEST_DEADLINE, SESSION_REFRESHED_AFTER, SESSION_RENEWED_AFTER, SESSION_TTL, Sizes,
 };
 use model::settings::{MAX_ITEM_SIZE, Options};
 use model::version::NEWEST;
@@ -38,7 +38,10 @@ pub const MAX_PAUSE: Duration = Duration::from_secs(50);
 
 // A write that is repeated for so long does not outlive its session.
 const _: () = assert!(
-    SESSION_RENEWED_AFTER.as_secs() + MAX_PAUSE.as_secs() + 2 * REQUEST_DEADLINE.as_secs()
+    SESSION_REFRESHED_AFTER.as_secs()
+        + SESSION_RENEWED_AFTER.as_secs()
+        + MAX_PAUSE.as_secs()
+        + 2 * REQUEST_DEADLINE.as_secs()
         < SESSION_TTL.as_secs()
 );
 

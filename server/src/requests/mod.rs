@@ -35,7 +35,7 @@
 //!
 //! | the batch | the leader is | its way |
 //! | --- | --- | --- |
-//! | has a write | this server | each write becomes one entry |
+//! | has a write | this server | its writes are logged, unless none changes anything |
 //! | has a write | another server | the rest of it is forwarded; the leader's bytes are the reply |
 //! | only reads | any server | the core confirms one read index for all reads of the turn |
 //! | only reads | another server, far ahead | after 250 ms, it is forwarded like a write |

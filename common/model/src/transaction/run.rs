@@ -34,6 +34,9 @@ pub struct Done {
     /// Whether the memory limit may refuse its effects. As in Redis, it never refuses a command that
     /// takes elements away, or a script whose first write is one.
     pub needs_room: bool,
+    /// Whether it has read the revision. Its entry must then be the next one.
+    pub knows_revision: bool,
+    knows_time: bool,
     flushes: u32,
     changes: Vec<u8>,
 }
@@ -47,6 +50,13 @@ impl Done {
     /// Whether it has changed anything.
     pub fn has_effects(&self) -> bool {
         self.flushes != 0 || !self.changes.is_empty()
+    }
+
+    /// Whether it has run to its end, and the log need keep nothing of it. The log does keep a time
+    /// that `TIME` has told, so that no later transaction gets an earlier one.
+    #[inline]
+    pub fn leaves_no_trace(&self) -> bool {
+        !self.has_effects() && !self.is_unfinished && !self.knows_time
     }
 
     /// The effects, with the reply in its binary form.
@@ -83,6 +93,8 @@ impl Transaction {
             work_bytes,
             is_unfinished,
             needs_room,
+            knows_revision: draft.learned.revision.get(),
+            knows_time: draft.learned.time,
             flushes,
             changes,
         };

@@ -29,6 +29,9 @@
 //! If the outcome of a sending is unknown, the batch may have taken effect: it is *exposed*. From
 //! then on, it is sent as *requests again*. A receiver without room for it may then only say that
 //! this sending was not executed, not that the requests were not.
+//!
+//! A forwarder never duplicates a sending, and takes only the answer to the latest one. The leader
+//! relies on both when it answers a write without effects, and keeps no record of it.
 
 mod attempt;
 mod frame;

@@ -35,6 +35,7 @@ impl Driver {
         take_matching(deferred, is_overdue, &mut overdue);
         overdue.extend(reads.take_if(is_overdue));
         forwarding.all_ended(now, local, overdue, Ended::Overdue);
+        forwarding.all_ended(now, local, writes.unlogged.take_if(is_overdue), Ended::NotExecuted);
 
         let mut long = writes.long.take_if(local, is_overdue);
         reads.long.take_if(is_overdue, &mut long);
@@ -99,6 +100,7 @@ impl Driver {
         let mut waiting = Jobs::new();
         take_matching(&mut self.deferred, is_forwarded, &mut waiting);
         waiting.extend(self.reads.take_if(is_forwarded));
+        waiting.extend(self.writes.unlogged.take_if(is_forwarded));
         waiting.extend(self.reads.lists.take_all());
         waiting.extend(self.writes.long.take_if(&mut self.local, is_forwarded));
         self.reads.long.take_if(is_forwarded, &mut waiting);

@@ -69,6 +69,7 @@ impl Driver {
         let commands: Vec<_> = entries.iter().map(prefetch::decode).collect();
         let hashes = prefetch::of_writes(&self.local.keystore, &commands);
         for ((entry, command), hash) in entries.iter().zip(&commands).zip(hashes) {
+            self.writes.unlogged.check(&self.local.keystore);
             if let Some(Ok(command)) = command
                 && !self.local.keystore.prepare(entry.index, command)
             {
@@ -215,6 +216,9 @@ impl Driver {
     /// Serves all that waits for the applied state: deferred batches, reads, polls and expiry.
     fn answer_due(&mut self, now: Now) {
         self.executor.pacing.wake(now.mono_us);
+        if !self.writes.unlogged.is_empty() {
+            self.answer_unlogged(now);
+        }
         if !self.deferred.is_empty() {
             for job in std::mem::take(&mut self.deferred) {
                 // The state that a read index was for may have made room for a snapshot.

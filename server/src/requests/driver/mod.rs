@@ -8,6 +8,7 @@ pub(super) mod actions;
 mod apply;
 mod route;
 mod turn;
+mod unlogged;
 
 use common::cluster::control::Report;
 use model::commands::draft::Saves;
@@ -102,6 +103,7 @@ impl Driver {
         !hands_over
             && self.writes.proposals.is_idle()
             && self.writes.long.is_idle()
+            && self.writes.unlogged.is_empty()
             && self.unfinished.is_none()
             && self.deferred.is_empty()
             && self.reads.is_idle()

@@ -148,6 +148,7 @@ impl Driver {
         actions.snapshots.append(&mut output.snapshots);
         self.local.committed.append(&mut output.committed);
         for ready in output.reads.drain(..) {
+            self.writes.unlogged.confirmed(ready.request);
             self.reads.confirmed(ready.request, ready.index);
         }
         self.note_events(now, actions);

@@ -50,6 +50,8 @@ pub(super) struct Job {
     pub(super) checkpoint: Option<u64>,
     /// Whether any of its requests is a transaction.
     pub(super) has_transactions: bool,
+    /// Whether even its transactions without effects need entries: see `writes/unlogged.rs`.
+    pub(super) needs_entries: bool,
     /// The position of a read that needs more than a turn.
     pub(super) long_read: Option<usize>,
     /// The reply to the long transaction that was proposed last, unless its entry has that.
@@ -99,6 +101,7 @@ impl Job {
             waits,
             read_at_ms: None,
             checkpoint: None,
+            needs_entries: false,
             long_read: None,
             encoded_reply: None,
             refused,

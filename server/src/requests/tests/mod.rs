@@ -31,6 +31,7 @@ mod statistics;
 mod stopping;
 mod time;
 mod transactions;
+mod unlogged;
 mod waiters;
 mod watches;
 

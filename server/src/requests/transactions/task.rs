@@ -49,6 +49,8 @@ pub struct Ran {
     pub(crate) entries: VecDeque<Payload>,
     /// See [`is_large_read`].
     pub(crate) is_reply_unlogged: bool,
+    /// See [`Done::leaves_no_trace`].
+    pub(crate) leaves_no_trace: bool,
     /// By how many bytes they make the keystore grow.
     pub(crate) growth: i64,
     /// See [`Done::needs_room`].
@@ -68,6 +70,7 @@ impl Task {
         self.scripts.take_time();
         let Done { keys_read, hits, needs_room, .. } = done;
         let mut ran = Ran { number: self.number, keys_read, hits, needs_room, ..Ran::default() };
+        ran.leaves_no_trace = done.leaves_no_trace();
         if let Some(lookahead) = lookahead
             && !self.is_exposed
             && is_large_read(&done)

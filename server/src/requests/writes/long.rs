@@ -22,6 +22,7 @@ use state::command::{Action, Command, Payload, RequestId};
 use state::keystore::Keystore;
 
 use super::proposals::{Cost, Proposals, Span};
+use super::unlogged::{Results, Seen, Unlogged, may_go_unlogged};
 use crate::requests::job::{Job, Jobs, Step, take_matching};
 use crate::requests::local::state::WriteLock;
 use crate::requests::local::{LocalState, Node, Now};
@@ -167,6 +168,7 @@ impl LongWrites {
         now: Now,
         local: &mut LocalState,
         ran: Ran,
+        unlogged: &mut Unlogged,
         admit: impl FnOnce(&mut Keystore, i64) -> bool,
     ) {
         self.scripts = Some(ran.scripts);
@@ -179,6 +181,11 @@ impl LongWrites {
             write.abort(&NO_THREAD);
         } else if let Some(error) = write.script.as_ref().and_then(KillSwitch::error).cloned() {
             write.abort(&error);
+        } else if ran.leaves_no_trace && may_go_unlogged(&local.keystore, &write.job, write.stamp) {
+            self.unlock(local);
+            write.job.encoded_reply = Some(Box::new(ran.reply));
+            let seen = Seen::at_end(&local.node, write.stamp, Some(write.guard));
+            return unlogged.wait(now, &mut local.node, write.job, Results::Long, seen);
         } else if admit(&mut local.keystore, ran.growth) || !ran.needs_room {
             if ran.entries.len() > 1 || ran.is_reply_unlogged {
                 write.job.encoded_reply = Some(Box::new(ran.reply));

@@ -8,6 +8,7 @@ pub(super) mod expiry;
 mod long;
 pub(super) mod proposals;
 pub(super) mod transactions;
+pub(super) mod unlogged;
 
 use model::operation::Stamp;
 
@@ -18,12 +19,14 @@ use super::transactions::task::Ran;
 use admission::Admission;
 use long::LongWrites;
 use proposals::Proposals;
+use unlogged::Unlogged;
 
 #[derive(Default)]
 pub(super) struct Writes {
     pub(super) admission: Admission,
     pub(super) proposals: Proposals,
     pub(super) long: LongWrites,
+    pub(super) unlogged: Unlogged,
     /// The buffer for encoding the reply to a transaction.
     reply: Vec<u8>,
 }
@@ -81,7 +84,7 @@ impl Writes {
     /// Takes the result of a long write, unless that was abandoned.
     pub(super) fn handle_ran(&mut self, now: Now, local: &mut LocalState, ran: Ran) {
         let under_way = self.proposals.cost().growth.cast_signed();
-        self.long.handle_ran(now, local, ran, |keystore, growth| {
+        self.long.handle_ran(now, local, ran, &mut self.unlogged, |keystore, growth| {
             self.admission.admit_effects(keystore, growth, under_way)
         });
     }

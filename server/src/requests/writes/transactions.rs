@@ -1,7 +1,7 @@
 //! The leader runs the transactions of a batch one after the other, and proposes an entry for each.
 //!
-//! Each gets an entry, even one without effects, or one that the memory limit refuses. So its reply
-//! is committed, and a repeat gets the same one.
+//! If none of them has effects, they need no entries (`unlogged.rs`). Otherwise all are logged, also
+//! those without effects. So their replies are committed, and a repeat gets the same ones.
 
 use std::time::Duration;
 
@@ -14,10 +14,12 @@ use model::settings::Class;
 use model::transaction::{Done, Needs, OUT_OF_MEMORY, REPLY_TOO_LARGE, Transaction};
 use model::version::TRANSACTIONS;
 use state::command::{Action, Command, RequestId};
+use state::keystore::Keystore;
 use state::keystore::sessions::Known;
 
 use super::Writes;
 use super::proposals::{Cost, Span};
+use super::unlogged::{Results, Seen, may_go_unlogged};
 use crate::requests::job::early_reads::LoggedReads;
 use crate::requests::job::{Job, Step};
 use crate::requests::local::{LocalState, Now};
@@ -36,6 +38,10 @@ struct Proposed {
     cost: Cost,
     /// The position behind their last transaction.
     end: usize,
+    /// If one entry is outdated, all later ones of the batch must be, so all have a guard or none.
+    is_guarded: bool,
+    /// The results so far with their positions, while none has needed an entry.
+    unlogged: Vec<(usize, Done)>,
 }
 
 /// Why the next transaction of a batch is not proposed now.
@@ -48,6 +54,8 @@ enum Stop {
     LargeRead,
     /// The one at this position needs a thread.
     Long(usize),
+    /// It has run too early to know its revision, because those before it need entries after all.
+    Misplaced,
 }
 
 /// What it takes to turn transactions into entries.
@@ -76,7 +84,11 @@ impl Proposer<'_> {
         }
         job.encoded_reply = None;
         let end = job.plan_entries();
-        let mut proposed = Proposed { end: job.cursor, ..Proposed::default() };
+        // The memory limit needs the sizes of what they replace.
+        let is_guarded = self.local.keystore.limits().memory_bytes.is_some()
+            || self.notifications_need_state()
+            || job.to_propose(end).any(|(_, transaction)| transaction.needs().state);
+        let mut proposed = Proposed { end: job.cursor, is_guarded, ..Proposed::default() };
         let stop = self.propose_each(now, stamp, (&job, end), &mut proposed);
         job.log_reads(job.cursor..proposed.end);
         if self.executor.pacing.next().is_some() {
@@ -86,7 +98,18 @@ impl Proposer<'_> {
             self.writes.proposals.wait(now, span, job, proposed.cost);
             return Step::Done;
         }
+        if !proposed.unlogged.is_empty() {
+            let guard = is_guarded.then(|| self.executor.lookahead.guard());
+            let seen = Seen::at_end(&self.local.node, stamp, guard);
+            let results = Results::Short(proposed.unlogged);
+            self.writes.unlogged.wait(now, &mut self.local.node, job, results, seen);
+            return Step::Done;
+        }
         match stop {
+            Stop::Misplaced => {
+                job.needs_entries = true;
+                Step::Route(job)
+            }
             Stop::Refused => Step::Retry(job),
             Stop::LargeRead => {
                 job.split_before_writes();
@@ -110,11 +133,7 @@ impl Proposer<'_> {
         (job, end): (&Job, usize),
         proposed: &mut Proposed,
     ) -> Stop {
-        // If one entry is outdated, all later ones of the batch must be, so all have a guard or none.
-        // The memory limit needs the sizes of what they replace.
-        let is_guarded = self.local.keystore.limits().memory_bytes.is_some()
-            || self.notifications_need_state()
-            || job.to_propose(end).any(|(_, transaction)| transaction.needs().state);
+        let is_guarded = proposed.is_guarded;
         let mut reads = LoggedReads::default();
         let (mut reply_bytes, mut net_growth) = (0, 0);
         let mut prefetcher =
@@ -134,36 +153,95 @@ impl Proposer<'_> {
             if !reads.admit(transaction, &done) {
                 return Stop::LargeRead;
             }
-            let is_long = done.is_unfinished || (is_large_read(&done) && !job.attempt.is_exposed());
+            let may_omit = |keystore: &Keystore, done: &Done| {
+                done.leaves_no_trace()
+                    && proposed.end == job.cursor
+                    && (!proposed.unlogged.is_empty() || may_go_unlogged(keystore, job, stamp))
+            };
+            let is_large = is_large_read(&done) && !job.attempt.is_exposed();
+            let is_long =
+                done.is_unfinished || (is_large && !may_omit(&self.local.keystore, &done));
             if is_long && !self.is_repeat(stamp, job.id_of(position)) {
                 return Stop::Long(position);
             }
-            self.local.telemetry.counts.add_get(done.keys_read, done.hits);
             if reply_bytes + done.reply.bytes() > job.reply_room() {
                 done.abort(REPLY_TOO_LARGE);
             }
             let growth = self.admit(now, stamp, &mut done, net_growth);
-            let guard = is_guarded.then(|| self.executor.lookahead.guard());
-            let reply = &mut self.writes.reply;
-            reply.clear();
-            done.reply.encode(reply);
-            let effects = done.effects(guard, reply);
-            let command = Command::new(stamp, job.id_of(position), Action::Effects(effects));
-            self.waiters.signal_keys(&command.action);
-            let encode = |out: &mut BytesMut| command.encode(out);
-            let payload = self.writes.proposals.payload(effects.encoded_bytes(), encode);
-            reply.shrink_to(REPLY_PART_BYTES);
-            let Ok((index, term)) = self.local.node.propose(now.mono_us, payload) else {
-                return Stop::Refused;
-            };
-            proposed.span.get_or_insert(Span { first: index, last: index, term }).last = index;
+            reply_bytes += done.reply.bytes();
+            if may_omit(&self.local.keystore, &done) {
+                proposed.unlogged.push((position, done));
+                // A later write would take the reply into the log.
+                if is_large {
+                    break;
+                }
+                continue;
+            }
+            if !proposed.unlogged.is_empty()
+                && let Err(stop) = self.log_earlier(now, stamp, job, &done, proposed)
+            {
+                return stop;
+            }
+            if let Err(stop) =
+                self.log(now, stamp, (position, job.id_of(position)), &done, proposed)
+            {
+                return stop;
+            }
             proposed.cost.growth += growth.max(0).unsigned_abs();
-            proposed.end = position + 1;
             // Only this batch may count on what it frees: its guards fail together.
             net_growth += growth;
-            reply_bytes += done.reply.bytes();
         }
         Stop::Enough
+    }
+
+    /// Logs the transactions without effects that have run before `next`, which needs an entry.
+    #[inline(never)]
+    fn log_earlier(
+        &mut self,
+        now: Now,
+        stamp: Stamp,
+        job: &Job,
+        next: &Done,
+        proposed: &mut Proposed,
+    ) -> Result<(), Stop> {
+        let earlier = std::mem::take(&mut proposed.unlogged);
+        if next.knows_revision || earlier[1..].iter().any(|(_, done)| done.knows_revision) {
+            return Err(Stop::Misplaced);
+        }
+        for (at, done) in &earlier {
+            self.log(now, stamp, (*at, job.id_of(*at)), done, proposed)?;
+            if proposed.is_guarded && !self.executor.look_ahead(self.local) {
+                return Err(Stop::Enough);
+            }
+        }
+        Ok(())
+    }
+
+    /// Proposes the result of the transaction at `position`.
+    #[inline(always)]
+    fn log(
+        &mut self,
+        now: Now,
+        stamp: Stamp,
+        (position, id): (usize, Option<RequestId>),
+        done: &Done,
+        proposed: &mut Proposed,
+    ) -> Result<(), Stop> {
+        self.local.telemetry.counts.add_get(done.keys_read, done.hits);
+        let guard = proposed.is_guarded.then(|| self.executor.lookahead.guard());
+        let reply = &mut self.writes.reply;
+        reply.clear();
+        done.reply.encode(reply);
+        let effects = done.effects(guard, reply);
+        let command = Command::new(stamp, id, Action::Effects(effects));
+        self.waiters.signal_keys(&command.action);
+        let encode = |out: &mut BytesMut| command.encode(out);
+        let payload = self.writes.proposals.payload(effects.encoded_bytes(), encode);
+        reply.shrink_to(REPLY_PART_BYTES);
+        let (index, term) = self.local.node.propose(now.mono_us, payload).or(Err(Stop::Refused))?;
+        proposed.span.get_or_insert(Span { first: index, last: index, term }).last = index;
+        proposed.end = position + 1;
+        Ok(())
     }
 
     /// Whether even a plain `SET` must see the proposed entries: to tell whether its key is new, or

@@ -6,6 +6,7 @@ use collections::{Journaled, LEAF_BYTES};
 
 use super::budget::{BYTES_PER_ITEM, Budget};
 use super::changes::{Changed, Changes, Encoder, Item, deadline_after};
+use super::cluster::Learned;
 use super::interpreter::Aborted;
 use super::names::check_stream_name;
 use super::reply::{REPLY_TOO_LARGE, Reply};
@@ -60,6 +61,7 @@ pub struct Draft<'a> {
     pub(crate) is_logged: bool,
     /// Whether it has run a command that the memory limit may refuse.
     pub(crate) needs_room: bool,
+    pub(crate) learned: Learned,
 }
 
 impl<'a> Draft<'a> {
@@ -93,6 +95,7 @@ impl<'a> Draft<'a> {
             is_in_script: false,
             is_logged: false,
             needs_room: false,
+            learned: Learned::default(),
         }
     }
 

@@ -27,6 +27,7 @@ const SAVES: u64 = AT_LEADER | ANY_KEY | FULL_RIGHTS | NO_SCRIPT | since(5);
 
 /// Seconds and microseconds, by the clock that decides about expiry. It counts milliseconds.
 fn time(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    draft.learned.time = true;
     let parts = [draft.now_ms() / 1000, draft.now_ms() % 1000 * 1000];
     Ok(Reply::Array(parts.map(|part| Reply::bulk(itoa::Buffer::new().format(part))).into()))
 }

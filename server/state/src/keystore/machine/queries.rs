@@ -178,6 +178,16 @@ impl Keystore {
                 || self.first_field_deadline_ms().is_some_and(|first_ms| first_ms <= until_ms))
     }
 
+    /// Whether an entry with this time would find all items and fields as they are.
+    pub fn stays_until(&self, clock_ms: u64) -> bool {
+        let ends = [
+            self.data.indexes.deadlines.next_ms(),
+            self.data.keyspace.position.delayed_flush_ms(),
+            self.first_field_deadline_ms(),
+        ];
+        clock_ms <= self.clock_ms() || ends.into_iter().flatten().all(|at| at > clock_ms)
+    }
+
     /// When the item under `key` expires or is flushed, if it is alive by the replicated clock.
     pub fn end_of(&self, db: u8, key: &[u8]) -> Option<u64> {
         self.data.keyspace.end_of(db, key)

@@ -197,6 +197,11 @@ impl Sessions {
         self.find(session, clock_ms).is_some()
     }
 
+    /// The time since an entry has last used `session`, if that is open.
+    pub fn age_ms(&self, session: u64, clock_ms: u64) -> Option<u64> {
+        Some(clock_ms.saturating_sub(self.find(session, clock_ms)?.used_ms))
+    }
+
     /// How many sessions can be opened without dropping one.
     pub fn free(&self) -> usize {
         self.limits.sessions.saturating_sub(self.table.len())
