@@ -60,7 +60,8 @@ impl Demand {
             (Want::Group(name), Some(consumer)) => {
                 let stream = draft.open::<Stream>(key).ok();
                 let consumer = stream.and_then(|it| it.consumer(&it.group(name)?, consumer));
-                consumer.is_none_or(|it| now_ms.saturating_sub(it.seen_ms) >= SEEN_FOR_MS)
+                consumer
+                    .is_none_or(|it| now_ms.saturating_sub(draft.seen_ms(key, &it)) >= SEEN_FOR_MS)
             }
             _ => want.elements(draft, key).is_none(),
         })

@@ -382,18 +382,24 @@ impl Transaction {
     }
 
     /// Whether it must run at the leader although it only reads. The cursor of a `SCAN` is valid at
-    /// one server, and only the leader has a script to show or kill.
+    /// one server, and only the leader has a script to show or kill, and knows how idle consumers are.
     pub fn needs_leader(&self) -> bool {
         let needs_leader = |words| Spec::of(words).is_some_and(Spec::needs_leader);
-        let is_of_scripts = |mut words: Words<'_>| {
+        let asks_leader = |mut words: Words<'_>| {
             let name = words.next().unwrap_or_default();
-            name.eq_ignore_ascii_case(b"script") || name.eq_ignore_ascii_case(b"function")
+            name.eq_ignore_ascii_case(b"script")
+                || name.eq_ignore_ascii_case(b"function")
+                || (name.eq_ignore_ascii_case(b"xinfo") && words.len() > 2)
         };
         match self.needs.any_key {
             true => self.needs.long_work || self.parts().commands().any(needs_leader),
             false => {
                 self.key_of_get().is_none()
-                    && self.parts().commands().next().is_some_and(is_of_scripts)
+                    && self
+                        .parts()
+                        .commands()
+                        .take(if self.is_large() { 1 } else { usize::MAX })
+                        .any(asks_leader)
             }
         }
     }

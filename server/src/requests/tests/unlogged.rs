@@ -176,3 +176,17 @@ fn the_writes_of_an_older_forwarder_are_logged() {
     cluster.driver(3).handle_link_up(NodeId(1), 4);
     assert_eq!(cluster.entries_of(3, "lpop q", "$-1"), 1);
 }
+
+#[test]
+fn a_consumer_that_finds_nothing_is_not_idle_and_is_stored_once_a_minute() {
+    const POLL: &str = "xreadgroup group g c streams s >";
+    let idle = |ms| format!("*1 *8 $4 name $1 c $7 pending :0 $4 idle :{ms} $8 inactive :-1");
+    let mut cluster = Cluster::led(3);
+    cluster.command(1, "xgroup create s g 0 mkstream").is("+OK");
+    for entries in [1, 0, 0, 1, 0] {
+        assert_eq!(cluster.entries_of(1, POLL, "*-1"), entries);
+        cluster.pass_ms(7);
+        cluster.command(3, "xinfo consumers s g").is(&idle(7));
+        cluster.jump_clocks(cluster.now().wall_ms + 20_000);
+    }
+}

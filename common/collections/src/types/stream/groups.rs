@@ -28,7 +28,7 @@ pub struct Group {
 }
 
 /// A consumer of a group.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Consumer {
     number: u64,
     /// When it last asked for entries, in Unix milliseconds.

@@ -8,6 +8,7 @@ use super::baseline::Baseline;
 use super::hot_keys::HotKeys;
 use super::interpreter::KillSwitch;
 use super::saves::Saves;
+use super::sightings::Sightings;
 use crate::operation::{DATABASES, EventId, ItemType, Stamp};
 use crate::settings::{ClusterSettings, EvictionPolicy, KeyspaceEvents};
 
@@ -96,6 +97,11 @@ pub trait Source {
     /// The seconds since the item under `key` was last used on this server.
     fn idle_s(&self, _db: u8, _key: &[u8]) -> u64 {
         0
+    }
+
+    /// What this server remembers of the consumers of streams.
+    fn sightings(&self) -> Option<&Sightings> {
+        None
     }
 
     /// What `INFO` and its like tell.

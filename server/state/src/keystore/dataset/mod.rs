@@ -55,6 +55,7 @@ impl Dataset {
         let mut fork = Dataset::new(keyspace, Indexes::default());
         fork.keyspace.tombstones = Arc::clone(tombstones);
         fork.indexes.removals = self.indexes.removals.clone();
+        fork.indexes.sightings = self.indexes.sightings.clone();
         fork.feeds.history = self.feeds.history.clone();
         fork.feeds.keyspace_events = self.feeds.keyspace_events;
         fork.settings = Arc::clone(&self.settings);

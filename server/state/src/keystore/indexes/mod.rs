@@ -9,6 +9,7 @@ mod miss_reasons;
 pub(super) mod removals;
 mod script_cache;
 
+use model::commands::draft::Sightings;
 use model::operation::{ItemView, SCRIPTS_DB};
 
 use crate::keystore::items::Item;
@@ -34,6 +35,7 @@ pub(crate) struct Indexes {
     pub(crate) script_cache: ScriptCache,
     pub(crate) miss_reasons: MissReasons,
     pub(crate) removals: Removals,
+    pub(crate) sightings: Sightings,
     /// Whether any item was ever stored as stale.
     pub(crate) may_be_stale: bool,
 }

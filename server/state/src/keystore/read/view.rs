@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use collections::Totals;
 use collections::types::Chunks;
+use model::commands::draft::Sightings;
 use model::limits::ITEM_OVERHEAD_BYTES;
 use model::operation::{DATABASES, ItemType, ItemView, SCRIPTS_DB, Stamp};
 use model::settings::{ClusterSettings, KeyspaceEvents};
@@ -261,6 +262,10 @@ impl Source for View<'_> {
 
     fn idle_s(&self, db: u8, key: &[u8]) -> u64 {
         self.item(db, key).map_or(0, |item| item.use_at(self.now.clock_ms, false).1)
+    }
+
+    fn sightings(&self) -> Option<&Sightings> {
+        Some(&self.keystore.data.indexes.sightings)
     }
 
     fn facts(&self) -> Facts {

@@ -77,7 +77,7 @@ fn stream(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     if let Some(count) = full_count {
         pairs.push(("entries", array(draft, entries().take(count), entry_reply)?));
         let groups = array(draft, stream.groups(), |draft, (name, group)| {
-            full_group(draft, &stream, name, &group, count)
+            full_group(draft, (&words[2], &stream), name, &group, count)
         });
         pairs.push(("groups", groups?));
     } else {
@@ -107,7 +107,7 @@ fn place(
 
 fn full_group(
     draft: &mut Draft<'_>,
-    stream: &Stream,
+    (key, stream): (&[u8], &Stream),
     name: &[u8],
     group: &Group,
     count: usize,
@@ -118,7 +118,7 @@ fn full_group(
     let consumers = array(draft, stream.consumers(group), |draft, (name, consumer)| {
         let own = [
             ("name", draft.bulk(name)?),
-            ("seen-time", Reply::count(consumer.seen_ms)),
+            ("seen-time", Reply::count(draft.seen_ms(key, &consumer))),
             ("active-time", consumer.active_ms.map_or(Reply::Integer(-1), Reply::count)),
         ];
         let pending = full_pending(draft, stream, group, Some(&consumer), count)?;
@@ -173,7 +173,7 @@ fn consumers(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         let pairs = [
             ("name", draft.bulk(name)?),
             ("pending", Reply::count(pending)),
-            ("idle", elapsed(consumer.seen_ms, now_ms)),
+            ("idle", elapsed(draft.seen_ms(&words[2], &consumer), now_ms)),
             ("inactive", consumer.active_ms.map_or(Reply::Integer(-1), |ms| elapsed(ms, now_ms))),
         ];
         map(draft, pairs)

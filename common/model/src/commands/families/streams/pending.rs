@@ -202,7 +202,7 @@ pub(super) fn xclaim(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
             taken.push(reply);
         }
     }
-    stream.store_consumer(&group, &words[3], &consumer);
+    draft.keep_consumer((&words[1], &mut stream), &group, &words[3], &consumer);
     draft.save(stream).map(|()| Reply::Array(taken))
 }
 
@@ -251,6 +251,6 @@ pub(super) fn xautoclaim(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         }
     }
     let next = id_reply(draft, ids.next().unwrap_or_default())?;
-    stream.store_consumer(&group, &words[3], &consumer);
+    draft.keep_consumer((&words[1], &mut stream), &group, &words[3], &consumer);
     draft.save(stream).map(|()| Reply::Array(vec![next, Reply::Array(taken), Reply::Array(gone)]))
 }

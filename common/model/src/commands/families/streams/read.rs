@@ -185,7 +185,7 @@ pub(super) fn xreadgroup(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
             found.push((draft.bulk(key)?, entries));
             stream.store_group(group_name, &group);
         }
-        stream.store_consumer(&group, name, &consumer);
+        draft.keep_consumer((key, &mut stream), &group, name, &consumer);
         draft.save(stream)?;
     }
     Ok(reply(draft, found))
