@@ -63,6 +63,9 @@ pub const LB_LIST: u32 = 5;
 /// node acknowledges it.
 pub const DELIVERY_TAGS: u32 = 5;
 
+/// The first version in which a waiter's first poll stays at the leader, and its pop ends its claim.
+pub const RECEIPTS: u32 = 5;
+
 /// The first version in which the cluster remembers the moves and copies into it.
 pub const MOVES: u32 = 5;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::cluster::forward::{Attempt, Failure, Pending, WriteIds};
 use common::port::{Batch, Responder, Waits};
-use model::request::poll::{PollKind, WaiterStage};
+use model::request::poll::{KeysAnswer, PollKind, WaiterStage};
 use model::request::{Kind, Left, Request};
 use model::response::Response;
 use model::transaction::Transaction;
@@ -203,6 +203,12 @@ impl Job {
             self.end = self.batch.requests.len();
         }
         self.cursor = self.end;
+    }
+
+    /// See [`Batch::pass_receipt`].
+    pub(super) fn pass_receipt(&mut self, now: Duration, receipt: &KeysAnswer) {
+        self.batch.pass_receipt(receipt);
+        self.deadline = now + self.batch.time_left();
     }
 
     /// Answers the slice with an error.

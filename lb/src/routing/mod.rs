@@ -231,8 +231,15 @@ impl<W: Wire> Router<W> {
             return;
         }
         let Some(mut job) = self.sent.take(over, number) else { return };
-        self.count_back(over, &job);
+        if !matches!(reply, ForwardReply::Receipt(_)) {
+            self.count_back(over, &job);
+        }
         match reply {
+            ForwardReply::Receipt(receipt) => {
+                job.pass_receipt(now, &receipt);
+                job.hurry(self.stops_by.unwrap_or(Duration::MAX));
+                self.sent.insert(number, over, job);
+            }
             ForwardReply::Done(replies) => {
                 job.done(replies, Left::default());
                 self.conclude(job);

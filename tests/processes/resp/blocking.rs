@@ -50,6 +50,42 @@ fn waiters_are_served_at_every_node_and_outlast_a_lost_majority() {
     assert_eq!(waiter.reply(), "[jobs, a]");
 }
 
+#[test]
+fn a_wait_takes_two_requests_to_the_leader() {
+    let cluster = TestCluster::start(3);
+    let routed = || {
+        ["lb.routed_reads", "lb.routed_writes"].map(|it| cluster.stat(it).parse::<u64>().unwrap())
+    };
+    let node = cluster.lb_client();
+    let mut producer = Redis::open(node).unwrap();
+    let mut waiter = Redis::open(node).unwrap();
+    // The writes include the push, and the ack of a pop whose reply has the only copy.
+    for (command, fill, reply, expected) in [
+        ("BLMOVE l m LEFT RIGHT 0", "RPUSH l a", "a", [1, 2]),
+        ("XREAD BLOCK 0 STREAMS s $", "XADD s * f v", "[f, v]]]]]", [2, 1]),
+        ("BRPOP l 0", "RPUSH l a", "[l, a]", [1, 3]),
+    ] {
+        // An election adds requests.
+        eventually(command, PATIENCE, || {
+            let before = routed();
+            waiter.send(pipeline(command)).unwrap();
+            // Unlike `INFO`, this is not routed.
+            eventually("it waits", PATIENCE, || {
+                let clients = producer.ask("CLIENT LIST");
+                if clients.contains("flags=b") { Ok(()) } else { Err(clients) }
+            });
+            producer.ask(fill);
+            assert!(waiter.reply().ends_with(reply), "{command}");
+            let counts = eventually("all writes are sent", PATIENCE, || {
+                let after = routed();
+                let counts = [0, 1].map(|kind| after[kind] - before[kind]);
+                if counts[1] >= expected[1] { Ok(counts) } else { Err(format!("{counts:?}")) }
+            });
+            if counts == expected { Ok(()) } else { Err(format!("{counts:?}")) }
+        });
+    }
+}
+
 fn each_command_waits(node: SocketAddr, producer: &mut Redis) {
     assert_eq!(ask_all(producer, "FLUSHALL; XGROUP CREATE s g $ MKSTREAM"), "+OK; +OK");
     for (command, fill, reply) in [

@@ -10,6 +10,7 @@ use common::cluster::ids::ClusterId;
 use common::port::{Batch, Finish, Finished};
 use lb::cluster::registry::LinkId;
 use model::request::Request;
+use model::request::poll::KeysAnswer;
 use raft::{NodeId, SnapshotMeta, SnapshotTask};
 use server::control::membership::gate::{Gate, TurnedAway};
 use server::control::{self, Replica};
@@ -50,6 +51,7 @@ pub(crate) struct Ports {
     /// Decides who may open a link.
     pub(crate) gate: Gate,
     pub(crate) answers: Answers,
+    receipts: Receipts,
     /// Its watch on the leader, and how often that was replaced.
     pub(crate) watching: Option<Watching>,
     pub(crate) watches: u32,
@@ -117,9 +119,30 @@ pub(crate) type Answers = Arc<Mutex<Vec<(Origin, Finished)>>>;
 struct Slip {
     origin: Origin,
     answers: Answers,
+    receipts: Receipts,
+}
+
+/// The receipts that have not left for their forwarders yet.
+type Receipts = Arc<Mutex<Vec<(ForwardId, KeysAnswer)>>>;
+
+fn tell(forwarder: Forwarder, out: &mut Outgoing, write: impl FnOnce(&mut BytesMut)) {
+    match forwarder {
+        Forwarder::Peer(peer) => out.say(peer, Lane::Request, write),
+        Forwarder::LoadBalancer(link) => {
+            let mut frame = BytesMut::new();
+            write(&mut frame);
+            out.routed.push((LinkId(link), frame.freeze()));
+        }
+    }
 }
 
 impl Finish for Slip {
+    fn take_receipt(&self, receipt: &KeysAnswer) -> bool {
+        let Origin::Forwarder(id) = self.origin else { return false };
+        self.receipts.lock().unwrap_or_else(PoisonError::into_inner).push((id, receipt.clone()));
+        true
+    }
+
     fn finish(&self, finished: Finished) {
         let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
         answers.push((self.origin, finished));
@@ -132,6 +155,7 @@ impl Ports {
             gate: Gate::new(cluster, id),
             reasons,
             answers: Answers::default(),
+            receipts: Receipts::default(),
             watching: None,
             watches: 0,
             closed: false,
@@ -147,7 +171,11 @@ impl Ports {
     }
 
     fn slip(&self, origin: Origin) -> Arc<dyn Finish> {
-        Arc::new(Slip { origin, answers: Arc::clone(&self.answers) })
+        Arc::new(Slip {
+            origin,
+            answers: Arc::clone(&self.answers),
+            receipts: Arc::clone(&self.receipts),
+        })
     }
 
     /// Receives the replies to a forwarder.
@@ -168,6 +196,10 @@ impl Ports {
 
     /// Sends the finished answers.
     pub(crate) fn collect_answers(&mut self, out: &mut Outgoing) {
+        let mut receipts = self.receipts.lock().unwrap_or_else(PoisonError::into_inner);
+        for (ForwardId { from, number }, receipt) in receipts.drain(..) {
+            tell(from, out, |frame| forward::encode_receipt(number, &receipt, frame));
+        }
         let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
         for (origin, finished) in answers.drain(..) {
             match origin {
@@ -175,17 +207,9 @@ impl Ports {
                 // A dropped batch was refused, and the forwarder knows it.
                 Origin::Forwarder(_) if !finished.complete => {}
                 Origin::Forwarder(ForwardId { from, number }) => {
-                    let write = |frame: &mut BytesMut| {
+                    tell(from, out, |frame| {
                         forward::encode_done(number, finished.left(), finished.out, frame);
-                    };
-                    match from {
-                        Forwarder::Peer(peer) => out.say(peer, Lane::Request, write),
-                        Forwarder::LoadBalancer(link) => {
-                            let mut frame = BytesMut::new();
-                            write(&mut frame);
-                            out.routed.push((LinkId(link), frame.freeze()));
-                        }
-                    }
+                    });
                 }
             }
         }

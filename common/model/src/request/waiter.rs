@@ -2,11 +2,17 @@
 //!
 //! ```text
 //! connection                                leader
-//! poll without a ticket: BLPOP jobs 0  -->  confirms it like a read: empty, ticket 7
-//! poll with ticket 7, for 20 s         -->  keeps it, until a push: ready
-//! BLPOP jobs 0, as an ordinary write   -->  pops
-//! ticket 7 leaves                      -->  may wake the next waiter
+//! first poll: BLPOP jobs 0, tag 31     -->  confirms it like a read, and keeps it
+//!                                      <--  receipt: empty, ticket 7
+//!                                      <--  after a push: ready
+//! BLPOP jobs 0 as a write, tag 31      -->  pops, and may wake the next waiter
 //! ```
+//!
+//! The *receipt* has what must outlast this leader: the ticket, and the id behind each `$`. Later polls
+//! bring these along. A waiter that ends without a pop says that its ticket *leaves*.
+//!
+//! Before [`RECEIPTS`](crate::version::RECEIPTS), the first poll returns at once with the same facts, and
+//! the ticket also leaves behind a pop.
 //!
 //! Polls change nothing, so they can be lost or repeated. Only the pop decides who gets an element.
 

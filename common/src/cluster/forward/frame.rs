@@ -13,6 +13,7 @@
 //! done in part     8  number u64  requests u32  keys u32  replies
 //! pace             9  stalled u64  queued u64  sync u64  majority u64  lossy u64
 //! progress        10  0 u64
+//! receipt         11  number u64  the answer of a poll, as a packed reply
 //! ```
 //!
 //! Integers are little-endian. `requests` has the format of [`encode_requests`]. `replies` are the
@@ -30,10 +31,12 @@
 //!
 //! Progress is for forwarders, since version 4: their batches wait in a queue that moves.
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use model::operation::{OpenSession, Operation};
+use model::request::poll::{Answer, KeysAnswer, PollKind};
 use model::request::{Confirm, Left, Request, WriteIds};
 use model::response::refusal::Refusal;
+use model::transaction::Reply;
 use model::version::OLDEST;
 
 use super::requests::encode_requests;
@@ -98,6 +101,9 @@ pub enum ForwardReply {
     DoneInPart(Left, Bytes),
     /// The batch was not executed, or not to its end.
     Refused(Rejection),
+    /// The batch is the first poll of a [waiter](model::request::waiter), and stays at the leader. Its
+    /// outcome follows.
+    Receipt(Box<KeysAnswer>),
 }
 
 impl ForwardReply {
@@ -151,6 +157,7 @@ const DIGEST: u8 = 7;
 const DONE_IN_PART: u8 = 8;
 const PACE: u8 = 9;
 const PROGRESS: u8 = 10;
+const RECEIPT: u8 = 11;
 
 /// The bytes of [`ForwardFrame::Progress`].
 pub const PROGRESS_FRAME: &[u8] = &[PROGRESS, 0, 0, 0, 0, 0, 0, 0, 0];
@@ -194,6 +201,12 @@ pub fn encode_done(number: u64, left: Left, replies: impl Buf, out: &mut impl Bu
         out.put_u32_le(left.keys as u32);
     }
     out.put(replies);
+}
+
+/// Encodes [`ForwardReply::Receipt`].
+pub fn encode_receipt(number: u64, receipt: &KeysAnswer, out: &mut BytesMut) {
+    put_head(RECEIPT, number, out);
+    Answer::Keys(receipt.clone()).into_reply().encode(out);
 }
 
 /// Encodes [`ForwardReply::Refused`].
@@ -253,6 +266,7 @@ pub fn decode_forward(frame: &Bytes) -> Result<ForwardFrame, ForwardError> {
             let reply = ForwardReply::DoneInPart(left, std::mem::take(&mut input));
             ForwardFrame::Reply { number, reply }
         }
+        RECEIPT => ForwardFrame::Reply { number, reply: receipt(std::mem::take(&mut input))? },
         NOT_LEADER => refused(number, Rejection::NotLeader),
         SESSION_UNKNOWN => refused(number, Rejection::SessionUnknown),
         LOST => refused(number, Rejection::Lost),
@@ -270,6 +284,13 @@ pub fn decode_forward(frame: &Bytes) -> Result<ForwardFrame, ForwardError> {
     match input.len() {
         0 => Ok(decoded),
         more => Err(ForwardError::Trailing(more)),
+    }
+}
+
+fn receipt(input: Bytes) -> Result<ForwardReply, ForwardError> {
+    match Reply::decode_shared(input).and_then(|reply| Answer::of(PollKind::Keys, &reply)) {
+        Some(Answer::Keys(receipt)) => Ok(ForwardReply::Receipt(receipt.into())),
+        _ => Err(ForwardError::Short),
     }
 }
 

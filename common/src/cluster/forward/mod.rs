@@ -45,8 +45,8 @@ use std::time::Duration;
 pub use attempt::{Attempt, Ended, Failure, Next};
 pub use frame::{
     ForwardError, ForwardFrame, ForwardReply, HEAD_BYTES, PROGRESS_FRAME, Pace, Rejection,
-    decode_forward, encode_digest, encode_done, encode_open_session, encode_pace, encode_rejection,
-    encode_requests_head, is_requests, open_session,
+    decode_forward, encode_digest, encode_done, encode_open_session, encode_pace, encode_receipt,
+    encode_rejection, encode_requests_head, is_requests, open_session,
 };
 pub use in_flight::InFlight;
 pub use model::request::WriteIds;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use model::limits::{LATE_CHANCE, LIST_DEADLINE, MAX_BATCH_BYTES, REQUEST_DEADLINE};
-use model::request::poll::Poll;
+use model::request::poll::{KeysAnswer, KeysPoll, Poll};
 use model::request::{Left, Request, WriteIds};
 use model::response::refusal::Refusal;
 use model::transaction::Reply;
@@ -96,6 +96,11 @@ impl Rest {
 pub trait Finish: Send + Sync {
     /// Takes back the buffers of a batch, answered or not.
     fn finish(&self, finished: Finished);
+
+    /// Takes the [receipt](model::request::waiter) for a first poll. Returns false if it cannot.
+    fn take_receipt(&self, _: &KeysAnswer) -> bool {
+        false
+    }
 }
 
 /// An origin that hands its batch to the task that awaits it.
@@ -331,6 +336,16 @@ impl Batch {
     /// Whether the second half of the last request was left for later.
     pub fn is_halved(&self) -> bool {
         self.rest.is_halved
+    }
+
+    /// Passes on the receipt for a first poll, and returns whether its origin has taken that. The batch
+    /// becomes a poll with this ticket, so that it keeps its place if it is sent again. Its
+    /// [time](Batch::time_left) begins anew.
+    pub fn pass_receipt(&mut self, receipt: &KeysAnswer) -> bool {
+        let [Request::Transaction(poll)] = &mut self.requests[..] else { return false };
+        let Some(next) = KeysPoll::after_receipt(poll, receipt) else { return false };
+        *poll = next;
+        self.origin.as_ref().is_some_and(|origin| origin.take_receipt(receipt))
     }
 
     /// Returns the batch to its origin. All requests must be answered in `out`.

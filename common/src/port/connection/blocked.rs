@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::request::poll::KeysAnswer;
 use model::request::waiter::Blocking;
 use model::response::refusal::Refusal;
 use model::transaction::Transaction;
@@ -49,6 +50,13 @@ impl<C: Codec> Connection<C> {
     pub fn handle_answer(&mut self, now: Duration, finished: Finished) {
         if let Some(blocked) = &mut self.blocked {
             blocked.waiter.handle_answer(now, finished);
+        }
+    }
+
+    /// The receipt for that call, before its answer.
+    pub fn handle_receipt(&mut self, receipt: &KeysAnswer) {
+        if let Some(blocked) = &mut self.blocked {
+            blocked.waiter.handle_receipt(receipt);
         }
     }
 
@@ -121,7 +129,7 @@ impl<C: Codec> Connection<C> {
         // gets an element that is there. That is safe if the pop can be undone.
         let has_given_up =
             self.has_input_ended && self.active_at > waiter.began() + HALF_CLOSE_WITHIN;
-        let may_read_on = !has_given_up && !waiter.has_waited() && waiter.has_tags();
+        let may_read_on = !has_given_up && !waiter.has_waited() && waiter.can_requeue();
         let has_left = (self.has_input_ended && !may_read_on) || self.ending.is_some();
         if has_left {
             waiter.handle_close();

@@ -55,10 +55,6 @@ pub struct Unacked {
 }
 
 impl Unacked {
-    pub(super) fn tag(&self) -> u64 {
-        self.tag
-    }
-
     /// The client has got the reply.
     pub fn ack(mut self) {
         if let Some(acks) = self.acks.take() {
@@ -145,11 +141,16 @@ impl Acks {
         self.add(|verdicts| verdicts.extend(unsent));
     }
 
-    /// Begins an attempt.
-    pub(super) fn begin(&self) -> Unacked {
+    /// A tag for one attempt.
+    pub(super) fn next_tag(&self) -> u64 {
         let mut queue = locked(&self.0);
         queue.last_tag += 1;
-        Unacked { tag: queue.last_tag, acks: Some(self.clone()) }
+        queue.last_tag
+    }
+
+    /// Begins that attempt.
+    pub(super) fn begin(&self, tag: u64) -> Unacked {
+        Unacked { tag, acks: Some(self.clone()) }
     }
 
     fn add(&self, add: impl FnOnce(&mut Verdicts)) {

@@ -2,6 +2,7 @@
 //! each decide what to ask next. A `Poller` sends it, and decodes its outcome.
 
 mod acks;
+mod asked;
 pub mod channels;
 mod poller;
 mod waiter;
@@ -9,6 +10,7 @@ pub(super) mod watch;
 
 pub use acks::{Acks, Unacked, unsent_acks};
 pub(super) use acks::{leave_acks, send_acks};
+pub(super) use asked::Asked;
 pub(super) use channels::runner::run_hub;
 pub use poller::Call;
 pub(super) use waiter::unblocked;

@@ -14,11 +14,12 @@
 //! - No attempt begins after [`Waiter::handle_close`], and none is sent again.
 //! - If the outcome of an attempt is unknown, its elements are requeued, and the waiter goes on.
 //! - The lack of a leader is no error: the waiter asks again.
+//! - A waiter keeps the ticket of its receipt, whoever repeats its poll.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::request::poll::{Answer, KeysPoll, PollKind, QueueTicket};
+use model::request::poll::{Answer, KeysAnswer, KeysPoll, PollKind, QueueTicket};
 use model::request::waiter::Blocking;
 use model::response::refusal::Refusal;
 use model::transaction::Reply;
@@ -32,6 +33,10 @@ use crate::protocol::resp::Popped;
 
 /// The leader answers at the timeout. If its answer is this late, the waiter times out by itself.
 const OVERDUE_AFTER: Duration = Duration::from_millis(50);
+
+/// A waiter that has to end waits so long after its first poll for its ticket. Without that it cannot
+/// leave, and its poll would hold up the next element.
+const TICKET_WITHIN: Duration = Duration::from_millis(500);
 
 /// The refusals that a failover may cause, or that lead to one. Nothing was executed.
 const TRANSIENT: [Refusal; 6] = [
@@ -79,6 +84,10 @@ pub struct Waiter {
     ticket: Option<QueueTicket>,
     /// The leader may keep a poll or an element for this ticket.
     must_leave: bool,
+    /// The leader ends its claim when its pop arrives.
+    pop_leaves: bool,
+    /// Set while a first poll has neither a receipt nor an answer: see [`TICKET_WITHIN`].
+    ticket_due_at: Option<Duration>,
     /// Its keys were empty at some moment, so nil is a linearizable reply.
     was_empty: bool,
     has_waited: bool,
@@ -92,13 +101,15 @@ pub struct Waiter {
     interrupted: Option<Option<Replies>>,
     /// Set if its attempts get delivery tags.
     acks: Option<Acks>,
+    /// The tag of its next attempt, once a poll has announced it.
+    next_tag: Option<u64>,
     /// That of the current attempt, or of its reply.
     unacked: Option<Unacked>,
 }
 
 impl Waiter {
     /// A waiter for this command. One that `is_eager` begins with an attempt, which saves a round
-    /// trip if there is an element, and costs an entry of the log if not.
+    /// trip if there is an element, and costs one if not.
     pub fn new(now: Duration, command: Blocking, is_eager: bool, answer_within: Duration) -> Self {
         Waiter {
             command,
@@ -106,6 +117,8 @@ impl Waiter {
             poller: Poller::new(now, Some(PollKind::Keys)),
             ticket: None,
             must_leave: false,
+            pop_leaves: false,
+            ticket_due_at: None,
             was_empty: false,
             has_waited: false,
             began: now,
@@ -114,6 +127,7 @@ impl Waiter {
             interest: None,
             interrupted: None,
             acks: None,
+            next_tag: None,
             unacked: None,
         }
     }
@@ -127,7 +141,7 @@ impl Waiter {
     /// The same waiter at a port with these `acks`. The cluster keeps what it pops until they say more.
     #[must_use]
     pub fn acked_by(self, acks: &Acks) -> Self {
-        Waiter { acks: self.command.needs_ack().then(|| acks.clone()), ..self }
+        Waiter { acks: self.command.transaction.needs().entry.then(|| acks.clone()), ..self }
     }
 
     /// What must travel with its reply, once it is [done](WaiterStep::Done).
@@ -135,9 +149,9 @@ impl Waiter {
         self.unacked.take()
     }
 
-    /// Whether its attempts get delivery tags.
-    pub(in crate::port) fn has_tags(&self) -> bool {
-        self.acks.is_some()
+    /// Whether its attempts can be undone.
+    pub(in crate::port) fn can_requeue(&self) -> bool {
+        self.acks.is_some() && self.command.needs_ack()
     }
 
     /// When its command began.
@@ -174,6 +188,9 @@ impl Waiter {
 
     /// Goes on as far as possible. It returns each call, and its reply, only once.
     pub fn poll(&mut self, now: Duration) -> WaiterStep {
+        if self.interrupted.is_some() && self.ticket_due_at.is_some_and(|at| now < at) {
+            return WaiterStep::Wait(self.ticket_due_at);
+        }
         if !self.has_run() {
             if let Some(reply) = self.interrupted.take() {
                 self.state = State::Done(reply);
@@ -181,8 +198,13 @@ impl Waiter {
                 self.state = if self.was_empty { self.timed_out() } else { State::Ready };
             }
         }
-        // Behind an attempt, this reaches the leader when the element is taken.
-        if let (State::Attempting | State::Done(_), Some(ticket)) = (&self.state, self.ticket)
+        let leaves = match self.state {
+            // Behind an attempt, this reaches the leader when the element is taken.
+            State::Attempting => !self.pop_leaves,
+            State::Done(_) => true,
+            State::Polling | State::Ready => false,
+        };
+        if let Some(ticket) = self.ticket.filter(|_| leaves)
             && std::mem::take(&mut self.must_leave)
         {
             let transaction = KeysPoll::leaving(&self.command, ticket);
@@ -191,18 +213,23 @@ impl Waiter {
         let mut call = match &mut self.state {
             State::Polling if self.poller.is_due(now) => {
                 self.must_leave = self.ticket.is_some();
-                // The first poll returns at once, so that the ticket outlasts its leader.
-                let wait = self.ticket.map_or(Duration::ZERO, |_| self.deadline() - now);
-                self.poller.send(KeysPoll::waiting(&self.command, self.ticket, wait))
+                self.pop_leaves = false;
+                self.ticket_due_at = self.ticket.is_none().then(|| now + TICKET_WITHIN);
+                let wait = self.deadline().saturating_sub(now);
+                let mut poll = KeysPoll::waiting(&self.command, self.ticket, wait);
+                poll.delivery_tag = self.take_tag();
+                self.next_tag = Some(poll.delivery_tag);
+                self.poller.send(poll)
             }
             State::Polling => {
                 return WaiterStep::Wait(self.poller.due_at().or(self.times_out_at()));
             }
             State::Ready => {
                 self.state = State::Attempting;
-                self.unacked = self.acks.as_ref().map(Acks::begin);
                 let mut pop = self.command.transaction.clone();
-                pop.delivery_tag = self.unacked.as_ref().map_or(0, Unacked::tag);
+                pop.delivery_tag = self.take_tag();
+                let acks = self.acks.as_ref().filter(|_| self.can_requeue());
+                self.unacked = acks.map(|acks| acks.begin(pop.delivery_tag));
                 self.poller.send(pop)
             }
             State::Attempting => return WaiterStep::Wait(None),
@@ -214,6 +241,7 @@ impl Waiter {
 
     /// Takes the answer to the last call that [wants one](Call::wants_answer).
     pub fn handle_answer(&mut self, now: Duration, finished: Finished) {
+        self.ticket_due_at = None;
         self.state = match self.state {
             State::Attempting if finished.complete => self.attempted(now, finished.out),
             State::Attempting if self.command.transaction.needs().entry => {
@@ -223,6 +251,13 @@ impl Waiter {
             State::Polling => self.polled(now, finished),
             State::Ready | State::Done(_) => return,
         };
+    }
+
+    /// Takes the receipt for that call, which stays at the leader.
+    pub fn handle_receipt(&mut self, receipt: &KeysAnswer) {
+        self.ticket_due_at = None;
+        self.must_leave = true;
+        self.learn(receipt);
     }
 
     /// The client has left, or may not go on. It still gets the reply of an attempt that was sent.
@@ -253,18 +288,29 @@ impl Waiter {
                 return State::Done(Some(self.encode(&error.into_result())));
             }
         };
+        self.learn(&answer);
+        self.must_leave = answer.is_ready && self.command.transaction.needs().entry;
+        self.pop_leaves = answer.is_ready && answer.knows_pop;
+        if answer.is_ready { State::Ready } else { State::Polling }
+    }
+
+    fn learn(&mut self, answer: &KeysAnswer) {
         self.command.set_ids(&answer.ids);
         self.ticket = Some(answer.ticket);
-        self.must_leave = answer.is_ready && self.command.transaction.needs().entry;
         self.was_empty |= answer.was_empty;
         self.has_waited |= !answer.is_ready;
-        if answer.is_ready { State::Ready } else { State::Polling }
+    }
+
+    fn take_tag(&mut self) -> u64 {
+        self.next_tag.take().unwrap_or_else(|| self.acks.as_ref().map_or(0, Acks::next_tag))
     }
 
     fn attempted(&mut self, now: Duration, out: Replies) -> State {
         let popped = Popped::of(out);
         let is_empty = matches!(popped, Popped::Nothing | Popped::Refused(_));
         self.unacked.take_if(|_| is_empty).into_iter().for_each(Unacked::forget);
+        // Any other pop may not have reached the leader.
+        self.must_leave &= !matches!(popped, Popped::Nothing | Popped::Replied(_));
         match popped {
             Popped::Nothing => {
                 self.was_empty = true;
@@ -279,7 +325,7 @@ impl Waiter {
         }
     }
 
-    /// The attempt may have been executed. One with a tag is undone. Otherwise the client gets `error`.
+    /// The attempt may have been executed. It is undone if possible. Otherwise the client gets `error`.
     fn unknown(&mut self, now: Duration, error: Replies) -> State {
         match self.unacked.take() {
             Some(_requeued) => self.refused(now, Refusal::NoLeader),

@@ -22,11 +22,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::os::handover;
 use crate::port::access::LINGER;
-use crate::port::batch::{Returning, Service};
+use crate::port::batch::Service;
 use crate::port::config::KEEP_BYTES;
 use crate::port::connection::{Connection, Ending, Step};
 use crate::port::introspection::Load;
-use crate::port::polls::{LastRead, Watcher};
+use crate::port::polls::{Asked, LastRead, Watcher};
 use crate::protocol::{Codec, Replies};
 use large_requests::Permit;
 use publish_order::PublishOrder;
@@ -95,7 +95,7 @@ pub(super) struct Task<C: Codec> {
     watched: Option<Transaction>,
     last_read: LastRead,
     /// The answer to the last call of a waiter.
-    answer: Option<Returning>,
+    answer: Option<Asked>,
     has_short_keepalive: bool,
     /// What the list of clients shows, unless that is the default.
     load: Option<Load>,
@@ -365,7 +365,7 @@ impl<C: Codec> Task<C> {
         self.read_permit = None;
         let call = self.connection.take_call().expect("the step says so");
         let wants_answer = call.wants_answer();
-        let answer = call.submit(&*self.service, self.connection.config.answer_within);
+        let answer = Asked::submit(call, &*self.service, self.connection.config.answer_within);
         if wants_answer {
             self.answer = Some(answer);
         }
@@ -374,8 +374,12 @@ impl<C: Codec> Task<C> {
 
     #[inline]
     fn receive_answer(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<()> {
-        let Some(answer) = &mut self.answer else { return Poll::Pending };
-        let finished = ready!(Pin::new(answer).poll(cx));
+        let Some(asked) = &mut self.answer else { return Poll::Pending };
+        if let Some(receipt) = asked.poll_receipt(cx) {
+            self.connection.handle_receipt(&receipt);
+            return Poll::Ready(());
+        }
+        let finished = ready!(Pin::new(&mut asked.answer).poll(cx));
         self.answer = None;
         self.connection.handle_answer(now, finished);
         Poll::Ready(())

@@ -150,6 +150,7 @@ impl Driver {
 
     fn propose(&mut self, now: Now, job: Box<Job>) -> Step {
         let Driver { local, forwarding, executor, polls, writes, .. } = self;
+        polls.waiters.note_write(&job);
         let (stamp, mut job) = match writes.prepare(now, local, job) {
             Ok(prepared) => prepared,
             Err(step) => return step,

@@ -172,6 +172,11 @@ impl Forwarding {
                 job.batch.leave(*left);
                 job.finish();
             }
+            ForwardReply::Receipt(receipt) => {
+                job.batch.pass_receipt(receipt);
+                job.deadline = now.mono() + job.batch.time_left();
+                self.sent.insert(number, from, job);
+            }
             ForwardReply::Refused(why) => self.ended(now, local, job, (*why).into()),
         }
     }

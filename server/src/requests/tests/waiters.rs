@@ -3,18 +3,37 @@
 use std::time::Duration;
 
 use common::cluster::control::Trouble;
-use common::port::{Waiter, WaiterStep};
+use common::port::{Acks, Waiter, WaiterStep};
+use model::request::poll::KeysAnswer;
 use model::request::waiter::Blocking;
 use state::keystore::sessions::SESSION_TTL_MS;
 
 use super::transactions::batch;
 use super::*;
 
+/// What has come back for a call.
+#[derive(Default)]
+struct Origin {
+    receipt: Mutex<Option<KeysAnswer>>,
+    answer: Answer,
+}
+
+impl Finish for Origin {
+    fn finish(&self, finished: Finished) {
+        self.answer.finish(finished);
+    }
+
+    fn take_receipt(&self, receipt: &KeysAnswer) -> bool {
+        *self.receipt.lock().unwrap() = Some(receipt.clone());
+        true
+    }
+}
+
 /// A client with one blocking command.
 struct Client {
     server: u64,
     waiter: Waiter,
-    answer: Answer,
+    origin: Arc<Origin>,
     /// The values in its reply, with blanks between them.
     reply: Option<String>,
 }
@@ -31,7 +50,12 @@ impl Cluster {
     fn waiter(&self, server: u64, line: &str) -> Client {
         let command = Blocking::of(batch(line)[0].transaction().unwrap()).unwrap().unwrap();
         let waiter = Waiter::new(self.now_at(server).mono(), command, false, REQUEST_DEADLINE);
-        Client { server, waiter, answer: Answer::default(), reply: None }
+        Client {
+            server,
+            waiter: waiter.acked_by(&Acks::default()),
+            origin: Arc::default(),
+            reply: None,
+        }
     }
 }
 
@@ -59,17 +83,20 @@ impl World {
         let mut has_sent = false;
         for client in self.clients.iter_mut().filter(|client| client.reply.is_none()) {
             let now = self.cluster.now_at(client.server);
-            if let Some(finished) = client.answer.0.lock().unwrap().pop() {
+            if let Some(receipt) = client.origin.receipt.lock().unwrap().take() {
+                client.waiter.handle_receipt(&receipt);
+            }
+            if let Some(finished) = client.origin.answer.0.lock().unwrap().pop() {
                 client.waiter.handle_answer(now.mono(), finished);
             }
             match client.waiter.poll(now.mono()) {
                 WaiterStep::Wait(_) => {}
                 WaiterStep::Call(call) => {
-                    let answer = Answer::default();
+                    let origin = Arc::<Origin>::default();
                     if call.wants_answer() {
-                        client.answer = answer.clone();
+                        client.origin = origin.clone();
                     }
-                    let batch = call.into_batch(Arc::new(answer));
+                    let batch = call.into_batch(origin);
                     self.cluster.driver(client.server).handle_client(now, batch);
                     self.calls += 1;
                     has_sent = true;
@@ -326,4 +353,62 @@ fn a_pop_that_waits_for_a_leader_is_dropped_when_its_client_leaves() {
     world.pass(SECOND);
     world.expect(&[""]);
     world.command(1, "llen q").is(":1");
+}
+
+#[test]
+fn a_wait_takes_a_poll_and_a_pop_and_leaves_no_claim() {
+    for server in [1, 2] {
+        let mut world = World::new();
+        world.command(1, "xgroup create s g $ mkstream, xgroup createconsumer s g c");
+        for (line, fill, reply) in [
+            ("xreadgroup group g c block 0 streams s >", "xadd s 1 f v", "s 1-0 f v"),
+            ("xread block 0 streams s $", "xadd s 2 f v", "s 2-0 f v"),
+            ("brpop x q 0", "rpush q a", "q a"),
+            ("blmove q r left left 0", "rpush q a", "a"),
+            ("blmpop 0 1 q left count 2", "rpush q a b", "q a b"),
+            ("bzpopmin z 0", "zadd z 1 m", "z m 1"),
+        ] {
+            world.block(server, line);
+            assert!(world.clients[0].waiter.is_queued(), "{line}");
+            world.pass(2 * REQUEST_DEADLINE);
+            world.command(1, fill);
+            world.expect(&[reply]);
+            assert_eq!(std::mem::take(&mut world.calls), 2, "{line}");
+            assert!(world.cluster.driver(1).polls.waiters.is_empty(), "{line}");
+            world.clients.clear();
+        }
+        world.block(server, "brpop q 5");
+        world.pass(5 * SECOND);
+        world.expect(&["nil"]);
+        assert_eq!(world.calls, 1);
+    }
+}
+
+#[test]
+fn a_first_poll_takes_its_ticket_and_its_ids_to_the_next_leader() {
+    let mut world = World::new();
+    [1, 3, 2].into_iter().for_each(|server| world.block(server, "blpop q 0"));
+    world.block(1, "xread block 0 streams s $");
+    world.cluster.isolate(1);
+    world.cluster.elect(2);
+    world.command(2, "xadd s 1 f v");
+    world.cluster.heal();
+    world.pass(SECOND);
+    for element in ["a", "b", "c"] {
+        world.command(2, &format!("rpush q {element}"));
+    }
+    world.expect(&["q a", "q b", "q c", "s 1-0 f v"]);
+}
+
+#[test]
+fn a_client_that_leaves_before_its_receipt_leaves_no_poll_behind() {
+    let mut world = World::new();
+    world.clients.push(world.cluster.waiter(2, "blpop q 0"));
+    world.step();
+    world.clients[0].waiter.handle_close();
+    world.step();
+    world.cluster.run();
+    world.run();
+    world.expect(&[""]);
+    assert!(world.cluster.driver(1).polls.waiters.is_empty());
 }

@@ -11,6 +11,7 @@ use common::protocol::Replies;
 use common::quic::{Lane, Link, SendError};
 use model::limits::SMALL_BYTES;
 use model::request::Left;
+use model::request::poll::KeysAnswer;
 
 use crate::control::lifecycle::pending_member;
 use crate::requests::Rejection;
@@ -38,6 +39,11 @@ impl Finish for ForwardOrigin {
             }
             answer(&self.link, self.number, left, finished.out);
         }
+    }
+
+    fn take_receipt(&self, receipt: &KeysAnswer) -> bool {
+        let encode = |out: &mut BytesMut| forward::encode_receipt(self.number, receipt, out);
+        self.link.send_with(Lane::Request, encode).is_ok()
     }
 }
 

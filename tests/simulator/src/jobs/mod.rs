@@ -13,9 +13,9 @@
 //! Each element and each message has a number of its own.
 //!
 //! These runs have all kinds of faults, but no other transactions and no watchers. A connection may
-//! end only with its client, its node or an outage, a waiter gets no nil before its time, and no pop
-//! that cannot be undone begins after its close. At the end, `PUBLISH` must count exactly the connected
-//! subscribers.
+//! end only with its client, its node or an outage, a waiter keeps its ticket and gets no nil before its
+//! time, and no pop that cannot be undone begins after its close. At the end, `PUBLISH` must count
+//! exactly the connected subscribers.
 //!
 //! A waiter may get only two errors: a refusal during an upgrade, and an unknown outcome if its node stops
 //! or sessions end early. Its connection may close then, too, or when the longest pause is over.

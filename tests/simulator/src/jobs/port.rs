@@ -16,7 +16,9 @@ use common::protocol::resp::Resp;
 use common::protocol::{Codec, Protocol};
 use model::limits::DEFAULT_MAX_VALUE_BYTES;
 use model::request::Request;
+use model::request::poll::{KeysAnswer, Poll, QueueTicket};
 use model::request::verdicts::Verdicts;
+use model::request::waiter::Blocking;
 use model::transaction::{Builder, ReplyForm, Shape, Transaction};
 
 use super::DB;
@@ -43,12 +45,17 @@ impl Wake for Signal {
 /// The place to which one batch returns.
 struct Origin {
     finished: Mutex<Option<Finished>>,
+    receipt: Mutex<Option<KeysAnswer>>,
     signal: Arc<Signal>,
 }
 
 impl Origin {
     fn new(signal: &Arc<Signal>) -> Arc<Origin> {
-        Arc::new(Origin { finished: Mutex::default(), signal: Arc::clone(signal) })
+        Arc::new(Origin {
+            finished: Mutex::default(),
+            receipt: Mutex::default(),
+            signal: Arc::clone(signal),
+        })
     }
 
     fn take(&self) -> Option<Finished> {
@@ -60,6 +67,12 @@ impl Finish for Origin {
     fn finish(&self, finished: Finished) {
         *self.finished.lock().unwrap_or_else(PoisonError::into_inner) = Some(finished);
         self.signal.wake_by_ref();
+    }
+
+    fn take_receipt(&self, receipt: &KeysAnswer) -> bool {
+        *self.receipt.lock().unwrap_or_else(PoisonError::into_inner) = Some(receipt.clone());
+        self.signal.wake_by_ref();
+        true
     }
 }
 
@@ -93,6 +106,8 @@ struct Socket {
     transaction: Option<Transaction>,
     /// The batch whose answer counts.
     out: Option<(Purpose, Arc<Origin>)>,
+    /// That of the receipt for its current command.
+    ticket: Option<QueueTicket>,
     is_closed: bool,
     is_reset: bool,
 }
@@ -144,6 +159,7 @@ impl Port {
             input: BytesMut::new(),
             transaction: None,
             out: None,
+            ticket: None,
             is_closed: false,
             is_reset: false,
         });
@@ -165,6 +181,7 @@ impl Port {
 
     pub(super) fn send(&mut self, client: usize, sending: Sending, form: ReplyForm) {
         let Some(socket) = self.wake(client) else { return };
+        socket.ticket = None;
         match sending {
             Sending::Commands(commands) => {
                 for words in commands {
@@ -290,7 +307,8 @@ impl Socket {
                 }
                 Step::Ask => out.push(self.ask()?),
                 Step::Close(ending) => self.close(ending, out),
-                Step::Wait if self.write(now, out) || self.read(now) || self.hear(now, out) => {}
+                Step::Wait if self.write(now, out) || self.read(now) => {}
+                Step::Wait if self.hear_receipt()? || self.hear(now, out) => {}
                 Step::Wait => break,
                 step => unreachable!("these clients do not lead to {step:?}"),
             }
@@ -321,11 +339,15 @@ impl Socket {
         let origin = Origin::new(&self.signal);
         let batch = call.into_batch(origin.clone());
         let pops = batch.requests.iter().any(Request::is_write);
-        let has_tag =
-            batch.requests.iter().filter_map(Request::transaction).any(|it| it.delivery_tag != 0);
-        if pops && !has_tag && self.client.is_none() {
+        let transaction = batch.requests[0].transaction().expect("a waiter sends no other");
+        if let Some(Ok(Poll::Keys(poll))) = Poll::of(transaction) {
+            self.check_ticket(poll.ticket)?;
+        }
+        let can_be_undone = transaction.delivery_tag != 0
+            && matches!(Blocking::of(transaction), Some(Ok(pop)) if pop.needs_ack());
+        if pops && !can_be_undone && self.client.is_none() {
             return Err(Violation::new(
-                "no pop without a tag begins after a close",
+                "no pop that cannot be undone begins after a close",
                 format!("{batch:?}"),
             ));
         }
@@ -353,6 +375,21 @@ impl Socket {
             self.connection.handle_input(now, bytes);
         }
         reads
+    }
+
+    fn hear_receipt(&mut self) -> Result<bool, Violation> {
+        let Some((_, origin)) = &self.out else { return Ok(false) };
+        let receipt = origin.receipt.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let Some(receipt) = receipt else { return Ok(false) };
+        self.check_ticket(Some(receipt.ticket))?;
+        self.ticket = Some(receipt.ticket);
+        self.connection.handle_receipt(&receipt);
+        Ok(true)
+    }
+
+    fn check_ticket(&self, next: Option<QueueTicket>) -> Result<(), Violation> {
+        let Some(first) = self.ticket.filter(|it| Some(*it) != next) else { return Ok(()) };
+        Err(Violation::new("a waiter keeps its ticket", format!("{first:?} becomes {next:?}")))
     }
 
     fn hear(&mut self, now: Duration, out: &mut Vec<Output>) -> bool {

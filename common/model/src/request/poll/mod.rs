@@ -146,6 +146,10 @@ pub struct KeysPoll {
     pub ticket: Option<QueueTicket>,
     /// How long the leader may keep it.
     pub wait: Duration,
+    /// For a first poll: how long the leader may keep it after a [receipt](super::waiter).
+    pub stay: Duration,
+    /// The delivery tag of the pop that will follow. 0 for none.
+    pub tag: u64,
     /// The database.
     pub db: u8,
     /// `None` if the waiter leaves.
@@ -159,7 +163,7 @@ pub enum WaiterStage {
     Joins,
     /// A later poll waits with that ticket.
     Waits,
-    /// The last one gives the ticket up. It must not overtake the waiter's pop, or the leader would
+    /// This one gives the ticket up. It must not overtake the waiter's pop, or the leader would
     /// offer the element to the next waiter.
     Leaves,
 }
@@ -174,7 +178,7 @@ pub struct QueueTicket {
     pub number: u64,
 }
 
-/// The answer to a [`KeysPoll`].
+/// The answer to a [`KeysPoll`], or its receipt.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct KeysAnswer {
     /// The ticket for its next polls.
@@ -185,6 +189,8 @@ pub struct KeysAnswer {
     pub was_empty: bool,
     /// After the first poll of an `XREAD`: its ids, with a number in place of each `$`.
     pub ids: Vec<Bytes>,
+    /// Whether the leader knows the waiter's pop by its tag, so that the ticket need not leave.
+    pub knows_pop: bool,
 }
 
 /// Asks for the messages of all channels after a place, as soon as there are any.

@@ -42,7 +42,7 @@ fn polls_have_their_released_words() {
         (events(V3).transaction().unwrap(), "changes.poll 9-1 7 1500 a/", Events, None),
         (events(V5).transaction().unwrap(), "Changes.poll 9-1 7 1500 a/", Events, None),
         (events(V4).transaction().unwrap(), "CHANGES.POLL 9-1 7 1500 a/", Events, None),
-        (waiting(None), "waiters.poll 0 0 5 brpop jobs 0", Keys, Some(Joins)),
+        (waiting(None), "waiters.poll 5 0 0 brpop jobs 0", Keys, Some(Joins)),
         (waiting(Some(ticket)), "waiters.poll 2 7 5 brpop jobs 0", Keys, Some(Waits)),
         (KeysPoll::leaving(&pop, ticket), "waiters.poll 2 7 0", Keys, Some(Leaves)),
         (messages.transaction(), "channels.poll p 9-1", Messages, None),
@@ -73,8 +73,11 @@ fn answers_have_their_released_replies() {
     check(PollKind::Events, Answer::TooOld(TooOld { oldest: through }), Reply::fixed_error(text));
 
     let ticket = QueueTicket { term: 2, number: 7 };
-    let keys = KeysAnswer { ticket, is_ready: true, was_empty: false, ids: vec!["5-0".into()] };
+    let keys =
+        KeysAnswer { ticket, is_ready: true, ids: vec!["5-0".into()], ..KeysAnswer::default() };
     let parts = [Integer(2), Integer(7), Boolean(true), Boolean(false), Array(vec![bulk("5-0")])];
+    let known = Answer::Keys(KeysAnswer { knows_pop: true, ..keys.clone() });
+    check(PollKind::Keys, known, Array([&parts[..], &[Boolean(true)]].concat()));
     check(PollKind::Keys, Answer::Keys(keys), Array(parts.into()));
     check(PollKind::Keys, Answer::Left, Reply::OK);
 

@@ -4,9 +4,12 @@
 //! ```text
 //! changes.poll AFTER COUNT WAIT_MS PREFIX*  ->  [events, through, is_current, at_risk_before, cluster]
 //! waiters.poll TERM NUMBER WAIT_MS WORD+    ->  [term, number, is_ready, was_empty, ids]
+//! waiters.poll STAY_MS 0 0 WORD+            ->  the same
 //! waiters.poll TERM NUMBER 0                ->  OK
 //! channels.poll PORT AFTER                  ->  [messages, cluster]
 //! ```
+//!
+//! Format 4 ignores `STAY_MS`. Since format 5, `knows_pop` follows `ids` if it is true.
 
 use std::time::Duration;
 
@@ -79,8 +82,8 @@ impl WaiterStage {
         let (PollKind::Keys, mut words) = recognize(transaction)? else { return None };
         Some(match KeysPoll::parse_head(&mut words) {
             Some(_) if words.len() == 0 => WaiterStage::Leaves,
-            Some((None, _)) => WaiterStage::Joins,
-            Some((Some(_), _)) | None => WaiterStage::Waits,
+            Some((QueueTicket { number: 0, .. }, _)) => WaiterStage::Joins,
+            Some(_) | None => WaiterStage::Waits,
         })
     }
 }
@@ -128,17 +131,29 @@ impl EventsPoll {
 impl KeysPoll {
     /// The transaction that asks for the turn of `command`, and waits for up to this time.
     pub fn waiting(command: &Blocking, ticket: Option<QueueTicket>, wait: Duration) -> Transaction {
-        Self::encode(command, ticket.unwrap_or_default(), wait, &command.words)
+        let head = ticket.map_or([ms_of(wait), 0, 0], |it| [it.term, it.number, ms_of(wait)]);
+        Self::encode(command, head, &command.words)
+    }
+
+    /// The poll that repeats `first` after its receipt. `None` if that is no first poll.
+    pub fn after_receipt(first: &Transaction, receipt: &KeysAnswer) -> Option<Transaction> {
+        let (PollKind::Keys, mut words) = recognize(first)? else { return None };
+        let timeout = stay_of(Self::parse_head(&mut words)?.0)?;
+        let words = words.map(|word| first.body().slice_ref(word)).collect();
+        let mut command = Blocking { transaction: first.clone(), timeout, words };
+        command.set_ids(&receipt.ids);
+        let mut next = Self::waiting(&command, Some(receipt.ticket), timeout);
+        next.delivery_tag = first.delivery_tag;
+        Some(next)
     }
 
     /// The transaction that gives up a ticket.
     pub fn leaving(command: &Blocking, ticket: QueueTicket) -> Transaction {
-        Self::encode(command, ticket, Duration::ZERO, &[])
+        Self::encode(command, [ticket.term, ticket.number, 0], &[])
     }
 
-    fn encode(of: &Blocking, ticket: QueueTicket, wait: Duration, tail: &[Bytes]) -> Transaction {
-        let wait_ms = wait.min(MAX_POLL_WAIT).as_micros().div_ceil(1000) as u64;
-        let numbers = [ticket.term, ticket.number, wait_ms].map(|number| number.to_string());
+    fn encode(of: &Blocking, head: [u64; 3], tail: &[Bytes]) -> Transaction {
+        let numbers = head.map(|number| number.to_string());
         let mut words = vec![KEYS.as_bytes()];
         words.extend(numbers.iter().map(String::as_bytes));
         words.extend(tail.iter().map(|word| &word[..]));
@@ -151,17 +166,33 @@ impl KeysPoll {
             0 => None,
             _ => Some(waiter::parse(transaction, words).ok_or(MALFORMED_WAITER)??.1),
         };
-        Ok(KeysPoll { ticket, wait, db: transaction.parts().db, demand })
+        Ok(KeysPoll {
+            ticket: (ticket.number != 0).then_some(ticket),
+            wait,
+            stay: stay_of(ticket).unwrap_or_default(),
+            tag: transaction.delivery_tag,
+            db: transaction.parts().db,
+            demand,
+        })
     }
 
     /// Takes the words before those of the blocking command.
-    fn parse_head(words: &mut Words<'_>) -> Option<(Option<QueueTicket>, Duration)> {
+    fn parse_head(words: &mut Words<'_>) -> Option<(QueueTicket, Duration)> {
         words.next();
         let mut number = || u64::try_from(integer(words.next()?)?).ok();
         let ticket = QueueTicket { term: number()?, number: number()? };
         let wait = Duration::from_millis(number()?).min(MAX_POLL_WAIT);
-        Some(((ticket.number != 0).then_some(ticket), wait))
+        Some((ticket, wait))
     }
+}
+
+fn ms_of(wait: Duration) -> u64 {
+    wait.min(MAX_POLL_WAIT).as_micros().div_ceil(1000) as u64
+}
+
+/// What a first poll has in place of a ticket.
+fn stay_of(ticket: QueueTicket) -> Option<Duration> {
+    (ticket.number == 0).then(|| Duration::from_millis(ticket.term).min(MAX_POLL_WAIT))
 }
 
 impl MessagesPoll {
@@ -194,13 +225,16 @@ impl Answer {
                 "TOOOLD {oldest} is the oldest id that a watch can resume after: list the items \
                  again, or raise the setting history-size"
             )),
-            Answer::Keys(answer) => Array(vec![
-                Reply::count(answer.ticket.term),
-                Reply::count(answer.ticket.number),
-                Boolean(answer.is_ready),
-                Boolean(answer.was_empty),
-                Array(answer.ids.into_iter().map(Bulk).collect()),
-            ]),
+            Answer::Keys(answer) => {
+                let parts = [
+                    Reply::count(answer.ticket.term),
+                    Reply::count(answer.ticket.number),
+                    Boolean(answer.is_ready),
+                    Boolean(answer.was_empty),
+                    Array(answer.ids.into_iter().map(Bulk).collect()),
+                ];
+                Array(parts.into_iter().chain(answer.knows_pop.then_some(Boolean(true))).collect())
+            }
             Answer::Left => Reply::OK,
             Answer::Messages(answer) => Array(vec![Bulk(answer.encoded), Bulk(answer.cluster)]),
             Answer::Missed => MISSED,
@@ -258,6 +292,7 @@ fn keys_answer(parts: &[Reply]) -> Option<KeysAnswer> {
         is_ready: *is_ready,
         was_empty: *was_empty,
         ids: ids.iter().map(id).collect::<Option<_>>()?,
+        knows_pop: parts.get(5) == Some(&Boolean(true)),
     })
 }
 

@@ -15,7 +15,7 @@ use model::limits::MAX_ITEM_BYTES;
 use model::request::poll::{Answer, KeysAnswer, KeysPoll, QueueTicket, WaiterStage};
 use model::response::refusal::Refusal;
 use model::transaction::{Budget, Draft, Scope};
-use model::version::COLLECTIONS;
+use model::version::{COLLECTIONS, RECEIPTS};
 use raft::Time;
 use state::command::Action;
 use state::keystore::Lookahead;
@@ -25,7 +25,7 @@ use crate::requests::job::Job;
 use crate::requests::local::{LocalState, Node, Now};
 use crate::requests::transactions::{Executor, view_of};
 use groups::Wanted;
-use queues::Queues;
+use queues::{Queues, Terms};
 use shared_sync::SharedSync;
 
 /// The waiters at this server.
@@ -67,6 +67,16 @@ impl Waiters {
         }
     }
 
+    /// Ends the claim of a waiter if this batch is its pop.
+    #[inline]
+    pub(crate) fn note_write(&mut self, job: &Job) {
+        if self.queues.has_claims()
+            && let Some(pop) = job.only_transaction().filter(|it| it.delivery_tag != 0)
+        {
+            self.queues.end_claims_of(pop.delivery_tag);
+        }
+    }
+
     /// Takes a poll, which replaces the last poll or the claim of its ticket.
     pub(crate) fn add(
         &mut self,
@@ -76,26 +86,31 @@ impl Waiters {
         poll: KeysPoll,
         deadline: Time,
     ) {
-        let KeysPoll { ticket, db, demand, .. } = poll;
+        let KeysPoll { ticket, db, demand, stay, tag, .. } = poll;
         ticket.into_iter().for_each(|ticket| self.queues.remove(ticket));
         let Some(mut demand) = demand else { return job.finish_with(&Answer::Left.into_reply()) };
-        let answer = match ticket {
+        let mut answer = match ticket {
             Some(ticket) => KeysAnswer { ticket, ..KeysAnswer::default() },
             None => self.first_answer(local, db, &mut demand),
         };
-        if answer.is_ready || answer.was_empty {
+        // A server of an earlier release may stand in between. It passes on neither receipts nor tags.
+        let has_receipts = local.version() >= RECEIPTS;
+        answer.knows_pop = has_receipts && tag != 0;
+        let stays_until =
+            (has_receipts && !stay.is_zero()).then(|| now.mono_us + stay.as_micros() as Time);
+        if answer.is_ready || (answer.was_empty && stays_until.is_none()) {
             return job.finish_with(&Answer::Keys(answer).into_reply());
         }
         let wanted = Wanted::new(db, demand.wants);
         if self.queues.has_room(&job, &wanted) {
-            let times = (now.mono_us, deadline);
-            return self.queues.block_for_keys(job, wanted, (demand.count, answer), times);
+            let terms = Terms { count: demand.count, tag, stays_until, answer };
+            return self.queues.block_for_keys(job, wanted, terms, (now.mono_us, deadline));
         }
         // Without a place in the queues, it still gets the elements that are there when it asks.
         let is_ready = read(local, None, db, |draft| {
             wanted.wants.iter().any(|(key, want)| want.supply(draft, key) > 0)
         });
-        match is_ready {
+        match is_ready || answer.was_empty {
             true => job.finish_with(&Answer::Keys(KeysAnswer { is_ready, ..answer }).into_reply()),
             false => job.give_up(Refusal::Busy),
         }
@@ -111,6 +126,7 @@ impl Waiters {
             ids: demand.resolve_ids(draft),
             is_ready: is_refused || demand.must_run(draft),
             was_empty: demand.wants.iter().all(|(key, want)| want.supply(draft, key) == 0),
+            knows_pop: false,
         })
     }
 

@@ -1,11 +1,11 @@
 //! The waiters of each key, in the order of their tickets.
 //!
-//! An element wakes one waiter, which then has a *claim* on it until it has sent its pop. A claim only
+//! An element wakes one waiter, which then has a *claim* on it until its pop arrives. A claim only
 //! keeps other waiters asleep: any client can still pop the element.
 //!
 //! ```text
 //! RPUSH jobs a b       waiting: 7 8 9       -->  7 and 8 are woken, with a claim each
-//! 7 pops and leaves    1 element, 1 claim   -->  9 sleeps on
+//! 7 pops               1 element, 1 claim   -->  9 sleeps on
 //! 8 is silent          its claim is late    -->  9 is asked to poll again, and then woken
 //! ```
 //!
@@ -17,6 +17,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use model::commands::Want;
@@ -50,10 +51,19 @@ const SMALL_POLLS_BYTES: usize = MAX_POLLS_BYTES / 4;
 /// What a parked poll waits for.
 pub(super) struct Waiter {
     group: GroupId,
+    terms: Terms,
+}
+
+/// How a poll waits, whatever its keys are.
+pub(super) struct Terms {
     /// The most elements that it takes.
-    count: usize,
+    pub(super) count: usize,
+    /// The delivery tag of its pop.
+    pub(super) tag: u64,
+    /// Set for a first poll. At its deadline it gets a receipt, and this further deadline.
+    pub(super) stays_until: Option<Time>,
     /// Its answer, unless it is woken.
-    answer: KeysAnswer,
+    pub(super) answer: KeysAnswer,
 }
 
 fn bytes_of(job: &Job) -> usize {
@@ -61,7 +71,7 @@ fn bytes_of(job: &Job) -> usize {
 }
 
 fn answer(Parked { job, poll, .. }: Parked<Waiter>, is_ready: bool) {
-    job.finish_with(&Answer::Keys(KeysAnswer { is_ready, ..poll.answer }).into_reply());
+    job.finish_with(&Answer::Keys(KeysAnswer { is_ready, ..poll.terms.answer }).into_reply());
 }
 
 /// Elements that are meant for a woken waiter.
@@ -70,6 +80,7 @@ struct Claim {
     key: Bytes,
     want: Want,
     count: usize,
+    tag: u64,
     until: Time,
     is_late: bool,
 }
@@ -95,6 +106,8 @@ pub(super) struct Queues {
     roll_calls_until: Time,
     claims: BTreeMap<QueueTicket, Claim>,
     claim_deadlines: BTreeSet<(Time, QueueTicket)>,
+    /// The claims by the tags of their pops. A first poll that was sent twice may have two.
+    claim_tags: BTreeSet<(u64, QueueTicket)>,
     /// Keys that may have new elements for their waiters.
     ready_keys: BTreeSet<(u8, Bytes)>,
 }
@@ -142,15 +155,15 @@ impl Queues {
                 || (held <= MAX_POLLS_BYTES + SMALL_POLLS_BYTES && is_small()))
     }
 
-    /// Parks a poll that takes up to `count` elements in the queues of all its keys.
+    /// Parks a poll in the queues of all its keys.
     pub(super) fn block_for_keys(
         &mut self,
         job: Box<Job>,
         wanted: Wanted,
-        (count, answer): (usize, KeysAnswer),
+        terms: Terms,
         (now, deadline): (Time, Time),
     ) {
-        let ticket = answer.ticket;
+        let ticket = terms.answer.ticket;
         self.remove(ticket);
         let id = self.groups.id_for(wanted);
         let group = self.groups.get(id);
@@ -165,7 +178,7 @@ impl Queues {
             self.ready_keys.extend(wants.iter().map(|(key, _)| (*db, key.clone())));
         }
         let bytes = bytes_of(&job);
-        let poll = Waiter { group: id, count, answer };
+        let poll = Waiter { group: id, terms };
         self.table.park(ticket, Parked { job, poll, deadline, bytes });
     }
 
@@ -173,11 +186,23 @@ impl Queues {
     pub(super) fn remove(&mut self, ticket: QueueTicket) {
         if let Some(waiter) = self.unblock(ticket) {
             answer(waiter, false);
-        } else if let Some(Claim { db, key, want, count, until, .. }) = self.claims.remove(&ticket)
+        } else if let Some(Claim { db, key, want, count, tag, until, .. }) =
+            self.claims.remove(&ticket)
         {
             self.claim_deadlines.remove(&(until, ticket));
+            self.claim_tags.remove(&(tag, ticket));
             self.edit(db, &key, &want, |queue| queue.claimed -= count);
             self.signal_key_as_ready(db, &key);
+        }
+    }
+
+    /// The pop with this tag has arrived.
+    pub(super) fn end_claims_of(&mut self, tag: u64) {
+        while let Some(&(found, ticket)) =
+            self.claim_tags.range((tag, QueueTicket::default())..).next()
+            && found == tag
+        {
+            self.remove(ticket);
         }
     }
 
@@ -226,13 +251,22 @@ impl Queues {
             self.rank_anew(id);
         };
         let waiter = self.unblock(ticket)?;
-        let count = if want.takes() { waiter.poll.count.min(elements) } else { 0 };
+        let Terms { count, tag, .. } = waiter.poll.terms;
+        let count = if want.takes() { count.min(elements) } else { 0 };
         if count > 0 {
             self.edit(db, key, want, |queue| queue.claimed += count);
             let until = now + CLAIM_US;
-            let claim =
-                Claim { db, key: key.clone(), want: want.clone(), count, until, is_late: false };
+            let claim = Claim {
+                db,
+                key: key.clone(),
+                want: want.clone(),
+                count,
+                tag,
+                until,
+                is_late: false,
+            };
             self.claim_deadlines.insert((until, ticket));
+            self.claim_tags.insert((tag, ticket));
             self.claims.insert(ticket, claim);
         }
         answer(waiter, true);
@@ -246,7 +280,9 @@ impl Queues {
                 return;
             };
             let Some(claim) = self.claims.get_mut(&ticket).filter(|claim| !claim.is_late) else {
-                self.remove(ticket);
+                if !self.let_stay(now, ticket) {
+                    self.remove(ticket);
+                }
                 continue;
             };
             claim.is_late = true;
@@ -256,6 +292,19 @@ impl Queues {
             let (db, key, want) = (claim.db, claim.key.clone(), claim.want.clone());
             self.call_roll(now, (db, &key, &want));
         }
+    }
+
+    /// Sends the receipt for a first poll that has not been woken at once. Returns whether it stays.
+    fn let_stay(&mut self, now: Time, ticket: QueueTicket) -> bool {
+        let Some(mut parked) = self.table.remove(ticket) else { return false };
+        let Parked { job, poll: Waiter { terms, .. }, deadline, .. } = &mut parked;
+        let until = terms.stays_until.take().filter(|_| job.batch.pass_receipt(&terms.answer));
+        if let Some(until) = until {
+            *deadline = until;
+            job.deadline = Duration::from_micros(now) + job.batch.time_left();
+        }
+        self.table.park(ticket, parked);
+        until.is_some()
     }
 
     /// Has all polls of a queue answered, unless that was done too recently.

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use common::cluster::control::MemberInfo;
 use common::cluster::forward::{self, ForwardFrame, decode_requests};
 use common::cluster::ids::{ClusterId, FolderId};
-use common::port::{Batch, Finish, Finished};
+use common::port::Batch;
 use model::limits::MAX_LONG_FRAME_BYTES;
 use model::request::Request;
 use model::version::NEWEST;
@@ -23,9 +23,11 @@ use crate::requests::{
     Actions, DigestReport, Driver, Forward, ForwardId, Forwarder, IntegrityFailure, Node, Now,
     ProcessInfo, Rejection,
 };
+use forward_origin::ForwardOrigin;
 
 mod clients;
 mod clocks;
+mod forward_origin;
 mod threads;
 
 const STEP_MS: u64 = 10;
@@ -89,23 +91,6 @@ struct Server {
     no_link: bool,
     failures: Vec<IntegrityFailure>,
     replies: Arc<Mutex<Vec<(u64, Bytes)>>>,
-}
-
-/// Sends the replies of a forwarded batch back, as the runtime does.
-struct ForwardOrigin {
-    from: ForwardId,
-    replies: Arc<Mutex<Vec<(u64, Bytes)>>>,
-}
-
-impl Finish for ForwardOrigin {
-    fn finish(&self, finished: Finished) {
-        if finished.complete {
-            let mut frame = BytesMut::new();
-            let left = finished.left();
-            forward::encode_done(self.from.number, left, finished.out, &mut frame);
-            self.replies.lock().unwrap().push((peer(self.from), frame.freeze()));
-        }
-    }
 }
 
 /// Whether a forwarder wants a session of its own.
