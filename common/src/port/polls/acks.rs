@@ -25,6 +25,9 @@ use crate::port::batch::{Finished, Service};
 
 /// Verdicts gather for this long, so that many share one entry of the log. If the node dies meanwhile,
 /// their pops are in doubt.
+///
+/// They leave earlier beside a pop, to share its sync, if none have left for this long. Otherwise the
+/// next pop of a busy worker would wait for a sync that only its last ack needs.
 const GATHER: Duration = Duration::from_millis(2);
 
 /// Most tags of each kind in one request.
@@ -44,6 +47,10 @@ struct Queue {
     sent: Verdicts,
     /// `None` while there is nothing to send.
     poller: Option<Poller>,
+    /// From then on, verdicts may leave beside a pop.
+    joins_pops_from: Duration,
+    /// Whether a pop has begun since the last poll, while verdicts gathered.
+    has_pop: bool,
     waker: Waker,
 }
 
@@ -87,7 +94,15 @@ impl Acks {
     pub fn new(last_tag: u64) -> Self {
         let (waiting, sent) = Default::default();
         let waker = Waker::noop().clone();
-        Acks(Arc::new(Mutex::new(Queue { last_tag, waiting, sent, poller: None, waker })))
+        Acks(Arc::new(Mutex::new(Queue {
+            last_tag,
+            waiting,
+            sent,
+            poller: None,
+            joins_pops_from: Duration::ZERO,
+            has_pop: false,
+            waker,
+        })))
     }
 
     /// `waker` is woken when there is a reason to [poll](Acks::poll).
@@ -97,12 +112,14 @@ impl Acks {
 
     /// The next request for the service. Call it after each answer, and at the [timeout](Acks::timeout).
     pub fn poll(&self, now: Duration) -> Option<Call> {
-        let Queue { waiting, sent, poller, .. } = &mut *locked(&self.0);
+        let Queue { waiting, sent, poller, joins_pops_from, has_pop, .. } = &mut *locked(&self.0);
         if waiting.is_empty() {
             return None;
         }
         let poller = poller.get_or_insert_with(|| Poller::new(now + GATHER, None));
-        poller.is_due(now).then(|| {
+        let joins_pop = std::mem::take(has_pop) && now >= *joins_pops_from;
+        (joins_pop || poller.is_due(now)).then(|| {
+            *joins_pops_from = now + GATHER;
             let some = |tags: &mut Vec<u64>| tags.split_off(tags.len().saturating_sub(MOST_TAGS));
             sent.acked = some(&mut waiting.acked);
             sent.requeued = some(&mut waiting.requeued);
@@ -150,6 +167,11 @@ impl Acks {
 
     /// Begins that attempt.
     pub(super) fn begin(&self, tag: u64) -> Unacked {
+        let mut queue = locked(&self.0);
+        if queue.sent.is_empty() && !queue.waiting.is_empty() {
+            queue.has_pop = true;
+            queue.waker.wake_by_ref();
+        }
         Unacked { tag, acks: Some(self.clone()) }
     }
 
@@ -208,5 +230,33 @@ pub(in crate::port) fn leave_acks(dir: &Path, unsent: &Verdicts) {
     if let Some(error) = result.err().filter(|it| it.kind() != ErrorKind::NotFound) {
         let pops = unsent.len();
         tracing::warn!(%error, pops, "could not write {}: see `INDOUBT LIST`", path.display());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::transaction::Reply;
+
+    use super::*;
+    use crate::port::tests::calls::finish;
+
+    #[test]
+    fn verdicts_leave_beside_the_next_pop_but_not_beside_each() {
+        let acks = Acks::new(0);
+        let pop = || acks.begin(acks.next_tag());
+        pop().ack();
+        assert!(acks.poll(Duration::ZERO).is_none());
+        pop().forget();
+        let call = acks.poll(Duration::ZERO).expect("it shares the sync");
+        acks.handle_answer(GATHER / 4, finish(call, Ok(Reply::OK)));
+
+        (0..2).for_each(|_| pop().ack());
+        assert!(acks.poll(GATHER / 2).is_none(), "the last ones have just left");
+        assert!(acks.poll(GATHER).is_none());
+        let _under_way = acks.poll(GATHER / 2 + GATHER).expect("they wait for no pop");
+
+        (0..2).for_each(|_| pop().ack());
+        assert!(acks.poll(10 * GATHER).is_none(), "one request at a time");
+        assert_eq!(acks.unsent().acked, [3, 4, 5, 6]);
     }
 }
