@@ -46,9 +46,8 @@
 //!   leader counts itself for a majority only as far as its own disk has got. See below.
 //! - **Reads** need no entry. The leader notes its commit index and has a majority echo a round
 //!   number (dissertation 6.4). Then the replica that asked may serve the read from its state at
-//!   that index. At most one round is under way, and all reads that arrive meanwhile share the next
-//!   one. A round goes to those voters that answered the last one first, if they are enough, and to
-//!   the others only if it takes long.
+//!   that index. All reads of a turn share a round, and rounds overlap. A round goes to those voters
+//!   that answered the last one first, if they are enough, and to the others only if it takes long.
 //! - **Leases.** With `lease_reads`, a majority's echo is also a *lease*: for a while, reads need no
 //!   round at all. If another leader is elected meanwhile, it commits nothing before the lease has
 //!   ended. This is the only feature whose correctness depends on clocks (`lease.rs`).

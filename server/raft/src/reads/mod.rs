@@ -1,9 +1,14 @@
 //! Linearizable reads without log entries (dissertation, section 6.4). A leader confirms for all
 //! waiting reads at once that it still leads, or relies on its lease (`lease.rs`). Other replicas
 //! ask the leader.
+//!
+//! A read needs a round that began after it. So rounds overlap, and so do a follower's requests: on a
+//! long path, a read would otherwise wait for the round trip of others first. An answer also counts
+//! for everything that was asked earlier.
 
 pub(crate) mod lease;
 
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use crate::interface::config::Config;
@@ -22,19 +27,33 @@ use crate::replication::quorum::is_majority;
 /// entries to sync, all are asked at once.
 const RETRY_SHARE: Time = 16;
 
+/// While a round or request is open, the next one begins this share of a heartbeat after it at the
+/// earliest. That bounds their rate. On a short path, the answer comes sooner.
+const OVERLAP_SHARE: Time = 256;
+
+fn overlaps_from(config: &Config, began_at: Time) -> Time {
+    began_at.saturating_add((config.heartbeat_us / OVERLAP_SHARE).max(1))
+}
+
 /// The reads at a leader.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reads {
     /// The number of the newest round. Each term counts from 0.
     pub(crate) round: u64,
-    /// When to ask the voters that the open round has spared so far.
+    /// When to ask the voters that the open rounds have spared so far.
     pub(crate) ask_others_at: Option<Time>,
-    /// The round that is being confirmed, and the index at which its reads can be served.
-    open: Option<(u64, Index)>,
-    /// The reads of that round.
-    confirming: Vec<Asker>,
-    /// Reads that came after that round had begun.
+    /// The reads that are being confirmed, oldest first.
+    confirming: VecDeque<(Round, Asker)>,
+    /// Reads that came after the last round had begun.
     waiting: Vec<Asker>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Round {
+    number: u64,
+    /// The index at which its reads can be served.
+    index: Index,
+    began_at: Time,
 }
 
 /// The source of a read.
@@ -49,7 +68,7 @@ enum Asker {
 impl Reads {
     /// Reports all reads as failed, because this replica no longer leads.
     pub(crate) fn fail_all<P>(&self, out: &mut Outbox<P>, ballot: &Ballot) {
-        for asker in self.confirming.iter().chain(&self.waiting) {
+        for asker in self.confirming.iter().map(|(_, asker)| asker).chain(&self.waiting) {
             match *asker {
                 Asker::Local(request) => out.reads_failed.push(request),
                 Asker::Peer(peer, request) => {
@@ -59,9 +78,14 @@ impl Reads {
         }
     }
 
-    /// Whether reads wait and no round is open.
-    fn is_due(&self) -> bool {
-        !self.waiting.is_empty() && self.open.is_none()
+    /// When the next round begins, if its reads wait behind an open one.
+    pub(crate) fn overlaps_at(&self, config: &Config) -> Option<Time> {
+        let (newest, _) = self.confirming.back().filter(|_| !self.waiting.is_empty())?;
+        Some(overlaps_from(config, newest.began_at))
+    }
+
+    fn is_due(&self, config: &Config, now: Time) -> bool {
+        !self.waiting.is_empty() && self.overlaps_at(config).is_none_or(|at| at <= now)
     }
 }
 
@@ -75,36 +99,37 @@ impl Peer {
 /// The reads at a follower or learner, on their way to the leader.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Forward {
-    /// The request without an answer so far: its number, the time at which it left, and its reads.
-    asked: Option<(u64, Time, Vec<u64>)>,
+    /// The reads without an answer so far, oldest first, each after the number of its request.
+    asked: VecDeque<(u64, u64)>,
+    /// When the last request has left.
+    asked_at: Time,
     waiting: Vec<u64>,
 }
 
 impl Forward {
-    /// There is a new leader, which does not know the request yet.
+    /// There is a new leader, which does not know the requests yet.
     pub(crate) fn ask_again_at_once(&mut self) {
-        if let Some((_, at, _)) = &mut self.asked {
-            *at = 0;
-        }
+        self.asked_at = 0;
     }
 
+    /// When the leader is asked again, if it has not answered by then.
     pub(crate) fn retry_at(&self, config: &Config) -> Time {
-        let at = self.asked.as_ref().map(|(_, at, _)| *at);
-        at.map_or(Time::MAX, |at| at.saturating_add(2 * config.heartbeat_us))
+        match (self.asked.is_empty(), self.waiting.is_empty()) {
+            (true, _) => Time::MAX,
+            (false, true) => self.asked_at.saturating_add(2 * config.heartbeat_us),
+            (false, false) => overlaps_from(config, self.asked_at),
+        }
     }
 
     fn is_due(&self, config: &Config, now: Time) -> bool {
-        match &self.asked {
-            Some(_) => now >= self.retry_at(config),
-            None => !self.waiting.is_empty(),
-        }
+        if self.asked.is_empty() { !self.waiting.is_empty() } else { now >= self.retry_at(config) }
     }
 }
 
 impl<P: Payload> Node<P> {
     /// Asks for the index from which a read is linearizable. The answer comes in `Output::reads`,
     /// or in `reads_failed` if there is no leader. On the leader, all reads of a turn share one
-    /// round of messages, and at most one round is under way.
+    /// round of messages.
     pub fn read(&mut self, now: Time, request: u64) {
         self.advance(now);
         match &mut self.role {
@@ -116,7 +141,7 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// Takes a follower's request. It has only one under way, so a newer one replaces it.
+    /// Takes a follower's request. It replaces one that still waits for its round.
     pub(crate) fn on_read_index(&mut self, from: NodeId, request: u64) {
         let Role::Leader(leader) = &mut self.role else {
             let none = Message::ReadIndexReply { request, index: None };
@@ -143,7 +168,7 @@ impl<P: Payload> Node<P> {
     }
 
     pub(crate) fn read_round_due(&self) -> bool {
-        matches!(&self.role, Role::Leader(leader) if leader.reads.is_due())
+        matches!(&self.role, Role::Leader(leader) if leader.reads.is_due(&self.config, self.now))
             && self.has_committed_own_term()
     }
 
@@ -154,38 +179,40 @@ impl<P: Payload> Node<P> {
             let has_lease = self.has_lease();
             let Role::Leader(leader) = &mut self.role else { return };
             let Leader { reads, peers, .. } = &mut **leader;
-            core::mem::swap(&mut reads.confirming, &mut reads.waiting);
+            let round = Round { number: reads.round + 1, index: self.commit, began_at: self.now };
+            reads.confirming.extend(reads.waiting.drain(..).map(|asker| (round, asker)));
             if has_lease {
-                self.serve_confirmed(self.commit);
+                self.serve_confirmed(round.number);
                 return;
             }
-            reads.round += 1;
-            reads.open = Some((reads.round, self.commit));
+            reads.round = round.number;
             let own = usize::from(self.memberships.current().is_voter(self.config.id));
             let voters = peers.iter().filter(|peer| peer.voter).count();
             let quick = peers.iter().filter(|peer| peer.voter && peer.is_quick).count();
             // A follower that waits for its disk answers late.
             let is_syncing = peers.iter().any(|peer| peer.is_quick && peer.has_inflight());
             let spares = !is_syncing && quick < voters && is_majority(own + quick, own + voters);
-            reads.ask_others_at =
-                spares.then(|| self.now.saturating_add(self.config.heartbeat_us / RETRY_SHARE));
+            let retry_at = self.now.saturating_add(self.config.heartbeat_us / RETRY_SHARE);
+            reads.ask_others_at = spares.then(|| reads.ask_others_at.unwrap_or(retry_at));
             self.ask_voters(|peer| peer.is_quick || !spares);
             self.confirm_reads();
         }
     }
 
-    /// Sends the open round to the voters that were spared, if the others take too long.
+    /// Sends the newest round to the voters that were spared, if the others take too long.
     pub(crate) fn ask_other_voters(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
         if leader.reads.ask_others_at.take_if(|at| *at <= self.now).is_some() {
-            self.ask_voters(|peer| !peer.is_quick);
+            let newest = leader.reads.round;
+            self.ask_voters(|peer| peer.asked < newest);
         }
     }
 
     fn ask_voters(&mut self, is_asked: impl Fn(&Peer) -> bool) {
         let lease = self.uses_leases();
-        let Role::Leader(leader) = &self.role else { return };
-        for peer in leader.peers.iter().filter(|peer| peer.voter && is_asked(peer)) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        for peer in leader.peers.iter_mut().filter(|peer| peer.voter && is_asked(peer)) {
+            peer.asked = leader.reads.round;
             let commit = self.commit.min(peer.matched);
             let heartbeat = Message::Heartbeat { commit, read_round: leader.reads.round, lease };
             self.out.say(&self.ballot, peer.id, heartbeat);
@@ -199,21 +226,24 @@ impl<P: Payload> Node<P> {
         let Role::Leader(leader) = &mut self.role else { return };
         let own = own.then_some(leader.reads.round);
         let Some(confirmed) = leader.majority(own, |peer| peer.echoed) else { return };
-        if let Some((round, index)) = leader.reads.open
-            && round <= confirmed
-        {
-            leader.reads.open = None;
-            leader.reads.ask_others_at = None;
+        let open = leader.reads.confirming.iter().map(|(round, _)| round.number);
+        if let Some(round) = open.take_while(|round| *round <= confirmed).last() {
             for peer in &mut leader.peers {
                 peer.is_quick = peer.echoed >= round;
             }
-            self.serve_confirmed(index);
+            self.serve_confirmed(round);
         }
     }
 
-    fn serve_confirmed(&mut self, index: Index) {
+    /// Serves the reads of all rounds up to `confirmed`.
+    fn serve_confirmed(&mut self, confirmed: u64) {
         let Role::Leader(leader) = &mut self.role else { return };
-        for asker in leader.reads.confirming.drain(..) {
+        let Reads { confirming, ask_others_at, .. } = &mut leader.reads;
+        let served = confirming.partition_point(|(round, _)| round.number <= confirmed);
+        *ask_others_at = ask_others_at.and(confirming.get(served)).map(|(oldest, _)| {
+            oldest.began_at.saturating_add(self.config.heartbeat_us / RETRY_SHARE)
+        });
+        for (Round { index, .. }, asker) in confirming.drain(..served) {
             match asker {
                 Asker::Local(request) => self.out.reads.push(ReadReady { request, index }),
                 Asker::Peer(peer, request) => {
@@ -259,15 +289,10 @@ impl<P: Payload> Node<P> {
         let Some(leader) = self.leader else { return };
         let Role::Follower(follower) = &mut self.role else { return };
         let forward = &mut follower.forward;
-        let request = if let Some((number, at, _)) = &mut forward.asked {
-            *at = self.now;
-            *number
-        } else {
-            self.read_number += 1;
-            let waiting = core::mem::take(&mut forward.waiting);
-            forward.asked = Some((self.read_number, self.now, waiting));
-            self.read_number
-        };
+        self.read_number += u64::from(!forward.waiting.is_empty());
+        let request = self.read_number;
+        forward.asked.extend(forward.waiting.drain(..).map(|read| (request, read)));
+        forward.asked_at = self.now;
         self.out.say(&self.ballot, leader, Message::ReadIndex { request });
     }
 
@@ -280,9 +305,12 @@ impl<P: Payload> Node<P> {
             return;
         }
         let Role::Follower(follower) = &mut self.role else { return };
-        let asked = follower.forward.asked.take_if(|(number, _, _)| *number == request);
-        let Some((_, _, reads)) = asked else { return };
-        self.out.reads.extend(reads.into_iter().map(|request| ReadReady { request, index }));
+        let asked = &mut follower.forward.asked;
+        // Any other number may be that of an earlier life.
+        let Some(last) = asked.iter().rposition(|(number, _)| *number == request) else { return };
+        self.out
+            .reads
+            .extend(asked.drain(..=last).map(|(_, request)| ReadReady { request, index }));
         // The answer also shows what is committed, earlier than the next heartbeat.
         self.commit_matched(index);
     }
@@ -291,8 +319,7 @@ impl<P: Payload> Node<P> {
     pub(crate) fn fail_forwarded(&mut self) {
         let Role::Follower(follower) = &mut self.role else { return };
         let forward = &mut follower.forward;
-        let asked = forward.asked.take().map(|(_, _, reads)| reads);
-        self.out.reads_failed.extend(asked.into_iter().flatten());
+        self.out.reads_failed.extend(forward.asked.drain(..).map(|(_, read)| read));
         self.out.reads_failed.append(&mut forward.waiting);
     }
 }

@@ -81,7 +81,8 @@ impl<P: Payload> Node<P> {
         let Role::Leader(leader) = &self.role else { return Time::MAX };
         let transfer = leader.transfer.as_ref().map_or(Time::MAX, |transfer| transfer.deadline);
         let peers = leader.peers.iter().map(|peer| self.supply_at(peer)).min();
-        let others = [leader.reads.ask_others_at, leader.commits_from, peers];
+        let next_round = leader.reads.overlaps_at(&self.config);
+        let others = [leader.reads.ask_others_at, next_round, leader.commits_from, peers];
         let others = others.into_iter().flatten().min().unwrap_or(Time::MAX);
         leader.next_heartbeat.min(transfer).min(others)
     }

@@ -61,6 +61,47 @@ fn reads_that_come_during_a_round_wait_for_the_next() {
 }
 
 #[test]
+fn a_read_does_not_wait_for_an_open_round_and_its_answer_serves_that_too() {
+    for replica in [1, 2] {
+        let mut world = led(false);
+        world.filter =
+            Some(Box::new(|envelope| !matches!(envelope.message, Message::HeartbeatReply { .. })));
+        let first = world.read(replica);
+        world.run_for(1_000);
+        assert!(!world.is_answered(first));
+        world.heal();
+        world.read(replica);
+        world.run_for(500);
+        assert_eq!(world.reads_served, 2, "at replica {replica}");
+    }
+}
+
+#[test]
+fn an_answer_does_not_serve_the_reads_of_a_later_request() {
+    let mut world = led(false);
+    let first = world.read(2);
+    world.run_for(250);
+    let second = world.read(2);
+    world.run_for(200);
+    assert!(world.is_answered(first) && !world.is_answered(second));
+    world.run_for(250);
+    assert!(world.is_answered(second), "it has taken no longer than the first");
+}
+
+#[test]
+fn overlapping_rounds_have_a_bounded_rate() {
+    let mut world = led(false);
+    let before = world.messages;
+    for _ in 0..100 {
+        world.read(1);
+        world.run_for(10);
+    }
+    world.run_for(500);
+    assert_eq!(world.reads_served, 100);
+    assert!(world.messages - before <= 7 * 4, "{} messages", world.messages - before);
+}
+
+#[test]
 fn a_new_leader_reads_only_after_its_first_commit() {
     let mut world = led(false);
     world.propose(1, 5).unwrap();
