@@ -126,6 +126,7 @@ pub fn connections(counters: &Counters, routing: Routing) -> Statistics {
         ("rejected_connections", counters.rejected_connections()),
         ("routed_reads", routing.routed_reads),
         ("routed_writes", routing.routed_writes),
+        ("one_trip_reads", routing.one_trip_reads),
         ("retried", routing.repeats),
         ("waiting_sent", routing.waiting_sent as u64),
         ("waiting_parked", routing.waiting_parked as u64),

@@ -106,8 +106,9 @@ fn what_takes_long_is_logged_with_what_it_waited_for() {
     assert_eq!(writer.line().unwrap(), "NOT_FOUND");
     let (leader, others) = cluster.freeze_followers();
     writer.send("set held 0 0 5\r\nvalue\r\n").unwrap();
+    // A `get` would wait for the followers at the load balancer, not at the leader.
     let mut reader = Connection::open(cluster.lb_client()).unwrap();
-    reader.send("get held\r\n").unwrap();
+    reader.send(support::resp::command(&["SCAN", "0"])).unwrap();
     thread::sleep(PAUSE);
     others.iter().for_each(|pid| signal(*pid, Signal::SIGCONT));
     assert_eq!(writer.line().unwrap(), "STORED");
@@ -126,7 +127,7 @@ fn what_takes_long_is_logged_with_what_it_waited_for() {
         (&"set".into(), &"held".into(), &5.into())
     );
     assert!(slow["majority_ms"].as_u64() > Some(100), "{slow}");
-    for command in [r#""command":"set""#, r#""command":"get""#] {
+    for command in [r#""command":"set""#, r#""command":"scan""#] {
         let (there, here) = (logged("lb-1", command), logged(&leader, command));
         assert!(here["trace"].is_string() && here["trace"] == there["trace"], "{here} {there}");
     }

@@ -34,6 +34,7 @@ mod operations;
 mod point_in_time;
 mod printed_collections;
 mod protocol;
+mod reads;
 mod redis_failover;
 mod resp;
 mod restarts;

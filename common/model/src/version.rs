@@ -78,6 +78,9 @@ pub const UNLOGGED_WRITES: u32 = 5;
 /// The first version with libraries of functions.
 pub const FUNCTIONS: u32 = 5;
 
+/// The first version in which a load balancer confirms the leader for its reads, and sends datagrams.
+pub const MANDATES: u32 = 5;
+
 /// The first version whose servers send RDB files.
 pub const RDB_FILES: u32 = 5;
 

@@ -13,8 +13,8 @@
 //! Numbers only grow, so a datagram that is repeated or overtaken is dropped.
 //!
 //! Datagrams only continue what a lane has just carried. So QUIC still measures the path and notices
-//! a restarted peer, and regular heartbeats are never lost. There is no congestion control: a caller
-//! must wait for an answer or a timer before it sends the next one. QUIC repairs a loss sooner than
+//! a restarted peer, and regular heartbeats are never lost. There is no congestion control: answers
+//! or a timer must limit how many of them a caller sends. QUIC repairs a loss sooner than
 //! the caller would, so a path that loses packets gets no datagrams.
 //!
 //! A path may carry QUIC and still drop datagrams, for example because they have no ECN mark. So a

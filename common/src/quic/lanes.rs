@@ -26,7 +26,8 @@ pub enum Lane {
     Bulk,
     /// Forwarded requests of clients, and their replies.
     Request,
-    /// Large replies. They take turns with [`Lane::Request`], packet by packet.
+    /// Large replies. They take turns with [`Lane::Request`], packet by packet. From a load balancer:
+    /// reads whose datagrams may be lost.
     Large,
     /// Chunks of snapshots, and pieces of long frames. All other lanes go first.
     Snapshot,

@@ -31,6 +31,9 @@ pub(super) const CODE_SUPERSEDED: VarInt = VarInt::from_u32(3);
 /// The peer must not take part under its claimed identity.
 pub(super) const CODE_TURNED_AWAY: VarInt = VarInt::from_u32(4);
 
+/// The longest frame for [`Link::send_unreliably`].
+pub const MAX_DATAGRAM_BYTES: usize = 1024;
+
 /// Measurements of a link. They start anew with each link.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct PathStats {
@@ -168,10 +171,11 @@ impl Link {
         Ok(())
     }
 
-    /// Sends a frame of at most 1 KiB that may be lost, and may overtake others. If such frames
-    /// follow each other closely, they take much less time than in `lane`, and arrive as frames of
-    /// [`Lane::Urgent`]. The caller must wait for an answer or a timer before it sends the next one.
-    /// Never blocks.
+    /// Sends a frame of at most [`MAX_DATAGRAM_BYTES`] that may be lost, and may overtake others.
+    ///
+    /// If such frames follow each other closely, they take much less time than in `lane`, and
+    /// arrive as frames of [`Lane::Urgent`]. Answers or a timer must limit how many of them the
+    /// caller sends. Never blocks.
     ///
     /// # Errors
     /// [`SendError`]; no part of the frame is then sent.

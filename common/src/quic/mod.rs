@@ -69,6 +69,6 @@ pub use crate::auth::cluster_key::ClusterKey;
 pub use endpoint::Endpoint;
 pub use error::{ConnectError, SendError};
 pub use lanes::Lane;
-pub use link::{Link, PathStats};
+pub use link::{Link, MAX_DATAGRAM_BYTES, PathStats};
 pub use read::Receive;
 pub use settings::{KEEP_ALIVE_INTERVAL, SILENCE_LIMIT};

@@ -22,6 +22,7 @@ use common::cluster::control::{Report, Role, ToLb, ToServer, Waiting};
 use common::cluster::discovery::ServerList;
 use common::cluster::ids::{ClusterId, FolderId, ServerId};
 use model::limits::{SILENT_AFTER, UNSEEN_AFTER};
+use model::settings::READS;
 use model::version::NEWEST;
 
 use crate::cluster::discovery::{self, View};
@@ -32,7 +33,7 @@ use crate::cluster::registration::{self, Verdict};
 use crate::cluster::registry::{Change, Entry, LinkId, Registry};
 use crate::cluster::saved_state::SavedState;
 use crate::config::Policy;
-use crate::routing::Routes;
+use crate::routing::{Quorum, Routes};
 
 mod failover;
 mod formation;
@@ -358,6 +359,7 @@ impl Balancer {
             None => "no leader".to_owned(),
         });
         self.view.update(discovery::in_order(&self.registry, cluster, leading.as_ref()));
+        let reads = self.cluster_settings().0.get::<String>(READS);
         self.routes = leading.as_ref().map_or_else(Routes::default, |leading| Routes {
             leader: leading.seen.and_then(|leader| leader.link),
             servers: leading.servers().into_iter().filter_map(|server| server.link).collect(),
@@ -366,6 +368,7 @@ impl Balancer {
                 .iter()
                 .map(|it| it.report.newest_format)
                 .fold(NEWEST, u32::min),
+            quorum: Quorum::of(leading, reads.as_deref() == Some("lease")),
         });
         if let Some(text) = text {
             self.leader = named;

@@ -30,6 +30,18 @@ pub struct Job {
     pub(super) waits: Waits,
     /// Whether there was a server for it when it was parked, but no room.
     pub(super) lacks_room: bool,
+    /// How its slice was last sent.
+    pub(super) way: Way,
+}
+
+/// How a slice was sent. Plain reads for the leader keep the number of their frame.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Way {
+    Usual,
+    /// The load balancer confirms the leader for these reads.
+    Mandated(u64),
+    /// These reads need no confirmation by the load balancer, or no further one.
+    Unmandated(u64),
 }
 
 impl Pending for Job {
@@ -93,6 +105,7 @@ impl Job {
             attempt,
             waits,
             lacks_room,
+            way: Way::Usual,
         }
     }
 
@@ -143,6 +156,18 @@ impl Job {
     /// Whether the slice is a poll, which waits at its server on purpose.
     pub(super) fn is_poll(&self) -> bool {
         self.only_transaction().and_then(PollKind::of).is_some()
+    }
+
+    /// Whether the slice only reads, and its replies can be dropped without harm. Polls, listings and
+    /// commands such as `SAVE` or `SCRIPT KILL` do more.
+    pub(super) fn is_plain_read(&self) -> bool {
+        let is_plain = |request: &Request| match request {
+            Request::Transaction(it) => {
+                !(it.is_standalone() || it.lists_keys() || it.needs_leader())
+            }
+            other => !matches!(other, Request::List(_)),
+        };
+        !self.is_write && self.slice().iter().all(is_plain)
     }
 
     /// Whether the slice must stay behind the jobs that are parked.

@@ -7,7 +7,8 @@
 //!
 //! - **Writes** go to the leader. So does every slice of requests that contains a write.
 //! - **Reads** go where the [`Policy`] says. Followers confirm with the leader before they answer
-//!   (ReadIndex), so all reads are linearizable.
+//!   (ReadIndex), so all reads are linearizable. For a read at the leader, the router itself asks the
+//!   followers meanwhile (`reads.rs`).
 //! - **If the leader is not seen from here**, writes go to one of its followers. Every server
 //!   accepts every request, and passes on what only the leader can do. If that follower is lost, or
 //!   does not pass requests on, another one takes its place.
@@ -22,12 +23,16 @@
 //! - **While a server reports progress** of long work, the deadlines of its requests begin anew.
 //!
 //! [`Router`] does no IO except queueing frames, and the caller tells it the time. Its inputs are
-//! the `handle_*` methods; after each, [`Router::poll_answered`] may have jobs. It knows links and
-//! routes. The servers behind them are the balancer's business.
+//! the `handle_*` methods; after each, [`Router::poll_answered`] may have jobs, and
+//! [`Router::poll_timeout`] may be earlier. It knows links and routes.
+//! The servers behind them are the balancer's business.
 
 mod job;
 mod policy;
+mod questions;
+mod reads;
 mod routes;
+mod wire;
 
 #[cfg(test)]
 mod tests;
@@ -35,57 +40,32 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::{BufMut, BytesMut};
 use common::cluster::forward::{
     self, Attempt, Ended, Failure, ForwardReply, InFlight, Next, ParkingLot, Pending, Session,
-    Unnamed, encode_requests,
+    Unnamed,
 };
 use common::cluster::status::Routing;
 use common::port::Wait;
-use common::protocol::Replies;
-use common::quic::{Lane, Link, SendError};
-use model::limits::{MAX_LARGE_BYTES, MAX_ROUTED_BYTES, SHARED_FROM_BYTES};
+use common::quic::SendError;
+use model::limits::MAX_ROUTED_BYTES;
 use model::request::Left;
 use model::response::refusal::Refusal;
 use model::version::LARGE_VALUES;
 
 use crate::cluster::registry::LinkId;
 use crate::config::Policy;
+use job::Way;
 use policy::Chooser;
+use reads::Reads;
 
 pub use job::{Job, proceed};
+pub(crate) use routes::Quorum;
 pub use routes::Routes;
+pub use wire::Wire;
 
 /// A load balancer that stops answers everything within this time, before its port closes the
 /// connections.
 const ANSWER_WITHIN: Duration = Duration::from_millis(600);
-
-/// A link that frames are sent over.
-pub trait Wire {
-    /// Queues a frame. Never blocks.
-    ///
-    /// # Errors
-    /// The reason why the frame will not be sent.
-    fn send(&self, encode: impl FnOnce(&mut BytesMut)) -> Result<(), SendError>;
-
-    /// Queues a frame with large values, or of many megabytes. Never blocks.
-    ///
-    /// # Errors
-    /// The reason why the frame will not be sent.
-    fn send_long(&self, frame: Replies) -> Result<(), SendError> {
-        self.send(|out| out.put(frame))
-    }
-}
-
-impl Wire for Link {
-    fn send(&self, encode: impl FnOnce(&mut BytesMut)) -> Result<(), SendError> {
-        self.send_with(Lane::Request, encode)
-    }
-
-    fn send_long(&self, frame: Replies) -> Result<(), SendError> {
-        Link::send_long(self, Lane::Request, frame)
-    }
-}
 
 /// Routes requests; see the [module's page](self).
 pub struct Router<W> {
@@ -97,6 +77,9 @@ pub struct Router<W> {
     sent: InFlight<LinkId, Job>,
     /// How many of those are polls. They are no load for their servers.
     sent_polls: usize,
+    /// How many of them have writes.
+    sent_writes: usize,
+    reads: Reads,
     parked: ParkingLot<Job>,
     /// The links that have reported progress since the last tick, and when.
     progress: BTreeMap<LinkId, Duration>,
@@ -122,6 +105,8 @@ impl<W: Wire> Router<W> {
             chooser: Chooser::new(policy),
             sent: InFlight::new(0),
             sent_polls: 0,
+            sent_writes: 0,
+            reads: Reads::default(),
             parked: ParkingLot::default(),
             progress: BTreeMap::new(),
             bytes: 0,
@@ -185,6 +170,7 @@ impl<W: Wire> Router<W> {
         self.chooser.forget(id);
         self.session.link_lost(id);
         self.routes.lose(id);
+        self.follow_quorum(now);
         for job in self.take_sent(|over| over == id) {
             self.ended(now, job, Ended::Unanswered, None);
         }
@@ -196,6 +182,7 @@ impl<W: Wire> Router<W> {
             return;
         }
         self.routes = routes;
+        self.follow_quorum(now);
         if let Some(over) = self.for_writes() {
             self.session.ask_only(over);
             // Servers that follow the new leader report themselves what they have not executed.
@@ -230,7 +217,22 @@ impl<W: Wire> Router<W> {
             }
             return;
         }
-        let Some(mut job) = self.sent.take(over, number) else { return };
+        let Some(job) = self.sent.take(over, number) else { return };
+        match job.way {
+            Way::Mandated(_) => self.take_mandated_reply(now, over, number, job, reply),
+            Way::Usual | Way::Unmandated(_) => self.take_reply(now, (over, number), job, reply),
+        }
+    }
+
+    #[inline(always)]
+    fn take_reply(
+        &mut self,
+        now: Duration,
+        frame: (LinkId, u64),
+        mut job: Job,
+        reply: ForwardReply,
+    ) {
+        let (over, number) = frame;
         if !matches!(reply, ForwardReply::Receipt(_)) {
             self.count_back(over, &job);
         }
@@ -287,8 +289,10 @@ impl<W: Wire> Router<W> {
     /// Answers overdue jobs, and tries again with parked ones.
     pub fn handle_tick(&mut self, now: Duration) {
         self.renew_deadlines();
-        for (over, job) in self.sent.take_overdue(now) {
-            self.count_back(over, &job);
+        self.reads.tick();
+        let overdue = self.sent.take_overdue(now);
+        overdue.iter().for_each(|(over, job)| self.count_back(*over, job));
+        for (_, job) in overdue {
             let how = if job.awaits_outcome(now) { Ended::Lost } else { Ended::Overdue };
             self.ended(now, job, how, None);
         }
@@ -352,20 +356,22 @@ impl<W: Wire> Router<W> {
         }
         let Some(link) = self.links.get(&over) else { return self.park(now, job) };
         let number = self.sent.number();
-        let sent = if job.bytes() > MAX_LARGE_BYTES.min(job.slice().len() * SHARED_FROM_BYTES) {
-            let mut frame = Replies::default();
-            forward::encode_requests_head(number, &ids, &mut frame.text);
-            forward::share_requests(job.slice(), version, &mut frame);
-            link.send_long(frame)
+        let is_alone = self.sent.len() == self.sent_polls;
+        let sent = if self.routes.has_quorum_of(over) && job.is_plain_read() {
+            self.reads.send(now, (over, link), number, &mut job, is_alone, version)
         } else {
-            link.send(|out| {
-                forward::encode_requests_head(number, &ids, out);
-                encode_requests(job.slice(), version, out);
-            })
+            job.way = Way::Usual;
+            wire::send_slice(
+                link,
+                |out| forward::encode_requests_head(number, &ids, out),
+                &job,
+                version,
+            )
         };
         match sent {
             Ok(()) => {
                 job.waits.send(&ids, now);
+                self.sent_writes += usize::from(job.is_write());
                 match job.is_poll() {
                     true => self.sent_polls += 1,
                     false => self.chooser.sent(over),
@@ -465,6 +471,10 @@ impl<W: Wire> Router<W> {
 
     /// Counts a job that no longer waits for an answer over this link.
     fn count_back(&mut self, over: LinkId, job: &Job) {
+        self.sent_writes -= usize::from(job.is_write());
+        if let Way::Mandated(number) | Way::Unmandated(number) = job.way {
+            self.reads.forget(number);
+        }
         match job.is_poll() {
             true => self.sent_polls -= 1,
             false => self.chooser.answered(over),

@@ -1,8 +1,11 @@
 //! The servers that requests may go to.
 
-use model::version::NEWEST;
+use common::cluster::forward::Mandate;
+use common::cluster::ids::ServerId;
+use model::version::{MANDATES, NEWEST};
 
-use crate::cluster::registry::LinkId;
+use crate::cluster::leader::KnownLeader;
+use crate::cluster::registry::{Entry, LinkId};
 
 /// The links that requests may go over.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -14,11 +17,45 @@ pub struct Routes {
     pub(crate) servers: Vec<LinkId>,
     /// The newest version that all these servers speak.
     pub(crate) version: u32,
+    /// Set if the leader's own link is open, and it knows mandates.
+    pub(crate) quorum: Option<Quorum>,
+}
+
+/// The servers that can confirm the leader's mandate.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Quorum {
+    pub(super) mandate: Mandate,
+    pub(super) leader: (ServerId, LinkId),
+    /// The other voters that are in contact, and know mandates.
+    pub(super) followers: Vec<(ServerId, LinkId)>,
+    /// How many of them make a majority with the leader.
+    pub(super) needed: usize,
+}
+
+impl Quorum {
+    /// A leader with leases needs nobody to confirm it, so its quorum has no followers.
+    pub(crate) fn of(leading: &KnownLeader<'_>, has_leases: bool) -> Option<Quorum> {
+        let link_of = |entry: &Entry| entry.link.filter(|_| entry.report.newest_format >= MANDATES);
+        let leader = leading.seen?;
+        let members = &leader.report.members;
+        let voters = || members.iter().filter(|member| member.voter);
+        let followers = leading
+            .followers
+            .iter()
+            .filter(|(id, _)| !has_leases && voters().any(|voter| voter.id == *id))
+            .filter_map(|(id, entry)| Some((*id, link_of(entry)?)));
+        Some(Quorum {
+            mandate: Mandate { term: leading.term, voters: Mandate::digest_of(members) },
+            leader: (leading.id, link_of(leader)?),
+            followers: followers.collect(),
+            needed: voters().count() / 2,
+        })
+    }
 }
 
 impl Default for Routes {
     fn default() -> Self {
-        Routes { leader: None, servers: Vec::new(), version: NEWEST }
+        Routes { leader: None, servers: Vec::new(), version: NEWEST, quorum: None }
     }
 }
 
@@ -33,6 +70,11 @@ impl Routes {
         self.leader == Some(link) || self.servers.contains(&link)
     }
 
+    /// Whether `link` is that of a leader with a quorum.
+    pub(super) fn has_quorum_of(&self, link: LinkId) -> bool {
+        self.quorum.as_ref().is_some_and(|quorum| quorum.leader.1 == link)
+    }
+
     /// The link that writes go to: the leader's or, while that is not open, the link of a follower.
     /// `skipped` selects the follower.
     pub(super) fn for_writes(&self, skipped: usize) -> Option<LinkId> {
@@ -43,5 +85,9 @@ impl Routes {
     pub(super) fn lose(&mut self, link: LinkId) {
         self.leader.take_if(|leader| *leader == link);
         self.servers.retain(|server| *server != link);
+        self.quorum.take_if(|quorum| quorum.leader.1 == link);
+        if let Some(quorum) = &mut self.quorum {
+            quorum.followers.retain(|(_, follower)| *follower != link);
+        }
     }
 }

@@ -2,6 +2,7 @@
 //! routes requests that need the keystore.
 
 use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ use common::quic::backups::{RdbRelay, choose};
 use common::quic::{Endpoint, Link};
 use model::request::Request;
 use model::response::{Response, Statistics};
-use tokio::time::Instant;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep_until};
 
 use crate::balancer::Balancer;
 use crate::config::Policy;
@@ -26,6 +28,10 @@ use crate::stats;
 pub(crate) struct ClientPort {
     pub(crate) balancer: Arc<Mutex<Balancer>>,
     router: Mutex<Router<Link>>,
+    /// When the router's timer rings, in microseconds. It changes only while the router is locked.
+    rings_at_us: AtomicU64,
+    /// Makes it ring at the end of this turn of the runtime.
+    bell: Notify,
     policy: Policy,
     /// The balancer's time zero.
     started: Instant,
@@ -63,7 +69,17 @@ impl ClientPort {
         port: u16,
     ) -> Self {
         let router = Mutex::new(Router::new(policy, rand::random()));
-        ClientPort { balancer, router, policy, started, counters, port }
+        let rings_at_us = AtomicU64::new(u64::MAX);
+        ClientPort {
+            balancer,
+            router,
+            rings_at_us,
+            bell: Notify::new(),
+            policy,
+            started,
+            counters,
+            port,
+        }
     }
 
     /// Whether it can honour the cluster's settings, and so serves clients.
@@ -90,9 +106,44 @@ impl ClientPort {
         let now = self.now();
         let mut router = locked(&self.router);
         act(now, &mut router);
+        self.mind_timer(&router);
         let ready = router.poll_answered();
         drop(router);
         self.proceed(now, ready);
+    }
+
+    /// Wakes the timer if it would ring too late for the router.
+    #[inline]
+    fn mind_timer(&self, router: &Router<Link>) {
+        if let Some(due) = router.poll_timeout()
+            && micros(due) < self.rings_at_us.load(Ordering::Relaxed)
+        {
+            self.rings_at_us.store(0, Ordering::Relaxed);
+            self.bell.notify_one();
+        }
+    }
+
+    /// Runs the router's timer. It is never put off: to ring in vain every few milliseconds costs
+    /// less than to set it for each read.
+    pub(crate) async fn run_timer(self: Arc<Self>) {
+        let mut sleep = std::pin::pin!(sleep_until(self.started));
+        let mut set_for = None;
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut sleep, if set_for.is_some() => set_for = None,
+                () = self.bell.notified() => {}
+            }
+            let mut router = locked(&self.router);
+            router.handle_timeout(self.now());
+            if let Some(due) = router.poll_timeout()
+                && set_for.is_none_or(|at| due < at)
+            {
+                set_for = Some(due);
+                sleep.as_mut().reset(self.started + due);
+            }
+            self.rings_at_us.store(set_for.map_or(u64::MAX, micros), Ordering::Relaxed);
+        }
     }
 
     /// Continues `next`, then all other jobs whose slices have been answered meanwhile. Answers are
@@ -103,6 +154,7 @@ impl ClientPort {
             let mut router = locked(&self.router);
             if let Some(job) = job {
                 router.handle_job(now, job);
+                self.mind_timer(&router);
             }
             router.poll_answered()
         });
@@ -176,6 +228,10 @@ impl ClientPort {
     fn balancer(&self) -> MutexGuard<'_, Balancer> {
         locked(&self.balancer)
     }
+}
+
+fn micros(time: Duration) -> u64 {
+    time.as_micros() as u64
 }
 
 #[cfg(test)]

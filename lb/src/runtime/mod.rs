@@ -129,6 +129,7 @@ async fn serve(
     let counters = port_config.counters.clone();
     let port = ClientPort::new(balancer.clone(), config.policy, started, counters, client.port());
     let port = Arc::new(port);
+    let _timer = AbortOnDropHandle::new(tokio::spawn(port.clone().run_timer()));
     port_config.rdb_source = Some(port.clone().rdb_source(endpoint.clone()));
     port_config.shard_source = Some(port.clone());
     usage::watch(vec![config.dir.clone()], &port_config.counters);
@@ -424,6 +425,11 @@ impl Receiver {
                     .port
                     .with_router(|now, router| router.handle_reply(now, id, number, reply));
             }
+            Ok(ForwardFrame::Confirmation(answer)) => {
+                return self
+                    .port
+                    .with_router(|now, it| it.handle_confirmation(now, self.id, answer));
+            }
             Ok(ForwardFrame::Progress) => return self.piece(),
             Ok(_) => "a load balancer executes no requests".to_owned(),
             Err(error) => error.to_string(),
@@ -441,8 +447,8 @@ impl Receive for Receiver {
     fn frame(&self, lane: Lane, frame: Bytes) {
         match lane {
             Lane::Control => {}
-            Lane::Request | Lane::Large => return self.answer(&frame),
-            Lane::Urgent | Lane::Bulk | Lane::Snapshot => {
+            Lane::Urgent | Lane::Request | Lane::Large => return self.answer(&frame),
+            Lane::Bulk | Lane::Snapshot => {
                 return self.link.close("a load balancer takes no Raft messages");
             }
         }

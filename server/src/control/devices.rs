@@ -58,6 +58,11 @@ pub trait Links {
         self.say(to, Lane::Request, |out| out.put(frame))
     }
 
+    /// Sends a short frame that may be lost, by the quickest way.
+    fn say_unreliably(&mut self, to: Forwarder, write: impl Fn(&mut BytesMut)) {
+        self.say(to, Lane::Urgent, write);
+    }
+
     /// The way for the replies of a forwarded batch. `None`: the sender is gone.
     fn way_back(&mut self, id: ForwardId) -> Option<Arc<dyn Finish>>;
 

@@ -390,6 +390,9 @@ impl Replica {
         for envelope in self.actions.send.drain(..) {
             devices.send(&envelope);
         }
+        while let Some(question) = self.actions.confirm.pop() {
+            network::messages::send_confirmation(question, &self.driver, devices);
+        }
         for forward in self.actions.forward.drain(..) {
             network::messages::send_forward(now, forward, &mut self.driver, devices);
         }

@@ -38,6 +38,7 @@
 //! | has a write | this server | its writes are logged, unless none changes anything |
 //! | has a write | another server | the rest of it is forwarded; the leader's bytes are the reply |
 //! | only reads | any server | the core confirms one read index for all reads of the turn |
+//! | only reads, under a mandate | this server | it is answered at the commit index; its load balancer confirms that |
 //! | only reads | another server, far ahead | after 250 ms, it is forwarded like a write |
 //! | any | unknown | it is parked until there is a leader, or until its deadline |
 //!

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,16 +14,17 @@ use common::port::{Batch, Service};
 use common::quic::{Lane, Link};
 use raft::NodeId;
 
+use super::network::lone_reads::LoneRead;
 use crate::backup::serve::Asked;
 use crate::control::Input;
 
 /// A link to a load balancer, with its number in this process.
-#[derive(Clone)]
 pub(crate) struct LbLink {
     pub(crate) number: u64,
     /// The newest version that the load balancer speaks.
     pub(crate) newest: u32,
     pub(crate) link: Link,
+    pub(crate) lone_read: Mutex<LoneRead>,
 }
 
 /// Who gets a backup.
@@ -46,7 +47,7 @@ pub(crate) enum Arrival {
     /// A peer's link is gone.
     LinkClosed { from: NodeId, link: u64, reason: String },
     /// A load balancer forwards requests of its clients.
-    Routed { link: LbLink, frame: Bytes },
+    Routed { link: Arc<LbLink>, frame: Bytes },
     /// A link to a load balancer is gone.
     LbLost(u64),
     /// There is another load balancer, at this address for servers.
@@ -116,6 +117,7 @@ impl Arrival {
     fn client_work(&self) -> Option<usize> {
         match self {
             Arrival::Replica(Input::Client(batch)) => Some(batch.requests.len() + batch.bytes / 64),
+            Arrival::Routed { frame, .. } if forward::is_question(frame) => None,
             Arrival::Routed { frame, .. } => Some(1 + frame.len() / 32),
             Arrival::Frame { lane: Lane::Request, frame, .. } if forward::is_requests(frame) => {
                 Some(1 + frame.len() / 32)
@@ -174,7 +176,7 @@ impl Inbox {
     }
 
     /// Takes out the requests from load balancers.
-    pub(crate) fn take_routed(&self) -> Vec<(LbLink, Bytes)> {
+    pub(crate) fn take_routed(&self) -> Vec<(Arc<LbLink>, Bytes)> {
         let mut routed = Vec::new();
         locked(&self.queues).clients.retain_mut(|event| match event {
             Arrival::Routed { link, frame } => {
@@ -200,8 +202,6 @@ impl Service for Inbox {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use bytes::BytesMut;
     use common::port::{Finish, Finished};
     use model::request::Request;

@@ -114,6 +114,8 @@ pub(crate) struct ClientPort {
     held: Arc<AtomicUsize>,
     /// Set while it stops: how long it will be away.
     pub(crate) stops: Option<Micros>,
+    /// When the router's timer rings.
+    pub(crate) rings_at: Option<Micros>,
     /// The numbers of sent frames and of pending batches since the last tick.
     sent: u64,
     there: u64,
@@ -129,6 +131,7 @@ impl ClientPort {
             answers: Arc::default(),
             held: Arc::default(),
             stops: None,
+            rings_at: None,
             sent: 0,
             there: 0,
         }

@@ -358,7 +358,9 @@ impl World {
         if !link.lb_end {
             return;
         }
-        if self.network.is_cut(link.host, lb_node(lb)) {
+        if self.network.is_cut(link.host, lb_node(lb))
+            || self.now < self.mandates.reports_wait_until
+        {
             return self.queue.push(self.now + AGAIN, Event::ToLb(number));
         }
         if let Some(message) = link.to_lb.pop_front() {

@@ -104,10 +104,12 @@ pub enum Fault {
     LongAbsence,
     /// The cluster's settings or the options of servers change, often just before the leader dies.
     Configure,
+    /// The leader is cut off and replaced. Load balancers still reach it, and hear of that late.
+    DeposedLeader,
 }
 
 /// Every kind, in order of declaration.
-pub const ALL_FAULTS: [Fault; 42] = [
+pub const ALL_FAULTS: [Fault; 43] = [
     Fault::Loss,
     Fault::Delay,
     Fault::Reorder,
@@ -150,6 +152,7 @@ pub const ALL_FAULTS: [Fault; 42] = [
     Fault::GreedyClients,
     Fault::LongAbsence,
     Fault::Configure,
+    Fault::DeposedLeader,
 ];
 
 impl Fault {
@@ -169,7 +172,7 @@ impl Fault {
     pub fn needs_lb(self) -> bool {
         let at_lbs =
             matches!(self, Fault::LbLoss | Fault::LbCut | Fault::LbLeaderCut | Fault::RotAnywhere);
-        at_lbs || self.changes_members()
+        at_lbs || self == Fault::DeposedLeader || self.changes_members()
     }
 
     /// Its name on the command line.
@@ -217,6 +220,7 @@ impl Fault {
             Fault::GreedyClients => "greedy-clients",
             Fault::LongAbsence => "long-absence",
             Fault::Configure => "configure",
+            Fault::DeposedLeader => "deposed-leader",
         }
     }
 }

@@ -49,6 +49,7 @@
 //! - Logs and folders stay bounded (see `bounds`).
 //! - Digests and checkpoints are wrong only after a flipped bit (see `integrity`).
 //! - The cluster's settings are equal everywhere (see `settings`).
+//! - No load balancer passes on what a deposed leader has read (see `mandates`).
 //! - Sentinels agree on one master, and keep it while it is sound (see `master`).
 //! - The number of messages (see `silence`): they must lead to something, and nothing is repeated
 //!   without a pause. No leader holds entries back (see `busy`).
@@ -128,6 +129,7 @@ mod life;
 mod links;
 mod logs;
 mod lost_writes;
+mod mandates;
 mod master;
 pub mod mutants;
 mod nameless;

@@ -116,6 +116,7 @@ impl World {
                 let cut = self.draw_lb_cut(rng);
                 self.cut(cut, length);
             }
+            Fault::DeposedLeader => self.depose_unnoticed(length, rng),
             Fault::LbLeaderCut => self.cut_lb_from_leader(length, rng),
             Fault::Wipe if self.can_spare(host) => self.wipe(host),
             Fault::BitRot if self.may_rot(host) => self.rot(host, length, rng),

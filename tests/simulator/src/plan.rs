@@ -320,6 +320,9 @@ fn add_rare_faults(seed: u64, drawn: FaultSet) -> FaultSet {
     if Rng::new(seed, 14).chance(250) {
         faults = faults.with(Fault::Stop);
     }
+    if faults.iter().any(Fault::needs_lb) && Rng::new(seed, 83).chance(400) {
+        faults = faults.with(Fault::DeposedLeader);
+    }
     faults
 }
 
@@ -341,6 +344,7 @@ fn draw_faults(rng: &mut Rng) -> FaultSet {
         Fault::GreedyClients,
         Fault::LongAbsence,
         Fault::Configure,
+        Fault::DeposedLeader,
     ];
     let drawn = ALL_FAULTS.into_iter().filter(|fault| !later.contains(fault));
     let set = drawn

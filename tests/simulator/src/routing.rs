@@ -18,7 +18,7 @@ use server::control::lifecycle::pending_member;
 
 use crate::client_port::{ClientPort, LbEnd};
 use crate::clients::Answer;
-use crate::control::AGAIN;
+use crate::control::{AGAIN, micros};
 use crate::event::Event;
 use crate::network::lb_node;
 use crate::plan::Plan;
@@ -37,6 +37,9 @@ const SPLIT_PERMILLE: u64 = 100;
 /// A load balancer that stops closes its connections after this time, like the product's port.
 const DRAIN: Micros = 1_000_000;
 
+/// The length of a load balancer's turn, whose reads share a question.
+const TURN: Micros = 50;
+
 /// An event on the way of requests through load balancers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Way {
@@ -48,6 +51,8 @@ pub(crate) enum Way {
     ToLb(LinkId),
     /// Tells the balancer that a link is gone.
     LbLost { lb: usize, life: u32, link: LinkId },
+    /// Rings the timer of a load balancer's router.
+    Timer(usize),
     /// Ends a load balancer that was asked to stop.
     Stopped { lb: usize, life: u32 },
 }
@@ -92,6 +97,7 @@ impl World {
         match way {
             Way::Request { lb, batch } => self.request_lb(lb, batch),
             Way::ToHost(link) => self.frame_reaches_host(link),
+            Way::Timer(lb) => self.ring_router(lb),
             Way::ToLb(link) => self.frame_reaches_lb(link),
             Way::LbLost { lb, life, link } if self.lbs[lb].life == life => {
                 let reason = "lost".to_owned();
@@ -153,8 +159,16 @@ impl World {
         let now = self.lb_time(lb);
         let Some(port) = &mut self.lbs[lb].port else { return };
         let (frames, answers) = port.proceed(now, next);
+        if let Some(due) = port.router.poll_timeout()
+            && let at = self.now + micros(due.saturating_sub(now)).max(TURN)
+            && port.rings_at.is_none_or(|set| at < set)
+        {
+            port.rings_at = Some(at);
+            self.queue.push(at, Event::Routing(Way::Timer(lb)));
+        }
         for (link, frame) in frames {
             self.note_frame(lb, link, &frame, "asks");
+            self.note_mandate(link, &frame);
             self.frame_to_host(link, frame);
         }
         for (batch, finished) in answers {
@@ -163,8 +177,16 @@ impl World {
         self.check_routed(lb);
     }
 
+    fn ring_router(&mut self, lb: usize) {
+        let Some(port) = &mut self.lbs[lb].port else { return };
+        if port.rings_at.take_if(|at| *at <= self.now).is_some() {
+            self.with_router(lb, |now, router| router.handle_timeout(now));
+        }
+    }
+
     /// Takes back a batch from a load balancer. What that has left for later comes again.
     fn lb_returns(&mut self, lb: usize, batch: u64, finished: Finished) {
+        self.check_mandate(lb, batch, &finished.out.text);
         if !finished.complete {
             let what = format!("batch {batch} at lb-{}", lb + 1);
             self.fail("a load balancer answers what it takes", what);
@@ -305,13 +327,17 @@ impl World {
         self.fingerprint(12, lb);
         self.note_frame(lb, number, &frame, "hears from");
         match forward::decode_forward(&frame) {
-            Ok(ForwardFrame::Reply { number: answers, reply }) => {
+            Ok(ForwardFrame::Reply { number: answers, mut reply }) => {
+                self.mark_outdated(number, answers, &mut reply);
                 if matches!(reply, forward::ForwardReply::Refused(Rejection::SessionUnknown)) {
                     self.steady.pauses.session_ended_at[lb] = self.now;
                 }
                 self.with_router(lb, |now, router| {
                     router.handle_reply(now, number, answers, reply);
                 });
+            }
+            Ok(ForwardFrame::Confirmation(answer)) => {
+                self.with_router(lb, |now, router| router.handle_confirmation(now, number, answer));
             }
             Ok(ForwardFrame::Progress) => {
                 self.with_router(lb, |now, router| router.handle_progress(now, number));

@@ -22,6 +22,7 @@ use crate::faults::{Fault, FaultSet};
 use crate::host::{DiskMode, Host, Outgoing};
 use crate::jobs::Jobs;
 use crate::links::Links;
+use crate::mandates::Mandates;
 use crate::master::SeenMaster;
 use crate::network::{Lane, Network};
 use crate::operator::Operators;
@@ -70,6 +71,7 @@ pub(crate) struct World {
     pub(crate) steady: Steady,
     pub(crate) times: Times,
     pub(crate) settings_seen: SeenSettings,
+    pub(crate) mandates: Mandates,
     pub(crate) master_seen: SeenMaster,
     pub(crate) held: Vec<Held>,
     pub(crate) measured: Measured,
@@ -129,6 +131,7 @@ impl World {
         let mut world = World {
             times: Times::default(),
             settings_seen: SeenSettings::default(),
+            mandates: Mandates::default(),
             master_seen: SeenMaster::default(),
             allowed,
             bug,

@@ -230,6 +230,11 @@ fn balancer(lb: &Balancer, text: &mut Exposition) {
             routing.routed_writes,
         ),
         (
+            "store_lb_one_trip_reads_total",
+            "Reads for which followers confirmed the leader to the load balancer.",
+            routing.one_trip_reads,
+        ),
+        (
             "store_lb_repeats_total",
             "Batches sent again, because a server was lost.",
             routing.repeats,

@@ -14,6 +14,9 @@
 //! pace             9  stalled u64  queued u64  sync u64  majority u64  lossy u64
 //! progress        10  0 u64
 //! receipt         11  number u64  the answer of a poll, as a packed reply
+//! reads           20  number u64  first_sequence u64  term u64  voters u64  requests
+//! question        21  number u64  term u64  voters u64
+//! confirmation    22  number u64  server u64
 //! ```
 //!
 //! Integers are little-endian. `requests` has the format of [`encode_requests`]. `replies` are the
@@ -30,6 +33,10 @@
 //! A pace is for the leader, too: it says how fast the server works.
 //!
 //! Progress is for forwarders, since version 4: their batches wait in a queue that moves.
+//!
+//! Reads, questions and confirmations are for a [`Mandate`], since version 5. Between a load balancer
+//! and a server, short frames may then also arrive on [`Lane::Urgent`](crate::quic::Lane::Urgent).
+//! A batch there is a lone read, and one on [`Lane::Large`](crate::quic::Lane::Large) its repetition.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use model::operation::{OpenSession, Operation};
@@ -39,7 +46,9 @@ use model::response::refusal::Refusal;
 use model::transaction::Reply;
 use model::version::OLDEST;
 
+use super::mandate::{Confirmation, Mandate};
 use super::requests::encode_requests;
+use crate::cluster::ids::ServerId;
 use crate::protocol::memcached::result_of_write;
 
 /// A frame of the request lane.
@@ -54,6 +63,26 @@ pub enum ForwardFrame {
         /// The requests, encoded by [`encode_requests`].
         requests: Bytes,
     },
+    /// Reads for which the sender confirms the leader.
+    Reads {
+        /// The sender's number of this sending.
+        number: u64,
+        /// Their name in the logs. They have no session.
+        ids: WriteIds,
+        /// The receiver refuses them unless it has this mandate.
+        mandate: Mandate,
+        /// The requests, encoded by [`encode_requests`].
+        requests: Bytes,
+    },
+    /// Asks whether a mandate still holds. If not, there is no answer.
+    Question {
+        /// The number of the sender's last reads.
+        number: u64,
+        /// Their mandate.
+        mandate: Mandate,
+    },
+    /// The answer to a question.
+    Confirmation(Confirmation),
     /// The answer to a sending of the receiver.
     Reply {
         /// The receiver's number of that sending.
@@ -157,6 +186,9 @@ const DIGEST: u8 = 7;
 const DONE_IN_PART: u8 = 8;
 const PACE: u8 = 9;
 const PROGRESS: u8 = 10;
+const READS: u8 = 20;
+const QUESTION: u8 = 21;
+const CONFIRMATION: u8 = 22;
 const RECEIPT: u8 = 11;
 
 /// The bytes of [`ForwardFrame::Progress`].
@@ -176,7 +208,38 @@ pub fn encode_requests_head(number: u64, ids: &WriteIds, out: &mut impl BufMut) 
 
 /// Whether a frame on [`Lane::Request`](crate::quic::Lane) has requests of clients.
 pub fn is_requests(frame: &[u8]) -> bool {
-    matches!(frame.first(), Some(&(REQUESTS | REQUESTS_AGAIN)))
+    matches!(frame.first(), Some(&(REQUESTS | REQUESTS_AGAIN | READS)))
+}
+
+/// The number of a frame with requests of clients.
+pub fn number_of_requests(frame: &[u8]) -> Option<u64> {
+    frame.get(1..).filter(|_| is_requests(frame))?.try_get_u64_le().ok()
+}
+
+/// Begins a [`ForwardFrame::Reads`]. The caller appends the encoded requests.
+pub fn encode_reads_head(number: u64, ids: &WriteIds, mandate: Mandate, out: &mut impl BufMut) {
+    put_head(READS, number, out);
+    out.put_u64_le(ids.first_sequence);
+    out.put_u64_le(mandate.term);
+    out.put_u64_le(mandate.voters);
+}
+
+/// Encodes [`ForwardFrame::Question`].
+pub fn encode_question(number: u64, mandate: Mandate, out: &mut impl BufMut) {
+    put_head(QUESTION, number, out);
+    out.put_u64_le(mandate.term);
+    out.put_u64_le(mandate.voters);
+}
+
+/// Whether a frame is a [`ForwardFrame::Question`].
+pub fn is_question(frame: &[u8]) -> bool {
+    frame.first() == Some(&QUESTION)
+}
+
+/// Encodes [`ForwardFrame::Confirmation`].
+pub fn encode_confirmation(confirmation: Confirmation, out: &mut impl BufMut) {
+    put_head(CONFIRMATION, confirmation.number, out);
+    out.put_u64_le(confirmation.by.0);
 }
 
 /// The request that opens `session`, which must not be 0.
@@ -257,6 +320,16 @@ pub fn decode_forward(frame: &Bytes) -> Result<ForwardFrame, ForwardError> {
             };
             ForwardFrame::Requests { number, ids, requests: std::mem::take(&mut input) }
         }
+        READS => ForwardFrame::Reads {
+            number,
+            ids: WriteIds { first_sequence: u64(&mut input)?, ..WriteIds::default() },
+            mandate: mandate(&mut input)?,
+            requests: std::mem::take(&mut input),
+        },
+        QUESTION => ForwardFrame::Question { number, mandate: mandate(&mut input)? },
+        CONFIRMATION => {
+            ForwardFrame::Confirmation(Confirmation { number, by: ServerId(u64(&mut input)?) })
+        }
         DONE => {
             let reply = ForwardReply::Done(std::mem::take(&mut input));
             ForwardFrame::Reply { number, reply }
@@ -296,6 +369,10 @@ fn receipt(input: Bytes) -> Result<ForwardReply, ForwardError> {
 
 fn refused(number: u64, why: Rejection) -> ForwardFrame {
     ForwardFrame::Reply { number, reply: ForwardReply::Refused(why) }
+}
+
+fn mandate(input: &mut Bytes) -> Result<Mandate, ForwardError> {
+    Ok(Mandate { term: u64(input)?, voters: u64(input)? })
 }
 
 fn u64(input: &mut Bytes) -> Result<u64, ForwardError> {
@@ -370,6 +447,22 @@ mod tests {
         for (encoded, reply) in replies.into_iter().chain(refusals) {
             assert_eq!(decode_forward(&encoded), Ok(ForwardFrame::Reply { number: 1, reply }));
         }
+    }
+
+    #[test]
+    fn the_frames_of_a_mandate_survive() {
+        let mandate = Mandate { term: 3, voters: u64::MAX };
+        let ids = WriteIds { first_sequence: 5, ..WriteIds::default() };
+        let reads = frame(|out| encode_reads_head(7, &ids, mandate, out));
+        assert_eq!((reads.len(), number_of_requests(&reads)), (HEAD_BYTES, Some(7)));
+        let expected = ForwardFrame::Reads { number: 7, ids, mandate, requests: Bytes::new() };
+        assert_eq!(decode_forward(&reads), Ok(expected));
+        let question = frame(|out| encode_question(7, mandate, out));
+        assert!(is_question(&question) && number_of_requests(&question).is_none());
+        assert_eq!(decode_forward(&question), Ok(ForwardFrame::Question { number: 7, mandate }));
+        let confirmation = Confirmation { number: 7, by: ServerId(2) };
+        let encoded = frame(|out| encode_confirmation(confirmation, out));
+        assert_eq!(decode_forward(&encoded), Ok(ForwardFrame::Confirmation(confirmation)));
     }
 
     #[test]

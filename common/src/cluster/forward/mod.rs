@@ -9,6 +9,7 @@
 //!   what to do after each sending.
 //! - [`ParkingLot`] holds batches that wait for a server. [`InFlight`] holds batches that were sent
 //!   and are not answered.
+//! - A load balancer confirms the leader's [`Mandate`] for its reads itself (`mandate.rs`).
 //! - Servers and load balancers exchange frames (`frame.rs`). The client library speaks the text
 //!   protocol ([`write_token`](crate::protocol::memcached::write_token)).
 //!
@@ -36,6 +37,7 @@
 mod attempt;
 mod frame;
 mod in_flight;
+mod mandate;
 mod parking;
 mod requests;
 mod session;
@@ -45,10 +47,12 @@ use std::time::Duration;
 pub use attempt::{Attempt, Ended, Failure, Next};
 pub use frame::{
     ForwardError, ForwardFrame, ForwardReply, HEAD_BYTES, PROGRESS_FRAME, Pace, Rejection,
-    decode_forward, encode_digest, encode_done, encode_open_session, encode_pace, encode_receipt,
-    encode_rejection, encode_requests_head, is_requests, open_session,
+    decode_forward, encode_confirmation, encode_digest, encode_done, encode_open_session,
+    encode_pace, encode_question, encode_reads_head, encode_receipt, encode_rejection,
+    encode_requests_head, is_question, is_requests, number_of_requests, open_session,
 };
 pub use in_flight::InFlight;
+pub use mandate::{Confirmation, Mandate};
 pub use model::request::WriteIds;
 pub use parking::ParkingLot;
 pub use requests::{

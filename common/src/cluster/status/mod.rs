@@ -128,6 +128,9 @@ pub struct Routing {
     pub routed_reads: u64,
     /// Requests that were sent to the leader, because a write was among them.
     pub routed_writes: u64,
+    /// Reads that took one round trip, because followers confirmed the leader meanwhile.
+    #[serde(default)]
+    pub one_trip_reads: u64,
     /// Batches that were sent again.
     pub repeats: u64,
     /// Batches that wait for a server's answer, without the polls of watches.

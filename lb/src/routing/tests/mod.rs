@@ -1,10 +1,8 @@
 //! Tests of the router, with links that record the queued frames.
 
-use std::cell::{Cell, RefCell};
-use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use common::cluster::forward::{
     ForwardFrame, Rejection, WriteIds, decode_forward, decode_requests,
 };
@@ -17,38 +15,18 @@ use model::request::Request;
 use model::response::Response;
 
 use super::*;
+use fake_link::FakeLink;
 
 mod bounds;
+mod fake_link;
 mod parts;
 mod polls;
 mod pops;
 mod progress;
+mod reads;
 mod stop;
 mod unseen;
 mod versions;
-
-/// One end of a link, with the frames that were sent over it.
-#[derive(Clone, Default)]
-struct FakeLink {
-    frames: Rc<RefCell<Vec<ForwardFrame>>>,
-    closed: Rc<Cell<bool>>,
-    full: Rc<Cell<bool>>,
-}
-
-impl Wire for FakeLink {
-    fn send(&self, encode: impl FnOnce(&mut BytesMut)) -> Result<(), SendError> {
-        if self.closed.get() {
-            return Err(SendError::Closed);
-        }
-        if self.full.get() {
-            return Err(SendError::Full);
-        }
-        let mut frame = BytesMut::new();
-        encode(&mut frame);
-        self.frames.borrow_mut().push(decode_forward(&frame.freeze()).unwrap());
-        Ok(())
-    }
-}
 
 /// The answer to a client.
 #[derive(Clone, Default)]

@@ -311,6 +311,11 @@ impl<P: Payload> Node<P> {
         self.memberships.current()
     }
 
+    /// The same, to keep. It is the same allocation until the membership changes.
+    pub fn shared_membership(&self) -> alloc::sync::Arc<Membership> {
+        self.memberships.shared()
+    }
+
     /// The replica's view of itself. This allocates memory, so do not call it every turn.
     pub fn status(&self) -> Status {
         Status {

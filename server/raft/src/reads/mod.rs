@@ -167,6 +167,14 @@ impl<P: Payload> Node<P> {
         self.log.term_at(self.commit) == Some(self.ballot.term())
     }
 
+    /// The index for a read that begins now, if somebody else confirms that a majority of
+    /// [`Node::membership`] is still in this term. `None` unless this replica leads, knows all
+    /// earlier commits, and has committed that membership.
+    pub fn unconfirmed_read_index(&self) -> Option<Index> {
+        let is_settled = self.has_committed_own_term() && self.memberships.index() <= self.commit;
+        (self.is_leader() && is_settled).then_some(self.commit)
+    }
+
     pub(crate) fn read_round_due(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if leader.reads.is_due(&self.config, self.now))
             && self.has_committed_own_term()

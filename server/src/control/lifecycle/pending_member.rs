@@ -143,7 +143,9 @@ impl PendingMember {
 /// Returns the number of the batch, too.
 pub fn refusal(frame: &Bytes) -> Option<(u64, Rejection)> {
     match forward::decode_forward(frame) {
-        Ok(ForwardFrame::Requests { number, .. }) => Some((number, Rejection::NotLeader)),
+        Ok(ForwardFrame::Requests { number, .. } | ForwardFrame::Reads { number, .. }) => {
+            Some((number, Rejection::NotLeader))
+        }
         _ => None,
     }
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use common::cluster::control::{ToLb, ToPeer, ToServer};
-use common::cluster::forward::{self, ForwardFrame};
+use common::cluster::forward::{self, Confirmation, ForwardFrame};
+use common::cluster::ids::ServerId;
 use common::port::Batch;
 use common::quic::Lane;
 use model::limits::{MAX_LARGE_BYTES, MAX_PLAIN_TRANSACTION_BYTES};
@@ -35,6 +36,12 @@ pub(crate) fn send_forward(
     if !is_sent {
         driver.handle_forward_failed(now, to, number);
     }
+}
+
+/// Answers a load balancer's question. If the answer is lost, it asks again.
+pub(crate) fn send_confirmation(question: ForwardId, driver: &Driver, links: &mut impl Links) {
+    let confirmation = Confirmation { number: question.number, by: ServerId(driver.node().id().0) };
+    links.say_unreliably(question.from, |out| forward::encode_confirmation(confirmation, out));
 }
 
 impl Replica {
@@ -92,9 +99,15 @@ impl Replica {
             self.forwarders.add_lb(link);
         }
         match forward::decode_forward(frame).map_err(|error| error.to_string())? {
-            ForwardFrame::Reply { .. } | ForwardFrame::Digest { .. } | ForwardFrame::Pace(_) => {
-                Err("nothing was asked".to_owned())
+            ForwardFrame::Question { number, mandate } => {
+                let id = ForwardId { from: Forwarder::LoadBalancer(link), number };
+                self.driver.handle_question(now, id, mandate);
+                Ok(())
             }
+            ForwardFrame::Confirmation(_)
+            | ForwardFrame::Reply { .. }
+            | ForwardFrame::Digest { .. }
+            | ForwardFrame::Pace(_) => Err("nothing was asked".to_owned()),
             ForwardFrame::Progress => {
                 self.driver.local.note_progress(now);
                 Ok(())
@@ -111,7 +124,13 @@ impl Replica {
         request: ForwardFrame,
         devices: &mut D,
     ) -> Result<(), String> {
-        let ForwardFrame::Requests { number, ids, requests } = request else { return Ok(()) };
+        let (number, ids, mandate, requests) = match request {
+            ForwardFrame::Requests { number, ids, requests } => (number, ids, None, requests),
+            ForwardFrame::Reads { number, ids, mandate, requests } => {
+                (number, ids, Some(mandate), requests)
+            }
+            _ => return Ok(()),
+        };
         let bytes = requests.len().min(MAX_PLAIN_TRANSACTION_BYTES);
         let (requests, encoded) =
             forward::decode_batch(requests).map_err(|error| error.to_string())?;
@@ -120,7 +139,10 @@ impl Replica {
             let mut batch = Batch::new(requests, BytesMut::new(), bytes, way_back);
             batch.encoded = encoded;
             batch.needs_one_frame = needs_one_frame;
-            self.driver.handle_forwarded(now, id, ids, batch);
+            match mandate {
+                Some(mandate) => self.driver.handle_mandated(now, id, ids, mandate, batch),
+                None => self.driver.handle_forwarded(now, id, ids, batch),
+            }
         }
         Ok(())
     }

@@ -5,6 +5,7 @@ use raft::{Envelope, Fetch, NodeId, Persist, SnapshotTask};
 use state::command::Payload;
 
 use crate::requests::forwarding::messages::{Forward, Refused};
+use crate::requests::job::ForwardId;
 use crate::requests::local::integrity::{DigestReport, IntegrityFailure};
 use crate::requests::transactions::task::Task;
 
@@ -21,6 +22,8 @@ pub struct Actions {
     pub forward: Vec<Forward>,
     /// Forwarded requests that this server did not execute, for their senders to know.
     pub refuse: Vec<Refused>,
+    /// The questions of load balancers whose mandates this server confirms.
+    pub confirm: Vec<ForwardId>,
     /// Questions about the time, for peers.
     pub tell: Vec<(NodeId, ToPeer)>,
     /// Entries to read from the log-file and pass to the core.

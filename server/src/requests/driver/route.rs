@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use common::cluster::forward::{ForwardReply, Rejection, WriteIds};
+use common::cluster::forward::{ForwardReply, Mandate, Rejection, WriteIds};
 use common::port::{Batch, Wait};
 use model::request::poll::{PollKind, WaiterStage};
 use model::request::{Kind, Request};
@@ -40,6 +40,27 @@ impl Driver {
         let deadline = self.deadline(now, &batch);
         self.local.telemetry.hot_keys.count(&batch.requests);
         self.route(now, Job::new(batch, ids, deadline, Some(from)));
+    }
+
+    /// Takes reads from a load balancer that confirms `mandate` itself.
+    pub fn handle_mandated(
+        &mut self,
+        now: Now,
+        from: ForwardId,
+        ids: WriteIds,
+        mandate: Mandate,
+        batch: Batch,
+    ) {
+        let deadline = self.deadline(now, &batch);
+        self.local.telemetry.hot_keys.count(&batch.requests);
+        let mut job = Job::new(batch, ids, deadline, Some(from));
+        job.mandate = Some(mandate);
+        self.route(now, job);
+    }
+
+    /// Takes a load balancer's question whether `mandate` still holds.
+    pub fn handle_question(&mut self, now: Now, from: ForwardId, mandate: Mandate) {
+        self.reads.take_question(now, &mut self.local.node, from, mandate);
     }
 
     /// The time by which a batch is answered. A batch that waited long behind others still gets a
@@ -90,6 +111,7 @@ impl Driver {
             Some(_) if job.forwarded.is_some() => Step::Retry(job),
             Some(why) => return job.give_up(why),
             None if job.batch.is_abandoned() => return job.give_up(Refusal::NoLeader),
+            None if job.mandate.is_some() => self.route_mandated(now, need, job),
             None if need == Kind::Read => self.route_read(now, job),
             None if self.local.node.is_leader() => self.propose(now, job),
             None => Step::Forward(job),
@@ -116,6 +138,15 @@ impl Driver {
             true => self.deferred.push_back(job),
             false => self.forwarding.refuse_busy(now, &self.local, job),
         }
+    }
+
+    fn route_mandated(&mut self, now: Now, need: Kind, mut job: Box<Job>) -> Step {
+        // The claim of a stale item is a write, whose reply must not be dropped.
+        if need != Kind::Read {
+            return Step::Retry(job);
+        }
+        job.split_by_reply_size(&self.local.keystore);
+        self.reads.push_mandated(now, &self.local.node, job)
     }
 
     fn route_read(&mut self, now: Now, mut job: Box<Job>) -> Step {

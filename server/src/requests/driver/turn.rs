@@ -151,6 +151,7 @@ impl Driver {
             self.writes.unlogged.confirmed(ready.request);
             self.reads.confirmed(ready.request, ready.index);
         }
+        actions.confirm.append(&mut self.reads.mandates.confirmed);
         self.note_events(now, actions);
         for request in std::mem::take(&mut self.output.reads_failed) {
             let jobs = self.reads.failed(request);

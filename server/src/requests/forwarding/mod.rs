@@ -106,6 +106,8 @@ impl Forwarding {
         let requests = job.left().len();
         let ids = match job.forwarded.map(|id| id.from) {
             Some(Forwarder::Peer(_)) => return self.retry(now, local, job),
+            // Only the leader with that mandate may answer it.
+            Some(_) if job.mandate.is_some() => return self.retry(now, local, job),
             // It was cut to fit into the answer of this server.
             Some(_) if job.batch.has_rest() => return self.retry(now, local, job),
             // No entry keeps the replies to its last reads, so they leave before the next write.

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use common::cluster::forward::{Attempt, Failure, Pending, WriteIds};
+use common::cluster::forward::{Attempt, Failure, Mandate, Pending, WriteIds};
 use common::cluster::status::CURRENT;
 use common::port::{Batch, Waits};
 use common::protocol::Replies;
@@ -40,6 +40,8 @@ pub(super) struct Job {
     paused_until: Duration,
     /// The sender and its number, if the batch was forwarded to this server.
     pub(super) forwarded: Option<ForwardId>,
+    /// Set if its sender confirms the leader. It then drops the replies unless this mandate holds.
+    pub(super) mandate: Option<Mandate>,
     /// The ids of the requests from the cursor on, and whether these were sent before.
     pub(super) attempt: Attempt,
     /// What it waits for, for the log of slow requests.
@@ -99,6 +101,7 @@ impl Job {
             forwarded,
             attempt,
             waits,
+            mandate: None,
             read_at_ms: None,
             checkpoint: None,
             needs_entries: false,

@@ -1,10 +1,13 @@
 //! Reads that wait for their read index. The core confirms one index for all reads of a turn. Once
 //! this server has applied up to it, its data are current enough to answer them.
+//!
+//! Reads under a mandate have their index at once, as their load balancer confirms it.
 
 pub(super) mod answer;
 pub(super) mod expiry;
 mod lists;
 mod long;
+mod mandates;
 mod overtaking;
 mod recalled;
 pub(super) mod saves;
@@ -12,26 +15,33 @@ pub(super) mod saves;
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use common::cluster::forward::Mandate;
 use raft::{Index, Time};
 
-use super::job::{Job, Jobs, take_matching};
+use super::job::{ForwardId, Job, Jobs, Step, take_matching};
 use super::local::{LocalState, Node, Now};
 use lists::Lists;
 use long::LongReads;
+use mandates::Mandates;
 use overtaking::Unapplied;
 use recalled::Recalled;
 
 /// A follower that is still behind its read index after this time leaves the reads to the leader.
 const CATCH_UP_WITHIN: Duration = Duration::from_millis(250);
 
+/// The request of a group under a mandate. Those to the core count from 1.
+const NO_REQUEST: u64 = 0;
+
 /// Batches without writes, in groups that share a read index.
 #[derive(Default)]
 pub(super) struct Reads {
     /// The reads of this turn.
     arrived: Jobs,
-    /// Groups in the order of their requests to the core.
+    /// Groups in the order of their requests to the core. Those under a mandate have made none, and
+    /// stand before all that wait for a round.
     groups: VecDeque<Group>,
     last_request: u64,
+    pub(super) mandates: Mandates,
     /// Reads that are answered in pieces.
     pub(super) lists: Lists,
     pub(super) long: LongReads,
@@ -57,6 +67,44 @@ impl Reads {
         self.arrived.push_back(job);
     }
 
+    /// Adds a batch under a mandate, or gives it back if that is not this server's.
+    pub(super) fn push_mandated(&mut self, now: Now, node: &Node, job: Box<Job>) -> Step {
+        let index = job.mandate.and_then(|mandate| self.mandates.read_index(node, mandate));
+        if index.is_none() {
+            return Step::Retry(job);
+        }
+        let place = self.groups.iter().take_while(|group| group.index.is_some()).count();
+        match self.groups.range_mut(..place).next_back() {
+            Some(last) if last.index == index && !last.is_sifted => last.jobs.push_back(job),
+            _ => {
+                let asked_at = now.mono();
+                let jobs = Jobs::from([job]);
+                let group = Group { request: NO_REQUEST, asked_at, index, is_sifted: false, jobs };
+                self.groups.insert(place, group);
+            }
+        }
+        Step::Done
+    }
+
+    /// Takes a load balancer's question. A leader asks a majority before it confirms.
+    pub(super) fn take_question(
+        &mut self,
+        now: Now,
+        node: &mut Node,
+        id: ForwardId,
+        mandate: Mandate,
+    ) {
+        if !node.is_leader() {
+            if self.mandates.follows(node, mandate) {
+                self.mandates.confirmed.push(id);
+            }
+        } else if node.term() == mandate.term {
+            self.last_request += 1;
+            self.mandates.asked.insert(self.last_request, id);
+            node.read(now.mono_us, self.last_request);
+        }
+    }
+
     /// Asks the core for a read index for all reads of this turn.
     pub(super) fn ask(&mut self, now: Now, node: &mut Node) {
         if !self.arrived.is_empty() {
@@ -77,11 +125,14 @@ impl Reads {
     pub(super) fn confirmed(&mut self, request: u64, index: Index) {
         if let Some(group) = self.groups.iter_mut().find(|group| group.request == request) {
             group.index = Some(index);
+        } else if let Some(question) = self.mandates.asked.remove(&request) {
+            self.mandates.confirmed.push(question);
         }
     }
 
     /// Takes the reads of a request that the core could not confirm.
     pub(super) fn failed(&mut self, request: u64) -> Jobs {
+        self.mandates.asked.remove(&request);
         let place = self.groups.iter().position(|group| group.request == request);
         let group = place.and_then(|place| self.groups.remove(place));
         group.map_or(Jobs::new(), |group| group.jobs)

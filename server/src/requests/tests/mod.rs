@@ -17,6 +17,7 @@ mod large;
 mod leadership;
 mod lists;
 mod long;
+mod mandates;
 mod masses;
 mod memory;
 mod named;

@@ -113,10 +113,17 @@ impl Links for RealDevices {
         self.link(to).is_some_and(|link| link.send_long(Lane::Request, frame).is_ok())
     }
 
+    fn say_unreliably(&mut self, to: Forwarder, write: impl Fn(&mut BytesMut)) {
+        if let Some(link) = self.link(to) {
+            let _ = link.send_unreliably(Lane::Urgent, write);
+        }
+    }
+
     fn way_back(&mut self, id: ForwardId) -> Option<Arc<dyn Finish>> {
         let link = self.link(id.from)?.clone();
         let (number, counters) = (id.number, Arc::clone(&self.resources.counters));
-        Some(Arc::new(ForwardOrigin { link, number, counters, arrived: Instant::now() }))
+        let lone_of = self.lbs.lone_of(id);
+        Some(Arc::new(ForwardOrigin { link, number, lone_of, counters, arrived: Instant::now() }))
     }
 
     fn close_link(&mut self, to: Forwarder, why: &str) -> bool {

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use common::cluster::control::{Hello, Party, Report, SentinelInfo, ToLb, ToServer};
-use common::cluster::forward::PROGRESS_FRAME;
+use common::cluster::forward::{PROGRESS_FRAME, number_of_requests};
 use common::os::dns::Remote;
 use common::os::sync::locked;
 use common::quic::{ConnectError, Endpoint, Lane, Link, Receive};
@@ -22,6 +22,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use super::dns::{LOOK_UP, look_up};
+use super::lone_reads::Treatment;
 use crate::config::{Progress, ProgressFn};
 use crate::control::Input;
 use crate::runtime::inbox::{Arrival, Inbox, LbLink};
@@ -46,18 +47,34 @@ static LINKS: AtomicU64 = AtomicU64::new(0);
 struct LbReceiver {
     inbox: Arc<Inbox>,
     lb: SocketAddr,
-    link: LbLink,
+    link: Arc<LbLink>,
+}
+
+impl LbReceiver {
+    fn route(&self, frame: Bytes) {
+        self.inbox.push(Arrival::Routed { link: Arc::clone(&self.link), frame });
+    }
+
+    /// Takes a question, or a lone read.
+    fn route_once(&self, frame: Bytes, is_repetition: bool) {
+        let Some(number) = number_of_requests(&frame) else { return self.route(frame) };
+        let treatment = locked(&self.link.lone_read).arrives(number, is_repetition);
+        match treatment {
+            Treatment::Execute => self.route(frame),
+            // This lane has only short frames. It fails only with the link.
+            Treatment::Answer(reply) => _ = self.link.link.send(Lane::Urgent, &reply),
+            Treatment::Ignore => {}
+        }
+    }
 }
 
 impl Receive for LbReceiver {
     fn frame(&self, lane: Lane, frame: Bytes) {
         match lane {
             Lane::Control => {}
-            Lane::Request => {
-                let link = self.link.clone();
-                return self.inbox.push(Arrival::Routed { link, frame });
-            }
-            Lane::Urgent | Lane::Bulk | Lane::Large | Lane::Snapshot => {
+            Lane::Request => return self.route(frame),
+            Lane::Urgent | Lane::Large => return self.route_once(frame, lane == Lane::Large),
+            Lane::Bulk | Lane::Snapshot => {
                 return self.link.link.close("a load balancer has nothing to say on this lane");
             }
         }
@@ -155,7 +172,12 @@ pub(crate) async fn keep_registered(
                 linked.with(|linked| linked.push(LinkedLb { process, sentinel }));
                 tracing::info!(lb = %link.remote(), "load balancer reached");
                 let number = LINKS.fetch_add(1, Ordering::Relaxed);
-                let known = LbLink { number, newest: versions.newest, link: link.clone() };
+                let known = Arc::new(LbLink {
+                    number,
+                    newest: versions.newest,
+                    link: link.clone(),
+                    lone_read: Mutex::default(),
+                });
                 link.start(Arc::new(LbReceiver { inbox: Arc::clone(&inbox), lb, link: known }));
                 report_while_open(&link, may_found, &linked, &mut reports, &mut messages).await;
                 linked.remove(process);

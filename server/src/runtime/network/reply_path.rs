@@ -6,15 +6,16 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
 use common::cluster::forward;
+use common::os::sync::locked;
 use common::port::{Counters, Finish, Finished, Sender};
 use common::protocol::Replies;
-use common::quic::{Lane, Link, SendError};
+use common::quic::{Lane, Link, MAX_DATAGRAM_BYTES, SendError};
 use model::limits::SMALL_BYTES;
 use model::request::Left;
 use model::request::poll::KeysAnswer;
 
 use crate::control::lifecycle::pending_member;
-use crate::requests::Rejection;
+use crate::requests::{ForwardId, Forwarder, Rejection};
 use crate::runtime::Resources;
 use crate::runtime::inbox::{Arrival, LbLink};
 
@@ -22,6 +23,8 @@ use crate::runtime::inbox::{Arrival, LbLink};
 pub(crate) struct ForwardOrigin {
     pub(crate) link: Link,
     pub(crate) number: u64,
+    /// Set if the batch is a lone read of this load balancer.
+    pub(crate) lone_of: Option<Arc<LbLink>>,
     pub(crate) counters: Arc<Counters>,
     /// When the batch has arrived.
     pub(crate) arrived: Instant,
@@ -37,7 +40,10 @@ impl Finish for ForwardOrigin {
                 let sender = Sender::Node(self.link.remote());
                 self.counters.slow().batch(sender, requests, waits, took);
             }
-            answer(&self.link, self.number, left, finished.out);
+            match &self.lone_of {
+                Some(lb) => answer_lone(lb, self.number, left, finished.out),
+                None => answer(&self.link, self.number, left, finished.out),
+            }
         }
     }
 
@@ -66,6 +72,20 @@ fn answer(link: &Link, number: u64, left: Left, replies: Replies) {
     }
 }
 
+/// Sends the replies to a lone read, as a datagram if possible.
+fn answer_lone(lb: &LbLink, number: u64, left: Left, replies: Replies) {
+    let bytes = forward::HEAD_BYTES + replies.len();
+    let mut read = locked(&lb.lone_read);
+    if bytes > MAX_DATAGRAM_BYTES || !read.may_lose(number) {
+        return answer(&lb.link, number, left, replies);
+    }
+    let mut frame = BytesMut::with_capacity(bytes);
+    forward::encode_done(number, left, replies, &mut frame);
+    // A failure is like a loss: the load balancer repeats the read.
+    let _ = lb.link.send_unreliably(Lane::Urgent, |out| out.extend_from_slice(&frame));
+    read.keep(frame.freeze());
+}
+
 /// Handles an answer that was not sent. If the link is lost, the forwarder notices that. If the lane
 /// only has no room, the forwarder gets a refusal as soon as there is some, and asks again. A write
 /// that was executed still takes effect once.
@@ -84,16 +104,22 @@ fn refuse_later(link: &Link, lane: Lane, number: u64, why: Rejection, error: Sen
 
 /// The links of load balancers that have forwarded requests to this server.
 #[derive(Default)]
-pub(crate) struct LbLinks(BTreeMap<u64, Link>);
+pub(crate) struct LbLinks(BTreeMap<u64, Arc<LbLink>>);
 
 impl LbLinks {
     /// Notes the link of a request.
-    pub(crate) fn note(&mut self, LbLink { number, link, .. }: LbLink) {
-        self.0.entry(number).or_insert(link);
+    pub(crate) fn note(&mut self, lb: Arc<LbLink>) {
+        self.0.entry(lb.number).or_insert(lb);
     }
 
     pub(crate) fn link(&self, number: u64) -> Option<&Link> {
-        self.0.get(&number)
+        self.0.get(&number).map(|lb| &lb.link)
+    }
+
+    /// The sender of a batch, if that is a lone read whose reply may go as a datagram.
+    pub(crate) fn lone_of(&self, id: ForwardId) -> Option<Arc<LbLink>> {
+        let Forwarder::LoadBalancer(link) = id.from else { return None };
+        self.0.get(&link).filter(|lb| locked(&lb.lone_read).may_lose(id.number)).cloned()
     }
 
     pub(crate) fn lost(&mut self, number: u64) {

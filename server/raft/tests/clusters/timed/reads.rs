@@ -115,6 +115,7 @@ fn a_new_leader_reads_only_after_its_first_commit() {
     let read = world.read(2);
     world.run_for(2 * HEARTBEAT_US);
     assert!(!world.is_answered(read), "it may not know of the last commit");
+    assert_eq!(world.node(2).unconfirmed_read_index(), None);
     world.heal();
     world.run_for(2 * HEARTBEAT_US);
     assert!(world.is_answered(read) && world.reads_served == 1);

@@ -52,6 +52,11 @@ impl Cluster {
         answer
     }
 
+    /// How many questions of load balancers a server has confirmed since the last call.
+    pub(in crate::requests::tests) fn take_confirmations(&mut self, id: u64) -> usize {
+        std::mem::take(&mut self.server(id).actions.confirm).len()
+    }
+
     /// Plays these requests of a client.
     pub(in crate::requests::tests) fn play_requests(
         &mut self,

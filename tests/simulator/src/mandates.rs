@@ -1,0 +1,76 @@
+//! Reads for which a load balancer confirms the leader.
+//!
+//! The rule: if a later leader had committed an entry when such a read left, no client gets its
+//! reply. The history would show that only if the read's keys had changed. So the simulator marks
+//! these replies on their way, and looks for the mark in what clients get.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use common::cluster::forward::{ForwardFrame, ForwardReply, decode_forward};
+use lb::cluster::registry::LinkId;
+
+use crate::network::Cut;
+use crate::process::Input;
+use crate::queue::Micros;
+use crate::rng::Rng;
+use crate::world::World;
+
+const MARK: &[u8] = b"FROM A DEPOSED LEADER\r\n";
+
+/// Reports are held back for at most this long. After a second, their senders would count as silent.
+const LATE_BY: Micros = 600_000;
+
+/// See the module's page.
+#[derive(Default)]
+pub(crate) struct Mandates {
+    /// The reads that have left under a mandate that was over, by link and number.
+    outdated: BTreeSet<(LinkId, u64)>,
+    has_marked: bool,
+    /// Until then no report reaches a load balancer. Requests and questions have other lanes.
+    pub(crate) reports_wait_until: Micros,
+}
+
+impl World {
+    /// Cuts the leader off from the majority, which elects another. The load balancers reach all
+    /// servers, but hear of that late.
+    pub(crate) fn depose_unnoticed(&mut self, length: Micros, rng: &mut Rng) {
+        let Some(leader) = self.leader() else { return };
+        let is_other = |host: &usize| *host != leader && self.hosts[*host].process.is_some();
+        let others: Vec<usize> = (0..self.hosts.len()).filter(is_other).collect();
+        if others.len() < 2 || self.now < self.mandates.reports_wait_until + LATE_BY {
+            return;
+        }
+        let (loyal, majority) = others.split_at(others.len() / 2 - 1);
+        self.cut(Cut::between(&[loyal, &[leader]].concat(), majority, true), length);
+        self.mandates.reports_wait_until = self.now + length.min(LATE_BY);
+        self.give(*rng.pick(majority), Input::Campaign);
+    }
+
+    /// Looks at a frame that leaves a load balancer.
+    pub(crate) fn note_mandate(&mut self, link: LinkId, frame: &Bytes) {
+        let Ok(ForwardFrame::Reads { number, mandate, .. }) = decode_forward(frame) else { return };
+        let mut nodes = self.hosts.iter().filter_map(|host| Some(host.driver()?.node()));
+        if nodes.any(|node| node.term_at(node.commit()) > Some(mandate.term)) {
+            self.mandates.outdated.insert((link, number));
+        }
+    }
+
+    /// Marks a reply that no client may get.
+    pub(crate) fn mark_outdated(&mut self, link: LinkId, number: u64, reply: &mut ForwardReply) {
+        if self.mandates.outdated.remove(&(link, number))
+            && let ForwardReply::Done(replies) | ForwardReply::DoneInPart(_, replies) = reply
+        {
+            *replies = Bytes::from_static(MARK);
+            self.mandates.has_marked = true;
+        }
+    }
+
+    /// Checks the replies that a load balancer gives to a client.
+    pub(crate) fn check_mandate(&mut self, lb: usize, batch: u64, replies: &[u8]) {
+        if self.mandates.has_marked && replies.windows(MARK.len()).any(|part| part == MARK) {
+            let what = format!("batch {batch} at lb-{}", lb + 1);
+            self.fail("no client gets the reply of a deposed leader", what);
+        }
+    }
+}
