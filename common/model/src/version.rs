@@ -75,6 +75,9 @@ pub const LARGE_VALUES: u32 = 5;
 /// The first version whose forwarders allow for writes that do not prolong their session.
 pub const UNLOGGED_WRITES: u32 = 5;
 
+/// The first version with tracked transactions, and with the poll of changed keys.
+pub const TRACKING: u32 = 5;
+
 /// The first version with libraries of functions.
 pub const FUNCTIONS: u32 = 5;
 

@@ -23,6 +23,7 @@ use crate::port::introspection::{Counters, Isolation, ShardSource};
 use crate::port::polls::Acks;
 use crate::port::polls::channels::Channels;
 use crate::port::polls::channels::pending::PendingSubscriptions;
+use crate::port::polls::tracking::Tracker;
 
 /// The initial size of buffers.
 pub(super) const INITIAL_BYTES: usize = 4 * 1024;
@@ -144,6 +145,8 @@ pub struct PortConfig {
     pub shard_source: Option<Arc<dyn ShardSource>>,
     /// The hub of its subscribers.
     pub channels: Channels,
+    /// It invalidates the caches of its clients.
+    pub tracker: Tracker,
     /// The subscriptions that have not taken effect yet.
     pub pending_subscriptions: Arc<PendingSubscriptions>,
     /// At a shutdown, each connection goes on until it is idle, or moves to the next process. The
@@ -194,6 +197,7 @@ impl PortConfig {
             rdb_source: None,
             shard_source: None,
             channels: Channels::default(),
+            tracker: Tracker::default(),
             pending_subscriptions: Arc::default(),
             drains: false,
         }

@@ -25,7 +25,7 @@
 //! | `batch` | what a [`Service`] gets, and how it answers |
 //! | `access` | who a client is and what it may do: addresses, TLS, users |
 //! | `introspection` | counters, slow requests, the list of clients, and whether the node is isolated |
-//! | `polls` | requests that wait: watches, blocking commands and subscriptions |
+//! | `polls` | requests that wait: watches, blocking commands, subscriptions and tracking |
 //! | `config` | the options, and the state that all connections share |
 //! | [`connection`] | one connection, without a socket or a clock |
 //! | `task` | runs a connection on a socket, or hands it to the next process |
@@ -80,5 +80,5 @@ pub use batch::{
 pub use config::{DRAIN_WITHIN, KEEP_BYTES, MAX_PAUSE, PortConfig, PortOptions};
 pub use introspection::{Counters, Isolation, Reach, Sender, ShardSource, SlowLog, stats, usage};
 pub use listener::{Listener, OVER_LIMIT, WATCHING, serve_sentinel};
-pub use polls::channels;
 pub use polls::{Acks, Call, Unacked, Waiter, WaiterStep, unsent_acks};
+pub use polls::{channels, tracking};

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::node::Node;
 use super::replies::Replies;
 use super::subscription::{Change, Topic};
+use super::tracking::{Invalidation, TrackingOptions};
 use crate::telemetry::commands::Tally;
 use crate::telemetry::errors::ErrorStats;
 
@@ -138,6 +139,15 @@ pub trait Codec: Send + Sync + 'static {
     /// Notes that the client has lost its subscriptions.
     fn forget_subscriptions(&mut self) {}
 
+    /// Set while the client tracks keys. It holds for a whole batch.
+    #[inline]
+    fn tracking(&self) -> Option<&Arc<TrackingOptions>> {
+        None
+    }
+
+    /// Appends an invalidation, if the client can tell that from a reply.
+    fn put_invalidation(&mut self, _: &Invalidation, _is_redirected: bool, _: &mut BytesMut) {}
+
     /// The ids of the last request, if it is a write that has any.
     fn ids(&self) -> Option<WriteIds>;
 
@@ -244,6 +254,9 @@ pub struct RespState {
     pub(super) library_version: Vec<u8>,
     /// `None` if a `WATCH` has failed.
     pub(super) watched: Option<Vec<WatchedKey>>,
+    /// With whether `CLIENT CACHING` was the last command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) tracking: Option<Box<(TrackingOptions, bool)>>,
 }
 
 /// A key as `WATCH` has seen it.

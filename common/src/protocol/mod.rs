@@ -10,6 +10,7 @@ mod node;
 mod replies;
 pub mod resp;
 mod subscription;
+mod tracking;
 
 use bytes::Bytes;
 use model::request::{List, Request};
@@ -25,6 +26,7 @@ pub use codec::{
 pub use node::{ClientState, Node};
 pub use replies::{Mark, Replies};
 pub use subscription::{Change, Topic};
+pub use tracking::{Invalidation, TrackingMode, TrackingOptions};
 
 /// The protocol of a batch. With it, code that is not generic reaches the batch's [`Codec`].
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

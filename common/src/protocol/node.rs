@@ -8,6 +8,8 @@ use bytes::Bytes;
 use model::commands::Spec;
 use model::transaction::Reply;
 
+use super::tracking::TrackingOptions;
+
 /// The node of a connection.
 pub trait Node: Debug + Send + Sync {
     /// The id of the connection.
@@ -39,6 +41,9 @@ pub trait Node: Debug + Send + Sync {
 
     /// Makes it an ordinary connection again.
     fn stop_monitoring(&self);
+
+    /// Whether there is a connection with this id, and this one may send it invalidations.
+    fn may_redirect_to(&self, id: u64) -> bool;
 
     /// Whether these sections of `INFO` have any field that only a server knows.
     fn needs_server(&self, sections: &[&[u8]]) -> bool;
@@ -72,6 +77,10 @@ pub struct ClientState {
     pub is_monitor: bool,
     /// The numbers of its channels, patterns and shard channels.
     pub subscriptions: [usize; 3],
+    /// Set while it tracks keys.
+    pub tracking: Option<Arc<TrackingOptions>>,
+    /// Whether the connection to which it redirects invalidations is gone.
+    pub has_broken_redirect: bool,
 }
 
 impl ClientState {

@@ -136,8 +136,9 @@ const TIPS: &[(&str, &str)] = &[
 const FOR_SCRIPTS: &str = "cluster command lastsave readonly readwrite slowlog";
 
 /// Valkey runs these while a script is busy.
-const WHILE_BUSY: &str = "client|getname client|id client|reply client|setinfo client|setname \
-    discard function|kill function|stats multi replconf script|kill select unwatch watch \
+const WHILE_BUSY: &str = "client|caching client|getname client|getredir client|id client|reply \
+    client|setinfo client|setname discard function|kill function|stats multi replconf script|kill \
+    select unwatch watch \
     client|no-touch";
 
 /// The flags of a command, in Redis's order.

@@ -3,7 +3,9 @@
 use bytes::Bytes;
 
 use super::arguments::is;
-use super::draft::{Aborted, Answer, CHANGES_PREFIX, Draft, Interpreter, Reply, Scope, may_hear};
+use super::draft::{
+    Aborted, Answer, CHANGES_PREFIX, Draft, Footprint, Interpreter, Reply, Scope, may_hear,
+};
 use super::errors::not_upgraded;
 use super::keys::{Keys, NO_KEY};
 use super::verb::Verb;
@@ -297,7 +299,18 @@ impl Spec {
             return Err(not_upgraded(self.name));
         }
         draft.reply_bytes = 0;
+        if let Some(footprint) = &mut draft.footprint {
+            self.add_reads(words, footprint);
+        }
         rule(draft, words)
+    }
+
+    #[cold]
+    fn add_reads(&self, words: &[Bytes], footprint: &mut Footprint) {
+        if self.access == Access::Read {
+            self.keys_of(words.iter().map(|word| &word[..]))
+                .for_each(|key| footprint.add_read(key));
+        }
     }
 
     /// Whether so many words fit its arity.

@@ -7,6 +7,8 @@ use crate::operation::TopicKind;
 #[allow(missing_docs, reason = "each has the name of its command")]
 pub enum Verb {
     Auth,
+    /// `CLIENT CACHING`, `GETREDIR` and `TRACKINGINFO`.
+    Caching,
     Client,
     Command,
     Discard,
@@ -32,6 +34,8 @@ pub enum Verb {
     Select,
     Subscribe(TopicKind),
     Sync,
+    /// `CLIENT TRACKING`.
+    Tracking,
     Unsubscribe(TopicKind),
     Unwatch,
     Watch,

@@ -7,6 +7,7 @@
 //!
 //! A number has 7 bits in each byte, the lowest first; the highest bit says that another byte
 //! follows. Bytes are a number, then so many bytes. `condition.rs` has the form of a condition.
+//! From format 5 on, the two highest bits of the shape say what is [`Tracked`].
 //!
 //! # In memcached's protocol
 //!
@@ -38,6 +39,20 @@ pub enum Shape {
     /// command fails, its error is the reply, and the transaction has no effect.
     Branch,
 }
+
+/// What the [footprint](super::Footprint) of a transaction tells.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Tracked {
+    /// It has none.
+    Nothing = 0,
+    /// The keys that it changes.
+    Changes = 0x40,
+    /// Also those that it reads.
+    Reads = 0x80,
+}
+
+/// The other bits of a body's first byte.
+pub(super) const SHAPE_BITS: u8 = 0x3f;
 
 /// The words of one command.
 #[derive(Clone, Copy, Debug)]
@@ -99,7 +114,7 @@ impl<'a> Parts<'a> {
     #[inline]
     pub(super) fn of(mut body: &'a [u8]) -> Option<Self> {
         let shapes = [Shape::Single, Shape::Exec, Shape::Branch];
-        let shape = *shapes.get(usize::from(take_u8(&mut body)?))?;
+        let shape = *shapes.get(usize::from(take_u8(&mut body)? & SHAPE_BITS))?;
         let db = take_u8(&mut body).filter(|db| *db < DATABASES)?;
         let (conditions, otherwise) = (take_bytes(&mut body)?, take_bytes(&mut body)?);
         Some(Parts { shape, db, conditions, then: Commands(body), otherwise: Commands(otherwise) })

@@ -20,12 +20,14 @@
 //! | --- | --- |
 //! | `body`, `condition` | what a client asks for |
 //! | `run` | the whole run, of which each of its [`commands`] is a step |
+//! | `tracked` | what a client with a cache learns besides the reply |
 
 mod body;
 mod condition;
 mod run;
 #[cfg(test)]
 mod tests;
+mod tracked;
 
 use bytes::Bytes;
 
@@ -35,10 +37,10 @@ use crate::version::{LARGE_VALUES, LONG_WORK, NEWEST, TRANSACTIONS};
 
 pub use crate::commands::draft::{
     Aborted, BYTES_PER_ITEM, Backlog, Base, Budget, Call, Draft, Edit, Effect, Effects, Facts,
-    HistorySummary, Interpreter, Item, KillSwitch, Measured, Purpose, Put, REPLY_TOO_LARGE, Reply,
-    Scope, Script, Size, Source, Spliced, Stored,
+    Footprint, HistorySummary, Interpreter, Item, KillSwitch, Measured, Purpose, Put,
+    REPLY_TOO_LARGE, Reply, Scope, Script, Size, Source, Spliced, Stored,
 };
-pub use body::{Builder, Commands, Parts, Shape, Words, put_single};
+pub use body::{Builder, Commands, Parts, Shape, Tracked, Words, put_single};
 pub use condition::{Condition, Test};
 pub use run::{Done, OUT_OF_MEMORY};
 
@@ -167,6 +169,13 @@ impl Transaction {
         });
         let conditions = conditions.ok_or(TransactionError::Malformed)?;
         (needs.state, words) = (needs.state || conditions > 0, words + conditions);
+        if body[0] > body::SHAPE_BITS {
+            if form == ReplyForm::Packed {
+                return Err(TransactionError::Malformed);
+            }
+            // Its footprint tells its place in the log.
+            needs.state = true;
+        }
         needs.long_work = exceeds_format_3(commands, words, body.len(), max_value_bytes);
         if needs.long_work {
             let most_bytes = Sizes::of(max_value_bytes, origin).transaction;

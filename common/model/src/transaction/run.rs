@@ -79,6 +79,7 @@ impl Transaction {
         draft.peeks = self.peeks;
         draft.is_resp3 = self.form == ReplyForm::Resp3;
         draft.is_logged = self.needs.entry;
+        let tracked_at = self.begin_footprint(&mut draft);
         let result = self.run_commands(&parts, source, &mut draft, interpreter);
         let ((keys_read, hits), work_bytes) = (draft.reads, draft.work_bytes());
         let (flushes, changes, needs_room) = (0, Vec::new(), draft.needs_room);
@@ -98,12 +99,16 @@ impl Transaction {
             flushes,
             changes,
         };
-        if self.needs.entry && !is_undone {
+        let is_logged = self.needs.entry && !is_undone;
+        if is_logged {
             done.flushes = draft.encode(self.needs.state, &mut done.changes);
-            if done.changes.len() + done.reply.bytes() > budget.effects_bytes {
-                done.abort(if done.has_effects() { TOO_MANY_CHANGES } else { REPLY_TOO_LARGE });
-                done.is_unfinished = true;
-            }
+        }
+        if let Some(index) = tracked_at {
+            done.add_footprint(index, &mut draft);
+        }
+        if is_logged && done.changes.len() + done.reply.bytes() > budget.effects_bytes {
+            done.abort(if done.has_effects() { TOO_MANY_CHANGES } else { REPLY_TOO_LARGE });
+            done.is_unfinished = true;
         }
         done
     }

@@ -81,6 +81,11 @@ impl<C: Codec> Connection<C> {
         self.blocked.as_ref().is_some_and(|it| it.counters.is_some() && !it.waiter.is_ending())
     }
 
+    /// Whether a blocking command may have taken an element, and has no reply yet.
+    pub(super) fn is_popping(&self) -> bool {
+        self.blocked.as_ref().is_some_and(|it| it.waiter.has_run())
+    }
+
     /// `CLIENT UNBLOCK`, of a blocking command or a watch.
     pub(in crate::port) fn handle_unblock(&mut self, now: Duration, as_error: bool) {
         if let Some(blocked) = &mut self.blocked {

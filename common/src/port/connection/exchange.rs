@@ -78,12 +78,15 @@ impl<C: Codec> Connection<C> {
             self.framing = decoder.codec.take_framing().map(Arc::new);
             exchange.earlier = 0;
         }
-        let requests = std::mem::take(&mut decoder.requests);
+        let mut requests = std::mem::take(&mut decoder.requests);
         // An error behind the first values would look like a value.
         let breaks = exchange.is_second_half
             || C::hides_errors(self.framing.as_deref(), exchange.earlier, &requests);
         if let Some(framing) = self.framing.clone() {
             origin = Arc::new(Framed::<C> { origin, framing, earlier: exchange.earlier });
+        }
+        if let Some(caching) = &mut self.caching {
+            origin = caching.send(now, &mut requests, origin);
         }
         exchange.is_out = true;
         exchange.is_silent = requests.last().is_some_and(Request::noreply);
@@ -119,6 +122,7 @@ impl<C: Codec> Connection<C> {
             || self.is_readable
             || self.decoder.codec.has_subscriptions()
             || self.decoder.codec.is_monitor()
+            || self.has_redirected()
             || self.has_input_ended
             || self.undecoded_bytes() > INITIAL_BYTES
             || self.stops_at.is_some()
@@ -189,6 +193,7 @@ impl<C: Codec> Connection<C> {
         self.exchange.replaced = self.config.counters.replaced_bytes();
         self.read_at = now;
         let requests = std::mem::take(&mut self.decoder.requests);
+        self.caching.iter().for_each(|it| it.handle_unblocked(&requests, &out));
         // A client that has sent too much behind its command has met no outage.
         if refusals > 0 && self.max_pause().is_some() && self.may_read_ahead() {
             match Refused::of(&requests, out) {

@@ -107,10 +107,10 @@ impl<C: Codec> Connection<C> {
     }
 
     /// Whether the replies of the next batch may go straight to the socket: they are wanted, and no
-    /// others wait.
+    /// others wait. Those for a client with a cache leave together with their invalidations.
     #[inline]
     pub fn may_write_at_once(&self) -> bool {
-        self.has_no_output() && !self.withholds_for_drain()
+        self.has_no_output() && !self.withholds_for_drain() && self.caching.is_none()
     }
 
     #[inline]

@@ -33,6 +33,7 @@ mod rdb;
 mod review;
 mod slow_clients;
 mod subscribed;
+mod tracked;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,6 +60,7 @@ use rdb::Transfer;
 use review::LastCall;
 use slow_clients::HeldBytes;
 use subscribed::Subscribed;
+use tracked::Caching;
 
 pub(super) use draining::Resumed;
 pub use exchange::Delivery;
@@ -126,6 +128,7 @@ pub struct Connection<C: Codec> {
     outbox: Outbox,
     held: HeldBytes,
     subscribed: Option<Box<Subscribed>>,
+    caching: Option<Box<Caching>>,
     /// The topics that this client is subscribing to.
     subscribing: BTreeMap<Topic, PendingSubscription>,
     /// The port's newest pending subscription when the batch was decoded, or 0 once it need not wait.
@@ -192,6 +195,7 @@ impl<C: Codec> Connection<C> {
             held: HeldBytes::new(config.counters.clone()),
             config,
             subscribed: None,
+            caching: None,
             subscribing: BTreeMap::new(),
             behind_subscription: 0,
             waker: Waker::noop().clone(),
@@ -232,6 +236,12 @@ impl<C: Codec> Connection<C> {
         if self.outbox.unconfirmed.is_some() {
             self.await_confirmation(now);
         }
+        if self.is_tracking() {
+            self.take_invalidations(now);
+        }
+        if self.has_redirected() {
+            self.take_redirected(now);
+        }
         loop {
             let step =
                 if self.exchange.is_out { Some(self.await_batch(now)) } else { self.advance(now) };
@@ -259,6 +269,9 @@ impl<C: Codec> Connection<C> {
     pub fn decode(&mut self) {
         self.decoder.decode(&mut self.inbox, &self.config);
         self.decoder.codec.show_changes();
+        if self.is_tracking() {
+            self.update_tracking();
+        }
         self.behind_subscription = self.config.pending_subscriptions.newest();
     }
 
@@ -370,6 +383,9 @@ impl<C: Codec> Connection<C> {
             return held;
         }
         if self.behind_subscription != 0 && self.awaits_subscription(now) {
+            return Some(Step::Wait);
+        }
+        if self.caching.as_ref().is_some_and(|it| it.must_wait()) {
             return Some(Step::Wait);
         }
         let is_refused = self.pipeline.refuses_rest();

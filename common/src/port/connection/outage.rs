@@ -354,6 +354,7 @@ impl<C: Codec> Connection<C> {
             |it: &Request| it.transaction().is_some_and(|it| it.parts().shape == Shape::Single);
         self.has_successor()
             && self.framing.is_none()
+            && self.caching.is_none()
             && self.inbox.is_empty()
             && !self.decoder.has_requests()
             && !self.decoder.codec.is_muted()

@@ -256,7 +256,7 @@ impl<C: Codec> Connection<C> {
         self.decoder.codec.forget_subscriptions();
         match why {
             Dismissal::NotUpgraded if commands > 0 => {}
-            Dismissal::NotUpgraded | Dismissal::PortFull => {
+            Dismissal::NotUpgraded | Dismissal::PortFull | Dismissal::TooManyPrefixes => {
                 self.ending = Some(Ending::Dismissed(why));
             }
             Dismissal::Behind | Dismissal::PortBehind | Dismissal::Flooded => {

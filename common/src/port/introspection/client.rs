@@ -13,9 +13,10 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::redirected::Redirected;
 use crate::os::sync::locked;
 use crate::port::access::ClientAddress;
-use crate::protocol::ClientState;
+use crate::protocol::{ClientState, TrackingMode};
 
 /// Reports a connection's last activity, from state that each batch updates anyway.
 pub(in crate::port) trait Active: Send + Sync {
@@ -38,6 +39,7 @@ pub(in crate::port) struct Client {
     /// Set once its protocol is known.
     task: OnceLock<(Weak<dyn Active>, Waker)>,
     details: Mutex<Details>,
+    pub(in crate::port) redirected: Redirected,
 }
 
 #[derive(Clone, Default, Debug)]
@@ -111,6 +113,7 @@ impl Client {
             is_killed: AtomicBool::new(false),
             task: OnceLock::new(),
             details: Mutex::default(),
+            redirected: Redirected::default(),
         }
     }
 
@@ -188,11 +191,15 @@ impl Client {
         let ClientState { db, resp, queued_bytes, watched, .. } = state;
         let Load { input_bytes, output_bytes, output_chunks, .. } = load;
         let [channels, patterns, shards] = state.subscriptions;
+        let tracking = state.tracking.as_deref();
         let flags = [
             ('O', state.is_monitor),
             ('P', state.is_subscribed()),
             ('x', state.queued.is_some()),
             ('b', load.is_blocked),
+            ('t', tracking.is_some()),
+            ('R', state.has_broken_redirect),
+            ('B', tracking.is_some_and(|it| it.mode == TrackingMode::Broadcast)),
             ('U', matches!(self.origin, ClientAddress::Unix { .. })),
             ('T', state.peeks),
         ];
@@ -203,7 +210,8 @@ impl Client {
              multi={queued} watch={watched} \
              qbuf={input_bytes} qbuf-free=0 argv-mem=0 multi-mem={queued_bytes} \
              obl=0 oll={output_chunks} omem={output_bytes} tot-mem={bytes} events={events} \
-             cmd={command} user={user} redir=-1 resp={resp} lib-name={library} lib-ver={version}\n",
+             cmd={command} user={user} redir={redirect} resp={resp} lib-name={library} \
+             lib-ver={version}\n",
             name = word(&state.name),
             age = self.age().as_secs(),
             idle = idle.as_secs(),
@@ -213,6 +221,7 @@ impl Client {
             events = if output_chunks > 0 { "rw" } else { "r" },
             command = command.unwrap_or("NULL"),
             user = word(user.name()),
+            redirect = tracking.map_or(-1, |it| it.redirect.unwrap_or(0).cast_signed()),
             library = word(&state.library),
             version = word(&state.library_version),
         )

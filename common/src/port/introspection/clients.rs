@@ -107,9 +107,14 @@ impl Clients {
             }
         };
         let id = integer(id).ok_or(NOT_AN_INTEGER)?.cast_unsigned();
-        let client = locked(&self.open).get(&id).cloned();
-        let client = client.filter(|client| user.may_interrupt(&client.user()));
+        let client = self.within_reach(user, id);
         Ok(Reply::count(client.is_some_and(|client| client.unblock(as_error))))
+    }
+
+    /// The client with this id, if `user` may interrupt it.
+    pub(super) fn within_reach(&self, user: &User, id: u64) -> Option<Arc<Client>> {
+        let client = locked(&self.open).get(&id).cloned();
+        client.filter(|client| user.may_interrupt(&client.user()))
     }
 
     fn matching(&self, filter: &Filter<'_>) -> impl Iterator<Item = Arc<Client>> {

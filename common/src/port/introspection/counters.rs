@@ -111,6 +111,12 @@ counters! {
     waiters
     /// How many clients have subscriptions to channels now.
     subscribers
+    /// How many keys are tracked for the caches of clients now.
+    tracked_keys
+    /// The same, with each key once for each of its clients.
+    tracked_items
+    /// How many prefixes are tracked now.
+    tracked_prefixes
     /// How many connections were served, including the open ones.
     total_connections
     /// How many connections were turned away above the limit.

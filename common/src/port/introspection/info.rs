@@ -69,6 +69,7 @@ fn clients(counters: &Counters) -> Vec<String> {
         ("connected_clients", clients.len() as u64),
         ("maxclients", counters.max_connections()),
         ("blocked_clients", count(|it| it.load.is_blocked) as u64),
+        ("tracking_clients", count(|it| it.state.tracking.is_some()) as u64),
         ("pubsub_clients", count(|it| it.state.is_subscribed()) as u64),
     ])
 }
@@ -83,6 +84,9 @@ pub(super) fn reset(counters: &Counters) {
 fn stats(counters: &Counters) -> Vec<String> {
     let others = lines(&[
         ("instantaneous_ops_per_sec", counters.requests_per_second()),
+        ("tracking_total_keys", counters.tracked_keys()),
+        ("tracking_total_items", counters.tracked_items()),
+        ("tracking_total_prefixes", counters.tracked_prefixes()),
         ("total_error_replies", counters.error_stats.all().values().sum()),
     ]);
     [lines(&counters.info_baseline.since(totals(counters))), others].concat()

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `counters`, `usage` | the numbers, and the thread that measures the process |
 //! | `client`, `clients` | the connections: `CLIENT LIST`, `KILL` and `UNBLOCK` |
+//! | `redirected` | the invalidations that one connection gets for others |
 //! | `slow_log`, `slow_requests` | slow requests: in the log, and for `SLOWLOG` and `LATENCY` |
 //! | `monitors`, `acl` | `MONITOR` and `ACL` |
 //! | `stats`, `info`, `node` | memcached's `stats`, and Redis's commands about the node |
@@ -16,6 +17,7 @@ mod info;
 mod isolation;
 mod monitors;
 mod node;
+mod redirected;
 mod slow_log;
 mod slow_requests;
 pub mod stats;

@@ -17,7 +17,7 @@ use super::slow_requests::histograms;
 use super::{acl, info};
 use crate::port::access::{Access, ClientAddress};
 use crate::protocol::resp::{CLUSTER_DISABLED, Shard};
-use crate::protocol::{ClientState, Node};
+use crate::protocol::{ClientState, Invalidation, Node};
 
 /// Knows the other nodes at which a port's clients can go on.
 pub trait ShardSource: Debug + Send + Sync {
@@ -57,6 +57,15 @@ impl Registration {
         let on_loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, self.counters.tcp_port() as u16));
         let own = self.client.local_address.parse().unwrap_or(on_loopback);
         Shard::alone(SocketAddr::new(own.ip().to_canonical(), own.port()))
+    }
+
+    /// Passes invalidations to the connection with this id. Returns false if that is gone.
+    pub(in crate::port) fn redirect(&self, id: u64, invalidations: Vec<Invalidation>) -> bool {
+        let target = self.counters.connections.within_reach(&self.client.user(), id);
+        let Some(target) = target else { return false };
+        target.redirected.add(invalidations);
+        target.wake();
+        true
     }
 
     /// The lines that wait for this monitor. `None` if its user or its rights have changed.
@@ -138,6 +147,10 @@ impl Node for Registration {
 
     fn stop_monitoring(&self) {
         self.counters.monitors.remove(&self.client);
+    }
+
+    fn may_redirect_to(&self, id: u64) -> bool {
+        self.counters.connections.within_reach(&self.client.user(), id).is_some()
     }
 
     fn needs_server(&self, sections: &[&[u8]]) -> bool {

@@ -155,6 +155,7 @@ fn spawn_own_requests(
     dir.iter().for_each(|dir| acks.inherit(unsent_acks(dir)));
     let mut tasks = JoinSet::new();
     tasks.spawn(run_hub(channels.clone(), service.clone(), *answer_within, closed.clone()));
+    tasks.spawn(config.tracker.clone().run(service.clone(), *answer_within, closed.clone()));
     tasks.spawn(send_acks(acks.clone(), service.clone(), *answer_within, closed.clone()));
     tasks
 }

@@ -1,10 +1,11 @@
-//! The port's side of [long polls](model::request::poll). Watches, waiters and the hub of channels
-//! each decide what to ask next. A `Poller` sends it, and decodes its outcome.
+//! The port's side of [long polls](model::request::poll). Watches, waiters, the hub of channels and
+//! the tracker each decide what to ask next. A `Poller` sends it, and decodes its outcome.
 
 mod acks;
 mod asked;
 pub mod channels;
 mod poller;
+pub mod tracking;
 mod waiter;
 pub(super) mod watch;
 

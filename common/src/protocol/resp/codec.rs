@@ -19,7 +19,7 @@ use super::{dropped, encode, scan};
 use crate::protocol::codec::{BatchEnd, Codec, CodecState, Notice, Parsed, Unauthenticated};
 use crate::protocol::node::Node;
 use crate::protocol::replies::Replies;
-use crate::protocol::{Change, RdbFraming, Topic};
+use crate::protocol::{Change, Invalidation, RdbFraming, Topic, TrackingOptions};
 use crate::telemetry::commands::Tally;
 use crate::telemetry::errors::ErrorStats;
 
@@ -104,6 +104,9 @@ impl Codec for Resp {
         if state.tools.is_paused {
             return parsed;
         }
+        if state.tracking.is_some() {
+            state.track(parser.command(input), &mut parsed);
+        }
         parser.remove(input);
         if let (Some(subscriptions), Parsed::Request(request)) =
             (&mut state.subscriptions, &mut parsed)
@@ -184,6 +187,15 @@ impl Codec for Resp {
     fn forget_subscriptions(&mut self) {
         self.state.subscriptions = None;
         self.state.show();
+    }
+
+    #[inline]
+    fn tracking(&self) -> Option<&Arc<TrackingOptions>> {
+        self.state.tracking.as_ref().map(|it| &it.options)
+    }
+
+    fn put_invalidation(&mut self, it: &Invalidation, is_redirected: bool, out: &mut BytesMut) {
+        self.state.put_invalidation(it, is_redirected, out);
     }
 
     #[inline]

@@ -17,6 +17,7 @@ use super::parse::{Command, Parser};
 use super::profile::{DEFAULT_USER, Mode, Profile};
 use super::subscriptions::{Subscribing, Subscriptions};
 use super::tools::{Replying, Tools};
+use super::tracking::Tracking;
 use crate::protocol::codec::{Login, Parsed};
 
 /// The size of the buffer that the bodies of small transactions share.
@@ -49,6 +50,7 @@ pub(super) struct State {
     pub(super) subscriptions: Option<Box<Subscriptions>>,
     pub(super) queue: Option<Queue>,
     pub(super) tools: Tools,
+    pub(super) tracking: Option<Tracking>,
     pub(super) watches: Watches,
     bodies: BytesMut,
 }
@@ -73,6 +75,7 @@ impl State {
             subscriptions: None,
             queue: None,
             tools: Tools::default(),
+            tracking: None,
             watches: Watches::default(),
             bodies: BytesMut::new(),
         }
@@ -228,6 +231,8 @@ impl State {
             (Verb::Replconf, _) => self.replconf(command)?,
             (Verb::Sync, _) => return self.sync(),
             (Verb::Reply, _) => self.set_replying(command)?,
+            (Verb::Tracking, _) => self.set_tracking(command)?,
+            (Verb::Caching, false) => self.caching(command),
             (_, false) => answer(verb, command, &mut self.profile),
             (_, true) => return self.enqueue(Some(verb), command),
         };
@@ -295,9 +300,13 @@ impl State {
             return Err(NO_PERMISSION);
         }
         let most_bytes = self.most_bytes();
-        let queue = self.queue.as_mut().expect("only commands within MULTI are queued");
         let mut constant = Vec::new();
+        if verb == Some(Verb::Caching) {
+            self.caching(command).encode(&mut constant);
+        }
+        let queue = self.queue.as_mut().expect("only commands within MULTI are queued");
         let words = match verb {
+            Some(Verb::Caching) => vec![&b"item.echo"[..], &constant],
             Some(
                 verb @ (Verb::Client
                 | Verb::Command
@@ -400,6 +409,7 @@ impl State {
         self.unsubscribe_all();
         self.stop_monitoring();
         self.profile.reset();
+        self.tracking = None;
         self.tools.replying = Replying::On;
         if self.scope.is_some() {
             self.max_value_bytes = None;

@@ -16,7 +16,7 @@
 //! | `detect` | whether a client speaks RESP |
 //! | `parse`, `inline` | bytes to words |
 //! | `codec`, `dispatch` | words to requests |
-//! | `profile`, `login`, `multi`, `subscriptions` | what a connection keeps |
+//! | `profile`, `login`, `multi`, `subscriptions`, `tracking` | what a connection keeps |
 //! | `tools`, `questions`, `monitor` | the commands about the node and its clients |
 //! | `saved` | what a connection takes along to another process |
 //! | `sentinel` | Sentinel's commands, for a port of their own |
@@ -47,6 +47,7 @@ mod sentinel;
 mod subscriptions;
 mod sync;
 mod tools;
+mod tracking;
 mod xread;
 
 #[cfg(test)]
@@ -63,6 +64,7 @@ pub(crate) use scan::{Popped, are_writes_refused, has_failure, without_try_again
 pub use sentinel::SentinelView;
 pub(crate) use sentinel::{Sentinel, SentinelStep};
 pub(crate) use subscriptions::put_message_head;
+pub(crate) use tracking::take_footprints;
 pub(crate) use xread::Xread;
 
 /// The answer to a connection above the limit. Clients know this text, and connect again.

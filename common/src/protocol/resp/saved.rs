@@ -8,15 +8,20 @@ use super::encode::put_number;
 use super::multi::Watches;
 use super::subscriptions::put_bulk;
 use super::tools::Replying;
+use super::tracking::Tracking;
 use crate::protocol::codec::RespState;
 
 impl Resp {
     /// `None` within `MULTI`, with subscriptions, for a monitor, and while a command is skipped.
+    /// Also `None` if it redirects invalidations, as its target would move at another moment.
     pub(super) fn saved(&mut self) -> Option<RespState> {
         let Resp { parser, state } = self;
         state.settle();
         let is_changing = state.subscriptions.as_ref().is_some_and(|it| it.is_changing());
-        let is_plain = state.queue.is_none() && !is_changing && !state.tools.is_monitor;
+        let tracking = state.tracking.as_ref();
+        let redirects = tracking.is_some_and(|it| it.options.redirect.is_some());
+        let is_plain =
+            !redirects && state.queue.is_none() && !is_changing && !state.tools.is_monitor;
         (is_plain && !parser.is_skipping() && !state.tools.replying.skips()).then(|| RespState {
             is_resp3: state.profile.form == ReplyForm::Resp3,
             is_muted: state.tools.replying == Replying::Off,
@@ -26,6 +31,7 @@ impl Resp {
             library: state.profile.library.to_vec(),
             library_version: state.profile.library_version.to_vec(),
             watched: state.watches.saved(),
+            tracking: tracking.map(|it| Box::new(((*it.options).clone(), it.is_exception))),
         })
     }
 
@@ -39,6 +45,7 @@ impl Resp {
         state.profile.library = saved.library.into();
         state.profile.library_version = saved.library_version.into();
         state.watches = Watches::restored(saved.watched);
+        state.tracking = saved.tracking.map(|it| Tracking::new(it.0, it.1));
         state.show();
     }
 }

@@ -20,6 +20,9 @@ use super::parse::{Command, Limits, Parser, Step};
 use super::scan;
 use crate::protocol::{Change, Topic};
 
+/// The channel on which RESP2 has invalidations. Any user may subscribe, and hears only of its own keys.
+pub(super) const INVALIDATIONS: &[u8] = b"__redis__:invalidate";
+
 const NO_CHANNEL: Reply = Reply::fixed_error("NOPERM No permissions to access a channel");
 
 /// The subscriptions of a connection, as its decoded commands leave them.
@@ -175,7 +178,7 @@ impl State {
         let prefix = self.prefix();
         names().filter(|_| adds).try_for_each(|name| match kind {
             TopicKind::Pattern => glob::check(name),
-            _ if !may_subscribe(&prefix, name) => Err(NO_CHANNEL),
+            _ if !may_subscribe(&prefix, name) && name != INVALIDATIONS => Err(NO_CHANNEL),
             TopicKind::Channel | TopicKind::Shard => check_channel(name),
         })?;
         Ok(Subscribing { kind, adds, names: names().map(Bytes::copy_from_slice).collect(), bytes })

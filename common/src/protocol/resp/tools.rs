@@ -68,9 +68,11 @@ impl State {
     /// Whether a command must wait until the earlier ones are answered.
     pub(super) fn must_pause(&self, verb: Verb) -> bool {
         let begins_batch = match (verb, &self.queue) {
-            (Verb::Info | Verb::Node | Verb::Reply | Verb::ResetStats, None) => true,
+            (Verb::Info | Verb::Node | Verb::Reply | Verb::ResetStats | Verb::Tracking, None) => {
+                true
+            }
             (Verb::Exec, Some(queue)) => !queue.questions.is_empty(),
-            (Verb::Reset, _) => self.tools.replying != Replying::On,
+            (Verb::Reset, _) => self.tools.replying != Replying::On || self.tracking.is_some(),
             _ => false,
         };
         begins_batch && !self.tools.is_paused
@@ -116,7 +118,8 @@ impl State {
         let node = self.node()?;
         let state = self.client_state();
         if let Some(queue) = &mut self.queue {
-            let state = ClientState { subscriptions: state.subscriptions, ..queue.profile.shown() };
+            let ClientState { subscriptions, tracking, .. } = state;
+            let state = ClientState { subscriptions, tracking, ..queue.profile.shown() };
             queue.questions.add(node, Some(queue.commands()), command, state)?;
             return self.enqueue(Some(verb), command);
         }
@@ -154,6 +157,8 @@ impl State {
             is_monitor: self.tools.is_monitor,
             queued_bytes: self.held_bytes(),
             subscriptions: self.subscription_counts(),
+            tracking: self.tracking.as_ref().map(|it| Arc::clone(&it.options)),
+            has_broken_redirect: self.tracking.as_ref().is_some_and(|it| it.has_broken_redirect),
             ..self.profile.shown()
         }
     }

@@ -247,6 +247,7 @@ impl Driver {
         }
         let Driver { local, executor, polls, pruning, in_doubt, expiry, .. } = self;
         polls.channels.serve(now, local, executor);
+        polls.changes.serve(now, local);
         pruning.prune(now, local, executor);
         in_doubt.tick(now, local, executor);
         expiry.report_expiries(now, local);

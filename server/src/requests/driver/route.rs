@@ -151,8 +151,9 @@ impl Driver {
 
     fn route_read(&mut self, now: Now, mut job: Box<Job>) -> Step {
         let Driver { local, forwarding, polls, reads, .. } = self;
-        let needs_leader =
-            |it: &Transaction| it.needs_leader() || PollKind::of(it) == Some(PollKind::Messages);
+        let needs_leader = |it: &Transaction| {
+            it.needs_leader() || PollKind::of(it).is_some_and(PollKind::needs_leader)
+        };
         match waiter_stage(&job) {
             // It must not overtake the waiter's pop, which may be parked.
             Some(WaiterStage::Leaves)

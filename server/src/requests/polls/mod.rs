@@ -8,9 +8,11 @@
 //! | `watches` | the history has an event for one of its prefixes | it is answered |
 //! | `waiters` | it is first in the queue of a key that has an element | it is given back |
 //! | `channels` | the ring has a new message | it is answered |
+//! | `changes` | the history has any new event | it is answered |
 //!
 //! Nothing here is replicated. The sender of a poll that is given back asks again.
 
+mod changes;
 mod channels;
 mod table;
 pub(super) mod waiters;
@@ -23,6 +25,7 @@ use raft::Time;
 use super::forwarding::Forwarding;
 use super::job::{Job, Jobs, Step};
 use super::local::{LocalState, Now};
+use changes::Changes;
 use channels::Channels;
 use waiters::{Waiters, waiter_stage};
 use watches::Watches;
@@ -32,6 +35,7 @@ pub(super) struct Polls {
     pub(super) watches: Watches,
     pub(super) waiters: Waiters,
     pub(super) channels: Channels,
+    pub(super) changes: Changes,
 }
 
 impl Polls {
@@ -53,6 +57,7 @@ impl Polls {
             Ok(Poll::Events(poll)) => self.watches.add(job, poll, deadline),
             Ok(Poll::Keys(poll)) => self.waiters.add(now, local, job, poll, deadline),
             Ok(Poll::Messages(poll)) => self.channels.add(job, &poll, deadline),
+            Ok(Poll::Changes(poll)) => self.changes.add(job, poll, deadline),
             Err(error) => job.finish_with(&error),
         }
         Err(Step::Done)
@@ -62,13 +67,14 @@ impl Polls {
     #[inline]
     pub(super) fn next(&self, local: &LocalState, forwarding: &Forwarding) -> Time {
         let waiters = self.waiters.next(local, forwarding);
-        self.watches.next().min(self.channels.next()).min(waiters)
+        self.watches.next().min(self.channels.next()).min(self.changes.next()).min(waiters)
     }
 
     /// Takes out the polls that read the keystore's history or its ring.
     pub(super) fn take_readers(&mut self) -> Jobs {
         let mut jobs = std::mem::take(&mut self.watches).into_jobs();
         jobs.append(&mut self.channels.take_all());
+        jobs.append(&mut self.changes.take_all());
         jobs
     }
 

@@ -7,6 +7,7 @@ use collections::{Journaled, LEAF_BYTES};
 use super::budget::{BYTES_PER_ITEM, Budget};
 use super::changes::{Changed, Changes, Encoder, Item, deadline_after};
 use super::cluster::Learned;
+use super::footprint::Footprint;
 use super::interpreter::Aborted;
 use super::names::check_stream_name;
 use super::reply::{REPLY_TOO_LARGE, Reply};
@@ -61,6 +62,8 @@ pub struct Draft<'a> {
     pub(crate) is_logged: bool,
     /// Whether it has run a command that the memory limit may refuse.
     pub(crate) needs_room: bool,
+    /// Set if its client tracks the keys that it reads.
+    pub(crate) footprint: Option<Box<Footprint>>,
     pub(crate) learned: Learned,
 }
 
@@ -95,6 +98,7 @@ impl<'a> Draft<'a> {
             is_in_script: false,
             is_logged: false,
             needs_room: false,
+            footprint: None,
             learned: Learned::default(),
         }
     }

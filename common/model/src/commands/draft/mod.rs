@@ -13,13 +13,14 @@
 //! | `strings` | reads and changes of strings, in one piece or in chunks |
 //! | `swap` | the exchange of two databases |
 //! | `changes`, `small_map` | how the changes are kept, and become effects |
-//! | `effects`, `reply` | the results, in the forms that the log holds |
+//! | `effects`, `reply`, `footprint` | the results, in the forms that the log holds |
 
 mod baseline;
 mod budget;
 mod changes;
 mod cluster;
 mod effects;
+mod footprint;
 mod hot_keys;
 mod interpreter;
 mod items;
@@ -41,6 +42,7 @@ pub use baseline::Baseline;
 pub use budget::{BYTES_PER_ITEM, Budget};
 pub use changes::{Item, equal_ends};
 pub use effects::{Base, Edit, Effect, Effects, Put, Spliced};
+pub use footprint::Footprint;
 pub use hot_keys::{HotKey, HotKeys};
 pub use interpreter::{Aborted, Call, Interpreter, KillSwitch, Purpose, RunningFunction, Script};
 pub use items::Draft;

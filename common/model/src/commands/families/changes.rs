@@ -9,12 +9,14 @@ use collections::Entries;
 use crate::commands::draft::{Answer, CHANGES_PREFIX, Draft, Reply};
 use crate::commands::errors::NO_PERMISSION;
 use crate::commands::keys::NO_KEY;
-use crate::commands::spec::{FORMAT_3, INTERNAL, STANDALONE, Spec};
+use crate::commands::spec::{FORMAT_3, FULL_RIGHTS, INTERNAL, STANDALONE, Spec, since};
 use crate::operation::{Event, EventKind, Events, ItemType};
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("changes.poll", -4, NO_KEY, not_alone).with(STANDALONE | INTERNAL | FORMAT_3),
     Spec::read("changes.list", -2, NO_KEY, not_alone).with(STANDALONE | INTERNAL | FORMAT_3),
+    Spec::read("changes.keys", -1, NO_KEY, not_alone)
+        .with(STANDALONE | INTERNAL | FULL_RIGHTS | since(5)),
 ];
 
 pub(super) const NOT_ALONE: Reply = Reply::fixed_error(

@@ -32,7 +32,9 @@ pub(crate) const COMMANDS: &[Spec] = &[
 ];
 
 const CLIENT: &[Spec] = &[
+    Spec::connection("client|caching", 3, NO_KEY, Verb::Caching),
     Spec::connection("client|getname", 2, NO_KEY, Verb::Client),
+    Spec::connection("client|getredir", 2, NO_KEY, Verb::Caching),
     Spec::connection("client|help", 2, NO_KEY, Verb::Client),
     Spec::connection("client|id", 2, NO_KEY, Verb::Client),
     Spec::connection("client|info", 2, NO_KEY, Verb::Node),
@@ -42,6 +44,8 @@ const CLIENT: &[Spec] = &[
     Spec::connection("client|reply", 3, NO_KEY, Verb::Reply),
     Spec::connection("client|setinfo", 4, NO_KEY, Verb::Client),
     Spec::connection("client|setname", 3, NO_KEY, Verb::Client),
+    Spec::connection("client|tracking", -3, NO_KEY, Verb::Tracking),
+    Spec::connection("client|trackinginfo", 2, NO_KEY, Verb::Caching),
     Spec::connection("client|unblock", -3, NO_KEY, Verb::Node),
 ];
 

@@ -5,11 +5,13 @@
 //! | `Events` | a [watch](super::watch) | a change under some prefixes | any server |
 //! | `Keys` | a [blocking command](super::waiter) | its turn at a key that has an element | the leader |
 //! | `Messages` | a port's [subscribers](super::channels) | a message on any channel | the leader |
+//! | `Changes` | a port's clients with caches | a change of any key | the leader |
 //!
 //! A poll changes no data, and says itself where to resume. So it can be lost, repeated, or sent to
 //! another server. It travels as a transaction, and its [`Answer`] as a reply. Only `wire.rs` knows
 //! these encodings.
 
+mod changes;
 #[cfg(test)]
 mod tests;
 mod wire;
@@ -21,8 +23,10 @@ use bytes::Bytes;
 use crate::commands::Demand;
 use crate::operation::{Event, EventFormat, EventId, Events};
 
-/// The leader keeps a [`MessagesPoll`] for this long if there is no message.
-const MESSAGES_WAIT: Duration = Duration::from_secs(1);
+pub use changes::{Changed, ChangesAnswer, ChangesPoll};
+
+/// The leader keeps the poll of a port for this long if there is nothing new.
+const PORT_WAIT: Duration = Duration::from_secs(1);
 
 /// A long poll.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -33,6 +37,8 @@ pub enum Poll {
     Keys(KeysPoll),
     /// The poll of a port that has subscribers.
     Messages(MessagesPoll),
+    /// The poll of a port whose clients track keys.
+    Changes(ChangesPoll),
 }
 
 impl Poll {
@@ -41,7 +47,7 @@ impl Poll {
         match self {
             Poll::Events(poll) => poll.wait,
             Poll::Keys(poll) => poll.wait,
-            Poll::Messages(_) => MESSAGES_WAIT,
+            Poll::Messages(_) | Poll::Changes(_) => PORT_WAIT,
         }
     }
 }
@@ -61,6 +67,8 @@ pub enum Answer {
     Messages(MessagesAnswer),
     /// The ring no longer has all messages that the port needs.
     Missed,
+    /// The next changed keys, if there are any.
+    Changes(ChangesAnswer),
 }
 
 /// The variant of a [`Poll`]. Forwarders route by it, without parsing the arguments.
@@ -72,6 +80,8 @@ pub enum PollKind {
     Keys,
     /// [`Poll::Messages`].
     Messages,
+    /// [`Poll::Changes`].
+    Changes,
 }
 
 impl PollKind {

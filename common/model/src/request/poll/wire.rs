@@ -7,6 +7,7 @@
 //! waiters.poll STAY_MS 0 0 WORD+            ->  the same
 //! waiters.poll TERM NUMBER 0                ->  OK
 //! channels.poll PORT AFTER                  ->  [messages, cluster]
+//! changes.keys [AFTER]                      ->  [changes, through, log]
 //! ```
 //!
 //! Format 4 ignores `STAY_MS`. Since format 5, `knows_pop` follows `ids` if it is true.
@@ -16,8 +17,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{
-    Answer, EventsAnswer, EventsPoll, KeysAnswer, KeysPoll, MESSAGES_WAIT, MessagesAnswer,
-    MessagesPoll, Poll, PollKind, QueueTicket, TooOld, WaiterStage,
+    Answer, Changed, ChangesAnswer, ChangesPoll, EventsAnswer, EventsPoll, KeysAnswer, KeysPoll,
+    MessagesAnswer, MessagesPoll, PORT_WAIT, Poll, PollKind, QueueTicket, TooOld, WaiterStage,
 };
 use crate::commands::integer;
 use crate::limits::{MAX_POLL_WAIT, MAX_WATCHED_BYTES, MAX_WATCHED_PREFIXES};
@@ -30,6 +31,7 @@ use crate::transaction::{ReplyForm, Transaction, Words};
 const EVENTS: &str = "changes.poll";
 const KEYS: &str = "waiters.poll";
 const MESSAGES: &str = "channels.poll";
+const CHANGES: &str = "changes.keys";
 
 const MALFORMED_WAITER: Reply = Reply::fixed_error("ERR the poll of a waiter is malformed");
 const MISSED: Reply = Reply::fixed_error("TOOOLD the messages after this place are gone");
@@ -39,9 +41,14 @@ const MISSED: Reply = Reply::fixed_error("TOOOLD the messages after this place a
 fn recognize(transaction: &Transaction) -> Option<(PollKind, Words<'_>)> {
     let words = transaction.is_standalone().then(|| transaction.parts().commands().next())??;
     let name = { words }.next()?;
-    [(EVENTS, PollKind::Events), (KEYS, PollKind::Keys), (MESSAGES, PollKind::Messages)]
-        .into_iter()
-        .find_map(|(it, kind)| name.eq_ignore_ascii_case(it.as_bytes()).then_some((kind, words)))
+    [
+        (EVENTS, PollKind::Events),
+        (KEYS, PollKind::Keys),
+        (MESSAGES, PollKind::Messages),
+        (CHANGES, PollKind::Changes),
+    ]
+    .into_iter()
+    .find_map(|(it, kind)| name.eq_ignore_ascii_case(it.as_bytes()).then_some((kind, words)))
 }
 
 impl Poll {
@@ -53,6 +60,7 @@ impl Poll {
             PollKind::Events => EventsPoll::parse(transaction, words).map(Poll::Events),
             PollKind::Keys => KeysPoll::parse(transaction, words).map(Poll::Keys),
             PollKind::Messages => Ok(Poll::Messages(MessagesPoll::parse(transaction, words)?)),
+            PollKind::Changes => Ok(Poll::Changes(ChangesPoll::parse(transaction, words)?)),
         })
     }
 
@@ -62,7 +70,7 @@ impl Poll {
         Some(match kind {
             PollKind::Events => EventsPoll::parse(transaction, words).unwrap_or_default().wait,
             PollKind::Keys => KeysPoll::parse_head(&mut words)?.1,
-            PollKind::Messages => MESSAGES_WAIT,
+            PollKind::Messages | PollKind::Changes => PORT_WAIT,
         })
     }
 }
@@ -210,6 +218,21 @@ impl MessagesPoll {
     }
 }
 
+impl ChangesPoll {
+    /// The transaction that asks for it.
+    pub fn transaction(&self) -> Transaction {
+        let mut words = vec![CHANGES.to_owned()];
+        words.extend(self.after.map(|after| after.to_string()));
+        channels::transaction(&words)
+    }
+
+    /// As [`MessagesPoll::parse`].
+    fn parse(transaction: &Transaction, mut words: Words<'_>) -> Option<Self> {
+        let after = words.nth(1).map_or(Some(None), |word| EventId::parse(word).map(Some))?;
+        transaction.scope.prefix.is_empty().then_some(ChangesPoll { after })
+    }
+}
+
 impl Answer {
     /// Encodes the answer.
     pub fn into_reply(self) -> Reply {
@@ -238,6 +261,9 @@ impl Answer {
             Answer::Left => Reply::OK,
             Answer::Messages(answer) => Array(vec![Bulk(answer.encoded), Bulk(answer.cluster)]),
             Answer::Missed => MISSED,
+            Answer::Changes(it) => {
+                Array(vec![Bulk(it.encoded), id_reply(it.through), Bulk(it.log)])
+            }
         }
     }
 
@@ -250,6 +276,7 @@ impl Answer {
             (PollKind::Keys, _) => (*reply == Reply::OK).then_some(Answer::Left),
             (PollKind::Messages, Array(parts)) => messages_answer(parts).map(Answer::Messages),
             (PollKind::Messages, _) => (*reply == MISSED).then_some(Answer::Missed),
+            (PollKind::Changes, _) => changes_answer(reply).map(Answer::Changes),
         }
     }
 }
@@ -300,6 +327,16 @@ fn messages_answer(parts: &[Reply]) -> Option<MessagesAnswer> {
     let [Bulk(encoded), Bulk(cluster), ..] = parts else { return None };
     let answer = MessagesAnswer { encoded: encoded.clone(), cluster: cluster.clone() };
     Messages(encoded).are_whole().then_some(answer)
+}
+
+fn changes_answer(reply: &Reply) -> Option<ChangesAnswer> {
+    let Array(parts) = reply else { return None };
+    let [Bulk(encoded), through, Bulk(log), ..] = &parts[..] else { return None };
+    let mut rest = &encoded[..];
+    while !rest.is_empty() {
+        Changed::take(&mut rest)?;
+    }
+    Some(ChangesAnswer { encoded: encoded.clone(), through: id_of(through)?, log: log.clone() })
 }
 
 fn id_reply(id: EventId) -> Reply {

@@ -170,8 +170,8 @@ fn every_command_keeps_the_promises_of_its_line() {
         }
     }
     assert!(never_succeeded.remove("channels.poll") && never_succeeded.remove("pubsub"));
-    // A server answers it without its rule.
-    assert!(never_succeeded.remove("save"));
+    // A server answers these without their rules.
+    assert!(never_succeeded.remove("save") && never_succeeded.remove("changes.keys"));
     // No random word has the checksum of a payload.
     assert!(never_succeeded.remove("restore"));
     // No random word is a library, or the name of one.

@@ -35,6 +35,9 @@ pub enum Dismissal {
     /// The subscriptions of its port have reached their bound.
     #[error("this node has too many subscriptions: use patterns, or more load balancers")]
     PortFull,
+    /// The prefixes of `CLIENT TRACKING` at its port have reached their bound.
+    #[error("this node tracks too many prefixes: use fewer, or more load balancers")]
+    TooManyPrefixes,
     /// A server has an earlier release.
     #[error("channels need the new release on all servers, not executed: finish the upgrade")]
     NotUpgraded,

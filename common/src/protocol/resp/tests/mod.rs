@@ -3,6 +3,7 @@
 mod commands;
 mod parsing;
 mod replies;
+mod tracking;
 
 use bytes::BytesMut;
 use model::limits::DEFAULT_MAX_VALUE_BYTES;

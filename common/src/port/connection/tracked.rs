@@ -1,0 +1,224 @@
+//! A connection whose client keeps a cache, or gets the invalidations of others.
+//!
+//! The tracker learns of a read only once its reply is in the output. So the invalidation that this
+//! reply needs always comes behind it.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use model::request::Request;
+use model::transaction::{Footprint, Tracked, Transaction};
+
+use super::{Connection, Ending};
+use crate::port::batch::{Finish, Finished};
+use crate::port::config::KEEP_BYTES;
+use crate::port::polls::channels::{Dismissal, Mail};
+use crate::port::polls::tracking::Cache;
+use crate::protocol::{Codec, Invalidation, Replies, TrackingOptions, resp};
+
+/// Invalidations wait for up to this long for the reply to a write, which may have caused them.
+const HOLD: Duration = Duration::from_secs(1);
+
+/// What a connection keeps while its client tracks keys.
+pub(super) struct Caching {
+    cache: Cache,
+    /// The options and the user's prefix that the tracker has.
+    known: Option<(Arc<TrackingOptions>, Bytes)>,
+    sent: Option<Sent>,
+    /// Since when a write is under way.
+    writes_since: Option<Duration>,
+}
+
+/// A batch with tracked transactions.
+struct Sent {
+    epoch: Option<u64>,
+    footprints: Arc<OnceLock<Vec<Footprint>>>,
+}
+
+/// The origin of such a batch.
+struct Unwrapping {
+    origin: Arc<dyn Finish>,
+    footprints: Arc<OnceLock<Vec<Footprint>>>,
+}
+
+impl Finish for Unwrapping {
+    fn finish(&self, mut finished: Finished) {
+        if finished.complete {
+            let footprints = resp::take_footprints(&finished.requests, &mut finished.out);
+            finished.complete = footprints.is_some();
+            self.footprints.get_or_init(|| footprints.unwrap_or_default());
+        }
+        self.origin.finish(finished);
+    }
+}
+
+impl Caching {
+    /// Whether the next batch must wait for the tracker.
+    pub(super) fn must_wait(&self) -> bool {
+        self.cache.must_wait()
+    }
+
+    /// Notes that these requests leave, and returns their new origin.
+    #[inline(never)]
+    pub(super) fn send(
+        &mut self,
+        now: Duration,
+        requests: &mut [Request],
+        origin: Arc<dyn Finish>,
+    ) -> Arc<dyn Finish> {
+        self.writes_since = requests.iter().any(Request::is_write).then_some(now);
+        let epoch = self.cache.epoch();
+        let mut is_tracked = false;
+        for request in requests {
+            if let Request::Transaction(it) = request
+                && it.tracked() != Tracked::Nothing
+            {
+                is_tracked = true;
+                if epoch.is_none() {
+                    it.track(Tracked::Nothing);
+                }
+            }
+        }
+        // What is left of a batch without footprints has none either.
+        let epoch = match self.sent.take() {
+            Some(_) => None,
+            None if is_tracked => epoch,
+            None => return origin,
+        };
+        let sent = self.sent.insert(Sent { epoch, footprints: Arc::default() });
+        Arc::new(Unwrapping { origin, footprints: Arc::clone(&sent.footprints) })
+    }
+
+    /// A blocking command has this reply. It has no footprint, so all of its keys count as changed.
+    #[cold]
+    pub(super) fn handle_unblocked(&self, requests: &[Request], reply: &Replies) {
+        if !matches!(reply.chunk(), [b'_' | b'-', ..] | [b'*' | b'$', b'-', ..]) {
+            let writes =
+                requests.iter().filter(|it| it.is_write()).filter_map(Request::transaction);
+            writes.flat_map(Transaction::keys).for_each(|(_, key)| self.cache.handle_write(key));
+        }
+    }
+}
+
+impl<C: Codec> Connection<C> {
+    #[inline]
+    pub(super) fn is_tracking(&self) -> bool {
+        self.caching.is_some() || self.decoder.codec.tracking().is_some()
+    }
+
+    /// Whether other connections have invalidations for this one.
+    #[inline]
+    pub(super) fn has_redirected(&self) -> bool {
+        self.decoder.registration.as_ref().is_some_and(|it| !it.client.redirected.is_empty())
+    }
+
+    /// Tells the tracker the client's options and its user's prefix, if they have changed.
+    #[inline(never)]
+    pub(super) fn update_tracking(&mut self) {
+        let Some(options) = self.decoder.codec.tracking() else {
+            self.caching = None;
+            return;
+        };
+        let scope = self.scope();
+        let caching = self.caching.get_or_insert_with(|| {
+            let cache = self.config.tracker.join(self.waker.clone(), &self.config.counters);
+            Box::new(Caching { cache, known: None, sent: None, writes_since: None })
+        });
+        // While a login is checked, `tell` lets no key out.
+        let old = caching.known.as_ref();
+        let scope = scope.or_else(|| old.map(|old| old.1.clone())).unwrap_or_default();
+        if old.is_none_or(|old| !Arc::ptr_eq(&old.0, options) || old.1 != scope) {
+            caching.known = Some((Arc::clone(options), scope.clone()));
+            if !caching.cache.configure(options, scope) {
+                self.ending = Some(Ending::Dismissed(Dismissal::TooManyPrefixes));
+            }
+        }
+    }
+
+    /// Gives the footprints of the last batch to the tracker, and moves invalidations to the output.
+    #[inline(never)]
+    pub(super) fn take_invalidations(&mut self, now: Duration) {
+        // It has moved here from a process that knew its keys.
+        let has_moved = self.caching.is_none();
+        self.update_tracking();
+        let is_popping = self.is_popping();
+        let Some(caching) = &mut self.caching else { return };
+        if has_moved {
+            caching.cache.handle_replies(None, &[]);
+        }
+        let back = caching.sent.as_ref().filter(|_| !self.exchange.is_out);
+        let has_replies = back.is_some_and(|sent| sent.footprints.get().is_some());
+        if let Some(sent) = caching.sent.take_if(|_| has_replies) {
+            caching
+                .cache
+                .handle_replies(sent.epoch, sent.footprints.get().map_or(&[], Vec::as_slice));
+            let goes_on = sent.epoch.is_none() && self.exchange.is_rest;
+            caching.sent = goes_on.then(|| Sent { epoch: None, footprints: Arc::default() });
+        }
+        if !self.exchange.is_out {
+            caching.writes_since = is_popping.then(|| caching.writes_since.unwrap_or(now));
+        }
+        let held_until = caching.writes_since.map(|since| since + HOLD);
+        if held_until.is_some_and(|until| !self.is_due(now, until)) {
+            return;
+        }
+        let redirect = self.decoder.codec.tracking().and_then(|it| it.redirect);
+        let has_room = has_replies || self.takes_invalidations();
+        let caching = self.caching.as_ref().filter(|_| has_room || redirect.is_some());
+        let all = caching.map(|it| it.cache.take()).unwrap_or_default();
+        match redirect.zip(self.decoder.registration.as_ref()) {
+            _ if all.is_empty() => {}
+            None => self.tell(now, all, false),
+            Some((id, node)) => {
+                if !node.redirect(id, all) && has_room {
+                    self.tell(now, vec![Invalidation::Undeliverable(id)], false);
+                }
+            }
+        }
+    }
+
+    /// Moves the invalidations of others to the output, unless a reply is due that may change their form.
+    #[cold]
+    pub(super) fn take_redirected(&mut self, now: Duration) {
+        let is_settled = !self.exchange.is_out
+            && !self.is_changing_subscriptions()
+            && self.is_subscribed() == self.decoder.codec.has_subscriptions();
+        if let Some(node) = self.decoder.registration.as_ref().filter(|_| is_settled)
+            && self.takes_invalidations()
+        {
+            self.tell(now, node.client.redirected.take(), true);
+        }
+    }
+
+    /// While the client does not read, its invalidations wait where they are bounded.
+    fn takes_invalidations(&self) -> bool {
+        self.outbox.bytes() <= KEEP_BYTES
+    }
+
+    fn tell(&mut self, now: Duration, all: Vec<Invalidation>, is_redirected: bool) {
+        let scope = self.scope();
+        let is_allowed = |key: &Bytes| scope.as_ref().is_some_and(|scope| key.starts_with(scope));
+        let mut out = BytesMut::new();
+        for mut invalidation in all {
+            if matches!(&invalidation, Invalidation::Keys(keys) if !keys.iter().all(is_allowed)) {
+                invalidation = Invalidation::Everything;
+            }
+            self.decoder.codec.put_invalidation(&invalidation, is_redirected, &mut out);
+        }
+        if !out.is_empty() && self.ending.is_none() {
+            let mail =
+                Mail { share_bytes: out.len(), pieces: vec![out.freeze()], ..Mail::default() };
+            self.outbox.push_mail(now, mail, self.config.counters.replaced_bytes());
+        }
+    }
+
+    /// The prefix of the keys that the client may know of. `None` while its rights are in doubt.
+    fn scope(&self) -> Option<Bytes> {
+        let gate = &self.decoder.gate;
+        // In this order: settings are in force before they count as confirmed.
+        let is_known = self.config.access.is_confirmed() && !gate.is_outdated();
+        let prefix = gate.user().map(|(_, it)| it.prefix).or(gate.is_open().then(Bytes::new));
+        prefix.filter(|_| is_known)
+    }
+}

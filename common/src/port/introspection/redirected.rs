@@ -1,0 +1,60 @@
+//! The invalidations that other connections have redirected to one.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use crate::os::sync::locked;
+use crate::protocol::Invalidation;
+
+#[derive(Default, Debug)]
+pub(in crate::port) struct Redirected {
+    unread: Mutex<Vec<Invalidation>>,
+    /// Their size. Every connection reads this often, so it is outside of the lock.
+    bytes: AtomicUsize,
+}
+
+impl Redirected {
+    #[inline]
+    pub(in crate::port) fn is_empty(&self) -> bool {
+        self.bytes.load(Ordering::Acquire) == 0
+    }
+
+    pub(super) fn add(&self, more: Vec<Invalidation>) {
+        let mut unread = locked(&self.unread);
+        for invalidation in more {
+            if unread.first() == Some(&Invalidation::Everything) {
+                return;
+            }
+            let keys = if let Invalidation::Keys(keys) = &invalidation { &keys[..] } else { &[] };
+            let bytes = 1 + keys.iter().map(|it| it.len() + Invalidation::KEY_BYTES).sum::<usize>();
+            let before = self.bytes.fetch_add(bytes, Ordering::Release);
+            match keys.is_empty() || before + bytes > Invalidation::MOST_UNREAD_BYTES {
+                true => *unread = vec![Invalidation::Everything],
+                false => unread.push(invalidation),
+            }
+        }
+    }
+
+    pub(in crate::port) fn take(&self) -> Vec<Invalidation> {
+        let mut unread = locked(&self.unread);
+        self.bytes.store(0, Ordering::Release);
+        std::mem::take(&mut *unread)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn too_many_keys_become_everything() {
+        let redirected = Redirected::default();
+        let one = Invalidation::Keys(vec![vec![0; 4096].into()]);
+        for (count, expected) in [(2000, Invalidation::Everything), (1, one.clone())] {
+            redirected.add(vec![one.clone(); count]);
+            assert!(!redirected.is_empty());
+            assert_eq!(redirected.take(), [expected]);
+            assert!(redirected.is_empty());
+        }
+    }
+}

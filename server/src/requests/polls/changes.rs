@@ -1,0 +1,126 @@
+//! The leader tells ports which keys have changed, for the caches of their clients. It reads the history,
+//! which all servers have, and keeps nothing for a port. So the next leader goes on at the same place.
+
+use model::operation::EventId;
+use model::request::poll::{Answer, Changed, ChangesAnswer, ChangesPoll};
+use model::response::refusal::Refusal;
+use model::version::TRACKING;
+use raft::Time;
+use state::keystore::Keystore;
+
+use super::table::{Parked, Table};
+use crate::requests::job::{Job, Jobs};
+use crate::requests::local::{LocalState, Now};
+
+/// Most polls that wait. A port has one.
+const MOST_POLLS: usize = 4096;
+
+/// An answer has about so many bytes at most, and so have all answers of one turn.
+const ANSWER_BYTES: usize = 256 * 1024;
+
+/// The log is stuck if an expiry has no entry after so many milliseconds.
+const STUCK_AFTER_MS: u64 = 2000;
+
+#[derive(Default)]
+pub(crate) struct Changes {
+    /// By the number of their arrival.
+    table: Table<u64, ChangesPoll>,
+    arrivals: u64,
+    /// Whether the last turn has run out of time for answers.
+    is_behind: bool,
+}
+
+impl Changes {
+    #[inline]
+    pub(crate) fn next(&self) -> Time {
+        self.table.next_deadline().map_or(Time::MAX, |(at, _)| if self.is_behind { 0 } else { at })
+    }
+
+    pub(crate) fn add(&mut self, job: Box<Job>, poll: ChangesPoll, deadline: Time) {
+        let Some(job) = self.table.admit(job, MOST_POLLS) else { return };
+        self.arrivals += 1;
+        self.table.park(self.arrivals, Parked { job, poll, deadline, bytes: 0 });
+    }
+
+    pub(crate) fn take_all(&mut self) -> Jobs {
+        std::mem::take(&mut self.table).into_jobs()
+    }
+
+    /// Answers the polls that are ready.
+    #[inline]
+    pub(crate) fn serve(&mut self, now: Now, local: &LocalState) {
+        if self.table.has_parked() {
+            self.answer_ready(now, local);
+        }
+    }
+
+    fn answer_ready(&mut self, now: Now, local: &LocalState) {
+        // A deposed leader answers all polls, so that the next ones find the new leader.
+        let due_by = if local.node.is_leader() { now.mono_us } else { Time::MAX };
+        let has_news =
+            |after| in_history(&local.keystore, after) < local.keystore.history().newest();
+        let ready =
+            self.table.select(|it| it.poll.after.is_none_or(has_news) || it.deadline <= due_by);
+        let mut bytes = 0;
+        for id in ready {
+            let Parked { job, poll, .. } = self.table.remove(id).expect("it is parked");
+            match answer(local, poll) {
+                Ok(changes) => {
+                    bytes += changes.encoded.len();
+                    job.finish_with(&Answer::Changes(changes).into_reply());
+                }
+                Err(why) => job.give_up(why),
+            }
+            if bytes >= ANSWER_BYTES {
+                break;
+            }
+        }
+        self.is_behind = bytes >= ANSWER_BYTES;
+    }
+}
+
+fn answer(local: &LocalState, poll: ChangesPoll) -> Result<ChangesAnswer, Refusal> {
+    // After an answer, the port sends tracked transactions to any server.
+    if local.version() < TRACKING {
+        return Err(Refusal::NotUpgraded);
+    }
+    let keystore = &local.keystore;
+    let mut encoded = Vec::new();
+    let last = poll.after.and_then(|after| read(keystore, after, &mut encoded));
+    let is_overdue = |due_ms: u64| due_ms.saturating_add(STUCK_AFTER_MS) < keystore.now_ms();
+    // Reads then miss items whose expiry has no event. Without answers, the port empties its caches.
+    if poll.after.is_some()
+        && encoded.is_empty()
+        && keystore.next_expiry_ms().is_some_and(is_overdue)
+    {
+        return Err(Refusal::NotLogged);
+    }
+    Ok(ChangesAnswer {
+        encoded: encoded.into(),
+        through: last.unwrap_or(EventId::end_of(keystore.applied())),
+        log: format!("{}+{}", local.process.cluster, keystore.history().revision_of(0)).into(),
+    })
+}
+
+/// Appends the changes after a place. Returns the place of the last one if more may follow.
+fn read(keystore: &Keystore, after: EventId, out: &mut Vec<u8>) -> Option<EventId> {
+    let history = keystore.history();
+    let after = in_history(keystore, after);
+    let has_gap = history.gaps_after(after).next().is_some();
+    let Some(events) = history.events_after(after).ok().filter(|_| !has_gap) else {
+        Changed::everything(keystore.applied()).encode(out);
+        return None;
+    };
+    for event in events {
+        let index = event.id.revision.wrapping_sub(history.revision_of(0));
+        Changed { index, key: event.key, is_prefix: event.kind.is_of_prefix() }.encode(out);
+        if out.len() >= ANSWER_BYTES {
+            return Some(EventId { revision: index, ..event.id });
+        }
+    }
+    None
+}
+
+fn in_history(keystore: &Keystore, place: EventId) -> EventId {
+    EventId { revision: keystore.history().revision_of(place.revision), ..place }
+}
