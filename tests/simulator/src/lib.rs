@@ -27,7 +27,7 @@
 //! | `clients`, `answers`, `nameless`, `traffic` | memcached clients with pipelines, cas tokens, noreply |
 //! | `transactions` | their transactions, `WATCH` and scripts, in the forms of the library and of Redis |
 //! | `watchers` | clients that list items and follow changes, at any server or load balancer |
-//! | `jobs` | producers, workers and subscribers, and the sockets of their real connections |
+//! | `jobs` | producers, workers, subscribers and clients with caches, and the sockets of their real connections |
 //! | `balancers`, `control` | the load balancers' disks and clocks, and their links to the hosts |
 //! | `client_port`, `routing` | the connections of their clients, and the way of requests to the servers and back |
 //! | `connection` | the socket, client and service around one real connection, apart from the cluster |
@@ -65,6 +65,7 @@
 //!   order, and a `WATCH` misses no change.
 //! - Watchers get exactly the events that the naive model gives, and catch up at the end.
 //! - An element reaches one waiter, and a message each subscriber, once (see `oracle/jobs`).
+//! - A client's cache loses no invalidation (see `jobs/cacher.rs`).
 //! - All keystores equal a naive model, including cas tokens and flags. Locks outlast eviction,
 //!   flushes and deletes of a prefix.
 //!

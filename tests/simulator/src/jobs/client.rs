@@ -8,7 +8,7 @@ use model::transaction::ReplyForm;
 
 use super::finish::Phase;
 use super::nodes::{Due, Node};
-use super::{Context, DB, MS, Number, Producer, Queue, Subscriber, Worker, numbers_in};
+use super::{Cacher, Context, DB, MS, Number, Producer, Queue, Subscriber, Worker, numbers_in};
 use crate::answers::{is_refusal, take_line};
 use crate::control::micros;
 use crate::event::Event;
@@ -49,6 +49,7 @@ pub(super) enum Role {
     Producer(Producer),
     Worker(Worker),
     Subscriber(Subscriber),
+    Cacher(Cacher),
 }
 
 pub(super) struct Client {
@@ -74,7 +75,10 @@ pub(super) struct Client {
 impl Client {
     pub(super) fn new(mut rng: Rng, role: Role, think: Micros) -> Self {
         Client {
-            form: *rng.pick(&[ReplyForm::Resp2, ReplyForm::Resp3]),
+            form: match role {
+                Role::Cacher(_) => ReplyForm::Resp3,
+                _ => *rng.pick(&[ReplyForm::Resp2, ReplyForm::Resp3]),
+            },
             think: if let Role::Worker(_) = role { think / rng.between(1, 4) } else { think },
             rng,
             role,
@@ -97,6 +101,7 @@ impl Client {
             Role::Producer(producer) => producer.next(&mut self.rng, context)?,
             Role::Worker(worker) => worker.next(&mut self.rng, context),
             Role::Subscriber(subscriber) => subscriber.next(&mut self.rng, context)?,
+            Role::Cacher(cacher) => cacher.next(&mut self.rng, context)?,
         };
         self.awaited = if let Sending::Commands(all) = &sending { all.len() } else { 1 };
         self.asked_at = context.when.at;
@@ -114,7 +119,7 @@ impl World {
         let pause = match (phase, &client.role) {
             (Phase::Working, _) => client.rng.around(client.think).clamp(100, 2_000 * MS),
             (_, Role::Worker(_)) => 5 * MS,
-            (_, Role::Producer(_) | Role::Subscriber(_)) => 100 * MS,
+            (_, Role::Producer(_) | Role::Subscriber(_) | Role::Cacher(_)) => 100 * MS,
         };
         self.queue.push(self.now + pause, Event::Jobs(Due::Client(number), self.round));
         if phase == Phase::Working && client.rng.chance(10) {
@@ -143,6 +148,9 @@ impl World {
             self.out.watch.trace.note(|| format!("j{number} to {node}: {sending:?}"));
             let has_commands = matches!(sending, Sending::Commands(_));
             port.send(number, sending, client.form);
+            if matches!(client.role, Role::Cacher(_)) && client.rng.chance(300) {
+                port.delay_reply(number, self.now + client.rng.below(300 * MS));
+            }
             if has_commands {
                 self.owe(node, &(first..self.clients.history.jobs.targets.len() as Number));
             }
@@ -163,6 +171,7 @@ impl World {
             Role::Producer(_) => {}
             Role::Worker(worker) => worker.break_off(may_have_run, &mut self.clients.history.jobs),
             Role::Subscriber(subscriber) => *subscriber = Subscriber::default(),
+            Role::Cacher(cacher) => *cacher = Cacher::default(),
         }
         self.jobs.finish.begin_again(self.now);
     }
@@ -184,6 +193,12 @@ impl World {
             {
                 subscriber.hear(message, &mut self.clients.history.jobs)?;
                 client.is_done |= self.jobs.finish.is_last(message);
+                continue;
+            }
+            if let (Role::Cacher(cacher), [b'>', ..], [_, keys]) =
+                (&mut client.role, all, reply.parts())
+            {
+                cacher.hear(keys);
                 continue;
             }
             client.awaited = client.awaited.checked_sub(1).ok_or_else(impossible)?;
@@ -219,6 +234,10 @@ impl World {
                 }
             }
             Role::Subscriber(subscriber) => subscriber.learn(reply, &mut context),
+            Role::Cacher(cacher) => {
+                let counted = cacher.learn(reply, self.now);
+                self.jobs.increments.extend(counted.map(|it| (it, (context.when, number))));
+            }
         }
         Ok(())
     }
@@ -230,7 +249,7 @@ impl World {
         let listens = match &client.role {
             Role::Worker(worker) => worker.wait.is_some(),
             Role::Subscriber(_) => true,
-            Role::Producer(_) => false,
+            Role::Producer(_) | Role::Cacher(_) => false,
         };
         !listens
             || self.plan.sessions.spare.is_some()
@@ -243,7 +262,7 @@ impl World {
         let rule = match &client.role {
             Role::Worker(worker) if worker.wait.is_some() => "a waiter gets no error",
             Role::Subscriber(_) => "a subscriber gets no error",
-            Role::Producer(_) | Role::Worker(_) => return Ok(()),
+            Role::Producer(_) | Role::Worker(_) | Role::Cacher(_) => return Ok(()),
         };
         let text = error.escape_ascii().to_string();
         let is_excused = if is_refusal(error, Refusal::OutcomeUnknown) {

@@ -1,9 +1,9 @@
-//! Clients of job queues and channels. They speak RESP to the product's own connections, at servers
-//! and load balancers. `oracle/jobs` compares what they were told with the log.
+//! Clients of job queues, channels and caches. They speak RESP to the product's own connections, at
+//! servers and load balancers. `oracle/jobs` compares what they were told with the log.
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `producer`, `worker`, `subscriber` | what each kind of client sends, and makes of the replies |
+//! | `producer`, `worker`, `subscriber`, `cacher` | what each kind of client sends, and makes of the replies |
 //! | `client` | what they have in common: connecting, pausing, hanging up |
 //! | `port` | the connections and the hub of one node |
 //! | `nodes` | where the ports run, and when they end |
@@ -20,6 +20,7 @@
 //! A waiter may get only two errors: a refusal during an upgrade, and an unknown outcome if its node stops
 //! or sessions end early. Its connection may close then, too, or when the longest pause is over.
 
+mod cacher;
 mod client;
 mod finish;
 mod nodes;
@@ -39,6 +40,7 @@ use crate::history::{Key, key_in};
 use crate::plan::Plan;
 use crate::queue::Micros;
 use crate::rng::Rng;
+use cacher::{Cacher, Increments};
 use client::{Client, Role};
 use finish::{Finish, Phase};
 use nodes::Node;
@@ -122,6 +124,7 @@ pub(crate) struct Jobs {
     opened: u64,
     /// Those that have a worker.
     queues: Vec<Queue>,
+    increments: Increments,
     finish: Finish,
 }
 
@@ -141,6 +144,7 @@ impl Jobs {
         let mut roles = Vec::from_iter((0..rng.between(1, 2)).map(producer));
         roles.extend(workers.into_iter().map(Role::Worker));
         roles.extend((0..rng.between(1, 3)).map(|_| Role::Subscriber(Subscriber::default())));
+        roles.extend((0..2).map(|_| Role::Cacher(Cacher::default())));
         let think = match plan.faults.has(Fault::LongAbsence) || plan.churn_until > 0 {
             true => 10 * plan.work.think,
             false => *rng.pick(&[40 * MS, 100 * MS, 300 * MS]),

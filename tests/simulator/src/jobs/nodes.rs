@@ -125,6 +125,7 @@ impl World {
                 port.stop(now, matches!(node, Node::Lb(_)));
             }
             if matches!(node, Node::Host(host) if self.hosts[host].paused) {
+                port.paused_at = self.now;
                 return Ok(());
             }
             if !port.turn(now, &mut outputs)? {
@@ -135,7 +136,7 @@ impl World {
                         self.queue.push(at, Event::Jobs(Due::Timeout, self.round));
                     }
                 }
-                return Ok(());
+                return self.check_caches(node);
             }
             outputs.drain(..).try_for_each(|output| self.carry_out(node, output))?;
         }

@@ -16,6 +16,7 @@ use common::protocol::resp::Resp;
 use common::protocol::{Codec, Protocol};
 use model::limits::DEFAULT_MAX_VALUE_BYTES;
 use model::request::Request;
+use model::request::poll::{ChangesPoll, Poll};
 use model::request::poll::{KeysAnswer, Poll, QueueTicket};
 use model::request::verdicts::Verdicts;
 use model::request::waiter::Blocking;
@@ -110,6 +111,8 @@ struct Socket {
     ticket: Option<QueueTicket>,
     is_closed: bool,
     is_reset: bool,
+    /// It takes no reply before this time, like a connection on a busy thread.
+    busy_until: Option<Duration>,
 }
 
 pub(super) struct Port {
@@ -125,6 +128,11 @@ pub(super) struct Port {
     /// The high half of its delivery tags.
     id: u64,
     acks_request: Option<Arc<Origin>>,
+    tracker_request: Option<Arc<Origin>>,
+    /// Its tracker has asked for the changes after this entry.
+    pub(super) tracked_through: u64,
+    /// When its node last stood still.
+    pub(super) paused_at: Micros,
     is_stopping: bool,
 }
 
@@ -143,6 +151,9 @@ impl Port {
             hub_timeout: None,
             id,
             acks_request: None,
+            tracker_request: None,
+            tracked_through: 0,
+            paused_at: 0,
             is_stopping: false,
         }
     }
@@ -162,6 +173,7 @@ impl Port {
             ticket: None,
             is_closed: false,
             is_reset: false,
+            busy_until: None,
         });
     }
 
@@ -203,6 +215,12 @@ impl Port {
         }
     }
 
+    pub(super) fn delay_reply(&mut self, client: usize, until: Micros) {
+        if let Some(socket) = self.wake(client) {
+            socket.busy_until = Some(Duration::from_micros(until));
+        }
+    }
+
     /// Closes a client's end. Returns whether a pop is under way, or a drain may withhold its reply.
     pub(super) fn hang_up(&mut self, client: usize) -> bool {
         let is_stopping = self.is_stopping;
@@ -241,7 +259,12 @@ impl Port {
     }
 
     pub(super) fn timeout(&self) -> Option<Duration> {
-        self.sockets.iter().filter_map(|it| it.connection.timeout()).chain(self.hub_timeout).min()
+        self.sockets
+            .iter()
+            .flat_map(|it| [it.connection.timeout(), it.busy_until])
+            .flatten()
+            .chain(self.hub_timeout)
+            .min()
     }
 
     /// Runs the tasks that are woken or due. Returns whether there were any.
@@ -249,7 +272,8 @@ impl Port {
         let is_due = |timeout: Option<Duration>| timeout.is_some_and(|at| at <= now);
         let mut has_work = self.hub_signal.take() || is_due(self.hub_timeout);
         for socket in &mut self.sockets {
-            if socket.signal.take() || is_due(socket.connection.timeout()) {
+            let is_free = socket.busy_until.take_if(|until| *until <= now).is_some();
+            if socket.signal.take() || is_free || is_due(socket.connection.timeout()) {
                 socket.run(now, out)?;
                 has_work = true;
             }
@@ -288,7 +312,21 @@ impl Port {
             let origin = Arc::clone(self.acks_request.insert(Origin::new(&self.hub_signal)));
             out.push(Output::Call(call.into_batch(origin).into()));
         }
-        self.hub_timeout = hub.timeout().into_iter().chain(acks.timeout()).min();
+        let tracker = &self.config.tracker;
+        if let Some(finished) = self.tracker_request.as_ref().and_then(|origin| origin.take()) {
+            tracker.handle_answer(now, finished);
+        }
+        if let Some(call) = tracker.poll(now) {
+            let origin = Arc::clone(self.tracker_request.insert(Origin::new(&self.hub_signal)));
+            let batch = call.into_batch(origin);
+            let poll = batch.requests[0].transaction().and_then(Poll::of);
+            if let Some(Ok(Poll::Changes(ChangesPoll { after: Some(after) }))) = poll {
+                self.tracked_through = after.whole_revision();
+            }
+            out.push(Output::Call(batch.into()));
+        }
+        self.hub_timeout =
+            [hub.timeout(), acks.timeout(), tracker.timeout()].into_iter().flatten().min();
     }
 }
 
@@ -393,6 +431,9 @@ impl Socket {
     }
 
     fn hear(&mut self, now: Duration, out: &mut Vec<Output>) -> bool {
+        if self.busy_until.is_some() {
+            return false;
+        }
         let Some((purpose, origin)) = &self.out else { return false };
         let Some(finished) = origin.take() else { return false };
         let is_unknown = !finished.complete || finished.out.text.starts_with(b"-UNKNOWN");

@@ -87,6 +87,8 @@ pub struct JobCounts {
     pub messages: u64,
     /// Transactions of producers that were aborted.
     pub aborted: u64,
+    /// Reads that clients have answered from their caches.
+    pub cached: u64,
 }
 
 impl std::ops::AddAssign for JobCounts {
@@ -98,6 +100,7 @@ impl std::ops::AddAssign for JobCounts {
         self.in_doubt += other.in_doubt;
         self.messages += other.messages;
         self.aborted += other.aborted;
+        self.cached += other.cached;
     }
 }
 

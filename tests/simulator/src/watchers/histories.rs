@@ -17,6 +17,7 @@ impl Plan {
     /// The size of the servers' histories in bytes, while the cluster has no setting for it.
     pub(crate) fn history_bytes(&self) -> u64 {
         let sizes: &[u64] = match (self.has_watchers(), self.tight) {
+            (false, _) if self.has_jobs() => &[0, 300, 2_500, 2_500],
             (false, _) => &[0, 0, 300],
             // The old versions of hashes have as much room as the events.
             (true, _) if self.has_collections() => &[2_500, 10_000, 15_000],
