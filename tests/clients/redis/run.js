@@ -175,6 +175,21 @@ async function rounds(c) {
   }
 }
 
+async function cached() {
+  const c = await nodeRedis({ RESP: 3, clientSideCache: { maxEntries: 100 } });
+  for (const value of 'abc') {
+    await c.set('own', value);
+    assert.deepEqual([await c.get('own'), await c.get('own')], [value, value]);
+  }
+  for (let last; last !== 'end'; ) {
+    assert.equal(await c.get('own'), 'c');
+    const step = await c.get('step');
+    if (step !== last) console.log(step);
+    last = step;
+    await new Promise((resolve) => setTimeout(resolve, 5));
+  }
+}
+
 const cut = (c) => c.incr(KEY).catch(onError);
 
 async function failure(c) {
@@ -196,7 +211,7 @@ async function streams(c) {
 }
 
 async function main() {
-  await { session, rounds, cut, failure, streams }[mode](await connect());
+  await { session, rounds, cached, cut, failure, streams }[mode](await connect());
   process.exit(0);
 }
 

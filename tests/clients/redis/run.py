@@ -1,7 +1,8 @@
-"""Plays a Redis client for Python: run.py CLIENT session|rounds|cut|failure|streams HOST PORT
+"""Plays a Redis client for Python: run.py CLIENT MODE HOST PORT
 
 session  plays the lines of CLIENT.txt as Python's prompt does, each with its outcome
 rounds   prints a line for each round, until the file $UNTIL is there; see `rounds` in ../run_redis
+cached   reads through its cache, and prints each value of the key `step`, up to `end`
 cut      increments $KEY once, which may fail; with SETTINGS=default, with the client's defaults
 failure  reads from a cluster that cannot answer: the client `fails` or `misses`
 streams  prints XINFO STREAM of $STREAM, and XREAD from each of $IDS, as lines of JSON
@@ -20,6 +21,7 @@ from pathlib import Path
 
 import redis
 from redis.backoff import NoBackoff
+from redis.cache import CacheConfig
 from redis.retry import Retry
 
 name, mode, host, port = sys.argv[1:]
@@ -155,6 +157,19 @@ def failure(client):
         print("fails")
 
 
+def cached(_):
+    client = redis_py(protocol=3, cache_config=CacheConfig(), decode_responses=True)
+    for value in "abc":
+        client.set("own", value)
+        assert [client.get("own"), client.get("own")] == [value, value]
+    last = None
+    while last != "end":
+        assert client.get("own") == "c"
+        if (step := client.get("step")) != last:
+            print(last := step, flush=True)
+        time.sleep(0.005)
+
+
 def streams(client):
     stream = os.environ["STREAM"]
 
@@ -179,5 +194,5 @@ CONNECT, ROUNDS = {
     "django": (django, django_rounds),
     "limits": (limits, limits_rounds),
 }[name]
-MODES = {"session": session, "rounds": rounds, "cut": cut, "failure": failure, "streams": streams}
+MODES = {play.__name__: play for play in [session, rounds, cached, cut, failure, streams]}
 MODES[mode](CONNECT())

@@ -11,6 +11,7 @@ mod notifications;
 mod operators;
 mod swaps;
 mod tools;
+mod tracking;
 mod watch;
 
 use std::net::SocketAddr;

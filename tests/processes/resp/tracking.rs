@@ -1,0 +1,151 @@
+//! `CLIENT TRACKING` at real nodes.
+
+use std::fs;
+use std::net::SocketAddr;
+
+use support::background::Background;
+use support::cluster::{PATIENCE, TestCluster};
+use support::eventually;
+use support::memcached::Connection;
+use support::resp::{Redis, ask_all};
+
+const EVERYTHING: &str = ">[invalidate, nil]";
+
+fn invalidation(key: &str) -> String {
+    format!(">[invalidate, [{key}]]")
+}
+
+fn tracking(node: SocketAddr, options: &str) -> Redis {
+    let mut client = Redis::open(node).unwrap();
+    client.ask("HELLO 3");
+    client.expect(&[(&format!("CLIENT TRACKING {options}"), "+OK")]);
+    client
+}
+
+#[test]
+fn every_kind_of_change_invalidates_at_every_node() {
+    let cluster = TestCluster::start(3);
+    let nodes = cluster.nodes();
+    for (number, node) in nodes.into_iter().enumerate() {
+        let other = nodes[(number + 1) % nodes.len()];
+        let mut client = tracking(node, "on");
+        own_writes_are_told_before_the_next_reply(&mut client);
+        changes_of_others_are_told(&mut client, other);
+        memcacheds_changes_are_told(&mut client, other);
+    }
+}
+
+fn own_writes_are_told_before_the_next_reply(client: &mut Redis) {
+    for (write, reply) in [("RPUSH own a b", ":2"), ("BLPOP own 0", "[own, a]"), ("DEL own", ":1")]
+    {
+        client.ask("LLEN own");
+        client.expect(&[("LREM own 0 none", ":0"), (write, reply), ("PING", &invalidation("own"))]);
+        assert_eq!(client.reply(), "+PONG");
+    }
+    client.expect(&[("FLUSHALL", "+OK"), ("PING", EVERYTHING)]);
+    assert_eq!(client.reply(), "+PONG");
+}
+
+fn changes_of_others_are_told(client: &mut Redis, other: SocketAddr) {
+    let mut writer = Redis::open(other).unwrap();
+    for (read, write, key) in [
+        ("GET s", "SET s 1", "s"),
+        ("LLEN s", "RENAME s t", "s"),
+        ("MULTI; PTTL t; GET t; EXEC", "EXPIRE t 999", "t"),
+        ("EVAL_RO return(redis.call('scard','set')) 1 unread", "SET unread 1; SADD set a", "set"),
+        ("ZCARD z", "EVAL redis.call('zadd','z',1,'a') 0", "z"),
+        ("XLEN x", "XADD x * f v", "x"),
+        ("SELECT 3; EXISTS x; SELECT 0", "MOVE x 3", "x"),
+        ("HSET h a 1 b 2; HTTL h FIELDS 1 a", "HEXPIRE h 999 FIELDS 1 a", "h"),
+    ] {
+        ask_all(client, read);
+        ask_all(&mut writer, write);
+        assert_eq!(client.reply(), invalidation(key), "{write}");
+    }
+    for (lines, key) in
+        [("SET e 1 PX 200; GET e", "e"), ("HPEXPIRE h 200 FIELDS 1 b; HGET h b", "h")]
+    {
+        // On a slow machine, the read may come too late.
+        if ask_all(client, lines).ends_with("nil") {
+            writer.ask(&format!("SET {key} 1"));
+        }
+        assert_eq!(client.reply(), invalidation(key), "{lines}");
+    }
+    client.expect(&[("EXISTS x", ":0")]);
+    writer.expect(&[("SWAPDB 0 3", "+OK")]);
+    assert!([EVERYTHING, &invalidation("x")].contains(&client.reply().as_str()));
+}
+
+fn memcacheds_changes_are_told(client: &mut Redis, other: SocketAddr) {
+    let mut writer = Connection::open(other).unwrap();
+    for write in ["set m/a 0 0 1\r\n1", "incr m/a 1", "touch m/a 999", "mx m/"] {
+        client.ask("GET m/a");
+        writer.ask(format!("{write}\r\n")).unwrap();
+        assert_eq!(client.reply(), invalidation("m/a"), "{write}");
+    }
+    writer.ask("flush_all\r\n").unwrap();
+    assert_eq!(client.reply(), EVERYTHING);
+}
+
+#[test]
+fn evictions_and_changes_without_a_history_invalidate() {
+    let cluster = TestCluster::start_with(1, "-m 2 --evict lru");
+    let mut client = tracking(cluster.lb_client(), "on");
+    let mut writer = Redis::open(cluster.lb_client()).unwrap();
+    client.expect(&[("SET old 1", "+OK"), ("GET old", "1")]);
+    let mut fillers = (0..).map(|number| format!("SET filler{number} {}", "x".repeat(200_000)));
+    eventually("the key is evicted", PATIENCE, || {
+        writer.ask(&fillers.next().unwrap());
+        let keys = writer.ask("KEYS old");
+        if keys == "[]" { Ok(()) } else { Err(keys) }
+    });
+    assert_eq!(client.reply(), invalidation("old"));
+
+    cluster.store("config set history-size 0").expect(0);
+    writer.expect(&[("SET any 1", "+OK")]);
+    assert_eq!(client.reply(), EVERYTHING);
+}
+
+#[test]
+fn users_hear_of_their_own_keys_by_redirection_and_through_a_restart() {
+    let home = Background::new();
+    fs::write(home.cwd().join("users"), "default:secret\nshop:pw:shop/:rw\n").unwrap();
+    home.store(&format!("up --servers 1 --ip {} --auth-file users", home.lb.ip())).expect(0);
+    let [mut admin, mut shop, mut listener] =
+        ["default secret", "shop pw", "shop pw"].map(|login| {
+            let mut client = Redis::open(home.lb).unwrap();
+            client.expect(&[(&format!("AUTH {login}"), "+OK")]);
+            client
+        });
+    let [stranger, id] = [&mut admin, &mut listener].map(|it| it.ask("CLIENT ID").split_off(1));
+    listener.expect(&[("SUBSCRIBE __redis__:invalidate", "[subscribe, __redis__:invalidate, :1]")]);
+    shop.ask("HELLO 3");
+    assert!(shop.ask(&format!("CLIENT TRACKING on REDIRECT {stranger}")).ends_with("not exist"));
+    shop.expect(&[(&format!("CLIENT TRACKING on BCAST NOLOOP REDIRECT {id}"), "+OK")]);
+    shop.expect(&[("SET shop/own 1", "+OK")]);
+    admin.expect(&[("MSET secret 1 shop/a 1 shop/b 1", "+OK")]);
+    assert_eq!(listener.reply(), "[message, __redis__:invalidate, [shop/a, shop/b]]");
+
+    admin.expect(&[(&format!("CLIENT KILL ID {id}"), ":1"), ("DEL shop/a", ":1")]);
+    assert_eq!(shop.reply(), format!(">[tracking-redir-broken, :{id}]"));
+    let shown = admin.ask("CLIENT LIST") + &admin.ask("INFO");
+    for part in ["flags=tRB", &format!("redir={id}"), "tracking_clients:1", "total_prefixes:1"] {
+        assert!(shown.contains(part), "{part}: {shown}");
+    }
+
+    assert_eq!(ask_all(&mut shop, "CLIENT TRACKING off; CLIENT TRACKING on"), "+OK; +OK");
+    home.store("restart lb-1").expect(0);
+    assert_eq!(shop.reply(), EVERYTHING);
+    shop.expect(&[("GET shop/b", "1")]);
+    admin.expect(&[("DEL shop/b", ":1")]);
+    assert_eq!(shop.reply(), invalidation("shop/b"));
+}
+
+#[test]
+fn a_client_whose_write_is_stuck_in_an_outage_loses_its_cache() {
+    let mut cluster = TestCluster::start(1);
+    let mut client = tracking(cluster.lb_client(), "on");
+    client.expect(&[("GET a", "nil")]);
+    cluster.kill9(&cluster.wait_for_leader(PATIENCE));
+    client.expect(&[("SET b 1", EVERYTHING)]);
+}
