@@ -32,6 +32,7 @@ def main() -> None:
     parser.add_argument("parts", nargs="*", metavar="PART", default=list(PARTS))
     parser.add_argument("--rounds", type=int, default=3, help="turns of each system (3)")
     parser.add_argument("--only", metavar="REGEX", default="", help="only the cases that begin so")
+    parser.set_defaults(before=[])
     options = parser.parse_args()
     if set(options.parts) - set(PARTS) or options.rounds < 1:
         parser.error("unknown part, or no round; see --help")

@@ -1,7 +1,6 @@
 """The tables of processor time and logged bytes."""
 
 import re
-import time
 from argparse import Namespace
 from concurrent.futures import ThreadPoolExecutor
 
@@ -12,7 +11,7 @@ from queue_parts.tables import head, row
 from .cases import BYTES_PER_ELEMENT, CALLS_PER_COPY, Case, read_cases
 from .server import Server, exchange
 
-SERVER = ("127.0.0.1", 7001)
+SERVER = systems.FIRST_SERVER
 ONE_SERVER = ["--servers", 1, "--threads", 1]
 # These copy the whole store to a replica.
 UNMEASURED = {"sync", "replconf"}
@@ -23,8 +22,7 @@ UNMEASURED |= {"monitor"}
 # A round has calls for about so long, and at least this many.
 ROUND_US = 8000
 FEWEST_CALLS = 3
-# A server renews its count of logged bytes within this time. So several wait side by side.
-REPORT_S = 0.4
+# It takes a while to learn the logged bytes. So several stores wait side by side.
 LOGGING_STORES = 10
 
 Sizes = tuple[int, int]
@@ -108,16 +106,6 @@ def logged_bytes(cases: list[Case], sizes: Sizes) -> dict[str, list[int]]:
 def logged_by(server: Server, case: Case, size: int) -> int:
     calls = calls_of(case, 10)
     with server.prepared(case, size, calls, True) as (link, requests):
-        before = written_bytes()
+        before = systems.logged_bytes()
         exchange(link, requests, case)
-        return (written_bytes() - before) // calls
-
-
-def written_bytes() -> int:
-    time.sleep(REPORT_S)
-    connection = Connection(SERVER)
-    connection.socket.sendall(b"stats json\r\nquit\r\n")
-    report = b"".join(re.findall(rb"STAT \S+ (.*)\r\n", connection.replies.read()))
-    if not (found := re.search(rb'"log_written_bytes":(\d+)', report)):
-        raise Failed(f"no count of logged bytes in {report!r:.200}")
-    return int(found[1])
+        return (systems.logged_bytes() - before) // calls

@@ -28,4 +28,4 @@ def longest_read(address: Address, storing_s: float = 3) -> Figures:
 
 
 def measure(options: Namespace) -> None:
-    beside_valkey(f"while {KEYS:,} keys expire", options.rounds, longest_read)
+    beside_valkey(f"while {KEYS:,} keys expire", options, longest_read)

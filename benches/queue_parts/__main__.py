@@ -6,6 +6,7 @@
 
 jobs          jobs per second of BullMQ and Sidekiq
 wake          from sending a push to the waiter's reply, beside a SET
+polling       bytes logged by calls that change nothing; requests to the leader per waiting BRPOP
 idle          sets per second with idle waiters, and without
 fanout        messages per second to the subscribers of one channel
 failover      jobs lost and seconds of outage for a kill and a cut, beside Valkey with Sentinel
@@ -16,7 +17,8 @@ backlog-full  the same, from a store at its memory limit
 Without a PART, it measures all but the backlogs. Valkey has `appendfsync always`, and is a single
 server except in `failover`. The systems take turns, and a ratio is the median of those of the
 rounds. STORE, CLIENT and REDIS_SERVER name other programs. It takes root, for a network namespace,
-and installs the libraries as the tests do. Leaves no process and no data.
+and installs the libraries as the tests do. Leaves no process and no data. The builds of
+--before take part in `jobs`, `wake`, `polling` and `fanout`.
 """
 
 import argparse
@@ -29,12 +31,13 @@ import sys
 import tempfile
 from pathlib import Path
 
-from . import failover, large, libraries, systems, waiting
+from . import failover, large, libraries, polling, systems, waiting
 from .connection import Failed
 
 TIMED = {
     "jobs": libraries.jobs,
     "wake": waiting.wake,
+    "polling": polling.polling,
     "idle": waiting.idle,
     "fanout": waiting.fanout,
     "failover": failover.failover,
@@ -67,6 +70,7 @@ def read_options() -> argparse.Namespace:
     parser.add_argument("--library", choices=libraries.LIBRARIES, default="sidekiq", help=text)
     text = "where the systems keep their data (target)"
     parser.add_argument("--dir", type=Path, default=systems.ROOT / "target", help=text)
+    systems.add_builds(parser)
     options = parser.parse_args()
     if unknown := set(options.parts) - set(PARTS):
         parser.error(f"unknown part {', '.join(unknown)}; see --help")
@@ -77,7 +81,7 @@ def read_options() -> argparse.Namespace:
 
 def main() -> None:
     options = read_options()
-    for program in [systems.STORE, systems.CLIENT, systems.VALKEY]:
+    for program in [*systems.builds(options).values(), systems.CLIENT, systems.VALKEY]:
         if not shutil.which(program):
             sys.exit(f"{program} is missing; see --help")
     for needed in ["redis", "network", "node", "sidekiq"]:

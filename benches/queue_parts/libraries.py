@@ -54,7 +54,7 @@ def jobs(options: Namespace) -> None:
                 figures[f"{library}, {at_once} at once: {what}"] = options.jobs / seconds
         return figures
 
-    beside_valkey("jobs per second", options.rounds, measure)
+    beside_valkey("jobs per second", options, measure)
 
 
 def make_full(cluster: Store, limit: float) -> None:

@@ -9,6 +9,7 @@ from .systems import Valkey, valkey, wait_for
 
 HOSTS = ["127.0.1.1", "127.0.1.2", "127.0.1.3"]
 SERVERS = [(host, 6379) for host in HOSTS]
+PRIMARY = "{} {}".format(*SERVERS[0])
 SENTINELS = [(host, 26379) for host in HOSTS]
 # The packets between the first host and the others, for nftables.
 LINKS_OF_FIRST = [
@@ -26,18 +27,29 @@ def knows_all(sentinel: Address) -> bool:
     return Connection(sentinel).info("master0").endswith("slaves=2,sentinels=3")
 
 
+def await_replicas() -> int:
+    """Returns the bytes that each has got so far."""
+    primary = Connection(SERVERS[0])
+    primary.ask("SET", "ready", "yes")
+    wait_for("the replicas", lambda: primary.ask("WAIT", 2, 100) == 2)
+    return int(primary.info("master_repl_offset"))
+
+
 @contextlib.contextmanager
-def replicated_valkey(down_after_s: int) -> Iterator[list[Valkey]]:
-    """Yields the servers."""
-    first = "{} {}".format(*SERVERS[0])
+def primary_and_replicas() -> Iterator[list[Valkey]]:
     with contextlib.ExitStack() as stack:
         servers = [stack.enter_context(valkey(SERVERS[0], "repl-diskless-sync-delay 0"))]
-        servers += [stack.enter_context(valkey(it, f"replicaof {first}")) for it in SERVERS[1:]]
-        primary = Connection(SERVERS[0])
-        primary.ask("SET", "ready", "yes")
-        wait_for("the replicas", lambda: primary.ask("WAIT", 2, 100) == 2)
+        servers += [stack.enter_context(valkey(it, f"replicaof {PRIMARY}")) for it in SERVERS[1:]]
+        await_replicas()
+        yield servers
+
+
+@contextlib.contextmanager
+def replicated_valkey(down_after_s: int) -> Iterator[list[Valkey]]:
+    """Adds the sentinels, and yields the servers."""
+    with primary_and_replicas() as servers, contextlib.ExitStack() as stack:
         settings = [
-            f"sentinel monitor mymaster {first} 2",
+            f"sentinel monitor mymaster {PRIMARY} 2",
             f"sentinel down-after-milliseconds mymaster {down_after_s * 1000}",
         ]
         for address in SENTINELS:

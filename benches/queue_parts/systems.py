@@ -1,9 +1,11 @@
 """Starts and stops what is measured. All ports are free, as the network is the bench's own."""
 
+import argparse
 import contextlib
 import ctypes
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -21,9 +23,29 @@ STORE = os.environ.get("STORE", f"{PROGRAMS}/store")
 CLIENT = os.environ.get("CLIENT", f"{PROGRAMS}/client")
 VALKEY = os.environ.get("REDIS_SERVER", f"{ROOT}/target/valkey/bin/valkey-server")
 BALANCER = ("127.0.0.1", 5002)
+FIRST_SERVER = ("127.0.0.1", 7001)
 SINGLE_VALKEY = ("127.0.0.1", 6379)
 CONNECTIONS = 16384
 CLONE_NEWNET = 0x40000000
+# A server renews its count of logged bytes within this time.
+REPORT_S = 0.4
+
+
+def add_builds(parser: argparse.ArgumentParser) -> None:
+    text = "another build to compare with; may be repeated"
+    parser.add_argument("--before", action="append", default=[], metavar="[NAME=]STORE", help=text)
+
+
+def builds(options: argparse.Namespace) -> dict[str, str]:
+    """The programs to measure, by their names in the tables."""
+    found = {"store": STORE}
+    for word in options.before:
+        name, _, program = word.rpartition("=")
+        name = name or "before"
+        if name in found or name.startswith("Valkey"):
+            sys.exit(f"the name {name} is taken: choose another with --before NAME={program}")
+        found[name] = program
+    return found
 
 
 def run(*words: object) -> str:
@@ -70,6 +92,23 @@ def dropping(links: Iterable[str]) -> Iterator[None]:
         run("nft", "delete table ip cut")
 
 
+def counters(node: Address, *names: str) -> list[int]:
+    """Numbers in the report of one of the store's nodes."""
+    time.sleep(REPORT_S)
+    connection = Connection(node)
+    connection.socket.sendall(b"stats json\r\nquit\r\n")
+    report = "".join(re.findall(r"STAT \S+ (.*)\r\n", connection.replies.read().decode()))
+    numbers = dict(re.findall(r'"(\w+)":(\d+)', report))
+    if missing := set(names) - set(numbers):
+        raise Failed(f"no {', '.join(missing)} in {report:.200}")
+    return [int(numbers[name]) for name in names]
+
+
+def logged_bytes() -> int:
+    """What the first server has written to its log."""
+    return counters(FIRST_SERVER, "log_written_bytes")[0]
+
+
 class Leader(NamedTuple):
     number: int
     pid: int
@@ -83,8 +122,8 @@ class Store(NamedTuple):
     def command(self, *words: object) -> str:
         return run(self.program, *words, "--dir", self.folder)
 
-    def pids(self) -> list[int]:
-        return [int(lock.read_text()) for lock in Path(self.folder).glob("*/lock")]
+    def pids(self, nodes: str = "*") -> list[int]:
+        return [int(lock.read_text()) for lock in Path(self.folder).glob(f"{nodes}/lock")]
 
     def leader(self) -> Leader:
         status = json.loads(self.command("status", "--json"))
@@ -95,12 +134,17 @@ class Store(NamedTuple):
 
 
 @contextlib.contextmanager
-def store(program: str = STORE, options: Iterable[object] = ()) -> Iterator[Store]:
+def store(
+    program: str = STORE, options: Iterable[object] = (), balancer: Address = BALANCER
+) -> Iterator[Store]:
+    if balancer != BALANCER:
+        options = [*options, "--cport", balancer[1], "--sport", balancer[1] - 1]
     with tempfile.TemporaryDirectory(prefix="bench.") as folder:
         cluster = Store(folder, program)
         try:
             cluster.command("up", "-c", CONNECTIONS, *options)
-            wait_for("the store", lambda: Connection(BALANCER).ask("DEL", "ready") == 0)
+            wait_for("the store", lambda: Connection(balancer).ask("SET", "ready", "yes"))
+            Connection(balancer).ask("DEL", "ready")
             yield cluster
         finally:
             cluster.command("down")

@@ -38,7 +38,7 @@ def wake(options: Namespace) -> None:
             "the same, in SETs": median(wakes) / median(sets),
         }
 
-    beside_valkey("median", options.rounds, measure)
+    beside_valkey("median", options, measure)
 
 
 def sets_per_second(seconds: int) -> float:
@@ -116,4 +116,4 @@ def fanout(options: Namespace) -> None:
         }
 
     title = f"messages per second, at {options.subscribers:,} subscribers together"
-    beside_valkey(title, options.rounds, measure)
+    beside_valkey(title, options, measure)

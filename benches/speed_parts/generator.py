@@ -15,6 +15,11 @@ class Load(NamedTuple):
     value_bytes: int = 100
     keys: int = 100_000
 
+    def scaled(self, percent: float) -> "Load":
+        at_once = self.connections * self.pipeline
+        turns = max(1, round(self.requests * percent / 100 / at_once))
+        return self._replace(requests=turns * at_once)
+
     def send(self, address: Address, *wrapper: str) -> dict[str, float]:
         """Returns `rps`, `p50_latency_ms` and the like. `wrapper` is a command that starts it."""
         host, port = address

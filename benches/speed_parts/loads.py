@@ -1,15 +1,21 @@
-"""Throughput beside one Valkey, and what a request costs the servers' processes."""
+"""Throughput beside Valkey, and what a request costs each node.
+
+With a machine for each node, the busiest one sets the rate. So the leader is compared with a Valkey
+primary that feeds two replicas. That primary does not wait for them.
+"""
 
 import argparse
 import os
 import tempfile
+import time
+from collections import defaultdict
+from collections.abc import Callable
 from pathlib import Path
-from statistics import median
-from typing import NamedTuple
+from statistics import mean
 
-from queue_parts import systems
-from queue_parts.connection import Address
-from queue_parts.tables import compare, head, row
+from queue_parts import sentinels, systems
+from queue_parts.connection import Address, Connection
+from queue_parts.tables import Figures, table
 
 from .generator import Load
 
@@ -17,66 +23,97 @@ from .generator import Load
 LOADS = {
     "SET of 100 bytes, pipeline 16": Load("set", 800_000, pipeline=16),
     "INCR, pipeline 16": Load("incr", 600_000, pipeline=16),
+    "ZADD, pipeline 16": Load("zadd", 600_000, pipeline=16),
     "GET of 100 bytes, pipeline 16": Load("get", 1_500_000, pipeline=16),
     "SET of 16 KiB": Load("set", 30_000, value_bytes=16_384, keys=2_000),
     "GET of 16 KiB": Load("get", 60_000, value_bytes=16_384, keys=2_000),
 }
+RATE = "per second"
+LEADER = "processor µs per request: leader or primary"
+FOLLOWER = "processor µs per request: a follower or replica"
+BALANCER = "processor µs per request: load balancer"
+LOGGED = "bytes per request: a server's log"
+WRITTEN = "bytes per request: a server's disk"
 
 
-class Figures(NamedTuple):
-    per_second: float
-    cpu_us: float
-    disk_bytes: float
+def processor_us(pid: int) -> float:
+    """Of all threads, and of ended children."""
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    children_s = sum(map(int, fields[13:15])) / os.sysconf("SC_CLK_TCK")
+    # This is how Linux numbers the clock of a process.
+    return 1e6 * (time.clock_gettime(~pid << 3 | 2) + children_s)
 
 
-def used_by(pids: list[int]) -> tuple[float, int]:
-    """Microseconds of processors, with those of ended children, and bytes written to the disk.
-
-    The disk itself is asked: a process is charged for a whole folio when it changes one block.
-    """
+def disk_bytes() -> int:
+    """The disk itself is asked: a process is charged for a whole folio when it changes a block."""
     device = os.stat(tempfile.gettempdir()).st_dev
     disk = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
-    ticks, written = 0, 512 * int(disk.read_text().split()[6])
-    for pid in pids:
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-        ticks += sum(map(int, fields[11:15]))
-    return ticks * 1e6 / os.sysconf("SC_CLK_TCK"), written
+    return 512 * int(disk.read_text().split()[6])
 
 
-def play(address: Address, pids: list[int]) -> dict[str, Figures]:
-    figures = {}
+def used_by(leader: int, *followers: int) -> Figures:
+    used = {LEADER: processor_us(leader), WRITTEN: disk_bytes() / (1 + len(followers))}
+    return used | ({FOLLOWER: mean(map(processor_us, followers))} if followers else {})
+
+
+def play(address: Address, percent: int, totals: Callable[[], Figures]) -> dict[str, Figures]:
+    """The rate of each load, and what a request adds to the totals, by their tables' titles."""
+    figures: dict[str, Figures] = defaultdict(dict)
     os.sync()
-    for name, load in LOADS.items():
-        before = used_by(pids)
-        per_second = load.send(address)["rps"]
-        each = [(new - old) / load.requests for old, new in zip(before, used_by(pids), strict=True)]
-        figures[name] = Figures(per_second, *each)
+    before = totals()
+    for name, whole in LOADS.items():
+        load = whole.scaled(percent)
+        figures[RATE][name] = load.send(address)["rps"]
+        after = totals()
+        for title in after:
+            figures[title][name] = (after[title] - before[title]) / load.requests
+        before = after
     return figures
 
 
-def at_store(program: str) -> dict[str, Figures]:
+def at_store(program: str, percent: int) -> dict[str, Figures]:
     with systems.store(program) as store:
-        return play(systems.BALANCER, store.pids())
+        leader = store.leader()
+        followers = set(store.pids("srv-*")) - {leader.pid}
+        (balancer,) = store.pids("lb-*")
+
+        def totals() -> Figures:
+            own = {LOGGED: systems.logged_bytes(), BALANCER: processor_us(balancer)}
+            return own | used_by(leader.pid, *followers)
+
+        figures = play(systems.BALANCER, percent, totals)
+        if store.leader() != leader:
+            print(f"WARNING: {program} had an election, so one round mixes up its servers' times\n")
+        return figures
 
 
-def programs_of(options: argparse.Namespace) -> dict[str, str]:
-    return {"store": systems.STORE} | ({"before": options.before} if options.before else {})
+def at_valkey(percent: int) -> dict[str, Figures]:
+    with systems.valkey(systems.SINGLE_VALKEY) as valkey:
+        return play(valkey.address, percent, lambda: used_by(valkey.process.pid))
+
+
+def at_primary(percent: int) -> dict[str, Figures]:
+    with sentinels.primary_and_replicas() as servers:
+        primary = Connection(servers[0].address)
+        primary.ask("SET", "ready", "yes")
+        # A new replica syncs nothing until it has written its first file.
+        systems.wait_for("the replicas' syncs", lambda: primary.ask("WAITAOF", 1, 2, 100) == [1, 2])
+
+        def totals() -> Figures:
+            logged = sentinels.await_replicas()
+            return used_by(*(it.process.pid for it in servers)) | {LOGGED: logged}
+
+        return play(servers[0].address, percent, totals)
 
 
 def measure(options: argparse.Namespace) -> None:
-    programs = programs_of(options)
+    builds = systems.builds(options)
     rounds = []
     for _ in range(options.rounds):
-        rounds.append({name: at_store(program) for name, program in programs.items()})
-        with systems.valkey(systems.SINGLE_VALKEY) as valkey:
-            rounds[-1]["Valkey"] = play(systems.SINGLE_VALKEY, [valkey.process.pid])
-    for name in programs:
-        head("per second", name, "Valkey", "ratio")
-        for load in LOADS:
-            compare(load, *([it[of][load].per_second for it in rounds] for of in [name, "Valkey"]))
-        print()
-    columns = [(name, cost) for cost in ["cpu_us", "disk_bytes"] for name in rounds[0]]
-    head("per request, all nodes together", *(f"{name}: {cost}" for name, cost in columns))
-    for load in LOADS:
-        costs = (median(getattr(it[name][load], cost) for it in rounds) for name, cost in columns)
-        row(load, *(f"{cost:,.1f}" for cost in costs))
+        turns = {name: at_store(program, options.percent) for name, program in builds.items()}
+        turns["Valkey"] = at_valkey(options.percent)
+        turns["Valkey with replicas"] = at_primary(options.percent)
+        rounds.append(turns)
+    for title in [RATE, LEADER, FOLLOWER, BALANCER, LOGGED, WRITTEN]:
+        found = [{name: it[title] for name, it in turns.items() if title in it} for turns in rounds]
+        table(title, found, has_ratios=title not in [LOGGED, WRITTEN])

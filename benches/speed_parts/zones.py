@@ -76,14 +76,20 @@ def round_trip_ms() -> float:
         return 1000 * (time.monotonic() - began)
 
 
+def play(build: str, delay_ms: int, options: argparse.Namespace) -> None:
+    trip_ms = median(round_trip_ms() for _ in range(30))
+    for load in (it.scaled(options.percent / delay_ms) for it in LOADS):
+        rounds = [load.send(systems.BALANCER) for _ in range(options.rounds)]
+        names = ["rps", "p50_latency_ms", "p99_latency_ms"]
+        rate, p50, p99 = (median(it[name] for it in rounds) for name in names)
+        times = (f"{it:.2f}" for it in [p50, p99, p50 / trip_ms])
+        row(build, load.command.upper(), delay_ms, load.connections, f"{rate:,.0f}", *times)
+
+
 def measure(options: argparse.Namespace) -> None:
-    head("request", "delay ms", "connections", "per second", "p50 ms", "p99 ms", "round trips")
+    figures = ["per second", "p50 ms", "p99 ms", "round trips"]
+    head("build", "request", "delay ms", "connections", *figures)
     for delay_ms in DELAYS_MS:
-        with detour(delay_ms), systems.store():
-            trip_ms = median(round_trip_ms() for _ in range(30))
-            for load in (it._replace(requests=it.requests // delay_ms) for it in LOADS):
-                rounds = [load.send(systems.BALANCER) for _ in range(options.rounds)]
-                names = ["rps", "p50_latency_ms", "p99_latency_ms"]
-                rate, p50, p99 = (median(it[name] for it in rounds) for name in names)
-                times = (f"{it:.2f}" for it in [p50, p99, p50 / trip_ms])
-                row(load.command.upper(), delay_ms, load.connections, f"{rate:,.0f}", *times)
+        for build, program in systems.builds(options).items():
+            with detour(delay_ms), systems.store(program):
+                play(build, delay_ms, options)
