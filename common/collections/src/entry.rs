@@ -9,6 +9,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::packing::{put_bytes, take_bytes};
 
+/// In fewer bytes, entries are [skipped](Entries::skip_alike) one by one.
+const LEAST_ALIKE_BYTES: usize = 256;
+
 /// Two byte strings. Their type says what they mean.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Entry<'a> {
@@ -41,13 +44,43 @@ impl<'a> Entries<'a> {
     #[inline]
     pub fn split_off(&mut self, count: usize) -> &'a [u8] {
         let all = self.0;
-        let mut at = 0;
-        for _ in 0..count {
+        let alike = if count > 2 { self.skip_alike(count, |_| true) } else { 0 };
+        let mut at = all.len() - self.0.len();
+        for _ in alike..count {
             let Some(end) = end_of_entry(all, at) else { break };
             at = end;
         }
         self.0 = &all[at..];
         &all[..at]
+    }
+
+    /// Skips up to `most` entries, while they have the lengths of the first and `skips` accepts their
+    /// keys. Returns their number. It may stop sooner.
+    ///
+    /// Ids, scores and numbers often have one length. The processor then reads many entries at once.
+    /// Otherwise it must read both lengths of an entry before it knows where the next one begins.
+    #[inline]
+    pub(crate) fn skip_alike(&mut self, most: usize, skips: impl Fn(&[u8]) -> bool) -> usize {
+        let Some(first @ &[key_bytes @ ..0x80, ..]) = self.0.first_chunk::<LEAST_ALIKE_BYTES>()
+        else {
+            return 0;
+        };
+        let key_end = 1 + usize::from(key_bytes);
+        let value_bytes @ ..0x80 = first[key_end] else { return 0 };
+        let entry_bytes = key_end + 1 + usize::from(value_bytes);
+        let mut rest = self.0;
+        let mut count = 0;
+        while count < most
+            && let Some((entry, later)) = rest.split_at_checked(entry_bytes)
+            && entry[0] == key_bytes
+            && entry[key_end] == value_bytes
+            && skips(&entry[1..key_end])
+        {
+            rest = later;
+            count += 1;
+        }
+        self.0 = rest;
+        count
     }
 
     /// Takes off as many entries as fit into so many bytes, and at least one.
@@ -97,9 +130,10 @@ impl<'a> Iterator for Entries<'a> {
         self.next()
     }
 
-    fn count(self) -> usize {
+    fn count(mut self) -> usize {
+        let alike = self.skip_alike(usize::MAX, |_| true);
         let mut at = 0;
-        std::iter::from_fn(|| end_of_entry(self.0, at).map(|end| at = end)).count()
+        alike + std::iter::from_fn(|| end_of_entry(self.0, at).map(|end| at = end)).count()
     }
 }
 
@@ -190,6 +224,30 @@ impl Totals {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tree::search_packed;
+
+    #[test]
+    fn one_entry_of_other_lengths_ends_a_run() {
+        // The first has the same length in all.
+        let others = [(9, 3), (9, 4), (8, 5), (3, 0), (200, 4), (8, 200)];
+        for (other, place) in others.into_iter().flat_map(|it| [0, 1, 17, 39].map(|at| (it, at))) {
+            let mut packed = Vec::new();
+            let mut starts = Vec::new();
+            for number in 0..40 {
+                let (key, value) = if number == place { other } else { (8, 4) };
+                starts.push(packed.len());
+                let key = [vec![number], vec![4; key - 1]].concat();
+                Entry::new(&key, &vec![8; value]).pack(&mut packed);
+            }
+            assert_eq!(Entries(&packed).count(), 40);
+            assert_eq!(Entries(&packed[..packed.len() - 1]).count(), 39);
+            for (rank, Entry { key, value }) in Entries(&packed).enumerate() {
+                assert_eq!(Entries(&packed).split_off(rank).len(), starts[rank]);
+                assert_eq!(search_packed(&packed, key, 0), Ok((rank, value)));
+                assert_eq!(search_packed(&packed, &[key, b"+"].concat(), 0), Err(rank + 1));
+            }
+        }
+    }
 
     #[test]
     fn skipping_ends_where_reading_does() {

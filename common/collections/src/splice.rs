@@ -35,6 +35,7 @@ pub struct Splices<'a>(pub &'a [u8]);
 impl<'a> Iterator for Splices<'a> {
     type Item = Splice<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<Splice<'a>> {
         let mut rest = self.0;
         let splice = Splice {

@@ -69,7 +69,7 @@ pub(super) fn splice(
     }
     node.totals = node.totals.minus(old).plus(children[at].totals);
     node.first = children[0].first;
-    Vec::new()
+    more
 }
 
 /// Changes a child of a branch, or of its copy if the branch is shared.

@@ -136,8 +136,11 @@ pub(crate) fn search_packed<'a>(
     key: &[u8],
     start: usize,
 ) -> Result<(usize, &'a [u8]), usize> {
-    let (wanted, mut rank) = (prefix(key), start);
-    for entry in Entries(packed) {
+    let wanted = prefix(key);
+    let mut entries = Entries(packed);
+    let is_before = |other: &[u8]| other.len() >= size_of::<u64>() && prefix(other) < wanted;
+    let mut rank = start + entries.skip_alike(usize::MAX, is_before);
+    for entry in entries {
         match prefix(entry.key).cmp(&wanted).then_with(|| entry.key.cmp(key)) {
             std::cmp::Ordering::Less => rank += 1,
             std::cmp::Ordering::Equal => return Ok((rank, entry.value)),
