@@ -6,6 +6,7 @@
 //! **Invariant.** Each deferred splice ends where the one before it begins, or earlier. So it removes
 //! entries of the unchanged tree, which tells their length.
 
+use std::borrow::Cow;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
@@ -18,6 +19,12 @@ use crate::tree::{Remains, Tree};
 /// A read applies at most so many splices first.
 const MOST_DEFERRED: usize = 4;
 
+/// A record has room for so many bytes, which is enough for the splices of most commands.
+const RECORD_BYTES: usize = 128;
+
+/// The numbers of a splice seldom take more bytes.
+const NUMBERS_BYTES: usize = 8;
+
 /// A tree that knows how it came about.
 #[derive(Clone, Debug)]
 pub struct Journaled {
@@ -26,7 +33,7 @@ pub struct Journaled {
     deferred: Option<Arc<Deferred>>,
     /// The database and the key of the stored tree that it began as. `None` if it is new.
     pub origin: Option<(u8, Bytes)>,
-    /// The last splice since then.
+    /// The last splices since then.
     journal: Option<Arc<Record>>,
 }
 
@@ -34,6 +41,8 @@ pub struct Journaled {
 #[derive(Debug)]
 struct Deferred {
     count: usize,
+    /// The length of the journal before them.
+    start: usize,
     /// The entries before this rank stay.
     lowest_rank: usize,
     len: usize,
@@ -42,19 +51,21 @@ struct Deferred {
 }
 
 struct Record {
-    splice: Vec<u8>,
-    /// The length of this splice and the earlier ones.
+    splices: Vec<u8>,
+    /// The length of these splices and the earlier ones.
     journal_bytes: usize,
     earlier: Option<Arc<Record>>,
 }
 
 impl Record {
-    /// Applies so many splices, of which this is the last.
-    fn replay(&self, count: usize, tree: &mut Tree) {
-        if let Some(earlier) = self.earlier.as_ref().filter(|_| count > 1) {
-            earlier.replay(count - 1, tree);
+    /// Applies the journal from this offset to the end of this record.
+    fn replay(&self, start: usize, tree: &mut Tree) {
+        let earlier_bytes = self.journal_bytes - self.splices.len();
+        if let Some(earlier) = self.earlier.as_ref().filter(|_| start < earlier_bytes) {
+            earlier.replay(start, tree);
         }
-        Splices(&self.splice).for_each(|splice| tree.apply(splice, &mut Remains::default()));
+        let own = Splices(&self.splices[start.saturating_sub(earlier_bytes)..]);
+        own.for_each(|splice| tree.apply(splice, &mut Remains::default()));
     }
 }
 
@@ -90,7 +101,7 @@ impl Journaled {
         let Some(deferred) = &self.deferred else { return &self.base };
         deferred.applied.get_or_init(|| {
             let mut tree = self.base.clone();
-            self.journal.iter().for_each(|last| last.replay(deferred.count, &mut tree));
+            self.journal.iter().for_each(|last| last.replay(deferred.start, &mut tree));
             tree
         })
     }
@@ -114,12 +125,25 @@ impl Journaled {
 
     /// The splices that lead from its origin to it.
     pub fn splices(&self) -> impl Iterator<Item = Splice<'_>> {
-        let records = std::iter::successors(self.journal.as_deref(), |it| it.earlier.as_deref());
-        let records: Vec<_> = records.collect();
-        records.into_iter().rev().flat_map(|record| Splices(&record.splice))
+        self.records().into_iter().flat_map(Splices)
     }
 
-    /// The length of those splices, or of all entries if it is new.
+    /// Those splices in their binary form.
+    pub fn encoded_splices(&self) -> Cow<'_, [u8]> {
+        match self.journal.as_deref() {
+            Some(Record { splices, earlier: None, .. }) => splices.into(),
+            _ => self.records().concat().into(),
+        }
+    }
+
+    fn records(&self) -> Vec<&[u8]> {
+        let records = std::iter::successors(self.journal.as_deref(), |it| it.earlier.as_deref());
+        let mut records: Vec<_> = records.map(|record| &record.splices[..]).collect();
+        records.reverse();
+        records
+    }
+
+    /// The length of its splices, or of all entries if it is new.
     pub fn changed_bytes(&self) -> usize {
         match self.origin {
             Some(_) => self.journal.as_ref().map_or(0, |record| record.journal_bytes),
@@ -133,11 +157,20 @@ impl Journaled {
             return self.base.apply(splice, &mut Remains::default());
         }
         self.apply_or_defer(splice);
-        let mut encoded = Vec::with_capacity(splice.inserted.len() + 8);
+        let bytes = NUMBERS_BYTES + splice.inserted.len();
+        if let Some(last) = self.journal.as_mut().and_then(Arc::get_mut)
+            && last.splices.len() + bytes <= RECORD_BYTES
+        {
+            let before = last.splices.len();
+            splice.encode(&mut last.splices);
+            last.journal_bytes += last.splices.len() - before;
+            return;
+        }
+        let mut encoded = Vec::with_capacity(bytes.max(RECORD_BYTES));
         splice.encode(&mut encoded);
         let journal_bytes = self.changed_bytes() + encoded.len();
         let earlier = self.journal.take();
-        self.journal = Some(Arc::new(Record { splice: encoded, journal_bytes, earlier }));
+        self.journal = Some(Arc::new(Record { splices: encoded, journal_bytes, earlier }));
     }
 
     fn apply_or_defer(&mut self, splice @ Splice { at, removed, inserted }: Splice<'_>) {
@@ -150,13 +183,18 @@ impl Journaled {
         if self.deferred.is_none() && !self.base.is_shared() {
             return self.base.apply(splice, &mut Remains::default());
         }
-        self.deferred = Some(Arc::new(Deferred {
+        let new = Deferred {
             count: 1 + self.deferred.as_ref().map_or(0, |deferred| deferred.count),
+            start: self.deferred.as_ref().map_or(self.changed_bytes(), |deferred| deferred.start),
             lowest_rank: at,
             len: self.len() - removed + Entries(inserted).count(),
             bytes: self.bytes() - self.base.bytes_of(at..at + removed) + inserted.len(),
             applied: OnceLock::new(),
-        }));
+        };
+        match self.deferred.as_mut().and_then(Arc::get_mut) {
+            Some(old) => *old = new,
+            None => self.deferred = Some(Arc::new(new)),
+        }
     }
 }
 
@@ -210,6 +248,7 @@ mod tests {
                 let mut replica = stored();
                 journaled.splices().for_each(|it| replica.apply(it, &mut Remains::default()));
                 assert_eq!([journaled.tree(), &replica], [&twin; 2]);
+                assert!(Splices(&journaled.encoded_splices()).eq(journaled.splices()));
             }
         }
     }

@@ -176,6 +176,26 @@ impl<F: Fn(u8, &[u8]) -> Option<Bytes>> Encoder<F> {
             Some(origin) if !self.is_held(origin, place) => Base::Own,
             Some(_) => Base::Held(std::mem::replace(held, *held + 1)),
         };
+        let put = |base, is_last, splices: &[u8], out: &mut Vec<u8>| {
+            let spliced = Spliced {
+                deadline_ms: self.deadline_of(item),
+                item_type: item.item_type,
+                flags: item.flags,
+                token: *token,
+                base,
+                is_last,
+                tree_bytes: tree.bytes(),
+                splices: Splices(splices),
+            };
+            out.reserve(SPLICE_FIELDS_BYTES + key.len() + splices.len());
+            Effect { db: *db, key, edit: Edit::Splice(spliced) }.encode(out);
+        };
+        if base != Base::Empty && tree.changed_bytes() <= CHANGE_BYTES {
+            let all = tree.encoded_splices();
+            if Splices(&all).count() <= CHANGE_SPLICES {
+                return put(base, true, &all, out);
+            }
+        }
         let splices: Vec<_> = match base {
             Base::Empty => tree
                 .tree()
@@ -193,18 +213,9 @@ impl<F: Fn(u8, &[u8]) -> Option<Bytes>> Encoder<F> {
                     break;
                 }
             }
-            let spliced = Spliced {
-                deadline_ms: self.deadline_of(item),
-                item_type: item.item_type,
-                flags: item.flags,
-                token: *token,
-                base: std::mem::replace(&mut base, Base::Own),
-                is_last: splices.len() == 0,
-                tree_bytes: tree.bytes(),
-                splices: Splices(&encoded),
-            };
-            Effect { db: *db, key, edit: Edit::Splice(spliced) }.encode(out);
-            if spliced.is_last || out.len() > self.most_bytes {
+            let is_last = splices.len() == 0;
+            put(std::mem::replace(&mut base, Base::Own), is_last, &encoded, out);
+            if is_last || out.len() > self.most_bytes {
                 return;
             }
         }

@@ -157,8 +157,7 @@ pub(crate) trait WriteTarget {
         }
         let mut chunks = Chunks(Journaled::new(self.shared_tree(at), Some(Default::default())));
         chunks.write(length, more);
-        let mut encoded = Vec::new();
-        chunks.0.splices().for_each(|splice| splice.encode(&mut encoded));
+        let encoded = chunks.0.encoded_splices().into_owned();
         drop(chunks);
         let mut tree = self.own_tree(at, Splices(&encoded));
         self.edit_tree(&mut tree, Splices(&encoded), None);
