@@ -66,6 +66,13 @@ struct Local {
     tree: Option<Box<Tree>>,
 }
 
+impl Local {
+    #[inline(never)]
+    fn set_tree(&mut self, tree: &Tree) {
+        self.tree = Some(Box::new(tree.clone()));
+    }
+}
+
 fn used_at(now_ms: u64, is_read: bool) -> u32 {
     let seconds = (now_ms / 1000).saturating_sub(ORIGIN_S) as u32;
     seconds << 1 | u32::from(is_read)
@@ -223,12 +230,12 @@ impl Item {
     }
 
     /// Overwrites everything but the key. This works only if the size stays the same, nothing
-    /// else shares the item, and there is no tree.
+    /// else shares the item, and it holds no tree.
     #[inline]
     pub(crate) fn overwrite(&mut self, new: &Head<'_>) -> bool {
         let (header, item) = (Header::of(&new.item, new.index), &new.item);
         if self.bytes().len() != header.length + item.key.len() + item.value.len()
-            || item.tree.or(self.tree()).is_some()
+            || self.tree().is_some()
         {
             return false;
         }
@@ -237,6 +244,9 @@ impl Item {
             let local = old.header_mut();
             *local.used.get_mut() = used_at(new.now_ms, false);
             local.deadline = header.deadline;
+            if let Some(tree) = item.tree {
+                local.set_tree(tree);
+            }
             // The key may have moved, as the parts of the header may have other lengths now.
             let (start, rest) = old.slice_mut().split_at_mut(header.length);
             let (key, value) = rest.split_at_mut(item.key.len());
