@@ -53,11 +53,7 @@ impl Slot {
     }
 
     fn set_strings(&self, native: &Native<'_>, strings: &[Bytes]) -> Result<()> {
-        let table = native.lua.create_table_with_capacity(strings.len(), 0)?;
-        for (index, string) in strings.iter().enumerate() {
-            table.raw_seti(index + 1, native.new_string(string)?)?;
-        }
-        self.set(Value::Table(table))
+        self.set(native.new_strings(strings.iter().map(|string| &string[..]))?)
     }
 }
 

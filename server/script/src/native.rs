@@ -4,7 +4,9 @@ use std::cell::Cell;
 use std::fmt::Display;
 use std::sync::Arc;
 
-use mlua::{Error, Function, IntoLuaMulti, Lua, LuaString, MultiValue, Result, Table, Value};
+use mlua::{
+    Either, Error, Function, IntoLuaMulti, Lua, LuaString, MultiValue, Result, Table, Value,
+};
 
 use crate::limits::{Limit, MAX_NESTING, MAX_RESULTS};
 use crate::meter::{Meter, lift_memory_limit};
@@ -15,6 +17,9 @@ const STEPS_PER_CHECK: usize = 256;
 
 /// Copying so many bytes counts as a step.
 const BYTES_PER_STEP: usize = 256;
+
+/// An array of so many strings, each of up to a step's bytes, is made without a check in between.
+const FEW_STRINGS: usize = 64;
 
 /// Work in Rust on behalf of a script.
 pub(crate) struct Native<'a> {
@@ -104,6 +109,27 @@ impl<'a> Native<'a> {
     pub(crate) fn new_string(&self, bytes: impl AsRef<[u8]>) -> Result<Value> {
         self.spend_bytes(bytes.as_ref().len())?;
         self.lua.create_string(bytes).map(Value::String)
+    }
+
+    /// An array of these strings.
+    pub(crate) fn new_strings<'s>(
+        &self,
+        strings: impl ExactSizeIterator<Item = &'s [u8]> + Clone,
+    ) -> Result<Value> {
+        if strings.len() <= FEW_STRINGS && strings.clone().all(|it| it.len() < BYTES_PER_STEP) {
+            self.spend(strings.len())?;
+            // mlua hands text straight to Lua. For other bytes it makes a reference first.
+            let values = strings.map(|bytes| match str::from_utf8(bytes) {
+                Ok(text) => Either::Left(text),
+                Err(_) => Either::Right(LuaString::wrap(bytes)),
+            });
+            return self.lua.create_sequence_from(values).map(Value::Table);
+        }
+        let table = self.lua.create_table_with_capacity(strings.len(), 0)?;
+        for (index, string) in strings.enumerate() {
+            table.raw_seti(index + 1, self.new_string(string)?)?;
+        }
+        Ok(Value::Table(table))
     }
 
     /// A table with one field.

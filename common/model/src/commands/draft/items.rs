@@ -448,7 +448,7 @@ impl<'a> Draft<'a> {
         if self.changed.is_empty() {
             return None;
         }
-        self.changed.get(&(db, key.clone())).map(Option::as_ref)
+        self.changed.get(|it| it.0 == db && it.1 == key, || (db, key.clone())).map(Option::as_ref)
     }
 
     #[inline]

@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+/// A scan of so many entries takes less time than making a key.
+const FEW: usize = 8;
+
 /// See the top of this file. At most one of its fields has entries.
 pub(super) struct SmallMap<K, V> {
     only: Option<(K, V)>,
@@ -21,10 +24,13 @@ impl<K: Ord, V> SmallMap<K, V> {
         self.len() == 0
     }
 
-    pub(super) fn get(&self, key: &K) -> Option<&V> {
-        match &self.only {
-            Some((only, value)) => (only == key).then_some(value),
-            None => self.many.as_ref()?.get(key),
+    /// The value of the key that `is_key` knows. Only a large map needs the key itself.
+    #[inline]
+    pub(super) fn get(&self, is_key: impl Fn(&K) -> bool, key: impl Fn() -> K) -> Option<&V> {
+        match (&self.only, &self.many) {
+            (Some((only, value)), _) => is_key(only).then_some(value),
+            (_, Some(many)) if many.len() > FEW => many.get(&key()),
+            (_, few) => few.as_ref()?.iter().find_map(|(key, it)| is_key(key).then_some(it)),
         }
     }
 
@@ -57,6 +63,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn it_finds_its_keys_at_any_size() {
+        let mut map = SmallMap::new();
+        for len in 0..2 * FEW {
+            for key in 0..=len {
+                assert_eq!(map.get(|it| *it == key, || key), (key < len).then_some(&key));
+            }
+            map.insert(len, len);
+        }
+    }
+
+    #[test]
     fn it_equals_an_ordered_map_after_any_four_inserts() {
         for keys in 0..=u8::MAX {
             let (mut small, mut twin) = (SmallMap::new(), BTreeMap::new());
@@ -65,7 +82,7 @@ mod tests {
                 let key = keys >> (2 * step) & 3;
                 assert_eq!(small.insert(key, step), twin.insert(key, step));
                 assert_eq!(small.len(), twin.len());
-                assert!((0..4).all(|key| small.get(&key) == twin.get(&key)));
+                assert!((0..4).all(|key| small.get(|it| *it == key, || key) == twin.get(&key)));
                 assert!(small.iter().eq(&twin) && small.iter_mut().eq(&mut twin));
             }
         }
