@@ -65,6 +65,11 @@ pub(crate) trait WriteTarget {
     /// Takes a message. It changes no item.
     fn publish(&mut self, _: Audience, _channel: &[u8], _payload: &[u8]) {}
 
+    /// Notes that splices make a collection an item like `head`, if it can apply them later.
+    fn defer(&mut self, _head: ItemView<'_>, _: Splices<'_>) -> bool {
+        false
+    }
+
     /// The tree of the item that `splices` are about to change. If possible, the item gives it up, so
     /// that it can change in place.
     fn take_tree(&mut self, at: HashedKey<'_>, splices: Splices<'_>) -> Option<Tree>;
@@ -211,16 +216,17 @@ pub(crate) trait WriteTarget {
     #[inline(never)]
     fn splice(&mut self, at: HashedKey<'_>, spliced: &Spliced<'_>, of: &mut EditContext) {
         let Spliced { deadline_ms, item_type, flags, token, base, is_last, splices, .. } = *spliced;
+        let HashedKey { db, key, hash } = at;
+        let cas = self.take_token(of, token);
+        let head = ItemView { db, key, item_type, flags, cas, deadline_ms, ..ItemView::default() };
         let mut tree = match base {
             Base::Empty => Tree::default(),
             Base::Own if item_type == ItemType::String => self.own_tree(at, splices),
+            Base::Own if is_last && self.defer(head, splices) => return,
             Base::Own => self.take_tree(at, splices).unwrap_or_default(),
             Base::Held(number) => of.held.get_mut(number).map(std::mem::take).unwrap_or_default(),
         };
         self.edit_tree(&mut tree, splices, of.owner.as_ref());
-        let HashedKey { db, key, hash } = at;
-        let cas = self.take_token(of, token);
-        let head = ItemView { db, key, item_type, flags, cas, deadline_ms, ..ItemView::default() };
         self.store_tree(is_last.then_some(EventKind::Set), hash, head, &tree);
     }
 

@@ -17,13 +17,14 @@
 //!
 //! Its version of a large collection shares all leaves with the keystore's at first. Then both copy the
 //! leaves that they change. So the lookahead of a busy key begins anew now and then, before it becomes
-//! a second copy.
+//! a second copy. A key that is not busy needs no version: its change is [`Deferred`].
 
 use collections::{Remains, Splices, Tree};
 use model::limits::ITEM_OVERHEAD_BYTES;
 use model::operation::{ALL_DATABASES, EventKind, ItemView, NewValue, Stamp, any_packed_keys};
 use model::settings::{ClusterSettings, KeyspaceEvents};
 
+use super::deferred::Deferred;
 use super::unapplied::{Changed, Keyed, Unapplied, WriteId};
 use crate::command::{Action, Command, change_of};
 use crate::keystore::dataset::Dataset;
@@ -187,7 +188,7 @@ impl Lookahead {
     ) -> Option<&'a Item> {
         let keyspace = &keystore.data.keyspace;
         let item = match self.changed[usize::from(db)].get(key) {
-            Some(changed) => changed.value.item()?,
+            Some(changed) => changed.value.item(&keyspace.table)?,
             None => keyspace.table.get_in(db, key).filter(|item| keyspace.keeps(item))?,
         };
         let wipes = |wipe: &Wipe| {
@@ -275,7 +276,8 @@ impl WriteTarget for Ahead<'_> {
 
     fn last_stored(&self, HashedKey { db, key, .. }: HashedKey<'_>) -> Option<&Item> {
         let changed = self.lookahead.changed[usize::from(db)].get(key);
-        changed.map_or_else(|| self.dataset().keyspace.table.get_in(db, key), |it| it.value.item())
+        let table = &self.dataset().keyspace.table;
+        changed.map_or_else(|| table.get_in(db, key), |it| it.value.item(table))
     }
 
     fn store(&mut self, _: Option<EventKind>, hash: u64, item: ItemView<'_>, value: NewValue<'_>) {
@@ -299,9 +301,28 @@ impl WriteTarget for Ahead<'_> {
         self.lookahead.flush_at_ms = at_ms;
     }
 
+    fn defer(&mut self, item: ItemView<'_>, splices: Splices<'_>) -> bool {
+        let ItemView { db, key, .. } = item;
+        let Ahead { lookahead, keystore } = self;
+        let earlier = lookahead.changed[usize::from(db)].get(key);
+        let is_busy = earlier.is_some_and(|earlier| earlier.index > keystore.applied());
+        if is_busy || splices.0.len() > Deferred::MOST_BYTES {
+            return false;
+        }
+        let Some(base) = keystore.data.keyspace.table.get_in(db, key) else { return false };
+        let head = Head { item, index: lookahead.through, now_ms: lookahead.clock_ms };
+        let deferred = Deferred::new(&mut lookahead.scratch, &head, base.view().cas, splices);
+        lookahead.set(keystore, db, Changed::Deferred(Box::new(deferred)));
+        true
+    }
+
     fn take_tree(&mut self, at: HashedKey<'_>, _: Splices<'_>) -> Option<Tree> {
         match self.lookahead.changed[usize::from(at.db)].get_mut(at.key) {
             Some(Changed::Stored(item)) => item.take_tree(),
+            Some(Changed::Deferred(deferred)) => {
+                self.lookahead.copied_bytes += deferred.result_bytes;
+                deferred.take_tree(&self.keystore.data.keyspace.table)
+            }
             Some(Changed::Removed(_)) => None,
             None => self.item(at)?.tree().cloned(),
         }

@@ -1,5 +1,6 @@
 //! The keystore as transactions and listings read it.
 
+mod deferred;
 mod listing;
 mod lookahead;
 mod unapplied;

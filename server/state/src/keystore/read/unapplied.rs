@@ -5,8 +5,9 @@
 use hashbrown::HashTable;
 use model::limits::ITEM_OVERHEAD_BYTES;
 
+use super::deferred::Deferred;
 use crate::command::RequestId;
-use crate::keystore::items::{Item, KeyHasher};
+use crate::keystore::items::{Item, KeyHasher, Table};
 
 /// A table keeps room for so many rows, however few it has.
 const KEPT_ROWS: usize = 1024;
@@ -31,6 +32,7 @@ pub(crate) trait Keyed {
 /// The last change of a key.
 pub(crate) enum Changed {
     Stored(Item),
+    Deferred(Box<Deferred>),
     Removed(Box<[u8]>),
 }
 
@@ -85,15 +87,22 @@ impl<T: Keyed> Unapplied<T> {
 }
 
 impl Changed {
-    pub(super) fn item(&self) -> Option<&Item> {
+    /// The item after it. `table` is that of the keystore.
+    #[inline]
+    pub(super) fn item<'a>(&'a self, table: &'a Table) -> Option<&'a Item> {
         match self {
             Changed::Stored(item) => Some(item),
+            Changed::Deferred(deferred) => deferred.item(table),
             Changed::Removed(_) => None,
         }
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        self.item().map_or(ITEM_OVERHEAD_BYTES, Item::head_bytes)
+        match self {
+            Changed::Stored(item) => item.head_bytes(),
+            Changed::Deferred(deferred) => deferred.bytes(),
+            Changed::Removed(_) => ITEM_OVERHEAD_BYTES,
+        }
     }
 }
 
@@ -102,6 +111,7 @@ impl Keyed for Changed {
     fn key(&self) -> &[u8] {
         match self {
             Changed::Stored(item) => item.key(),
+            Changed::Deferred(deferred) => deferred.key(),
             Changed::Removed(key) => key,
         }
     }

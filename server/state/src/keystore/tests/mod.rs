@@ -2,6 +2,7 @@
 
 mod bursts;
 mod databases;
+mod deferred;
 mod eviction;
 mod expiry;
 mod fields;

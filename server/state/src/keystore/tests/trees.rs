@@ -57,7 +57,7 @@ pub(super) fn apply(keystore: &mut Keystore, line: &str) -> usize {
     done.effects(None, &[]).changes.len()
 }
 
-fn repeated(beginning: &str, count: usize, each: impl Fn(usize) -> String) -> String {
+pub(super) fn repeated(beginning: &str, count: usize, each: impl Fn(usize) -> String) -> String {
     (0..count).fold(beginning.to_owned(), |line, number| line + " " + &each(number))
 }
 
@@ -65,7 +65,7 @@ pub(super) fn keystore() -> Keystore {
     Keystore::seeded(KeystoreLimits::default(), 43)
 }
 
-fn random_line(number: u64) -> String {
+pub(super) fn random_line(number: u64) -> String {
     let draw = |salt: u64, bound: u64| {
         crate::keystore::items::hash::chained(&number.to_le_bytes(), salt) % bound
     };
