@@ -16,9 +16,10 @@
 
 use std::borrow::Cow;
 
-use collections::packing::{put_number, take_length, take_number};
+use bytes::Bytes;
+use collections::packing::{put_bytes, put_number, take_length, take_number};
 use collections::types::{Hash, StringView, Type};
-use collections::{Collection, Entries, Entry, LEAF_BYTES, Remains, Splice, Splices, Tree};
+use collections::{Collection, Entries, LEAF_BYTES, Remains, Splice, Splices, Tree};
 use model::commands::draft::equal_ends;
 use model::operation::{DATABASES, Event, EventFormat, ItemType, ItemView};
 
@@ -71,13 +72,22 @@ impl Versions {
         remains
     }
 
-    fn insert(&mut self, token: u64, version: &[u8]) {
-        let (key, mut inserted) = (token.to_be_bytes(), Vec::new());
-        Entry::new(&key, version).pack(&mut inserted);
+    /// Adds the version that has these parts, with one copy of them. Returns its length.
+    fn insert(&mut self, token: u64, parts: &[&[u8]]) -> usize {
+        const HEAD_BYTES: usize = 16;
+        let key = token.to_be_bytes();
+        let bytes: usize = parts.iter().map(|part| part.len()).sum();
         if let Err(at) = self.by_token.search(&key) {
-            self.by_token
-                .apply(Splice { at, removed: 0, inserted: &inserted }, &mut Remains::default());
+            let mut entry = Vec::with_capacity(HEAD_BYTES + bytes);
+            put_bytes(&key, &mut entry);
+            put_number(bytes as u64, &mut entry);
+            parts.iter().for_each(|part| entry.extend_from_slice(part));
+            let owner = (bytes > LEAF_BYTES).then(|| Bytes::from(std::mem::take(&mut entry)));
+            let splice = Splice { at, removed: 0, inserted: owner.as_deref().unwrap_or(&entry) };
+            self.by_token.apply_from(owner.as_ref(), splice, &mut Remains::default());
         }
+        self.added_bytes += bytes;
+        bytes
     }
 }
 
@@ -153,19 +163,17 @@ impl History {
         let next = next
             .map(Item::view)
             .filter(|next| !ends_chain && next.item_type == old.item_type && self.defers(*next));
-        let version =
-            next.and_then(|next| undo(old, next, Splices(&splices))).unwrap_or_else(|| {
-                match old.tree {
-                    Some(tree) => {
-                        [&[TREE][..]].into_iter().chain(tree.pieces()).collect::<Vec<_>>().concat()
-                    }
-                    None => [&[PACKED], old.value].concat(),
-                }
-            });
-        self.versions.insert(old.cas, &version);
-        self.versions.added_bytes += version.len();
+        let undone = next.and_then(|next| undo(old, next, Splices(&splices)));
+        let added_bytes = match (undone, old.tree) {
+            (Some(undone), _) => self.versions.insert(old.cas, &[&undone]),
+            (None, None) => self.versions.insert(old.cas, &[&[PACKED], old.value]),
+            (None, Some(tree)) => {
+                let parts: Vec<_> = [&[TREE][..]].into_iter().chain(tree.pieces()).collect();
+                self.versions.insert(old.cas, &parts)
+            }
+        };
         self.versions.trim(most_bytes);
-        LEAF_BYTES + 2 * version.len()
+        LEAF_BYTES + 2 * added_bytes
     }
 
     /// The versions of hashes, encoded, in some pieces.
