@@ -11,7 +11,7 @@ mod string;
 
 use crate::collection::Collection;
 
-pub use hash::{FieldDeadlines, Hash};
+pub use hash::{FieldDeadlines, Hash, HashBuilder};
 pub use list::{End, List};
 pub use set::Set;
 pub use sorted_set::{Scored, SortedSet};

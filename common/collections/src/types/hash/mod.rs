@@ -10,6 +10,7 @@
 //! A hash becomes a tree when a field gets a [deadline](FieldDeadlines). An expired field is hidden
 //! until it is [removed](Hash::remove_expired).
 
+mod builder;
 mod deadlines;
 
 use std::ops::Range;
@@ -19,6 +20,7 @@ use crate::collection::Collection;
 use crate::entry::Entry;
 use crate::tree::LEAF_BYTES;
 
+pub use builder::HashBuilder;
 pub use deadlines::FieldDeadlines;
 
 const FIELDS: u8 = b'F';

@@ -4,7 +4,7 @@
 //! by the methods that other commands use, so no byte of the payload becomes a structure of ours.
 
 use bytes::Bytes;
-use collections::types::{Consumer, End, Group, Hash, List, Set, SortedSet, Stream, Type};
+use collections::types::{Consumer, End, Group, HashBuilder, List, Set, SortedSet, Stream, Type};
 use rdb::{Error, Payload, Piece, ValueType, Visitor};
 
 use crate::commands::draft::{BYTES_PER_ITEM, Draft, Item, Reply, longer_than};
@@ -23,7 +23,7 @@ pub(super) fn item_of(draft: &mut Draft<'_>, payload: Payload<'_>) -> Result<Opt
         ValueType::List => Value::List(List::default()),
         ValueType::Set => Value::Set(Set::default()),
         ValueType::SortedSet => Value::SortedSet(SortedSet::default()),
-        ValueType::Hash => Value::Hash(Hash::default()),
+        ValueType::Hash => Value::Hash(Box::default()),
         ValueType::Stream => Value::Stream(Box::default()),
         ValueType::Other(name) => {
             return Err(Reply::error(format!(
@@ -74,7 +74,7 @@ enum Value {
     List(List),
     Set(Set),
     SortedSet(SortedSet),
-    Hash(Hash),
+    Hash(Box<HashBuilder>),
     Stream(Box<StreamSoFar>),
 }
 
@@ -92,7 +92,9 @@ impl Value {
                 match expires_ms.map(|ms| ms.min(LATEST_MS.cast_unsigned()).cast_signed()) {
                     Some(last_ms) if last_ms <= draft.now_ms() => {}
                     _ if !hash.insert(name, value) => return false,
-                    Some(last_ms) => hash.set_deadline(name, Some(draft.deadline_after(last_ms))),
+                    Some(last_ms) => {
+                        hash.hash().set_deadline(name, Some(draft.deadline_after(last_ms)));
+                    }
                     None => {}
                 }
             }
@@ -108,7 +110,9 @@ impl Value {
             Value::List(list) => (ItemType::List, list.into_collection()),
             Value::Set(set) => (ItemType::Set, set.into_collection()),
             Value::SortedSet(set) => (ItemType::SortedSet, set.into_collection()),
-            Value::Hash(hash) => (ItemType::Hash, hash.into_collection()),
+            Value::Hash(mut built) => {
+                (ItemType::Hash, std::mem::take(built.hash()).into_collection())
+            }
             Value::Stream(so_far) => (ItemType::Stream, so_far.stream.into_collection()),
         };
         (!collection.is_empty()).then(|| Item::of_collection(item_type, collection))
