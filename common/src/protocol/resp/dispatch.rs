@@ -10,7 +10,7 @@ use model::request::Request;
 use model::transaction::{Reply, Scope, Transaction, put_single};
 use model::version::NEWEST;
 
-use super::encode::replied;
+use super::encode::{all_commands, replied};
 use super::login::{self, Greeting, HELLO_NEEDS_AUTH, NO_AUTH};
 use super::multi::{Awaited, Queue, WATCH_BYTES, Watches};
 use super::parse::{Command, Parser};
@@ -233,6 +233,9 @@ impl State {
             (Verb::Reply, _) => self.set_replying(command)?,
             (Verb::Tracking, _) => self.set_tracking(command)?,
             (Verb::Caching, false) => self.caching(command),
+            (Verb::Command, false) if command.words().len() == 1 => {
+                return Ok(all_commands(self.profile.form));
+            }
             (_, false) => answer(verb, command, &mut self.profile),
             (_, true) => return self.enqueue(Some(verb), command),
         };

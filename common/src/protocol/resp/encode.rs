@@ -1,6 +1,9 @@
 //! Converts replies to bytes, in RESP2 or RESP3.
 
+use std::sync::OnceLock;
+
 use bytes::{Bytes, BytesMut};
+use model::commands::describe;
 use model::request::Request;
 use model::response::Response;
 use model::response::refusal::Refusal;
@@ -56,6 +59,13 @@ pub(super) fn replied(reply: &Reply, form: ReplyForm) -> Request {
     let mut out = Replies::default();
     put_reply(reply, form, &mut out);
     Request::Replied(out.into_text().freeze())
+}
+
+/// The answered request for `COMMAND` alone. Some libraries send it at each new connection.
+pub(super) fn all_commands(form: ReplyForm) -> Request {
+    static ENCODED: [OnceLock<Request>; 2] = [const { OnceLock::new() }; 2];
+    let encoded = &ENCODED[usize::from(form == ReplyForm::Resp3)];
+    encoded.get_or_init(|| replied(&describe(&[]), form)).clone()
 }
 
 /// The error for a refusal. Its code says whether the command may have been executed.
