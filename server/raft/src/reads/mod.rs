@@ -212,7 +212,7 @@ impl<P: Payload> Node<P> {
         let Role::Leader(leader) = &mut self.role else { return };
         if leader.reads.ask_others_at.take_if(|at| *at <= self.now).is_some() {
             let newest = leader.reads.round;
-            self.ask_voters(|peer| peer.asked < newest);
+            self.ask_voters(|peer| peer.sent_round < newest);
         }
     }
 
@@ -220,7 +220,7 @@ impl<P: Payload> Node<P> {
         let lease = self.uses_leases();
         let Role::Leader(leader) = &mut self.role else { return };
         for peer in leader.peers.iter_mut().filter(|peer| peer.voter && is_asked(peer)) {
-            peer.asked = leader.reads.round;
+            peer.sent_round = leader.reads.round;
             let commit = self.commit.min(peer.matched);
             let heartbeat = Message::Heartbeat { commit, read_round: leader.reads.round, lease };
             self.out.say(&self.ballot, peer.id, heartbeat);

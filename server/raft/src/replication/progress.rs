@@ -42,7 +42,7 @@ pub(crate) struct Peer {
     /// The newest read round that the peer has echoed.
     pub(crate) echoed: u64,
     /// The last round that it was sent for the sake of reads.
-    pub(crate) asked: u64,
+    pub(crate) sent_round: u64,
     /// Whether it was among the first to echo the last round of reads.
     pub(crate) is_quick: bool,
     /// The first index of entries that were requested from the disk, and the time of the request.
@@ -127,7 +127,7 @@ impl Peer {
             alive_at: None,
             asked: None,
             echoed: 0,
-            asked: 0,
+            sent_round: 0,
             is_quick: false,
             fetch: None,
             deferred_until: 0,
