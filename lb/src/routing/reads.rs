@@ -187,7 +187,7 @@ impl<W: Wire> Router<W> {
                 self.place(now, job);
             }
             (reply @ ForwardReply::Refused(_), _) => {
-                self.take_reply(now, (over, number), job, reply)
+                self.take_reply(now, (over, number), job, reply);
             }
             (reply, Some(questions)) => {
                 if questions.took_one_trip() {
