@@ -76,13 +76,13 @@ fn a_check_names_what_would_not_work_and_copies_nothing() {
     migrate(&cluster, &check).expect(0).says("2 items").says("Note: the store lacks MEMORY PURGE");
     play(
         &mut original.redis,
-        "CLIENT UNPAUSE; CLIENT NO-EVICT off; SETRANGE huge 2000000 x; XADD changes:a * f v;
-         SETRANGE a 900000 x; COPY a b; COPY a c",
+        "SCRIPT DEBUG no; PFADD p a; PFDEBUG ENCODING p; SETRANGE huge 2000000 x;
+         XADD changes:a * f v; SETRANGE a 900000 x; COPY a b; COPY a c",
     );
     migrate(&cluster, &check)
         .expect(1)
-        .says("Problem: the store lacks CLIENT UNPAUSE")
-        .says("Problem: the store lacks CLIENT NO-EVICT")
+        .says("Problem: the store lacks SCRIPT DEBUG")
+        .says("Problem: the store lacks PFDEBUG")
         .says("`huge` in database 0")
         .says("`changes:a`")
         .says("raise its memory limit");

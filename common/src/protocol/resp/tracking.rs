@@ -137,7 +137,7 @@ impl State {
                     ));
                 }
                 b"redirect" => {
-                    asked.redirect = Some(self.target(words.next().ok_or(SYNTAX_ERROR)?)?)
+                    asked.redirect = Some(self.target(words.next().ok_or(SYNTAX_ERROR)?)?);
                 }
                 _ => return Err(SYNTAX_ERROR),
             }
