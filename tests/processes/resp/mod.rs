@@ -4,6 +4,7 @@ mod access;
 mod blocking;
 mod channels;
 mod collections;
+mod entries;
 mod functions;
 mod limits;
 mod monitor;

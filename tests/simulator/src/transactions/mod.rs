@@ -51,7 +51,7 @@ pub(crate) struct Transaction {
     pub(crate) then: Vec<Command>,
     pub(crate) otherwise: Vec<Command>,
     pub(crate) form: ReplyForm,
-    /// Whether it asks for an entry even if it only reads.
+    /// Whether it is sent as a write even if it only reads.
     pub(crate) is_logged: bool,
 }
 

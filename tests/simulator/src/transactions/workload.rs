@@ -172,7 +172,9 @@ impl Workload {
         if is_alone {
             batch.truncate(1);
         }
-        Some(batch.into_iter().map(|it| Transaction { form, is_logged: is_named, ..it }).collect())
+        // A read that comes as a write stands for a poll, or for a script that changes nothing.
+        let is_logged = is_named || first.is_multiple_of(2);
+        Some(batch.into_iter().map(|it| Transaction { form, is_logged, ..it }).collect())
     }
 
     /// The database that its transactions use besides database 0.

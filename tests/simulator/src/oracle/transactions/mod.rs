@@ -5,6 +5,9 @@
 //! | whose number is in an entry | that entry | the model gives the same effects and the same reply |
 //! | any other one with a reply | the earliest that explains the reply | the model changes no item |
 //!
+//! The second row covers writes that get no entry. If another sending of one takes effect, the first
+//! row applies, and its client must have got that reply.
+//!
 //! The witness then compares the places of all operations with real time. So transactions are
 //! strictly serializable, among themselves and with memcached's requests.
 
