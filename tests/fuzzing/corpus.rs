@@ -29,6 +29,8 @@ pub(crate) fn membership() -> Membership {
 }
 
 pub(crate) fn commands() -> Vec<Vec<u8>> {
+    /// Two transactions that remove `k`.
+    const BUNDLE: &[u8] = b"\x3a\x07\0\0\0\0\0\0\0\x28\0\0\x01r\x04\0\0\x01k\x02\x01r\x04\0\0\x01k";
     let verbs = [
         StoreVerb::Set,
         StoreVerb::Add,
@@ -58,7 +60,7 @@ pub(crate) fn commands() -> Vec<Vec<u8>> {
     };
     let named = Some(RequestId { session: 5, sequence: 8, done_below: 6 });
     let both = actions.into_iter().flat_map(|action| [(None, action), (named, action)]);
-    both.map(|(id, action)| encode(id, action)).collect()
+    both.map(|(id, action)| encode(id, action)).chain([BUNDLE.to_vec()]).collect()
 }
 
 pub(crate) fn entries(first: u64) -> Vec<Entry<Payload>> {

@@ -72,6 +72,9 @@ pub const MOVES: u32 = 5;
 /// The first version with strings in chunks, and with values beyond the item size.
 pub const LARGE_VALUES: u32 = 5;
 
+/// The first version in which the transactions of a batch may share an entry.
+pub const BUNDLES: u32 = 5;
+
 /// The first version whose forwarders allow for writes that do not prolong their session.
 pub const UNLOGGED_WRITES: u32 = 5;
 

@@ -68,3 +68,21 @@ fn what_changes_nothing_is_not_logged() {
         assert!(logged.is_empty(), "{node}: {logged:?}");
     }
 }
+
+#[test]
+fn a_pipeline_is_one_entry_that_outlasts_a_restart() {
+    let mut cluster = TestCluster::start_undisturbed(3, "");
+    for node in cluster.nodes() {
+        let logged = logged_by(&cluster, &mut Redis::open(node).unwrap(), |client| {
+            let replies = ask_all(client, "SET n 1; INCR n; MULTI; INCR n; EXEC; INCR n");
+            assert_eq!(replies, "+OK; :2; +OK; +QUEUED; [:3]; :4");
+        });
+        let values = Vec::from_iter(logged.iter().map(|line| line["changes"][0]["value"].clone()));
+        assert_eq!(values, ["1", "2", "3", "4"]);
+        assert!(logged.iter().all(|line| line["index"] == logged[0]["index"]), "{logged:?}");
+    }
+    cluster.kill9("srv-1");
+    cluster.start_server("srv-1");
+    cluster.wait_until_level();
+    Redis::open(cluster.client_address("srv-1")).unwrap().expect(&[("GET n", "4")]);
+}

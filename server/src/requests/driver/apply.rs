@@ -110,19 +110,15 @@ impl Driver {
     ) -> Result<(), Stop> {
         // Reads that came before this write see the state before it, at the time of its entry.
         self.local.keystore.begin(entry.index, command);
+        if matches!(command.action, Action::Bundle(_)) {
+            self.apply_bundle(now, entry.index, command, job);
+            return Ok(());
+        }
         if !command.reads.is_empty() {
             self.reads.recalled.keep_early_reads(now, &self.local, command);
         }
         if let Some(job) = &mut job {
-            // Transactions have entries even for the reads between their writes.
-            if job.cursor == 0 && !job.has_transactions {
-                prefetch::of_next_reads(&self.local.keystore, job);
-            }
-            let is_past = job.attempt.is_exposed() && !self.local.keystore.is_new(command);
-            self.answer_reads(job, is_past);
-            if is_past && job.has_transactions {
-                self.local.telemetry.repeated += 1;
-            }
+            self.answer_before(job, command);
         }
         let before = self.local.keystore.cas_counter();
         let applied = self.local.keystore.apply_begun(command, hash);
@@ -134,6 +130,58 @@ impl Driver {
         }
         self.answer_applied(now, entry.index, command, (applied, cas), job);
         Ok(())
+    }
+
+    /// Answers the requests of a batch that stand before the write of this command.
+    #[inline(always)]
+    fn answer_before(&mut self, job: &mut Job, command: &Command<'_>) {
+        // Transactions have entries even for the reads between their writes.
+        if job.cursor == 0 && !job.has_transactions {
+            prefetch::of_next_reads(&self.local.keystore, job);
+        }
+        let is_past = job.attempt.is_exposed() && !self.local.keystore.is_new(command);
+        self.answer_reads(job, is_past);
+        if is_past && job.has_transactions {
+            self.local.telemetry.repeated += 1;
+        }
+    }
+
+    /// Applies and answers the members of a bundle. The batch goes on only after the last of them, so
+    /// that nothing runs on half an entry.
+    #[inline(never)]
+    fn apply_bundle(
+        &mut self,
+        now: Now,
+        index: Index,
+        command: &Command<'_>,
+        mut job: Option<Box<Job>>,
+    ) {
+        let mut members = Vec::with_capacity(PREFETCH_KEYS);
+        members.extend(command.members());
+        let mut hashes = [0; PREFETCH_KEYS];
+        // The member that decides how the batch goes on.
+        let mut decisive = None;
+        for (number, member) in members.iter().enumerate() {
+            if number.is_multiple_of(PREFETCH_KEYS) {
+                hashes = prefetch::of_members(&self.local.keystore, &members[number..]);
+            }
+            if let (Some(job), None) = (&mut job, &decisive) {
+                self.answer_before(job, member);
+            }
+            let applied = self.local.keystore.apply_member(member, hashes[number % PREFETCH_KEYS]);
+            self.polls.waiters.signal_keys(&member.action);
+            let leaves = |job: &Job| job.has_outlived_its_session() || job.batch.needs_outcome();
+            let is_decisive = number + 1 == members.len()
+                || applied == Applied::Outdated
+                || (applied == Applied::NoSession && job.as_deref().is_some_and(leaves));
+            if is_decisive {
+                decisive.get_or_insert((member, applied));
+            } else if let (Some(job), None) = (&mut job, &decisive) {
+                answer_entry(&mut self.local, job, member, applied, None);
+            }
+        }
+        let (member, applied) = decisive.expect("a bundle has a last member");
+        self.answer_applied(now, index, member, (applied, None), job);
     }
 
     /// Applies the next part of a series. Nothing reads the keystore until the last one is applied.

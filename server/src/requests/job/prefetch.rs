@@ -37,6 +37,17 @@ pub(crate) fn of_writes(keystore: &Keystore, commands: &[Decoded<'_>]) -> [u64; 
     hashes
 }
 
+/// The same for the first of these members of a bundle.
+pub(crate) fn of_members(keystore: &Keystore, members: &[Command<'_>]) -> [u64; PREFETCH_KEYS] {
+    let mut hashes = [0; PREFETCH_KEYS];
+    for (hash, member) in hashes.iter_mut().zip(members) {
+        *hash = keystore.hash_of(member);
+    }
+    keystore.prefetch_hashes(&hashes[..members.len().min(PREFETCH_KEYS)]);
+    keystore.prefetch_trees(members.iter().zip(hashes));
+    hashes
+}
+
 /// Reads the items that the first of these batches ask for. Returns their number, [`PREFETCH_KEYS`] at most.
 pub(crate) fn of_reads(keystore: &Keystore, jobs: &Jobs) -> usize {
     let (mut hashes, mut count) = ([0; PREFETCH_KEYS], 0);

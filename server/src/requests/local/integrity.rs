@@ -188,6 +188,7 @@ impl Integrity {
             Action::Write(_)
             | Action::Format0(_)
             | Action::Effects(_)
+            | Action::Bundle(_)
             | Action::Part(_)
             | Action::Evict { .. } => {
                 self.commands += 1;

@@ -83,7 +83,7 @@ pub(super) fn named_keys(job: &Job) -> impl Iterator<Item = (u8, &[u8])> {
 /// The commands in this server's log that are not applied yet.
 fn unapplied(local: &LocalState) -> impl Iterator<Item = Command<'_>> {
     let payloads = local.node.commands_after(local.keystore.applied());
-    payloads.filter_map(|payload| Command::decode(&payload.0).ok())
+    payloads.filter_map(|payload| Command::decode(&payload.0).ok()).flat_map(|it| it.members())
 }
 
 fn is_stuck(now: Now, local: &mut LocalState) -> bool {

@@ -42,7 +42,7 @@ impl Unapplied {
             && bytes + payload.0.len() <= MOST_BYTES
             && let Ok(command) = Command::decode(&payload.0)
             && command.stamp().offset_ms == offset_ms
-            && unapplied.add_keys(&command.action)
+            && command.members().all(|member| unapplied.add_keys(&member.action))
         {
             bytes += payload.0.len();
             unapplied.through = entry.index;

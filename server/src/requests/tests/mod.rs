@@ -3,6 +3,7 @@
 
 mod batches;
 mod bounds;
+mod bundles;
 mod cluster;
 mod cut_off;
 mod deadlines;

@@ -119,7 +119,7 @@ fn outdated_transactions_run_again_in_their_order() {
     cluster.run();
     skipped.expect("SERVER_ERROR session unknown, not executed\r\n");
     answer.is(":1 +OK :51");
-    assert_eq!(cluster.driver(1).outdated_and_repeated().0, 3);
+    assert_eq!(cluster.driver(1).outdated_and_repeated().0, 1);
     cluster.command(2, "get n").is("$2 51");
 }
 

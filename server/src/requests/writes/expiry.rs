@@ -44,6 +44,8 @@ pub(crate) struct Expiry {
     swept_at: Time,
     /// The last applied index at that step.
     swept_after: Index,
+    /// The last cas token then. An entry may store many items.
+    last_token: u64,
 }
 
 impl Expiry {
@@ -68,6 +70,8 @@ impl Expiry {
     pub(crate) fn sweep(&mut self, now: Now, keystore: &mut Keystore) {
         if self.next_sweep(keystore).is_some_and(|at| at <= now.mono_us) {
             let entries = keystore.applied().saturating_sub(self.swept_after);
+            let last_token = std::mem::replace(&mut self.last_token, keystore.cas_counter());
+            let entries = entries.max(self.last_token.saturating_sub(last_token));
             (self.swept_at, self.swept_after) = (now.mono_us, keystore.applied());
             keystore.sweep(slots(keystore.is_sweep_awaited(), entries));
         }

@@ -11,6 +11,7 @@ pub(super) mod transactions;
 pub(super) mod unlogged;
 
 use model::operation::Stamp;
+use state::command::BundleBuilder;
 
 use super::job::{Job, Step};
 use super::local::{LocalState, Now};
@@ -29,6 +30,7 @@ pub(super) struct Writes {
     pub(super) unlogged: Unlogged,
     /// The buffer for encoding the reply to a transaction.
     reply: Vec<u8>,
+    bundle: BundleBuilder,
 }
 
 impl Writes {

@@ -1,7 +1,10 @@
-//! The leader runs the transactions of a batch one after the other, and proposes an entry for each.
+//! The leader runs the transactions of a batch one after the other, and proposes their effects.
 //!
 //! If none of them has effects, they need no entries (`unlogged.rs`). Otherwise all are logged, also
 //! those without effects. So their replies are committed, and a repeat gets the same ones.
+//!
+//! Small ones share an entry, a *bundle*. A transaction has its own if its index matters: a flush takes
+//! the items of lower indexes, and `WATCH` compares indexes with the revision that it has read.
 
 use std::time::Duration;
 
@@ -11,9 +14,9 @@ use model::operation::Stamp;
 use model::response::Prefetcher;
 use model::response::refusal::Refusal;
 use model::settings::Class;
-use model::transaction::{Done, Needs, OUT_OF_MEMORY, REPLY_TOO_LARGE, Transaction};
-use model::version::TRANSACTIONS;
-use state::command::{Action, Command, RequestId};
+use model::transaction::{Done, Effects, Needs, OUT_OF_MEMORY, REPLY_TOO_LARGE, Transaction};
+use model::version::{BUNDLES, TRANSACTIONS};
+use state::command::{Action, Command, Payload, RequestId};
 use state::keystore::Keystore;
 use state::keystore::sessions::Known;
 
@@ -22,7 +25,7 @@ use super::proposals::{Cost, Span};
 use super::unlogged::{Results, Seen, may_go_unlogged};
 use crate::requests::job::early_reads::LoggedReads;
 use crate::requests::job::{Job, Step};
-use crate::requests::local::{LocalState, Now};
+use crate::requests::local::{LocalState, Node, Now};
 use crate::requests::polls::waiters::Waiters;
 use crate::requests::transactions::task::is_large_read;
 use crate::requests::transactions::{Executor, view_of};
@@ -30,6 +33,23 @@ use crate::requests::transactions::{Executor, view_of};
 /// A batch that still has to wait this long before its deadline is refused as not executed.
 /// Otherwise, its outcome would count as unknown.
 pub(crate) const LAST_MOMENT: Duration = Duration::from_millis(300);
+
+/// Longer effects have their own entry, which spares them a copy.
+const MEMBER_BYTES: usize = 4 * 1024;
+
+/// A bundle ends at this length, or after this much work. It is applied in one turn, and watchers get
+/// its events in one reply.
+const BUNDLE_BYTES: usize = 16 * 1024;
+const BUNDLE_WORK_BYTES: usize = 256 * 1024;
+
+/// A bundle that is not proposed yet. If it has a guard, the lookahead already has its members.
+struct OpenBundle {
+    id: Option<RequestId>,
+    /// The positions of its first and last transactions.
+    first: usize,
+    last: usize,
+    work_bytes: usize,
+}
 
 /// The entries that were proposed together for a batch.
 #[derive(Default)]
@@ -42,6 +62,20 @@ struct Proposed {
     is_guarded: bool,
     /// The results so far with their positions, while none has needed an entry.
     unlogged: Vec<(usize, Done)>,
+    bundle: Option<OpenBundle>,
+    /// The position behind the last transaction that may be proposed with them.
+    planned_end: usize,
+}
+
+impl Proposed {
+    /// Proposes the entry for the transactions up to the position `last`.
+    #[inline(always)]
+    fn add(&mut self, now: Now, node: &mut Node, entry: Payload, last: usize) -> Result<(), Stop> {
+        let (index, term) = node.propose(now.mono_us, entry).or(Err(Stop::Refused))?;
+        self.span.get_or_insert(Span { first: index, last: index, term }).last = index;
+        self.end = last + 1;
+        Ok(())
+    }
 }
 
 /// Why the next transaction of a batch is not proposed now.
@@ -88,8 +122,10 @@ impl Proposer<'_> {
         let is_guarded = self.local.keystore.limits().memory_bytes.is_some()
             || self.notifications_need_state()
             || job.to_propose(end).any(|(_, transaction)| transaction.needs().state);
-        let mut proposed = Proposed { end: job.cursor, is_guarded, ..Proposed::default() };
-        let stop = self.propose_each(now, stamp, (&job, end), &mut proposed);
+        let mut proposed =
+            Proposed { end: job.cursor, planned_end: end, is_guarded, ..Proposed::default() };
+        let stop = self.propose_each(now, stamp, &job, &mut proposed);
+        let stop = self.close_bundle(now, stamp, &mut proposed).err().unwrap_or(stop);
         job.log_reads(job.cursor..proposed.end);
         if self.executor.pacing.next().is_some() {
             self.local.note_progress(now);
@@ -124,16 +160,10 @@ impl Proposer<'_> {
         }
     }
 
-    /// Runs and proposes the transactions of a batch before `end`, as far as that goes now.
+    /// Runs and proposes the transactions of a batch, as far as that goes now.
     #[inline]
-    fn propose_each(
-        &mut self,
-        now: Now,
-        stamp: Stamp,
-        (job, end): (&Job, usize),
-        proposed: &mut Proposed,
-    ) -> Stop {
-        let is_guarded = proposed.is_guarded;
+    fn propose_each(&mut self, now: Now, stamp: Stamp, job: &Job, proposed: &mut Proposed) -> Stop {
+        let Proposed { is_guarded, planned_end: end, .. } = *proposed;
         let mut reads = LoggedReads::default();
         let (mut reply_bytes, mut net_growth) = (0, 0);
         let mut prefetcher =
@@ -142,7 +172,7 @@ impl Proposer<'_> {
             let Needs { interpreter, .. } = transaction.needs();
             let may_run = reply_bytes <= REPLY_PART_BYTES
                 && self.executor.pacing.allows(now.mono_us, interpreter)
-                && (!is_guarded || self.executor.look_ahead(self.local));
+                && self.look_ahead(proposed);
             if !may_run {
                 break;
             }
@@ -155,7 +185,8 @@ impl Proposer<'_> {
             }
             let may_omit = |keystore: &Keystore, done: &Done| {
                 done.leaves_no_trace()
-                    && proposed.end == job.cursor
+                    && proposed.span.is_none()
+                    && proposed.bundle.is_none()
                     && (!proposed.unlogged.is_empty() || may_go_unlogged(keystore, job, stamp))
             };
             let is_large = is_large_read(&done) && !job.attempt.is_exposed();
@@ -210,14 +241,14 @@ impl Proposer<'_> {
         }
         for (at, done) in &earlier {
             self.log(now, stamp, (*at, job.id_of(*at)), done, proposed)?;
-            if proposed.is_guarded && !self.executor.look_ahead(self.local) {
+            if !self.look_ahead(proposed) {
                 return Err(Stop::Enough);
             }
         }
         Ok(())
     }
 
-    /// Proposes the result of the transaction at `position`.
+    /// Proposes the result of the transaction at `position`, or adds it to the bundle.
     #[inline(always)]
     fn log(
         &mut self,
@@ -228,6 +259,15 @@ impl Proposer<'_> {
         proposed: &mut Proposed,
     ) -> Result<(), Stop> {
         self.local.telemetry.counts.add_get(done.keys_read, done.hits);
+        let Effects { flushes, changes, .. } = done.effects(None, &[]);
+        let is_alone = (proposed.bundle.is_none() && position + 1 == proposed.planned_end)
+            || stamp.version < BUNDLES
+            || flushes != 0
+            || done.knows_revision
+            || changes.len() + done.reply.bytes() > MEMBER_BYTES;
+        if is_alone {
+            self.close_bundle(now, stamp, proposed)?;
+        }
         let guard = proposed.is_guarded.then(|| self.executor.lookahead.guard());
         let reply = &mut self.writes.reply;
         reply.clear();
@@ -235,13 +275,51 @@ impl Proposer<'_> {
         let effects = done.effects(guard, reply);
         let command = Command::new(stamp, id, Action::Effects(effects));
         self.waiters.signal_keys(&command.action);
-        let encode = |out: &mut BytesMut| command.encode(out);
-        let payload = self.writes.proposals.payload(effects.encoded_bytes(), encode);
-        reply.shrink_to(REPLY_PART_BYTES);
-        let (index, term) = self.local.node.propose(now.mono_us, payload).or(Err(Stop::Refused))?;
-        proposed.span.get_or_insert(Span { first: index, last: index, term }).last = index;
-        proposed.end = position + 1;
-        Ok(())
+        if is_alone {
+            let encode = |out: &mut BytesMut| command.encode(out);
+            let payload = self.writes.proposals.payload(effects.encoded_bytes(), encode);
+            reply.shrink_to(REPLY_PART_BYTES);
+            return proposed.add(now, &mut self.local.node, payload, position);
+        }
+        let lookahead = &mut self.executor.lookahead;
+        match (guard, &proposed.bundle) {
+            (None, _) => {}
+            (Some(_), None) => lookahead.push(&self.local.keystore, Some(&command)),
+            (Some(_), Some(_)) => lookahead.push_member(&self.local.keystore, &command),
+        }
+        let new = OpenBundle { id, first: position, last: position, work_bytes: 0 };
+        let open = proposed.bundle.get_or_insert(new);
+        open.last = position;
+        open.work_bytes += done.work_bytes;
+        self.writes.bundle.add(position - open.first, &effects);
+        // After a member that will be skipped, the next one needs another guard.
+        let is_complete = guard.is_some_and(|guard| guard != lookahead.guard())
+            || open.work_bytes >= BUNDLE_WORK_BYTES
+            || self.writes.bundle.encoded_bytes() >= BUNDLE_BYTES;
+        if is_complete { self.close_bundle(now, stamp, proposed) } else { Ok(()) }
+    }
+
+    /// Proposes the open bundle, if there is one.
+    #[inline]
+    fn close_bundle(
+        &mut self,
+        now: Now,
+        stamp: Stamp,
+        proposed: &mut Proposed,
+    ) -> Result<(), Stop> {
+        let Some(open) = proposed.bundle.take() else { return Ok(()) };
+        let Writes { bundle, proposals, .. } = &mut *self.writes;
+        let command = Command::new(stamp, open.id, bundle.action());
+        let payload = proposals.payload(bundle.encoded_bytes(), |out| command.encode(out));
+        bundle.clear();
+        let added = proposed.add(now, &mut self.local.node, payload, open.last);
+        added.inspect_err(|_| self.executor.lookahead.clear())
+    }
+
+    /// Whether the next transaction can see all before it, if it needs to.
+    #[inline]
+    fn look_ahead(&mut self, proposed: &Proposed) -> bool {
+        !proposed.is_guarded || proposed.bundle.is_some() || self.executor.look_ahead(self.local)
     }
 
     /// Whether even a plain `SET` must see the proposed entries: to tell whether its key is new, or

@@ -21,11 +21,14 @@
 //! part       38 number:u32 is_last:u8 effects: see `keystore/dataset/series.rs`; from format 4 on
 //!              From format 5 on, all but the last may have a fragment in place of effects
 //! fragment   2 left:u32 bytes of one change; `left` counts those from here to its end
+//! bundle     40 the effects of several transactions: see `bundle.rs`; from format 5 on
 //! format 0   48 operation
 //! ```
 //!
 //! Integers are little-endian. The leader creates the stamp. The operation is exactly as the
 //! client's server or load balancer has sent it.
+
+mod bundle;
 
 use bytes::{Buf, BufMut, Bytes};
 use model::limits::MAX_EFFECTS_BYTES;
@@ -34,7 +37,9 @@ use model::operation::{
 };
 use model::settings::Change;
 use model::transaction::Effects;
-use model::version::{LONG_WORK, NEWEST, TRANSACTIONS, rehearses};
+use model::version::{BUNDLES, LONG_WORK, NEWEST, TRANSACTIONS, rehearses};
+
+pub use bundle::{Bundle, BundleBuilder};
 
 /// One decoded command; borrows from the entry's payload.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -75,6 +80,8 @@ pub enum Action<'a> {
     Format0(Operation<&'a [u8]>),
     /// What a client's transaction has done, and its reply.
     Effects(Effects<'a>),
+    /// The same for several transactions: see [`Command::members`].
+    Bundle(Bundle<'a>),
     /// A part of effects that are too large for one entry.
     Part(Part<'a>),
     /// Each replica notes the digest of its keystore at this entry. Changes nothing.
@@ -202,6 +209,7 @@ const CONFIGURE: u8 = 36;
 const EFFECTS: u8 = 37;
 const PART: u8 = 38;
 const READS: u8 = 39;
+const BUNDLE: u8 = 40;
 const FORMAT_0: u8 = 48;
 
 /// The bit that marks the stamps of the version that a rehearsal adds.
@@ -307,6 +315,10 @@ impl<'a> Command<'a> {
                 out.put_u8(EFFECTS);
                 effects.encode(out);
             }
+            Action::Bundle(bundle) => {
+                out.put_u8(BUNDLE);
+                bundle.encode(out);
+            }
             Action::Part(Part { number, is_last, encoded }) => {
                 out.put_u8(PART);
                 out.put_u32_le(number);
@@ -366,6 +378,9 @@ impl<'a> Command<'a> {
             [CONFIGURE, change @ ..] => change_of(change).map(|_| Action::Configure { change })?,
             [EFFECTS, effects @ ..] if stamp.version >= TRANSACTIONS => {
                 Action::Effects(Effects::decode(effects).ok_or(CommandError::Effects)?)
+            }
+            [BUNDLE, bundle @ ..] if stamp.version >= BUNDLES => {
+                Action::Bundle(Bundle::decode(bundle).ok_or(CommandError::Effects)?)
             }
             [PART, part @ ..] if stamp.version >= LONG_WORK => {
                 Action::Part(Part::decode(part).ok_or(CommandError::Effects)?)

@@ -16,23 +16,29 @@ use crate::history::{Key, Seen};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub(super) struct LogPoint {
     index: Index,
-    is_written: bool,
+    /// How many members of the entry are applied; `u32::MAX` for all.
+    written: u32,
 }
 
 impl LogPoint {
     /// Where the time of an entry has come, and its write has not.
     pub(super) fn time_of(index: Index) -> Self {
-        LogPoint { index, is_written: false }
+        LogPoint { index, written: 0 }
     }
 
     /// Where an entry is applied.
     pub(super) fn of(index: Index) -> Self {
-        LogPoint { index, is_written: true }
+        LogPoint { index, written: u32::MAX }
     }
 
-    /// The last entry that is applied here.
+    /// Where so many members of a bundle are applied, and others are not.
+    pub(super) fn within(index: Index, written: u32) -> Self {
+        LogPoint { index, written }
+    }
+
+    /// The last entry that has begun to write here.
     pub(super) fn revision(self) -> Index {
-        self.index.saturating_sub((!self.is_written).into())
+        self.index.saturating_sub((self.written == 0).into())
     }
 }
 

@@ -173,22 +173,24 @@ pub(super) fn log_line(
         Body::Noop | Body::Membership(_) => return Ok(()),
         Body::Command(payload) => {
             let command = command(entry.index, payload)?;
-            let inner = matches!(
-                command.action,
-                Action::Check { .. }
-                    | Action::Verdict { .. }
-                    | Action::Clock
-                    | Action::Part(_)
-                    | Action::Configure { .. }
-                    | Action::Write(Operation::OpenSession(_))
-            ) || matches!(&command.action, Action::Effects(effects) if changes_nothing(effects));
-            if inner && !all {
-                return Ok(());
-            }
-            return Ok(put(command_line(&command))?);
+            let mut shown = command.members().filter(|member| all || !is_inner(member));
+            return Ok(shown.try_for_each(|member| put(command_line(&member)))?);
         }
     };
     Ok(put(line)?)
+}
+
+/// Whether it changes no item.
+fn is_inner(command: &Command<'_>) -> bool {
+    matches!(
+        command.action,
+        Action::Check { .. }
+            | Action::Verdict { .. }
+            | Action::Clock
+            | Action::Part(_)
+            | Action::Configure { .. }
+            | Action::Write(Operation::OpenSession(_))
+    ) || matches!(&command.action, Action::Effects(effects) if changes_nothing(effects))
 }
 
 fn command_line<'a>(command: &'a Command<'a>) -> Line<'a> {
@@ -212,6 +214,7 @@ fn command_line<'a>(command: &'a Command<'a>) -> Line<'a> {
             changes: Some(change_lines(command.stamp(), effects)),
             ..line
         },
+        Action::Bundle(_) => unreachable!("each member has its own line"),
         Action::Part(_) => Line { op: Some("part"), ..line },
         Action::Clock => Line { op: Some("clock"), ..line },
         Action::Configure { change } => {

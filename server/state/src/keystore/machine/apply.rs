@@ -110,6 +110,7 @@ impl Keystore {
         let operation = match &command.action {
             Action::Write(operation) | Action::Format0(operation) => operation,
             Action::Effects(effects) => return self.apply_effects(command, effects, hash),
+            Action::Bundle(_) => return self.apply_bundle(command),
             Action::Part(part) => return self.take_part(command, part),
             Action::Evict { up_to, keys } => {
                 return Applied::Evicted(self.eviction.evict(&mut self.data, *up_to, keys));
@@ -135,6 +136,19 @@ impl Keystore {
             self.sessions.record(id, outcome, clock_ms, index);
         }
         applied
+    }
+
+    /// Like [`Keystore::apply_begun`], for the next [member](Command::members) of a bundle.
+    #[inline]
+    pub fn apply_member(&mut self, member: &Command<'_>, hash: u64) -> Applied {
+        self.last_skipped = 0;
+        self.apply_begun(member, hash)
+    }
+
+    /// Returns the result of the last member.
+    #[inline(never)]
+    fn apply_bundle(&mut self, command: &Command<'_>) -> Applied {
+        command.members().fold(Applied::Noted, |_, it| self.apply_member(&it, self.hash_of(&it)))
     }
 
     /// The result of a write that is a repeat, or has no session. `None` if it is to be executed.

@@ -5,6 +5,7 @@
 //! ended before it began.
 //!
 //! An entry has two places: first its time comes and items expire, then its write takes effect.
+//! A bundle has a place for each member.
 //! `versions.rs` has the rules for what a read may see at a place.
 
 mod transactions;
@@ -60,6 +61,7 @@ pub(crate) fn check(
         sessions: Sessions::new(limits),
         eviction: EvictionBound::new(history, memory_bytes),
         clock_ms: 0,
+        point: LogPoint::default(),
         collections_from: Index::MAX,
         watches: Watches::default(),
         entries: Entries::default(),
@@ -92,6 +94,8 @@ struct Replay<'a> {
     eviction: EvictionBound,
     /// The clock of the last command.
     clock_ms: u64,
+    /// The place of the current write.
+    point: LogPoint,
     /// The first entry in a format with lists and the like.
     collections_from: Index,
     watches: Watches,
@@ -212,6 +216,22 @@ impl Replay<'_> {
         if self.model.cleared == index {
             self.changes.flushed(0, &self.model.items);
         }
+        let count = command.members().count();
+        for (written, member) in (1..).zip(command.members()) {
+            let is_last = written as usize == count;
+            self.point =
+                if is_last { LogPoint::of(index) } else { LogPoint::within(index, written) };
+            self.member(index, applied, member)?;
+        }
+        Ok(())
+    }
+
+    fn member(
+        &mut self,
+        index: Index,
+        applied: &Applied,
+        command: Command<'_>,
+    ) -> Result<(), Violation> {
         // The servers' own entries also advance the clock, which ends sessions.
         if self.sessions.skips(&command) {
             self.entries.skipped(index, applied.term, &command);
@@ -270,7 +290,7 @@ impl Replay<'_> {
     /// Notes that the operation `number` takes effect by the entry at `index`.
     fn take_place(&mut self, number: OpId, index: Index) -> Result<(), Violation> {
         let op = &self.history.ops[number as usize];
-        if let Some(first) = self.places[number as usize].replace(LogPoint::of(index)) {
+        if let Some(first) = self.places[number as usize].replace(self.point) {
             let what = format!("{} is entry {first} and entry {index}", describe(number, op));
             return Err(Violation::new("a write was applied twice", what));
         }

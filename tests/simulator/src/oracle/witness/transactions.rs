@@ -11,7 +11,6 @@ use crate::names::MOST_SENDINGS;
 use crate::oracle::Violation;
 use crate::oracle::describe::describe;
 use crate::oracle::transactions::{Case, Entry, number_of};
-use crate::oracle::versions::LogPoint;
 use crate::transactions::{Transaction, Value};
 
 impl Replay<'_> {
@@ -61,7 +60,7 @@ impl Replay<'_> {
         let keys: Vec<Key> = flushed.chain(entry.changed.iter().copied()).collect();
         entry.note_changes(effects, &self.model, &mut self.changes);
         entry.apply(&mut self.model);
-        keys.into_iter().for_each(|key| self.note(LogPoint::of(index), key));
+        keys.into_iter().for_each(|key| self.note(self.point, key));
         Ok(())
     }
 
