@@ -1,9 +1,9 @@
 //! How many entries of the log the commands of Redis's clients take.
 
 use serde_json::Value;
-use support::cluster::TestCluster;
+use support::cluster::{PATIENCE, TestCluster};
+use support::eventually;
 use support::resp::{Redis, ask_all};
-use support::{PATIENCE, eventually};
 
 /// Writes that change nothing, with the beginnings of their replies.
 const IDLE: [(&str, &str); 16] = [

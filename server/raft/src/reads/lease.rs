@@ -45,7 +45,7 @@ impl<P: Payload> Node<P> {
     }
 
     /// Whether this leader's heartbeats ask for a lease.
-    pub(crate) fn uses_leases(&self) -> bool {
+    pub fn uses_leases(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         self.config.lease_reads && !leader.gave_up_lease
     }

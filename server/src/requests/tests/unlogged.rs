@@ -190,3 +190,10 @@ fn a_consumer_that_finds_nothing_is_not_idle_and_is_stored_once_a_minute() {
         cluster.jump_clocks(cluster.now().wall_ms + 20_000);
     }
 }
+
+#[test]
+fn no_write_relies_on_a_lease() {
+    let mut cluster = Cluster::led(3);
+    cluster.driver(1).node_mut().set_lease_reads(true);
+    assert_eq!(cluster.entries_of(1, "lpop q", "$-1"), 1);
+}

@@ -181,7 +181,7 @@ impl LongWrites {
             write.abort(&NO_THREAD);
         } else if let Some(error) = write.script.as_ref().and_then(KillSwitch::error).cloned() {
             write.abort(&error);
-        } else if ran.leaves_no_trace && may_go_unlogged(&local.keystore, &write.job, write.stamp) {
+        } else if ran.leaves_no_trace && may_go_unlogged(local, &write.job, write.stamp) {
             self.unlock(local);
             write.job.encoded_reply = Some(Box::new(ran.reply));
             let seen = Seen::at_end(&local.node, write.stamp, Some(write.guard));

@@ -17,7 +17,6 @@ use model::settings::Class;
 use model::transaction::{Done, Effects, Needs, OUT_OF_MEMORY, REPLY_TOO_LARGE, Transaction};
 use model::version::{BUNDLES, TRANSACTIONS};
 use state::command::{Action, Command, Payload, RequestId};
-use state::keystore::Keystore;
 use state::keystore::sessions::Known;
 
 use super::Writes;
@@ -183,15 +182,14 @@ impl Proposer<'_> {
             if !reads.admit(transaction, &done) {
                 return Stop::LargeRead;
             }
-            let may_omit = |keystore: &Keystore, done: &Done| {
+            let may_omit = |local: &LocalState, done: &Done| {
                 done.leaves_no_trace()
                     && proposed.span.is_none()
                     && proposed.bundle.is_none()
-                    && (!proposed.unlogged.is_empty() || may_go_unlogged(keystore, job, stamp))
+                    && (!proposed.unlogged.is_empty() || may_go_unlogged(local, job, stamp))
             };
             let is_large = is_large_read(&done) && !job.attempt.is_exposed();
-            let is_long =
-                done.is_unfinished || (is_large && !may_omit(&self.local.keystore, &done));
+            let is_long = done.is_unfinished || (is_large && !may_omit(self.local, &done));
             if is_long && !self.is_repeat(stamp, job.id_of(position)) {
                 return Stop::Long(position);
             }
@@ -200,7 +198,7 @@ impl Proposer<'_> {
             }
             let growth = self.admit(now, stamp, &mut done, net_growth);
             reply_bytes += done.reply.bytes();
-            if may_omit(&self.local.keystore, &done) {
+            if may_omit(self.local, &done) {
                 proposed.unlogged.push((position, done));
                 // A later write would take the reply into the log.
                 if is_large {

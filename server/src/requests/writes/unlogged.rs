@@ -4,7 +4,7 @@
 //! Such a transaction is a read of the lookahead. Its reply waits here until it is a linearizable one:
 //!
 //! 1. A majority has confirmed this leader since the batch came. So its log had all acknowledged
-//!    writes.
+//!    writes. A lease would make that depend on clocks, so with leases all writes are logged.
 //! 2. The entries that it has seen are applied, in the same term, and as the guard has predicted.
 //! 3. No deadline lies between the time of the last of them and its own. So it has missed no item
 //!    that a later leader could still show.
@@ -42,7 +42,8 @@ use crate::requests::local::{LocalState, Node, Now};
 const FIRST_REQUEST: u64 = 1 << 63;
 
 /// Whether the next transactions of a batch may go without entries, if they leave no trace.
-pub(super) fn may_go_unlogged(keystore: &Keystore, job: &Job, stamp: Stamp) -> bool {
+pub(super) fn may_go_unlogged(local: &LocalState, job: &Job, stamp: Stamp) -> bool {
+    let LocalState { node, keystore, .. } = local;
     let is_of_redis_client =
         |it: &Transaction| it.form != ReplyForm::Packed && it.origin() >= UNLOGGED_WRITES;
     let has_fresh_session = || {
@@ -52,6 +53,7 @@ pub(super) fn may_go_unlogged(keystore: &Keystore, job: &Job, stamp: Stamp) -> b
     };
     !job.attempt.is_exposed()
         && !job.needs_entries
+        && !node.uses_leases()
         && job.transactions().all(is_of_redis_client)
         && (!job.attempt.is_named() || has_fresh_session())
         && keystore.stays_until(stamp.clock_ms)
