@@ -139,6 +139,8 @@ fn users_hear_of_their_own_keys_by_redirection_and_through_a_restart() {
     shop.expect(&[("GET shop/b", "1")]);
     admin.expect(&[("DEL shop/b", ":1")]);
     assert_eq!(shop.reply(), invalidation("shop/b"));
+    shop.expect(&[("AUTH default secret", "+OK")]);
+    assert_eq!(shop.reply(), EVERYTHING);
 }
 
 #[test]

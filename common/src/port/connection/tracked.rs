@@ -10,24 +10,26 @@ use bytes::{Buf, Bytes, BytesMut};
 use model::request::Request;
 use model::transaction::{Footprint, Tracked, Transaction};
 
-use super::{Connection, Ending};
+use super::{Connection, Ending, needs_data};
 use crate::port::batch::{Finish, Finished};
 use crate::port::config::KEEP_BYTES;
 use crate::port::polls::channels::{Dismissal, Mail};
 use crate::port::polls::tracking::Cache;
 use crate::protocol::{Codec, Invalidation, Replies, TrackingOptions, resp};
 
-/// Invalidations wait for up to this long for the reply to a write, which may have caused them.
+/// Invalidations wait for up to this long for the reply to a write, which may have caused them, and for
+/// that to a command such as `HELLO`, which may change their form.
 const HOLD: Duration = Duration::from_secs(1);
 
 /// What a connection keeps while its client tracks keys.
 pub(super) struct Caching {
     cache: Cache,
     /// The options and the user's prefix that the tracker has.
-    known: Option<(Arc<TrackingOptions>, Bytes)>,
+    options: Option<Arc<TrackingOptions>>,
+    scope: Option<Bytes>,
     sent: Option<Sent>,
-    /// Since when a write is under way.
-    writes_since: Option<Duration>,
+    /// Since when such a reply is awaited.
+    held_since: Option<Duration>,
 }
 
 /// A batch with tracked transactions.
@@ -67,7 +69,8 @@ impl Caching {
         requests: &mut [Request],
         origin: Arc<dyn Finish>,
     ) -> Arc<dyn Finish> {
-        self.writes_since = requests.iter().any(Request::is_write).then_some(now);
+        let holds = requests.iter().any(Request::is_write) || !requests.iter().any(needs_data);
+        self.held_since = holds.then_some(now);
         let epoch = self.cache.epoch();
         let mut is_tracked = false;
         for request in requests {
@@ -123,14 +126,19 @@ impl<C: Codec> Connection<C> {
         let scope = self.scope();
         let caching = self.caching.get_or_insert_with(|| {
             let cache = self.config.tracker.join(self.waker.clone(), &self.config.counters);
-            Box::new(Caching { cache, known: None, sent: None, writes_since: None })
+            Box::new(Caching { cache, options: None, scope: None, sent: None, held_since: None })
         });
-        // While a login is checked, `tell` lets no key out.
-        let old = caching.known.as_ref();
-        let scope = scope.or_else(|| old.map(|old| old.1.clone())).unwrap_or_default();
-        if old.is_none_or(|old| !Arc::ptr_eq(&old.0, options) || old.1 != scope) {
-            caching.known = Some((Arc::clone(options), scope.clone()));
-            if !caching.cache.configure(options, scope) {
+        // While its rights are in doubt, `tell` lets no key out.
+        let scope = scope.or_else(|| caching.scope.clone());
+        let has_options = caching.options.as_ref().is_some_and(|old| Arc::ptr_eq(old, options));
+        if !has_options || caching.scope != scope {
+            caching.options = Some(Arc::clone(options));
+            if std::mem::replace(&mut caching.scope, scope.clone())
+                .is_some_and(|old| Some(old) != scope)
+            {
+                caching.cache.invalidate_everything();
+            }
+            if !caching.cache.configure(options, scope.unwrap_or_default()) {
                 self.ending = Some(Ending::Dismissed(Dismissal::TooManyPrefixes));
             }
         }
@@ -145,7 +153,7 @@ impl<C: Codec> Connection<C> {
         let is_popping = self.is_popping();
         let Some(caching) = &mut self.caching else { return };
         if has_moved {
-            caching.cache.handle_replies(None, &[]);
+            caching.cache.invalidate_everything();
         }
         let back = caching.sent.as_ref().filter(|_| !self.exchange.is_out);
         let has_replies = back.is_some_and(|sent| sent.footprints.get().is_some());
@@ -157,9 +165,9 @@ impl<C: Codec> Connection<C> {
             caching.sent = goes_on.then(|| Sent { epoch: None, footprints: Arc::default() });
         }
         if !self.exchange.is_out {
-            caching.writes_since = is_popping.then(|| caching.writes_since.unwrap_or(now));
+            caching.held_since = is_popping.then(|| caching.held_since.unwrap_or(now));
         }
-        let held_until = caching.writes_since.map(|since| since + HOLD);
+        let held_until = caching.held_since.map(|since| since + HOLD);
         if held_until.is_some_and(|until| !self.is_due(now, until)) {
             return;
         }

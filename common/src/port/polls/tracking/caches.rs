@@ -75,12 +75,8 @@ impl Caches {
         options: &Arc<TrackingOptions>,
         scope: Bytes,
     ) -> bool {
-        // It would no longer hear of the keys of its earlier user.
-        if self.mailboxes.of(id).scope.as_ref().is_some_and(|old| !old.starts_with(&scope)) {
-            self.mailboxes.post_everything(id);
-        }
         let mailbox = self.mailboxes.of(id);
-        mailbox.scope = Some(scope);
+        mailbox.scope = scope;
         self.table.remove_prefixes(id, &mailbox.options);
         let has_room = self.table.add_prefixes(id, options);
         mailbox.options = if has_room { Arc::clone(options) } else { Arc::default() };

@@ -13,8 +13,8 @@ const MOST_BYTES: usize = 64 * 1024 * 1024;
 
 pub(super) struct Mailbox {
     pub(super) options: Arc<TrackingOptions>,
-    /// The prefix of its user. `None` until it is configured.
-    pub(super) scope: Option<Bytes>,
+    /// The prefix of its user.
+    pub(super) scope: Bytes,
     /// Each key with the index of its change, or 0.
     pub(super) keys: Vec<(u64, Bytes)>,
     has_everything: bool,
@@ -25,8 +25,8 @@ pub(super) struct Mailbox {
 impl Mailbox {
     /// Whether it follows keys with this prefix that its user may read.
     pub(super) fn follows_any(&self, prefix: &[u8]) -> bool {
-        let overlaps = |scope: &Bytes| scope.starts_with(prefix) || prefix.starts_with(scope);
-        self.scope.as_ref().is_some_and(overlaps) && self.options.overlap(prefix).is_some()
+        let overlaps = self.scope.starts_with(prefix) || prefix.starts_with(&self.scope);
+        overlaps && self.options.overlap(prefix).is_some()
     }
 }
 
@@ -47,7 +47,7 @@ impl Mailboxes {
         self.last_id += 1;
         let mailbox = Mailbox {
             options: Arc::default(),
-            scope: None,
+            scope: Bytes::new(),
             keys: Vec::new(),
             has_everything: false,
             bytes: 0,
@@ -75,9 +75,7 @@ impl Mailboxes {
         let mut shared = None;
         for id in ids {
             let Some(mailbox) = self.all.get_mut(id) else { continue };
-            if mailbox.has_everything
-                || !mailbox.scope.as_ref().is_some_and(|it| key.starts_with(it))
-            {
+            if mailbox.has_everything || !key.starts_with(&mailbox.scope) {
                 continue;
             }
             // Those who do not read must not empty the caches of those who do.

@@ -193,6 +193,11 @@ impl Cache {
         self.tracker.change(|state| state.caches.handle_write(self.id, key));
     }
 
+    /// It may have keys of which it would not hear.
+    pub(in crate::port) fn invalidate_everything(&self) {
+        locked(&self.tracker.0).caches.mailboxes.post_everything(self.id);
+    }
+
     /// Takes the invalidations that wait.
     pub(in crate::port) fn take(&self) -> Vec<Invalidation> {
         locked(&self.tracker.0).caches.mailboxes.take(self.id)

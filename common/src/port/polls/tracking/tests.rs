@@ -149,7 +149,6 @@ fn a_skipped_change_hides_none_of_others() {
 fn prefixes_and_users_choose_the_keys() {
     let (mut world, caches) = World::with([broadcast(&["a", "bb"]), broadcast(&[""]), reads()]);
     assert!(caches[1].configure(&broadcast(&[""]).into(), "c".into()));
-    assert_eq!(told(&caches[1]), "*");
     world.change(11, &["a1", "b", "bb1", "a2", "c"]);
     assert_eq!(caches.each_ref().map(told), ["a1,a2 bb1", "c", ""]);
     reply(&caches[2], 11, &["a", "b1", "b2"], &[]);
