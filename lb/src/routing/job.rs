@@ -161,11 +161,9 @@ impl Job {
     /// Whether the slice only reads, and its replies can be dropped without harm. Polls, listings and
     /// commands such as `SAVE` or `SCRIPT KILL` do more.
     pub(super) fn is_plain_read(&self) -> bool {
-        let is_plain = |request: &Request| match request {
-            Request::Transaction(it) => {
-                !(it.is_standalone() || it.lists_keys() || it.needs_leader())
-            }
-            other => !matches!(other, Request::List(_)),
+        let is_plain = |request: &Request| match request.transaction() {
+            Some(it) => !(it.is_standalone() || it.lists_keys() || it.needs_leader()),
+            None => !matches!(request, Request::List(_)),
         };
         !self.is_write && self.slice().iter().all(is_plain)
     }

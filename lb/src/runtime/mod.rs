@@ -106,8 +106,7 @@ async fn serve(
         process: rand::random(),
         sentinel: sentinel.as_ref().map(Sentinel::address),
     };
-    let hello = Hello::new(from);
-    let endpoint = Endpoint::reached_at(peer, sockets.peer, &key, hello)
+    let endpoint = Endpoint::reached_at(peer, sockets.peer, &key, Hello::new(from))
         .context("cannot use the UDP socket for servers")?;
 
     let settings = Settings {
