@@ -69,7 +69,7 @@ fn client_tells_of_the_connection() {
         ("CLIENT SETNAME app\r\nSELECT 3", "+OK | +OK"),
         ("CLIENT ID 1", "-ERR wrong number of arguments for 'client|id' command"),
         ("CLIENT PAUSE 1", "-ERR unknown subcommand 'PAUSE'. Try CLIENT HELP."),
-        ("CLIENT HELP", "*12 +Subcommands are: +GETNAME ..."),
+        ("CLIENT HELP", "*16 +Subcommands are: +CACHING ..."),
     ]);
 }
 
