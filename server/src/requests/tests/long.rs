@@ -155,6 +155,10 @@ fn the_large_reply_of_a_script_that_only_reads_stays_out_of_the_log() {
     cluster.command(3, &format!("{script}, setrange k 99999 x")).is("$-1 :100000");
     let before = cluster.last_index(1);
     assert!(cluster.command(3, script).text().unwrap().starts_with("$100000\r\n"));
+    assert_eq!(cluster.last_index(1), before);
+    // An older forwarder needs an entry, but not with the reply.
+    cluster.driver(3).handle_link_up(NodeId(1), 4);
+    assert!(cluster.command(3, script).text().unwrap().starts_with("$100000\r\n"));
     let logged: usize =
         cluster.driver(1).local.node.commands_after(before).map(|it| it.0.len()).sum();
     assert!((1..100).contains(&logged), "{logged}");
