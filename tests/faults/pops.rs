@@ -42,6 +42,8 @@ fn hold_pops(keys: &[&str], timeout: &str) -> Held {
         worker.send(command(&["BLPOP", keys[number % keys.len()], timeout])).unwrap();
     }
     wait_until_sent(home.lb, 9);
+    // They may still be queued for the link. A read follows them there, and does not wait for the script.
+    Redis::open(home.lb).unwrap().expect(&[("EXISTS first", ":0")]);
     Held { home, workers, _script: script }
 }
 
