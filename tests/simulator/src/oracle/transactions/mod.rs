@@ -150,7 +150,10 @@ impl Case<'_> {
             Command::EvalEach { .. } => Some(Script::Each.key()),
             _ => None,
         });
-        let keys: Vec<Key> = self.transaction.keys().chain(scripts).collect();
+        let mut keys: Vec<Key> = self.transaction.keys().chain(scripts).collect();
+        if keys.contains(&Script::List.key()) {
+            keys.extend(versions.keys());
+        }
         let last = LogPoint::of(self.op().applied_at_ret);
         let mut places = match (&self.transaction.then[..], told.parts()) {
             // If it has an entry, the time of that entry has come.
