@@ -35,7 +35,9 @@ impl World {
         if kinds.is_empty() {
             return;
         }
-        let fault = *rng.pick(&kinds);
+        // It needs a cluster that works, so it also comes before all others.
+        let deposes = self.fault_number == 1 && kinds.contains(&Fault::DeposedLeader);
+        let fault = if deposes { Fault::DeposedLeader } else { *rng.pick(&kinds) };
         if self.allowed.has(fault) {
             self.out
                 .watch
