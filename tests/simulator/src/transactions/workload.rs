@@ -31,6 +31,9 @@ const FIELDS: u64 = 30;
 
 const FLEETING: [Key; 2] = [123, 125];
 
+/// Batches in a thousand that are one write without effects, whose reply shows all busy keys.
+const POLL_PERMILLE: u64 = 200;
+
 /// The memory of all loaded scripts, which are never evicted.
 const SCRIPTS_BYTES: u64 = 1_000;
 
@@ -156,6 +159,11 @@ impl Workload {
         let form = *rng.pick(&[ReplyForm::Packed, ReplyForm::Resp2, ReplyForm::Resp3]);
         let form = if is_named { ReplyForm::Packed } else { form };
         let is_alone = form == ReplyForm::Packed;
+        if !is_alone && intent.is_none() && rng.chance(POLL_PERMILLE) {
+            let keys = self.mix.shared.iter().copied().chain([FLEETING[0]]).collect();
+            let poll = Transaction::single(Command::MultiGet(keys));
+            return Some(vec![Transaction { form, is_logged: true, ..poll }]);
+        }
         let count = if is_alone { 1 } else { 1 + rng.below(self.mix.pipeline) as usize };
         let mut batch = Vec::new();
         while batch.len() < count {
