@@ -57,6 +57,7 @@ def routed() -> int:
 
 
 def requests_per_pop() -> Figures:
+    """The push does not count. Release 0.4.0 acknowledges no deliveries."""
     producer = Connection(BALANCER)
     waiter = Connection(BALANCER)
     before = routed()
@@ -65,7 +66,7 @@ def requests_per_pop() -> Figures:
         time.sleep(PAUSE_S)
         check(producer.ask("LPUSH", "jobs", "job"), 1)
         check(waiter.reply(), ["jobs", "job"])
-    return {"a `BRPOP` that waits, without the push": (routed() - before) / POPS - 1}
+    return {"a `BRPOP` that waits, and its acknowledgement": (routed() - before) / POPS - 1}
 
 
 def polling(options: Namespace) -> None:

@@ -11,7 +11,7 @@ from queue_parts.tables import Figures, beside_valkey
 def measure(options: argparse.Namespace) -> None:
     def times(address: Address) -> Figures:
         load = ["--server", "{}:{}".format(*address), "--redis", "-c", 1, "--keys", 1000]
-        load += ["--warmup", "100ms", "--duration", f"{10 * options.percent}ms"]
+        load += ["--warmup", "100ms", "--duration", f"{max(200, 10 * options.percent)}ms"]
         figures = {}
         for command in ["get", "set"]:
             report = json.loads(run(CLIENT, "bench", *load, "--op", command, "--json"))
