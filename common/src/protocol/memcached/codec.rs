@@ -38,12 +38,12 @@ impl Codec for Memcached {
     fn needs_limit(&self, mut undecoded: BytesMut) -> bool {
         // With this limit, the head of a write is enough to decode it.
         let mut parser = Parser::new(0);
-        while let Parsed::Request(request) = parser.next(&mut undecoded) {
-            match request {
-                Request::Answered { close: true, .. } => break,
-                Request::Answered { reply: TOO_LARGE, .. } => return true,
-                _ if request.kind() == Kind::Write => return true,
-                _ => {}
+        while let Parsed::Request(request) = parser.next(&mut undecoded)
+            && !matches!(request, Request::Answered { close: true, .. })
+        {
+            let is_too_large = matches!(request, Request::Answered { reply: TOO_LARGE, .. });
+            if is_too_large || request.kind() == Kind::Write {
+                return true;
             }
         }
         false
