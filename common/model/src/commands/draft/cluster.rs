@@ -1,19 +1,10 @@
 //! What a transaction gets from its cluster besides items: facts, random numbers and settings.
 
-use std::cell::Cell;
-
 use super::effects::{Edit, Effect};
 use super::items::Draft;
 use super::source::{Facts, Measured};
 use crate::operation::CHANNELS_DB;
 use crate::settings::{CLUSTER_CLIENTS, Entry, NOTIFY_KEYSPACE_EVENTS};
-
-/// What a transaction has learned about its place in the log.
-#[derive(Default)]
-pub(crate) struct Learned {
-    pub(crate) time: bool,
-    pub(crate) revision: Cell<bool>,
-}
 
 impl<'a> Draft<'a> {
     /// A random number. Only effects and replies depend on it, so replicas need not agree.

@@ -6,13 +6,12 @@ use collections::{Journaled, LEAF_BYTES};
 
 use super::budget::{BYTES_PER_ITEM, Budget};
 use super::changes::{Changed, Changes, Encoder, Item, deadline_after};
-use super::cluster::Learned;
 use super::footprint::Footprint;
 use super::interpreter::Aborted;
 use super::names::check_stream_name;
 use super::reply::{REPLY_TOO_LARGE, Reply};
 use super::scope::Scope;
-use super::source::{HistorySummary, Size, Source, Stored};
+use super::source::{HistorySummary, Learned, Size, Source, Stored};
 use crate::limits::Sizes;
 use crate::operation::{ItemType, ItemView, Stamp};
 use crate::settings::{Class, ClusterSettings, KeyspaceEvents};

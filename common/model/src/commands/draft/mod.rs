@@ -19,6 +19,7 @@ mod baseline;
 mod budget;
 mod changes;
 mod cluster;
+mod consumers;
 mod effects;
 mod footprint;
 mod hot_keys;

@@ -8,9 +8,7 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use collections::types::{Consumer, Group, Stream};
-
-use super::items::Draft;
+use collections::types::Consumer;
 
 /// The stored time of a consumer is never further behind.
 const STORED_EVERY_MS: u64 = 60_000;
@@ -27,12 +25,16 @@ pub struct Sightings {
 }
 
 impl Sightings {
-    fn place(&self, key: (u8, &[u8]), stored: &Consumer) -> (u64, u64) {
+    pub(super) fn place(&self, key: (u8, &[u8]), stored: &Consumer) -> (u64, u64) {
         (stored.seen_ms, self.hasher.hash_one((key, stored)))
     }
 
+    pub(super) fn get(&self, place: (u64, u64)) -> Option<u64> {
+        self.seen_ms.lock().unwrap_or_else(PoisonError::into_inner).get(&place).copied()
+    }
+
     /// Returns false if the time has to be stored instead.
-    fn note(&self, place @ (stored_ms, _): (u64, u64), now_ms: u64) -> bool {
+    pub(super) fn note(&self, place @ (stored_ms, _): (u64, u64), now_ms: u64) -> bool {
         let is_recent = |ms| now_ms.checked_sub(ms).is_some_and(|age| age < STORED_EVERY_MS);
         let mut all = self.seen_ms.lock().unwrap_or_else(PoisonError::into_inner);
         if !is_recent(stored_ms) {
@@ -47,34 +49,6 @@ impl Sightings {
         }
         all.insert(place, now_ms);
         true
-    }
-}
-
-impl Draft<'_> {
-    /// When a consumer of the stream under `key` has last asked for entries.
-    pub(crate) fn seen_ms(&self, key: &[u8], stored: &Consumer) -> u64 {
-        let noted = self.source.sightings().and_then(|it| {
-            let all = it.seen_ms.lock().unwrap_or_else(PoisonError::into_inner);
-            all.get(&it.place((self.db(), key), stored)).copied()
-        });
-        noted.unwrap_or(stored.seen_ms)
-    }
-
-    /// Stores a consumer that has just asked for entries, unless it is enough to note the time.
-    pub(crate) fn keep_consumer(
-        &self,
-        (key, stream): (&[u8], &mut Stream),
-        group: &Group,
-        name: &[u8],
-        consumer: &Consumer,
-    ) {
-        let stored = stream.consumer(group, name).filter(|it| it.active_ms == consumer.active_ms);
-        let is_noted = self.source.sightings().zip(stored).is_some_and(|(sightings, stored)| {
-            sightings.note(sightings.place((self.db(), key), &stored), consumer.seen_ms)
-        });
-        if !is_noted {
-            stream.store_consumer(group, name, consumer);
-        }
     }
 }
 

@@ -1,5 +1,7 @@
 //! What a transaction reads: the items, and facts about the cluster.
 
+use std::cell::Cell;
+
 use bytes::Bytes;
 use collections::Tree;
 use collections::types::{FieldDeadlines, StringView};
@@ -131,6 +133,13 @@ pub trait Source {
     fn history(&self, _db: u8, _prefix: &[u8]) -> HistorySummary {
         HistorySummary::default()
     }
+}
+
+/// What a transaction has learned about its place in the log.
+#[derive(Default)]
+pub(crate) struct Learned {
+    pub(crate) time: bool,
+    pub(crate) revision: Cell<bool>,
 }
 
 /// See [`Source::longest`].
