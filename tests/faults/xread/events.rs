@@ -113,7 +113,9 @@ fn exact_bytes(client: &mut Redis, nodes: &[SocketAddr]) {
 
 fn counts_keep_transactions_whole(client: &mut Redis) {
     let mut after = present(client);
-    ask_all(client, "SET t/a 1; MULTI; SET t/b 2; SET other 0; SET t/c 3; EXEC; SET t/d 4");
+    for lines in ["SET t/a 1", "MULTI; SET t/b 2; SET other 0; SET t/c 3; EXEC", "SET t/d 4"] {
+        ask_all(client, lines);
+    }
     // The events of a transaction are numbered in the order of their keys, so `other` has 0.
     for (events, numbers) in
         [("set t/a 1", &[0][..]), ("set t/b 2; set t/c 3", &[1, 2]), ("set t/d 4", &[0])]
@@ -133,6 +135,10 @@ fn counts_keep_transactions_whole(client: &mut Redis) {
         }
         after = *ids.last().unwrap();
     }
+    // The commands of a pipeline share a revision, in which they keep their order.
+    ask_all(client, "SET t/b 5; SET t/a 6; SET t/b 7");
+    let reply = client.ask(&format!("XREAD COUNT 1 STREAMS changes:t/ {after}"));
+    assert_eq!(told(&reply), "set t/b 5; set t/a 6; set t/b 7");
     client.expect(&[("XREAD STREAMS changes: $", "nil"), ("XREAD STREAMS changes: 999999", "nil")]);
 }
 
