@@ -156,7 +156,7 @@ fn streams_and_databases(client: &mut Redis) {
     assert!(reply.starts_with("[[changes:s/a, ") && !reply.contains("changes:none"), "{reply}");
 
     // Otherwise each request would examine all events since the id of the quiet stream.
-    ask_all(client, &["SET s/other 1"; 20].join("; "));
+    client.expect(&[("SET s/other 1", "+OK"); 20]);
     let before = present(client);
     client.expect(&[("SET s/a 4", "+OK")]);
     let read = format!("XREAD STREAMS changes:s/a changes:none {before} {middle}");
