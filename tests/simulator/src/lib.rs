@@ -160,6 +160,7 @@ mod trace;
 mod traffic;
 mod transactions;
 mod turns;
+mod unlogged;
 mod versions;
 mod votes;
 mod watch;

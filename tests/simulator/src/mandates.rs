@@ -3,6 +3,8 @@
 //! The rule: if a later leader had committed an entry when such a read left, no client gets its
 //! reply. The history would show that only if the read's keys had changed. So the simulator marks
 //! these replies on their way, and looks for the mark in what clients get.
+//!
+//! A leader must also know all commits of earlier terms before it offers an index for such reads.
 
 use std::collections::BTreeSet;
 
@@ -49,10 +51,23 @@ impl World {
 
     /// Looks at a frame that leaves a load balancer.
     pub(crate) fn note_mandate(&mut self, link: LinkId, frame: &Bytes) {
+        self.check_read_indexes();
         let Ok(ForwardFrame::Reads { number, mandate, .. }) = decode_forward(frame) else { return };
         let mut nodes = self.hosts.iter().filter_map(|host| Some(host.driver()?.node()));
         if nodes.any(|node| node.term_at(node.commit()) > Some(mandate.term)) {
             self.mandates.outdated.insert((link, number));
+        }
+    }
+
+    fn check_read_indexes(&mut self) {
+        let nodes = || self.hosts.iter().filter_map(|host| Some(host.driver()?.node()));
+        let too_low = nodes().find_map(|leader| {
+            let index = leader.unconfirmed_read_index()?;
+            let ahead = nodes().find(|it| it.term() <= leader.term() && it.commit() > index)?;
+            Some(format!("{index} in term {}, but {} is committed", leader.term(), ahead.commit()))
+        });
+        if let Some(what) = too_low {
+            self.fail("a read index covers the commits of earlier leaders", what);
         }
     }
 

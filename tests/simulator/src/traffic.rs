@@ -98,8 +98,10 @@ impl World {
         };
         if let Some(requests) = self.requests.get(&batch) {
             let (ids, bytes) = (self.clients.ids(batch), requests.len() * REQUEST_BYTES);
-            let batch = process.ports.batch(batch, ids, requests.clone(), bytes);
-            self.give(host, Input::Client(batch));
+            let input = Input::Client(process.ports.batch(batch, ids, requests.clone(), bytes));
+            self.lone_write = self.arrives_alone(host, batch).then_some(batch);
+            self.give(host, input);
+            self.lone_write = None;
         }
     }
 

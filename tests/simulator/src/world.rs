@@ -72,6 +72,8 @@ pub(crate) struct World {
     pub(crate) times: Times,
     pub(crate) settings_seen: SeenSettings,
     pub(crate) mandates: Mandates,
+    /// The write that is the only input of the current turn.
+    pub(crate) lone_write: Option<u64>,
     pub(crate) master_seen: SeenMaster,
     pub(crate) held: Vec<Held>,
     pub(crate) measured: Measured,
@@ -132,6 +134,7 @@ impl World {
             times: Times::default(),
             settings_seen: SeenSettings::default(),
             mandates: Mandates::default(),
+            lone_write: None,
             master_seen: SeenMaster::default(),
             allowed,
             bug,
@@ -389,6 +392,7 @@ impl World {
         }
         let mut in_part = Vec::new();
         for (batch, finished) in std::mem::take(&mut self.out.answers) {
+            self.check_confirmed(host, batch, &finished);
             match finished.rest.requests.is_empty() || !finished.complete {
                 true => self.take_back(batch, finished),
                 false => in_part.push((batch, finished)),
