@@ -1,10 +1,11 @@
 //! Collections of each type in both forms. Commands make them, so the folder pins their entries.
 
-use model::transaction::{
-    Aborted, Budget, Builder, Call, Facts, Interpreter, Reply, ReplyForm, Script, Shape,
-    Transaction,
-};
+use std::time::Duration;
+
+use model::transaction::{Budget, Builder, Done, Facts, Reply, ReplyForm, Shape, Transaction};
 use raft::Body;
+use script::Scripts;
+use script::limits::Limits;
 use state::command::{Action, Payload};
 use state::keystore::{Keystore, View};
 
@@ -24,16 +25,13 @@ pub(super) const COMMANDS: &[&str] = &[
     "publish news hello; spublish news hello; config set notify-keyspace-events Ex",
 ];
 
-struct NoScripts;
-
-impl Interpreter for NoScripts {
-    fn compile(&mut self, _: &str, _: &[u8]) -> Result<(), Reply> {
-        unreachable!("no line has a script")
-    }
-
-    fn run(&mut self, _: Script<'_>, _: &mut Call<'_>) -> Result<Reply, Aborted> {
-        unreachable!("no line has a script")
-    }
+/// Runs a transaction that has effects.
+pub(super) fn run(transaction: &Transaction, keystore: &Keystore) -> Done {
+    let view = View { keystore, lookahead: None, now: keystore.stamp(), facts: &Facts::default };
+    let mut scripts = Scripts::new(Limits::whole(Duration::from_secs(5)));
+    let done = transaction.run(&view, &mut scripts, Budget::TURN);
+    assert!(done.has_effects(), "{:?}", done.reply);
+    done
 }
 
 /// The entry with the effects of these commands in database 3.
@@ -41,8 +39,6 @@ pub(super) fn effects(second: u64, line: &str, keystore: &Keystore) -> Body<Payl
     let (line, mut builder) = (line.replace("LONG", &"x".repeat(2100)), Builder::default());
     line.split("; ").for_each(|command| builder.then(&Vec::from_iter(command.split(' '))));
     let transaction = Transaction::new(builder.body(Shape::Branch, 3), ReplyForm::Packed, 1 << 20);
-    let view = View { keystore, lookahead: None, now: keystore.stamp(), facts: &Facts::default };
-    let done = transaction.unwrap().run(&view, &mut NoScripts, Budget::TURN);
-    assert!(done.has_effects(), "{:?}", done.reply);
+    let done = run(&transaction.unwrap(), keystore);
     entry(second, Action::Effects(done.effects(None, Reply::ENCODED_OK)))
 }

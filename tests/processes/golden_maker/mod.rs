@@ -3,6 +3,7 @@
 //! run gives other bytes of the same meaning.
 
 mod collections;
+mod format5;
 mod transactions;
 
 use std::fs;
@@ -173,7 +174,8 @@ impl History {
         for number in 150..=170 {
             self.commit(log, state, vec![numbered(number)])?;
         }
-        Ok(())
+        let entries = format5::entries(&state.keystore);
+        self.commit(log, state, entries)
     }
 
     fn commit(

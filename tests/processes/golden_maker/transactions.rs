@@ -8,7 +8,7 @@ use state::command::{Action, Payload, RequestId};
 use super::{IN_2080_S, command, entry, named};
 
 const SECOND: u64 = 137;
-const SESSION: u64 = 0x5e55;
+pub(super) const SESSION: u64 = 0x5e55;
 
 /// `return 1`, under its SHA-1.
 const SCRIPT: (&[u8], &[u8]) = (b"e0e1f9fabfc9d4800c877a703b823ac0578ff8db", b"return 1");
