@@ -175,7 +175,8 @@ impl History {
             self.commit(log, state, vec![numbered(number)])?;
         }
         let entries = format5::entries(&state.keystore);
-        self.commit(log, state, entries)
+        self.commit(log, state, entries)?;
+        self.commit(log, state, vec![numbered(172)])
     }
 
     fn commit(
