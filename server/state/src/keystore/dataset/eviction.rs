@@ -104,8 +104,9 @@ pub struct Evicted {
 
 /// An item that may be evicted.
 struct Candidate<'a> {
-    /// The sort key: the second of the last use, then the entry that stored the item.
-    age: (u32, u64),
+    /// The sort key: the second of the last use, then the entry that stored the item. Within an entry,
+    /// cas tokens have the order of the writes.
+    age: (u32, u64, u64),
     hash: u64,
     bytes: u64,
     item: &'a Item,
@@ -175,7 +176,8 @@ impl<'a> Sample<'a> {
             && item.view().is_evictable()
             && !eviction.chosen.contains_key(&hash);
         if is_free {
-            let (age, bytes) = ((item.last_use(), item.index()), item.memory_bytes());
+            let age = (item.last_use(), item.index(), item.view().cas);
+            let bytes = item.memory_bytes();
             self.candidates.push(Candidate { age, hash, bytes, item });
             self.bytes += bytes;
         }
