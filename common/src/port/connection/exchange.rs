@@ -149,7 +149,11 @@ impl<C: Codec> Connection<C> {
             self.config.counters.failed(refusals);
         }
         if !goes_on {
-            self.ending.get_or_insert(Ending::Orderly);
+            // Unread requests would cause a reset, which libmemcached takes for a miss.
+            self.ending.get_or_insert(match self.protocol {
+                Protocol::Memcached => Ending::Lingering,
+                Protocol::Resp => Ending::Orderly,
+            });
             return;
         }
         self.pause.end();

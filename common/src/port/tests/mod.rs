@@ -406,8 +406,11 @@ async fn a_batch_that_is_dropped_closes_its_connection() {
     let running = start(Memory::holding(), 10).await;
     let mut client = running.connect().await;
     client.write_all(b"get a\r\n").await.expect("sent");
-    drop(running.service.take().await);
-    expect_end(&mut client).await;
+    let batch = running.service.take().await;
+    client.write_all(b"get unread\r\n").await.expect("sent");
+    drop(batch);
+    let end = tokio::time::timeout(Duration::from_secs(10), client.read(&mut [0])).await;
+    assert_eq!(end.expect("in time").expect("no reset"), 0);
 }
 
 #[tokio::test]
