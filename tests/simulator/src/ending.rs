@@ -444,9 +444,16 @@ impl World {
             let held = keystore.get_in(db_of(*key), &key_name(*key));
             let same = held.is_some_and(|held| {
                 let entries = held.tree.map(|tree| Vec::from_iter(tree.pieces()).concat());
-                entries.as_deref().unwrap_or(held.value) == item.bytes()
-                    && (entries.is_some(), held.flags, held.cas)
-                        == (item.is_tree(), item.flags, item.cas)
+                // The model of memcached's `append` does not cut a string into chunks.
+                let has_value = match item.is_string() && !item.is_tree() {
+                    true => *held.string().whole() == **item.bytes(),
+                    false => {
+                        entries.as_deref().unwrap_or(held.value) == item.bytes()
+                            && entries.is_some() == item.is_tree()
+                    }
+                };
+                has_value
+                    && (held.flags, held.cas) == (item.flags, item.cas)
                     && (held.marks, held.item_type) == (item.marks, item.item_type)
             });
             if !same {
