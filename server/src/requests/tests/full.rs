@@ -26,7 +26,6 @@ fn a_full_store_takes_the_script_that_releases_a_lock() {
     let mut cluster = Cluster::led(1);
     cluster.command(1, "set lock 1").is("+OK");
     cluster.make_full(EvictionPolicy::None, 1);
-    cluster.driver(1).ignore_the_clock();
     let loaded =
         cluster.command(1, "script load return(redis.call('del',KEYS[1]))").text().unwrap();
     let sha = loaded.strip_prefix("$40").expect(&loaded).trim();
@@ -64,7 +63,6 @@ fn scripts_of_eval_evict_the_least_recently_used_ones_and_no_item() {
     let mut cluster = Cluster::led(3);
     cluster.command(1, "set a 1").is("+OK");
     cluster.make_full(EvictionPolicy::Lru, 1);
-    cluster.driver(1).ignore_the_clock();
     let [loaded, unused, last] = [
         "930269f31393d0be681588b6ab08dccee7d6bb67",
         "572625a1039fb30b308c236ab7091a2bd7724d22",

@@ -465,6 +465,7 @@ impl Server {
         let node = Node::new(now.mono_us, config, restored);
         let keystore = Keystore::new(KeystoreLimits::default());
         let mut driver = Driver::new(node, keystore, process);
+        driver.ignore_the_clock();
         let peers = membership.members.keys().filter(|peer| peer.0 != id);
         peers.for_each(|peer| driver.local.meet(*peer, NEWEST));
         Server {
