@@ -1,5 +1,6 @@
 //! What a change has cut out of a tree. Freeing ten million entries at once would stop a server.
 
+use super::Tree;
 use super::node::{Below, Node};
 
 /// Subtrees that are no longer needed. Dropping it frees them at once; iterating frees a node at a time.
@@ -11,6 +12,11 @@ pub struct Remains {
 }
 
 impl Remains {
+    /// Takes over a whole tree.
+    pub fn add(&mut self, tree: Tree) {
+        self.nodes.extend(tree.root);
+    }
+
     /// The bytes of the entries that are left to free.
     pub fn bytes(&self) -> usize {
         self.nodes.iter().map(|node| node.totals.bytes).sum()

@@ -36,7 +36,7 @@
 //! kind 8    the effects of one part of an unfinished series, from version 4 on: see
 //!           `keystore/dataset/series.rs`
 //! kind 9    earlier versions of hashes, behind the history, from version 4 on: see
-//!           `keystore/feeds/history/hashes.rs`
+//!           `keystore/feeds/history/versions.rs`
 //! kind 10   a piece of the ring, from version 4 on: a place as in kind 7, then messages
 //!           as in `common/model/src/operation/message.rs`; none in a backup
 //! kind 3    footer: blocks before it:u64 items:u64 contents:u64 digest:u64;

@@ -320,7 +320,7 @@ impl<W: Write> Blocks<'_, W> {
             self.piece(HISTORY, history.oldest(), piece)?;
         }
         for piece in history.version_pieces() {
-            self.block(VERSIONS, |out| out.put_slice(piece))?;
+            self.block(VERSIONS, |out| out.put_slice(&piece))?;
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ pub(super) fn there_and_back(frozen: &Frozen) -> Keystore {
     let old = frozen.sections.history.as_ref().unwrap();
     let mut history = History::after(old.oldest());
     assert!(old.pieces().all(|piece| history.restore(piece)));
-    assert!(old.version_pieces().all(|piece| history.restore_versions(piece)));
+    assert!(old.version_pieces().all(|piece| history.restore_versions(&piece)));
     let mut restorer = Restorer::new(hasher, position.sum.items);
     for (number, group) in frozen.into_groups() {
         for item in group.items() {

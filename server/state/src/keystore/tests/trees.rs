@@ -176,6 +176,23 @@ fn changes_of_a_long_hash_cost_the_history_little() {
 }
 
 #[test]
+fn a_long_hash_moves_without_a_copy_and_watchers_get_each_version() {
+    let mut keystore = keystore();
+    apply(&mut keystore, &repeated("hset h0", 500, |n| format!("f{n} {n:0>1000}")));
+    for line in ["rename h0 h1", "hdel h1 f7", "rename h1 h0", "hdel h0 f8", "move h0 1"] {
+        keystore.end_turn();
+        apply(&mut keystore, line);
+        assert!(keystore.end_turn().spent < 20, "{line}");
+    }
+    for keystore in [there_and_back(&keystore.freeze()), keystore] {
+        let encoded = events(&keystore, &watching("h"));
+        let sets = Events(&encoded).filter(|event| event.kind == EventKind::Set);
+        let fields = Vec::from_iter(sets.map(|event| Entries(event.value).count()));
+        assert_eq!(fields, [500, 500, 499, 499, 498]);
+    }
+}
+
+#[test]
 fn a_watcher_whose_version_is_lost_is_too_old_and_no_other() {
     let mut keystore = keystore();
     keystore.limit_history(64 << 10);

@@ -16,14 +16,14 @@
 
 use std::borrow::Cow;
 
-use bytes::Bytes;
-use collections::packing::{put_bytes, put_number, take_length, take_number};
+use collections::packing::{put_number, take_length, take_number};
 use collections::types::{Hash, StringView, Type};
 use collections::{Collection, Entries, LEAF_BYTES, Remains, Splice, Splices, Tree};
 use model::commands::draft::equal_ends;
 use model::operation::{DATABASES, Event, EventFormat, ItemType, ItemView};
 
 use super::History;
+use super::versions::{PACKED, PACKED_UNDO, TREE_UNDO, Version};
 use crate::keystore::items::{Item, Table, hash};
 
 /// The value of a deferred event. It is no packed hash. A string also has [`Event::omits_value`].
@@ -34,62 +34,6 @@ const SHORT_BYTES: usize = LEAF_BYTES;
 
 /// Whole versions cost about so many bytes for each change.
 const WHOLE_BYTES_PER_CHANGE: usize = 128;
-
-/// The first byte of a version. An undo goes on with the token of the next version.
-const PACKED: u8 = 0;
-const TREE: u8 = 1;
-/// Then `front:number back:number`, and the bytes between these ends of the next version.
-const PACKED_UNDO: u8 = 2;
-/// Then splices.
-const TREE_UNDO: u8 = 3;
-
-/// Earlier versions of hashes and strings.
-#[derive(Clone, Default, Debug)]
-pub(crate) struct Versions {
-    /// By their tokens, big-endian. So the oldest come first.
-    by_token: Tree,
-    /// The splices of the change that is being applied.
-    expected: Vec<u8>,
-    /// The bytes that were added since the last entry began.
-    pub(super) added_bytes: usize,
-}
-
-impl Versions {
-    /// Notes the change that the next version is replaced by.
-    pub(crate) fn expect(&mut self, splices: Splices<'_>) {
-        self.expected = splices.0.to_vec();
-    }
-
-    /// Drops the oldest versions if there are more bytes than these.
-    pub(super) fn trim(&mut self, most_bytes: usize) -> Remains {
-        let mut remains = Remains::default();
-        while self.by_token.totals().bytes > most_bytes {
-            let first = self.by_token.pieces().next().unwrap_or_default();
-            let share = self.by_token.len() / (self.by_token.totals().bytes / most_bytes.max(1));
-            let removed = Entries(first).count().max(self.by_token.len() - share);
-            self.by_token.apply(Splice { at: 0, removed, inserted: b"" }, &mut remains);
-        }
-        remains
-    }
-
-    /// Adds the version that has these parts, with one copy of them. Returns its length.
-    fn insert(&mut self, token: u64, parts: &[&[u8]]) -> usize {
-        const HEAD_BYTES: usize = 16;
-        let key = token.to_be_bytes();
-        let bytes: usize = parts.iter().map(|part| part.len()).sum();
-        if let Err(at) = self.by_token.search(&key) {
-            let mut entry = Vec::with_capacity(HEAD_BYTES + bytes);
-            put_bytes(&key, &mut entry);
-            put_number(bytes as u64, &mut entry);
-            parts.iter().for_each(|part| entry.extend_from_slice(part));
-            let owner = (bytes > LEAF_BYTES).then(|| Bytes::from(std::mem::take(&mut entry)));
-            let splice = Splice { at, removed: 0, inserted: owner.as_deref().unwrap_or(&entry) };
-            self.by_token.apply_from(owner.as_ref(), splice, &mut Remains::default());
-        }
-        self.added_bytes += bytes;
-        bytes
-    }
-}
 
 /// The value that watchers get for an item: the bytes of a string or the packed fields of a hash,
 /// unless it is a tree above `most_bytes`, and else nothing.
@@ -164,27 +108,24 @@ impl History {
             .map(Item::view)
             .filter(|next| !ends_chain && next.item_type == old.item_type && self.defers(*next));
         let undone = next.and_then(|next| undo(old, next, Splices(&splices)));
-        let added_bytes = match (undone, old.tree) {
+        let copied_bytes = match (undone, old.tree) {
             (Some(undone), _) => self.versions.insert(old.cas, &[&undone]),
             (None, None) => self.versions.insert(old.cas, &[&[PACKED], old.value]),
-            (None, Some(tree)) => {
-                let parts: Vec<_> = [&[TREE][..]].into_iter().chain(tree.pieces()).collect();
-                self.versions.insert(old.cas, &parts)
-            }
+            (None, Some(tree)) => self.versions.insert_tree(old.cas, tree),
         };
-        self.versions.trim(most_bytes);
-        LEAF_BYTES + 2 * added_bytes
+        let freed_bytes = self.versions.trim(most_bytes).bytes();
+        LEAF_BYTES + 2 * copied_bytes + freed_bytes / 8
     }
 
     /// The versions of hashes, encoded, in some pieces.
-    pub fn version_pieces(&self) -> impl Iterator<Item = &[u8]> {
-        self.versions.by_token.pieces()
+    pub fn version_pieces(&self) -> impl Iterator<Item = Cow<'_, [u8]>> {
+        self.versions.pieces()
     }
 
     /// Appends one of those pieces from a checkpoint. Returns false if these bytes are none.
     #[must_use]
     pub fn restore_versions(&mut self, piece: &[u8]) -> bool {
-        self.versions.by_token.append(piece);
+        self.versions.restore(piece);
         Entries(piece).are_whole()
     }
 
@@ -218,10 +159,10 @@ impl History {
             if let Some(item) = stored.filter(|it| it.cas == token) {
                 break (item.value.to_vec(), item.tree.cloned());
             }
-            match self.versions.by_token.search(&token.to_be_bytes()).ok()?.1.split_first()? {
-                (&PACKED, whole) => break (whole.to_vec(), None),
-                (&TREE, whole) => break (Vec::new(), Some(Tree::of(whole))),
-                (_, mut undo) => {
+            match self.versions.get(token)? {
+                Version::Packed(whole) => break (whole.to_vec(), None),
+                Version::Tree(tree) => break (Vec::new(), Some(tree)),
+                Version::Undo(mut undo) => {
                     token = take_number(&mut undo).filter(|next| *next > token)?;
                     undos.push(undo);
                 }

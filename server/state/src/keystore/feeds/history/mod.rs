@@ -15,6 +15,7 @@ mod gaps;
 mod hashes;
 mod read;
 mod record;
+mod versions;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use model::settings::{ClusterSettings, HISTORY_SIZE, MAX_ITEM_SIZE};
 use model::version::COLLECTIONS;
 
 use crate::keystore::items::{Garbage, Position};
-use hashes::Versions;
+use versions::Versions;
 
 pub use gaps::Gap;
 pub(crate) use hashes::event_value;
