@@ -121,13 +121,16 @@ impl<'a> FieldDeadlines<'a> {
         1 + 2 * self.count()
     }
 
-    /// The length of these entries.
-    pub(super) fn bytes(self) -> usize {
-        self.tree.bytes_before(self.entries())
+    /// Whether there is a deadline up to this time. It needs no search.
+    pub(super) fn has_any_through(self, clock_ms: u64) -> bool {
+        self.first_ms().is_some_and(|first_ms| first_ms <= clock_ms)
     }
 
     /// The number of deadlines up to this time.
     pub(super) fn count_through(self, clock_ms: u64) -> usize {
+        if !self.has_any_through(clock_ms) {
+            return 0;
+        }
         self.rank(&self.head.time_key(clock_ms.saturating_add(1), b"")).saturating_sub(1)
     }
 
@@ -155,17 +158,27 @@ pub(super) fn of(entries: &Collection) -> Option<FieldDeadlines<'_>> {
     FieldDeadlines::of_journaled(entries.journaled()?)
 }
 
-/// Gives a field of a tree this deadline.
+/// Gives a field of a tree this deadline. Its splices fall in rank, so none has to see the others.
 pub(super) fn set(entries: &mut Collection, field: &[u8], deadline_ms: u64) {
-    let old = of(entries).map(|deadlines| (deadlines.head, deadlines.get(field)));
-    match old {
-        None => _ = entries.insert(HEAD, &Head::default().encode()),
-        Some((head, Some(old_ms))) => _ = entries.remove(&head.time_key(old_ms, field)),
-        Some((_, None)) => {}
+    let head = of(entries).map(|deadlines| deadlines.head).unwrap_or_else(|| {
+        entries.insert(HEAD, &Head::default().encode());
+        Head::default()
+    });
+    let (field_key, time_key) = (hashed::key(BY_FIELD, field), head.time_key(deadline_ms, field));
+    let (ranks, old_ms) = match entries.search(&field_key) {
+        Ok((at, time)) => (at..at + 1, head.deadline_of(time)),
+        Err(at) => (at..at, None),
+    };
+    let old_at = old_ms.map(|old_ms| entries.rank(&head.time_key(old_ms, field)));
+    let new_at = entries.rank(&time_key);
+    entries.splice(ranks, [Entry::new(&field_key, &head.time_of(deadline_ms).to_be_bytes())]);
+    if let Some(at) = old_at.filter(|at| *at >= new_at) {
+        entries.remove_range(at..at + 1);
     }
-    let (head, _) = old.unwrap_or_default();
-    entries.insert(&head.time_key(deadline_ms, field), b"");
-    entries.insert(&hashed::key(BY_FIELD, field), &head.time_of(deadline_ms).to_be_bytes());
+    entries.splice(new_at..new_at, [Entry::new(&time_key, b"")]);
+    if let Some(at) = old_at.filter(|at| *at < new_at) {
+        entries.remove_range(at..at + 1);
+    }
 }
 
 /// Takes a field's deadline away, and returns it.
@@ -175,8 +188,8 @@ pub(super) fn remove(entries: &mut Collection, field: &[u8]) -> Option<u64> {
     if deadlines.nth(1).is_none() {
         entries.remove_range(0..3);
     } else {
-        entries.remove(&head.time_key(deadline_ms, field));
         entries.remove(&hashed::key(BY_FIELD, field));
+        entries.remove(&head.time_key(deadline_ms, field));
     }
     Some(deadline_ms)
 }

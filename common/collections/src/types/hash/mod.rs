@@ -96,8 +96,12 @@ impl Hash {
     /// Its length in the packed form, or a little less.
     pub fn packed_bytes(&self) -> usize {
         let added = if self.entries.is_packed() { 0 } else { hashed::HEAD_BYTES + 1 };
-        let bytes = self.entries.bytes() - self.deadlines().map_or(0, FieldDeadlines::bytes);
-        bytes.saturating_sub(added * self.ranks().len())
+        let fields = self.ranks();
+        let deadline_bytes = match fields.start {
+            0 => 0,
+            start => self.entries.tree().map_or(0, |tree| tree.bytes_before(start)),
+        };
+        (self.entries.bytes() - deadline_bytes).saturating_sub(added * fields.len())
     }
 
     /// The packed form, which events and dumps have.
@@ -266,7 +270,8 @@ impl Hash {
     }
 
     fn has_expired(&self, field: &[u8]) -> bool {
-        self.deadline_ms(field).is_some_and(|at_ms| at_ms <= self.clock_ms)
+        let due = self.deadlines().filter(|deadlines| deadlines.has_any_through(self.clock_ms));
+        due.and_then(|deadlines| deadlines.get(field)).is_some_and(|at_ms| at_ms <= self.clock_ms)
     }
 
     /// Returns whether the field had expired.

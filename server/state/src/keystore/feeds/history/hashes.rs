@@ -197,14 +197,16 @@ fn undo(old: ItemView<'_>, next: ItemView<'_>, splices: Splices<'_>) -> Option<V
         }
         (Some(tree), Some(_)) if !splices.0.is_empty() => {
             let (mut tree, mut undoings) = (tree.clone(), Vec::new());
-            let mut splices = splices.peekable();
-            while let Some(splice @ Splice { at, removed, inserted }) = splices.next() {
-                let mut lost = Vec::new();
-                tree.range(at..at.saturating_add(removed)).for_each(|entry| entry.pack(&mut lost));
-                undoings.push((at, Entries(inserted).count(), lost));
-                if splices.peek().is_some() {
-                    tree.apply(splice, &mut Remains::default());
+            // A splice that ends before these finds the same entries without them.
+            let mut unapplied: Vec<Splice<'_>> = Vec::new();
+            for splice @ Splice { at, removed, inserted } in splices {
+                let (end, mut lost) = (at.saturating_add(removed), Vec::new());
+                if unapplied.last().is_some_and(|last| end > last.at) {
+                    unapplied.drain(..).for_each(|it| tree.apply(it, &mut Remains::default()));
                 }
+                tree.range(at..end).for_each(|entry| entry.pack(&mut lost));
+                undoings.push((at, Entries(inserted).count(), lost));
+                unapplied.push(splice);
             }
             for (at, removed, lost) in undoings.into_iter().rev() {
                 Splice { at, removed, inserted: &lost }.encode(&mut version);
