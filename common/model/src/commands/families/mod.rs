@@ -23,6 +23,7 @@ pub(super) mod keys;
 pub(super) mod lists;
 pub(super) mod moves;
 pub(super) mod objects;
+mod overlay;
 pub(super) mod pages;
 pub(super) mod payloads;
 pub(super) mod scan;

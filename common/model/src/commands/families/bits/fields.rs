@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 
-use super::value::{Overlay, bit_at, offset, set_bit};
+use super::value::{bit_at, offset, set_bit};
 use crate::commands::arguments::{integer, is, number};
 use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
+use crate::commands::families::overlay::Overlay;
 use crate::commands::families::strings::string;
 
 /// An integer within a string. Its highest bit comes first.
@@ -150,7 +151,7 @@ fn run(draft: &mut Draft<'_>, key: &Bytes, operations: &[(Field, Operation)]) ->
     let mut value = Overlay::of(string(if writes { draft.get(key) } else { draft.read(key) })?);
     let numbers = operations.iter().map(|(field, operation)| field.apply(*operation, &mut value));
     let replies = numbers.map(|number| number.map_or(Reply::Nil, Reply::Integer)).collect();
-    value.save(draft, key).map(|()| Reply::Array(replies))
+    value.save_as(draft, "setbit", key).map(|()| Reply::Array(replies))
 }
 
 pub(super) fn bitfield(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {

@@ -3,13 +3,15 @@
 //! In Redis, `PFCOUNT` writes its result into the string, as a cache. Here it only reads, so any
 //! server answers it without the log. That shows in the eight bytes of the cache, and nowhere else.
 
+mod cache;
 mod estimate;
 mod sketch;
 
 use bytes::Bytes;
 
-use super::strings::{changed, string};
-use crate::commands::draft::{Answer, Draft, Item, Reply};
+use super::overlay::Overlay;
+use super::strings::{changed, string, value_of};
+use crate::commands::draft::{Answer, BYTES_PER_ITEM, Draft, Item, Reply};
 use crate::commands::keys::{ALL_KEYS, ONE_KEY};
 use crate::commands::spec::{DENY_OOM, FAST, Spec, WRITES_IN_REDIS};
 use estimate::{REGISTERS, Registers};
@@ -28,11 +30,14 @@ const PASS_BYTES: usize = 4 * REGISTERS;
 fn sketch_of(draft: &mut Draft<'_>, item: &Option<Item>) -> Result<Sketch, Reply> {
     let Some(item) = item else { return Ok(Sketch::default()) };
     draft.spend(item.string().len())?;
-    Sketch::of(&item.string().whole())
+    Sketch::of(item.string().whole().into_owned())
 }
 
 fn pfadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let old = string(draft.get(&words[1]))?;
+    if sketch::is_dense(value_of(&old)) {
+        return add_to_dense(draft, words, Overlay::of(old));
+    }
     let mut sketch = sketch_of(draft, &old)?;
     let mut has_changed = old.is_none();
     for element in &words[2..] {
@@ -46,14 +51,30 @@ fn pfadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::count(has_changed))
 }
 
+fn add_to_dense(draft: &mut Draft<'_>, words: &[Bytes], mut dense: Overlay) -> Answer {
+    let mut has_changed = false;
+    for element in &words[2..] {
+        draft.spend(element.len() + BYTES_PER_ITEM / 2)?;
+        let (register, rank) = estimate::observe(element);
+        has_changed |= sketch::raise_dense(&mut dense, register, rank);
+    }
+    dense.save_as(draft, "pfadd", &words[1]).map(|()| Reply::count(has_changed))
+}
+
 fn pfcount(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    if let [_, key] = words {
+        let item = string(draft.read(key))?;
+        let sketch = sketch_of(draft, &item)?;
+        if let Some(count) = sketch.cached_count() {
+            return Ok(Reply::Integer(count));
+        }
+        draft.spend(PASS_BYTES)?;
+        return cache::count(&sketch).map(Reply::count);
+    }
     let mut union = [0; REGISTERS];
     for key in &words[1..] {
         let item = string(draft.read(key))?;
         let sketch = sketch_of(draft, &item)?;
-        if let Some(count) = sketch.cached_count().filter(|_| words.len() == 2) {
-            return Ok(Reply::Integer(count));
-        }
         draft.spend(PASS_BYTES)?;
         sketch.merge_into(&mut union)?;
     }

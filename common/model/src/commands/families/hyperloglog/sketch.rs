@@ -12,15 +12,19 @@
 //! The same registers can be cut into runs in many ways. To get Redis's bytes, a change cuts and
 //! joins runs exactly where Redis does.
 
-use std::ops::Range;
+use collections::types::StringView;
 
 use super::estimate::{REGISTERS, Registers};
 use crate::commands::draft::Reply;
+use crate::commands::families::overlay::Overlay;
 
 const MAGIC: &[u8] = b"HYLL";
 const IS_SPARSE_AT: usize = 4;
 const HEADER_BYTES: usize = 16;
 const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * 6 / 8;
+
+/// This bit of the header's last byte marks the cached count.
+const OUTDATED: u8 = 0x80;
 
 /// The default of Redis's `hll-sparse-max-bytes`.
 const MOST_SPARSE_BYTES: usize = 3000;
@@ -63,6 +67,41 @@ fn unpack([a, b, c, d, e, f]: [u8; 6]) -> [u8; 8] {
     (pairs & 0x003f_003f_003f_003f | pairs << 2 & 0x3f00_3f00_3f00_3f00).to_le_bytes()
 }
 
+/// The offset of the three bytes that a dense register shares with three others.
+fn group_at(register: usize) -> usize {
+    HEADER_BYTES + register / 4 * 3
+}
+
+/// Like [`Sketch::raise`], in those bytes.
+fn raise_in_group(group: &mut [u8], register: usize, rank: u8) -> bool {
+    let (old, shift) = (u32::from_le_bytes([group[0], group[1], group[2], 0]), register % 4 * 6);
+    let was_lower = old >> shift & 0x3f < u32::from(rank);
+    if was_lower {
+        let new = old & !(0x3f << shift) | u32::from(rank) << shift;
+        group.copy_from_slice(&new.to_le_bytes()[..3]);
+    }
+    was_lower
+}
+
+/// Whether a string is a dense sketch.
+pub(super) fn is_dense(string: StringView<'_>) -> bool {
+    string.len() == DENSE_BYTES
+        && string.slice(0..IS_SPARSE_AT + 1).split_last() == Some((&0, MAGIC))
+}
+
+/// Like [`Sketch::raise`], without a copy of a dense sketch. A change outdates the cached count.
+pub(super) fn raise_dense(sketch: &mut Overlay, register: usize, rank: u8) -> bool {
+    let (mut group, mut last_of_count) = ([0; 3], [0]);
+    sketch.read(group_at(register), &mut group);
+    let was_lower = raise_in_group(&mut group, register, rank);
+    if was_lower {
+        sketch.write(group_at(register), &group);
+        sketch.read(HEADER_BYTES - 1, &mut last_of_count);
+        sketch.write(HEADER_BYTES - 1, &[last_of_count[0] | OUTDATED]);
+    }
+    was_lower
+}
+
 /// See the top of this file. Only its header is known to be valid.
 pub(super) struct Sketch(Vec<u8>);
 
@@ -77,18 +116,22 @@ impl Default for Sketch {
 }
 
 impl Sketch {
-    pub(super) fn of(value: &[u8]) -> Result<Sketch, Reply> {
+    pub(super) fn of(value: Vec<u8>) -> Result<Sketch, Reply> {
         match (value.get(IS_SPARSE_AT), value.len()) {
             (Some(0), DENSE_BYTES) | (Some(1), HEADER_BYTES..) if value.starts_with(MAGIC) => {
-                Ok(Sketch(value.to_vec()))
+                Ok(Sketch(value))
             }
             _ => Err(NO_SKETCH),
         }
     }
 
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.0
+    }
+
     /// Its bytes, with the cached count marked as outdated.
     pub(super) fn into_changed(mut self) -> Vec<u8> {
-        self.0[HEADER_BYTES - 1] |= 0x80;
+        self.0[HEADER_BYTES - 1] |= OUTDATED;
         self.0
     }
 
@@ -114,11 +157,7 @@ impl Sketch {
             }
             self.make_dense()?;
         }
-        let was_lower = self.dense_rank(register) < rank;
-        if was_lower {
-            self.set_dense_rank(register, rank);
-        }
-        Ok(was_lower)
+        Ok(raise_in_group(&mut self.0[group_at(register)..][..3], register, rank))
     }
 
     /// Raises each register of `union` to its own.
@@ -161,25 +200,6 @@ impl Sketch {
         for (group, [a, b, c, d]) in groups.iter_mut().zip(registers.as_chunks().0) {
             *group = [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2];
         }
-    }
-
-    /// The three bytes that a dense register shares with three others, as their place and as a
-    /// number, and the register's lowest bit in that.
-    fn group_of(&self, register: usize) -> (Range<usize>, u32, usize) {
-        let at = HEADER_BYTES + register / 4 * 3;
-        let group = u32::from_le_bytes([self.0[at], self.0[at + 1], self.0[at + 2], 0]);
-        (at..at + 3, group, register % 4 * 6)
-    }
-
-    fn dense_rank(&self, register: usize) -> u8 {
-        let (_, group, shift) = self.group_of(register);
-        (group >> shift & 0x3f) as u8
-    }
-
-    fn set_dense_rank(&mut self, register: usize, rank: u8) {
-        let (place, group, shift) = self.group_of(register);
-        let group = group & !(0x3f << shift) | u32::from(rank) << shift;
-        self.0[place].copy_from_slice(&group.to_le_bytes()[..3]);
     }
 
     /// The run that begins at this byte, and where the next one does.
@@ -252,7 +272,10 @@ mod tests {
         let registers: Registers = std::array::from_fn(|at| (at % 67 % 64) as u8);
         let mut sketch = Sketch::default();
         sketch.set_dense(&registers);
-        assert!((0..REGISTERS).all(|at| sketch.dense_rank(at) == registers[at]));
+        let mut each = Sketch::default();
+        each.make_dense().unwrap();
+        assert!((0..REGISTERS).all(|at| each.raise(at, registers[at]) == Ok(registers[at] > 0)));
+        assert!(each.bytes() == sketch.bytes());
         let mut union = [5; REGISTERS];
         sketch.merge_into(&mut union).unwrap();
         assert!(union == registers.map(|rank| rank.max(5)));
