@@ -1,6 +1,7 @@
 //! The commands that take a string for a sequence of bits. Bit 0 is the highest of the first byte.
 //! A string reads as zeros behind its end.
 
+mod count;
 mod fields;
 mod value;
 
@@ -16,6 +17,7 @@ use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::keys::{Keys, ONE_KEY};
 use crate::commands::spec::{DENY_OOM, FAST, Spec};
 use crate::operation::ItemType;
+use count::count_ones;
 use value::{bit_at, byte_at, offset, set_bit};
 
 pub(crate) const COMMANDS: &[Spec] = &[
@@ -70,12 +72,6 @@ fn range(value: StringView<'_>, first: i64, last: i64, unit: u64) -> Option<Rang
 /// The offsets of the bytes that hold these bits.
 fn bytes_of(bits: &RangeInclusive<u64>) -> Range<usize> {
     (bits.start() / 8) as usize..(bits.end() / 8) as usize + 1
-}
-
-fn count_ones(bytes: &[u8]) -> u64 {
-    let (words, rest) = bytes.as_chunks();
-    let in_words = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones());
-    in_words.chain(rest.iter().map(|byte| byte.count_ones())).map(u64::from).sum()
 }
 
 fn bitcount(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
