@@ -1,5 +1,6 @@
 //! `COMMAND`, which tells clients what the table says. A connection answers it.
 
+use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use super::arguments::is;
@@ -15,6 +16,10 @@ const MAX_NAMES: usize = 1024;
 /// Some libraries ask for this at each new connection.
 static ALL: LazyLock<Reply> = LazyLock::new(|| Reply::Array(Spec::all().map(info).collect()));
 
+/// The entries of all commands and subcommands, by their names. Finding their labels is slow.
+static EACH: LazyLock<HashMap<&str, Reply>> =
+    LazyLock::new(|| with_subcommands().map(|spec| (spec.name, info(spec))).collect());
+
 /// The reply to a `COMMAND` with these arguments, which [`check`](super::check) has accepted.
 pub fn describe(arguments: &[&[u8]]) -> Reply {
     let Some((subcommand, rest)) = arguments.split_first() else { return describe(&[b"info"]) };
@@ -22,7 +27,8 @@ pub fn describe(arguments: &[&[u8]]) -> Reply {
         (b"count", _) => Reply::count(Spec::all().count()),
         (b"info", 0) => ALL.clone(),
         (b"info", 1..=MAX_NAMES) => {
-            Reply::Array(rest.iter().map(|name| named(name).map_or(Reply::Nil, info)).collect())
+            let entry = |name| EACH.get(named(name)?.name).cloned();
+            Reply::Array(rest.iter().map(|name| entry(name).unwrap_or(Reply::Nil)).collect())
         }
         (b"info", _) => {
             Reply::error(format!("STORELIMIT ask for at most {MAX_NAMES} commands at once"))
@@ -50,7 +56,7 @@ pub fn help(name: &str) -> Reply {
 /// `COMMAND LIST [FILTERBY MODULE name | ACLCAT category | PATTERN pattern]`
 fn list(options: &[&[u8]]) -> Answer {
     let names = |is_wanted: &dyn Fn(&Spec) -> bool| {
-        let all = Spec::all().flat_map(|spec| [spec].into_iter().chain(spec.subcommands()));
+        let all = with_subcommands();
         Ok(Reply::Array(all.filter(|it| is_wanted(it)).map(|it| Reply::bulk(it.name)).collect()))
     };
     match options {
@@ -67,6 +73,10 @@ fn list(options: &[&[u8]]) -> Answer {
         }
         _ => Err(SYNTAX_ERROR),
     }
+}
+
+fn with_subcommands() -> impl Iterator<Item = &'static Spec> {
+    Spec::all().flat_map(|spec| [spec].into_iter().chain(spec.subcommands()))
 }
 
 /// The command with a name like `get` or `client|id`.

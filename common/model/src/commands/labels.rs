@@ -1,6 +1,9 @@
 //! Valkey's labels of a command: its flags, its ACL categories, its tips and the flags of its keys.
 //! Only `COMMAND` shows them. Those that decide something here come from the command's [`Spec`].
 
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
 use super::arguments::is;
 use super::keys::Keys;
 use super::spec::{Access, BLOCKING, DENY_OOM, FAST, NO_AUTH, NO_SCRIPT, READ_ONLY, Rule, Spec};
@@ -191,9 +194,13 @@ pub(super) fn categories(spec: &Spec) -> impl Iterator<Item = &'static str> {
 
 /// The most that a command does to its first key, and to the others.
 pub(super) fn key_flags(spec: &Spec) -> [&'static str; 2] {
+    static BY_NAME: LazyLock<HashMap<&str, &str>> = LazyLock::new(|| {
+        KEY_FLAGS.iter().flat_map(|row| row.0.split(' ').map(|name| (name, row.1))).collect()
+    });
     let only_reads = spec.access == Access::Read || spec.has(READ_ONLY);
     let usual = if only_reads { "RO access" } else { "RW access update" };
-    let flags = look_up(spec, KEY_FLAGS).unwrap_or(usual);
+    let flags =
+        *BY_NAME.get(spec.name).or_else(|| BY_NAME.get(spec.first_word())).unwrap_or(&usual);
     flags.split_once('/').map_or([flags; 2], Into::into)
 }
 
