@@ -27,6 +27,7 @@ mod once;
 mod parts;
 mod progress;
 mod reads;
+mod references;
 mod relaying;
 mod sessions;
 mod statistics;

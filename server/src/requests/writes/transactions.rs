@@ -14,7 +14,9 @@ use model::operation::Stamp;
 use model::response::Prefetcher;
 use model::response::refusal::Refusal;
 use model::settings::Class;
-use model::transaction::{Done, Effects, Needs, OUT_OF_MEMORY, REPLY_TOO_LARGE, Transaction};
+use model::transaction::{
+    Done, Effects, Needs, OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, Transaction,
+};
 use model::version::{BUNDLES, TRANSACTIONS};
 use state::command::{Action, Command, Payload, RequestId};
 use state::keystore::sessions::Known;
@@ -269,7 +271,13 @@ impl Proposer<'_> {
         let guard = proposed.is_guarded.then(|| self.executor.lookahead.guard());
         let reply = &mut self.writes.reply;
         reply.clear();
-        done.reply.encode(reply);
+        match (guard, &done.reply) {
+            (Some(_), Reply::Bulk(_) | Reply::Array(_)) => {
+                view_of(self.local, Some(&self.executor.lookahead), stamp)
+                    .encode_reply(done, reply);
+            }
+            _ => done.reply.encode(reply),
+        }
         let effects = done.effects(guard, reply);
         let command = Command::new(stamp, id, Action::Effects(effects));
         self.waiters.signal_keys(&command.action);

@@ -340,7 +340,14 @@ impl Inventor<'_> {
 
     fn exec(&mut self) -> Transaction {
         let commands: Vec<_> = (0..self.rng.between(1, 4)).map(|_| self.write()).collect();
-        self.tagged(Shape::Exec, commands)
+        // A long old value in the reply is logged as a reference.
+        let read = match commands[0] {
+            Command::Set { key, .. } | Command::Delete(key) | Command::Append(key, _) => {
+                (self.mix.value_bytes > 1000).then_some(Command::Get(key))
+            }
+            _ => None,
+        };
+        self.tagged(Shape::Exec, read.into_iter().chain(commands))
     }
 
     fn tagged(&self, shape: Shape, commands: impl IntoIterator<Item = Command>) -> Transaction {

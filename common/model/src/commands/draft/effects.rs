@@ -23,7 +23,8 @@
 //! messages and settings, which follow all other changes.
 //!
 //! Format 5 adds trees for strings. Where a base is a string in one piece, it stands for the tree of
-//! that string's chunks. So the first small change of a long string is a small entry, too.
+//! that string's chunks. So the first small change of a long string is a small entry, too. And a
+//! reply may refer to an old string (`server/state/src/keystore/sessions/reference.rs`).
 
 use bytes::BufMut;
 use collections::Splices;

@@ -15,6 +15,8 @@
 //! outdated entry, all that the leader has proposed with the same prediction are outdated, too. So
 //! the requests of a batch keep their order.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use model::operation::{OpenSession, Operation, Outcome, Stamp};
 use model::transaction::{Effects, Reply};
@@ -27,7 +29,7 @@ use crate::keystore::dataset::rules::{EditContext, WriteTarget};
 use crate::keystore::dataset::{Dataset, Evicted};
 use crate::keystore::feeds::expiries::ExpirySource;
 use crate::keystore::items::{Hidden, Share, hash};
-use crate::keystore::sessions::{Body, Known, uncounted_ms};
+use crate::keystore::sessions::{Body, Known, ReferringReply, uncounted_ms};
 
 /// The result of [`Keystore::apply`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -231,6 +233,10 @@ impl Keystore {
         if let Some(not_applied) = self.begin_effects(command, effects) {
             return not_applied;
         }
+        let has_reference = ReferringReply::is(effects.reply);
+        if has_reference {
+            self.resolve_reference(effects, hash);
+        }
         let mut context = EditContext::after(self.data.keyspace.position.cas_counter);
         let mut first_hash = Some(hash);
         for effect in effects.iter() {
@@ -238,7 +244,30 @@ impl Keystore {
             let hash = first_hash.take().unwrap_or_else(|| table.hash_in(effect.db, effect.key));
             self.data.apply_effect(effect, hash, &mut context);
         }
+        if has_reference {
+            return self.end_referring(command.id);
+        }
         self.end_effects(command.id, effects.reply)
+    }
+
+    /// Takes the item that the reply refers to, before the effects change it.
+    #[cold]
+    fn resolve_reference(&mut self, effects: &Effects<'_>, hash: u64) {
+        let item = effects.first_key().and_then(|(_, key)| self.data.keyspace.find_item(hash, key));
+        // The leader may copy the string for its answer.
+        let bytes = item.map_or(0, |item| item.view().string().len());
+        self.last_referring =
+            item.and_then(|item| ReferringReply::decode(effects.reply, item)).map(Arc::new);
+        self.data.note_copy(bytes);
+    }
+
+    /// Like [`Keystore::end_effects`], for a reply whose reference is resolved.
+    #[cold]
+    fn end_referring(&mut self, id: Option<RequestId>) -> Applied {
+        if let Some(id) = id {
+            self.record(id, Outcome::Replied, self.last_referring.clone().map(Body::Referring));
+        }
+        Applied::Done(Outcome::Replied)
     }
 
     /// Applies the flushes of effects that count. Otherwise returns the result of their entry.
@@ -264,11 +293,15 @@ impl Keystore {
         let is_ok = reply.as_ref() == Reply::ENCODED_OK;
         let outcome = if is_ok { OK } else { Outcome::Replied };
         if let Some(id) = id {
-            let body = (!is_ok).then(|| reply.into());
-            self.sessions.record_with(id, outcome, body, self.clock_ms(), self.applied());
-            self.sessions.limit_bodies(self.data.keyspace.position.version);
+            self.record(id, outcome, (!is_ok).then(|| reply.into()));
         }
         Applied::Done(outcome)
+    }
+
+    #[inline(always)]
+    fn record(&mut self, id: RequestId, outcome: Outcome, body: Option<Body>) {
+        self.sessions.record_with(id, outcome, body, self.clock_ms(), self.applied());
+        self.sessions.limit_bodies(self.data.keyspace.position.version);
     }
 
     /// Takes the part of the current entry.
@@ -328,6 +361,9 @@ impl Keystore {
     ) -> Option<Reply> {
         match command.id.filter(|_| self.has_skipped()) {
             _ if outcome == OK => Some(Reply::OK),
+            None if ReferringReply::is(effects.reply) => {
+                Reply::decode_shared(self.last_referring.as_ref()?.whole())
+            }
             None => Reply::decode(effects.reply),
             Some(id) => Reply::decode_shared(self.sessions.reply_to(id)?),
         }

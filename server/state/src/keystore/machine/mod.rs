@@ -18,7 +18,7 @@ use crate::keystore::dataset::{Dataset, KeystoreLimits};
 
 use crate::keystore::indexes::Indexes;
 use crate::keystore::items::{KeyHasher, Keyspace, Position, Sums, Table};
-use crate::keystore::sessions::Sessions;
+use crate::keystore::sessions::{ReferringReply, Sessions};
 
 pub use apply::Applied;
 pub use queries::AsWritten;
@@ -32,6 +32,8 @@ pub struct Keystore {
     program: ProgramState,
     /// The last entry whose write was skipped since this server has started.
     last_skipped: u64,
+    /// The last applied reply with a reference. Its write may have no session.
+    last_referring: Option<Arc<ReferringReply>>,
     /// Whether only the [first half](Keystore::begin) of the last entry is applied.
     pub(super) is_begun: bool,
     /// The number of random numbers that commands have drawn.
@@ -75,8 +77,19 @@ impl Keystore {
     fn with(data: Dataset, limits: KeystoreLimits) -> Self {
         let mut eviction = Eviction::default();
         eviction.limits = limits;
-        let (sessions, series, program, last_skipped, is_begun, draws) = Default::default();
-        Keystore { data, sessions, series, eviction, program, last_skipped, is_begun, draws }
+        let (sessions, series, program, last_skipped, last_referring, is_begun, draws) =
+            Default::default();
+        Keystore {
+            data,
+            sessions,
+            series,
+            eviction,
+            program,
+            last_skipped,
+            last_referring,
+            is_begun,
+            draws,
+        }
     }
 
     /// A copy with all that a transaction reads, for another thread. Like [`Keystore::freeze`], it takes

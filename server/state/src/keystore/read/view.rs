@@ -9,8 +9,8 @@ use model::limits::ITEM_OVERHEAD_BYTES;
 use model::operation::{DATABASES, ItemType, ItemView, SCRIPTS_DB, Stamp};
 use model::settings::{ClusterSettings, KeyspaceEvents};
 use model::transaction::{
-    BYTES_PER_ITEM, Edit, Effect, Effects, Facts, HistorySummary, Measured, Size, Source, Spliced,
-    Stored,
+    BYTES_PER_ITEM, Done, Edit, Effect, Effects, Facts, HistorySummary, Measured, Size, Source,
+    Spliced, Stored,
 };
 use model::version::LARGE_VALUES;
 
@@ -20,6 +20,7 @@ use crate::command::{Fragment, Piece};
 use crate::keystore::dataset::rules::splice_work_bytes;
 use crate::keystore::items::{Item, Keyspace, SHARDS, hash};
 use crate::keystore::machine::Keystore;
+use crate::keystore::sessions::ReferringReply;
 
 /// Cursors have at most so many bits, so that JavaScript's numbers can hold them.
 const CURSOR_BITS: u32 = 53;
@@ -43,6 +44,22 @@ pub struct View<'a> {
 }
 
 impl View<'_> {
+    /// Appends the reply of a run on this view, for an entry with a guard. It may refer to an item.
+    #[inline(never)]
+    pub fn encode_reply(&self, done: &Done, out: &mut Vec<u8>) {
+        let effects = done.effects(None, &[]);
+        let may_refer = done.reply.bytes() > ReferringReply::LEAST_BYTES
+            && effects.flushes == 0
+            && self.now.version >= LARGE_VALUES;
+        if may_refer
+            && let Some((db @ ..DATABASES, key)) = effects.first_key()
+            && let Some(item) = self.item(db, key).filter(|it| it.item_type() == ItemType::String)
+        {
+            return ReferringReply::encode(&done.reply, item, out);
+        }
+        done.reply.encode(out);
+    }
+
     /// By how many bytes these effects make its items grow, or shrink. Only those of clients count.
     pub fn growth_by(&self, effects: &Effects<'_>) -> i64 {
         let flushed = effects.flushed().filter(|db| *db < DATABASES);

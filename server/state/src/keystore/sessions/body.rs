@@ -1,12 +1,15 @@
 //! The reply to a transaction, as a session keeps it.
 
-use std::ops::Deref;
 use std::sync::Arc;
+
+use bytes::{Buf, BufMut, Bytes};
+
+use super::reference::ReferringReply;
 
 /// The longest reply that needs no allocation. Most replies are numbers.
 const SHORT_BYTES: usize = 22;
 
-#[derive(Clone, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Body {
     Short {
         length: u8,
@@ -15,7 +18,39 @@ pub(crate) enum Body {
     /// Frozen keystores share it.
     Long(Arc<[u8]>),
     /// That of a series, which may be too long to be copied in one turn.
-    Collected(Arc<Vec<u8>>),
+    Collected(Arc<Bytes>),
+    Referring(Arc<ReferringReply>),
+}
+
+impl Body {
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        match self {
+            Body::Short { length, .. } => usize::from(*length),
+            Body::Long(bytes) => bytes.len(),
+            Body::Collected(bytes) => bytes.len(),
+            Body::Referring(reply) => reply.len(),
+        }
+    }
+
+    /// Appends its bytes.
+    pub(super) fn encode(&self, out: &mut impl BufMut) {
+        match self {
+            Body::Short { bytes, .. } => out.put_slice(&bytes[..self.len()]),
+            Body::Long(bytes) => out.put_slice(bytes),
+            Body::Collected(bytes) => out.put_slice(bytes),
+            Body::Referring(reply) => out.put(reply.whole()),
+        }
+    }
+
+    pub(super) fn to_bytes(&self) -> Bytes {
+        match self {
+            Body::Short { bytes, .. } => Bytes::copy_from_slice(&bytes[..self.len()]),
+            Body::Long(bytes) => Bytes::from_owner(Arc::clone(bytes)),
+            Body::Collected(bytes) => Bytes::clone(bytes),
+            Body::Referring(reply) => reply.whole().copy_to_bytes(reply.len()),
+        }
+    }
 }
 
 impl From<&[u8]> for Body {
@@ -30,34 +65,17 @@ impl From<&[u8]> for Body {
 
 impl From<Vec<u8>> for Body {
     fn from(reply: Vec<u8>) -> Self {
-        Body::Collected(Arc::new(reply))
+        Body::Collected(Arc::new(reply.into()))
     }
 }
 
 impl PartialEq for Body {
     fn eq(&self, other: &Body) -> bool {
-        **self == **other
+        self.to_bytes() == other.to_bytes()
     }
 }
 
-impl AsRef<[u8]> for Body {
-    fn as_ref(&self) -> &[u8] {
-        self
-    }
-}
-
-impl Deref for Body {
-    type Target = [u8];
-
-    #[inline]
-    fn deref(&self) -> &[u8] {
-        match self {
-            Body::Short { length, bytes } => &bytes[..usize::from(*length)],
-            Body::Long(bytes) => bytes,
-            Body::Collected(bytes) => bytes,
-        }
-    }
-}
+impl Eq for Body {}
 
 #[cfg(test)]
 mod tests {
@@ -67,7 +85,7 @@ mod tests {
     fn it_keeps_a_reply_of_any_length() {
         for length in 0..2 * SHORT_BYTES as u8 {
             let reply: Vec<u8> = (1..=length).collect();
-            assert_eq!(*Body::from(&reply[..]), reply);
+            assert_eq!(Body::from(&reply[..]).to_bytes(), reply);
         }
     }
 }

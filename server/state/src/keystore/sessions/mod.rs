@@ -40,6 +40,7 @@
 
 mod body;
 mod pauses;
+mod reference;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -51,6 +52,7 @@ use model::version::LARGE_VALUES;
 use super::items::hash;
 use crate::command::RequestId;
 pub(crate) use body::Body;
+pub(crate) use reference::ReferringReply;
 
 pub use pauses::LONGEST_PAUSE_MS;
 pub(crate) use pauses::uncounted_ms;
@@ -237,7 +239,7 @@ impl Sessions {
 
     /// The reply of a write whose outcome is [`Outcome::Replied`], unless it was dropped.
     pub fn reply_to(&self, id: RequestId) -> Option<Bytes> {
-        self.table.get(&id.session)?.session.body(id.sequence).cloned().map(Bytes::from_owner)
+        self.table.get(&id.session)?.session.body(id.sequence).map(Body::to_bytes)
     }
 
     /// Like [`Sessions::record`]. `body` is the reply of a transaction.
@@ -388,9 +390,9 @@ impl Slot {
             out.put_u64_le(*sequence);
             reply.encode(out);
             if *reply == Outcome::Replied {
-                let body = session.body(*sequence).map_or(&[][..], |body| body);
-                out.put_u32_le(body.len() as u32);
-                out.put_slice(if with_bodies { body } else { &[] });
+                let body = session.body(*sequence);
+                out.put_u32_le(body.map_or(0, Body::len) as u32);
+                body.into_iter().filter(|_| with_bodies).for_each(|body| body.encode(out));
             }
         }
     }
@@ -404,7 +406,7 @@ impl Session {
 
     fn insert(&mut self, sequence: u64, reply: Outcome, body: Option<Body>) {
         insert_in_order(sequence, reply, &mut self.replies);
-        if let Some(body) = body.filter(|body| !body.is_empty()) {
+        if let Some(body) = body.filter(|body| body.len() > 0) {
             self.body_bytes += REPLY_OVERHEAD_BYTES + body.len();
             insert_in_order(sequence, body, &mut self.bodies);
         }

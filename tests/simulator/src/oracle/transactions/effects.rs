@@ -105,6 +105,15 @@ fn splice(old: Option<Item>, spliced: &Spliced<'_>, held: &mut [Option<Stored>])
     Some(Item { flags: spliced.flags, ..item_of(spliced.item_type, stored).filter(|_| has_size)? })
 }
 
+/// The reply in an entry, which may refer to the string that its first change meets.
+fn reply_of(effects: &Effects<'_>, model: &Model) -> Option<Value> {
+    let [255, rest @ ..] = effects.reply else { return Value::decode(effects.reply) };
+    let (offset, rest) = rest.split_first_chunk().filter(|_| effects.guard.is_some())?;
+    let (before, after) = rest.split_at_checked(u32::from_le_bytes(*offset) as usize)?;
+    let old = model.items.get(&key_of_effect(&effects.iter().next()?)?)?;
+    Value::decode(&[before, &old.value, after].concat())
+}
+
 impl Entry {
     /// `None` if the entry has what no simulated client can have asked for.
     pub(in crate::oracle) fn new(
@@ -150,7 +159,7 @@ impl Entry {
             changed.extend(is_final(&effect).then_some(key));
             items.extend(new.map(|item| (key, item)));
         }
-        let reply = Value::decode(effects.reply)?;
+        let reply = reply_of(effects, model)?;
         Some(Entry { index, clock_ms, reply, items, changed, flushed, tokens })
     }
 
