@@ -32,6 +32,7 @@ use crate::clock::true_ms;
 use crate::history::{
     Action, History, Key, Moment, Op, OpId, Outcome, Reply, Seen, Write, key_in, key_of,
 };
+use crate::transactions;
 
 /// An applied entry, and the time of its first application.
 #[derive(Clone, Debug)]
@@ -298,7 +299,10 @@ impl Replay<'_> {
             let what = format!("{} has the time {}", describe(number, op), self.clock_ms);
             return Err(Violation::new("a write's time is before its call", what));
         }
-        if op.outcome == Outcome::NotExecuted {
+        // A read before a write of its batch has an entry for its reply, which changes nothing.
+        let is_read = matches!(&op.action, Action::Transaction(it)
+            if !it.is_logged && it.commands().all(transactions::Command::only_reads));
+        if op.outcome == Outcome::NotExecuted && !is_read {
             let what = format!("{}, and is entry {index}", describe(number, op));
             return Err(Violation::new("a refused write took effect", what));
         }
