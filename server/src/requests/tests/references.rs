@@ -4,6 +4,7 @@ use common::cluster::forward::WriteIds;
 use raft::NodeId;
 use state::keystore::sessions::Sessions;
 
+use super::transactions::batch;
 use super::*;
 
 /// The replies to these commands, and the bytes of their entries.

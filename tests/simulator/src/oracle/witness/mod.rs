@@ -32,7 +32,6 @@ use crate::clock::true_ms;
 use crate::history::{
     Action, History, Key, Moment, Op, OpId, Outcome, Reply, Seen, Write, key_in, key_of,
 };
-use crate::transactions;
 
 /// An applied entry, and the time of its first application.
 #[derive(Clone, Debug)]
@@ -301,7 +300,7 @@ impl Replay<'_> {
         }
         // A read before a write of its batch has an entry for its reply, which changes nothing.
         let is_read = matches!(&op.action, Action::Transaction(it)
-            if !it.is_logged && it.commands().all(transactions::Command::only_reads));
+            if !it.is_logged && it.commands().all(crate::transactions::Command::only_reads));
         if op.outcome == Outcome::NotExecuted && !is_read {
             let what = format!("{}, and is entry {index}", describe(number, op));
             return Err(Violation::new("a refused write took effect", what));
