@@ -444,8 +444,9 @@ impl World {
             let held = keystore.get_in(db_of(*key), &key_name(*key));
             let same = held.is_some_and(|held| {
                 let entries = held.tree.map(|tree| Vec::from_iter(tree.pieces()).concat());
-                // The model of memcached's `append` does not cut a string into chunks.
-                let has_value = match item.is_string() && !item.is_tree() {
+                // The model of memcached's `append` does not cut a long string into chunks.
+                let is_long = item.value.len() >= model::collections::types::Chunks::LEAST_BYTES;
+                let has_value = match item.is_string() && !item.is_tree() && is_long {
                     true => *held.string().whole() == **item.bytes(),
                     false => {
                         entries.as_deref().unwrap_or(held.value) == item.bytes()
