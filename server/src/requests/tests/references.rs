@@ -69,6 +69,16 @@ fn a_repeat_gets_the_deleted_string_also_after_a_checkpoint() {
 }
 
 #[test]
+fn a_reference_keeps_its_bytes() {
+    let mut cluster = Cluster::led(3);
+    cluster.command(1, "setrange k 999 x").is(":1000");
+    let before = cluster.last_index(1);
+    cluster.command(1, "getdel k");
+    let entry = cluster.driver(1).local.node.commands_after(before).last().unwrap().0.clone();
+    assert!(entry.ends_with(b"\x08\xff\x03\0\0\0\x06\xe8\x07\0\0\x01k"), "{entry:?}");
+}
+
+#[test]
 fn an_older_member_gets_the_whole_reply() {
     let mut cluster = Cluster::new(3);
     cluster.driver(1).handle_link_up(NodeId(2), 4);
