@@ -56,12 +56,24 @@ fn a_hyperloglog_has_the_bytes_and_counts_of_redis() {
         let words = ["pfadd", "h"].map(String::from).into_iter();
         store.reply(&words.chain((added..elements).map(|n| n.to_string())).collect::<Vec<_>>());
         added = elements;
-        let value = &store.items[&(0, b"h".to_vec())].value;
+        let Reply::Bulk(value) = &store.reply(&["get", "h"]) else { panic!("no string") };
         assert_eq!(value.len(), bytes);
         let hash = digest(&SHA1_FOR_LEGACY_USE_ONLY, value);
         assert_eq!(hash.as_ref()[..6], u64::to_be_bytes(sha)[2..]);
         assert_eq!(store.reply(&["pfcount", "h"]), Reply::Integer(count));
     }
+}
+
+#[test]
+fn a_dense_sketch_changes_by_chunks_and_outdates_its_cached_count() {
+    let mut store = Store::new();
+    store.reply(&[&b"set"[..], b"h", &[&b"HYLL\0\0\0\0\x07"[..], &[0; 12295]].concat()]);
+    store.play("pfadd h; pfcount h -> [0, 7]");
+    for element in ["a", "b"] {
+        let done = store.run(&store.transaction(Shape::Single, &[&["pfadd", "h", element]]));
+        assert!((1..400).contains(&done.effects(None, &[]).changes.len()));
+    }
+    store.play("pfadd h a b; pfcount h; strlen h -> [0, 2, 12304]");
 }
 
 #[test]
