@@ -116,11 +116,24 @@ impl Tree {
 
     /// All entries, packed, in some pieces.
     pub fn pieces(&self) -> impl Iterator<Item = &[u8]> {
-        let mut rank = 0;
+        self.pieces_of(0..self.len())
+    }
+
+    /// The same for the entries of these ranks, which it must have.
+    pub(crate) fn pieces_of(
+        &self,
+        mut ranks: std::ops::Range<usize>,
+    ) -> impl Iterator<Item = &[u8]> {
         std::iter::from_fn(move || {
-            let (packed, ranks) = self.root.as_ref().filter(|_| rank < self.len())?.leaf_at(rank);
-            rank = ranks.end;
-            Some(packed)
+            let (packed, leaf) =
+                self.root.as_ref().filter(|_| !ranks.is_empty())?.leaf_at(ranks.start);
+            let mut rest = Entries(packed);
+            if ranks.start > leaf.start {
+                rest.split_off(ranks.start - leaf.start);
+            }
+            let piece = if ranks.end < leaf.end { rest.split_off(ranks.len()) } else { rest.0 };
+            ranks.start = leaf.end;
+            Some(piece)
         })
     }
 

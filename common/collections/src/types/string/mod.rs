@@ -9,6 +9,7 @@
 //! **Invariant.** All chunks but the last have [`CHUNK_BYTES`], and none is empty. So an offset tells
 //! its rank, and equal strings have equal entries. With the numbers, the tree's hash covers their order.
 
+mod popcount;
 #[cfg(test)]
 mod tests;
 mod view;

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
+use super::popcount::count_ones;
 use super::{CHUNK_BYTES, Chunks};
 use crate::tree::Tree;
 
@@ -74,6 +75,26 @@ impl<'a> StringView<'a> {
     pub fn equals(self, mut other: &[u8]) -> bool {
         self.len() == other.len()
             && self.parts(0..usize::MAX).all(|part| other.split_off(..part.len()) == Some(part))
+    }
+
+    /// The number of set bits in a range.
+    pub fn count_ones(self, range: Range<usize>) -> u64 {
+        /// Those in the two lengths of a full chunk's entry. The second takes two bytes.
+        const IN_LENGTHS: u32 = 4_u8.count_ones() + CHUNK_BYTES.count_ones() + 1;
+        let by_parts = |range| self.parts(range).map(count_ones).sum::<u64>();
+        let Range { start, end } = self.clamp(range);
+        let full = start.div_ceil(CHUNK_BYTES)..end / CHUNK_BYTES;
+        match self {
+            // Whole leaves are much faster to count than their chunks.
+            StringView::Chunked(tree) if !full.is_empty() => {
+                let in_entries: u64 = tree.pieces_of(full.clone()).map(count_ones).sum();
+                let at_ends = by_parts(start..full.start * CHUNK_BYTES)
+                    + by_parts(full.end * CHUNK_BYTES..end);
+                let in_heads = full.map(|number| u64::from(IN_LENGTHS + number.count_ones()));
+                in_entries - in_heads.sum::<u64>() + at_ends
+            }
+            _ => by_parts(start..end),
+        }
     }
 
     fn copy(self, range: Range<usize>) -> Vec<u8> {

@@ -1,7 +1,6 @@
 //! The commands that take a string for a sequence of bits. Bit 0 is the highest of the first byte.
 //! A string reads as zeros behind its end.
 
-mod count;
 mod fields;
 mod value;
 
@@ -17,7 +16,6 @@ use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::keys::{Keys, ONE_KEY};
 use crate::commands::spec::{DENY_OOM, FAST, Spec};
 use crate::operation::ItemType;
-use count::count_ones;
 use value::{bit_at, byte_at, offset, set_bit};
 
 pub(crate) const COMMANDS: &[Spec] = &[
@@ -86,10 +84,10 @@ fn bitcount(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let Some(bits) = bits else { return Ok(Reply::Integer(0)) };
     draft.spend(bytes_of(&bits).len())?;
     let value = value_of(&item);
-    let all: u64 = value.parts(bytes_of(&bits)).map(count_ones).sum();
+    let all = value.count_ones(bytes_of(&bits));
     let before = byte_at(value, *bits.start()) & !(0xff >> (bits.start() % 8));
     let behind = byte_at(value, *bits.end()) & 0x7f >> (bits.end() % 8);
-    Ok(Reply::count(all - count_ones(&[before, behind])))
+    Ok(Reply::count(all - u64::from(before.count_ones() + behind.count_ones())))
 }
 
 fn bitpos(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {

@@ -10,14 +10,18 @@ const LANES: usize = 8;
 type Block = [[[u8; 8]; LANES]; 16];
 
 pub(super) fn count_ones(bytes: &[u8]) -> u64 {
+    if bytes.len() < size_of::<Block>() {
+        let (words, rest) = bytes.as_chunks();
+        let in_words = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones());
+        return in_words.chain(rest.iter().map(|byte| byte.count_ones())).map(u64::from).sum();
+    }
     let blocks: &[Block] = bytes.as_chunks().0.as_chunks().0.as_chunks().0;
-    let (words, rest) = bytes[size_of_val(blocks)..].as_chunks();
-    let in_words = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones());
-    let behind = in_words.chain(rest.iter().map(|byte| byte.count_ones())).map(u64::from).sum();
-    if blocks.is_empty() { behind } else { count_in_blocks(blocks) + behind }
+    let (rest, mut last) = (&bytes[size_of_val(blocks)..], Block::default());
+    last.as_flattened_mut().as_flattened_mut()[..rest.len()].copy_from_slice(rest);
+    count_in_blocks(blocks.iter().chain([&last]))
 }
 
-fn count_in_blocks(blocks: &[Block]) -> u64 {
+fn count_in_blocks<'a>(blocks: impl Iterator<Item = &'a Block>) -> u64 {
     // The bits of these count 1, 2, 4 and 8.
     let mut sums = [[0_u64; LANES]; 4];
     let mut sixteens = [0_u64; LANES];
@@ -41,15 +45,20 @@ fn count_in_blocks(blocks: &[Block]) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::types::{Chunks, StringView};
 
     #[test]
-    fn any_length_has_the_sum_of_its_bytes() {
-        let mixed = Vec::from_iter((0..5000_u32).map(|at| (at * at / 7) as u8));
-        for bytes in [mixed, vec![0xff; 5000]] {
-            for length in [0, 7, 8, 1023, 1024, 1025, 2048, 5000] {
-                let each = bytes[..length].iter().map(|byte| u64::from(byte.count_ones()));
-                assert_eq!(count_ones(&bytes[..length]), each.sum::<u64>(), "{length}");
+    fn any_range_of_either_form_has_the_sum_of_its_bytes() {
+        let mixed = Vec::from_iter((0..50_000_u32).map(|at| (at * at / 7) as u8));
+        let ends = [0, 7, 163, 326, 1023, 1024, 1956, 2048, 9000, 49_878, 50_000, 60_000];
+        for bytes in [mixed, vec![0xff; 50_000]] {
+            let tree = Chunks::tree_of(&bytes);
+            for range in ends.into_iter().flat_map(|start| ends.map(|end| start..end)) {
+                let each = bytes.iter().take(range.end).skip(range.start);
+                let sum: u64 = each.map(|byte| u64::from(byte.count_ones())).sum();
+                for string in [StringView::Flat(&bytes), StringView::Chunked(&tree)] {
+                    assert_eq!(string.count_ones(range.clone()), sum, "{range:?}");
+                }
             }
         }
     }
