@@ -5,23 +5,35 @@
 use std::array::from_fn;
 
 /// So many words are added side by side, which the compiler does with vectors.
-const LANES: usize = 8;
+const LANES: usize = 4;
 
 type Block = [[[u8; 8]; LANES]; 16];
 
+/// Leaves are joined up to this length, which stays in the processor's first cache.
+const JOINED_BYTES: usize = 16 * 1024;
+
 pub(super) fn count_ones(bytes: &[u8]) -> u64 {
-    if bytes.len() < size_of::<Block>() {
-        let (words, rest) = bytes.as_chunks();
-        let in_words = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones());
-        return in_words.chain(rest.iter().map(|byte| byte.count_ones())).map(u64::from).sum();
-    }
     let blocks: &[Block] = bytes.as_chunks().0.as_chunks().0.as_chunks().0;
-    let (rest, mut last) = (&bytes[size_of_val(blocks)..], Block::default());
-    last.as_flattened_mut().as_flattened_mut()[..rest.len()].copy_from_slice(rest);
-    count_in_blocks(blocks.iter().chain([&last]))
+    let (words, rest) = bytes[size_of_val(blocks)..].as_chunks();
+    let in_words = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones());
+    let behind = in_words.chain(rest.iter().map(|byte| byte.count_ones())).map(u64::from).sum();
+    if blocks.is_empty() { behind } else { count_in_blocks(blocks) + behind }
 }
 
-fn count_in_blocks<'a>(blocks: impl Iterator<Item = &'a Block>) -> u64 {
+pub(super) fn count_in_leaves<'a>(leaves: impl Iterator<Item = &'a [u8]>) -> u64 {
+    let (mut count, mut joined) = (0, Vec::with_capacity(JOINED_BYTES));
+    for leaf in leaves {
+        if joined.len() + leaf.len() > JOINED_BYTES {
+            count += count_ones(&joined);
+            joined.clear();
+        }
+        joined.extend_from_slice(leaf);
+    }
+    count + count_ones(&joined)
+}
+
+#[inline(never)]
+fn count_in_blocks(blocks: &[Block]) -> u64 {
     // The bits of these count 1, 2, 4 and 8.
     let mut sums = [[0_u64; LANES]; 4];
     let mut sixteens = [0_u64; LANES];

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use super::popcount::count_ones;
+use super::popcount::{count_in_leaves, count_ones};
 use super::{CHUNK_BYTES, Chunks};
 use crate::tree::Tree;
 
@@ -87,7 +87,7 @@ impl<'a> StringView<'a> {
         match self {
             // Whole leaves are much faster to count than their chunks.
             StringView::Chunked(tree) if !full.is_empty() => {
-                let in_entries: u64 = tree.pieces_of(full.clone()).map(count_ones).sum();
+                let in_entries = count_in_leaves(tree.pieces_of(full.clone()));
                 let at_ends = by_parts(start..full.start * CHUNK_BYTES)
                     + by_parts(full.end * CHUNK_BYTES..end);
                 let in_heads = full.map(|number| u64::from(IN_LENGTHS + number.count_ones()));
