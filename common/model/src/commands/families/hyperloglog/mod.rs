@@ -26,6 +26,9 @@ pub(crate) const COMMANDS: &[Spec] = &[
 /// A pass over all registers takes about as long as copying so many bytes.
 const PASS_BYTES: usize = 4 * REGISTERS;
 
+/// For so many elements, a copy of a dense sketch costs less than finding each register in its chunks.
+const MANY_ELEMENTS: usize = 256;
+
 /// The sketch in an item, or an empty one.
 fn sketch_of(draft: &mut Draft<'_>, item: &Option<Item>) -> Result<Sketch, Reply> {
     let Some(item) = item else { return Ok(Sketch::default()) };
@@ -35,7 +38,7 @@ fn sketch_of(draft: &mut Draft<'_>, item: &Option<Item>) -> Result<Sketch, Reply
 
 fn pfadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let old = string(draft.get(&words[1]))?;
-    if sketch::is_dense(value_of(&old)) {
+    if sketch::is_dense(value_of(&old)) && words.len() < MANY_ELEMENTS {
         return add_to_dense(draft, words, Overlay::of(old));
     }
     let mut sketch = sketch_of(draft, &old)?;
