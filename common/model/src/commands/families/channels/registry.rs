@@ -49,7 +49,8 @@ pub(super) fn register(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
             Some(_) => {}
             None => return Ok(Reply::Nil),
         }
-        for kind in TopicKind::ALL {
+        let is_named = |kind: &TopicKind| counts.iter().any(|[of, ..]| of == kind.name());
+        for kind in TopicKind::ALL.into_iter().filter(is_named) {
             let mut table = draft.open::<Hash>(&subscriptions_key(port, kind))?;
             for [_, field, count] in counts.iter().filter(|[of, ..]| of == kind.name()) {
                 draft.step()?;
