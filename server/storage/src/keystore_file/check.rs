@@ -5,9 +5,7 @@ use std::io::{BufReader, Read};
 use std::path::Path;
 
 use super::blocks::Blocks;
-use super::{
-    CheckpointMeta, HISTORY, ITEMS, KeystoreFileError, PART, PROGRAM, SESSIONS, SETTINGS, VERSIONS,
-};
+use super::{CheckpointMeta, FOOTER, ITEMS, KeystoreFileError};
 use crate::files::File;
 
 const READ_BYTES: usize = 64 * 1024;
@@ -108,7 +106,7 @@ pub fn verified_prefix(path: &Path) -> Option<(CheckpointMeta, u64)> {
     let mut whole = blocks.at;
     let mut buffer = Vec::new();
     while let Ok(block) = blocks.next(buffer)
-        && matches!(block.kind, ITEMS | SESSIONS | SETTINGS | PROGRAM | HISTORY | PART | VERSIONS)
+        && block.kind != FOOTER
         && block.is_whole()
     {
         whole = blocks.at;
