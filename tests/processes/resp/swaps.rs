@@ -1,4 +1,4 @@
-//! `SWAPDB` of databases that take many entries of the log.
+//! `SWAPDB` of large databases.
 
 use model::operation::lock_value;
 use support::cluster::TestCluster;
@@ -41,6 +41,12 @@ fn a_large_swap_is_atomic_wakes_waiters_and_outlasts_a_restart() {
     zero.expect(&[("SET done 1", "+OK")]);
     reader.join().unwrap();
     assert_eq!(waiter.reply(), "[swapped, a]");
+
+    for node in cluster.nodes() {
+        let lines = "SWAPDB 0 1; INCR n; STRLEN 7; DEL n; SWAPDB 0 1; STRLEN 7";
+        let replies = ask_all(&mut Redis::open(node).unwrap(), lines);
+        assert_eq!(replies, "+OK; :1; :10; :1; +OK; :3000");
+    }
 
     let names = cluster.running();
     names.iter().for_each(|name| cluster.kill9(name));

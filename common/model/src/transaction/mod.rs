@@ -38,7 +38,7 @@ use crate::version::{LARGE_VALUES, LONG_WORK, NEWEST, TRANSACTIONS};
 pub use crate::commands::draft::{
     Aborted, BYTES_PER_ITEM, Backlog, Base, Budget, Call, Draft, Edit, Effect, Effects, Facts,
     Footprint, HistorySummary, Interpreter, Item, KillSwitch, Measured, Purpose, Put,
-    REPLY_TOO_LARGE, Reply, Scope, Script, Size, Source, Spliced, Stored,
+    REPLY_TOO_LARGE, Reply, Scope, Script, Size, Source, Spliced, Stored, Swap,
 };
 pub use body::{Builder, Commands, Parts, Shape, Tracked, Words, put_single};
 pub use condition::{Condition, Test};

@@ -23,6 +23,7 @@
 //! | `13 count (expire 1767225600000)`, `(persist)` | the item is gone from this Unix millisecond on, or never expires |
 //! | `14 page (splice string 4096 "new" 128)` | a large value keeps its first 4,096 and its last 128 bytes, and gets `new` between them; also for the stored bytes of a small collection |
 //! | `15 (flush)`, `15 (db 3) (flush)` | a database is emptied |
+//! | `15 (db 3) (swap from db 0)` | database 3 now has what database 0 had |
 //! | `16 (noop)`, `(membership 3 voters, 0 learners)`, `(integrity check)`, `(transaction)`, ... | entries that change no item; only with `--all` |
 //!
 //! # JSON
@@ -33,7 +34,7 @@
 //! | --- | --- |
 //! | entry | `index`, `term`, `clock_ms`, `session`, `sequence`, `op` (`set`, `add`, `transaction`, ...), and those of the `op`: `key`, `keys`, `value`, `flags`, `deadline_ms`, `cas`, `delta`, `members`, `algorithm`, `at`, `digest` |
 //! | entry of a transaction | also `flushed`, a list of databases, and `changes` |
-//! | one of `changes` | `op` (`set`, `splice`, `edit`, `expire`, `delete`), `db`, `key`, `type`, `value`, `fields` or `elements`, `flags`, `deadline_ms`; of a splice also `front` and `back`; of an edit `new`, `from` with `db` and `key`, and `splices` |
+//! | one of `changes` | `op` (`set`, `splice`, `edit`, `expire`, `delete`, `swap`), `db`, `key`, `type`, `value`, `fields` or `elements`, `flags`, `deadline_ms`; of a splice also `front` and `back`; of an edit `new`, `from` with `db` and `key`, and `splices`; of a swap only `origins`, the old number of each database |
 //! | one of `splices` | `at`, left out for the end; the numbers `removed` and `inserted`; `elements` |
 //! | item | `db`, `key`, `type`, `value`, `fields` or `elements`, `flags`, `cas`, `deadline_ms` |
 //! | one of a hash's `fields` | `name`, `value`, `deadline_ms` |

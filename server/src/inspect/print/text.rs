@@ -123,6 +123,15 @@ fn effect_lines(
                 put_quoted(out, payload);
                 out.push(b')');
             }
+            Edit::Swap(swap) => {
+                out.truncate(start);
+                for db in swap.changed() {
+                    write!(out, "{index} ")?;
+                    put_database(out, db);
+                    writeln!(out, "(swap from db {})", swap.origin(db))?;
+                }
+                continue;
+            }
             Edit::Hold => {
                 // The line of the item that gets the tree names this one.
                 trees.hold(db, key);

@@ -24,6 +24,8 @@ const MOST_ENTRIES: usize = 16 * 1024;
 enum Stop {
     /// This turn has spent its budget.
     NoTime,
+    /// The entry before it has swapped databases, so its hash is outdated.
+    Swapped,
     Unreadable(String),
 }
 
@@ -129,7 +131,7 @@ impl Driver {
             return Err(Stop::NoTime);
         }
         self.answer_applied(now, entry.index, command, (applied, cas), job);
-        Ok(())
+        if command.swaps() { Err(Stop::Swapped) } else { Ok(()) }
     }
 
     /// Answers the requests of a batch that stand before the write of this command.

@@ -109,7 +109,8 @@ fn without_the_log(local: &mut LocalState, job: Box<Job>, time_ms: u64) -> Resul
             Target::Prefix(_) | Target::Session(_) => false,
         },
         Action::Effects(effects) => {
-            effects.flushes != 0 || effects.iter().any(|effect| matters(effect.db, effect.key))
+            effects.change_databases()
+                || effects.iter().any(|effect| matters(effect.db, effect.key))
         }
         Action::Part(_) => true,
         _ => false,

@@ -163,7 +163,7 @@ impl Lists {
         }
         self.advanced_at = now.mono_us;
         self.end_late(now);
-        // A snapshot has replaced the keystore, and with it the index.
+        // A snapshot or a swap has ended the index.
         let is_lost =
             |scan: &Scan| matches!(scan, Scan::Items(_)) && keystore.index_prefix().is_none();
         if let Some((waiting, _)) = self.under_way.take_if(|(_, scan)| is_lost(scan)) {

@@ -55,7 +55,7 @@ impl Unapplied {
     fn add_keys(&mut self, action: &Action<'_>) -> bool {
         match action {
             Action::Clock | Action::Check { .. } | Action::Verdict { .. } => {}
-            Action::Effects(effects) if effects.flushes == 0 => {
+            Action::Effects(effects) if !effects.change_databases() => {
                 self.keys.extend(effects.iter().map(|effect| (effect.db, effect.key.into())));
             }
             Action::Write(operation) => match operation.target() {

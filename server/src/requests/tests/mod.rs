@@ -32,6 +32,7 @@ mod relaying;
 mod sessions;
 mod statistics;
 mod stopping;
+mod swaps;
 mod time;
 mod transactions;
 mod unlogged;

@@ -128,8 +128,10 @@ impl Executor {
             if command.is_some_and(|command| command.version < TRANSACTIONS) {
                 break;
             }
-            // A series is too large to be held twice.
-            if command.is_some_and(|it| matches!(it.action, Action::Part(part) if part.is_last)) {
+            // A series is too large to be held twice, and a swap changes what all keys mean.
+            let ends_series =
+                |action: &Action<'_>| matches!(action, Action::Part(it) if it.is_last);
+            if command.as_ref().is_some_and(|it| ends_series(&it.action) || it.swaps()) {
                 break;
             }
             lookahead.push(keystore, command.as_ref());

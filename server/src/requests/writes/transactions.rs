@@ -4,7 +4,8 @@
 //! those without effects. So their replies are committed, and a repeat gets the same ones.
 //!
 //! Small ones share an entry, a *bundle*. A transaction has its own if its index matters: a flush takes
-//! the items of lower indexes, and `WATCH` compares indexes with the revision that it has read.
+//! the items of lower indexes, and `WATCH` compares indexes with the revision that it has read. So has
+//! a swap, which the lookahead cannot follow.
 
 use std::time::Duration;
 
@@ -14,9 +15,7 @@ use model::operation::Stamp;
 use model::response::Prefetcher;
 use model::response::refusal::Refusal;
 use model::settings::Class;
-use model::transaction::{
-    Done, Effects, Needs, OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, Transaction,
-};
+use model::transaction::{Done, Needs, OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, Transaction};
 use model::version::{BUNDLES, TRANSACTIONS};
 use state::command::{Action, Command, Payload, RequestId};
 use state::keystore::sessions::Known;
@@ -259,12 +258,12 @@ impl Proposer<'_> {
         proposed: &mut Proposed,
     ) -> Result<(), Stop> {
         self.local.telemetry.counts.add_get(done.keys_read, done.hits);
-        let Effects { flushes, changes, .. } = done.effects(None, &[]);
+        let effects = done.effects(None, &[]);
         let is_alone = (proposed.bundle.is_none() && position + 1 == proposed.planned_end)
             || stamp.version < BUNDLES
-            || flushes != 0
+            || effects.change_databases()
             || done.knows_revision
-            || changes.len() + done.reply.bytes() > MEMBER_BYTES;
+            || effects.changes.len() + done.reply.bytes() > MEMBER_BYTES;
         if is_alone {
             self.close_bundle(now, stamp, proposed)?;
         }

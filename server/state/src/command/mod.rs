@@ -255,6 +255,12 @@ pub enum CommandError {
 }
 
 impl<'a> Command<'a> {
+    /// Whether it swaps databases, other than as the end of a series.
+    #[inline]
+    pub fn swaps(&self) -> bool {
+        matches!(&self.action, Action::Effects(effects) if effects.swap().is_some())
+    }
+
     /// A command with this stamp.
     pub fn new(stamp: impl Into<Stamp>, id: Option<RequestId>, action: Action<'a>) -> Self {
         let Stamp { clock_ms, offset_ms, version } = stamp.into();

@@ -17,6 +17,7 @@
 //!   number.
 //! - **Expiry, flushes and deletes of a prefix** take the same short time for any number of items
 //!   (see `expiry` and `tombstones`). Only locks outlast the last two (see `locks`).
+//! - **A swap** gives databases other numbers, and leaves their items alone (see `databases`).
 //! - **Each change is an event** in the [`History`], which watches read.
 //! - **Messages** of channels go into the [`Ring`].
 //! - **Work for many items** comes in steps, within one budget per turn (see `budget`).
@@ -44,7 +45,7 @@ pub use checkpoint::{Frozen, Kept, Program, Restorer, Sections};
 pub use dataset::{Evicted, KeystoreLimits, Reclaimed, Victims, encode_settings, format0};
 pub use feeds::{Excerpt, Gap, History, Ring};
 pub use indexes::{common_prefix, index_key};
-pub use items::{Alive, GROUPS, KeyHasher, Position, Share, Sum, Work};
+pub use items::{Alive, Databases, GROUPS, KeyHasher, Position, Share, Sum, Work};
 pub use machine::{Applied, AsWritten, Keystore};
 pub use model::limits::ITEM_OVERHEAD_BYTES;
 pub use model::operation::ItemView;

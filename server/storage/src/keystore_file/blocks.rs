@@ -9,11 +9,12 @@ use model::operation::EventId;
 
 use state::command::Part;
 use state::keystore::sessions::Sessions;
-use state::keystore::{Alive, History, KeyHasher, Position, Ring, Sections, Sum};
+use state::keystore::{Alive, Databases, History, KeyHasher, Position, Ring, Sections, Sum};
 
 use super::{
-    BLOCK_HEADER_BYTES, CheckpointMeta, FOOTER, HEADER_BYTES, HISTORY, KeystoreFileError, MAGIC,
-    MESSAGES, PART, POSITION, PROGRAM, SESSIONS, SETTINGS, VERSION, VERSIONS, digest_of,
+    BLOCK_HEADER_BYTES, CheckpointMeta, DATABASES, FOOTER, HEADER_BYTES, HISTORY,
+    KeystoreFileError, MAGIC, MESSAGES, PART, POSITION, PROGRAM, SESSIONS, SETTINGS, VERSION,
+    VERSIONS, digest_of,
 };
 use crate::format0::checkpoint as format0;
 use crate::log_file::{REJOIN, take_membership};
@@ -143,7 +144,7 @@ impl<'a, R: Read> Blocks<'a, R> {
 
     /// Adds a block to the sections. The error says what is wrong with it.
     fn take_section(&mut self, block: &Block) -> Result<(), &'static str> {
-        let Sections { settings, history, ring, parts, .. } = &mut self.sections;
+        let Sections { settings, databases, history, ring, parts, .. } = &mut self.sections;
         let mut body = &block.body[..];
         match block.kind {
             SESSIONS if self.has_sessions => return Err("its sessions come twice"),
@@ -156,6 +157,7 @@ impl<'a, R: Read> Blocks<'a, R> {
                 *settings =
                     Arc::new(serde_json::from_slice(body).or(Err("these are no settings"))?);
             }
+            DATABASES => *databases = Databases::decode(body).ok_or("these are no databases")?,
             HISTORY => {
                 take_event_id(&mut body)
                     .filter(|id| history.get_or_insert_with(|| History::after(*id)).restore(body))

@@ -39,14 +39,16 @@
 //!           `keystore/feeds/history/versions.rs`
 //! kind 10   a piece of the ring, from version 4 on: a place as in kind 7, then messages
 //!           as in `common/model/src/operation/message.rs`; none in a backup
+//! kind 11   the ids of the databases, after any swap, from version 5 on: see
+//!           `keystore/items/databases.rs`
 //! kind 3    footer: blocks before it:u64 items:u64 contents:u64 digest:u64;
 //!           the file ends behind it
 //! ```
 //!
 //! - **`id`** is random for each checkpoint.
 //! - **Groups.** The group of a key is in bits 47 to 56 of its XXH3-64 with `seed`, exclusive-or
-//!   its database. The blocks of a group can be read independently of all others, so several threads
-//!   can read a file. The items of a group have no particular order.
+//!   the id of its database. The blocks of a group can be read independently of all others, so several
+//!   threads can read a file. The items of a group have no particular order.
 //! - **`contents`** is the wrapping sum of a hash of each item: XXH3-64 of its bytes behind the
 //!   deadline, hashed again with the deadline as seed. The keystore maintains it while it applies
 //!   entries, and the writer computes it again from the items. If the two differ, there is a memory
@@ -101,6 +103,7 @@ const HISTORY: u32 = 7;
 const PART: u32 = 8;
 const VERSIONS: u32 = 9;
 const MESSAGES: u32 = 10;
+const DATABASES: u32 = 11;
 
 /// The digest after one more block, given the first bytes of that block.
 fn digest_of(header: &[u8], before: u64) -> u64 {

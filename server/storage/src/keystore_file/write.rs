@@ -11,8 +11,8 @@ use model::operation::EventId;
 use state::keystore::{Frozen, History, Kept, Sections, encode_settings};
 
 use super::{
-    BLOCK_HEADER_BYTES, CheckpointMeta, FOOTER, HEADER_BYTES, HISTORY, ITEMS, MAGIC, MESSAGES,
-    PART, POSITION, PROGRAM, SESSIONS, SETTINGS, VERSION, VERSIONS, digest_of,
+    BLOCK_HEADER_BYTES, CheckpointMeta, DATABASES, FOOTER, HEADER_BYTES, HISTORY, ITEMS, MAGIC,
+    MESSAGES, PART, POSITION, PROGRAM, SESSIONS, SETTINGS, VERSION, VERSIONS, digest_of,
 };
 use crate::files::{DirectWriter, Disk, write_directly};
 use crate::log_file::put_membership;
@@ -200,12 +200,16 @@ fn stream<W: Write>(
     put_membership(&mut out.buffer, &meta.membership);
     out.end(begin)?;
 
-    let Sections { sessions, settings, history, ring, parts, program } = &frozen.sections;
+    let Sections { sessions, settings, databases, history, ring, parts, program } =
+        &frozen.sections;
     if !sessions.is_empty() {
         out.block(SESSIONS, |out| sessions.encode(out))?;
     }
     if let Some(json) = encode_settings(settings) {
         out.block(SETTINGS, |out| out.put_slice(&json))?;
+    }
+    if let Some(ids) = databases.encode() {
+        out.block(DATABASES, |out| out.put_slice(&ids))?;
     }
     program.chunks(BLOCK_BYTES).try_for_each(|it| out.block(PROGRAM, |out| out.put_slice(it)))?;
     parts.iter().try_for_each(|part| out.block(PART, |out| out.put_slice(part)))?;

@@ -11,6 +11,7 @@
 //!            base:number is_last:u8 tree_bytes:number splices:bytes   it gets a new tree
 //!          5 17 channel:bytes audience:u8 payload:bytes               a message is published
 //!          6 17 name:bytes value:bytes                                a setting changes
+//!          7 17 0 origins:bytes                                       databases are swapped
 //! base     0 the empty tree; 1 the item's own; 2 + n the tree that was held n-th
 //! ```
 //!
@@ -25,10 +26,14 @@
 //! Format 5 adds trees for strings. Where a base is a string in one piece, it stands for the tree of
 //! that string's chunks. So the first small change of a long string is a small entry, too. And a
 //! reply may refer to an old string (`server/state/src/keystore/sessions/reference.rs`).
+//!
+//! Format 5 also adds the swap, which can only be the first change. Byte n of its 16 origins is the old
+//! number of database n. So the flushes have the old numbers, and all other changes the new ones.
 
 use bytes::BufMut;
 use collections::Splices;
 
+use super::numbering::Swap;
 use crate::limits::{MAX_CHANNEL_BYTES, MAX_LONG_KEY_BYTES};
 use crate::operation::{ALL_DATABASES, Audience, ItemType, put_fields};
 use collections::packing::{put_bytes, put_number, take_bytes, take_length, take_number, take_u8};
@@ -78,6 +83,8 @@ pub enum Edit<'a> {
     Publish(Audience, &'a [u8]),
     /// No item changes. The key is the name of a setting, which gets this value.
     Configure(&'a [u8]),
+    /// The databases get other numbers. Locks stay in database 0.
+    Swap(Swap),
 }
 
 /// The new content of a large collection, or of a string in chunks.
@@ -164,6 +171,19 @@ impl<'a> Effects<'a> {
         self.changes.first() == Some(&4)
     }
 
+    /// How they swap databases, if they do.
+    #[inline]
+    pub fn swap(&self) -> Option<Swap> {
+        let [7, _, 0, rest @ ..] = self.changes else { return None };
+        Swap::decode(take_bytes(&mut { rest })?)
+    }
+
+    /// Whether they flush or swap databases, and so change items that they do not name.
+    #[inline]
+    pub fn change_databases(&self) -> bool {
+        self.flushes != 0 || self.changes.first() == Some(&7)
+    }
+
     /// The changes, each with the length of its binary form.
     pub fn sized(&self) -> impl Iterator<Item = (Effect<'a>, usize)> + use<'a> {
         let mut changes = self.changes;
@@ -224,12 +244,14 @@ impl<'a> Effect<'a> {
             Edit::Splice(_) => 4,
             Edit::Publish(..) => 5,
             Edit::Configure(_) => 6,
+            Edit::Swap(_) => 7,
         });
         out.put_u8(self.db);
         put_bytes(self.key, out);
         match self.edit {
             Edit::Remove | Edit::Hold => {}
             Edit::Splice(spliced) => spliced.encode(out),
+            Edit::Swap(swap) => put_bytes(&swap.0, out),
             Edit::Configure(value) => put_bytes(value, out),
             Edit::Publish(audience, payload) => {
                 out.put_u8(audience as u8);
@@ -270,6 +292,7 @@ impl<'a> Effect<'a> {
             4 => Edit::Splice(Spliced::take(input)?),
             5 => Edit::Publish(Audience::of_code(take_u8(input)?)?, take_bytes(input)?),
             6 => Edit::Configure(take_bytes(input)?),
+            7 if key.is_empty() => Edit::Swap(Swap::decode(take_bytes(input)?)?),
             _ => return None,
         };
         Some(Effect { db, key, edit })

@@ -23,7 +23,7 @@ const MOST_BYTES: usize = 1024 * 1024;
 pub struct Footprint {
     /// The transaction has seen all entries up to this index. Its own entry is later, usually the next.
     pub index: u64,
-    /// Whether it has emptied a database.
+    /// Whether it has emptied or swapped a database.
     pub flushes: bool,
     /// Whether keys are left out.
     pub is_partial: bool,
@@ -57,7 +57,7 @@ impl Footprint {
     }
 
     pub(crate) fn add_effects(&mut self, effects: &Effects<'_>) {
-        self.flushes = effects.flushed().any(|db| db < DATABASES);
+        self.flushes = effects.flushed().any(|db| db < DATABASES) || effects.swap().is_some();
         for effect in effects.iter().filter(|effect| effect.db < DATABASES) {
             if !matches!(effect.edit, Edit::Hold | Edit::Publish(..) | Edit::Configure(_)) {
                 self.add_changed(effect.key);

@@ -9,16 +9,17 @@ use super::changes::{Changed, Changes, Encoder, Item, deadline_after};
 use super::footprint::Footprint;
 use super::interpreter::Aborted;
 use super::names::check_stream_name;
+use super::numbering::Numbering;
 use super::reply::{REPLY_TOO_LARGE, Reply};
 use super::scope::Scope;
-use super::source::{HistorySummary, Learned, Size, Source, Stored};
+use super::source::{HistorySummary, Learned, Source, Stored};
 use crate::limits::Sizes;
 use crate::operation::{ItemType, ItemView, Stamp};
 use crate::settings::{Class, ClusterSettings, KeyspaceEvents};
 use crate::version::COLLECTIONS;
 
 /// The memory of a change besides its key and its value.
-pub(super) const CHANGE_BYTES: usize = 192;
+const CHANGE_BYTES: usize = 192;
 
 /// Making one part of a reply takes about as long as copying this many bytes.
 const BYTES_PER_PART: usize = 128;
@@ -30,23 +31,24 @@ const TOO_MUCH_WORK: Reply = Reply::fixed_error(
 /// See the top of this file. Keys are those of the [selected](Draft::select) database.
 pub struct Draft<'a> {
     pub(super) source: &'a dyn Source,
+    pub(super) numbering: Numbering,
     now: Stamp,
     scope: &'a Scope,
     max_value_bytes: usize,
     budget: Budget,
     db: u8,
-    changed: Changes,
+    pub(super) changed: Changes,
     /// The memory of `changed`.
     changed_bytes: usize,
-    flushes: u32,
+    pub(super) flushes: u32,
     /// What it has published and configured, as effects.
     pub(super) messages: Vec<u8>,
     pub(super) changed_settings: Option<Box<ClusterSettings>>,
     pub(super) events: KeyspaceEvents,
-    tokens: u32,
+    pub(super) tokens: u32,
     work_bytes: usize,
     /// Whether the effects may depend on the source.
-    has_read: bool,
+    pub(super) has_read: bool,
     /// The keys that were [read](Draft::read), and those of them with an item.
     pub(crate) reads: (u64, u64),
     /// The size of the current command's reply so far.
@@ -76,6 +78,7 @@ impl<'a> Draft<'a> {
     ) -> Self {
         Draft {
             source,
+            numbering: Numbering::default(),
             now: source.now(),
             scope,
             max_value_bytes,
@@ -202,9 +205,10 @@ impl<'a> Draft<'a> {
         self.has_read = true;
         self.charge(BYTES_PER_ITEM);
         let Some(changed) = self.change_of(self.db, key) else {
+            let origin = self.numbering.origin(self.db, key);
             let stored = match self.peeks {
-                true => self.source.get(self.db, key),
-                false => self.source.read(self.db, key),
+                true => self.source.get(origin, key),
+                false => self.source.read(origin, key),
             };
             let stored = stored.filter(|it| self.stays(self.db, key, it))?;
             let cas = stored.cas;
@@ -212,7 +216,7 @@ impl<'a> Draft<'a> {
         };
         let Changed { item, token } = changed?.clone();
         let cas = match token {
-            0 => self.source.get(self.db, key)?.cas,
+            0 => self.in_source(self.db, key)?.cas,
             _ => self.source.cas_counter() + u64::from(token),
         };
         Some((item, cas))
@@ -261,72 +265,10 @@ impl<'a> Draft<'a> {
         true
     }
 
-    /// Empties a database. In database 0, locks stay.
-    pub fn flush(&mut self, db: u8) {
-        self.flushes |= 1 << db;
-        self.charge((self.changed.len() + self.source.unapplied_keys(db)) * BYTES_PER_ITEM / 8);
-        for ((_, key), changed) in self.changed.iter_mut().filter(|((of, _), _)| *of == db) {
-            changed.take_if(|Changed { item, .. }| {
-                let deadline_ms = item.expires_ms.map_or(0, |_| 1);
-                !is_lock((db, key), item.item_type, item.string(), deadline_ms)
-            });
-            // The flush takes an item that only its new deadline makes a lock, so it is stored anew.
-            if let Some(Changed { token: token @ 0, .. }) = changed
-                && self.source.get(db, key).is_some_and(|stored| stored.deadline_ms == 0)
-            {
-                self.tokens += 1;
-                *token = self.tokens;
-            }
-        }
-    }
-
-    /// The size of a database. Only its number of items includes the changes so far.
-    pub fn size(&mut self, db: u8) -> Size {
-        self.has_read = true;
-        self.charge((self.changed.len() + self.source.unapplied_keys(db)) * BYTES_PER_ITEM);
-        let mut size = if self.is_flushed(db) { Size::default() } else { self.source.size(db) };
-        for ((_, key), changed) in self.changed.iter().filter(|((of, _), _)| *of == db) {
-            let old = self.source.get(db, key).filter(|_| !self.is_flushed(db));
-            let had = old.is_some();
-            let had_deadline = old.is_some_and(|old| old.deadline_ms != 0);
-            let expires = changed.as_ref().is_some_and(|new| new.item.expires_ms.is_some());
-            size.expiring =
-                (size.expiring + u64::from(expires)).saturating_sub(had_deadline.into());
-            size.items = (size.items + u64::from(changed.is_some())).saturating_sub(had.into());
-        }
-        size
-    }
-
-    /// Like [`Source::scan`], for the keys that the client may see. The keys that this transaction
-    /// has added come with the last part.
-    pub fn scan(&mut self, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize) {
-        self.has_read = true;
-        let (db, prefix) = (self.db, &self.scope.prefix);
-        let is_untouched = self.changed.is_empty() && self.flushes == 0;
-        let (next, mut examined) = self.source.scan(db, cursor, &mut |key, item_type| {
-            let now = || match self.change_of(db, &Bytes::copy_from_slice(key)) {
-                Some(changed) => changed.map(|changed| changed.item.item_type),
-                None => self.stored(db, key).map(|stored| stored.item_type),
-            };
-            let item_type = if is_untouched { Some(item_type) } else { now() };
-            if let Some(item_type) = item_type.filter(|_| key.starts_with(prefix)) {
-                visit(key, item_type);
-            }
-        });
-        for ((of, key), changed) in self.changed.iter().take_while(|_| next == 0) {
-            examined += 1;
-            let is_new = || *of == db && self.source.get(db, key).is_none();
-            if let Some(changed) = changed.as_ref().filter(|_| is_new()) {
-                visit(key, changed.item.item_type);
-            }
-        }
-        self.charge((1 + examined) * BYTES_PER_ITEM);
-        (next, examined)
-    }
-
     /// Like [`Source::idle_s`]. An item that this transaction has changed was used just now.
     pub fn idle_s(&self, key: &Bytes) -> u64 {
-        self.change_of(self.db, key).map_or_else(|| self.source.idle_s(self.db, key), |_| 0)
+        let origin = self.numbering.origin(self.db, key);
+        self.change_of(self.db, key).map_or_else(|| self.source.idle_s(origin, key), |_| 0)
     }
 
     /// Like [`Source::history`], in the selected database.
@@ -411,9 +353,9 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Appends the changes, as [`Effects`](super::Effects) have them. Returns the flushes.
-    /// `has_state`: the source is the very state that they will be applied to.
-    pub(crate) fn encode(&self, has_state: bool, out: &mut Vec<u8>) -> u32 {
+    /// Ends the draft: appends its changes, as [`Effects`](super::Effects) have them. Returns the
+    /// flushes. `has_state`: the source is the very state that they will be applied to.
+    pub(crate) fn encode(&mut self, has_state: bool, out: &mut Vec<u8>) -> u32 {
         debug_assert!(has_state || !self.has_read, "a command that counts as blind has read");
         let old_value = |db, key: &[u8]| Some(has_state.then(|| self.stored(db, key))??.value);
         let encoder = Encoder {
@@ -423,24 +365,34 @@ impl<'a> Draft<'a> {
             most_flat_bytes: self.most_flat_bytes(),
             old_value,
         };
+        let flushes = if self.numbering.0.is_some() { self.encode_swap(out) } else { self.flushes };
         encoder.encode(&self.changed, out);
-        if !self.messages.is_empty() {
+        if out.is_empty() {
+            std::mem::swap(out, &mut self.messages);
+        } else if !self.messages.is_empty() {
             out.extend_from_slice(&self.messages);
         }
-        self.flushes
+        flushes
     }
 
-    fn is_flushed(&self, db: u8) -> bool {
+    pub(super) fn is_flushed(&self, db: u8) -> bool {
         self.flushes & 1 << db != 0
+    }
+
+    /// The item of the source, also if a flush has removed it.
+    #[inline]
+    pub(super) fn in_source(&self, db: u8, key: &[u8]) -> Option<Stored> {
+        self.source.get(self.numbering.origin(db, key), key)
     }
 
     /// The item of the source, unless a flush has removed it.
     pub(super) fn stored(&self, db: u8, key: &[u8]) -> Option<Stored> {
-        self.source.get(db, key).filter(|stored| self.stays(db, key, stored))
+        self.in_source(db, key).filter(|stored| self.stays(db, key, stored))
     }
 
     fn stays(&self, db: u8, key: &[u8], it: &Stored) -> bool {
-        !self.is_flushed(db) || is_lock((db, key), it.item_type, it.string(), it.deadline_ms)
+        let place = || (self.numbering.origin(db, key), key);
+        !self.is_flushed(db) || is_lock(place(), it.item_type, it.string(), it.deadline_ms)
     }
 
     pub(super) fn change_of(&self, db: u8, key: &Bytes) -> Option<Option<&Changed>> {

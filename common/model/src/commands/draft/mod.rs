@@ -6,12 +6,13 @@
 //! | `source`, `scope`, `budget` | the state that is read; what the client and the run may do |
 //! | `interpreter` | what runs scripts and functions |
 //! | `items` | the [`Draft`]: that state with the changes so far |
+//! | `databases` | its flushes, sizes and scans |
 //! | `messages`, `notifications` | what it publishes |
 //! | `cluster` | facts and settings |
 //! | `names` | the keys that no stream may have |
 //! | `open` | a collection of the draft, while a command uses it |
 //! | `strings` | reads and changes of strings, in one piece or in chunks |
-//! | `swap` | the exchange of two databases |
+//! | `swap`, `numbering` | the exchange of two databases |
 //! | `changes`, `small_map` | how the changes are kept, and become effects |
 //! | `effects`, `reply`, `footprint` | the results, in the forms that the log holds |
 
@@ -20,6 +21,7 @@ mod budget;
 mod changes;
 mod cluster;
 mod consumers;
+mod databases;
 mod effects;
 mod footprint;
 mod hot_keys;
@@ -28,6 +30,7 @@ mod items;
 mod messages;
 mod names;
 mod notifications;
+mod numbering;
 mod open;
 mod reply;
 mod saves;
@@ -49,6 +52,7 @@ pub use interpreter::{Aborted, Call, Interpreter, KillSwitch, Purpose, RunningFu
 pub use items::Draft;
 pub use messages::{may_hear, may_subscribe, subject};
 pub use names::{CHANGES_PREFIX, check_stream_name};
+pub use numbering::Swap;
 pub use open::Open;
 pub use reply::{Answer, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
 pub use saves::Saves;

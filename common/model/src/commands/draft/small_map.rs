@@ -52,6 +52,11 @@ impl<K: Ord, V> SmallMap<K, V> {
         std::iter::from_fn(move || only.take().or_else(|| many.as_mut()?.next()))
     }
 
+    /// Takes out all entries.
+    pub(super) fn drain(&mut self) -> impl Iterator<Item = (K, V)> + use<K, V> {
+        self.only.take().into_iter().chain(self.many.take().into_iter().flatten())
+    }
+
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> {
         let only = self.only.iter_mut().map(|(key, value)| (&*key, value));
         only.chain(self.many.iter_mut().flatten())

@@ -1,6 +1,7 @@
 //! What a transaction reads: the items, and facts about the cluster.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use collections::Tree;
@@ -29,7 +30,7 @@ pub struct Stored {
     pub deadline_ms: u64,
     /// Its cas token.
     pub cas: u64,
-    /// The index of the entry that has changed it last.
+    /// The index of the entry that has changed it last, or has swapped its database.
     pub revision: u64,
 }
 
@@ -76,6 +77,11 @@ pub trait Source {
 
     /// Whether a key without an item may have had one that was stored after `revision`.
     fn was_stored_after(&self, db: u8, key: &[u8], revision: u64) -> bool;
+
+    /// The keys of the [locks](crate::operation::ItemView::is_lock).
+    fn locks(&self) -> BTreeSet<Bytes> {
+        BTreeSet::new()
+    }
 
     /// The size of a database.
     fn size(&self, db: u8) -> Size;

@@ -30,7 +30,7 @@ use crate::limits::DEFAULT_MAX_VALUE_BYTES;
 use crate::operation::{ItemType, Stamp};
 use crate::transaction::{
     Aborted, Base, Budget, Builder, Call, Done, Edit, Facts, Interpreter, Reply, ReplyForm, Scope,
-    Script, Shape, Size, Source, Stored, Transaction,
+    Script, Shape, Size, Source, Stored, Swap, Transaction,
 };
 
 const NOW_MS: u64 = 1_800_000_000_000;
@@ -85,14 +85,22 @@ impl Store {
         let done = transaction.run(self, &mut Lines, BUDGET);
         let (effects, last_token) = (done.effects(None, &[]), self.cas_counter);
         let holds = effects.iter().filter(|effect| effect.edit == Edit::Hold);
+        let swap = effects.swap().unwrap_or(Swap::NONE);
         let held: Vec<_> =
-            holds.map(|it| tree_of(&self.items[&(it.db, it.key.to_vec())])).collect();
+            holds.map(|it| tree_of(&self.items[&(swap.origin(it.db), it.key.to_vec())])).collect();
         effects.flushed().for_each(|db| self.items.retain(|(of, _), _| *of != db));
         for effect in effects.iter().filter(|effect| effect.edit != Edit::Hold) {
             let place = (effect.db, effect.key.to_vec());
             let old = self.items.remove(&place);
             let new = match effect.edit {
                 Edit::Remove | Edit::Hold | Edit::Publish(..) | Edit::Configure(_) => continue,
+                Edit::Swap(_) => {
+                    let new =
+                        |old| swap.changed().find(|db| swap.origin(*db) == old).unwrap_or(old);
+                    let items = std::mem::take(&mut self.items).into_iter();
+                    self.items = items.map(|((db, key), item)| ((new(db), key), item)).collect();
+                    continue;
+                }
                 Edit::Deadline(deadline_ms) => Stored { deadline_ms, ..old.unwrap() },
                 Edit::Splice(spliced) => {
                     let mut tree = match spliced.base {

@@ -80,13 +80,13 @@ fn object_and_memory_describe_the_form_of_an_item() {
 }
 
 #[test]
-fn a_swap_beyond_its_limit_changes_nothing() {
-    let mut store = Store::new();
-    store.reply(&["set", "a", &"x".repeat(1 << 20)]);
-    let item = store.get(0, b"a").unwrap();
+fn a_swap_of_large_databases_logs_none_of_their_items() {
+    let mut store = with_trees();
+    store.reply(&["set", "c", &"x".repeat(1 << 20)]);
+    let item = store.get(0, b"c").unwrap();
     store.items.extend((0..1280).map(|n| ((1, n.to_string().into_bytes()), item.clone())));
-    store.play(
-        "set b 1; swapdb 0 1 -> STORELIMIT the two databases are too large...
-         dbsize; swapdb 0 2; dbsize -> [1, OK, 0]",
-    );
+    let done = store.run(&store.transaction(Shape::Single, &[&["swapdb", "0", "1"]]));
+    let swap = b"\x07\x11\0\x10\x01\0\x02\x03\x04\x05\x06\x07\x08\t\n\x0b\x0c\r\x0e\x0f";
+    assert_eq!(done.effects(None, &[]).changes, swap);
+    store.play("dbsize; select 1; hlen a -> [1280, OK, 700]");
 }

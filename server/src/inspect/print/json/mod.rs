@@ -4,7 +4,9 @@ mod elements;
 
 use std::io::{self, Write};
 
-use model::operation::{Description, ItemType, Operation, Stamp, any_packed_keys, deadline_ms};
+use model::operation::{
+    DATABASES, Description, ItemType, Operation, Stamp, any_packed_keys, deadline_ms,
+};
 use model::transaction::{Edit, Effect, Effects, Put};
 use raft::{Body, Entry, Membership, Suffrage};
 use serde::Serialize;
@@ -82,6 +84,9 @@ struct Line<'a> {
     /// The databases that a transaction empties.
     #[serde(skip_serializing_if = "Option::is_none")]
     flushed: Option<Vec<u8>>,
+    /// For each database, its number before a swap.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    origins: Option<Vec<u8>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     changes: Option<Vec<Line<'a>>>,
     /// The bytes that a splice keeps before and after its value.
@@ -259,6 +264,10 @@ fn change_line<'a>(
         }
         Edit::Publish(audience, payload) => {
             Line { op: Some(audience.verb()), ..line }.value(payload)
+        }
+        Edit::Swap(swap) => {
+            let origins = Some((0..DATABASES).map(|db| swap.origin(db)).collect());
+            Line { op: Some("swap"), origins, ..Line::default() }
         }
         Edit::Hold => {
             trees.hold(db, key);

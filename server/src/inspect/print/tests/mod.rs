@@ -7,7 +7,7 @@ use model::operation::{
     Arithmetic, Delete, DeletePrefix, Delta, Fetch, Flush, OpenSession, Operation, Plain, Refresh,
     SCRIPTS_DB, Store, StoreVerb, Terms, Touch, pack_key,
 };
-use model::transaction::{Edit, Effect, Put};
+use model::transaction::{Edit, Effect, Put, Swap};
 use raft::{Body, Entry, Membership, NodeId};
 use state::command::{Action, Command, Payload};
 use state::keystore::{Keystore, KeystoreLimits};
@@ -189,6 +189,14 @@ fn every_write_has_its_line() {
         let json = format!("{{\"index\":3,\"term\":1,\"clock_ms\":1,{json}}}\n");
         assert_eq!(lines, [format!("3 {text}\n"), json]);
     }
+}
+
+#[test]
+fn a_swap_has_a_line_for_each_database() {
+    let edit = Edit::Swap(Swap::NONE.then([0, 2]));
+    let [text, json] = printed(0, &[Effect { db: CHANNELS_DB, key: b"", edit }], false);
+    assert_eq!(text, "3 (swap from db 2)\n3 (db 2) (swap from db 0)\n");
+    assert!(json.contains(r#""changes":[{"op":"swap","origins":[2,1,0,3,"#), "{json}");
 }
 
 /// The text and the JSON of an entry with these effects.

@@ -55,7 +55,7 @@ impl Waiters {
     pub(crate) fn signal_keys(&mut self, action: &Action<'_>) {
         match action {
             _ if !self.queues.table.has_parked() => {}
-            Action::Effects(effects) if effects.flushes == 0 => {
+            Action::Effects(effects) if !effects.change_databases() => {
                 for effect in effects.iter() {
                     self.queues.signal_key_as_ready(effect.db, effect.key);
                 }

@@ -11,8 +11,8 @@ use crate::keystore::dataset::Dataset;
 
 use crate::keystore::feeds::{History, Ring};
 use crate::keystore::items::{
-    Alive, Group, Hidden, Item, KeyHasher, Keyspace, Position, SHARDS_PER_GROUP, Sum, Tombstones,
-    group_of,
+    Alive, Databases, Group, Hidden, Item, KeyHasher, Keyspace, Position, SHARDS_PER_GROUP, Sum,
+    Tombstones, group_of,
 };
 use crate::keystore::sessions::Sessions;
 
@@ -42,6 +42,8 @@ pub struct Sections {
     pub sessions: Sessions,
     /// The cluster's settings.
     pub settings: Arc<ClusterSettings>,
+    /// What swaps have done to the numbers of the databases.
+    pub databases: Databases,
     /// The newest events, unless they were left out.
     pub history: Option<History>,
     /// The newest messages, unless they were left out.
@@ -111,10 +113,16 @@ impl Frozen {
         let stamp = self.position.stamp();
         let items = self.groups.iter().flat_map(|(_, group)| group.items(self.hasher));
         let shown = items.filter(|item| self.position.alive.shows(item, &self.tombstones));
-        shown.map(Item::view).map(move |item| ItemView {
+        let views = shown.map(|item| item.view_in(self.db_of(item)));
+        views.map(move |item| ItemView {
             deadline_ms: stamp.deadline_in_unix_ms(item.deadline_ms),
             ..item
         })
+    }
+
+    /// The number of an item's database.
+    pub(crate) fn db_of(&self, item: &Item) -> u8 {
+        self.sections.databases.number(item.database())
     }
 
     fn group(&self, number: usize) -> Option<&Group> {

@@ -12,7 +12,8 @@ use crate::keystore::items::{
 /// Collects the items of some groups. Several restorers can work in parallel, each on its own
 /// groups.
 pub struct Restorer {
-    groups: Vec<Option<Vec<Shard>>>,
+    /// As [`Table::put_group`] takes them.
+    groups: Vec<Option<Vec<(Shard, u32)>>>,
     hasher: KeyHasher,
     expected: u64,
     sum: Sum,
@@ -56,21 +57,23 @@ impl Restorer {
     }
 
     fn insert(&mut self, group: Option<usize>, item: Item) -> Result<(), &'static str> {
-        let hash = in_db(self.hasher.hash(item.key()), item.db());
+        let hash = in_db(self.hasher.hash(item.key()), item.database());
         let number = group_of(hash);
         if group.is_some_and(|group| group != number) {
             return Err("an item in the wrong group");
         }
         let expected = self.expected;
-        let shards = self.groups[number].get_or_insert_with(|| Shard::group(expected));
-        let shard = &mut shards[shard_of(hash)];
+        let empty = || Shard::group(expected).into_iter().map(|shard| (shard, 0)).collect();
+        let (shard, ids) = &mut self.groups[number].get_or_insert_with(empty)[shard_of(hash)];
+        *ids |= 1 << item.database().0;
         if shard.get(hash, item.key()).is_some() {
             return Err("the same key twice");
         }
         let sum = Sum::of(&item);
-        self.indexes.stored(hash, &item, &item.view(), Replaced::default());
+        // The indexes tell only internal databases by their numbers, and those equal their ids.
+        self.indexes.stored(hash, &item, &item.view_in(item.database().0), Replaced::default());
         self.sum.add(sum);
-        self.sums.add(item.db(), item.step_ms(), sum);
+        self.sums.add(item.database(), item.step_ms(), sum);
         shard.insert(hash, item, self.hasher);
         Ok(())
     }
@@ -99,7 +102,7 @@ impl Restorer {
 mod tests {
     use model::operation::Marks;
 
-    use crate::keystore::items::item::Head;
+    use crate::keystore::items::{DatabaseId, Head};
     use model::operation::ItemView;
 
     use super::*;
@@ -118,7 +121,8 @@ mod tests {
                 value: b"",
                 ..ItemView::default()
             };
-            let (head, mut bytes) = (Head { item, index: 1, now_ms: 0 }, Vec::new());
+            let (head, mut bytes) =
+                (Head { item, database: DatabaseId(0), index: 1, now_ms: 0 }, Vec::new());
             Item::build(&mut Vec::new(), &head, b"").encode(&mut bytes);
             let mut part = Restorer::new(hasher, 1);
             part.put(None, &bytes).unwrap();

@@ -1,6 +1,6 @@
 //! The digest: one number for everything that must be equal on all replicas after the same entry.
-//! That is the index, the items, the cas counter, the clock, the skips, the sessions and the
-//! settings.
+//! That is the index, the items, the cas counter, the clock, the skips, the sessions, the settings
+//! and the swaps.
 //!
 //! After the delete of a prefix, the deleted items still count in the sums until they are swept,
 //! and each replica sweeps at its own speed. So the digest of that entry is not known yet. The sums
@@ -19,7 +19,7 @@ use crate::keystore::sessions::Sessions;
 #[derive(Debug)]
 pub(crate) struct Digest {
     pub(crate) position: Position,
-    /// The digests of the sessions and of the settings, added.
+    /// The digests of the sessions, the settings and the swaps, added.
     tables: u64,
     tombstones: Arc<Tombstones>,
     /// The number of swept shards at which it is complete.
@@ -35,7 +35,9 @@ impl Digest {
         swept: usize,
     ) -> Self {
         let settings = encode_settings(settings).map_or(0, |json| xxh3_64(&json));
-        let tables = sessions.digest(keyspace.position.version).wrapping_add(settings);
+        let swaps = keyspace.table.databases.encode().map_or(0, |bytes| xxh3_64(&bytes));
+        let tables =
+            sessions.digest(keyspace.position.version).wrapping_add(settings).wrapping_add(swaps);
         let tombstones = Arc::clone(&keyspace.tombstones);
         let until = if tombstones.is_empty() { swept } else { swept + SHARDS };
         Digest { position: keyspace.position, tables, tombstones, until }

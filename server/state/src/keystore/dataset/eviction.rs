@@ -169,11 +169,11 @@ impl<'a> Sample<'a> {
     fn examine(&mut self, item: &'a Item) {
         let Sample { data: Dataset { keyspace, .. }, eviction, .. } = *self;
         self.examined += 1;
-        let hash = keyspace.table.hash_of(item);
+        let (hash, db) = (keyspace.table.hash_of(item), keyspace.table.db_of(item));
         let is_free = keyspace.shows(item)
             && (eviction.limits.policy == EvictionPolicy::Lru || item.deadline_ms() != 0)
-            && (item.db(), item.key()) != (0, self.stored)
-            && item.view().is_evictable()
+            && (db, item.key()) != (0, self.stored)
+            && item.view_in(db).is_evictable()
             && !eviction.chosen.contains_key(&hash);
         if is_free {
             let age = (item.last_use(), item.index(), item.view().cas);
@@ -188,7 +188,7 @@ impl Eviction {
     #[inline]
     pub(crate) fn excess_after(&self, keyspace: &Keyspace, change: i64) -> u64 {
         let Some(limit) = self.limits.memory_bytes else { return 0 };
-        let exempt = keyspace.sums.size(SCRIPTS_DB).bytes + keyspace.sums.size(CHANNELS_DB).bytes;
+        let exempt = keyspace.size(SCRIPTS_DB).bytes + keyspace.size(CHANNELS_DB).bytes;
         let used = keyspace.position.sum.memory_bytes.saturating_sub(exempt + self.chosen_bytes);
         used.saturating_add_signed(change).saturating_sub(limit)
     }
@@ -227,7 +227,11 @@ impl Eviction {
                 break;
             }
             bytes += candidate.bytes;
-            pack_any_key(candidate.item.db(), candidate.item.key(), &mut keys);
+            pack_any_key(
+                data.keyspace.table.db_of(candidate.item),
+                candidate.item.key(),
+                &mut keys,
+            );
             chosen.push((candidate.hash, candidate.bytes));
         }
         data.budget.spend(1 + examined);
@@ -252,7 +256,7 @@ impl Eviction {
             EvictionPolicy::None => 0,
             EvictionPolicy::Lru => data.keyspace.len(),
             EvictionPolicy::VolatileLru => {
-                (0..DATABASES).map(|db| data.keyspace.sums.size(db).expiring).sum()
+                (0..DATABASES).map(|db| data.keyspace.size(db).expiring).sum()
             }
         }
     }
@@ -261,7 +265,7 @@ impl Eviction {
         self.evictable_items(data) > 0 && self.exhausted_at != Some(data.keyspace.position.applied)
     }
 
-    /// Removes the chosen items, except those that were stored after entry `up_to`.
+    /// Removes the chosen items, except those that were stored or swapped after entry `up_to`.
     pub(crate) fn evict(&mut self, data: &mut Dataset, up_to: u64, keys: &[u8]) -> Evicted {
         let mut evicted = Evicted::default();
         data.budget.spend(1);
@@ -269,6 +273,11 @@ impl Eviction {
         for (db, key) in any_packed_keys(keys) {
             prefetcher.step(data);
             data.indexes.script_cache.is_evicting &= db != SCRIPTS_DB;
+            if data.keyspace.table.databases.swapped_at(db) > up_to {
+                // The choices are noted under the hashes that their keys had before.
+                self.forget_victims();
+                continue;
+            }
             let hash = data.keyspace.table.hash_in(db, key);
             self.chosen_bytes -= self.chosen.remove(&hash).unwrap_or(0);
             let item = data.keyspace.find_item(hash, key);

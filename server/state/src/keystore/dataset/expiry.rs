@@ -73,19 +73,24 @@ impl Dataset {
     /// Flushes all items of a database but locks.
     pub(crate) fn flush(&mut self, db: u8) {
         self.feeds.history.removed(EventKind::Flush, db, b"");
+        let database = self.keyspace.table.databases.id(db);
+        self.keyspace.table.skip_in_scans(database);
         let mut locks = Vec::new();
         if db == 0 {
             locks = self.keep_locks(b"");
-            (self.keyspace.position.flush_at_ms, self.keyspace.tombstones) = (0, Arc::default());
+            self.keyspace.position.flush_at_ms = 0;
         } else if db == SCRIPTS_DB {
             self.indexes.script_cache.clear(&mut self.sweeper.garbage);
         }
-        self.keyspace.position.alive.flushed[usize::from(db)] = self.keyspace.position.applied;
-        let sum = self.keyspace.sums.clear(db, &mut self.sweeper.garbage);
+        Arc::make_mut(&mut self.keyspace.tombstones).clear(database);
+        self.keyspace.position.alive.flushed[database.index()] = self.keyspace.position.applied;
+        let sum = self.keyspace.sums.clear(database, &mut self.sweeper.garbage);
         self.keyspace.position.sum.subtract(sum);
         let gone = sum.items.saturating_sub(locks.len() as u64);
         self.sweeper.dead = self.sweeper.dead.saturating_add(gone);
-        locks.into_iter().for_each(|(deadline_ms, sum)| self.add_to_sums(0, deadline_ms, sum));
+        locks
+            .into_iter()
+            .for_each(|(deadline_ms, sum)| self.add_to_sums(database, deadline_ms, sum));
     }
 
     /// Deletes all items of database 0 whose keys begin with `prefix`, but no locks.
@@ -93,7 +98,8 @@ impl Dataset {
         self.feeds.history.removed(EventKind::DeletePrefix, 0, prefix);
         self.keep_locks(prefix);
         let (index, swept) = (self.keyspace.position.applied, self.sweeper.swept);
-        Arc::make_mut(&mut self.keyspace.tombstones).add(prefix, index, swept);
+        let database = self.keyspace.table.databases.id(0);
+        Arc::make_mut(&mut self.keyspace.tombstones).add(database, prefix, index, swept);
         // So a tombstone is removed after at most two rounds, and there are never more than 65,536.
         let cost = self.sweep_shard();
         self.budget.extend(cost);
@@ -106,18 +112,22 @@ impl Dataset {
         if !self.keyspace.position.keeps_locks() {
             return kept;
         }
-        let keys = self.indexes.locks.with_prefix(prefix);
-        self.budget.extend(keys.len() * SLOTS_PER_LOCK);
-        for key in keys {
-            let hash = self.keyspace.table.hash(&key);
-            let item = self.keyspace.find_item(hash, &key).map(Item::view);
-            let Some(lock) = item.filter(|item| item.is_lock()) else { continue };
-            let lock = ItemView { key: &key, ..lock.without_bytes() };
+        for lock in self.locks_with_prefix(prefix) {
+            let (hash, key) = (self.keyspace.table.hash_of(&lock), lock.key());
+            let lock = ItemView { key, ..lock.view().without_bytes() };
             self.store(Some(EventKind::Set), hash, lock, NewValue::Appended(b""));
-            let stored = self.keyspace.find_item(hash, &key);
+            let stored = self.keyspace.find_item(hash, key);
             kept.extend(stored.map(|item| (lock.deadline_ms, Sum::of(item))));
         }
         kept
+    }
+
+    /// The living locks with this prefix, which are about to be stored again.
+    pub(super) fn locks_with_prefix(&mut self, prefix: &[u8]) -> Vec<Item> {
+        let keys = self.indexes.locks.with_prefix(self.keyspace.table.databases.id(0), prefix);
+        let keys = keys.inspect(|_| self.budget.extend(SLOTS_PER_LOCK));
+        let items = keys.filter_map(|key| self.keyspace.get(0, key));
+        items.filter(|item| item.view().is_lock()).cloned().collect()
     }
 
     pub(crate) fn postpone(&mut self, by_ms: u64) {
@@ -129,7 +139,7 @@ impl Dataset {
         let mortal =
             groups.filter(|item| item.deadline_ms() != 0 || item.field_deadlines().is_some());
         let keys: Vec<(u8, Box<[u8]>)> =
-            mortal.map(|item| (item.db(), item.key().into())).collect();
+            mortal.map(|item| (self.keyspace.table.db_of(item), item.key().into())).collect();
         for (db, key) in keys {
             let hash = self.keyspace.table.hash_in(db, &key);
             let at = HashedKey { db, key: &key, hash };
@@ -144,10 +154,10 @@ impl Dataset {
     }
 
     /// Moves the deadlines of the fields of a living hash, if it has any.
-    fn postpone_fields(&mut self, HashedKey { key, hash, .. }: HashedKey<'_>, by_ms: u64) {
+    fn postpone_fields(&mut self, HashedKey { db, key, hash }: HashedKey<'_>, by_ms: u64) {
         let Some(old) = self.keyspace.find_item(hash, key).cloned() else { return };
         let Some(tree) = old.field_deadlines().map(|it| it.postponed(by_ms)) else { return };
-        let head = ItemView { tree: Some(&tree), ..old.view() };
+        let head = ItemView { tree: Some(&tree), ..old.view_in(db) };
         self.store(None, hash, head, NewValue::Whole(&tree.totals().encode()));
     }
 

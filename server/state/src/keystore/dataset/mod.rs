@@ -7,6 +7,7 @@ pub mod format0;
 pub(super) mod lookup;
 pub(super) mod rules;
 pub(super) mod series;
+mod swap;
 pub(super) mod sweeper;
 mod write;
 
@@ -54,6 +55,7 @@ impl Dataset {
         let keyspace = Keyspace::new(table.clone(), *position, sums.sizes_only());
         let mut fork = Dataset::new(keyspace, Indexes::default());
         fork.keyspace.tombstones = Arc::clone(tombstones);
+        fork.indexes.locks = self.indexes.locks.clone();
         fork.indexes.removals = self.indexes.removals.clone();
         fork.indexes.sightings = self.indexes.sightings.clone();
         fork.feeds.history = self.feeds.history.clone();

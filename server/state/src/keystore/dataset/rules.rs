@@ -9,7 +9,7 @@ use model::operation::{
     Target, packed_keys,
 };
 use model::response::Prefetcher;
-use model::transaction::{Base, Edit, Effect, Put, Spliced};
+use model::transaction::{Base, Edit, Effect, Put, Spliced, Swap};
 use model::version::{COLLECTIONS, LARGE_VALUES};
 
 use super::Dataset;
@@ -61,6 +61,8 @@ pub(crate) trait WriteTarget {
     fn wipe(&mut self, prefix: Option<&[u8]>);
 
     fn flush_at(&mut self, at_ms: u64);
+
+    fn swap(&mut self, swap: Swap);
 
     /// Takes a message. It changes no item.
     fn publish(&mut self, _: Audience, _channel: &[u8], _payload: &[u8]) {}
@@ -172,7 +174,7 @@ pub(crate) trait WriteTarget {
     /// Gives an item another deadline, and maybe other marks, if there is one.
     fn mark(&mut self, at: HashedKey<'_>, deadline_ms: u64, marks: Option<Marks>) {
         let Some(item) = self.item(at) else { return };
-        let old = item.view();
+        let old = item.view_in(at.db);
         let is_long = old.value.len() >= detached::LEAST_BYTES
             && old.item_type == ItemType::String
             && item.tree().is_none();
@@ -208,6 +210,7 @@ pub(crate) trait WriteTarget {
             }
             Edit::Hold => of.held.push(self.shared_tree(at)),
             Edit::Splice(spliced) => self.splice(at, &spliced, of),
+            Edit::Swap(swap) => self.swap(swap),
             Edit::Configure(value) => self.set_by_client(key, value),
             Edit::Publish(audience, payload) => self.publish(audience, key, payload),
         }

@@ -10,13 +10,13 @@ use model::operation::{
     step_of,
 };
 use model::response::Missing;
-use model::transaction::{Edit, Effect};
+use model::transaction::{Edit, Effect, Swap};
 
 use super::Dataset;
 use super::rules::{EditContext, WriteTarget, splice_work_bytes};
 use crate::keystore::feeds::notifications::{event_of, notify_change};
 use crate::keystore::indexes::Replaced;
-use crate::keystore::items::{BYTES_PER_SLOT, HashedKey, Head, Item, Sum, whole};
+use crate::keystore::items::{BYTES_PER_SLOT, DatabaseId, HashedKey, Head, Item, Sum, whole};
 
 /// What a change costs a turn's budget.
 const SLOTS_PER_CHANGE: usize = 2;
@@ -50,6 +50,10 @@ impl WriteTarget for Dataset {
 
     fn flush_at(&mut self, at_ms: u64) {
         self.keyspace.position.flush_at_ms = at_ms;
+    }
+
+    fn swap(&mut self, swap: Swap) {
+        self.swap_databases(swap);
     }
 
     fn publish(&mut self, audience: Audience, channel: &[u8], payload: &[u8]) {
@@ -96,11 +100,12 @@ impl WriteTarget for Dataset {
     ) {
         let stamp = self.keyspace.position.stamp();
         let ItemView { db, deadline_ms, .. } = item;
-        let head =
-            Head { item, index: self.keyspace.position.applied, now_ms: self.keyspace.now_ms() };
+        let (database, index) =
+            (self.keyspace.table.databases.id(db), self.keyspace.position.applied);
+        let head = Head { item, database, index, now_ms: self.keyspace.now_ms() };
         let mut digits = itoa::Buffer::new();
         let hasher = self.keyspace.table.hasher();
-        let shard = self.keyspace.table.shard_mut(hash);
+        let shard = self.keyspace.table.shard_for(database, hash);
         let Some(item) = shard.get_mut(hash, head.item.key, hasher) else {
             let value = whole(value, &mut digits);
             let item = Item::build(&mut self.scratch, &head.with(value), b"");
@@ -111,7 +116,7 @@ impl WriteTarget for Dataset {
             }
             shard.insert(hash, item, hasher);
             self.indexes.keys.add(db, head.item.key);
-            return self.add_to_sums(db, deadline_ms, sum);
+            return self.add_to_sums(database, deadline_ms, sum);
         };
         let alive = &self.keyspace.position.alive;
         let was_alive = alive.holds(item);
@@ -139,12 +144,12 @@ impl WriteTarget for Dataset {
         self.indexes.stored(hash, item, &head.item, old);
         if let Some(kind) = event {
             let new =
-                if let NewValue::Whole(it) = value { head.with(it).item } else { item.view() };
+                if let NewValue::Whole(it) = value { head.with(it).item } else { item.view_in(db) };
             self.feeds.history.stored((kind, new), stamp, was_shown);
         }
         let after = Sum::of(item);
-        self.subtract_from_sums(was_alive, db, old.deadline_ms, before);
-        self.add_to_sums(db, deadline_ms, after);
+        self.subtract_from_sums(was_alive, database, old.deadline_ms, before);
+        self.add_to_sums(database, deadline_ms, after);
     }
 }
 
@@ -189,10 +194,9 @@ impl Dataset {
     /// Removes an item. `why` is its event, if clients saw it.
     pub(crate) fn remove(&mut self, why: EventKind, hash: u64, key: &[u8]) {
         self.indexes.miss_reasons.note(hash, Missing::Absent);
-        let hasher = self.keyspace.table.hasher();
-        if let Some(item) = self.keyspace.table.shard_mut(hash).remove(hash, key, hasher) {
+        if let Some(item) = self.keyspace.table.remove(hash, key) {
             if self.keyspace.shows(&item) {
-                self.feeds.history.removed(why, item.db(), key);
+                self.feeds.history.removed(why, self.keyspace.table.db_of(&item), key);
             }
             self.on_removed(hash, &item);
         }
@@ -208,15 +212,14 @@ impl Dataset {
         if let Some(digest) = &mut self.sweeper.digest {
             digest.leaves(item, Sum::of(item));
         }
-        match self.keyspace.position.alive.holds(item) {
-            true => self.subtract_from_sums(true, item.db(), item.deadline_ms(), Sum::of(item)),
-            false => self.subtract_from_sums(false, 0, 0, Sum::default()),
-        }
+        let was_alive = self.keyspace.position.alive.holds(item);
+        let sum = if was_alive { Sum::of(item) } else { Sum::default() };
+        self.subtract_from_sums(was_alive, item.database(), item.deadline_ms(), sum);
     }
 
     /// Adds an item to the sums. It may already have expired.
     #[inline(always)]
-    pub(crate) fn add_to_sums(&mut self, db: u8, deadline_ms: u64, sum: Sum) {
+    pub(crate) fn add_to_sums(&mut self, db: DatabaseId, deadline_ms: u64, sum: Sum) {
         let step_ms = step_of(deadline_ms);
         if (1..=self.keyspace.clock_ms()).contains(&step_ms) {
             self.sweeper.dead += 1;
@@ -228,7 +231,7 @@ impl Dataset {
 
     /// Subtracts an item that has left the table or was changed.
     #[inline(always)]
-    fn subtract_from_sums(&mut self, was_alive: bool, db: u8, deadline_ms: u64, sum: Sum) {
+    fn subtract_from_sums(&mut self, was_alive: bool, db: DatabaseId, deadline_ms: u64, sum: Sum) {
         if !was_alive {
             self.sweeper.dead = self.sweeper.dead.saturating_sub(1);
             self.sweeper.reclaimed.items += 1;

@@ -80,7 +80,11 @@ impl Expiries {
             if let Some(due) = left.next_if(|due| self.found.is_empty() || due.ms == self.found_ms)
             {
                 let item = due.item_in(&keyspace.table).filter(|item| keyspace.keeps(item));
-                self.found.extend(item.map(|it| Reverse((it.index(), it.db(), ByKey(it.clone())))));
+                self.found.extend(
+                    item.map(|it| {
+                        Reverse((it.index(), keyspace.table.db_of(it), ByKey(it.clone())))
+                    }),
+                );
                 self.found_ms = due.ms;
             } else if let Some(Reverse((_, db, ByKey(item)))) = self.found.pop() {
                 history.removed(EventKind::Expire, db, item.key());

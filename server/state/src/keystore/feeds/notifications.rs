@@ -64,8 +64,9 @@ pub(crate) fn notify_expired(
     entry: (&Keyspace, u64),
     ring: &mut Ring,
 ) {
+    let db = entry.0.table.db_of(item);
     let mut notify = |class, event| {
-        events.announce((class, event), (item.db(), item.key()), &mut |channel, payload| {
+        events.announce((class, event), (db, item.key()), &mut |channel, payload| {
             ring.add(entry, Audience::Channel, channel, payload);
         });
     };

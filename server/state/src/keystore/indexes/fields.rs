@@ -66,7 +66,9 @@ impl ExpiringFields {
         let mut keys = Vec::new();
         for hash in due {
             match keyspace.table.get_by_hash(hash).filter(|item| keyspace.is_alive(item)) {
-                Some(item) => keys.push((item.db(), Bytes::copy_from_slice(item.key()))),
+                Some(item) => {
+                    keys.push((keyspace.table.db_of(item), Bytes::copy_from_slice(item.key())));
+                }
                 None => self.set(hash, None),
             }
         }

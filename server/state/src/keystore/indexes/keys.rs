@@ -101,7 +101,8 @@ impl KeyIndex {
     pub(crate) fn build(&mut self, keyspace: &Keyspace) -> Option<usize> {
         let State::Building { next_shard } = self.state else { return None };
         let (passed, found) = keyspace.table.next_items(next_shard);
-        let cost = found.map(|item| 1 + self.add(item.db(), item.key())).sum::<usize>();
+        let cost =
+            found.map(|item| 1 + self.add(keyspace.table.db_of(item), item.key())).sum::<usize>();
         // So building it anew costs no more than a few slots for each key that was added.
         let most_keys = self.keys + LEAST_GROWTH.max(keyspace.len() as usize);
         self.state = match next_shard + passed {

@@ -10,22 +10,26 @@
 
 use std::collections::BTreeSet;
 use std::ops::Bound::{Included, Unbounded};
+use std::sync::Arc;
 
 use model::operation::LOCK_SUFFIX;
 
-use crate::keystore::items::Item;
+use super::keys::index_key;
+use crate::keystore::items::{DatabaseId, Item};
 
 /// The keys of all locks in the table. A key stays until its item leaves the table, even if that has
 /// expired or is no lock any more. So replicas may differ in this set, but not in its living locks.
-#[derive(Default)]
-pub(crate) struct Locks(BTreeSet<Box<[u8]>>);
+///
+/// Each key follows the id of its database, because a swap can make any of them database 0.
+#[derive(Clone, Default)]
+pub(crate) struct Locks(Arc<BTreeSet<Vec<u8>>>);
 
 impl Locks {
     /// Notes an item that was put into the table.
     #[inline(always)]
     pub(crate) fn stored(&mut self, item: &Item) {
-        if has_key_of_lock(item) && item.view().is_lock() && !self.0.contains(item.key()) {
-            self.0.insert(item.key().into());
+        if has_key_of_lock(item) && item.view().is_lock() {
+            self.set(item, true);
         }
     }
 
@@ -33,17 +37,32 @@ impl Locks {
     #[inline]
     pub(crate) fn removed(&mut self, item: &Item) {
         if !self.0.is_empty() && has_key_of_lock(item) {
-            self.0.remove(item.key());
+            self.set(item, false);
         }
     }
 
-    pub(crate) fn with_prefix(&self, prefix: &[u8]) -> Vec<Box<[u8]>> {
-        let keys = self.0.range::<[u8], _>((Included(prefix), Unbounded));
-        keys.take_while(|key| key.starts_with(prefix)).cloned().collect()
+    #[inline(never)]
+    fn set(&mut self, item: &Item, is_lock: bool) {
+        let key = index_key(item.database().0, item.key());
+        match (self.0.contains(&key), is_lock) {
+            (false, true) => Arc::make_mut(&mut self.0).insert(key),
+            (true, false) => Arc::make_mut(&mut self.0).remove(&key),
+            _ => return,
+        };
+    }
+
+    pub(crate) fn with_prefix(
+        &self,
+        database: DatabaseId,
+        prefix: &[u8],
+    ) -> impl Iterator<Item = &[u8]> {
+        let prefix = index_key(database.0, prefix);
+        let keys = self.0.range::<[u8], _>((Included(&prefix[..]), Unbounded));
+        keys.take_while(move |key| key.starts_with(&prefix)).map(|key| &key[1..])
     }
 
     pub(crate) fn merge(&mut self, other: Locks) {
-        self.0.extend(other.0);
+        Arc::make_mut(&mut self.0).extend(Arc::unwrap_or_clone(other.0));
     }
 
     #[cfg(test)]
@@ -54,5 +73,5 @@ impl Locks {
 
 #[inline(always)]
 fn has_key_of_lock(item: &Item) -> bool {
-    item.key().ends_with(LOCK_SUFFIX.as_bytes()) && item.db() == 0
+    item.key().ends_with(LOCK_SUFFIX.as_bytes())
 }

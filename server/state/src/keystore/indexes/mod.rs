@@ -12,7 +12,7 @@ mod script_cache;
 use model::commands::draft::Sightings;
 use model::operation::{ItemView, SCRIPTS_DB};
 
-use crate::keystore::items::Item;
+use crate::keystore::items::{DatabaseId, Item};
 use deadlines::Deadlines;
 use fields::ExpiringFields;
 use keys::KeyIndex;
@@ -70,7 +70,7 @@ impl Indexes {
         self.locks.removed(item);
         self.deadlines.change(hash, item.deadline_ms(), 0);
         self.expiring_fields.removed(hash, item);
-        if item.db() == SCRIPTS_DB {
+        if item.database() == DatabaseId(SCRIPTS_DB) {
             self.script_cache.removed(item);
         }
     }

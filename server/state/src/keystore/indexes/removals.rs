@@ -93,7 +93,7 @@ fn locate(hash: u64) -> (usize, usize) {
 mod tests {
     use super::*;
     use crate::keystore::KeyHasher;
-    use crate::keystore::items::table::in_db;
+    use crate::keystore::items::{DatabaseId, in_db};
 
     fn hash(key: u64) -> u64 {
         KeyHasher::with_seed(1).hash(&key.to_le_bytes())
@@ -110,7 +110,7 @@ mod tests {
         }
         assert!((0..250_000).all(|key| removals.may_have_had(hash(key), 999 + key)));
         assert!((250_000..350_000).all(|key| !removals.may_have_had(hash(key), 999)));
-        assert!((1..16).all(|db| !removals.may_have_had(in_db(hash(7), db), 999)));
+        assert!((1..16).all(|db| !removals.may_have_had(in_db(hash(7), DatabaseId(db)), 999)));
     }
 
     #[test]

@@ -2,6 +2,8 @@
 
 use model::operation::{EXPIRY_STEP_MS, ItemView, Marks};
 
+use super::databases::DatabaseId;
+
 /// The beginning of 2020 as Unix time.
 pub(super) const ORIGIN_S: u64 = 1_577_836_800;
 
@@ -60,6 +62,27 @@ impl Layout {
     }
 }
 
+/// The fields of a new item, with the first part of its value.
+pub(crate) struct Head<'a> {
+    pub(crate) item: ItemView<'a>,
+    pub(crate) database: DatabaseId,
+    /// Index of the entry that stores it.
+    pub(crate) index: u64,
+    /// The time of this server's clock.
+    pub(crate) now_ms: u64,
+}
+
+impl<'a> Head<'a> {
+    /// The same fields with another first part of the value.
+    #[inline(always)]
+    pub(crate) fn with<'b>(&self, value: &'b [u8]) -> Head<'b>
+    where
+        'a: 'b,
+    {
+        Head { item: ItemView { value, ..self.item }, ..*self }
+    }
+}
+
 /// The header of a new item, up to its key.
 pub(super) struct Header {
     pub(super) deadline: u32,
@@ -68,10 +91,10 @@ pub(super) struct Header {
 }
 
 impl Header {
-    pub(super) fn of(item: &ItemView<'_>, index: u64) -> Self {
+    pub(super) fn of(Head { item, database, index, .. }: &Head<'_>) -> Self {
         let (bytes, length) = ([0; Layout::MAX_HEADER_BYTES], Layout::INDEX_AT);
         let mut header = Header { deadline: 0, bytes, length };
-        let index_bytes = header.number(index);
+        let index_bytes = header.number(*index);
         let cas_bytes = header.number(item.cas);
         let mut layout = (index_bytes - 1) | (cas_bytes - 1) << 3;
         let marks = bits(item.marks);
@@ -93,11 +116,11 @@ impl Header {
             }
         }
         header.bytes[0] = layout;
-        if item.is_plain() && item.tree.is_none() {
+        if (ItemView { db: database.0, ..*item }).is_plain() && item.tree.is_none() {
             header.bytes[1] = item.key.len() as u8;
         } else {
             header.put(&[
-                item.db,
+                database.0,
                 item.item_type.code() | if item.tree.is_some() { TREE } else { 0 },
             ]);
             header.put(&(item.key.len() as u16).to_le_bytes());

@@ -11,7 +11,8 @@
 //!   are the length of `index` minus one, bits 3 to 5 that of `cas`. Bit 6 is set if there are flags
 //!   or marks, bit 7 if there is an `early_ms` or, where `deadline` is 0, a `deadline_ms`.
 //! - The first `klen` is 0 if the item has a tree or is not [plain](ItemView::is_plain), from format 3
-//!   on. Then the header has the database, the type, and the length of the key.
+//!   on. Then the header has the database, the type, and the length of the key. For both, the
+//!   [id](DatabaseId) of the database stands in for its number.
 //! - The highest bit of `type` says that the item has a [`Tree`], which only format 4 has. Its value is
 //!   then the [`Totals`] of that tree, so the hash of these bytes covers all entries. From format 5 on, a
 //!   string may have one: with its chunks, or [detached].
@@ -40,9 +41,10 @@ use model::operation::{
 };
 use triomphe::{Arc, ThinArc};
 
+use super::databases::DatabaseId;
 use super::detached;
 use super::hash::contents_of;
-use super::header::{CLAIMED, Header, Layout, ORIGIN_S, STALE, TREE};
+use super::header::{CLAIMED, Head, Header, Layout, ORIGIN_S, STALE, TREE};
 
 /// Scratch buffers above this size are freed.
 const SCRATCH_BYTES: usize = 64 * 1024;
@@ -84,7 +86,7 @@ pub struct Item(ThinArc<Local, u8>);
 impl Item {
     /// Creates an item whose value is `first` followed by `second`. `scratch` is a reusable buffer.
     pub(crate) fn build(scratch: &mut Vec<u8>, head: &Head<'_>, second: &[u8]) -> Self {
-        let (header, item) = (Header::of(&head.item, head.index), &head.item);
+        let (header, item) = (Header::of(head), &head.item);
         scratch.clear();
         scratch.reserve(header.length + item.key.len() + item.value.len() + second.len());
         scratch.extend_from_slice(header.bytes());
@@ -226,14 +228,15 @@ impl Item {
     pub(crate) fn rotten(&self) -> Self {
         let item = self.view();
         let item = ItemView { deadline_ms: item.deadline_ms ^ 1 << 62, ..item };
-        Item::build(&mut Vec::new(), &Head { item, index: self.index(), now_ms: 0 }, b"")
+        let head = Head { item, database: self.database(), index: self.index(), now_ms: 0 };
+        Item::build(&mut Vec::new(), &head, b"")
     }
 
     /// Overwrites everything but the key. This works only if the size stays the same, nothing
     /// else shares the item, and it holds no tree.
     #[inline]
     pub(crate) fn overwrite(&mut self, new: &Head<'_>) -> bool {
-        let (header, item) = (Header::of(&new.item, new.index), &new.item);
+        let (header, item) = (Header::of(new), &new.item);
         if self.bytes().len() != header.length + item.key.len() + item.value.len()
             || self.tree().is_some()
         {
@@ -289,22 +292,23 @@ impl Item {
         &self.bytes()[at..][..length]
     }
 
-    /// See [`ItemView::is_plain`].
+    /// Whether it is [plain](ItemView::is_plain) while its database has the number 0.
     #[inline]
     pub(crate) fn is_plain(&self) -> bool {
         self.has_short_header()
-            || (self.item_type() == ItemType::String && is_plain_key(self.db(), self.key()))
+            || (self.item_type() == ItemType::String && is_plain_key(0, self.key()))
     }
 
-    /// Whether it is plain, and has no tree.
+    /// If so, it is plain, and has no tree.
     #[inline]
     pub(crate) fn has_short_header(&self) -> bool {
         self.bytes()[1] != 0
     }
 
     #[inline(always)]
-    pub(crate) fn db(&self) -> u8 {
-        if self.has_short_header() { 0 } else { self.bytes()[self.layout().extension_at()] }
+    pub(crate) fn database(&self) -> DatabaseId {
+        let id = || self.bytes()[self.layout().extension_at()];
+        DatabaseId(if self.has_short_header() { 0 } else { id() })
     }
 
     #[inline]
@@ -392,6 +396,13 @@ impl Item {
         self.0.header.header.used.load(Ordering::Relaxed)
     }
 
+    /// Its fields, where its database has the number `db`.
+    #[inline]
+    pub(crate) fn view_in(&self, db: u8) -> ItemView<'_> {
+        ItemView { db, ..self.view() }
+    }
+
+    /// Its fields as in database 0, because an item does not know the number of its own.
     #[inline]
     pub(crate) fn view(&self) -> ItemView<'_> {
         let bytes = self.bytes();
@@ -407,7 +418,7 @@ impl Item {
         };
         let (value, tree) = self.detached_value().map_or((value, self.tree()), |it| (it, None));
         ItemView {
-            db: self.db(),
+            db: 0,
             key,
             item_type: self.item_type(),
             flags,
@@ -417,27 +428,6 @@ impl Item {
             value,
             tree,
         }
-    }
-}
-
-/// The fields of a new item, with the first part of its value.
-pub(crate) struct Head<'a> {
-    pub(crate) item: ItemView<'a>,
-    /// Index of the entry that stores it.
-    pub(crate) index: u64,
-    /// The time of this server's clock.
-    pub(crate) now_ms: u64,
-}
-
-impl<'a> Head<'a> {
-    /// The same fields with another first part of the value.
-    #[inline(always)]
-    pub(crate) fn with<'b>(&self, value: &'b [u8]) -> Head<'b>
-    where
-        'a: 'b,
-    {
-        let Head { item, index, now_ms } = *self;
-        Head { item: ItemView { value, ..item }, index, now_ms }
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use model::operation::{CHANNELS_DB, SCRIPTS_DB, Stamp};
+use model::transaction::Size;
 
 use super::item::Item;
 use super::position::Position;
@@ -52,9 +53,14 @@ impl Keyspace {
         self.find_item(self.table.hash_in(db, key), key)
     }
 
+    #[inline]
+    pub(crate) fn size(&self, db: u8) -> Size {
+        self.sums.size(self.table.databases.id(db))
+    }
+
     /// The number of the clients' items.
     pub(crate) fn len(&self) -> u64 {
-        let internal = self.sums.size(SCRIPTS_DB).items + self.sums.size(CHANNELS_DB).items;
+        let internal = self.size(SCRIPTS_DB).items + self.size(CHANNELS_DB).items;
         self.position.sum.items.wrapping_sub(internal)
     }
 

@@ -7,6 +7,7 @@ use model::operation::{ALL_DATABASES, Stamp};
 use model::response::Missing;
 use model::version::OLDEST;
 
+use super::databases::DatabaseId;
 use super::item::Item;
 use super::sums::Sum;
 use super::tombstones::Tombstones;
@@ -61,10 +62,11 @@ impl Position {
         self.version >= LOCKS_STAY_SINCE
     }
 
-    pub(crate) fn hide_until(&mut self, until_ms: u64) {
-        let is_flushed = (1..=until_ms).contains(&self.flush_at_ms);
+    /// `first` is the id of database 0.
+    pub(crate) fn hide_until(&mut self, until_ms: u64, first: DatabaseId) {
+        let flushed = (1..=until_ms).contains(&self.flush_at_ms).then_some(first);
         let keeps_locks = self.keeps_locks();
-        self.alive.hidden = Hidden { until_ms, is_flushed, keeps_locks };
+        self.alive.hidden = Hidden { until_ms, flushed, keeps_locks };
     }
 }
 
@@ -73,7 +75,7 @@ impl Position {
 pub struct Alive {
     /// The replicated clock: the highest time of any entry so far.
     pub clock_ms: u64,
-    /// For each database: items that were stored before this index are flushed.
+    /// For the id of each database: items that were stored before this index are flushed.
     pub flushed: [u64; ALL_DATABASES],
     /// This is not replicated, and ends with the next entry.
     pub hidden: Hidden,
@@ -84,8 +86,8 @@ pub struct Alive {
 pub struct Hidden {
     /// The items that expire up to this time.
     until_ms: u64,
-    /// Whether a later flush is due by then.
-    is_flushed: bool,
+    /// The database for which a later flush is due by then.
+    flushed: Option<DatabaseId>,
     keeps_locks: bool,
 }
 
@@ -99,7 +101,7 @@ impl Alive {
 
     #[inline(always)]
     fn is_flushed(&self, item: &Item) -> bool {
-        item.index() < self.flushed[usize::from(item.db())]
+        item.index() < self.flushed[item.database().index()]
     }
 
     /// Whether the item must stay in the table, and belongs in a checkpoint.
@@ -116,8 +118,8 @@ impl Alive {
 
     #[inline]
     fn has_expired(&self, item: &Item) -> bool {
-        let Hidden { is_flushed, keeps_locks, .. } = self.hidden;
-        (is_flushed && item.db() == 0 && !(keeps_locks && item.view().is_lock()))
+        let Hidden { flushed, keeps_locks, .. } = self.hidden;
+        (flushed.is_some_and(|id| id == item.database()) && !(keeps_locks && item.view().is_lock()))
             || (1..=self.passed_ms()).contains(&item.deadline_ms())
     }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use model::operation::ALL_DATABASES;
 use model::transaction::Size;
 
+use super::databases::DatabaseId;
 use super::garbage::Garbage;
 use super::item::Item;
 
@@ -53,18 +54,18 @@ pub(crate) struct Sums {
     /// For each database: the sum of the steps of its items, in milliseconds.
     step_totals: [u128; ALL_DATABASES],
     /// The first of all steps, and its database.
-    first: Option<(u64, u8)>,
+    first: Option<(u64, DatabaseId)>,
 }
 
 impl Sums {
     #[inline]
-    pub(crate) fn add(&mut self, db: u8, step_ms: u64, sum: Sum) {
-        let (all, expiring) = &mut self.databases[usize::from(db)];
+    pub(crate) fn add(&mut self, db: DatabaseId, step_ms: u64, sum: Sum) {
+        let (all, expiring) = &mut self.databases[db.index()];
         all.add(sum);
         if step_ms != 0 {
             *expiring += sum.items;
-            self.step_totals[usize::from(db)] += u128::from(step_ms) * u128::from(sum.items);
-            self.steps[usize::from(db)].entry(step_ms).or_default().add(sum);
+            self.step_totals[db.index()] += u128::from(step_ms) * u128::from(sum.items);
+            self.steps[db.index()].entry(step_ms).or_default().add(sum);
             if self.first.is_none_or(|(first_ms, _)| step_ms < first_ms) {
                 self.first = Some((step_ms, db));
             }
@@ -72,18 +73,18 @@ impl Sums {
     }
 
     #[inline]
-    pub(crate) fn subtract(&mut self, db: u8, step_ms: u64, sum: Sum) {
-        let (all, expiring) = &mut self.databases[usize::from(db)];
+    pub(crate) fn subtract(&mut self, db: DatabaseId, step_ms: u64, sum: Sum) {
+        let (all, expiring) = &mut self.databases[db.index()];
         all.subtract(sum);
         if step_ms != 0
-            && let Some(step) = self.steps[usize::from(db)].get_mut(&step_ms)
+            && let Some(step) = self.steps[db.index()].get_mut(&step_ms)
         {
             *expiring = expiring.saturating_sub(sum.items);
-            let total = &mut self.step_totals[usize::from(db)];
+            let total = &mut self.step_totals[db.index()];
             *total = total.saturating_sub(u128::from(step_ms) * u128::from(sum.items));
             step.subtract(sum);
             if step.items == 0 {
-                self.steps[usize::from(db)].remove(&step_ms);
+                self.steps[db.index()].remove(&step_ms);
                 if self.first == Some((step_ms, db)) {
                     self.find_first();
                 }
@@ -110,7 +111,7 @@ impl Sums {
     }
 
     fn find_first(&mut self) {
-        let databases = self.steps.iter().zip(0..);
+        let databases = self.steps.iter().zip((0..).map(DatabaseId));
         self.first = databases.filter_map(|(steps, db)| Some((*steps.keys().next()?, db))).min();
     }
 
@@ -118,17 +119,17 @@ impl Sums {
     #[inline]
     pub(crate) fn expire(&mut self, clock_ms: u64) -> Option<Sum> {
         let (step_ms, db) = self.first.filter(|(step_ms, _)| *step_ms <= clock_ms)?;
-        let sum = *self.steps[usize::from(db)].get(&step_ms)?;
+        let sum = *self.steps[db.index()].get(&step_ms)?;
         self.subtract(db, step_ms, sum);
         Some(sum)
     }
 
     /// Takes out all items of a database.
-    pub(crate) fn clear(&mut self, db: u8, garbage: &mut Garbage) -> Sum {
-        garbage.add(std::mem::take(&mut self.steps[usize::from(db)]).into_iter(), 1);
+    pub(crate) fn clear(&mut self, db: DatabaseId, garbage: &mut Garbage) -> Sum {
+        garbage.add(std::mem::take(&mut self.steps[db.index()]).into_iter(), 1);
         self.find_first();
-        self.step_totals[usize::from(db)] = 0;
-        std::mem::take(&mut self.databases[usize::from(db)]).0
+        self.step_totals[db.index()] = 0;
+        std::mem::take(&mut self.databases[db.index()]).0
     }
 
     #[inline]
@@ -136,12 +137,13 @@ impl Sums {
         self.first.map(|(step_ms, _)| step_ms)
     }
 
-    pub(crate) fn mean_step_ms(&self, db: usize) -> u64 {
+    pub(crate) fn mean_step_ms(&self, db: DatabaseId) -> u64 {
+        let db = db.index();
         self.step_totals[db].checked_div(self.databases[db].1.into()).map_or(0, |mean| mean as u64)
     }
 
-    pub(crate) fn size(&self, db: u8) -> Size {
-        let (Sum { items, memory_bytes: bytes, .. }, expiring) = self.databases[usize::from(db)];
+    pub(crate) fn size(&self, db: DatabaseId) -> Size {
+        let (Sum { items, memory_bytes: bytes, .. }, expiring) = self.databases[db.index()];
         Size { items, expiring, bytes }
     }
 }

@@ -22,11 +22,13 @@
 use std::hint::black_box;
 
 use hashbrown::HashTable;
+use model::operation::ALL_DATABASES;
 use triomphe::Arc;
 
+use super::databases::{DatabaseId, Databases};
 use super::hash::KeyHasher;
-
 use super::item::Item;
+use super::shard_set::ShardSet;
 
 const GROUP_BITS: u32 = 10;
 /// The number of groups in the table.
@@ -73,9 +75,11 @@ pub(crate) struct HashedKey<'a> {
 #[derive(Clone)]
 pub(crate) struct Table {
     groups: Vec<Group>,
-    /// A bit for each shard that may have items. With it, a sweep of a small keystore skips the
-    /// others.
-    occupied: Vec<u64>,
+    /// The shards that may have items. A sweep skips the others.
+    occupied: ShardSet,
+    /// For each id: the shards that may have living items of that database. A scan skips the others.
+    scanned: [ShardSet; ALL_DATABASES],
+    pub(crate) databases: Databases,
     hasher: KeyHasher,
 }
 
@@ -83,8 +87,8 @@ impl Table {
     pub(crate) fn new(hasher: KeyHasher) -> Self {
         let shard = Shard::default();
         let group = Group(Arc::new(std::array::from_fn(|_| shard.clone())));
-        let (groups, occupied) = (vec![group; GROUPS], vec![0; SHARDS / 64]);
-        Table { groups, occupied, hasher }
+        let (occupied, scanned, databases) = Default::default();
+        Table { groups: vec![group; GROUPS], occupied, scanned, databases, hasher }
     }
 
     pub(crate) fn hasher(&self) -> KeyHasher {
@@ -93,24 +97,33 @@ impl Table {
 
     /// The groups that may have items, with their numbers. Most keystores of tests have a few.
     pub(crate) fn occupied_groups(&self) -> impl Iterator<Item = (usize, &Group)> {
-        const GROUPS_PER_WORD: usize = 64 / SHARDS_PER_GROUP;
-        let words = self.occupied.iter().enumerate().filter(|(_, bits)| **bits != 0);
-        let numbers = words.flat_map(|(word, _)| {
-            let first = word * GROUPS_PER_WORD;
-            first..first + GROUPS_PER_WORD
-        });
+        let first_from =
+            |group| Some(self.occupied.first_from(group * SHARDS_PER_GROUP)? / SHARDS_PER_GROUP);
+        let numbers = std::iter::successors(first_from(0), move |group| first_from(group + 1));
         numbers.map(|number| (number, &self.groups[number]))
     }
 
-    #[inline]
-    pub(crate) fn hash(&self, key: &[u8]) -> u64 {
-        self.hasher.hash(key)
+    /// The number of an item's database.
+    pub(crate) fn db_of(&self, item: &Item) -> u8 {
+        self.databases.number(item.database())
     }
 
-    /// The hash of a key in any database.
+    /// The index of the entry since which database `db` has had this item.
+    #[inline(always)]
+    pub(crate) fn changed_at(&self, db: u8, item: &Item) -> u64 {
+        item.index().max(self.databases.swapped_at(db))
+    }
+
+    /// The hash of a key in database 0.
+    #[inline]
+    pub(crate) fn hash(&self, key: &[u8]) -> u64 {
+        self.hash_in(0, key)
+    }
+
+    /// The hash of a key in any database. It is valid until the next swap.
     #[inline]
     pub(crate) fn hash_in(&self, db: u8, key: &[u8]) -> u64 {
-        in_db(self.hash(key), db)
+        in_db(self.hasher.hash(key), self.databases.id(db))
     }
 
     #[inline]
@@ -125,7 +138,7 @@ impl Table {
 
     #[inline]
     pub(crate) fn hash_of(&self, item: &Item) -> u64 {
-        self.hash_in(item.db(), item.key())
+        in_db(self.hasher.hash(item.key()), item.database())
     }
 
     /// For indexes that keep only the hash of a key.
@@ -153,29 +166,61 @@ impl Table {
 
     /// The shard for a write. Its group is copied first if a frozen keystore shares it.
     #[inline(always)]
-    pub(crate) fn shard_mut(&mut self, hash: u64) -> &mut Shard {
-        self.occupy(group_of(hash) * SHARDS_PER_GROUP + shard_of(hash));
+    fn shard_mut(&mut self, hash: u64) -> &mut Shard {
         &mut Arc::make_mut(&mut self.groups[group_of(hash)].0)[shard_of(hash)]
     }
 
-    #[inline]
-    fn occupy(&mut self, shard: usize) {
-        self.occupied[shard / 64] |= 1 << (shard % 64);
+    /// The shard that is about to get an item of this database.
+    #[inline(always)]
+    pub(crate) fn shard_for(&mut self, database: DatabaseId, hash: u64) -> &mut Shard {
+        self.occupy(database, position_of(hash));
+        self.shard_mut(hash)
     }
 
-    /// The first shard from `at` on that may have items.
-    fn next_occupied(&self, at: usize) -> Option<usize> {
-        let first = self.occupied[at / 64] & (u64::MAX << (at % 64));
-        let rest = self.occupied[at / 64 + 1..].iter().copied();
-        let mut words = std::iter::once(first).chain(rest).enumerate();
-        let (word, bits) = words.find(|(_, bits)| *bits != 0)?;
-        Some((at / 64 + word) * 64 + bits.trailing_zeros() as usize)
+    #[inline(always)]
+    fn occupy(&mut self, database: DatabaseId, shard: usize) {
+        self.occupied.insert(shard);
+        self.scanned[database.index()].insert(shard);
+    }
+
+    pub(crate) fn remove(&mut self, hash: u64, key: &[u8]) -> Option<Item> {
+        let hasher = self.hasher;
+        let shard = self.shard_mut(hash);
+        let item = shard.remove(hash, key, hasher)?;
+        if shard.len() == 0 {
+            self.scanned[item.database().index()].remove(position_of(hash));
+        }
+        Some(item)
+    }
+
+    /// Lets scans skip all items that a database has now, because they are flushed.
+    pub(crate) fn skip_in_scans(&mut self, database: DatabaseId) {
+        self.scanned[database.index()] = ShardSet::default();
+    }
+
+    /// Whether [`Table::next_items_of`] passes an item with this key, alive or not.
+    pub(crate) fn is_scanned(&self, db: u8, key: &[u8]) -> bool {
+        let hash = self.hash_in(db, key);
+        self.scanned[self.databases.id(db).index()].contains(position_of(hash))
+            && self.get(hash, key).is_some()
     }
 
     /// The items of the next shard that may have any, beginning at shard `at`, and the number of
     /// shards passed. Stops at the end of the table.
     pub(crate) fn next_items(&self, at: usize) -> (usize, impl Iterator<Item = &Item>) {
-        let found = self.next_occupied(at);
+        self.items_of(self.occupied.first_from(at), at)
+    }
+
+    /// The same for the next shard that may have living items of this database, among others.
+    pub(crate) fn next_items_of(
+        &self,
+        database: DatabaseId,
+        at: usize,
+    ) -> (usize, impl Iterator<Item = &Item>) {
+        self.items_of(self.scanned[database.index()].first_from(at), at)
+    }
+
+    fn items_of(&self, found: Option<usize>, at: usize) -> (usize, impl Iterator<Item = &Item>) {
         let items = found.map(|found| {
             self.groups[found / SHARDS_PER_GROUP].shard(found % SHARDS_PER_GROUP, self.hasher)
         });
@@ -187,7 +232,7 @@ impl Table {
     /// it is shared.
     pub(crate) fn sweep(&mut self, at: usize, is_gone: impl Fn(&Item) -> bool) -> Swept {
         let at = at % SHARDS;
-        let Some(found) = self.next_occupied(at) else {
+        let Some(found) = self.occupied.first_from(at) else {
             return Swept { shards: SHARDS - at, looked: 0, gone: Vec::new() };
         };
         let (group, number) = (found / SHARDS_PER_GROUP, found % SHARDS_PER_GROUP);
@@ -198,20 +243,25 @@ impl Table {
             let shards = Arc::make_mut(&mut self.groups[group].0);
             let table = shards[number].whole(self.hasher);
             gone.extend(table.extract_if(|item| is_gone(item)));
+            self.scanned.iter_mut().for_each(|shards| shards.remove(found));
+            table.iter().for_each(|item| self.scanned[item.database().index()].insert(found));
         }
         if self.groups[group].0[number].len() == 0 {
-            self.occupied[found / 64] &= !(1 << (found % 64));
+            self.occupied.remove(found);
         }
         Swept { shards, looked, gone }
     }
 
-    pub(crate) fn put_group(&mut self, number: usize, shards: Vec<Shard>) {
+    /// Sets the shards of a group. Each comes with a bit for the id of each database that it has.
+    pub(crate) fn put_group(&mut self, number: usize, shards: Vec<(Shard, u32)>) {
         debug_assert_eq!(shards.len(), SHARDS_PER_GROUP);
-        for (at, _) in shards.iter().enumerate().filter(|(_, shard)| shard.len() > 0) {
-            self.occupy(number * SHARDS_PER_GROUP + at);
+        for (at, (_, ids)) in shards.iter().enumerate().filter(|(_, (_, ids))| *ids != 0) {
+            for id in (0..ALL_DATABASES as u8).filter(|id| ids & 1 << id != 0) {
+                self.occupy(DatabaseId(id), number * SHARDS_PER_GROUP + at);
+            }
         }
         let mut shards = shards.into_iter();
-        let shards = std::array::from_fn(|_| shards.next().unwrap_or_default());
+        let shards = std::array::from_fn(|_| shards.next().unwrap_or_default().0);
         self.groups[number] = Group(Arc::new(shards));
     }
 }
@@ -357,13 +407,19 @@ pub(crate) fn group_of(hash: u64) -> usize {
     (hash >> (57 - GROUP_BITS)) as usize & (GROUPS - 1)
 }
 
-/// The hash of a key in a database. It differs from that in database 0 only in the bits of the group.
+/// The hash of a key in a database. It differs from that in another one only in the bits of the group.
 #[inline]
-pub(crate) fn in_db(hash: u64, db: u8) -> u64 {
-    hash ^ u64::from(db) << (57 - GROUP_BITS)
+pub(crate) fn in_db(hash: u64, database: DatabaseId) -> u64 {
+    hash ^ u64::from(database.0) << (57 - GROUP_BITS)
 }
 
 #[inline]
 pub(crate) fn shard_of(hash: u64) -> usize {
     (hash >> (57 - GROUP_BITS - SHARD_BITS)) as usize & (SHARDS_PER_GROUP - 1)
+}
+
+/// The number of a hash's shard in the whole table.
+#[inline]
+fn position_of(hash: u64) -> usize {
+    group_of(hash) * SHARDS_PER_GROUP + shard_of(hash)
 }

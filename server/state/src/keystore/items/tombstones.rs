@@ -15,10 +15,12 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
+use super::databases::DatabaseId;
 use super::item::Item;
 
+/// Prefixes are deleted only in database 0, but a swap may give that another number.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Tombstones(BTreeMap<Box<[u8]>, Tombstone>);
+pub(crate) struct Tombstones(BTreeMap<DatabaseId, BTreeMap<Box<[u8]>, Tombstone>>);
 
 #[derive(Clone, Copy, Debug)]
 struct Tombstone {
@@ -35,33 +37,42 @@ impl Tombstones {
 
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
-        self.0.len()
+        self.0.values().map(BTreeMap::len).sum()
     }
 
     /// Records that the entry at `index` has deleted `prefix`. This replaces an older tombstone for
     /// the same prefix.
-    pub(crate) fn add(&mut self, prefix: &[u8], index: u64, swept: usize) {
-        self.0.insert(prefix.into(), Tombstone { index, swept });
+    pub(crate) fn add(&mut self, database: DatabaseId, prefix: &[u8], index: u64, swept: usize) {
+        self.0.entry(database).or_default().insert(prefix.into(), Tombstone { index, swept });
     }
 
     /// Removes the tombstones since which the sweep has passed all `shards`.
     pub(crate) fn forget(&mut self, swept: usize, shards: usize) {
-        self.0.retain(|_, tombstone| swept < tombstone.swept + shards);
+        self.0.retain(|_, prefixes| {
+            prefixes.retain(|_, tombstone| swept < tombstone.swept + shards);
+            !prefixes.is_empty()
+        });
+    }
+
+    /// Removes the tombstones of a database.
+    pub(crate) fn clear(&mut self, database: DatabaseId) {
+        self.0.remove(&database);
     }
 
     /// Whether the item is deleted, although it is still in the table.
     #[inline]
     pub(crate) fn hide(&self, item: &Item) -> bool {
-        !self.0.is_empty() && item.db() == 0 && self.search(item.key(), item.index())
+        !self.0.is_empty() && self.search(item.database(), item.key(), item.index())
     }
 
     /// In sorted order, a prefix comes right before everything that begins with it. So the last
     /// tombstone up to the key is either a prefix of the key, or shares with it every shorter one
     /// that is.
-    fn search(&self, key: &[u8], index: u64) -> bool {
+    fn search(&self, database: DatabaseId, key: &[u8], index: u64) -> bool {
+        let Some(prefixes) = self.0.get(&database) else { return false };
         let mut key = key;
         while let Some((prefix, tombstone)) =
-            self.0.range::<[u8], _>((Unbounded, Included(key))).next_back()
+            prefixes.range::<[u8], _>((Unbounded, Included(key))).next_back()
         {
             let common = prefix.iter().zip(key).take_while(|(one, other)| one == other).count();
             if common < prefix.len() {
@@ -84,7 +95,7 @@ mod tests {
     fn every_prefix_of_a_key_is_found() {
         let mut tombstones = Tombstones::default();
         for (index, prefix) in (10..).zip(["b", "user/", "user/7/", "user/70", "v", "user/7/x"]) {
-            tombstones.add(prefix.as_bytes(), index, 0);
+            tombstones.add(DatabaseId(0), prefix.as_bytes(), index, 0);
         }
         for (key, newest) in [
             ("a", 0),
@@ -102,7 +113,7 @@ mod tests {
             ("v", 14),
             ("w", 0),
         ] {
-            let hides = |index| tombstones.search(key.as_bytes(), index);
+            let hides = |index| tombstones.search(DatabaseId(0), key.as_bytes(), index);
             assert!(!hides(newest), "{key}");
             assert_eq!(hides(newest.saturating_sub(1)), newest > 0, "{key}");
         }

@@ -106,6 +106,7 @@ impl Keystore {
 
     /// The second half of [`Keystore::apply`]. `hash` is [`Keystore::hash_of`] the command.
     pub fn apply_begun(&mut self, command: &Command<'_>, hash: u64) -> Applied {
+        debug_assert_eq!(hash, self.hash_of(command), "the hash is from before a swap");
         self.is_begun = false;
         let index = self.data.keyspace.position.applied;
         let clock_ms = self.clock_ms();

@@ -62,7 +62,8 @@ impl Keystore {
     /// Hides from reads what expires up to `until_ms`, until the next entry is applied. It is for a
     /// leader whose log cannot take that time.
     pub fn hide_until(&mut self, until_ms: u64) {
-        self.data.keyspace.position.hide_until(until_ms);
+        let keyspace = &mut self.data.keyspace;
+        keyspace.position.hide_until(until_ms, keyspace.table.databases.id(0));
     }
 
     /// Advances the clock. Items whose deadline has come expire.

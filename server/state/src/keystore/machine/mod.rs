@@ -58,10 +58,11 @@ impl Keystore {
 
     /// The keystore of a checkpoint, without limits.
     pub fn restored(hasher: KeyHasher, at: Position, items: Vec<Restorer>, rest: Sections) -> Self {
-        let Sections { sessions, settings, history, ring, parts, program } = rest;
+        let Sections { sessions, settings, databases, history, ring, parts, program } = rest;
         let mut data = Restorer::finish(hasher, at, items);
         data.feeds.history = history.unwrap_or(data.feeds.history);
         data.feeds.ring = ring.unwrap_or(data.feeds.ring);
+        data.keyspace.table.databases = databases;
         data.settings = settings;
         data.apply_settings();
         let mut keystore = Keystore::with(data, KeystoreLimits::default());
@@ -107,6 +108,7 @@ impl Keystore {
         let sections = Sections {
             sessions: self.sessions.clone(),
             settings: Arc::clone(self.settings()),
+            databases: self.data.keyspace.table.databases,
             history: Some(self.history().after_gaps()),
             ring: Some(self.ring().clone()),
             parts: self.series.parts.iter().cloned().collect(),

@@ -28,7 +28,7 @@ impl Keystore {
     /// The item of any type under `key` in a database, if it is alive.
     #[inline]
     pub fn get_in(&self, db: u8, key: &[u8]) -> Option<ItemView<'_>> {
-        self.data.keyspace.get(db, key).map(Item::view)
+        self.data.keyspace.get(db, key).map(|item| item.view_in(db))
     }
 
     /// Number of the clients' items. Expired ones count for up to half a second more, and those
@@ -44,7 +44,7 @@ impl Keystore {
 
     /// The size of a database. Items count as in [`Keystore::len`].
     pub fn size(&self, db: u8) -> Size {
-        self.data.keyspace.sums.size(db)
+        self.data.keyspace.size(db)
     }
 
     /// The memory of all items: keys, values and a fixed overhead each. It is equal on all
@@ -210,7 +210,7 @@ impl Keystore {
 
     /// The mean deadline of the items that expire in a database, up to a step late. 0 without any.
     pub fn mean_deadline_ms(&self, db: usize) -> u64 {
-        self.data.keyspace.sums.mean_step_ms(db)
+        self.data.keyspace.sums.mean_step_ms(self.data.keyspace.table.databases.id(db as u8))
     }
 
     /// The long and the public lists, streams and sorted sets: in this order, each by falling length.
@@ -225,6 +225,7 @@ impl Keystore {
     }
 
     /// The hash of the key whose item a command changes first. Any number if there is no such key.
+    /// It is valid until a [swap](Command::swaps) is applied.
     #[inline]
     pub fn hash_of(&self, command: &Command<'_>) -> u64 {
         if let Action::Write(operation) | Action::Format0(operation) = &command.action {

@@ -62,7 +62,7 @@ impl Deferred {
     /// The item after the change. `table` is that of the keystore.
     #[inline(never)]
     pub(super) fn item<'a>(&'a self, table: &'a Table) -> Option<&'a Item> {
-        let stored = table.get_in(self.change.db(), self.key())?;
+        let stored = table.get(table.hash_of(&self.change), self.key())?;
         if stored.view().cas != self.base_token {
             return Some(stored);
         }
@@ -81,7 +81,12 @@ impl Deferred {
         let mut tree = base.tree().cloned().unwrap_or_default();
         Splices(change.value).for_each(|splice| tree.apply(splice, &mut Remains::default()));
         let item = ItemView { value: &tree.totals().encode(), tree: Some(&tree), ..change };
-        let head = Head { item, index: self.change.index(), now_ms: self.now_ms };
+        let head = Head {
+            item,
+            database: base.database(),
+            index: self.change.index(),
+            now_ms: self.now_ms,
+        };
         Item::build(&mut Vec::new(), &head, b"")
     }
 }

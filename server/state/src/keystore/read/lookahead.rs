@@ -23,6 +23,7 @@ use collections::{Remains, Splices, Tree};
 use model::limits::ITEM_OVERHEAD_BYTES;
 use model::operation::{ALL_DATABASES, EventKind, ItemView, NewValue, Stamp, any_packed_keys};
 use model::settings::{ClusterSettings, KeyspaceEvents};
+use model::transaction::Swap;
 
 use super::deferred::Deferred;
 use super::unapplied::{Changed, Keyed, Unapplied, WriteId};
@@ -133,7 +134,7 @@ impl Lookahead {
     }
 
     /// Includes the next entry, whose command this is, if it has one. It must have format 3 or later,
-    /// and must not end a series.
+    /// and must neither end a series nor swap databases.
     pub fn push(&mut self, keystore: &Keystore, command: Option<&Command<'_>>) {
         self.through += 1;
         let Some(command) = command else { return };
@@ -167,7 +168,8 @@ impl Lookahead {
             }
             Action::Evict { up_to, keys } => {
                 for (db, key) in any_packed_keys(keys) {
-                    if self.current(keystore, db, key).is_some_and(|item| item.index() <= *up_to) {
+                    let is_old = |item| keystore.data.keyspace.table.changed_at(db, item) <= *up_to;
+                    if self.current(keystore, db, key).is_some_and(is_old) {
                         self.set(keystore, db, Changed::Removed(key.into()));
                     }
                 }
@@ -200,7 +202,7 @@ impl Lookahead {
         let wipes = |wipe: &Wipe| {
             let is_meant =
                 item.index() < wipe.index && wipe.db == db && key.starts_with(&wipe.prefix);
-            is_meant && !item.view().is_lock()
+            is_meant && !item.view_in(db).is_lock()
         };
         let is_gone = (1..=clock_ms.max(self.clock_ms)).contains(&item.deadline_ms())
             || (db == 0 && self.is_flush_due(clock_ms) && !item.view().is_lock())
@@ -217,6 +219,13 @@ impl Lookahead {
 
     fn current<'a>(&'a self, keystore: &'a Keystore, db: u8, key: &[u8]) -> Option<&'a Item> {
         self.get(keystore, (db, key), self.clock_ms)
+    }
+
+    /// The fields of an item that its last entry stores.
+    #[inline(always)]
+    fn head<'a>(&self, keystore: &Keystore, item: ItemView<'a>) -> Head<'a> {
+        let database = keystore.data.keyspace.table.databases.id(item.db);
+        Head { item, database, index: self.through, now_ms: self.clock_ms }
     }
 
     fn is_flush_due(&self, clock_ms: u64) -> bool {
@@ -290,7 +299,7 @@ impl WriteTarget for Ahead<'_> {
         let ItemView { db, key, .. } = item;
         let needs_old = matches!(value, NewValue::Appended(_) | NewValue::Prepended(_));
         let old = needs_old.then(|| self.item(HashedKey { db, key, hash }).cloned()).flatten();
-        let head = Head { item, index: self.lookahead.through, now_ms: self.lookahead.clock_ms };
+        let head = self.lookahead.head(self.keystore, item);
         let new = Item::following(old.as_ref(), &mut self.lookahead.scratch, &head, value);
         self.lookahead.set(self.keystore, db, Changed::Stored(new));
     }
@@ -307,6 +316,10 @@ impl WriteTarget for Ahead<'_> {
         self.lookahead.flush_at_ms = at_ms;
     }
 
+    fn swap(&mut self, _: Swap) {
+        unreachable!("the lookahead waits until a swap is applied");
+    }
+
     fn defer(&mut self, item: ItemView<'_>, splices: Splices<'_>) -> bool {
         let ItemView { db, key, .. } = item;
         let Ahead { lookahead, keystore } = self;
@@ -316,7 +329,7 @@ impl WriteTarget for Ahead<'_> {
             return false;
         }
         let Some(base) = keystore.data.keyspace.table.get_in(db, key) else { return false };
-        let head = Head { item, index: lookahead.through, now_ms: lookahead.clock_ms };
+        let head = lookahead.head(keystore, item);
         let deferred = Deferred::new(&mut lookahead.scratch, &head, base.view().cas, splices);
         lookahead.set(keystore, db, Changed::Deferred(Box::new(deferred)));
         true

@@ -1,7 +1,9 @@
 //! The keystore as a transaction reads it: as it is, or with a leader's [`Lookahead`].
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use collections::Totals;
 use collections::types::Chunks;
 use model::commands::draft::Sightings;
@@ -10,7 +12,7 @@ use model::operation::{DATABASES, ItemType, ItemView, SCRIPTS_DB, Stamp};
 use model::settings::{ClusterSettings, KeyspaceEvents};
 use model::transaction::{
     BYTES_PER_ITEM, Done, Edit, Effect, Effects, Facts, HistorySummary, Measured, Size, Source,
-    Spliced, Stored,
+    Spliced, Stored, Swap,
 };
 use model::version::LARGE_VALUES;
 
@@ -64,13 +66,14 @@ impl View<'_> {
     pub fn growth_by(&self, effects: &Effects<'_>) -> i64 {
         let flushed = effects.flushed().filter(|db| *db < DATABASES);
         let mut old: u64 = flushed.map(|db| self.size(db).bytes).sum();
-        let mut new = 0;
+        let (mut new, swap) = (0, effects.swap().unwrap_or(Swap::NONE));
         for Effect { db, key, edit } in effects.iter().filter(|effect| effect.db < DATABASES) {
             match edit {
                 Edit::Deadline(_)
                 | Edit::Hold
                 | Edit::Publish(..)
                 | Edit::Configure(_)
+                | Edit::Swap(_)
                 | Edit::Splice(Spliced { is_last: false, .. }) => {
                     continue;
                 }
@@ -87,6 +90,7 @@ impl View<'_> {
                     new += ITEM_OVERHEAD_BYTES + (key.len() + put.value_bytes()) as u64;
                 }
             }
+            let db = swap.origin(db);
             if effects.flushes & 1 << db == 0 {
                 old += self.item(db, key).map_or(0, Item::memory_bytes);
             }
@@ -97,7 +101,7 @@ impl View<'_> {
     /// Cuts effects into pieces of about this size, each of which is quick to apply.
     pub fn cut<'a>(&self, effects: &Effects<'a>, part_bytes: usize) -> Vec<Piece<'a>> {
         let mut parts = Vec::new();
-        let mut last = *effects;
+        let (mut last, swap) = (*effects, effects.swap().unwrap_or(Swap::NONE));
         let (mut bytes, mut work_bytes) = (0, 0);
         for (effect, length) in effects.sized() {
             let is_large = length > MOST_PARTS * part_bytes && self.now.version >= LARGE_VALUES;
@@ -115,7 +119,7 @@ impl View<'_> {
                 last.changes = &last.changes[length..];
             } else {
                 bytes += length;
-                work_bytes += self.work_bytes(effect);
+                work_bytes += self.work_bytes(Effect { db: swap.origin(effect.db), ..effect });
             }
         }
         while last.reply.len() > part_bytes {
@@ -131,7 +135,7 @@ impl View<'_> {
     fn work_bytes(&self, Effect { db, key, edit }: Effect<'_>) -> usize {
         let old_bytes = self.item(db, key).map_or(0, |it| key.len() + it.view().value.len());
         let new_bytes = match edit {
-            Edit::Remove | Edit::Configure(_) => 0,
+            Edit::Remove | Edit::Configure(_) | Edit::Swap(_) => 0,
             Edit::Splice(spliced) => splice_work_bytes(spliced.splices),
             Edit::Deadline(_) | Edit::Hold => old_bytes,
             Edit::Put(put) => put.value_bytes(),
@@ -171,14 +175,23 @@ impl View<'_> {
         let name = hash::chained(b"cursor", self.keyspace().table.hasher().seed());
         (name >> (u64::BITS - CURSOR_BITS)) & !(SHARDS as u64 - 1)
     }
-}
 
-#[inline(always)]
-fn stored(item: &Item) -> Stored {
-    let ItemView { item_type, flags, deadline_ms, cas, tree, .. } = item.view();
-    let tree = tree.map(|tree| Box::new(tree.clone()));
-    let value = item.share_value();
-    Stored { item_type, value, tree, flags, deadline_ms, cas, revision: item.index() }
+    #[inline(always)]
+    fn stored(&self, db: u8, item: &Item) -> Stored {
+        let ItemView { item_type, flags, deadline_ms, cas, tree, .. } = item.view();
+        let tree = tree.map(|tree| Box::new(tree.clone()));
+        let (value, revision) = (item.share_value(), self.keyspace().table.changed_at(db, item));
+        Stored { item_type, value, tree, flags, deadline_ms, cas, revision }
+    }
+
+    /// Like [`Source::was_stored_after`], for the database that has this number now.
+    fn has_had(&self, db: u8, key: &[u8], revision: u64) -> bool {
+        let changed = self.lookahead.and_then(|it| it.changed[usize::from(db)].get(key));
+        let hash = self.keyspace().table.hash_in(db, key);
+        changed.is_some_and(|changed| changed.index > revision)
+            || self.keyspace().table.get(hash, key).is_some_and(|item| item.index() > revision)
+            || self.keystore.data.indexes.removals.may_have_had(hash, revision)
+    }
 }
 
 impl Source for View<'_> {
@@ -207,7 +220,7 @@ impl Source for View<'_> {
     }
 
     fn get(&self, db: u8, key: &[u8]) -> Option<Stored> {
-        self.item(db, key).map(stored)
+        self.item(db, key).map(|item| self.stored(db, item))
     }
 
     fn read(&self, db: u8, key: &[u8]) -> Option<Stored> {
@@ -216,22 +229,33 @@ impl Source for View<'_> {
         if db == SCRIPTS_DB {
             self.keystore.data.indexes.script_cache.touch(key, self.revision() + 1);
         }
-        Some(stored(item))
+        Some(self.stored(db, item))
     }
 
     fn was_stored_after(&self, db: u8, key: &[u8], revision: u64) -> bool {
-        let changed = self.lookahead.and_then(|it| it.changed[usize::from(db)].get(key));
-        let hash = self.keyspace().table.hash_in(db, key);
-        changed.is_some_and(|changed| changed.index > revision)
-            || self.keyspace().table.get(hash, key).is_some_and(|item| item.index() > revision)
-            || self.keystore.data.indexes.removals.may_have_had(hash, revision)
+        let is_swapped = |db: &u8| self.keyspace().table.databases.swapped_at(*db) > revision;
+        if !is_swapped(&db) {
+            return self.has_had(db, key, revision);
+        }
+        // Any of these may have had the number meanwhile.
+        let mut swapped = (0..DATABASES).filter(is_swapped);
+        swapped.any(|db| self.item(db, key).is_some() || self.has_had(db, key, revision))
+    }
+
+    fn locks(&self) -> BTreeSet<Bytes> {
+        let first = self.keyspace().table.databases.id(0);
+        let keys = self.keystore.data.indexes.locks.with_prefix(first, b"").chain(self.changed(0));
+        let is_lock = |key: &&[u8]| self.item(0, key).is_some_and(|item| item.view().is_lock());
+        keys.filter(is_lock).map(Bytes::copy_from_slice).collect()
     }
 
     fn size(&self, db: u8) -> Size {
         let Self { keystore, lookahead, now, .. } = *self;
         let is_flushed = lookahead.is_some_and(|it| it.flushes(keystore, db, now.clock_ms));
         let mut size = if is_flushed { Size::default() } else { keystore.size(db) };
-        for key in self.changed(db) {
+        let mut spared = if is_flushed && db == 0 { self.locks() } else { BTreeSet::new() };
+        spared.retain(|key| lookahead.is_some_and(|it| it.changed[0].get(key).is_none()));
+        for key in self.changed(db).chain(spared.iter().map(|key| &key[..])) {
             let counts =
                 |item: &&Item| !is_flushed && keystore.data.keyspace.position.alive.holds(item);
             for (item, sign) in
@@ -255,9 +279,11 @@ impl Source for View<'_> {
     fn scan(&self, db: u8, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize) {
         let first = self.first_cursor();
         let at = cursor.checked_sub(first).filter(|at| *at < SHARDS as u64).unwrap_or(0) as usize;
-        let (passed, items) = self.keyspace().table.next_items(at);
+        let table = &self.keyspace().table;
+        let database = table.databases.id(db);
+        let (passed, items) = table.next_items_of(database, at);
         let (is_last, mut examined) = (at + passed == SHARDS, 0);
-        for item in items.inspect(|_| examined += 1).filter(|item| item.db() == db) {
+        for item in items.inspect(|_| examined += 1).filter(|item| item.database() == database) {
             let item = match self.lookahead {
                 Some(_) => self.item(db, item.key()),
                 None => Some(item).filter(|item| self.keyspace().shows(item)),
@@ -266,7 +292,7 @@ impl Source for View<'_> {
         }
         if is_last {
             examined += self.unapplied_keys(db);
-            let new = self.changed(db).filter(|key| self.in_table(db, key).is_none());
+            let new = self.changed(db).filter(|key| !table.is_scanned(db, key));
             new.filter_map(|key| self.item(db, key))
                 .for_each(|item| visit(item.key(), item.item_type()));
         }

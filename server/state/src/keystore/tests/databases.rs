@@ -1,10 +1,10 @@
 //! Databases, types and keys of any length; the effects of transactions, and their replies.
 
 use model::limits::MAX_LONG_KEY_BYTES;
-use model::operation::{DeletePrefix, Flush, ItemType, Store, StoreVerb};
+use model::operation::{CHANNELS_DB, DeletePrefix, Flush, ItemType, Store, StoreVerb};
 use model::response::Items;
 use model::settings::EvictionPolicy;
-use model::transaction::{Edit, Effect, Effects, Facts, Put, Reply, Source};
+use model::transaction::{Condition, Edit, Effect, Effects, Facts, Put, Reply, Source, Swap, Test};
 
 use super::restart::there_and_back;
 use super::*;
@@ -115,6 +115,62 @@ fn a_key_that_came_and_went_is_noticed_among_many_others() {
     keystore.sweep(usize::MAX);
     assert_eq!(stored(&keystore), [false, false, true, true, true]);
     assert_eq!(stored(&there_and_back(&keystore.freeze())), [true; 5], "a checkpoint cannot tell");
+}
+
+fn swap(keystore: &mut Keystore, both: [u8; 2]) {
+    change(keystore, 0, &[(CHANNELS_DB, b"", Edit::Swap(Swap::NONE.then(both)))]);
+}
+
+#[test]
+fn a_swap_changes_the_watched_keys_that_either_database_has() {
+    let mut keystore = keystore();
+    let items = [(0, b"0"), (1, b"1"), (2, b"2")];
+    change(&mut keystore, 0, &items.map(|(db, key)| (db, &key[..], Edit::Put(put(b"v")))));
+    let since = keystore.applied();
+    for _ in 0..2 {
+        swap(&mut keystore, [0, 1]);
+        let watched = [(0, b"0", true), (0, b"1", false), (0, b"2", false), (2, b"2", true)];
+        let holds = watched.map(|(db, key, existed)| {
+            Condition { db, key, test: Test::Unchanged { since, existed } }.holds(&view(&keystore))
+        });
+        assert_eq!(holds, [false, false, true, true]);
+    }
+}
+
+#[test]
+fn a_swap_outdates_the_choice_of_victims() {
+    let mut keystore = keystore();
+    let mortal = Put { deadline_ms: NOW.clock_ms + 9000, ..put(b"cached") };
+    change(&mut keystore, 0, &[(0, b"k", Edit::Put(mortal)), (1, b"k", Edit::Put(put(b"kept")))]);
+    let policy = EvictionPolicy::VolatileLru;
+    keystore.set_limits(KeystoreLimits { memory_bytes: Some(1), policy });
+    let Victims { up_to, keys, .. } = keystore.choose_victims(1, b"").unwrap();
+    swap(&mut keystore, [0, 1]);
+    let mut restarted = there_and_back(&keystore.freeze());
+    for keystore in [&mut keystore, &mut restarted] {
+        act(keystore, None, Action::Evict { up_to, keys: &keys });
+        assert_eq!((keystore.len(), keystore.chosen_victims()), (2, 0));
+    }
+    assert_eq!(restarted.digest(), keystore.digest());
+    let Victims { up_to, keys, .. } = keystore.choose_victims(1, b"").unwrap();
+    act(&mut keystore, None, Action::Evict { up_to, keys: &keys });
+    let frozen = keystore.freeze();
+    assert!(frozen.items().map(|item| (item.db, item.value)).eq([(0, &b"kept"[..])]));
+}
+
+#[test]
+fn a_scan_skips_flushed_items_and_other_databases() {
+    let mut keystore = keystore();
+    for key in 0..2000_u16 {
+        change(&mut keystore, 0, &[(key as u8 % 2, &key.to_le_bytes(), Edit::Put(put(b"")))]);
+    }
+    change(&mut keystore, 1, &[(0, b"k", Edit::Put(put(b"")))]);
+    for keystore in [&keystore, &there_and_back(&keystore.freeze())] {
+        let mut keys = Vec::new();
+        let (cursor, _) = view(keystore).scan(0, 0, &mut |key, _| keys.push(key.to_vec()));
+        assert_eq!(keys, [b"k"]);
+        assert_eq!(view(keystore).scan(0, cursor, &mut |_, _| {}), (0, 0));
+    }
 }
 
 #[test]

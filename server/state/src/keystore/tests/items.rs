@@ -40,7 +40,7 @@ fn every_field_is_kept() {
                 value: b"va",
                 ..ItemView::default()
             };
-            let head = Head { item, index, now_ms: 1_800_000_000_000 };
+            let head = Head { item, database: DatabaseId(0), index, now_ms: 1_800_000_000_000 };
             let whole = ItemView { value: b"value", ..item };
 
             let mut built = Item::build(&mut scratch, &head, b"lue");
@@ -86,6 +86,6 @@ fn a_small_item_has_a_short_header() {
         value: &[b'v'; 100],
         ..ItemView::default()
     };
-    let head = Head { item, index: (1 << 40) - 1, now_ms: 0 };
+    let head = Head { item, database: DatabaseId(0), index: (1 << 40) - 1, now_ms: 0 };
     assert_eq!(Item::build(&mut Vec::new(), &head, b"").encoded_bytes(), 4 + 12 + 116);
 }

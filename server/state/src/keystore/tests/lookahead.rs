@@ -3,10 +3,10 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use model::operation::{
-    Arithmetic, Delete, DeletePrefix, Delta, Fetch, Flush, ItemType, Store, StoreVerb, Touch,
-    lock_value, pack_any_key,
+    Arithmetic, CHANNELS_DB, Delete, DeletePrefix, Delta, Fetch, Flush, ItemType, Store, StoreVerb,
+    Touch, lock_value, pack_any_key,
 };
-use model::transaction::{Edit, Effect, Effects, Facts, Put, Reply, Source, Stored};
+use model::transaction::{Edit, Effect, Effects, Facts, Put, Reply, Source, Stored, Swap};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -146,6 +146,20 @@ impl World {
         }
     }
 
+    /// Swaps the two databases. The lookahead goes on once that is applied.
+    fn swap(&mut self) {
+        let (mut changes, edit) = (Vec::new(), Edit::Swap(Swap::NONE.then([0, 1])));
+        Effect { db: CHANNELS_DB, key: b"", edit }.encode(&mut changes);
+        let effects = Effects { changes: &changes, ..Effects::default() };
+        for entry in self.unapplied.drain(..) {
+            self.lagging.apply(self.lagging.applied() + 1, &Command::decode(&entry).unwrap());
+        }
+        for keystore in [&mut self.eager, &mut self.lagging] {
+            let command = Command::new(self.now, None, Action::Effects(effects));
+            keystore.apply(keystore.applied() + 1, &command);
+        }
+    }
+
     fn compare(&self) {
         let (now, facts) = (self.now, &Facts::default);
         let real = View { keystore: &self.eager, lookahead: None, now, facts };
@@ -178,7 +192,12 @@ fn the_lookahead_shows_what_will_be_or_its_guard_differs() {
     let mut outdated = 0;
     for seed in 0..12 {
         let mut world = World::new(seed);
-        (0..400).for_each(|_| world.step());
+        for step in 0..400 {
+            if step % 80 == 40 {
+                world.swap();
+            }
+            world.step();
+        }
         outdated += world.outdated;
         let World { mut eager, lagging, unapplied, .. } = world;
         let mut restarted = there_and_back(&lagging.freeze());

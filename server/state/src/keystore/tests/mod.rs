@@ -31,7 +31,7 @@ use super::items::Item;
 use super::sessions::Sessions;
 use super::*;
 use crate::command::{Action, Command, RequestId};
-use crate::keystore::items::item::Head;
+use crate::keystore::items::{DatabaseId, Head};
 use restart::there_and_back;
 
 type Twin = BTreeMap<Vec<u8>, (u32, u64, u64, Vec<u8>)>;
@@ -155,7 +155,8 @@ impl Model {
             let marks = Marks::default();
             let item =
                 ItemView { key, flags, cas, deadline_ms, marks, value, ..ItemView::default() };
-            let head = Head { item, index: self.stored_at[key], now_ms: 0 };
+            let head =
+                Head { item, database: DatabaseId(0), index: self.stored_at[key], now_ms: 0 };
             Item::build(&mut Vec::new(), &head, b"").contents()
         };
         self.items.iter().map(hash).fold(0, u64::wrapping_add)

@@ -13,6 +13,8 @@ pub(super) fn there_and_back(frozen: &Frozen) -> Keystore {
     let mut history = History::after(old.oldest());
     assert!(old.pieces().all(|piece| history.restore(piece)));
     assert!(old.version_pieces().all(|piece| history.restore_versions(&piece)));
+    let databases = frozen.sections.databases.encode();
+    let databases = databases.map(|bytes| Databases::decode(&bytes).unwrap()).unwrap_or_default();
     let mut restorer = Restorer::new(hasher, position.sum.items);
     for (number, group) in frozen.into_groups() {
         for item in group.items() {
@@ -25,7 +27,7 @@ pub(super) fn there_and_back(frozen: &Frozen) -> Keystore {
         }
     }
     let sessions = Sessions::decode(&sessions).unwrap();
-    let sections = Sections { sessions, history: Some(history), ..Sections::default() };
+    let sections = Sections { sessions, databases, history: Some(history), ..Sections::default() };
     let keystore = Keystore::restored(hasher, position, vec![restorer], sections);
     assert_eq!(keystore.position().sum, position.sum);
     keystore

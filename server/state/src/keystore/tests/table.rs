@@ -6,8 +6,8 @@ use model::operation::{ItemView, Marks};
 use proptest::prelude::*;
 
 use crate::keystore::items::hash::KeyHasher;
-use crate::keystore::items::item::{Head, Item};
 use crate::keystore::items::table::Shard;
+use crate::keystore::items::{DatabaseId, Head, Item};
 
 const HASHER: KeyHasher = KeyHasher::with_seed(5);
 
@@ -34,7 +34,7 @@ fn item(key: u8, value: u8) -> Item {
     let marks = Marks { stale: false, claimed: false };
     let item =
         ItemView { key, flags: 0, cas: 1, deadline_ms: 0, marks, value, ..ItemView::default() };
-    Item::build(&mut Vec::new(), &Head { item, index: 1, now_ms: 0 }, b"")
+    Item::build(&mut Vec::new(), &Head { item, database: DatabaseId(0), index: 1, now_ms: 0 }, b"")
 }
 
 fn put(shard: &mut Shard, key: u8, value: u8) {

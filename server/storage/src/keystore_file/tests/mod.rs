@@ -7,8 +7,10 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use model::operation::{
-    Arithmetic, Delta, OpenSession, Operation, Outcome, Stamp, Store, StoreVerb,
+    Arithmetic, Audience, CHANNELS_DB, Delta, OpenSession, Operation, Outcome, Stamp, Store,
+    StoreVerb,
 };
+use model::transaction::{Edit, Effect, Effects, Swap};
 use raft::{Membership, NodeId};
 use state::command::{Action, Command, RequestId};
 use state::keystore::{Applied, Keystore, KeystoreLimits};
@@ -334,12 +336,32 @@ fn a_block_of_an_unknown_kind_is_damage() {
     }
 }
 
+fn with_swap_and_message() -> Keystore {
+    let (mut keystore, mut changes) = (keystore(300, 100), Vec::new());
+    for edit in [Edit::Swap(Swap::NONE.then([0, 7])), Edit::Publish(Audience::Channel, b"hello")] {
+        Effect { db: CHANNELS_DB, key: b"", edit }.encode(&mut changes);
+    }
+    let action = Action::Effects(Effects { changes: &changes, ..Effects::default() });
+    let stamp = Stamp { version: 5, ..keystore.stamp() };
+    keystore.apply(keystore.applied() + 1, &Command::new(stamp, None, action));
+    keystore
+}
+
+#[test]
+fn swapped_databases_are_read_back_under_their_new_numbers() {
+    let keystore = with_swap_and_message();
+    let (bytes, written) = write_to(Vec::new(), &keystore.freeze(), &meta(&keystore)).unwrap();
+    let (read, _) = read_from(Path::new("file"), &bytes[..], written.bytes).unwrap();
+    assert_eq!([0, 7].map(|db| read.get_in(db, b"key-1").is_some()), [false, true]);
+    assert_eq!(read.digest(), keystore.digest());
+}
+
 #[test]
 fn the_whole_beginning_of_what_has_arrived_can_be_gone_on_with() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("keystore-file.new");
     assert!(verified_prefix(&path).is_none());
-    let keystore = keystore(300, 100);
+    let keystore = with_swap_and_message();
     let (whole, _) = write_to(Vec::new(), &keystore.freeze(), &meta(&keystore)).unwrap();
     let blocks = blocks_of(&whole);
     let (footer, _) = blocks[blocks.len() - 1];

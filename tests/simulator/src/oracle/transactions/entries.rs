@@ -67,7 +67,11 @@ impl Entries {
     fn count(&mut self, edit: Edit<'_>) {
         let counts = &mut self.counts;
         match edit {
-            Edit::Remove | Edit::Deadline(_) | Edit::Publish(..) | Edit::Configure(_) => {}
+            Edit::Remove
+            | Edit::Deadline(_)
+            | Edit::Publish(..)
+            | Edit::Configure(_)
+            | Edit::Swap(_) => {}
             Edit::Put(put) => {
                 counts.partial_changes += u64::from(put.front + put.back > 0);
                 counts.collections += u64::from(!put.item_type.is_in_format_3());

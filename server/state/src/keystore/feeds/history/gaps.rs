@@ -9,6 +9,8 @@
 //! ... 41-0 set config/a | 42-0 expire cache/0 ... | gap: cache/4 ... cache/9 | 43-0 set config/b
 //! ```
 //!
+//! A swap of large databases is a gap, too. It stands for all their keys.
+//!
 //! **Invariant.** A watch passes a gap only if none of its events can concern that watch.
 
 use std::collections::BTreeSet;
@@ -77,6 +79,21 @@ impl History {
             history.oldest = history.oldest.max(gap.last);
         }
         history
+    }
+
+    /// Records that any key of a database may have changed.
+    pub(crate) fn leave_out_database(&mut self, db: u8) {
+        if self.limit_bytes == 0 || self.next <= self.oldest {
+            return self.lose();
+        }
+        self.seal();
+        let gap = Gap { last: self.next, stems: [vec![db]].into(), stem_bytes: 1 };
+        // It stops all watches that an earlier one of its kind would stop.
+        self.gaps.retain(|old| old.stems != gap.stems);
+        self.gaps.push(Arc::new(gap));
+        self.newest = self.next;
+        self.next.number += 1;
+        self.end_burst();
     }
 
     /// Adds the next event to a gap if its burst has had its share. Returns whether it did. All

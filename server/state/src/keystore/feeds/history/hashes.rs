@@ -20,7 +20,7 @@ use collections::packing::{put_number, take_length, take_number};
 use collections::types::{Hash, StringView, Type};
 use collections::{Collection, Entries, LEAF_BYTES, Remains, Splice, Splices, Tree};
 use model::commands::draft::equal_ends;
-use model::operation::{DATABASES, Event, EventFormat, ItemType, ItemView};
+use model::operation::{Event, EventFormat, ItemType, ItemView};
 
 use super::History;
 use super::versions::{PACKED, PACKED_UNDO, TREE_UNDO, Version};
@@ -82,7 +82,7 @@ impl History {
     fn needs_other(&self, item: &Item) -> bool {
         (item.item_type() == ItemType::Hash
             || (item.item_type() == ItemType::String && item.tree().is_some()))
-            && item.db() < DATABASES
+            && !item.database().is_internal()
             && self.limit_bytes > 0
             && self.revision_of(item.index()) >= self.oldest.revision
             && self.defers(item.view())

@@ -39,7 +39,7 @@ pub(super) struct Mark {
 }
 
 /// Measures a queue. `marks` are those of its last measurement, and are replaced.
-pub(super) fn measure(item: &Item, marks: &mut Vec<Mark>, now_ms: u64) -> Measured {
+pub(super) fn measure(db: u8, item: &Item, marks: &mut Vec<Mark>, now_ms: u64) -> Measured {
     let old = std::mem::take(marks);
     let mut undrained_secs = |new: Mark| {
         let has_stood = |old: &&Mark| {
@@ -57,7 +57,7 @@ pub(super) fn measure(item: &Item, marks: &mut Vec<Mark>, now_ms: u64) -> Measur
         _ => of_list(&List::of(entries), &mut undrained_secs),
     };
     let key = Bytes::copy_from_slice(item.key());
-    Measured { item_type: item.item_type(), db: item.db(), key, length, backlog }
+    Measured { item_type: item.item_type(), db, key, length, backlog }
 }
 
 fn of_list(list: &List, undrained_secs: impl FnOnce(Mark) -> u64) -> (usize, Backlog) {

@@ -16,7 +16,7 @@ use std::cmp::Reverse;
 
 use collections::Entries;
 use model::commands::glob;
-use model::operation::{DATABASES, ItemType};
+use model::operation::ItemType;
 use model::transaction::Measured;
 
 use crate::keystore::items::{Item, Keyspace, SHARDS};
@@ -121,7 +121,7 @@ impl Longest {
         let table = usize::from(self.is_public(item.key())) * TYPES.len() + of_type;
         // These bits of a hash tell the databases apart, too.
         let place = table * BUCKETS_PER_TABLE + (hash >> 47) as usize % BUCKETS_PER_TABLE;
-        (item.db() < DATABASES).then_some(place)
+        (!item.database().is_internal()).then_some(place)
     }
 
     fn bucket(&mut self, place: usize) -> &mut Vec<Candidate> {
@@ -199,7 +199,7 @@ impl Longest {
                 if item.item_type() != ItemType::Stream {
                     self.stored_queue(hash, item);
                 } else if let Some(place) = self.place(hash, item) {
-                    let queue = measure(item, &mut Vec::new(), 0);
+                    let queue = measure(keyspace.table.db_of(item), item, &mut Vec::new(), 0);
                     work += queue.backlog.groups as usize;
                     let weight = Weight::of(&queue);
                     self.offer(place, Candidate { hash, weight, marks: Vec::new() });
@@ -216,7 +216,12 @@ impl Longest {
             let item = keyspace.table.get_by_hash(candidate.hash);
             let item = item.filter(|it| it.item_type() == item_type && keyspace.shows(it));
             let Some(item) = item else { return false };
-            let queue = measure(item, &mut candidate.marks, keyspace.present().unix_ms());
+            let queue = measure(
+                keyspace.table.db_of(item),
+                item,
+                &mut candidate.marks,
+                keyspace.present().unix_ms(),
+            );
             candidate.weight = Weight::of(&queue);
             work += 1 + queue.backlog.groups as usize;
             self.found.push(queue);

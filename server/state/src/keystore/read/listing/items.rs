@@ -47,7 +47,8 @@ impl ItemListing {
         let (cost, has_more) = self.cursor.advance(data, &self.frozen, slots, |key, item, cost| {
             *cost += SLOTS_PER_KEY;
             let Some(item) = item else { return false };
-            let ItemView { db, item_type, flags, cas, deadline_ms, tree, .. } = item.view();
+            let ItemView { db, item_type, flags, cas, deadline_ms, tree, .. } =
+                item.view_in(self.list.db);
             let value =
                 (!self.list.skips_values).then(|| event_value(item.view(), self.most_value_bytes));
             let has_chunks = item_type == ItemType::String && tree.is_some();

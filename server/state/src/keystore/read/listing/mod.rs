@@ -77,7 +77,7 @@ impl Listing {
     pub fn go_on(&mut self, keystore: &mut Keystore, slots: usize, out: &mut impl Page) -> bool {
         let starts_again = match self.way {
             Way::Scan(_) => keystore.is_indexed(&index_key(0, &self.query.list.prefix)),
-            // A snapshot has replaced the keystore.
+            // A snapshot or a swap has ended the index.
             Way::Walk(_) => keystore.index_prefix().is_none(),
         };
         if starts_again {

@@ -58,7 +58,8 @@ impl Scan {
             cost += 1;
             let key = item.key();
             let is_behind = self.end.as_ref().is_some_and(|end| key >= end.0.key());
-            if key.starts_with(prefix) && key > &after[..] && !is_behind && item.is_plain() {
+            let is_plain = || item.is_plain() && query.frozen.db_of(item) == 0;
+            if key.starts_with(prefix) && key > &after[..] && !is_behind && is_plain() {
                 fitting.push(ByKey(item.clone()));
             }
         }
