@@ -66,6 +66,7 @@
 //! - Watchers get exactly the events that the naive model gives, and catch up at the end.
 //! - An element reaches one waiter, and a message each subscriber, once (see `oracle/jobs`).
 //! - A client's cache loses no invalidation (see `jobs/cacher.rs`).
+//! - A write finds the database that the swaps before it have left (see `oracle/swaps.rs`).
 //! - All keystores equal a naive model, including cas tokens and flags. Locks outlast eviction,
 //!   flushes and deletes of a prefix.
 //!

@@ -8,7 +8,9 @@ use model::transaction::ReplyForm;
 
 use super::finish::Phase;
 use super::nodes::{Due, Node};
-use super::{Cacher, Context, DB, MS, Number, Producer, Queue, Subscriber, Worker, numbers_in};
+use super::{
+    Cacher, Context, DB, MS, Number, Producer, Queue, Subscriber, Swapper, Worker, numbers_in,
+};
 use crate::answers::{is_refusal, take_line};
 use crate::control::micros;
 use crate::event::Event;
@@ -50,6 +52,7 @@ pub(super) enum Role {
     Worker(Worker),
     Subscriber(Subscriber),
     Cacher(Cacher),
+    Swapper(Swapper),
 }
 
 pub(super) struct Client {
@@ -101,6 +104,7 @@ impl Client {
             Role::Producer(producer) => producer.next(&mut self.rng, context)?,
             Role::Worker(worker) => worker.next(&mut self.rng, context),
             Role::Subscriber(subscriber) => subscriber.next(&mut self.rng, context)?,
+            Role::Swapper(swapper) => swapper.next(&mut self.rng, context)?,
             Role::Cacher(cacher) => cacher.next(&mut self.rng, context)?,
         };
         self.awaited = if let Sending::Commands(all) = &sending { all.len() } else { 1 };
@@ -119,7 +123,9 @@ impl World {
         let pause = match (phase, &client.role) {
             (Phase::Working, _) => client.rng.around(client.think).clamp(100, 2_000 * MS),
             (_, Role::Worker(_)) => 5 * MS,
-            (_, Role::Producer(_) | Role::Subscriber(_) | Role::Cacher(_)) => 100 * MS,
+            (_, Role::Producer(_) | Role::Subscriber(_) | Role::Cacher(_) | Role::Swapper(_)) => {
+                100 * MS
+            }
         };
         self.queue.push(self.now + pause, Event::Jobs(Due::Client(number), self.round));
         if phase == Phase::Working && client.rng.chance(10) {
@@ -168,7 +174,7 @@ impl World {
         client.has_greeted = false;
         client.awaited = 0;
         match &mut client.role {
-            Role::Producer(_) => {}
+            Role::Producer(_) | Role::Swapper(_) => {}
             Role::Worker(worker) => worker.break_off(may_have_run, &mut self.clients.history.jobs),
             Role::Subscriber(subscriber) => *subscriber = Subscriber::default(),
             Role::Cacher(cacher) => *cacher = Cacher::default(),
@@ -234,6 +240,7 @@ impl World {
                 }
             }
             Role::Subscriber(subscriber) => subscriber.learn(reply, &mut context),
+            Role::Swapper(swapper) => swapper.learn(reply),
             Role::Cacher(cacher) => {
                 let counted = cacher.learn(reply, self.now);
                 self.jobs.increments.extend(counted.map(|it| (it, (context.when, number))));
@@ -249,7 +256,7 @@ impl World {
         let listens = match &client.role {
             Role::Worker(worker) => worker.wait.is_some(),
             Role::Subscriber(_) => true,
-            Role::Producer(_) | Role::Cacher(_) => false,
+            Role::Producer(_) | Role::Cacher(_) | Role::Swapper(_) => false,
         };
         !listens
             || self.plan.sessions.spare.is_some()
@@ -262,7 +269,9 @@ impl World {
         let rule = match &client.role {
             Role::Worker(worker) if worker.wait.is_some() => "a waiter gets no error",
             Role::Subscriber(_) => "a subscriber gets no error",
-            Role::Producer(_) | Role::Worker(_) | Role::Cacher(_) => return Ok(()),
+            Role::Producer(_) | Role::Worker(_) | Role::Cacher(_) | Role::Swapper(_) => {
+                return Ok(());
+            }
         };
         let text = error.escape_ascii().to_string();
         let is_excused = if is_refusal(error, Refusal::OutcomeUnknown) {

@@ -3,7 +3,7 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `producer`, `worker`, `subscriber`, `cacher` | what each kind of client sends, and makes of the replies |
+//! | `producer`, `worker`, `subscriber`, `cacher`, `swapper` | what each kind of client sends, and makes of the replies |
 //! | `client` | what they have in common: connecting, pausing, hanging up |
 //! | `port` | the connections and the hub of one node |
 //! | `nodes` | where the ports run, and when they end |
@@ -28,6 +28,7 @@ mod port;
 mod producer;
 mod record;
 mod subscriber;
+mod swapper;
 mod worker;
 
 use std::collections::BTreeMap;
@@ -47,11 +48,13 @@ use nodes::Node;
 use port::Port;
 use producer::Producer;
 use subscriber::Subscriber;
+use swapper::Swapper;
 use worker::Worker;
 
 pub(crate) use nodes::Due;
 pub use record::JobCounts;
 pub(crate) use record::{Broken, Fate, Number, Record, Subscription, Target, numbers_in};
+pub(crate) use swapper::{COUNTER, SWAPPED};
 
 const MS: Micros = 1_000;
 
@@ -145,6 +148,10 @@ impl Jobs {
         roles.extend(workers.into_iter().map(Role::Worker));
         roles.extend((0..rng.between(1, 3)).map(|_| Role::Subscriber(Subscriber::default())));
         roles.extend((0..2).map(|_| Role::Cacher(Cacher::default())));
+        // Each swap empties the caches, so most runs have none.
+        if Rng::new(plan.seed, 193).chance(250) {
+            roles.push(Role::Swapper(Swapper::default()));
+        }
         let think = match plan.faults.has(Fault::LongAbsence) || plan.churn_until > 0 {
             true => 10 * plan.work.think,
             false => *rng.pick(&[40 * MS, 100 * MS, 300 * MS]),

@@ -19,6 +19,7 @@ mod model;
 pub(crate) mod search;
 mod sessions;
 mod stored;
+mod swaps;
 #[cfg(test)]
 mod tests;
 mod transactions;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use model::operation::{CHANNELS_DB, EventKind, ItemType, SCRIPTS_DB};
-use model::transaction::{Base, Edit, Effect, Effects, Put, Shape, Spliced};
+use model::transaction::{Base, Edit, Effect, Effects, Put, Shape, Spliced, Swap};
 use raft::Index;
 
 use super::commands::{NEW, Store, add};
@@ -13,6 +13,7 @@ use super::{Case, number_in_reply};
 use crate::history::{Key, OpId, Outcome, db_of, key_in, key_of};
 use crate::oracle::model::Item;
 use crate::oracle::stored::{Stored, unpack, value_of};
+use crate::oracle::swaps::swapped;
 use crate::oracle::watchers::Changes;
 use crate::oracle::{Model, Violation};
 use crate::transactions::{Command, Script, Value, number_in_value};
@@ -124,6 +125,9 @@ impl Entry {
         let (index, mut items) = (model.applied, model.items.clone());
         let flushed: BTreeSet<u8> = effects.flushed().collect();
         items.retain(|key, item| !flushed.contains(&db_of(*key)) || item.is_lock(*key));
+        if let Some(swap) = effects.swap() {
+            items = swapped(items, swap);
+        }
         let (mut changed, mut tokens, mut held) = (BTreeSet::new(), Vec::new(), Vec::new());
         for effect in effects.iter() {
             // The model has no messages, and no counts of subscribers. Those use up tokens, though.
@@ -144,7 +148,7 @@ impl Entry {
             };
             let new = match effect.edit {
                 Edit::Remove => None,
-                Edit::Publish(..) | Edit::Configure(_) => old,
+                Edit::Publish(..) | Edit::Configure(_) | Edit::Swap(_) => old,
                 Edit::Deadline(ms) => {
                     old.map(|old| Item { deadline_ms: deadline(ms), index, ..old })
                 }
@@ -226,6 +230,7 @@ impl Entry {
         changes: &mut Changes,
     ) {
         self.flushed.iter().for_each(|db| changes.flushed(*db, &model.items));
+        effects.swap().into_iter().flat_map(Swap::changed).for_each(|_| changes.left_out());
         for key in effects.iter().filter(is_final).filter_map(|effect| key_of_effect(&effect)) {
             let has_stayed = |old: &&Item| !self.flushed.contains(&db_of(key)) || old.is_lock(key);
             let old = model.items.get(&key).filter(has_stayed);

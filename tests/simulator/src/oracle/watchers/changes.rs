@@ -84,6 +84,8 @@ pub(in crate::oracle) struct Changes {
     defers: bool,
     /// The last entry that has stored each lock again, because it has outlasted other items.
     spared: BTreeMap<Key, Index>,
+    /// The places at which a database was swapped. A checkpoint has no history before them.
+    pub(super) gaps: Vec<EventId>,
 }
 
 impl Changes {
@@ -112,6 +114,12 @@ impl Changes {
     /// The entry has flushed a database, and left the locks among these items.
     pub(in crate::oracle) fn flushed(&mut self, db: u8, items: &Items) {
         self.cleared(removal(EventKind::Flush, db, Bytes::new()), items);
+    }
+
+    /// The entry has swapped a database, without events.
+    pub(in crate::oracle) fn left_out(&mut self) {
+        self.gaps.push(self.next);
+        self.next.number += 1;
     }
 
     fn cleared(&mut self, change: Change, items: &Items) {

@@ -8,9 +8,9 @@ use state::keystore::sessions::Limits;
 use super::{Applied, Replay};
 use crate::history::{Action, Key, OpId, Outcome, db_of};
 use crate::names::MOST_SENDINGS;
-use crate::oracle::Violation;
 use crate::oracle::describe::describe;
 use crate::oracle::transactions::{Case, Entry, number_of};
+use crate::oracle::{Violation, swaps};
 use crate::transactions::{Transaction, Value};
 
 impl Replay<'_> {
@@ -33,6 +33,7 @@ impl Replay<'_> {
         };
         let entry = Entry::new(effects, &self.model, self.clock_ms).ok_or_else(phantom)?;
         if self.history.jobs.is_kept {
+            swaps::check(&entry, effects, &self.model)?;
             self.ledger.note(
                 &self.history.jobs,
                 (&entry, effects, command.version),
