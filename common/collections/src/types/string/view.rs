@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use super::popcount::{count_in_leaves, count_ones};
-use super::{CHUNK_BYTES, Chunks};
+use super::{CHUNK_BYTES, Chunks, ENTRY_BYTES};
 use crate::tree::Tree;
 
 /// The bytes of a string. Ranges count only as far as it goes.
@@ -48,11 +48,11 @@ impl<'a> StringView<'a> {
         let ranks = start / CHUNK_BYTES..end.div_ceil(CHUNK_BYTES);
         let (flat, chunks) = match self {
             StringView::Flat(bytes) => (Some(&bytes[start..end]), None),
-            StringView::Chunked(tree) => (None, Some(tree.range(ranks.clone()).zip(ranks))),
+            StringView::Chunked(tree) => (None, Some(chunks_of(tree, ranks.clone()).zip(ranks))),
         };
         flat.into_iter().chain(chunks.into_iter().flatten().map(move |(chunk, rank)| {
             let offset = rank * CHUNK_BYTES;
-            &chunk.value[start.saturating_sub(offset)..chunk.value.len().min(end - offset)]
+            &chunk[start.saturating_sub(offset)..chunk.len().min(end - offset)]
         }))
     }
 
@@ -108,4 +108,10 @@ impl<'a> StringView<'a> {
         let end = range.end.min(self.len());
         range.start.min(end)..end
     }
+}
+
+/// The chunks of these ranks. Their entries have a fixed length, so none needs to be parsed.
+fn chunks_of(tree: &Tree, ranks: Range<usize>) -> impl Iterator<Item = &[u8]> {
+    let entries = tree.pieces_of(ranks).flat_map(|piece| piece.chunks(ENTRY_BYTES));
+    entries.map(|entry| &entry[entry.len() - Chunks::string_bytes(entry.len())..])
 }
