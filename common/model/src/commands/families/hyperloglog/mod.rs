@@ -8,6 +8,7 @@ mod estimate;
 mod sketch;
 
 use bytes::Bytes;
+use collections::types::StringView;
 
 use super::overlay::Overlay;
 use super::strings::{changed, string, value_of};
@@ -64,15 +65,27 @@ fn add_to_dense(draft: &mut Draft<'_>, words: &[Bytes], mut dense: Overlay) -> A
     dense.save_as(draft, "pfadd", &words[1]).map(|()| Reply::count(has_changed))
 }
 
+/// The number of distinct elements in the sketch that this string holds.
+fn count(string: StringView<'_>) -> Result<i64, Reply> {
+    let sketch = Sketch::of(string.whole().into_owned())?;
+    if let Some(count) = sketch.cached_count() {
+        return Ok(count);
+    }
+    let mut registers = [0; REGISTERS];
+    sketch.merge_into(&mut registers)?;
+    Ok(i64::try_from(estimate::count(&registers)).unwrap_or(i64::MAX))
+}
+
 fn pfcount(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     if let [_, key] = words {
         let item = string(draft.read(key))?;
-        let sketch = sketch_of(draft, &item)?;
-        if let Some(count) = sketch.cached_count() {
-            return Ok(Reply::Integer(count));
+        if item.is_none() {
+            return Ok(Reply::Integer(0));
         }
-        draft.spend(PASS_BYTES)?;
-        return cache::count(&sketch).map(Reply::count);
+        // The work is counted as without the cache, which differs from thread to thread.
+        let string = value_of(&item);
+        draft.spend(string.len() + PASS_BYTES)?;
+        return cache::count_of(string, || count(string)).map(Reply::Integer);
     }
     let mut union = [0; REGISTERS];
     for key in &words[1..] {

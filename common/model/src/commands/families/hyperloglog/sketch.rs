@@ -125,10 +125,6 @@ impl Sketch {
         }
     }
 
-    pub(super) fn bytes(&self) -> &[u8] {
-        &self.0
-    }
-
     /// Its bytes, with the cached count marked as outdated.
     pub(super) fn into_changed(mut self) -> Vec<u8> {
         self.0[HEADER_BYTES - 1] |= OUTDATED;
@@ -275,7 +271,7 @@ mod tests {
         let mut each = Sketch::default();
         each.make_dense().unwrap();
         assert!((0..REGISTERS).all(|at| each.raise(at, registers[at]) == Ok(registers[at] > 0)));
-        assert!(each.bytes() == sketch.bytes());
+        assert!(each.0 == sketch.0);
         let mut union = [5; REGISTERS];
         sketch.merge_into(&mut union).unwrap();
         assert!(union == registers.map(|rank| rank.max(5)));
