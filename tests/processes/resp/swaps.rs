@@ -5,6 +5,7 @@ use support::cluster::TestCluster;
 use support::resp::{Redis, ask_all, pipeline};
 
 use super::blocking::blocked;
+use super::tracking::EVERYTHING;
 
 const FILL: &str = "for n = 1, 1000 do
     redis.call('set', n, string.rep('x', ARGV[1]))
@@ -25,6 +26,8 @@ fn a_large_swap_is_atomic_wakes_waiters_and_outlasts_a_restart() {
     assert!(zero.ask("SWAPDB 0 1").starts_with("-STORELIMIT a lock"));
     one.expect(&[("DEL a.lock", ":1"), ("PEXPIREAT 7 4000000000123", ":1")]);
 
+    let mut cacher = Redis::open(lb).unwrap();
+    assert!(ask_all(&mut cacher, "HELLO 3; CLIENT TRACKING on; STRLEN 7").ends_with("+OK; :10"));
     let mut waiter = blocked(lb, "BLPOP swapped 0");
     one.send(pipeline("SWAPDB 0 1")).unwrap();
     let reader = std::thread::spawn(move || {
@@ -41,6 +44,7 @@ fn a_large_swap_is_atomic_wakes_waiters_and_outlasts_a_restart() {
     zero.expect(&[("SET done 1", "+OK")]);
     reader.join().unwrap();
     assert_eq!(waiter.reply(), "[swapped, a]");
+    assert_eq!(cacher.reply(), EVERYTHING);
 
     for node in cluster.nodes() {
         let lines = "SWAPDB 0 1; INCR n; STRLEN 7; DEL n; SWAPDB 0 1; STRLEN 7";

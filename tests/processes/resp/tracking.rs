@@ -9,7 +9,7 @@ use support::eventually;
 use support::memcached::Connection;
 use support::resp::{Redis, ask_all};
 
-const EVERYTHING: &str = ">[invalidate, nil]";
+pub(super) const EVERYTHING: &str = ">[invalidate, nil]";
 
 fn invalidation(key: &str) -> String {
     format!(">[invalidate, [{key}]]")
