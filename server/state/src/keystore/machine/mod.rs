@@ -65,6 +65,7 @@ impl Keystore {
         data.keyspace.table.databases = databases;
         data.settings = settings;
         data.apply_settings();
+        data.feeds.history.restore_swaps(&databases);
         let mut keystore = Keystore::with(data, KeystoreLimits::default());
         keystore.series.parts = parts.into();
         Keystore { sessions, program: ProgramState::Saved(program), ..keystore }

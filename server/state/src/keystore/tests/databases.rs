@@ -2,6 +2,7 @@
 
 use model::limits::MAX_LONG_KEY_BYTES;
 use model::operation::{CHANNELS_DB, DeletePrefix, Flush, ItemType, Store, StoreVerb};
+use model::request::poll::EventsPoll;
 use model::response::Items;
 use model::settings::EvictionPolicy;
 use model::transaction::{Condition, Edit, Effect, Effects, Facts, Put, Reply, Source, Swap, Test};
@@ -134,6 +135,23 @@ fn a_swap_changes_the_watched_keys_that_either_database_has() {
             Condition { db, key, test: Test::Unchanged { since, existed } }.holds(&view(&keystore))
         });
         assert_eq!(holds, [false, false, true, true]);
+    }
+}
+
+#[test]
+fn a_swap_ends_only_the_watches_of_its_databases_also_after_a_restart() {
+    let mut keystore = keystore();
+    let before = keystore.history_end();
+    change(&mut keystore, 0, &[(2, b"k", Edit::Put(put(b"v")))]);
+    swap(&mut keystore, [0, 1]);
+    let after = keystore.history_end();
+    change(&mut keystore, 0, &[(0, b"k", Edit::Put(put(b"v")))]);
+    for keystore in [&keystore, &there_and_back(&keystore.freeze())] {
+        let has_event = [(0, before), (1, before), (2, before), (0, after)].map(|(db, place)| {
+            let poll = EventsPoll { db, prefixes: vec!["k".into()], ..EventsPoll::default() };
+            keystore.excerpt(&poll, place).ok().map(|excerpt| !excerpt.encoded.is_empty())
+        });
+        assert_eq!(has_event, [None, None, Some(true), Some(true)]);
     }
 }
 

@@ -84,8 +84,6 @@ pub(in crate::oracle) struct Changes {
     defers: bool,
     /// The last entry that has stored each lock again, because it has outlasted other items.
     spared: BTreeMap<Key, Index>,
-    /// The places at which a database was swapped. A checkpoint has no history before them.
-    pub(super) gaps: Vec<EventId>,
 }
 
 impl Changes {
@@ -118,7 +116,6 @@ impl Changes {
 
     /// The entry has swapped a database, without events.
     pub(in crate::oracle) fn left_out(&mut self) {
-        self.gaps.push(self.next);
         self.next.number += 1;
     }
 

@@ -226,7 +226,7 @@ impl Judge<'_> {
     /// Checks that a server which has applied so many entries may have lost the events up to `oldest`.
     fn oldest(&self, oldest: EventId, applied: Index, rule: &'static str) -> Verdict {
         let (least, largest) = self.record.limits;
-        let is_new = oldest == EventId::default() || self.changes.gaps.contains(&oldest);
+        let is_new = oldest == EventId::default();
         let had_none = least == 0 || !self.changes.is_kept_at(oldest.revision);
         if is_new || (had_none && oldest == EventId::end_of(oldest.revision)) {
             return Ok(());

@@ -16,11 +16,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::operation::{EventId, EventKind};
+use model::operation::{DATABASES, EventId, EventKind};
 use model::request::poll::EventsPoll;
 
 use super::History;
 use crate::keystore::indexes::{common_prefix, index_key};
+use crate::keystore::items::Databases;
 
 /// A gap with more stems shortens them.
 const MOST_STEMS: usize = 1024;
@@ -37,9 +38,14 @@ pub struct Gap {
     /// The database and the key of each event, cut to `stem_bytes`.
     stems: BTreeSet<Vec<u8>>,
     stem_bytes: usize,
+    is_swap: bool,
 }
 
 impl Gap {
+    fn of_swap(last: EventId, db: u8) -> Self {
+        Gap { last, stems: [vec![db]].into(), stem_bytes: 1, is_swap: true }
+    }
+
     /// Whether the poll may want one of its events.
     pub fn concerns(&self, poll: &EventsPoll) -> bool {
         poll.prefixes.iter().any(|prefix| {
@@ -71,14 +77,26 @@ impl History {
         self.gaps.iter().map(|gap| &**gap).filter(move |gap| gap.last > position)
     }
 
-    /// A copy that begins after the last gap, because a checkpoint cannot hold one.
+    /// A copy that begins after the last gap of a burst, because a checkpoint cannot hold one. Those
+    /// of swaps [come back](History::restore_swaps).
     pub(crate) fn after_gaps(&self) -> History {
         let mut history = self.clone();
-        if let Some(gap) = std::mem::take(&mut history.gaps).last() {
+        if let Some(gap) = std::mem::take(&mut history.gaps).iter().rfind(|gap| !gap.is_swap) {
             history.sealed.retain(|segment| segment.last > gap.last);
             history.oldest = history.oldest.max(gap.last);
         }
         history
+    }
+
+    /// Adds the gaps of the swaps that a checkpoint records, each at the end of its entry.
+    pub(crate) fn restore_swaps(&mut self, databases: &Databases) {
+        for db in (0..DATABASES).filter(|db| databases.swapped_at(*db) > 0) {
+            let last = EventId::end_of(self.revision_of(databases.swapped_at(db)));
+            if last > self.oldest {
+                self.gaps.push(Arc::new(Gap::of_swap(last, db)));
+                self.newest = self.newest.max(last);
+            }
+        }
     }
 
     /// Records that any key of a database may have changed.
@@ -87,9 +105,9 @@ impl History {
             return self.lose();
         }
         self.seal();
-        let gap = Gap { last: self.next, stems: [vec![db]].into(), stem_bytes: 1 };
+        let gap = Gap::of_swap(self.next, db);
         // It stops all watches that an earlier one of its kind would stop.
-        self.gaps.retain(|old| old.stems != gap.stems);
+        self.gaps.retain(|old| !old.is_swap || old.stems != gap.stems);
         self.gaps.push(Arc::new(gap));
         self.newest = self.next;
         self.next.number += 1;
@@ -109,8 +127,12 @@ impl History {
             if bytes < self.limit_bytes / 4 * 3 {
                 return false;
             }
-            let gap =
-                Gap { last: self.next, stems: BTreeSet::new(), stem_bytes: LONGEST_STEM_BYTES };
+            let gap = Gap {
+                last: self.next,
+                stems: BTreeSet::new(),
+                stem_bytes: LONGEST_STEM_BYTES,
+                is_swap: false,
+            };
             self.gaps.push(Arc::new(gap));
         }
         if let Some(gap) = self.gaps.last_mut() {
