@@ -31,17 +31,25 @@ fn a_full_disk_refuses_writes_serves_reads_and_heals() {
     let servers = trio.addresses();
     assert_eq!(Connection::open(servers[0]).unwrap().set("color", "blue").unwrap(), "STORED");
     let mut workload = Workload::start(&servers);
+    let term = |server| Connection::open(server).unwrap().stats().unwrap()["raft_term"].clone();
     for _ in 0..2 {
         trio.disk().fill();
-        for refusal in workload.write_until_refused().unwrap() {
-            assert!(refusal.contains("disk full"), "{refusal}");
+        for leaders in 1.. {
+            let before = servers.map(term);
+            for refusal in workload.write_until_refused().unwrap() {
+                assert!(refusal.contains("disk full"), "{refusal}");
+            }
+            workload.check(&servers).unwrap();
+            for server in servers {
+                assert_eq!(read(server).unwrap().as_deref(), Some("blue"));
+            }
+            let infos = servers.map(|server| Redis::open(server).unwrap().ask("INFO persistence"));
+            if infos.concat().contains("aof_last_write_status:err") {
+                break;
+            }
+            // A leader with a full log hands over, and the log of the next may still have room.
+            assert!(servers.map(term) != before && leaders < SERVERS, "{infos:?}");
         }
-        workload.check(&servers).unwrap();
-        for server in servers {
-            assert_eq!(read(server).unwrap().as_deref(), Some("blue"));
-        }
-        let infos = servers.map(|server| Redis::open(server).unwrap().ask("INFO persistence"));
-        assert!(infos.concat().contains("aof_last_write_status:err"), "{infos:?}");
 
         trio.disk().free();
         let freed = Instant::now();
