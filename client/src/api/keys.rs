@@ -126,10 +126,12 @@ mod tests {
 
     use super::*;
     use crate::routing::router::Options;
-    use crate::tests::{Fake, reply};
+    use crate::tests::{Fake, clock, reply};
 
     fn runtime() -> tokio::runtime::Runtime {
-        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        clock::start_in(&runtime);
+        runtime
     }
 
     fn cluster(store: &Fake) -> Cluster {

@@ -373,7 +373,7 @@ impl Cluster {
 mod tests {
     use super::*;
     use crate::routing::router::Options;
-    use crate::tests::{Fake, reply};
+    use crate::tests::{Fake, clock, reply};
 
     /// A client, and a server that gives these answers one after another.
     fn scripted(answers: &'static [&'static str]) -> (Fake, Cluster) {
@@ -398,6 +398,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_item_with_all_that_is_known_of_it() {
+        clock::start();
         let (server, cluster) = scripted(&[
             "VA 3 f7 c9 t60 h1 l2 W\r\na\r\n\r\n",
             "VA 0 f0 c1 t-1 h0 l0 X Z\r\n\r\n",
@@ -417,6 +418,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_value_that_is_too_large_for_the_server() {
+        clock::start();
         let (_server, cluster) = scripted(&["SERVER_ERROR object too large for cache\r\n"]);
         let stored = cluster.meta_set(StoreVerb::Set, "a", "12", MetaSet::default()).await;
         assert_eq!(stored, Err(Error::TooLarge { bytes: 2, limit: None }));
@@ -424,6 +426,7 @@ mod tests {
 
     #[tokio::test]
     async fn writes_on_terms() {
+        clock::start();
         let (server, cluster) =
             scripted(&["HD c12\r\n", "EX\r\n", "HD\r\n", "NF\r\n", "VA 2\r\n41\r\n", "NF\r\n"]);
         let how = MetaSet { flags: 7, exptime: 60, vivify: Some(5), ..MetaSet::default() };

@@ -169,12 +169,13 @@ impl fmt::Display for Peer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::{Act, Fake, refusing_address, reply};
+    use crate::tests::{Act, Fake, clock, refusing_address, reply};
 
     const WITHIN: Duration = Duration::from_millis(300);
 
     #[tokio::test]
     async fn everybody_is_called_what_it_is() {
+        clock::start();
         let status = Status { lb: None, ..Status::of_servers(&[]) };
         let text = serde_json::to_string(&status).unwrap();
         let lb = Fake::start(move |_, _| reply(format!("STAT status {text}\r\nEND\r\n")));

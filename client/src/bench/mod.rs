@@ -60,7 +60,8 @@ use workload::Workload;
 const PREFILL_PIPELINE: usize = 64;
 
 /// Deleting the keys ends without success if no key could be deleted for this long.
-const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// In unit tests, it only guards against a hang.
+const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 5 });
 
 /// The pause between two attempts to delete the remaining keys.
 const CLEAN_UP_PAUSE: Duration = Duration::from_millis(50);

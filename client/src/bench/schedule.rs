@@ -81,7 +81,9 @@ mod tests {
         schedule.start(begin);
         let mut events = Events::with_capacity(4);
         for _ in 0..5 {
-            poll.poll(&mut events, Some(Duration::from_secs(10))).unwrap();
+            while let Err(error) = poll.poll(&mut events, Some(Duration::from_secs(60))) {
+                assert_eq!(error.kind(), std::io::ErrorKind::Interrupted);
+            }
             assert!(events.iter().any(|event| event.token() == TIMER));
             schedule.ticked();
         }

@@ -15,7 +15,8 @@ use crate::connection::access::Access;
 use crate::connection::protocol::{MAX_REPLY_LINE_BYTES, put_redis_command};
 
 /// A login must be answered within this time. A wrong password is answered after half a second.
-const GET_IN_WAIT: Duration = Duration::from_secs(2);
+/// In unit tests, it only guards against a hang.
+const GET_IN_WAIT: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 2 });
 
 #[derive(Debug)]
 pub(super) enum Socket {

@@ -51,6 +51,15 @@ fn all_requests_are_counted() {
 }
 
 #[test]
+fn a_load_without_a_count_ends_after_its_duration() {
+    let store = Fake::store();
+    let duration = Duration::from_millis(100);
+    let plan =
+        Plan { requests: None, duration, warmup: Some(Duration::ZERO), ..plan(Operation::Set, 0) };
+    assert!(run(&plan, at(store.address)).unwrap().seconds >= duration.as_secs_f64());
+}
+
+#[test]
 fn hits_and_misses() {
     let store = Fake::store();
     let report = run(&plan(Operation::Get, 50), at(store.address)).unwrap();
@@ -160,22 +169,32 @@ fn the_load_follows_the_leader() {
     let (old, new) = (Fake::store(), Fake::store());
     let named = Arc::new(Mutex::new(vec![old.address, new.address]));
     let lb = Fake::lb(&named);
-    let options = Options::default();
+    let time = Duration::from_secs(60);
+    let options = Options { deadline: time, connect_timeout: time, ..Options::default() };
     let targets = Targets::discovered(vec![lb.address], &options, false).unwrap();
     assert_eq!(targets.first(), old.address.to_string());
     let plan = Plan {
         requests: None,
-        duration: Duration::from_secs(1),
+        duration: Duration::from_secs(60),
         warmup: Some(Duration::ZERO),
         connections: 2,
         ..plan(Operation::Set, 0)
     };
-    let load = std::thread::spawn(move || run(&plan, targets).unwrap());
-    while old.log().len() < 10 {
-        std::thread::yield_now();
-    }
+    let ends = Arc::new(Ends::new());
+    let load = std::thread::spawn({
+        let ends = Arc::clone(&ends);
+        move || super::run(&plan, targets, &ends).unwrap()
+    });
+    let until_loaded = |server: &Fake| {
+        while server.log().len() <= 10 && !load.is_finished() {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    };
+    until_loaded(&old);
     *named.lock().unwrap() = vec![new.address];
     old.stop();
+    until_loaded(&new);
+    ends.set(0).unwrap();
     let report = load.join().unwrap();
     assert!(new.log().len() > 10);
     assert!(report.errors.values().sum::<u64>() <= 2, "{:?}", report.errors);

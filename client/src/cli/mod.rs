@@ -135,7 +135,10 @@ fn execute(arguments: &Arguments, console: &mut Console<'_>) -> Result<u8, Stop>
 }
 
 fn runtime() -> io::Result<Runtime> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build()
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    #[cfg(test)]
+    tests::use_virtual_time(&runtime);
+    Ok(runtime)
 }
 
 #[cfg(test)]

@@ -143,9 +143,11 @@ impl Discovery {
 mod tests {
     use std::net::SocketAddr;
     use std::sync::{Arc, Mutex};
-    use std::time::{Duration, Instant as Clock};
+    use std::time::Duration;
 
-    use crate::tests::{Act, Fake, refusing_address, reply};
+    use tokio::time::Instant;
+
+    use crate::tests::{Act, Fake, clock, refusing_address, reply};
     use crate::{Cluster, Error, Options};
 
     fn patient() -> Options {
@@ -184,6 +186,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_load_balancer_that_hangs_is_not_waited_for() {
+        clock::start();
         let store = Fake::store();
         let (hung, lb) = (silent(), Fake::lb(&servers(&[&store])));
         let cluster = Cluster::new(vec![hung.address, lb.address], patient());
@@ -197,6 +200,7 @@ mod tests {
 
     #[tokio::test]
     async fn without_load_balancers_the_servers_name_the_next_leader() {
+        clock::start();
         let named = servers(&[]);
         let (old, follower, new) = (server(&named), server(&named), server(&named));
         *named.lock().unwrap() = vec![old.address, follower.address];
@@ -214,6 +218,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_server_that_knows_no_leader_waits_for_one_itself() {
+        clock::start();
         let named = servers(&[]);
         let (old, follower) = (server(&named), server(&named));
         let lb = Fake::lb(&servers(&[&old, &follower]));
@@ -228,6 +233,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_makeshift_server_is_left_when_a_load_balancer_names_a_better_one() {
+        clock::start();
         let named = servers(&[]);
         let (leader, follower) = (server(&named), server(&named));
         *named.lock().unwrap() = vec![refusing_address(), follower.address];
@@ -236,7 +242,7 @@ mod tests {
         cluster.incr("n", 1).await.unwrap();
         assert_eq!(cluster.connected_to(), Some(follower.address));
         *named.lock().unwrap() = vec![leader.address, follower.address];
-        let began = Clock::now();
+        let began = Instant::now();
         while cluster.connected_to() != Some(leader.address) {
             assert!(began.elapsed() < Duration::from_secs(8));
             cluster.incr("n", 1).await.unwrap();
@@ -248,6 +254,7 @@ mod tests {
 
     #[tokio::test]
     async fn many_that_lose_their_leader_ask_once() {
+        clock::start();
         let named = servers(&[]);
         let (old, new) = (server(&named), server(&named));
         *named.lock().unwrap() = vec![old.address, new.address];
@@ -276,6 +283,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_error_says_who_was_tried_and_what_each_said() {
+        clock::start();
         let named = servers(&[]);
         let only = server(&named);
         *named.lock().unwrap() = vec![only.address];
@@ -286,7 +294,7 @@ mod tests {
         lb.stop();
         only.stop();
         a_moment().await;
-        let began = Clock::now();
+        let began = Instant::now();
         let Err(error @ Error::Unreachable { .. }) = cluster.incr("n", 1).await else {
             panic!("expected Unreachable");
         };

@@ -182,7 +182,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::tests::{Act, Fake, reply};
+    use crate::tests::{Act, Fake, clock, reply};
     use crate::{Cluster, Error, Options};
 
     fn options(deadline: Duration) -> Options {
@@ -227,6 +227,7 @@ mod tests {
 
     #[tokio::test]
     async fn every_write_has_a_name_of_its_own() {
+        clock::start();
         let acts = ["STORED\r\n", "1\r\n", "DELETED\r\n", "END\r\n", "STORED\r\n"].map(reply);
         let server = scripted(acts);
         let cluster = patient(&[&server]);
@@ -248,6 +249,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_write_is_sent_again_under_its_name() {
+        clock::start();
         let server = scripted([
             reply("SERVER_ERROR busy, not executed\r\n"),
             Act::Close,
@@ -269,6 +271,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_next_server_is_sent_the_same() {
+        clock::start();
         let old = scripted([reply("STORED\r\n"), Act::Close]);
         let new = scripted([reply("STORED\r\n")]);
         let cluster = patient(&[&old, &new]);
@@ -282,6 +285,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_a_forwarder_has_sent_twice_is_not_sent_under_another_session() {
+        clock::start();
         let server = scripted([SESSION_OVER, "1\r\n"].map(reply));
         let cluster = patient(&[&server]);
         assert!(matches!(cluster.incr("n", 1).await, Err(Error::OutcomeUnknown { .. })));
@@ -292,6 +296,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_end_of_a_session_is_that_of_what_was_sent_twice() {
+        clock::start();
         let acts =
             [SESSION_UNKNOWN, "1\r\n", UNKNOWN, SESSION_OVER, "4\r\n", UNKNOWN, SESSION_UNKNOWN];
         let server = scripted(acts.map(reply));
@@ -317,6 +322,7 @@ mod tests {
 
     #[tokio::test]
     async fn every_attempt_to_open_a_session_has_another_id() {
+        clock::start();
         let mut acts = [
             Act::Close,
             Act::Silence,
@@ -336,6 +342,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_deadline_tells_whether_it_was_sent() {
+        clock::start();
         let silent = scripted((0..100).map(|_| Act::Silence));
         let options = options(Duration::from_millis(750));
         let cluster = Cluster::with_servers(vec![silent.address], options.clone());
@@ -350,6 +357,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_write_that_was_dropped_half_way_is_over() {
+        clock::start();
         let acts = [reply("1\r\n"), Act::Silence, reply("3\r\n")];
         let server = scripted(acts);
         let cluster = patient(&[&server]);
@@ -370,6 +378,7 @@ mod tests {
 
     #[tokio::test]
     async fn without_sessions_writes_have_no_names() {
+        clock::start();
         for answer in ["ERROR\r\n", "SERVER_ERROR too many sessions, not executed\r\n"] {
             let server = Fake::with_sessions(move |line, _| match line.split(' ').next() {
                 Some("session") => reply(answer),

@@ -290,7 +290,7 @@ mod tests {
 
     use super::*;
     use crate::routing::router::Options;
-    use crate::tests::{Act, Fake, commands_of, met};
+    use crate::tests::{Act, Fake, clock, commands_of, met};
 
     /// A page of a list with one element.
     fn page(element: &str, token: i64, is_last: bool) -> Act {
@@ -317,6 +317,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_pages_with_equal_tokens_are_joined() {
+        clock::start();
         let torn = || [page("old", 1, false), page("new", 2, true)];
         let whole = [page("a", 2, false), Act::Close, page("b", 2, true)];
         let Seen::Item(item, 2) =
@@ -332,6 +333,7 @@ mod tests {
 
     #[tokio::test]
     async fn passes_over_a_hash_may_differ_only_by_expired_fields() {
+        clock::start();
         let field = |name: &str, at_ms| vec![Raw::bulk(name), Raw::bulk("v"), Raw::Integer(at_ms)];
         for (at_ms, counts) in [(5, true), (1 << 50, false), (-1, false)] {
             let pass = |name| {

@@ -50,7 +50,7 @@ mod tests {
 
     use super::*;
     use crate::routing::router::Options;
-    use crate::tests::{Fake, refusing_address, reply};
+    use crate::tests::{Fake, clock, refusing_address, reply};
 
     /// Asks a node that answers `txn` and `stats` so, and lists `server`.
     async fn ask(txn: &'static str, stat: &'static str, server: SocketAddr) -> Result<bool, Error> {
@@ -64,6 +64,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_store_that_cannot_have_other_items_counts_as_plain() {
+        clock::start();
         let [old, new] = [2, 3].map(|format| {
             Fake::start(move |_, _| reply(format!("STAT format_version {format}\r\nEND\r\n")))
         });

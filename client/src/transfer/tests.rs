@@ -7,7 +7,7 @@ use super::*;
 use crate::api::cluster::Cluster;
 use crate::error::Error;
 use crate::routing::router::Options;
-use crate::tests::{Act, Fake, reply};
+use crate::tests::{Act, Fake, clock, reply};
 
 fn cluster(store: &Fake) -> Cluster {
     let options = Options { deadline: Duration::from_secs(10), ..Options::default() };
@@ -44,6 +44,7 @@ async fn write_all(cluster: &Cluster, entries: Vec<Entry>, keep: bool) -> Writte
 
 #[tokio::test]
 async fn what_is_listed_is_read() {
+    clock::start();
     let hour = now() + 3600;
     let mut is_busy = true;
     let store = Fake::start(move |line, _| {
@@ -66,9 +67,13 @@ async fn what_is_listed_is_read() {
         })
     });
     let cluster = cluster(&store);
+    let read = read_all(&cluster, everything()).await.unwrap();
+    // The listed expiry counts, unless the seconds left say more than two seconds later by now.
+    let expires = read[0].expires.unwrap();
+    assert!(expires == hour || (hour + 3..=now() + 3599).contains(&expires), "{expires}, {hour}");
     let all =
-        [entry("a b", "x", Some(hour)), entry("ever", "y", None), entry("touched", "z", None)];
-    assert_eq!(read_all(&cluster, everything()).await.unwrap(), all);
+        [entry("a b", "x", Some(expires)), entry("ever", "y", None), entry("touched", "z", None)];
+    assert_eq!(read, all);
     let some = Which::Listed { prefix: b"ev".to_vec() };
     assert_eq!(read_all(&cluster, some).await.unwrap(), all[1..2]);
     let named = Which::Keys(vec![b"gone".to_vec(), b"ever".to_vec()]);
@@ -78,6 +83,7 @@ async fn what_is_listed_is_read() {
 /// Clients of the binary protocol can store items under such keys.
 #[tokio::test]
 async fn a_key_that_no_line_can_carry_is_named_and_the_others_are_read() {
+    clock::start();
     let start = || {
         Fake::start(|line, _| {
             reply(match line.split(' ').next() {
@@ -137,6 +143,7 @@ const NO_LEADER: &str = "SERVER_ERROR no leader, not executed\r\n";
 
 #[tokio::test]
 async fn a_list_that_breaks_off_is_no_whole_one() {
+    clock::start();
     for end in [|| Act::Close, || reply(dumped(&["a"]) + NO_LEADER)] {
         let ended = keys_read(&dumping(end), everything()).await;
         assert!(matches!(ended, Err(Error::ListingBroken { .. })), "{ended:?}");
@@ -149,6 +156,7 @@ async fn a_list_that_breaks_off_is_no_whole_one() {
 
 #[tokio::test]
 async fn a_list_that_breaks_off_begins_anew_and_repeats_no_key() {
+    clock::start();
     let whole = dumped(&["b", "a", "c"]) + "END\r\n";
     let mut dumps = [reply(dumped(&["a", "b"]) + NO_LEADER), Act::Close, reply(whole)].into_iter();
     let store = dumping(move || dumps.next().unwrap());
@@ -157,6 +165,7 @@ async fn a_list_that_breaks_off_begins_anew_and_repeats_no_key() {
 
 #[tokio::test]
 async fn pages_go_on_after_failovers_also_at_an_older_server() {
+    clock::start();
     let mut answers = [
         reply("EN C\r\n"),
         reply("KY YQ== b s1 x-1\r\nEN CYQ==\r\n"),
@@ -175,6 +184,7 @@ async fn pages_go_on_after_failovers_also_at_an_older_server() {
 
 #[tokio::test]
 async fn a_prefix_that_no_request_can_carry_is_applied_here() {
+    clock::start();
     use base64::Engine as _;
     let key = |last: char| format!("{}{last}", "k".repeat(199));
     let line = |last| format!("KY {} b\r\n", base64::prelude::BASE64_STANDARD.encode(key(last)));
@@ -196,7 +206,14 @@ fn many_keys() -> String {
 async fn the_listing_is_received_whole_before_an_item_is_asked_for() {
     use std::io::{BufRead, BufReader, Write};
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let from = Cluster::with_servers(vec![listener.local_addr().unwrap()], Options::default());
+    let time = Duration::from_secs(60);
+    let options = Options {
+        deadline: time,
+        attempt_timeout: time,
+        connect_timeout: time,
+        ..Options::default()
+    };
+    let from = Cluster::with_servers(vec![listener.local_addr().unwrap()], options);
     let source = tokio::task::spawn_blocking(move || {
         for answer in ["ERROR\r\n".to_owned(), many_keys()] {
             let mut client = listener.accept().unwrap().0;
@@ -215,6 +232,7 @@ async fn the_listing_is_received_whole_before_an_item_is_asked_for() {
 
 #[tokio::test]
 async fn reading_ends_when_nobody_takes_the_items() {
+    clock::start();
     let store = dumping(|| reply(many_keys()));
     let keys = (0..10_000).map(|n: u32| n.to_string().into_bytes()).collect();
     for which in [everything(), Which::Keys(keys)] {
@@ -235,6 +253,7 @@ fn a_failed_reading_closes_its_channel_although_the_runtime_stops() {
         false => Act::Silence,
     });
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    clock::start_in(&runtime);
     let (out, mut batches) = channel();
     runtime.block_on(read(&cluster(&store), everything(), out)).unwrap_err();
     assert_eq!(batches.try_recv(), Err(mpsc::error::TryRecvError::Disconnected));
@@ -242,14 +261,15 @@ fn a_failed_reading_closes_its_channel_although_the_runtime_stops() {
 
 #[tokio::test]
 async fn a_batch_may_take_longer_than_the_deadline_while_its_answers_come() {
-    let store = Fake::start(|_, _| {
-        std::thread::sleep(Duration::from_millis(50));
-        reply("VA 1 f7 c1 t-1 h0 l0\r\nx\r\n")
-    });
+    clock::start();
+    let store =
+        Fake::start(|_, _| Act::Late(Duration::from_millis(50), "VA 1 f7 c1 t-1 h0 l0\r\nx\r\n"));
     let options = Options { deadline: Duration::from_secs(3), ..Options::default() };
     let cluster = Cluster::with_servers(vec![store.address], options);
     let keys = Which::Keys((0..64).map(|n: u32| n.to_string().into_bytes()).collect());
+    let began = tokio::time::Instant::now();
     assert_eq!(read_all(&cluster, keys).await.unwrap().len(), 64);
+    assert!(began.elapsed() > cluster.options().deadline);
 }
 
 /// How many of three items count as evicted, if the store has these statistics afterwards, and
@@ -280,6 +300,7 @@ async fn evicted_by(evicts: &'static str, evictions: u64, bytes: u64) -> u64 {
 
 #[tokio::test]
 async fn only_copied_items_that_a_full_store_has_lost_count_as_evicted() {
+    clock::start();
     assert_eq!(evicted_by("on", 500, 10).await, 1);
     assert_eq!(evicted_by("on", 0, 990).await, 1, "a new leader counts anew");
     assert_eq!(evicted_by("on", 7, 990).await, 1, "a follower does not count");
@@ -289,6 +310,7 @@ async fn only_copied_items_that_a_full_store_has_lost_count_as_evicted() {
 
 #[tokio::test]
 async fn what_becomes_of_each_item_is_counted() {
+    clock::start();
     let store = Fake::start(|line, value| match line.split(' ').nth(1) {
         Some("full") => reply("SERVER_ERROR out of memory storing object\r\n"),
         Some("there") if line.contains(" ME") => reply("NS\r\n"),
@@ -339,6 +361,7 @@ fn commands(store: &Fake, command: &str) -> Vec<String> {
 
 #[tokio::test]
 async fn invalidated_items_are_not_read_and_stay_for_a_client_to_make_anew() {
+    clock::start();
     let old = with_invalidated();
     let read = read_all(&cluster(&old), these(&IN_EACH_STATE)).await.unwrap();
     assert_eq!(read, [entry("valid", "y", None)]);
@@ -355,6 +378,7 @@ async fn invalidated_items_are_not_read_and_stay_for_a_client_to_make_anew() {
 
 #[tokio::test]
 async fn a_refused_item_leaves_no_older_value() {
+    clock::start();
     let old = Fake::start(|_, _| reply("VA 1 f7 c6 t-1 h0 l0\r\ny\r\n"));
     let new = Fake::start(|line, _| match line.starts_with("ms full") {
         true => reply("SERVER_ERROR out of memory storing object\r\n"),

@@ -1,8 +1,8 @@
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant as Clock};
+use std::time::Duration;
 
 use super::*;
-use crate::tests::{Act, Fake, refusing_address, reply};
+use crate::tests::{Act, Fake, clock, refusing_address, reply};
 
 fn quick() -> Options {
     Options {
@@ -30,6 +30,7 @@ fn servers(fakes: &[&Fake]) -> Arc<Mutex<Vec<SocketAddr>>> {
 
 #[tokio::test]
 async fn commands_against_a_store() {
+    clock::start();
     let store = Fake::store();
     let lb = Fake::lb(&servers(&[&store]));
     let cluster = Cluster::new(vec![lb.address], patient());
@@ -60,6 +61,7 @@ async fn commands_against_a_store() {
 
 #[tokio::test]
 async fn a_refused_write_is_repeated() {
+    clock::start();
     let server = scripted(
         &[
             "SERVER_ERROR no leader, not executed\r\n",
@@ -75,6 +77,7 @@ async fn a_refused_write_is_repeated() {
 
 #[tokio::test]
 async fn a_write_of_unknown_outcome_is_not_repeated() {
+    clock::start();
     let scripts: [fn() -> Act; 4] = [
         || Act::Close,
         || Act::Silence,
@@ -96,6 +99,7 @@ async fn a_write_of_unknown_outcome_is_not_repeated() {
 
 #[tokio::test]
 async fn a_read_is_repeated_whatever_happens() {
+    clock::start();
     let mut step = 0;
     let server = Fake::start(move |_, _| {
         step += 1;
@@ -119,11 +123,9 @@ async fn a_read_is_repeated_whatever_happens() {
 
 #[tokio::test]
 async fn an_answer_may_take_longer_than_the_first_attempt() {
+    clock::start();
     let attempt_timeout = Duration::from_millis(10);
-    let server = Fake::start(move |_, _| {
-        std::thread::sleep(3 * attempt_timeout);
-        reply("END\r\n")
-    });
+    let server = Fake::start(move |_, _| Act::Late(3 * attempt_timeout, "END\r\n"));
     let options = Options { attempt_timeout, ..patient() };
     let cluster = Cluster::with_servers(vec![server.address], options);
     assert!(cluster.get(&["a"]).await.unwrap().is_empty());
@@ -131,6 +133,7 @@ async fn an_answer_may_take_longer_than_the_first_attempt() {
 
 #[tokio::test]
 async fn the_next_leader_is_found() {
+    clock::start();
     let (old, new) = (Fake::store(), Fake::store());
     let named = servers(&[&old]);
     let lb = Fake::lb(&named);
@@ -149,6 +152,7 @@ async fn the_next_leader_is_found() {
 
 #[tokio::test]
 async fn no_leader_is_waited_for() {
+    clock::start();
     let store = Fake::store();
     let named = servers(&[]);
     let lb = Fake::lb(&named);
@@ -166,8 +170,9 @@ async fn no_leader_is_waited_for() {
 
 #[tokio::test]
 async fn the_deadline_holds_and_the_error_says_what_to_do() {
+    clock::start();
     let lb = Fake::lb(&servers(&[]));
-    let started = Clock::now();
+    let started = Instant::now();
     let cluster = Cluster::new(vec![lb.address], quick());
     let Err(Error::Unreachable { tried, advice }) = cluster.set("a", "1").await else {
         panic!("expected Unreachable");
@@ -186,7 +191,8 @@ async fn the_deadline_holds_and_the_error_says_what_to_do() {
 
 #[tokio::test]
 async fn where_nothing_runs_the_whole_deadline_is_not_waited_for() {
-    let started = Clock::now();
+    clock::start();
+    let started = Instant::now();
     let cluster = Cluster::new(vec![refusing_address()], patient());
     assert!(matches!(cluster.get(&["a"]).await, Err(Error::Unreachable { .. })));
     assert!(started.elapsed() < Duration::from_secs(5));
@@ -194,6 +200,7 @@ async fn where_nothing_runs_the_whole_deadline_is_not_waited_for() {
 
 #[tokio::test]
 async fn errors_of_the_server_are_told_apart() {
+    clock::start();
     let server = scripted(
         &[
             "SERVER_ERROR object too large for cache\r\n",

@@ -2,7 +2,7 @@ use std::sync::Mutex;
 
 use super::*;
 use crate::routing::router::Options;
-use crate::tests::Fake;
+use crate::tests::{Fake, clock};
 
 fn cluster(store: &Fake) -> Cluster {
     let options = Options { deadline: Duration::from_secs(10), ..Options::default() };
@@ -27,6 +27,7 @@ async fn until_queue_has(cluster: &Cluster, count: usize) {
 
 #[tokio::test]
 async fn those_who_wait_get_it_in_turn_with_growing_tokens() {
+    clock::start();
     let store = Fake::store();
     let cluster = cluster(&store);
     let first = Lock::acquire(&cluster, "job", named("first")).await.unwrap();
@@ -55,6 +56,7 @@ async fn those_who_wait_get_it_in_turn_with_growing_tokens() {
 
 #[tokio::test]
 async fn who_gives_up_leaves_nothing_and_learns_who_holds_it() {
+    clock::start();
     let store = Fake::store();
     let cluster = cluster(&store);
     let lock = Lock::acquire(&cluster, "job", named("web-1")).await.unwrap();
@@ -77,6 +79,7 @@ async fn who_gives_up_leaves_nothing_and_learns_who_holds_it() {
 
 #[tokio::test]
 async fn a_lock_that_is_taken_away_is_noticed() {
+    clock::start();
     let store = Fake::store();
     let cluster = cluster(&store);
     let options = LockOptions { ttl: Duration::from_secs(1), ..named("a") };
@@ -94,6 +97,7 @@ async fn a_lock_that_is_taken_away_is_noticed() {
 
 #[tokio::test]
 async fn a_store_that_is_away_costs_the_lock() {
+    clock::start();
     let store = Fake::store();
     let cluster = cluster(&store);
     let options = LockOptions { ttl: Duration::from_secs(1), ..named("a") };
@@ -104,6 +108,7 @@ async fn a_store_that_is_away_costs_the_lock() {
 
 #[tokio::test]
 async fn those_who_died_while_they_waited_are_passed_over() {
+    clock::start();
     let store = Fake::store();
     let cluster = cluster(&store);
     cluster.set("job.queue", "dead-1\ndead-2\n").await.unwrap();
@@ -121,6 +126,7 @@ async fn those_who_died_while_they_waited_are_passed_over() {
 
 #[tokio::test]
 async fn a_time_limit_of_months_is_not_taken_for_a_date() {
+    clock::start();
     let store = Fake::store();
     let options = LockOptions { ttl: Duration::MAX, ..named("a") };
     let lock = Lock::acquire(&cluster(&store), "job", options).await.unwrap();
@@ -130,6 +136,7 @@ async fn a_time_limit_of_months_is_not_taken_for_a_date() {
 
 #[tokio::test]
 async fn an_item_in_the_way_is_named_and_left_alone() {
+    clock::start();
     let store = Fake::store();
     let cluster = cluster(&store);
     let options = LockOptions { wait: Some(Duration::ZERO), ..named("a") };

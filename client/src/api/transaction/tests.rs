@@ -4,7 +4,7 @@ use model::limits::MAX_COMMANDS;
 use model::transaction::{OUT_OF_MEMORY, Reply as Raw};
 
 use super::*;
-use crate::tests::{Act, Fake, commands_of, met, packed, reply};
+use crate::tests::{Act, Fake, clock, commands_of, met, packed, reply};
 use crate::{Error, Options};
 
 fn cluster(servers: &[&Fake], deadline: Duration) -> Cluster {
@@ -38,6 +38,7 @@ fn incr() -> Transaction {
 
 #[tokio::test]
 async fn operations_become_commands_and_have_typed_results() {
+    clock::start();
     let hash = [Raw::status("hash"), Raw::bulk("\x01f\x01v")].into_iter();
     let hash = Raw::Array(hash.chain([7, -1, 1500].map(Raw::Integer)).collect());
     let at = SystemTime::UNIX_EPOCH + Duration::from_millis(1500);
@@ -73,6 +74,7 @@ async fn operations_become_commands_and_have_typed_results() {
 
 #[tokio::test]
 async fn a_write_is_repeated_under_its_ids_and_a_read_has_none() {
+    clock::start();
     let not_met = Raw::Array(vec![Raw::Integer(0), Raw::Array(vec![Raw::Nil])]);
     let server = scripted([Act::Close, met([Raw::Integer(6)]), Act::Close, packed(&not_met)]);
     let store = patient(&server);
@@ -85,6 +87,7 @@ async fn a_write_is_repeated_under_its_ids_and_a_read_has_none() {
 
 #[tokio::test]
 async fn a_command_that_this_client_does_not_know_counts_as_a_write() {
+    clock::start();
     let server = scripted([met([Raw::OK])]);
     let transaction = Transaction::new().then([Op::command(["OF.A.LATER.RELEASE"])]);
     patient(&server).transact(&transaction).await.unwrap();
@@ -93,6 +96,7 @@ async fn a_command_that_this_client_does_not_know_counts_as_a_write() {
 
 #[tokio::test]
 async fn a_server_without_transactions_gets_no_value_that_it_would_read_as_commands() {
+    clock::start();
     let old = Fake::start(|_, _| reply("ERROR\r\n"));
     let transaction = Transaction::new().then([Op::set("k", "\r\nflush_all\r\n")]);
     assert_eq!(patient(&old).transact(&transaction).await, Err(TransactionError::Unsupported));
@@ -101,14 +105,16 @@ async fn a_server_without_transactions_gets_no_value_that_it_would_read_as_comma
 
 #[tokio::test]
 async fn an_older_server_cannot_tell_the_outcome_of_an_earlier_sending() {
+    clock::start();
     let mut acts = [met([]), reply("OK\r\n"), Act::Close].into_iter();
     let server = Fake::with_sessions(move |_, _| acts.next().unwrap_or_else(|| reply("ERROR\r\n")));
-    let error = cluster(&[&server], Duration::from_secs(3)).transact(&incr()).await.unwrap_err();
+    let error = cluster(&[&server], Duration::from_secs(1)).transact(&incr()).await.unwrap_err();
     assert!(matches!(error, TransactionError::Store(Error::OutcomeUnknown { .. })), "{error}");
 }
 
 #[tokio::test]
 async fn each_refusal_has_its_error() {
+    clock::start();
     let server = scripted([
         packed(&Raw::error("WRONGTYPE 'ä' \x1b[2J\u{9b}")),
         packed(&OUT_OF_MEMORY),
@@ -129,6 +135,7 @@ async fn each_refusal_has_its_error() {
 
 #[tokio::test]
 async fn what_exceeds_a_limit_is_not_sent() {
+    clock::start();
     let server = scripted([]);
     let (new, long) = (Transaction::new, [b'k'; 4097]);
     for (transaction, why) in [
@@ -150,6 +157,7 @@ async fn what_exceeds_a_limit_is_not_sent() {
 
 #[tokio::test]
 async fn a_command_that_writes_is_repeated_under_its_id() {
+    clock::start();
     let acts = [Act::Close, met([Raw::bulk("job")]), met([Raw::Integer(0)]), met([Raw::OK])];
     let server = scripted(acts.into_iter().chain([packed(&Raw::error("WRONGTYPE no"))]));
     let store = patient(&server);

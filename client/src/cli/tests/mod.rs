@@ -5,10 +5,16 @@ mod watch;
 use std::io::Write;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use super::exit::{SAID_NO, UNREACHABLE};
 use super::*;
-use crate::tests::{Act, Fake, refusing_address, reply};
+use crate::tests::{Act, Fake, clock, refusing_address, reply};
+
+/// Gets each runtime that a command makes.
+pub(super) fn use_virtual_time(runtime: &Runtime) {
+    clock::start_in(runtime);
+}
 
 /// Runs `client` with these words. Returns exit code, standard output and standard error.
 fn client(words: &[&str], stdin: &[u8]) -> (u8, Vec<u8>, String) {
@@ -59,14 +65,15 @@ fn the_forms_of_the_first_version() {
     let store = Fake::store();
     let lb = Fake::lb(&Arc::new(Mutex::new(vec![store.address])));
     let port = lb.address.port().to_string();
-    let through = ["-lbip", "127.0.0.1", "-lbport", &port];
+    let ip = lb.address.ip().to_string();
+    let through = ["-lbip", &ip, "-lbport", &port];
     let set = [&["set", "-key", "abc", "-value", "1"], &through[..]].concat();
     assert_eq!(client(&set, b""), (DONE, b"Success\n".to_vec(), String::new()));
     let get = [&["get", "-keys", "abc", "b"], &through[..]].concat();
     let (code, stdout, stderr) = client(&get, b"");
     assert_eq!((code, stdout.as_slice()), (SAID_NO, &b"abc 1\n"[..]));
     assert_eq!(stderr, "not found: b\n");
-    let double = ["--lbip=127.0.0.1", "--lbport", &port, "get", "--keys", "abc"];
+    let double = [&format!("--lbip={ip}"), "--lbport", &port, "get", "--keys", "abc"];
     assert_eq!(client(&double, b"").0, DONE);
     let lb = format!("{}", lb.address);
     assert_eq!(client(&["get", "abc", "--lb", &lb], b"").0, DONE);
@@ -127,9 +134,11 @@ fn json_for_all() {
     no(&["cas", "a", "1", "x"], "exists");
     let (code, stdout, stderr) = store.run(&["get", "none", "--json"]);
     assert_eq!((code, stdout.as_str(), stderr.as_str()), (SAID_NO, "", "not found: none\n"));
+    let slow = Fake::start(|_, _| Act::Late(Duration::from_millis(10), "END\r\n"));
+    let store = Store { server: format!("--server={}", slow.address), store: slow };
     let pinged: serde_json::Value = serde_json::from_str(&store.out(&["ping", "--json"])).unwrap();
     assert_eq!(pinged["server"], store.store.address.to_string());
-    assert!(pinged["us"].as_u64().unwrap() > 0);
+    assert!(pinged["us"].as_u64().unwrap() >= 10_000);
     assert!(store.out(&["ping"]).contains(" answers in "));
 }
 
@@ -417,6 +426,6 @@ fn a_store_without_transactions_has_only_plain_items() {
 fn a_miss_stands_at_a_proxy_that_hangs_up_on_other_commands() {
     let proxy = Fake::start(|line, _| if line == "get a" { reply("END\r\n") } else { Act::Close });
     let server = format!("--server={}", proxy.address);
-    let (code, _, stderr) = client(&[&server, "get", "a"], b"");
+    let (code, _, stderr) = client(&[&server, "--timeout=1s", "get", "a"], b"");
     assert_eq!((code, stderr.as_str()), (SAID_NO, "not found: a\n"));
 }

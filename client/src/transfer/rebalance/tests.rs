@@ -7,7 +7,7 @@ use model::transaction::Reply as Raw;
 use super::*;
 use crate::api::cluster::Cluster;
 use crate::routing::router::Options;
-use crate::tests::{Act, Fake, commands_of, met, packed};
+use crate::tests::{Act, Fake, clock, commands_of, met, packed};
 
 fn item(value: &str, token: i64) -> Act {
     let parts = [Raw::bulk("string"), Raw::bulk(value)].into_iter();
@@ -47,6 +47,7 @@ async fn play(source: Vec<Act>, owner: Vec<Act>) -> (Report, Vec<String>) {
 
 #[tokio::test]
 async fn a_write_to_the_original_is_copied_too() {
+    clock::start();
     let source = vec![item("old", 1), not_met(), item("new", 2), numbers([-1, 1])];
     let owner = vec![met([Raw::Nil]), numbers([7]), item("old", 7), numbers([8])];
     let (report, writes) = play(source, owner).await;
@@ -57,6 +58,7 @@ async fn a_write_to_the_original_is_copied_too() {
 
 #[tokio::test]
 async fn a_write_at_the_owner_is_a_conflict() {
+    clock::start();
     let owner = vec![met([Raw::Nil]), not_met(), item("new", 7)];
     let (report, writes) = play(vec![item("old", 1), item("old", 1)], owner).await;
     assert_eq!((report.conflicts, writes.len()), (1, 1), "{writes:?}");
@@ -64,6 +66,7 @@ async fn a_write_at_the_owner_is_a_conflict() {
 
 #[tokio::test]
 async fn a_new_expiry_reaches_the_copy() {
+    clock::start();
     let owner = vec![met([Raw::Nil]), numbers([7]), numbers([1])];
     let (_, writes) = play(vec![item("v", 1), numbers([5000, 1])], owner).await;
     assert_eq!(writes[2], "b: pexpireat k 5000");
@@ -71,6 +74,7 @@ async fn a_new_expiry_reaches_the_copy() {
 
 #[tokio::test]
 async fn the_copy_of_a_deleted_original_is_reported() {
+    clock::start();
     let owner = vec![met([Raw::Nil]), numbers([7]), item("v", 7)];
     let (report, writes) = play(vec![item("v", 1), not_met(), met([Raw::Nil])], owner).await;
     assert_eq!((report.failed, writes.len()), (1, 2), "{writes:?}");

@@ -4,6 +4,7 @@ use std::net::TcpListener;
 use tokio::sync::mpsc;
 
 use super::*;
+use crate::tests::clock::{self, Clocked};
 use crate::transfer::lines::print_record;
 use crate::transfer::outlet::send_parts;
 
@@ -11,13 +12,15 @@ use crate::transfer::outlet::send_parts;
 fn fake(mut answer: impl FnMut(&str) -> String + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
+    let listener = Clocked::new(listener);
     std::thread::spawn(move || {
-        let stream = listener.accept().unwrap().0;
+        let stream = listener.accept().unwrap();
+        drop(listener);
         let mut lines = BufReader::new(&stream).lines().map_while(Result::ok);
         while let Some(count) = lines.next() {
             let parts = lines.by_ref().take(2 * count[1..].parse::<usize>().unwrap());
             let words: Vec<_> = parts.skip(1).step_by(2).collect();
-            let _ = (&stream).write_all((answer(&words.join(" ")) + "\r\n").as_bytes());
+            let _ = (&stream.socket).write_all((answer(&words.join(" ")) + "\r\n").as_bytes());
         }
     });
     address
@@ -68,6 +71,7 @@ fn urls_are_read_and_never_show_their_login() {
 
 #[tokio::test]
 async fn items_that_change_meanwhile_or_cannot_be_copied_are_counted() {
+    clock::start();
     let info = "db0:keys=6,subexpiry=0\r\ndb2:keys=2,subexpiry=1\r\ndb16:keys=5\r\ndb300:keys=1";
     let mut db = 0;
     let mut pushed = 0;
@@ -132,6 +136,7 @@ async fn items_that_change_meanwhile_or_cannot_be_copied_are_counted() {
 
 #[tokio::test]
 async fn a_peer_that_is_no_redis_gets_no_password_and_no_error_shows_it() {
+    clock::start();
     let (long, deep) = ("+".repeat(5000), "*1\r\n".repeat(9));
     for answer in ["ERROR", "$x", "$-7", "$1\r\nabc", ":", "", &long, &deep].map(str::to_owned) {
         let address =

@@ -6,7 +6,7 @@ use tokio::time::{Instant, timeout};
 
 use super::*;
 use crate::error::Error;
-use crate::tests::{refusing_address, reply};
+use crate::tests::{clock, refusing_address, reply};
 
 /// The next updates, as texts.
 async fn next(watch: &mut Watch, count: usize) -> Vec<String> {
@@ -78,6 +78,7 @@ async fn pages_of_several_revisions_become_the_items_of_one() {
 
 #[tokio::test]
 async fn a_silent_server_is_left_for_the_next_one() {
+    clock::start();
     let silent = Script::new([Act::Silence]);
     let other = Script::new((0..16).map(|_| polled(&[set("8-0", "ka", "1")], "10")));
     let options = Options { attempt_timeout: Duration::from_secs(1), ..patient() };
@@ -89,6 +90,7 @@ async fn a_silent_server_is_left_for_the_next_one() {
 
 #[tokio::test]
 async fn an_outage_is_reported_and_loses_nothing() {
+    clock::start();
     let script = Script::new([part(&[set("11-0", "ka", "1")], "11-0")]);
     let options = Options { deadline: Duration::from_secs(1), ..patient() };
     let cluster = Cluster::with_servers(vec![script.fake.address], options);
@@ -127,6 +129,7 @@ async fn a_caller_that_stops_waiting_loses_nothing() {
 
 #[tokio::test]
 async fn a_watch_that_is_put_aside_holds_up_no_other_request() {
+    clock::start();
     let script = Script::new([Act::Close]);
     let (servers, store) = (Arc::new(Mutex::new(vec![script.fake.address])), Fake::store());
     let (named, (looks_up, mut lookups)) =

@@ -1,20 +1,26 @@
 //! Small fake servers and load balancers, on threads and free ports.
 
+pub(crate) mod clock;
+
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
 use model::transaction::{Reply, ReplyForm, Transaction};
 
+use clock::Clocked;
+
 /// The reaction to a request.
 pub(crate) enum Act {
     Reply(Vec<u8>),
     /// A reply in pieces, each in its own segment.
     Pieces(Vec<Vec<u8>>),
+    /// A reply after this much virtual time.
+    Late(Duration, &'static str),
     Close,
     Silence,
 }
@@ -71,18 +77,17 @@ impl Fake {
     }
 
     fn new(sessions: bool, script: impl FnMut(&str, &[u8]) -> Act + Send + 'static) -> Fake {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap();
+        let listener = Clocked::new(TcpListener::bind((own_ip(), 0)).unwrap());
+        let address = listener.socket.local_addr().unwrap();
         let shared = Arc::new(Shared { sessions, ..Shared::default() });
         let script: Arc<Mutex<Script>> = Arc::new(Mutex::new(script));
         let theirs = shared.clone();
         thread::spawn(move || {
-            for stream in listener.incoming() {
-                let Ok(stream) = stream else { return };
+            while let Ok(stream) = listener.accept() {
                 if theirs.stopped.load(Ordering::SeqCst) {
                     return;
                 }
-                theirs.streams.lock().unwrap().push(stream.try_clone().unwrap());
+                theirs.streams.lock().unwrap().push(stream.socket.try_clone().unwrap());
                 let (shared, script) = (theirs.clone(), script.clone());
                 thread::spawn(move || serve(&stream, &shared, &script));
             }
@@ -129,10 +134,10 @@ impl Fake {
             // Wakes the accepting thread, which then drops its listener.
             let _ = TcpStream::connect(self.address).map(|mut stream| stream.read(&mut [0]));
         }
-        self.hang_up();
         while TcpStream::connect(self.address).is_ok() {
             thread::yield_now();
         }
+        self.hang_up();
     }
 }
 
@@ -142,15 +147,23 @@ impl Drop for Fake {
     }
 }
 
+/// A loopback address that no other fake has. So none takes the port of one that has stopped.
+fn own_ip() -> Ipv4Addr {
+    static NEXT: AtomicU32 = AtomicU32::new(1);
+    let number = std::process::id() % 192 * 1024 + NEXT.fetch_add(1, Ordering::Relaxed) % 1024;
+    Ipv4Addr::from_bits(Ipv4Addr::new(127, 203, 0, 0).to_bits() + number)
+}
+
 /// An address that refuses connections.
 pub(crate) fn refusing_address() -> SocketAddr {
     let fake = Fake::start(|_, _| Act::Close);
     fake.address
 }
 
-fn serve(mut stream: &TcpStream, shared: &Shared, script: &Mutex<Script>) {
+fn serve(client: &Clocked<TcpStream>, shared: &Shared, script: &Mutex<Script>) {
+    let mut stream = &client.socket;
     stream.set_nodelay(true).unwrap();
-    let mut input = BufReader::new(stream.try_clone().unwrap());
+    let mut input = BufReader::new(client);
     loop {
         let mut line = Vec::new();
         if !matches!(input.read_until(b'\n', &mut line), Ok(length) if length > 0) {
@@ -181,6 +194,10 @@ fn serve(mut stream: &TcpStream, shared: &Shared, script: &Mutex<Script>) {
         let pieces = match act {
             Act::Reply(bytes) => vec![bytes],
             Act::Pieces(pieces) => pieces,
+            Act::Late(time, text) => {
+                client.sleep(time, || shared.stopped.load(Ordering::SeqCst));
+                vec![text.into()]
+            }
             Act::Silence => continue,
             Act::Close => {
                 let _ = stream.shutdown(Shutdown::Both);
