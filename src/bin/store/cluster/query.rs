@@ -49,8 +49,12 @@ pub(crate) fn status(addresses: &[SocketAddr]) -> Result<Status, String> {
 /// # Errors
 /// None answers. These are the reasons, one for each address.
 pub(crate) fn status_or_errors(addresses: &[SocketAddr]) -> Result<Status, Vec<String>> {
+    status_within(addresses, ANSWER)
+}
+
+fn status_within(addresses: &[SocketAddr], within: Duration) -> Result<Status, Vec<String>> {
     let access = access::access();
-    let ask = async |lb| ask(lb, ANSWER, &access).await?.load_balancer();
+    let ask = async |lb| ask(lb, within, &access).await?.load_balancer();
     let first = wait_for(race::first_good(addresses, ask))
         .map_err(|failure| vec![failure.message; addresses.len()])?;
     first
@@ -99,7 +103,7 @@ pub(crate) fn all(addresses: &[SocketAddr]) -> CommandResult<Vec<Result<Peer, St
 #[cfg(test)]
 mod tests {
     use std::io::{BufRead, BufReader, Write};
-    use std::net::TcpListener;
+    use std::net::{TcpListener, TcpStream};
 
     use super::*;
 
@@ -118,10 +122,16 @@ mod tests {
             write!(stream, "STAT status {text}\r\nEND\r\n").unwrap();
             line
         });
-        assert_eq!(status(&addresses).unwrap(), known);
+        let within = Duration::from_secs(60);
+        let began = std::time::Instant::now();
+        assert_eq!(status_within(&addresses, within).unwrap(), known);
+        assert!(began.elapsed() < within);
         assert_eq!(answers.join().unwrap(), "stats json\r\n");
         // The first one was asked, and has still not answered.
         assert!(hung.accept().is_ok());
+        // The port of a connection refuses others, and no listener can take it.
+        let connection = TcpStream::connect(addresses[0]).unwrap();
+        let addresses = [addresses[0], connection.local_addr().unwrap()];
         let why = status(&addresses).unwrap_err();
         assert!(why.contains(&format!("{} (no answer in time)", addresses[0])), "{why}");
         assert!(why.contains(&format!("{} (Connection refused", addresses[1])), "{why}");

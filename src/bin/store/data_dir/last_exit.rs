@@ -54,8 +54,12 @@ pub(crate) fn all(data_dir: &DataDir) -> CommandResult<Vec<(Node, LastExit)>> {
 
 /// One line for each note.
 pub(crate) fn lines(ended: &[(Node, LastExit)]) -> String {
+    lines_at(ended, unix_ms())
+}
+
+fn lines_at(ended: &[(Node, LastExit)], now: u64) -> String {
     let line = |(node, ended): &(Node, LastExit)| {
-        let (name, why, now) = (&node.name, &ended.why, unix_ms());
+        let (name, why) = (&node.name, &ended.why);
         match ended.again_ms.filter(|_| node.running().is_some()) {
             Some(again) => {
                 let wait = uptime(again.saturating_sub(now).div_ceil(1000));
@@ -76,17 +80,23 @@ mod tests {
 
     #[test]
     fn a_note_says_why_until_the_node_serves_again() {
+        let began_ms = unix_ms();
         let temp = tempfile::tempdir().unwrap();
         let data_dir = DataDir::create(temp.path()).unwrap();
         let node = data_dir.node("srv-1");
         fs::create_dir(&node.dir).unwrap();
         let lock = common::os::folder_lock::FolderLock::acquire(&node.dir).unwrap();
         assert_eq!(lines(&all(&data_dir).unwrap()), "");
+        let at_once = || {
+            let notes = all(&data_dir).unwrap();
+            assert!((began_ms..=unix_ms()).contains(&notes[0].1.at_ms));
+            lines_at(&notes, notes[0].1.at_ms)
+        };
         note(&node, "its disk fails", Some(Duration::from_secs(20)));
-        assert_eq!(lines(&all(&data_dir).unwrap()), "srv-1 restarts in 20 s: its disk fails\n");
+        assert_eq!(at_once(), "srv-1 restarts in 20 s: its disk fails\n");
         drop(lock);
         note(&node, "its key is wrong", None);
-        assert_eq!(lines(&all(&data_dir).unwrap()), "srv-1 ended 0 s ago: its key is wrong\n");
+        assert_eq!(at_once(), "srv-1 ended 0 s ago: its key is wrong\n");
         forget(&node);
         assert_eq!(all(&data_dir).unwrap(), []);
     }

@@ -337,8 +337,11 @@ mod tests {
 
     /// Binds the port for servers alone.
     fn peer(port: Port, reserved: &[Reserved]) -> CommandResult<SocketAddr> {
-        let place =
-            ListenAddresses { client: (LOOPBACK, Port::Exactly(0)), peer: (LOOPBACK, port) };
+        peer_at(LOOPBACK, port, reserved)
+    }
+
+    fn peer_at(ip: IpAddr, port: Port, reserved: &[Reserved]) -> CommandResult<SocketAddr> {
+        let place = ListenAddresses { client: (ip, Port::Exactly(0)), peer: (ip, port) };
         Ok(place.bind(None, choose_another, reserved)?.peer_address)
     }
 
@@ -365,7 +368,10 @@ mod tests {
 
     #[test]
     fn the_port_of_one_that_is_away_is_kept_for_it() {
-        let taken = UdpSocket::bind((LOOPBACK, 0)).unwrap().local_addr().unwrap();
+        // No other test has this address, and the system assigns no such port.
+        let [_, _, high, low] = std::process::id().to_be_bytes();
+        let taken = SocketAddr::from(([127, 202, high, low], 30_000));
+        let peer = |port, reserved| peer_at(taken.ip(), port, reserved);
         let node = Node { name: "srv-2".to_owned(), dir: "/data/srv-2".into() };
         let reserved = [Reserved { node, client: taken, peer: taken }];
         let failure = peer(Port::Exactly(taken.port()), &reserved).unwrap_err().message;

@@ -172,9 +172,10 @@ mod tests {
 
     #[test]
     fn a_fresh_server_waits_until_everybody_has_said_no() {
+        let began = Instant::now();
         let mut fresh = registrations(false);
         fresh.note(&no(1, true));
-        assert!(waits(&fresh) > Duration::from_secs(4), "the other one may take it");
+        assert!(fresh.until() > began + Duration::from_secs(4), "the other one may take it");
         fresh.note(&no(2, true));
         assert_eq!(waits(&fresh), Duration::ZERO);
         assert_eq!(fresh.missing(), "1 says no; 2 says no");
@@ -191,11 +192,12 @@ mod tests {
 
     #[test]
     fn a_member_waits_a_moment_for_its_peers_and_then_for_nobody() {
+        let began = Instant::now();
         let mut member = registrations(true);
         for port in [1, 2] {
             member.note(&no(port, true));
         }
-        assert!(waits(&member) > Duration::ZERO && waits(&member) <= PEERS);
+        assert!(member.until() >= began + PEERS && waits(&member) <= PEERS);
         let vote = Progress::Voter { id: ServerId(1), role: Role::Follower, replaces: vec![] };
         member.note(&vote);
         assert!(member.is_accepted() && !member.is_registered());
@@ -204,9 +206,10 @@ mod tests {
 
     #[test]
     fn one_that_votes_waits_only_a_moment_for_load_balancers_that_are_away() {
+        let began = Instant::now();
         let mut member = registrations(true);
         member.note(&Progress::Voter { id: ServerId(1), role: Role::Leader, replaces: vec![] });
-        assert!(waits(&member) > Duration::ZERO && waits(&member) <= VOTES_ALREADY);
+        assert!(member.until() >= began + VOTES_ALREADY && waits(&member) <= VOTES_ALREADY);
         assert!(member.missing().contains("127.0.0.1:1"), "{}", member.missing());
     }
 }

@@ -288,11 +288,17 @@ mod tests {
 
     #[test]
     fn what_was_last_heard_stays_while_nobody_answers() {
+        let began = std::time::Instant::now();
         let mut screen = screen();
         let observed = Err("no load balancer answers".to_owned());
         screen.update(Update { observed, events: Vec::new() }, 3000);
         let rows = drawn(&screen, 100, 30);
-        row(&rows, "No answer for 0 s: no load balancer answers");
+        let said = row(&rows, "No answer for ");
+        let text = |seconds| format!("No answer for {seconds} s: no load balancer answers");
+        assert!(
+            (0..=began.elapsed().as_secs()).any(|seconds| said.starts_with(&text(seconds))),
+            "{said}"
+        );
         assert!(row(&rows, "srv-2 ").contains("leader"));
     }
 }
