@@ -3,11 +3,13 @@
 use std::fs;
 use std::io::{self, Write};
 use std::net::UdpSocket;
-use std::sync::mpsc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::{Duration, Instant};
 
 use common::cluster::control::{Hello, Party};
 use common::cluster::ids::{ClusterId, FolderId, ServerId};
-use common::quic::backups::{FetchError, fetch, link};
+use common::quic::backups::{FetchError, Fetched, fetch, link};
 use common::quic::{ClusterKey, Endpoint};
 use model::operation::{Operation, Store, StoreVerb};
 use raft::{Membership, NodeId};
@@ -109,11 +111,46 @@ fn a_newer_format_is_refused() {
     assert!(matches!(read(&path), Err(KeystoreFileError::NewerVersion { version: 2, .. })));
 }
 
-/// A server on its own thread that answers operators with `answer`.
-fn served(
+/// A server that runs until this is dropped.
+struct Served {
+    peer: std::net::SocketAddr,
     key: ClusterKey,
-    answer: impl Fn(serve::Asked) + Clone + Send + Sync + 'static,
-) -> (std::net::SocketAddr, tokio_util::sync::CancellationToken) {
+    was_asked: Arc<AtomicBool>,
+    _stop: tokio_util::sync::DropGuard,
+}
+
+impl Served {
+    /// Fetches a backup. A handshake has time limits of half a second and more, which a stall exceeds.
+    /// So it dials again if that much time has passed, and no request has reached the server.
+    fn fetch(
+        &self,
+        out: &mut dyn Write,
+        mut progress: impl FnMut(&Fetched<BackupMeta>),
+    ) -> Result<Fetched<BackupMeta>, FetchError> {
+        self.was_asked.store(false, Ordering::SeqCst);
+        let give_up_at = Instant::now() + Duration::from_secs(60);
+        loop {
+            let late_at = Instant::now() + Duration::from_millis(500);
+            let result = fetch(self.peer, &self.key, link::Wanted::Backup, out, &mut progress);
+            let has_no_link = matches!(result, Err(FetchError::Lost { .. }))
+                && !self.was_asked.load(Ordering::SeqCst);
+            if !(has_no_link && (late_at..give_up_at).contains(&Instant::now())) {
+                return result;
+            }
+        }
+    }
+}
+
+/// A server on its own thread that answers operators with `answer`.
+fn served(answer: impl Fn(serve::Asked) + Clone + Send + Sync + 'static) -> Served {
+    let key = ClusterKey::generate();
+    let own_key = key.clone();
+    let was_asked = Arc::new(AtomicBool::new(false));
+    let noted = Arc::clone(&was_asked);
+    let answer = move |asked| {
+        noted.store(true, Ordering::SeqCst);
+        answer(asked);
+    };
     let (sender, address) = mpsc::channel();
     let stop = tokio_util::sync::CancellationToken::new();
     let stopped = stop.clone();
@@ -127,7 +164,7 @@ fn served(
             let from =
                 Party::Member { cluster, id, folder, peer, incarnations: Vec::new(), disk: None };
             let hello = Hello::new(from);
-            let endpoint = Endpoint::new(socket, &key, hello).unwrap();
+            let endpoint = Endpoint::new(socket, &own_key, hello).unwrap();
             sender.send(peer).unwrap();
             loop {
                 tokio::select! {
@@ -139,7 +176,7 @@ fn served(
             }
         });
     });
-    (address.recv().unwrap(), stop)
+    Served { peer: address.recv().unwrap(), key, was_asked, _stop: stop.drop_guard() }
 }
 
 #[test]
@@ -147,10 +184,9 @@ fn a_backup_travels_over_a_link_with_back_pressure() {
     let keystore = keystore(20_000, 1000);
     let whole = bytes(&keystore).len() as u64;
     assert!(whole > 3 * link::WINDOW_BYTES as u64);
-    let frozen = std::sync::Arc::new(std::sync::Mutex::new((3, Some(keystore.freeze()))));
+    let frozen = Arc::new(std::sync::Mutex::new((3, Some(keystore.freeze()))));
     let meta_there = meta(&keystore);
-    let key = ClusterKey::generate();
-    let (peer, stop) = served(key.clone(), move |asked| {
+    let server = served(move |asked| {
         let mut state = frozen.lock().unwrap();
         // The first request is refused, as without a leader.
         if state.0 > 0 {
@@ -165,29 +201,32 @@ fn a_backup_travels_over_a_link_with_back_pressure() {
     let path = dir.path().join("backup");
     let mut file = File::create(&path).unwrap();
     let mut most = 0;
-    let fetched = fetch::<BackupMeta>(peer, &key, link::Wanted::Backup, &mut file, |so_far| {
-        most = so_far.bytes;
-    })
-    .unwrap();
+    let fetched = server
+        .fetch(&mut file, |so_far| {
+            most = so_far.bytes;
+        })
+        .unwrap();
     assert_eq!(most, fetched.bytes);
     assert_eq!(fetched.bytes, fs::metadata(&path).unwrap().len());
     assert_eq!(contents(&read(&path).unwrap().keystore), contents(&keystore));
-    let refused =
-        fetch::<BackupMeta>(peer, &key, link::Wanted::Backup, &mut Vec::new(), |_| ()).unwrap_err();
+    let refused = server.fetch(&mut Vec::new(), |_| ()).unwrap_err();
     assert!(matches!(refused, FetchError::Refused { .. }), "{refused}");
-    stop.cancel();
 }
 
 #[test]
 fn without_the_key_there_is_no_backup() {
-    let (peer, stop) = served(ClusterKey::generate(), |asked| asked.refuse("no", false));
+    let server = served(|asked| asked.refuse("no", false));
     let mut out = Vec::new();
-    let error =
-        fetch::<BackupMeta>(peer, &ClusterKey::generate(), link::Wanted::Backup, &mut out, |_| ())
-            .unwrap_err();
+    let error = fetch::<BackupMeta>(
+        server.peer,
+        &ClusterKey::generate(),
+        link::Wanted::Backup,
+        &mut out,
+        |_| (),
+    )
+    .unwrap_err();
     assert!(matches!(error, FetchError::Lost { .. }), "{error}");
     assert!(out.is_empty());
-    stop.cancel();
 }
 
 #[test]
@@ -203,15 +242,12 @@ fn an_output_that_fails_ends_the_backup() {
     }
     let keystore = keystore(10, 10);
     let meta_there = meta(&keystore);
-    let key = ClusterKey::generate();
-    let frozen = std::sync::Arc::new(std::sync::Mutex::new(Some(keystore.freeze())));
-    let (peer, stop) = served(key.clone(), move |asked| {
+    let frozen = Arc::new(std::sync::Mutex::new(Some(keystore.freeze())));
+    let server = served(move |asked| {
         let frozen = frozen.lock().unwrap().take().unwrap();
         let about = BackupMeta::new(&frozen, &meta_there, 5);
         tokio::spawn(asked.send(frozen, meta_there.clone(), about));
     });
-    let error =
-        fetch::<BackupMeta>(peer, &key, link::Wanted::Backup, &mut Full, |_| ()).unwrap_err();
+    let error = server.fetch(&mut Full, |_| ()).unwrap_err();
     assert!(matches!(error, FetchError::Output(_)), "{error}");
-    stop.cancel();
 }

@@ -24,6 +24,6 @@ mod relay;
 mod switch;
 
 pub use namespace::{Namespace, run};
-pub use path::{Bottleneck, Path};
+pub use path::{Bottleneck, Direction, Path};
 pub use relay::Relay;
 pub use switch::Switch;

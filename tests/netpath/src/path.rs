@@ -42,7 +42,7 @@ impl Path {
 
 /// One direction of a path.
 #[derive(Debug)]
-pub(crate) struct Direction {
+pub struct Direction {
     /// State of the generator: Steele, Lea, Flood, "Fast splittable pseudorandom
     /// number generators".
     random: u64,
@@ -51,7 +51,8 @@ pub(crate) struct Direction {
 }
 
 impl Direction {
-    pub(crate) fn new(seed: u64) -> Self {
+    /// The seed decides what is drawn for each packet.
+    pub fn new(seed: u64) -> Self {
         Direction { random: seed, free_at: None }
     }
 
@@ -64,7 +65,7 @@ impl Direction {
     }
 
     /// When a packet of `bytes` that leaves `now` arrives: never, once or twice.
-    pub(crate) fn carry(&mut self, path: &Path, now: Instant, bytes: usize) -> Vec<Instant> {
+    pub fn carry(&mut self, path: &Path, now: Instant, bytes: usize) -> Vec<Instant> {
         if bytes > path.mtu || self.below(1000) < path.lost_permille {
             return Vec::new();
         }

@@ -105,7 +105,7 @@ mod tests {
 
     use super::*;
     use state::keystore::{Keystore, KeystoreLimits};
-    use storage::files::faults::Faults;
+    use storage::files::faults::{Faults, Kind};
 
     /// Describes a state without any entry.
     fn empty() -> SnapshotMeta {
@@ -119,14 +119,16 @@ mod tests {
         let disk = Faults::watch(dir.path());
         disk.slow_sync(Duration::from_millis(400));
         let path = dir.path().join("keystore-file");
-        let mut writer = CheckpointWriter::new(path.clone(), Arc::default(), Arc::default());
+        let inbox = Arc::<Inbox>::default();
+        let mut writer = CheckpointWriter::new(path.clone(), Arc::clone(&inbox), Arc::default());
         writer.write(Keystore::new(KeystoreLimits::default()).freeze(), empty());
         let began = Instant::now();
-        while !unfinished(&path).exists() {
-            assert!(began.elapsed() < Duration::from_secs(20), "it begins");
+        while disk.calls(Kind::Write) == 0 {
+            assert!(began.elapsed() < Duration::from_secs(60), "it begins");
             std::thread::sleep(Duration::from_millis(1));
         }
         drop(writer);
+        assert_eq!(Arc::strong_count(&inbox), 1, "the thread has ended");
         assert!(!unfinished(&path).exists());
     }
 

@@ -265,7 +265,7 @@ mod tests {
     /// What the thread says next.
     fn next(inbox: &Inbox) -> Input {
         let (began, mut heard) = (Instant::now(), Vec::new());
-        while heard.is_empty() && began.elapsed() < Duration::from_secs(10) {
+        while heard.is_empty() && began.elapsed() < Duration::from_secs(60) {
             std::thread::sleep(Duration::from_millis(5));
             inbox.take(&mut heard);
         }

@@ -177,6 +177,7 @@ mod tests {
     use tokio::sync::mpsc;
 
     use super::*;
+    use crate::runtime::network::test_clock;
 
     const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -226,6 +227,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_forwarder_hears_of_an_answer_for_which_its_link_had_no_room() {
+        test_clock::start();
         for (lane, size) in [(Lane::Request, SMALL_BYTES), (Lane::Large, SMALL_BYTES + 1)] {
             let (to, from, _endpoints) = link().await;
             // Not even a refusal finds room.
@@ -239,6 +241,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_small_answer_overtakes_more_large_ones_than_there_is_room_for() {
+        test_clock::start();
         let (to, from, _endpoints) = link().await;
         let (large, small) = (Bytes::from(vec![7; 1 << 20]), Bytes::from_static(b"STORED\r\n"));
         for number in 0..50 {

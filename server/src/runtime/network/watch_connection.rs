@@ -87,8 +87,12 @@ async fn until_closed(mut connection: TcpStream) {
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
+    use std::sync::atomic::{AtomicU8, Ordering};
+
     use super::*;
     use crate::control::network::leader_watch::{FIRST_PAUSE, QUICK_DIALS, STEADY_AFTER};
+    use crate::runtime::network::test_clock;
 
     use common::port::{Counters, Listener, PortConfig};
     use tokio::net::TcpListener;
@@ -100,14 +104,19 @@ mod tests {
     /// Long enough for a wrong conclusion to show: loopback takes microseconds.
     const A_WHILE: Duration = Duration::from_millis(100);
 
+    /// Each listener has its own loopback address, so no other takes its port once it is closed.
     async fn listen() -> (TcpListener, SocketAddr) {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        static NEXT: AtomicU8 = AtomicU8::new(1);
+        let ip =
+            Ipv4Addr::new(127, 201, std::process::id() as u8, NEXT.fetch_add(1, Ordering::Relaxed));
+        let listener = TcpListener::bind((ip, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
         (listener, address)
     }
 
     #[tokio::test]
     async fn a_process_that_is_gone_is_noticed_at_once() {
+        test_clock::start();
         let (listener, address) = listen().await;
         let watching = tokio::spawn(until_refused(address, sleep));
         let (connection, _) = timeout(LONG, listener.accept()).await.unwrap().unwrap();
@@ -119,6 +128,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_lost_connection_alone_proves_nothing() {
+        test_clock::start();
         let (listener, address) = listen().await;
         let watching = tokio::spawn(until_refused(address, sleep));
         let (connection, _) = timeout(LONG, listener.accept()).await.unwrap().unwrap();
@@ -134,6 +144,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_process_in_the_middle_of_its_end_is_noticed_too() {
+        test_clock::start();
         let (listener, address) = listen().await;
         let (record, pauses) = std::sync::mpsc::channel();
         let watching = tokio::spawn(until_refused(address, move |pause| {
@@ -152,6 +163,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_address_that_was_never_reached_proves_nothing() {
+        test_clock::start();
         let (listener, address) = listen().await;
         drop(listener);
         let watching = tokio::spawn(until_refused(address, sleep));
@@ -161,6 +173,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_leader_without_room_for_clients_is_watched_too() {
+        test_clock::start();
         let (listener, address) = listen().await;
         let (shutdown, counters) = (CancellationToken::new(), Arc::<Counters>::default());
         let config = PortConfig {
@@ -180,6 +193,7 @@ mod tests {
 
     #[tokio::test]
     async fn being_turned_away_is_not_answered_with_a_storm() {
+        test_clock::start();
         let (listener, address) = listen().await;
         let watching = tokio::spawn(until_refused(address, sleep));
         let mut turned_away = 0;

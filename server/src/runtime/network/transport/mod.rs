@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use common::cluster::control::{Hello, Incarnation, MemberRecord, Party, Reached};
@@ -20,6 +20,7 @@ use common::cluster::ids::{ClusterId, ServerId};
 use common::quic::{Endpoint, Lane, Link, Receive};
 use raft::{Envelope, Index, Message, NodeId};
 use state::command::Payload;
+use tokio::time::Instant;
 
 use crate::control::membership::gate::{Gate, TurnedAway, no_member};
 use crate::control::network::dialling::dials_after;

@@ -1,12 +1,14 @@
+use std::collections::VecDeque;
 use std::net::UdpSocket;
 
 use common::cluster::control::{Incarnation, MemberInfo};
 use common::cluster::ids::{FolderId, ServerId};
 use common::quic::ClusterKey;
-use netpath::{Bottleneck, Path, Relay};
+use netpath::{Bottleneck, Direction, Path};
 use raft::{Membership, SnapshotMeta};
 
 use super::*;
+use crate::runtime::network::test_clock;
 
 const CLUSTER: ClusterId = ClusterId(7);
 
@@ -67,6 +69,7 @@ fn transport(id: u64, inbox: &Arc<Inbox>) -> Transport {
 /// while the old one still is a member, too.
 #[tokio::test]
 async fn a_peer_that_became_another_member_keeps_its_link() {
+    test_clock::start();
     let peer = endpoint(4);
     let address = peer.local_addr().unwrap();
     let inbox = Arc::new(Inbox::default());
@@ -80,6 +83,7 @@ async fn a_peer_that_became_another_member_keeps_its_link() {
 /// the higher id, waits to be dialled.
 #[tokio::test]
 async fn a_member_that_is_not_known_yet_is_taken_for_what_it_says() {
+    test_clock::start();
     let peer = endpoint(4);
     let address = peer.local_addr().unwrap();
     let inbox = Arc::new(Inbox::default());
@@ -92,6 +96,7 @@ async fn a_member_that_is_not_known_yet_is_taken_for_what_it_says() {
 /// its id is smaller.
 #[tokio::test]
 async fn a_member_that_does_not_know_this_one_is_dialled_by_it() {
+    test_clock::start();
     let peer = endpoint(1);
     let address = peer.local_addr().unwrap();
     let inbox = Arc::new(Inbox::default());
@@ -103,6 +108,7 @@ async fn a_member_that_does_not_know_this_one_is_dialled_by_it() {
 
 #[tokio::test]
 async fn nobody_is_dialled_while_there_is_a_link() {
+    test_clock::start();
     let peer = endpoint(1);
     let address = peer.local_addr().unwrap();
     let inbox = Arc::new(Inbox::default());
@@ -129,6 +135,7 @@ async fn nobody_is_dialled_while_there_is_a_link() {
 /// Both dial at the same time, and each keeps what the other lets go of.
 #[tokio::test]
 async fn two_that_dial_at_once_end_with_one_link() {
+    test_clock::start();
     let inboxes = [Arc::new(Inbox::default()), Arc::new(Inbox::default())];
     let mut both = [transport(1, &inboxes[0]), transport(4, &inboxes[1])];
     let at = [0, 1].map(|this: usize| both[this].endpoint.local_addr().unwrap());
@@ -186,6 +193,7 @@ fn take(transport: &mut Transport, inbox: &Inbox) -> bool {
 /// removal.
 #[tokio::test]
 async fn who_is_removed_keeps_its_link_while_it_is_supplied() {
+    test_clock::start();
     let peer = endpoint(4);
     let (there, inbox) = (peer.local_addr().unwrap(), Arc::new(Inbox::default()));
     let mut transport = transport(1, &inbox);
@@ -208,6 +216,7 @@ async fn who_is_removed_keeps_its_link_while_it_is_supplied() {
 
 #[tokio::test]
 async fn a_copy_is_turned_away_and_knows_it() {
+    test_clock::start();
     let inbox = Arc::new(Inbox::default());
     let mut transport = transport(4, &inbox);
     let here = transport.endpoint.local_addr().unwrap();
@@ -284,6 +293,7 @@ async fn is_taken(transport: &mut Transport, peer: &Endpoint, hello: Hello) -> (
 /// A copy is started while the original runs.
 #[tokio::test]
 async fn a_second_process_waits_until_the_first_is_silent() {
+    test_clock::start();
     let inbox = Arc::new(Inbox::default());
     let mut transport = transport(1, &inbox);
     let (peer, copy) = (endpoint(2), endpoint(2));
@@ -316,29 +326,63 @@ fn chunk(offset: u64, bytes: usize) -> Envelope<Payload> {
     Envelope { from: NodeId(4), to: NodeId(1), term: 1, message }
 }
 
+/// Carries packets from `sender` to `receiver` over `path`, on the runtime's clock. The way back is
+/// clear. Returns the address at which each reaches the other.
+async fn relay(sender: SocketAddr, receiver: SocketAddr, path: Path) -> SocketAddr {
+    let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let address = socket.local_addr().unwrap();
+    tokio::spawn(async move {
+        let mut direction = Direction::new(1);
+        let mut under_way = VecDeque::<(Instant, Vec<u8>)>::new();
+        let mut buffer = vec![0; 65_536];
+        loop {
+            if let Ok(Ok((length, from))) =
+                tokio::time::timeout(OFTEN, socket.recv_from(&mut buffer)).await
+            {
+                let packet = &buffer[..length];
+                if from == sender {
+                    let arrivals = direction.carry(&path, Instant::now().into_std(), length);
+                    under_way.extend(arrivals.into_iter().map(|at| (at.into(), packet.to_vec())));
+                } else {
+                    socket.send_to(packet, sender).await.unwrap();
+                }
+            }
+            while let Some((_, packet)) = under_way.front().filter(|(at, _)| *at <= Instant::now())
+            {
+                socket.send_to(packet, receiver).await.unwrap();
+                under_way.pop_front();
+            }
+        }
+    });
+    address
+}
+
 /// The core repeats it as long as there is no answer.
 #[tokio::test]
 async fn a_chunk_that_takes_long_is_sent_once() {
+    test_clock::start();
     // 2 MiB take 4 s, twice as long as after which a chunk is sent again.
     let link = Bottleneck { bits_per_second: 4_200_000, queue_bytes: 60_000 };
     let path = Path { bottleneck: Some(link), ..Path::CLEAR };
     let (peer, inbox) = (endpoint(1), Arc::new(Inbox::default()));
     let mut transport = transport(4, &Arc::default());
-    let relay = Relay::start(transport.endpoint.local_addr().unwrap(), path, 1).unwrap();
-    let (dialled, accepted) =
-        tokio::join!(peer.connect(relay.address()), transport.endpoint.accept());
+    let relay =
+        relay(transport.endpoint.local_addr().unwrap(), peer.local_addr().unwrap(), path).await;
+    let (dialled, accepted) = tokio::join!(peer.connect(relay), transport.endpoint.accept());
     let ((dialled, _), (link, hello)) = (dialled.unwrap(), accepted.unwrap());
     transport.accept(&link, &hello, None).expect("a member");
     dialled.start(Arc::new(PeerReceiver { inbox: inbox.clone(), from: NodeId(4), link: 1 }));
 
     let bytes = 2 * 1024 * 1024;
     let (mut inputs, mut chunks) = (Vec::new(), 0);
+    let began = Instant::now();
     while chunks == 0 {
         transport.send(&chunk(0, bytes));
         tokio::time::sleep(OFTEN).await;
         inbox.take(&mut inputs);
         chunks += inputs.drain(..).filter(|input| matches!(input, Arrival::Frame { .. })).count();
     }
+    assert!(began.elapsed() > REPEAT_CHUNK_AFTER);
     // The next message shows what was sent in between.
     transport.send(&chunk(bytes as u64, 1));
     let mut last = usize::MAX;

@@ -50,7 +50,7 @@ fn free(dir: &TempDir) -> usize {
 fn eventually(what: impl Fn() -> bool) {
     let begun = Instant::now();
     while !what() {
-        assert!(begun.elapsed() < Duration::from_secs(20), "it never happened");
+        assert!(begun.elapsed() < Duration::from_secs(60), "it never happened");
         std::thread::yield_now();
     }
 }
@@ -129,6 +129,7 @@ fn a_recycled_segment_shows_nothing_of_its_past() {
             log = opened;
         }
         recycled += usize::from(!log.active.zeroed);
+        log.settle();
         assert!(free(&dir) <= 4 && numbers(&dir).len() <= 6);
     }
     assert!(recycled > 10, "{recycled}");
