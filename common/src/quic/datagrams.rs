@@ -214,7 +214,8 @@ impl Sender {
         connection: &Connection,
         encode: impl FnOnce(&mut BytesMut),
     ) -> bool {
-        let now = Instant::now();
+        // The runtime's clock, which QUIC also uses.
+        let now = tokio::time::Instant::now().into_std();
         if !self.choice.is_datagram(now, || connection.stats().path.lost_packets) {
             return false;
         }

@@ -22,7 +22,7 @@ impl LimitedLog {
     /// Logs that a peer was refused, unless its address was logged a moment ago.
     #[cfg(feature = "quic")]
     pub(crate) fn warn(&self, remote: SocketAddr, why: &str) {
-        if self.is_due(remote, Instant::now()) {
+        if self.is_due(remote, tokio::time::Instant::now().into_std()) {
             // Whoever calls may have chosen the text. It must not look like lines of this log.
             let why = why.replace(char::is_control, " ");
             tracing::warn!(%remote, "refused a peer: {why}");

@@ -1,11 +1,10 @@
-//! Endpoints on loopback. A "process" is a thread with a runtime of its own,
-//! so that it can die without a word.
+//! Endpoints on loopback, on the virtual time of [`test_clock`]. Links over bad paths need real
+//! time, and are tested in `tests/faults/quic_paths.rs`.
 
 mod authentication;
 mod certificates;
 mod datagrams;
 mod links;
-mod paths;
 mod restart;
 mod wire;
 
@@ -18,6 +17,7 @@ use tokio::sync::mpsc;
 
 use super::{ClusterKey, Endpoint, Lane, Link, Receive};
 use crate::cluster::control::{Hello, Party};
+use crate::os::test_clock;
 use crate::telemetry::tests::Warnings;
 
 /// More than any test should ever need, less than anybody waits.
@@ -75,25 +75,10 @@ fn start(link: &Link) -> Events {
     Events(events)
 }
 
-/// Runs `work`, which must end within `limit` on this runtime's clock. That clock moves one
-/// millisecond for at least ten real ones. So each timer that `work` waits for counts in full,
-/// and a slow machine hardly counts.
+/// Runs `work`, which must end within `limit` of virtual time.
 async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> T {
-    let clock = async {
-        for _ in 0..limit.as_millis() {
-            // While a blocking task runs, a paused clock does not jump to the next timer.
-            let wait = || std::thread::sleep(Duration::from_millis(10));
-            tokio::task::spawn_blocking(wait).await.unwrap();
-            tokio::time::advance(Duration::from_millis(1)).await;
-        }
-    };
-    tokio::time::pause();
-    let done = tokio::select! {
-        done = work => done,
-        () = clock => panic!("it took more than {limit:?}"),
-    };
-    tokio::time::resume();
-    done
+    let done = tokio::time::timeout(limit, work).await;
+    done.unwrap_or_else(|_| panic!("it took more than {limit:?}"))
 }
 
 fn key() -> ClusterKey {
@@ -104,7 +89,9 @@ fn hello(name: &str) -> Hello {
     Hello::new(Party::Operator { name: name.into() })
 }
 
+/// The first socket of a test starts its clock.
 fn socket() -> UdpSocket {
+    test_clock::start();
     UdpSocket::bind(("127.0.0.1", 0)).expect("a free port")
 }
 

@@ -1,9 +1,9 @@
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{Shutdown, SocketAddr, UdpSocket};
 use std::pin::pin;
-use std::thread::JoinHandle;
 use std::time::Duration;
 
-use tokio::sync::oneshot;
+use socket2::{Domain, Socket, Type};
+use tokio::task::JoinHandle;
 use tokio::time::{self, Instant};
 
 use super::{Endpoint, Events, Lane, accept, address, endpoint, hello, key, start, within};
@@ -14,42 +14,44 @@ const PROMISE: Duration = Duration::from_millis(200);
 
 const RESTARTED: &str = "the peer no longer knows the link: it was restarted";
 
-/// An endpoint that can die without a word: its runtime is dropped with all
-/// its tasks, so that nothing is sent any more.
+/// An endpoint that can die without a word. It shares the test's runtime, and so its clock.
 struct Process {
     addr: SocketAddr,
-    kill: oneshot::Sender<()>,
-    thread: JoinHandle<()>,
+    socket: Socket,
+    task: JoinHandle<()>,
 }
 
 impl Process {
     /// Starts one that accepts links and echoes frames; with `dial`, it also
     /// dials that address until it is connected.
-    fn start(addr: SocketAddr, dial: Option<SocketAddr>) -> Self {
-        let socket = UdpSocket::bind(addr).expect("the address is free");
-        Self::reached_at(socket.local_addr().unwrap(), socket, dial)
+    fn start(dial: Option<SocketAddr>) -> Self {
+        let socket = super::socket();
+        Self::reached_at(socket.local_addr().unwrap(), socket.into(), dial)
     }
 
-    fn reached_at(addr: SocketAddr, socket: UdpSocket, dial: Option<SocketAddr>) -> Self {
-        let (kill, killed) = oneshot::channel();
-        let thread = std::thread::spawn(move || {
-            let runtime =
-                tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-            runtime.block_on(async {
-                let hello = hello("process");
-                let endpoint = Endpoint::reached_at(addr, socket, &key(), hello).unwrap();
-                tokio::select! {
-                    _ = killed => {}
-                    () = run(&endpoint, dial) => {}
-                }
-            });
-        });
-        Self { addr, kill, thread }
+    fn reached_at(addr: SocketAddr, socket: Socket, dial: Option<SocketAddr>) -> Self {
+        let copy = UdpSocket::from(socket.try_clone().unwrap());
+        let endpoint = Endpoint::reached_at(addr, copy, &key(), hello("process")).unwrap();
+        let task = tokio::spawn(async move { run(&endpoint, dial).await });
+        Self { addr, socket, task }
     }
 
-    fn kill(self) {
-        self.kill.send(()).expect("it runs");
-        self.thread.join().expect("it ends");
+    /// From now on, its socket sends nothing and gets no peer's packets. It stays bound, so that no
+    /// other test takes the port.
+    fn kill(&self) {
+        assert!(!self.task.is_finished(), "it runs");
+        self.socket.connect(&self.addr.into()).unwrap();
+        self.socket.shutdown(Shutdown::Write).unwrap();
+        self.task.abort();
+    }
+
+    /// Starts the successor of a killed process, which peers reach at the same address.
+    fn restart(&self, listens_on: SocketAddr) -> Self {
+        let socket = Socket::new(Domain::IPV4, Type::DGRAM, None).unwrap();
+        self.socket.set_reuse_address(true).unwrap();
+        socket.set_reuse_address(true).unwrap();
+        socket.bind(&listens_on.into()).unwrap();
+        Self::reached_at(self.addr, socket, None)
     }
 }
 
@@ -78,10 +80,6 @@ fn echo(link: &Link) {
     link.start(std::sync::Arc::new(Echo(link.clone())));
 }
 
-fn anywhere() -> SocketAddr {
-    ([127, 0, 0, 1], 0).into()
-}
-
 async fn exchange(link: &Link, events: &mut Events) {
     link.send(Lane::Urgent, b"ping").unwrap();
     assert_eq!(events.frame().await, (Lane::Urgent, "ping".into()));
@@ -99,52 +97,48 @@ async fn survive(survivor: &Endpoint, old: &Link, mut events: Events, peer: Sock
     .await;
 }
 
-/// Dials a process that is killed, and comes back at its address by `restart`.
-async fn dial_and_survive(restart: impl FnOnce(SocketAddr) -> Process) {
+/// Dials a process that is killed, and comes back with a socket on `ip`.
+async fn dial_and_survive(ip: [u8; 4]) {
     let survivor = endpoint("survivor");
-    let process = Process::start(anywhere(), None);
+    let process = Process::start(None);
     let addr = process.addr;
     let (link, _) = survivor.connect(addr).await.unwrap();
     let mut events = start(&link);
     exchange(&link, &mut events).await;
     process.kill();
-    let process = restart(addr);
+    let process = process.restart((ip, addr.port()).into());
     survive(&survivor, &link, events, addr).await;
     process.kill();
 }
 
 #[tokio::test]
 async fn a_restarted_peer_that_was_dialled_is_noticed_at_the_next_send() {
-    dial_and_survive(|addr| Process::start(addr, None)).await;
+    dial_and_survive([127, 0, 0, 1]).await;
 }
 
 #[tokio::test]
 async fn a_restarted_peer_that_had_dialled_is_noticed_at_the_next_send() {
     let survivor = endpoint("survivor");
-    let process = Process::start(anywhere(), Some(address(&survivor)));
+    let process = Process::start(Some(address(&survivor)));
     let addr = process.addr;
     let (link, _) = accept(&survivor).await;
     let mut events = start(&link);
     exchange(&link, &mut events).await;
     process.kill();
-    let process = Process::start(addr, None);
+    let process = process.restart(addr);
     survive(&survivor, &link, events, addr).await;
     process.kill();
 }
 
 #[tokio::test]
 async fn a_restarted_peer_is_noticed_although_it_listens_on_other_addresses() {
-    dial_and_survive(|addr| {
-        let socket = UdpSocket::bind(("0.0.0.0", addr.port())).unwrap();
-        Process::reached_at(addr, socket, None)
-    })
-    .await;
+    dial_and_survive([0, 0, 0, 0]).await;
 }
 
 #[tokio::test]
 async fn all_peers_of_a_restarted_process_notice() {
     let survivors: Vec<_> = (0..4).map(|_| endpoint("survivor")).collect();
-    let process = Process::start(anywhere(), None);
+    let process = Process::start(None);
     let addr = process.addr;
     let mut links = Vec::new();
     for survivor in &survivors {
@@ -154,7 +148,7 @@ async fn all_peers_of_a_restarted_process_notice() {
         links.push((link, events));
     }
     process.kill();
-    let process = Process::start(addr, None);
+    let process = process.restart(addr);
     within(PROMISE, async {
         for (link, _) in &links {
             link.send(Lane::Urgent, b"are you there?").unwrap();
@@ -170,7 +164,7 @@ async fn all_peers_of_a_restarted_process_notice() {
 #[tokio::test]
 async fn a_peer_that_was_down_for_long_is_reached_once_it_is_up() {
     let survivor = endpoint("survivor");
-    let process = Process::start(anywhere(), None);
+    let process = Process::start(None);
     let addr = process.addr;
     process.kill();
     let mut dialling = pin!(async {
@@ -188,7 +182,7 @@ async fn a_peer_that_was_down_for_long_is_reached_once_it_is_up() {
     });
     // Down for longer than one connect lasts.
     time::timeout(Duration::from_millis(1300), &mut dialling).await.expect_err("it is down");
-    let process = Process::start(addr, None);
+    let process = process.restart(addr);
     assert!(within(PROMISE, dialling).await > 0, "a connect has timed out");
     process.kill();
 }
@@ -219,14 +213,11 @@ async fn a_peer_that_wakes_up_late_gets_one_link_of_many_attempts() {
 #[tokio::test]
 async fn a_peer_that_vanishes_is_noticed_by_silence() {
     let survivor = endpoint("survivor");
-    let process = Process::start(anywhere(), None);
+    let process = Process::start(None);
     let (link, _) = survivor.connect(process.addr).await.unwrap();
     let mut events = start(&link);
     exchange(&link, &mut events).await;
     process.kill();
-    // Once its last packets are read, only timers are left, and the clock can jump between them.
-    time::sleep(Duration::from_millis(1)).await;
-    time::pause();
     let begin = Instant::now();
     assert_eq!(events.closed().await, "nothing heard for 1000 ms or more");
     let noticed = begin.elapsed();
@@ -238,14 +229,18 @@ async fn a_peer_that_vanishes_is_noticed_by_silence() {
 async fn the_link_of_a_backup_outlasts_a_longer_silence() {
     let operator = endpoint("operator");
     operator.tolerate_pauses();
-    let process = Process::start(anywhere(), None);
+    let process = Process::start(None);
     let (link, _) = operator.connect(process.addr).await.unwrap();
     let mut events = start(&link);
     exchange(&link, &mut events).await;
     process.kill();
-    time::sleep(Duration::from_millis(1)).await;
-    time::pause();
     let begin = Instant::now();
+    // Only timers are left, so the clock may run faster.
+    tokio::spawn(async {
+        loop {
+            time::advance(Duration::from_millis(10)).await;
+        }
+    });
     link.closed().await;
     assert!((5..=11).contains(&begin.elapsed().as_secs()), "after {:?}", begin.elapsed());
 }

@@ -1,19 +1,49 @@
-//! Links over bad paths. Each of them takes a fraction of the time that it is given
-//! here, on a machine that has nothing else to do.
+//! QUIC links over bad paths, whose relay runs on real time. Each test takes a fraction of the time
+//! that it is given here, on a machine that has nothing else to do.
 
+use std::net::UdpSocket;
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use common::cluster::control::{Hello, Party};
+use common::quic::{ClusterKey, Endpoint, Lane, Link, Receive};
 use netpath::{Bottleneck, Path, Relay};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
 
-use super::*;
+/// The time for a handshake, and for each frame.
+const PATIENCE: Duration = Duration::from_secs(10);
 
 const MS: Duration = Duration::from_millis(1);
 const MEBIBYTE: usize = 1024 * 1024;
 
+/// A frame, or the reason for the end of its link.
+type Event = Result<(Lane, Bytes), String>;
+
+/// A receiver that hands everything to the test.
+struct Recorder(mpsc::UnboundedSender<Event>);
+
+impl Receive for Recorder {
+    fn frame(&self, lane: Lane, frame: Bytes) {
+        let _ = self.0.send(Ok((lane, frame)));
+    }
+
+    fn closed(&self, reason: String) {
+        let _ = self.0.send(Err(reason));
+    }
+}
+
+fn endpoint(name: &str) -> Endpoint {
+    let socket = UdpSocket::bind("127.0.0.1:0").expect("a free port");
+    let hello = Hello::new(Party::Operator { name: name.into() });
+    Endpoint::new(socket, &ClusterKey::from_bytes([7; 32]), hello).expect("an endpoint")
+}
+
 /// Two linked endpoints with a path between them, and whatever keeps them alive.
 struct Far {
     near: Link,
-    events: Events,
+    events: mpsc::UnboundedReceiver<Event>,
     relay: Relay,
     _endpoints: [Endpoint; 2],
 }
@@ -21,18 +51,26 @@ struct Far {
 impl Far {
     async fn connect(path: Path) -> Far {
         let (a, b) = (endpoint("a"), endpoint("b"));
-        let relay = Relay::start(address(&b), path, 1).expect("a relay");
+        let relay = Relay::start(b.local_addr().unwrap(), path, 1).expect("a relay");
         let dial = a.connect_with_timeout(relay.address(), PATIENCE);
-        let (dialled, accepted) = tokio::join!(dial, accept(&b));
-        let events = start(&accepted.0);
+        let (dialled, accepted) = tokio::join!(dial, timeout(PATIENCE, b.accept()));
+        let (far, _) = accepted.expect("a link in time").expect("an open endpoint");
+        let (sender, events) = mpsc::unbounded_channel();
+        far.start(Arc::new(Recorder(sender)));
         Far { near: dialled.expect("a link").0, events, relay, _endpoints: [a, b] }
+    }
+
+    /// The next frame that arrives at the far end.
+    async fn frame(&mut self) -> (Lane, Bytes) {
+        let event = timeout(PATIENCE, self.events.recv()).await.expect("a frame in time");
+        event.expect("an event before the end").expect("an open link")
     }
 
     /// Sends a frame and waits until it is there.
     async fn carry(&mut self, bytes: usize) {
         let frame = vec![7; bytes];
         self.near.send(Lane::Bulk, &frame).unwrap();
-        assert_eq!(self.events.frame().await, (Lane::Bulk, frame.into()));
+        assert_eq!(self.frame().await, (Lane::Bulk, frame.into()));
     }
 }
 
@@ -57,7 +95,7 @@ async fn packets_that_come_late_twice_or_never_make_no_difference() {
     }
     for number in 0..300_u32 {
         let frame = vec![number as u8; 1000];
-        assert_eq!(far.events.frame().await, (Lane::Request, frame.into()));
+        assert_eq!(far.frame().await, (Lane::Request, frame.into()));
     }
 }
 
@@ -80,14 +118,14 @@ async fn a_slow_path_is_filled_and_heartbeats_still_get_through() {
     for _ in 0..16 {
         far.near.send(Lane::Bulk, &part).unwrap();
     }
-    assert_eq!(far.events.frame().await.0, Lane::Bulk);
+    assert_eq!(far.frame().await.0, Lane::Bulk);
     far.near.send(Lane::Urgent, b"heartbeat").unwrap();
     let mut before = 1;
-    while far.events.frame().await.0 == Lane::Bulk {
+    while far.frame().await.0 == Lane::Bulk {
         before += 1;
     }
     assert!(before < 8, "{before} of 16 parts came before the heartbeat");
     for _ in before..16 {
-        far.events.frame().await;
+        far.frame().await;
     }
 }
