@@ -66,7 +66,7 @@ async fn idle_clients_keep_no_place() {
         let mut client = running.connect().await;
         for _ in 0..2 {
             client.write_all(set.as_bytes()).await.expect("sent");
-            let taken = tokio::time::timeout(Duration::from_secs(10), running.service.take()).await;
+            let taken = tokio::time::timeout(PATIENCE, running.service.take()).await;
             running.service.answer(taken.expect("the service gets it"));
             expect(&mut client, "STORED\r\n").await;
         }

@@ -111,8 +111,7 @@ async fn many_may_connect_at_once() {
     // The port has begun to listen, but accepts nobody while this thread is busy.
     let begun = std::future::poll_fn(|cx| std::task::Poll::Ready(serving.as_mut().poll(cx)));
     assert!(begun.await.is_pending());
-    let patience = Duration::from_secs(10);
-    let connect = |_| std::net::TcpStream::connect_timeout(&address, patience).expect("room");
+    let connect = |_| std::net::TcpStream::connect_timeout(&address, PATIENCE).expect("room");
     assert_eq!((0..300).map(connect).collect::<Vec<_>>().len(), 300);
 }
 

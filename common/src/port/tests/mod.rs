@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use crate::os::test_clock;
 use crate::protocol::memcached::VERSION_REPLY;
 
 pub(super) mod calls;
@@ -30,6 +31,9 @@ mod workers;
 use model::operation::{Operation, Outcome};
 
 use super::*;
+
+/// A guard against hangs. It is below [`MAX_PAUSE`], after which a waiting connection ends anyway.
+const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A store in memory. It answers at once, or when the test lets it.
 #[derive(Default)]
@@ -123,8 +127,15 @@ async fn start(service: Memory, max_connections: usize) -> Running {
     start_with(service, PortConfig { max_connections, ..PortConfig::default() }).await
 }
 
+/// Starts a port on the virtual time of [`test_clock`].
 pub(super) async fn start_with(service: Memory, config: PortConfig) -> Running {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    test_clock::start();
+    listen("127.0.0.1:0", service, config).await
+}
+
+/// Starts a port, and leaves the clock as it is.
+async fn listen(address: &str, service: Memory, config: PortConfig) -> Running {
+    let listener = TcpListener::bind(address).await.expect("a free port");
     let address = listener.local_addr().expect("bound");
     let counters = config.counters.clone();
     let service = Arc::new(service);
@@ -145,7 +156,7 @@ impl Running {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(10), wait).await.expect("in time");
+        tokio::time::timeout(PATIENCE, wait).await.expect("in time");
     }
 }
 
@@ -159,7 +170,7 @@ where
 
 async fn expect(client: &mut (impl AsyncRead + Unpin), reply: &str) {
     let mut bytes = vec![0; reply.len()];
-    let read = tokio::time::timeout(Duration::from_secs(10), client.read_exact(&mut bytes)).await;
+    let read = tokio::time::timeout(PATIENCE, client.read_exact(&mut bytes)).await;
     read.expect("in time").expect("as many bytes");
     assert_eq!(String::from_utf8_lossy(&bytes), reply);
 }
@@ -167,7 +178,7 @@ async fn expect(client: &mut (impl AsyncRead + Unpin), reply: &str) {
 /// Expects that the other side closes without sending more.
 pub(super) async fn expect_end(client: &mut (impl AsyncRead + Unpin)) {
     let mut bytes = Vec::new();
-    let read = tokio::time::timeout(Duration::from_secs(10), client.read_to_end(&mut bytes)).await;
+    let read = tokio::time::timeout(PATIENCE, client.read_to_end(&mut bytes)).await;
     // If something was left unread, the end is a reset.
     let _ = read.expect("in time");
     assert_eq!(String::from_utf8_lossy(&bytes), "");
@@ -409,7 +420,7 @@ async fn a_batch_that_is_dropped_closes_its_connection() {
     let batch = running.service.take().await;
     client.write_all(b"get unread\r\n").await.expect("sent");
     drop(batch);
-    let end = tokio::time::timeout(Duration::from_secs(10), client.read(&mut [0])).await;
+    let end = tokio::time::timeout(PATIENCE, client.read(&mut [0])).await;
     assert_eq!(end.expect("in time").expect("no reset"), 0);
 }
 
@@ -446,7 +457,9 @@ async fn large_values_pass_and_larger_ones_are_refused() {
 
 #[tokio::test]
 async fn shutdown_waits_for_batches_that_are_out() {
-    let running = start(Memory::holding(), 10).await;
+    test_clock::start();
+    // No other test listens on this address, so the port stays closed once it is.
+    let running = listen("127.0.0.2:0", Memory::holding(), PortConfig::default()).await;
     let mut idle = running.connect().await;
     let mut busy = running.connect().await;
     busy.write_all(b"get a\r\n").await.expect("sent");

@@ -31,7 +31,7 @@ async fn ask_with(
                 answer(batch, responses.split_off(..count).expect("a response for each"));
             }
             read = client.read_buf(&mut bytes) => assert_ne!(read.expect("open"), 0, "{lines}"),
-            () = tokio::time::sleep(Duration::from_secs(10)) => panic!("no answer to {lines}"),
+            () = tokio::time::sleep(PATIENCE) => panic!("no answer to {lines}"),
         }
     }
 }
@@ -108,7 +108,7 @@ async fn a_killed_client_is_closed_although_it_does_not_read() {
     let listed = async {
         while !ask(&running, &mut asker, "CLIENT LIST").await.contains(" oll=1 omem=16777229 ") {}
     };
-    tokio::time::timeout(Duration::from_secs(10), listed).await.expect("its reply waits");
+    tokio::time::timeout(PATIENCE, listed).await.expect("its reply waits");
     assert_eq!(ask(&running, &mut asker, "CLIENT KILL TYPE normal").await, ":1");
     running.until(|counters| counters.current_connections() == 1).await;
 }
@@ -184,7 +184,8 @@ async fn a_reset_of_info_leaves_the_counters_of_the_metrics() {
 #[tokio::test]
 async fn the_slow_log_keeps_the_start_of_the_newest_requests() {
     let config = PortConfig { log_slow: Some(Duration::from_nanos(1)), ..PortConfig::default() };
-    let running = start_with(Memory::holding(), config).await;
+    // Only on the real clock does every request take a nanosecond.
+    let running = listen("127.0.0.1:0", Memory::holding(), config).await;
     let mut client = running.connect().await;
     let line = format!("CLIENT SETNAME me;DEL {}{}", "k".repeat(130), " a".repeat(40));
     for _ in 0..130 {

@@ -4,7 +4,9 @@ use super::*;
 
 /// A port with workers, and more clients than stay on the loop's thread.
 async fn crowd(service: Memory) -> (Running, Vec<TcpStream>) {
-    let running = start_with(service, PortConfig { threads: 3, ..PortConfig::default() }).await;
+    let config = PortConfig { threads: 3, ..PortConfig::default() };
+    // Workers have their own runtime, whose clock is always real.
+    let running = listen("127.0.0.1:0", service, config).await;
     let mut clients = Vec::new();
     for _ in 0..8 {
         clients.push(running.connect().await);
@@ -40,6 +42,11 @@ async fn a_shutdown_waits_for_the_batch_of_a_worker() {
     let (running, mut clients) = crowd(Memory::holding()).await;
     clients[7].write_all(b"get k\r\n").await.unwrap();
     let batch = running.service.take().await;
+    // The port's time limit must not end a stalled worker. A paused clock stands still while a
+    // blocking task runs.
+    let (_testing, ended) = std::sync::mpsc::channel::<()>();
+    tokio::task::spawn_blocking(move || ended.recv_timeout(PATIENCE));
+    tokio::time::pause();
     running.shutdown.cancel();
     running.service.answer(batch);
     expect(&mut clients[7], "END\r\n").await;

@@ -1,5 +1,7 @@
 //! Ports that follow the cluster's settings.
 
+use std::num::NonZeroU32;
+
 use model::response::refusal::Refusal;
 use model::settings::{Change, PasswordHash, Source, StoredUser};
 
@@ -8,7 +10,9 @@ use super::*;
 const UNAUTHENTICATED: &str = "CLIENT_ERROR unauthenticated\r\n";
 
 fn with_alice() -> Arc<ClusterSettings> {
-    let password = PasswordHash::new(b"secret", b"salt");
+    // The logins of all tests take turns at hashing, so a hash of the full cost would delay them.
+    let iterations = NonZeroU32::new(4096).unwrap();
+    let password = PasswordHash::with_iterations(b"secret", b"salt", iterations);
     let user = StoredUser { name: "alice".into(), prefix: Vec::new(), writes: true, password };
     let mut settings = ClusterSettings::default();
     settings.apply(1, Change::of(Source::Options, "user.alice", Some(user.to_string())));
@@ -86,6 +90,7 @@ fn files_with_the_same_users_have_the_same_copy_in_one_cluster_only() {
         Copier::default().copy(&users, (cluster, &ClusterSettings::default()), || true)
     };
     assert_eq!(copy("a:1\nb:2\n", 1), copy("# others\r\nb:2\r\na:1", 1));
-    assert_ne!(copy("a:1", 1), copy("a:2", 1));
-    assert_ne!(copy("a:1", 1), copy("a:1", 2));
+    let first = copy("a:1", 1);
+    assert_ne!(first, copy("a:2", 1));
+    assert_ne!(first, copy("a:1", 2));
 }
