@@ -1,5 +1,8 @@
 //! A load balancer with real links and a real client port. The servers are simulated: they send the
-//! reports that the test wants.
+//! reports that the test wants. Time is virtual.
+
+#[path = "../../common/src/os/test_clock.rs"]
+mod test_clock;
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
@@ -43,6 +46,10 @@ fn config(dir: &Path) -> LbConfig {
     LbConfig { max_value_bytes: 1024, ..LbConfig::new("lb-1", dir, dir.join("cluster.key")) }
 }
 
+fn free_ports(ip: [u8; 4]) -> (SocketAddr, SocketAddr) {
+    ((ip, 0).into(), (ip, 0).into())
+}
+
 struct Running {
     client: SocketAddr,
     server: SocketAddr,
@@ -51,10 +58,8 @@ struct Running {
 }
 
 impl Running {
-    /// Starts a load balancer on `dir`, with free ports or those of an earlier one.
-    async fn start(dir: &Path, before: Option<(SocketAddr, SocketAddr)>) -> Running {
-        let free = SocketAddr::from(([127, 0, 0, 1], 0));
-        let (client, server) = before.unwrap_or((free, free));
+    /// Starts a load balancer on `dir`, with these addresses for clients and servers.
+    async fn start(dir: &Path, (client, server): (SocketAddr, SocketAddr)) -> Running {
         let server = UdpSocket::bind(server).unwrap();
         let sockets = Sockets::new(TcpListener::bind(client).unwrap(), server).unwrap();
         let (client, server) = (sockets.client_address, sockets.peer_address);
@@ -230,9 +235,11 @@ fn send(link: &Link, message: &ToLb) -> bool {
 
 #[tokio::test]
 async fn a_cluster_forms_fails_over_survives_the_load_balancer_and_grows() {
+    test_clock::start();
     let dir = tempfile::tempdir().unwrap();
     let key = ClusterKey::load_or_create(&dir.path().join("cluster.key")).unwrap();
-    let lb = Running::start(dir.path(), None).await;
+    // No other test binds this address, so the ports stay free during the restart.
+    let lb = Running::start(dir.path(), free_ports([127, 0, 0, 3])).await;
     lb.rotation_becomes(&[]).await;
 
     // Bootstrap.
@@ -261,7 +268,7 @@ async fn a_cluster_forms_fails_over_survives_the_load_balancer_and_grows() {
 
     // The load balancer restarts: no second cluster, the same view.
     let addresses = lb.stop().await;
-    let lb = Running::start(dir.path(), Some(addresses)).await;
+    let lb = Running::start(dir.path(), addresses).await;
     lb.rotation_becomes(&[&two, &one]).await;
     let stats = lb.ask("stats cluster\r\n", "END\r\n").await;
     assert!(stats.contains(&format!("STAT lb.cluster {cluster}\r\n")), "{stats}");
@@ -291,9 +298,10 @@ async fn a_cluster_forms_fails_over_survives_the_load_balancer_and_grows() {
 
 #[tokio::test]
 async fn the_client_port_answers_what_it_can() {
+    test_clock::start();
     let dir = tempfile::tempdir().unwrap();
     ClusterKey::load_or_create(&dir.path().join("cluster.key")).unwrap();
-    let lb = Running::start(dir.path(), None).await;
+    let lb = Running::start(dir.path(), free_ports([127, 0, 0, 1])).await;
     let pipeline = "version\r\nverbosity 1\r\nset k 0 0 1\r\nv\r\nget k\r\nset k 0 0 1 noreply\r\n\
                     v\r\nnonsense\r\nconfig get cluster\r\nget-servers\r\n";
     let answer = lb.ask(pipeline, "\r\nend\r\n").await;
@@ -317,6 +325,7 @@ async fn the_client_port_answers_what_it_can() {
 
 #[tokio::test]
 async fn a_missing_key_and_a_damaged_memory_are_named() {
+    test_clock::start();
     let dir = tempfile::tempdir().unwrap();
     let error = format!("{:#}", lb_on(dir.path()).await.unwrap_err());
     assert!(error.contains("cluster.key"), "{error}");
