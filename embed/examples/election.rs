@@ -11,6 +11,8 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use store_embed as library;
+
 #[path = "scenarios/cluster.rs"]
 mod cluster;
 #[path = "scenarios/election.rs"]

@@ -36,6 +36,9 @@
 //! let dir = tempfile::tempdir()?;
 //! let start = |id: NodeId| {
 //!     let config = ReplicaConfig::new(network.clone(), dir.path().join(id.to_string()));
+//! #   // As a test, it shares the machine with others.
+//! #   let [election_timeout, deadline] = [5, 60].map(std::time::Duration::from_secs);
+//! #   let config = ReplicaConfig { election_timeout, deadline, ..config };
 //!     Replica::start(id, config, Counter::default())
 //! };
 //! let replicas = [start(NodeId(1))?, start(NodeId(2))?, start(NodeId(3))?];
@@ -88,9 +91,6 @@
 //! a `set` that the replica asks of its server. The server gives the value of each `set` to the state
 //! machine, in the order of the log ([`server::Program`]). The code is in
 //! [`server::embedding`].
-
-#[cfg(test)]
-mod tests;
 
 pub use common::auth::cluster_key::ClusterKey;
 pub use raft::{Index, NodeId, Term};

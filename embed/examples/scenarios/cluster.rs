@@ -6,8 +6,10 @@ use std::fmt::Display;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use store_embed::{Network, NodeId, Replica, ReplicaConfig, State, StateMachine, Status, Term};
 use tokio::sync::Notify;
+
+// This is `store_embed`, which the suite `faults` knows by another name.
+use super::library::{Network, NodeId, Replica, ReplicaConfig, State, StateMachine, Status, Term};
 
 pub(crate) type Result<T> = std::result::Result<T, String>;
 
@@ -149,7 +151,9 @@ impl<M: StateMachine + Default> Cluster<M> {
                 }
             }
             if Instant::now() >= until {
-                return Err(format!("no leader within {} s", self.elected_within.as_secs()));
+                let seconds = self.elected_within.as_secs();
+                let views = Vec::from_iter(alive.iter().map(|it| (it.id(), it.status())));
+                return Err(format!("no leader for all within {seconds} s: {views:?}"));
             }
             // A follower learns of its leader a moment after the last event.
             let changed = self.timeline.changed.notified();

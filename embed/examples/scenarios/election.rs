@@ -2,9 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use store_embed::{Index, ProposeError, RestoreError, StateMachine};
-
-use crate::cluster::{Cluster, Result, text};
+use super::cluster::{Cluster, Result, text};
+use super::library::{Index, ProposeError, RestoreError, StateMachine};
 
 /// Counts its commands.
 #[derive(Default)]

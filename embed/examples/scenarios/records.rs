@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use store_embed::{Index, RestoreError, StateMachine};
+
+use super::library::{Index, RestoreError, StateMachine};
 
 /// What is known about a student.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use store_embed::NodeId;
 
-use crate::cluster::{Cluster, Result, text};
-use crate::records::{Answer, Operation, Record, Request, Students};
+use super::cluster::{Cluster, Result, text};
+use super::library::NodeId;
+use super::records::{Answer, Operation, Record, Request, Students};
 
 const REPLICAS: u64 = 7;
 

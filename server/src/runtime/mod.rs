@@ -28,8 +28,6 @@ mod member;
 mod network;
 mod options;
 mod startup;
-#[cfg(test)]
-mod tests;
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::PathBuf;

@@ -1,7 +1,12 @@
 //! Whole servers in this process, each on a thread and a folder of its own,
 //! whose disks can be made full, slow or broken.
+//!
+//! They run on real time. A stall would move leadership, end requests, or count as trouble.
 
 mod disk_trouble;
+mod embedded;
+mod embedded_examples;
+mod embedded_format0;
 mod repair;
 
 use std::io::{BufRead, BufReader, Read, Write};
@@ -15,20 +20,19 @@ use std::time::{Duration, Instant};
 use common::cluster::control::{MemberInfo, MemberRecord};
 use common::cluster::ids::{ClusterId, FolderId, ServerId};
 use common::os::sockets::Sockets;
+use server::config::{FixedCluster, Progress, ServerConfig};
 use tokio_util::sync::CancellationToken;
-
-use crate::config::{FixedCluster, Progress, ServerConfig};
 
 /// How long anything may take.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A fixed cluster of three.
-pub(super) struct Trio {
-    pub(super) dir: tempfile::TempDir,
+struct Trio {
+    dir: tempfile::TempDir,
     members: Vec<MemberRecord>,
     running: Vec<Option<Running>>,
     steps: Arc<Mutex<Vec<(u64, Progress)>>>,
-    pub(super) checkpoint_after_bytes: u64,
+    checkpoint_after_bytes: u64,
 }
 
 struct Running {
@@ -69,7 +73,7 @@ fn bind(client: SocketAddr, peer: SocketAddr) -> Sockets {
 impl Trio {
     /// Three servers with a leader; `prepare` sees each folder before anything
     /// in it is opened.
-    pub(super) fn start(prepare: impl FnMut(u64, &std::path::Path)) -> Trio {
+    fn start(prepare: impl FnMut(u64, &std::path::Path)) -> Trio {
         let mut trio = Trio::stopped(prepare);
         for id in 1..=3 {
             trio.run(id);
@@ -78,7 +82,7 @@ impl Trio {
         trio
     }
 
-    pub(super) fn stopped(mut prepare: impl FnMut(u64, &std::path::Path)) -> Trio {
+    fn stopped(mut prepare: impl FnMut(u64, &std::path::Path)) -> Trio {
         let dir = tempfile::tempdir().unwrap();
         let (mut free, mut members) = (free_addresses(), Vec::new());
         for id in 1..=3 {
@@ -102,7 +106,7 @@ impl Trio {
         Trio { dir, members, running, steps, checkpoint_after_bytes: 1 << 40 }
     }
 
-    pub(super) fn home(&self, id: u64) -> PathBuf {
+    fn home(&self, id: u64) -> PathBuf {
         self.dir.path().join(format!("srv-{id}"))
     }
 
@@ -126,7 +130,7 @@ impl Trio {
     }
 
     /// Starts a server.
-    pub(super) fn run(&mut self, id: u64) {
+    fn run(&mut self, id: u64) {
         let info = &self.members[id as usize - 1].info;
         let (client, peer, config) = (info.client, info.peer, self.config(id));
         let shutdown = CancellationToken::new();
@@ -137,7 +141,7 @@ impl Trio {
             runtime.block_on(async {
                 let sockets = bind(client, peer);
                 let progress = move |step| steps.lock().unwrap().push((id, step));
-                crate::run(config, sockets, Arc::new(progress), token).await
+                server::run(config, sockets, Arc::new(progress), token).await
             })
         };
         let thread = std::thread::Builder::new().name(format!("srv-{id}")).spawn(serve).unwrap();
@@ -145,7 +149,7 @@ impl Trio {
     }
 
     /// What servers said about repairs.
-    pub(super) fn repairs(&self) -> Vec<String> {
+    fn repairs(&self) -> Vec<String> {
         let steps = self.steps.lock().unwrap();
         let repair = |(_, step): &(u64, Progress)| match step {
             Progress::Repairing { what } => Some(what.clone()),
@@ -155,21 +159,21 @@ impl Trio {
     }
 
     /// Waits until a server ends by itself; why it did.
-    pub(super) fn end(&mut self, id: u64) -> anyhow::Result<()> {
+    fn end(&mut self, id: u64) -> anyhow::Result<()> {
         let running = &mut self.running[id as usize - 1];
         eventually("it ends", || running.as_ref().unwrap().thread.is_finished());
         running.take().unwrap().thread.join().unwrap()
     }
 
     /// Asks a server to stop, and waits.
-    pub(super) fn stop(&mut self, id: u64) {
+    fn stop(&mut self, id: u64) {
         if let Some(running) = &self.running[id as usize - 1] {
             running.shutdown.cancel();
             self.end(id).unwrap();
         }
     }
 
-    pub(super) fn connect(&self, id: u64) -> Client {
+    fn connect(&self, id: u64) -> Client {
         let mut client = None;
         eventually("it accepts connections", || {
             client = Client::open(self.members[id as usize - 1].info.client).ok();
@@ -179,7 +183,7 @@ impl Trio {
     }
 
     /// A field of `stats`; empty when the server does not answer.
-    pub(super) fn stat(&self, id: u64, field: &str) -> String {
+    fn stat(&self, id: u64, field: &str) -> String {
         let address = self.members[id as usize - 1].info.client;
         let stats = Client::open(address).and_then(|mut client| client.stats());
         let prefix = format!("STAT {field} ");
@@ -191,7 +195,7 @@ impl Trio {
     }
 
     /// Waits until somebody leads who the others follow.
-    pub(super) fn leader(&self) -> u64 {
+    fn leader(&self) -> u64 {
         let mut leader = 0;
         eventually("a leader", || {
             let running = (1..=3).filter(|id| self.running[*id as usize - 1].is_some());
@@ -203,7 +207,7 @@ impl Trio {
     }
 
     /// Waits until all have applied the same.
-    pub(super) fn wait_until_level(&self) {
+    fn wait_until_level(&self) {
         eventually("all have applied the same", || {
             let all: Vec<_> = (1..=3)
                 .map(|id| (self.stat(id, "raft_commit"), self.stat(id, "raft_applied")))
@@ -224,7 +228,7 @@ impl Drop for Trio {
     }
 }
 
-pub(super) fn eventually(what: &str, mut look: impl FnMut() -> bool) {
+fn eventually(what: &str, mut look: impl FnMut() -> bool) {
     let began = Instant::now();
     while !look() {
         assert!(began.elapsed() < TIMEOUT, "not in time: {what}");
@@ -233,7 +237,7 @@ pub(super) fn eventually(what: &str, mut look: impl FnMut() -> bool) {
 }
 
 /// One connection of a client.
-pub(super) struct Client(BufReader<TcpStream>);
+struct Client(BufReader<TcpStream>);
 
 impl Client {
     fn open(address: SocketAddr) -> std::io::Result<Client> {
@@ -252,14 +256,14 @@ impl Client {
         Ok(line.trim_end().to_owned())
     }
 
-    pub(super) fn set(&mut self, key: &str, value: &str) -> String {
+    fn set(&mut self, key: &str, value: &str) -> String {
         let request = format!("set {key} 0 0 {}\r\n{value}\r\n", value.len());
         self.0.get_mut().write_all(request.as_bytes()).unwrap();
         self.line().unwrap()
     }
 
     /// The value, or the answer that is none.
-    pub(super) fn get(&mut self, key: &str) -> String {
+    fn get(&mut self, key: &str) -> String {
         self.0.get_mut().write_all(format!("get {key}\r\n").as_bytes()).unwrap();
         let line = self.line().unwrap();
         let Some(length) = line.strip_prefix("VALUE ").and_then(|rest| rest.rsplit(' ').next())

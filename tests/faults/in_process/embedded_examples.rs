@@ -1,14 +1,16 @@
-//! The scenarios of the examples, in short.
+//! The scenarios of the examples of the crate `embed`, in short. Their deadlines are 1 and 2 s.
 
 use std::time::Duration;
 
-#[path = "../examples/scenarios/cluster.rs"]
+use embed as library;
+
+#[path = "../../../embed/examples/scenarios/cluster.rs"]
 mod cluster;
-#[path = "../examples/scenarios/election.rs"]
+#[path = "../../../embed/examples/scenarios/election.rs"]
 mod election;
-#[path = "../examples/scenarios/records.rs"]
+#[path = "../../../embed/examples/scenarios/records.rs"]
 mod records;
-#[path = "../examples/scenarios/students.rs"]
+#[path = "../../../embed/examples/scenarios/students.rs"]
 mod students;
 
 /// Tests share a machine with others, so they allow elections more time than the examples do.

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use store_embed::{Network, NodeId, Replica, ReplicaConfig, RestoreError, StateMachine};
+use embed::{Network, NodeId, Replica, ReplicaConfig, RestoreError, StateMachine};
 
 /// Remembers its commands.
 #[derive(Default)]
@@ -43,7 +43,7 @@ fn copy(from: &Path, to: &Path) {
 async fn replicas_go_on_from_their_snapshots_and_logs() {
     let dir = tempfile::tempdir().unwrap();
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    copy(&root.join("../tests/released/b67f1a9/embedded"), dir.path());
+    copy(&root.join("tests/released/b67f1a9/embedded"), dir.path());
     let network = Network::in_process([1, 2, 3].map(NodeId)).unwrap();
     let start = |id: u64| {
         let mut config = ReplicaConfig::new(network.clone(), dir.path().join(id.to_string()));

@@ -167,7 +167,7 @@ fn a_damaged_old_entry_is_replaced_by_a_snapshot() {
 fn data_that_differ_are_fetched_anew() {
     let (mut trio, id) = filled(SMALL, 200);
     trio.stop(id);
-    super::super::startup::refetch::want(&trio.home(id), "a test").unwrap();
+    fs::write(trio.home(id).join("refetch"), "a test").unwrap();
     trio.run(id);
     is_whole(&trio, id, 200);
     said(&trio, "a test: everything is fetched anew");

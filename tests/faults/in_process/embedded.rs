@@ -1,11 +1,11 @@
-//! Replicas of one process.
+//! Replicas of the crate `embed`. A leader that stalls steps down, and fails the waiting commands.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::*;
+use embed::*;
 
 /// More than any test should ever need, less than anybody waits.
 const PATIENCE: Duration = Duration::from_secs(30);

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use server::NeedsRestart;
 use storage::files::faults::{Errno, Faults, Kind};
 
 use super::{Trio, eventually};
-use crate::NeedsRestart;
 
 const FULL: &str = "SERVER_ERROR disk full, not executed";
 const NOT_LOGGED: &str = "SERVER_ERROR log cannot be written, not executed";
