@@ -18,6 +18,9 @@ mod release_1da5ec53;
 #[path = "../released/235719dd/program.rs"]
 #[allow(clippy::all, clippy::redundant_clone, reason = "the program never changes")]
 mod release_235719dd;
+#[path = "../released/72932c11/program.rs"]
+#[allow(clippy::all, clippy::redundant_clone, reason = "the program never changes")]
+mod release_72932c11;
 
 use std::net::SocketAddr;
 
@@ -39,6 +42,7 @@ fn clients_for_each_release_use_a_cluster() {
     finish(a4e95f79::use_cluster(lb)).unwrap();
     finish(release_1da5ec53::use_cluster(lb)).unwrap();
     finish(release_235719dd::use_cluster(lb)).unwrap();
+    finish(release_72932c11::use_cluster(lb)).unwrap();
 }
 
 #[test]

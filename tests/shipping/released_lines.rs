@@ -149,6 +149,16 @@ fn the_options_of_235719dd() {
 }
 
 #[test]
+fn the_lines_of_72932c11() {
+    play("72932c11/lines.txt");
+}
+
+#[test]
+fn the_options_of_72932c11() {
+    play("72932c11/options.txt");
+}
+
+#[test]
 fn a_step_fails_for_another_code_or_a_missing_line() {
     let home = Background::new();
     let passes = |script: &str| run(&steps(script)[0], &home).is_ok();
