@@ -1,0 +1,131 @@
+//! The folder `format5/` of the archives: large strings, functions, pops in doubt, swapped
+//! databases, RDB files, and the data of `store redis-server`.
+
+use nix::sys::signal::Signal;
+use serde_json::Value;
+use support::foreground::Foreground;
+use support::process::command;
+use support::releases;
+
+use super::replies::Exchange;
+use super::stored::Stored;
+
+/// The parts of `format5/expected.json`. The tests here must check each one.
+const PARTS: [&str; 9] = [
+    "doubts",
+    "functions",
+    "history",
+    "items",
+    "payload",
+    "settings",
+    "single",
+    "writes",
+    "written",
+];
+
+fn each_release(test: impl Fn(&Stored, &Value)) {
+    for release in releases::ALL.iter().filter(|it| it.format >= model::version::FUNCTIONS) {
+        let Some(stored) = Stored::unpack(release.commit, "data.tar.gz") else { return };
+        let expected = stored.expected_in("format5");
+        for part in expected.as_object().unwrap().keys() {
+            assert!(PARTS.contains(&part.as_str()), "no test checks the part {part}");
+        }
+        test(&stored, &expected);
+    }
+}
+
+/// Asserts that the cluster still has its note of a `store migrate`.
+fn assert_noted(stored: &Stored) {
+    stored.types("client redis move.notes").expect(0).says("127.0.0.1:6379");
+}
+
+#[test]
+fn a_folder_opens_and_takes_further_writes() {
+    each_release(|stored, expected| {
+        let dir = "format5/store-data";
+        let unsent_acks = || common::port::unsent_acks(&stored.path(dir).join("lb-1")).len();
+        assert_ne!(unsent_acks(), 0, "the load balancer's file is not understood");
+        let all = ["items", "functions", "doubts", "history", "writes", "written"];
+        // The second start reads what the first one has written.
+        for parts in [&all[..], &["written"]] {
+            stored.types(&format!("store verify {dir} && store up --dir {dir} -s lb")).expect(0);
+            stored.assert_replies(expected, None, parts);
+            stored.assert_settings(expected, dir);
+            assert_noted(stored);
+            stored.types(&format!("store down --dir {dir}")).expect(0);
+            assert_eq!(unsent_acks(), 0);
+        }
+    });
+}
+
+#[test]
+fn a_backup_is_restored_and_so_is_a_scheduled_one_with_its_log() {
+    each_release(|stored, expected| {
+        stored.types("store verify format5/items.backup").expect(0);
+        let all = ["items", "functions", "doubts", "writes", "written"];
+        for (source, dir, parts) in [
+            ("format5/items.backup", "restored", &all[..]),
+            ("--from format5/scheduled", "replayed", &["written"]),
+        ] {
+            stored.types(&format!("store restore {source} --dir {dir}")).expect(0);
+            stored.types(&format!("store up --servers 1 --dir {dir} -s lb")).expect(0);
+            stored.assert_replies(expected, None, parts);
+            stored.assert_settings(expected, dir);
+            assert_noted(stored);
+            stored.types(&format!("store down --dir {dir}")).expect(0);
+        }
+    });
+}
+
+#[test]
+fn an_rdb_file_is_loaded_with_its_functions() {
+    each_release(|stored, expected| {
+        stored.types("store up --servers 1 --dir loaded -s lb").expect(0);
+        stored.types("store migrate --from format5/items.rdb --dir loaded").expect(0);
+        stored.assert_replies(expected, None, &["items", "functions"]);
+    });
+}
+
+#[test]
+fn a_dump_is_loaded_and_functions_are_restored_from_their_payload() {
+    each_release(|stored, expected| {
+        stored.types("store up --servers 1 --dir loaded -s lb").expect(0);
+        stored.types("client load format5/items.dump").expect(0);
+        let mut client = stored.connect(None);
+        for exchange in Exchange::all(&expected["items"]) {
+            let found = exchange.ask(&mut client);
+            match (found.as_u64(), exchange.reply.as_u64()) {
+                // A dump has the deadline of a plain item in seconds.
+                (Some(found_ms), Some(exact_ms)) if exchange.words[0] == "PEXPIRETIME" => {
+                    assert!(found_ms.abs_diff(exact_ms) <= 1000, "{}: {found}", exchange.words);
+                }
+                _ => exchange.assert_reply(&found),
+            }
+        }
+        stored.assert_replies(expected, None, &["payload", "functions"]);
+    });
+}
+
+#[test]
+fn a_killed_redis_server_starts_again_at_another_path() {
+    each_release(|stored, expected| {
+        // If the test fails, `Background` finds its nodes only this near the top.
+        stored.types("mv format5/single single").expect(0);
+        let mut words = Vec::from_iter(stored.network.prefix().iter().map(String::as_str));
+        words.extend(["store", "redis-server", "redis.conf"]);
+        let exchanges = Vec::from_iter(Exchange::all(&expected["single"]));
+        // The second start reads what the first one has written.
+        for _ in 0..2 {
+            stored.types("store verify single/store-data").expect(0);
+            let mut start = command(words[0], &stored.path("single"), &words[1..]);
+            let mut server = Foreground::start(start.env_remove("STORE_LB"));
+            server.wait_until_ready();
+            let requests = Vec::from_iter(exchanges.iter().flat_map(Exchange::request));
+            let mut replies = &stored.ask(6380, requests)[..];
+            for exchange in &exchanges {
+                exchange.assert_reply(&exchange.take_reply(&mut replies));
+            }
+            server.stop(Signal::SIGTERM);
+        }
+    });
+}

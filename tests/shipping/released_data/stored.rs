@@ -1,0 +1,171 @@
+//! A release's archive, and the comparison of nodes and files with its `expected.json`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+use server::backup::restore::{Until, replay};
+use storage::log_file::LogArchive;
+use storage::replay::State;
+use support::background::Background;
+use support::cluster::PATIENCE;
+use support::eventually;
+use support::namespace::Namespace;
+use support::process::Finished;
+use support::resp::Redis;
+
+use super::replies::Exchange;
+
+/// An unpacked archive, with a network for it.
+pub(super) struct Stored {
+    // Dropped in this order: the nodes end before their network.
+    pub(super) folder: Background,
+    pub(super) network: Namespace,
+    /// The items, by the part of the archive that has them.
+    expected: Value,
+}
+
+impl Stored {
+    pub(super) fn unpack(commit: &str, name: &str) -> Option<Stored> {
+        let tools = ["tar", "gzip", "bash", "sha256sum"];
+        support::has(&tools, "the data of releases").then_some(())?;
+        let (network, folder) = (Namespace::private_loopback()?, Background::new());
+        let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released");
+        fs::copy(released.join(commit).join(name), folder.cwd().join("archive")).unwrap();
+        network.types(folder.cwd(), "tar --no-same-owner -xzf archive").expect(0);
+        let expected = fs::read(folder.cwd().join("expected.json")).unwrap();
+        Some(Stored { folder, network, expected: serde_json::from_slice(&expected).unwrap() })
+    }
+
+    pub(super) fn types(&self, line: &str) -> Finished {
+        self.network.types(self.folder.cwd(), line)
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.folder.cwd().join(name)
+    }
+
+    /// The answers of the node at `port`.
+    pub(super) fn ask(&self, port: u16, requests: impl AsRef<[u8]>) -> Vec<u8> {
+        fs::write(self.path("requests"), [requests.as_ref(), b"quit\r\n"].concat()).unwrap();
+        let talk = format!("exec 3<>/dev/tcp/127.0.0.1/{port}; cat requests >&3; cat <&3 >answers");
+        self.types(&format!("bash -c '{talk}'"));
+        fs::read(self.path("answers")).unwrap_or_default()
+    }
+
+    /// Asserts that the node at `port` serves the items of `part`, and gives a new cas token.
+    pub(super) fn assert_served(&self, port: u16, part: &str) {
+        let expected = &self.expected[part];
+        let items = expected["items"].as_array().unwrap();
+        let absent = expected["absent"].as_array().unwrap();
+        let keys = items.iter().map(|item| &item["key"]).chain(absent);
+        let keys: Vec<_> = keys.map(|key| key.as_str().unwrap()).collect();
+        let answer = eventually("the cluster serves", PATIENCE, || {
+            let answer = self.ask(port, format!("gets {}\r\n", keys.join(" ")));
+            let said = || String::from_utf8_lossy(&answer[..answer.len().min(200)]).into_owned();
+            if answer.ends_with(b"END\r\n") { Ok(answer) } else { Err(said()) }
+        });
+        let (mut rest, mut sums) = (&answer[..], String::new());
+        for (number, item) in items.iter().enumerate() {
+            let Value::String(key) = &item["key"] else { panic!("{item}") };
+            let line =
+                format!("VALUE {key} {} {} {}\r\n", item["flags"], item["bytes"], item["cas"]);
+            assert_eq!(String::from_utf8_lossy(rest.split_off(..line.len()).unwrap()), line);
+            let value = rest.split_off(..item["bytes"].as_u64().unwrap() as usize + 2).unwrap();
+            fs::write(self.path(&format!("value-{number}")), &value[..value.len() - 2]).unwrap();
+            sums.push_str(&format!("{}  value-{number}\n", item["sha256"].as_str().unwrap()));
+        }
+        assert_eq!(String::from_utf8_lossy(rest), "END\r\n", "a deleted item is back");
+        fs::write(self.path("sums"), sums).unwrap();
+        self.types("sha256sum --check sums").expect(0);
+        for pair in expected["meta"].as_array().unwrap() {
+            // The flags of an answer have no order.
+            let words = |line: &str| line.split_whitespace().map(str::to_owned).collect();
+            let answer = self.ask(port, format!("{}\r\n", pair[0].as_str().unwrap()));
+            let found: BTreeSet<String> = words(&String::from_utf8_lossy(&answer));
+            assert_eq!(found, words(pair[1].as_str().unwrap()), "{pair}");
+        }
+        let stored = String::from_utf8(self.ask(port, "ms new 1 c\r\nx\r\n")).unwrap();
+        let token = stored.trim_end().strip_prefix("HD c").and_then(|token| token.parse().ok());
+        assert!(token > items.iter().map(|item| item["cas"].as_u64()).max().unwrap(), "{stored}");
+    }
+
+    /// Asserts that `store keystore`, in the folder `dir`, prints the items of `part`.
+    pub(super) fn assert_printed(&self, dir: &str, server: &str, part: &str) {
+        let printed = self.types(&format!("cd {dir} && store keystore {server} --json")).expect(0);
+        let items = printed.out.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+        let items: BTreeMap<_, _> = items.map(|item| (item["key"].to_string(), item)).collect();
+        for item in self.expected[part]["items"].as_array().unwrap() {
+            let found = &items[&item["key"].to_string()];
+            let expires = json!(found["deadline_ms"].as_u64().unwrap() / 1000);
+            let found = [&found["flags"], &found["cas"], &expires];
+            assert_eq!(found, [&item["flags"], &item["cas"], &item["expires"]], "{item}");
+        }
+    }
+
+    pub(super) fn expected_in(&self, dir: &str) -> Value {
+        serde_json::from_slice(&fs::read(self.path(dir).join("expected.json")).unwrap()).unwrap()
+    }
+
+    /// A client at the Unix socket `lb`, once the cluster serves.
+    pub(super) fn connect(&self, login: Option<&str>) -> Redis {
+        eventually("the cluster serves", PATIENCE, || {
+            let socket = UnixStream::connect(self.path("lb")).unwrap();
+            socket.set_read_timeout(Some(PATIENCE)).unwrap();
+            let mut client = Redis::over(socket);
+            let replies =
+                Vec::from_iter(login.into_iter().chain(["DBSIZE"]).map(|it| client.ask(it)));
+            let is_served = replies.iter().all(|reply| !reply.starts_with('-'));
+            if is_served { Ok(client) } else { Err(replies.concat()) }
+        })
+    }
+
+    /// Asserts the replies that these parts of an `expected.json` have, at the Unix socket `lb`.
+    pub(super) fn assert_replies(&self, expected: &Value, login: Option<&str>, parts: &[&str]) {
+        let mut client = self.connect(login);
+        for exchange in parts.iter().flat_map(|part| Exchange::all(&expected[part])) {
+            exchange.assert_reply(&exchange.ask(&mut client));
+        }
+    }
+
+    pub(super) fn assert_settings(&self, expected: &Value, dir: &str) {
+        for (name, value) in expected["settings"].as_object().unwrap() {
+            let printed = self.types(&format!("store config get {name} --dir {dir}")).expect(0);
+            assert_eq!(printed.out.trim_end(), value, "{name}");
+        }
+    }
+
+    /// The name and checksum of each file in `dirs`.
+    pub(super) fn files(&self, dirs: &str) -> String {
+        self.types(&format!("find {dirs} -type f -exec sha256sum {{}} + | sort")).expect(0).out
+    }
+
+    /// Asserts that the stopped servers have the same state at the same entry.
+    pub(super) fn assert_equal(&self, servers: &[&str]) {
+        let dirs: Vec<_> = servers.iter().map(|name| self.folder.home().join(name)).collect();
+        let log = |dir: &PathBuf| LogArchive::open(&dir.join("log-file")).unwrap();
+        let shared = dirs.iter().map(|dir| log(dir).range().1).min().unwrap();
+        let mut states: Vec<_> = dirs.iter().map(|dir| state_at(dir, shared)).collect();
+        // A checkpoint may be beyond the commit index of another server, which then needs its log.
+        let ahead = states.iter().zip(&dirs).map(|(state, dir)| (state.meta.index, dir));
+        let (common, ahead) = ahead.max().unwrap();
+        for state in states.iter_mut().filter(|state| state.meta.index < common) {
+            replay(state, &ahead.join("log-file"), Some(Until::Index(common))).unwrap();
+        }
+        let digests: Vec<_> = states.iter().map(|state| state.keystore.digest()).collect();
+        assert!(digests.iter().all(|digest| *digest == digests[0]), "at {common}: {digests:?}");
+    }
+}
+
+/// The state of the server in `dir` after the entry `index`, or its checkpoint if that is later.
+pub(super) fn state_at(dir: &Path, index: u64) -> State {
+    let (keystore, meta) =
+        storage::keystore_file::load(&dir.join("keystore-file")).unwrap().unwrap();
+    let mut state = State { keystore, meta };
+    if state.meta.index < index {
+        replay(&mut state, &dir.join("log-file"), Some(Until::Index(index))).unwrap();
+    }
+    state
+}
