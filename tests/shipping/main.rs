@@ -22,7 +22,6 @@ mod redis_tools;
 mod released_api;
 mod released_data;
 mod released_lines;
-mod restarts;
 mod restores;
 mod rolling_upgrade;
 mod scaling;

@@ -1,10 +1,16 @@
 //! A running cluster of a release, built from the git history, is upgraded server by server
 //! under load. It goes back once, while one server still runs the release. No write is lost or
 //! applied twice, and old and new servers agree on their data.
+//!
+//! The tests are in `last_release`, which the gate runs, and in `older_releases`.
 
 mod collections;
+mod job_writer;
+mod last_release;
+mod older_releases;
 mod polls;
 mod redis_writer;
+mod restarts;
 mod users;
 
 use std::io;
@@ -13,13 +19,14 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use model::version::{COLLECTIONS, TRANSACTIONS, Versions};
+use job_writer::JobWriter;
+use model::version::{COLLECTIONS, FUNCTIONS, TRANSACTIONS, Versions};
 use redis_writer::RedisWriter;
 use support::cluster::{PATIENCE, TestCluster};
 use support::memcached::Connection;
 use support::ports::free_port;
 use support::process::finish;
-use support::releases::{ROLLING, Release};
+use support::releases::Release;
 use support::resp::Redis;
 use support::{Stop, eventually, look_in_log, wait_for_log};
 
@@ -31,14 +38,13 @@ const NEW: &[String] = &[];
 /// The pause between two rounds of a writer.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// The gate runs this test first, so that no other one waits for the build.
-#[test]
-fn the_releases_build() {
-    for (release, version) in ROLLING.into_iter().zip(["0.1.0", "0.1.0", "0.4.0"]) {
-        let Some(old) = release.programs() else { return };
-        for program in [old.store, old.client] {
-            finish(Command::new(program).arg("--version")).expect(0).says(version);
-        }
+/// The rounds that each writer must finish after a step of the upgrade.
+const ROUNDS_PER_STEP: u64 = 3;
+
+fn assert_builds(release: Release) {
+    let Some(old) = release.programs() else { return };
+    for program in [old.store, old.client] {
+        finish(Command::new(program).arg("--version")).expect(0).says(release.version);
     }
 }
 
@@ -129,7 +135,7 @@ impl Upgrade<'_> {
     /// Waits until each writer has finished some more rounds.
     fn writes_go_on(&self) {
         for rounds in self.rounds {
-            let enough = rounds.load(Ordering::Relaxed) + 3;
+            let enough = rounds.load(Ordering::Relaxed) + ROUNDS_PER_STEP;
             eventually("writes go on", PATIENCE, || match rounds.load(Ordering::Relaxed) {
                 rounds if rounds >= enough => Ok(()),
                 rounds => Err(format!("{rounds} rounds")),
@@ -193,6 +199,10 @@ impl Upgrade<'_> {
 
     /// Asserts that a new server refuses the transactions that the release lacks, and says why.
     fn refuses_transactions(&self, server: &str) {
+        if self.from.format >= FUNCTIONS {
+            // No command needs a later format.
+            return;
+        }
         if self.from.format >= COLLECTIONS {
             let library = "#!lua name=early\nredis.register_function('f', function() end)";
             let commands: [&[&str]; 3] = [
@@ -259,21 +269,6 @@ fn assert_written(server: &mut Connection, own: usize, rounds: u64) {
     });
 }
 
-#[test]
-fn a_cluster_of_a4e95f79_is_upgraded_under_load_and_can_go_back() {
-    upgrade(ROLLING[0]);
-}
-
-#[test]
-fn a_cluster_of_1da5ec53_is_upgraded_under_load_and_can_go_back() {
-    upgrade(ROLLING[1]);
-}
-
-#[test]
-fn a_cluster_of_235719dd_is_upgraded_under_load_and_can_go_back() {
-    upgrade(ROLLING[2]);
-}
-
 fn start_cluster(old: &[String]) -> TestCluster {
     let mut cluster = TestCluster::empty(SERVERS.len());
     cluster.start_lb_as(old, "--http off");
@@ -294,8 +289,12 @@ fn upgrade(from: Release) {
     let redis_at = if from.format >= TRANSACTIONS { &addresses[..] } else { &[] };
     let mut redis_writers =
         Vec::from_iter(redis_at.iter().copied().map(|at| RedisWriter::new(at, from.format)));
-    let all_rounds = Vec::from_iter(addresses.iter().chain(redis_at).map(|_| AtomicU64::new(0)));
-    let (rounds, redis_rounds) = all_rounds.split_at(addresses.len());
+    let jobs_at = if from.format >= FUNCTIONS { &addresses[..] } else { &[] };
+    let mut job_writers = Vec::from_iter(jobs_at.iter().copied().map(JobWriter::new));
+    let writers_at = addresses.iter().chain(redis_at).chain(jobs_at);
+    let all_rounds = Vec::from_iter(writers_at.map(|_| AtomicU64::new(0)));
+    let (rounds, other_rounds) = all_rounds.split_at(addresses.len());
+    let (redis_rounds, job_rounds) = other_rounds.split_at(redis_at.len());
     let stop = AtomicBool::new(false);
     let mut upgrade = Upgrade { cluster, rounds: &all_rounds, from };
     std::thread::scope(|scope| {
@@ -308,9 +307,13 @@ fn upgrade(from: Release) {
         for (writer, rounds) in redis_writers.iter_mut().zip(redis_rounds) {
             scope.spawn(|| writer.run(&stop, rounds));
         }
+        for (writer, rounds) in job_writers.iter_mut().zip(job_rounds) {
+            scope.spawn(|| writer.run(&stop, rounds));
+        }
         upgrade.play(&old);
     });
     redis_writers.iter().for_each(RedisWriter::assert_written);
+    job_writers.iter().for_each(JobWriter::assert_written);
     let mut lb = Connection::open(addresses[0]).unwrap();
     for (own, rounds) in (1..).zip(rounds) {
         assert_written(&mut lb, own, rounds.load(Ordering::Relaxed));

@@ -1,4 +1,4 @@
-//! Blocking pops, consumer groups, channels and watches work between nodes of format 4 and new ones.
+//! Blocking pops, consumer groups, channels and watches work between old and new nodes, from format 4 on.
 //! Clients wait at every node, the lead passes to the other program, and another node wakes them.
 
 use std::net::SocketAddr;
@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use model::version::Versions;
 use support::cluster::PATIENCE;
 use support::eventually;
-use support::releases::ROLLING;
+use support::releases::Release;
 use support::resp::Redis;
 
 use super::collections::answer;
@@ -84,9 +84,7 @@ fn serve_under(upgrade: &Upgrade<'_>, leader: &str, served: &mut usize) {
     }
 }
 
-#[test]
-fn waiting_clients_are_served_across_235719dd_and_this_program() {
-    let from = ROLLING[2];
+pub(super) fn serve_waiting_clients(from: Release) {
     let Some(old) = from.programs().map(|programs| programs.prefix()) else { return };
     let mut upgrade = Upgrade { cluster: start_cluster(&old), rounds: &[], from };
     // A new cluster begins in format 1, whose checkpoints have no history for the watches.

@@ -23,11 +23,16 @@ pub(super) struct RedisWriter {
     acknowledged: Vec<bool>,
 }
 
-/// The reply. `None` if the node or the leader is away.
-fn ask(client: &mut Redis, line: &str) -> Option<String> {
-    client.send(format!("{line}\r\n")).ok()?;
+/// The next reply. `None` if the node or the leader is away.
+pub(super) fn next_reply(client: &mut Redis) -> Option<String> {
     let (reply, _) = client.reply_with_bytes().ok()?;
     (!is_of_outage(&reply)).then_some(reply)
+}
+
+/// Sends a line, and returns the [`next_reply`].
+pub(super) fn ask(client: &mut Redis, line: &str) -> Option<String> {
+    client.send(format!("{line}\r\n")).ok()?;
+    next_reply(client)
 }
 
 impl RedisWriter {

@@ -4,12 +4,11 @@ use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;
 use support::ports::free_port;
 use support::process::run;
-use support::releases::ROLLING;
+use support::releases::Release;
 use support::resp::Redis;
 
-#[test]
-fn a_second_password_waits_for_the_servers_and_ends_with_its_user() {
-    let Some(old) = ROLLING[1].programs() else { return };
+pub(super) fn give_a_second_password(from: Release) {
+    let Some(old) = from.programs() else { return };
     let mut cluster = TestCluster::empty(2);
     cluster.start_lb_as(&old.prefix(), "--http off");
     for (name, program) in [("srv-1", old.prefix()), ("srv-2", Vec::new())] {

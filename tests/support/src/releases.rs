@@ -22,20 +22,30 @@ use super::skipped;
 pub struct Release {
     /// Its commit, which is also its name.
     pub commit: &'static str,
+    /// What its programs print for `--version`.
+    pub version: &'static str,
     /// The version of its formats.
     pub format: u32,
 }
 
 /// All releases, oldest first.
-pub const ALL: [Release; 4] = [
-    Release { commit: "b67f1a9", format: 0 },
-    Release { commit: "a4e95f79", format: 1 },
-    Release { commit: "1da5ec53", format: 3 },
-    Release { commit: "235719dd", format: 4 },
+pub const ALL: &[Release] = &[
+    Release { commit: "b67f1a9", version: "0.1.0", format: 0 },
+    Release { commit: "a4e95f79", version: "0.1.0", format: 1 },
+    Release { commit: "1da5ec53", version: "0.1.0", format: 3 },
+    Release { commit: "235719dd", version: "0.4.0", format: 4 },
+    Release { commit: "72932c11", version: "0.5.0", format: 5 },
 ];
 
-/// The releases that this program must work with in one cluster.
-pub const ROLLING: [Release; 3] = [ALL[1], ALL[2], ALL[3]];
+/// The releases that this program must work with in one cluster: all but the first.
+pub const ROLLING: &[Release] = ALL.split_first().unwrap().1;
+
+/// The last release, which is the only one that the gate builds.
+pub const LAST: Release = *ALL.last().unwrap();
+
+/// The others of [`ROLLING`]. A test that needs their programs belongs in a module named
+/// `older_releases`, which the gate leaves to `.ci/release`.
+pub const OLDER: &[Release] = ROLLING.split_last().unwrap().1;
 
 /// The paths of a release's programs.
 #[derive(Clone, Debug)]
@@ -61,6 +71,11 @@ impl Programs {
 }
 
 impl Release {
+    /// The release of this commit.
+    pub fn named(commit: &str) -> Release {
+        *ALL.iter().find(|release| release.commit == commit).expect("the commit of a release")
+    }
+
     /// The folder with its sources. `None`: git or the history is missing, which has been said.
     pub fn source(self) -> Option<PathBuf> {
         let (dir, _turn) = self.turn();
@@ -115,8 +130,12 @@ impl Release {
         cargo.current_dir(source).args(["build", "--locked", "--bin", "store", "--bin", "client"]);
         cargo.arg("--config").arg(crate::root().join(".cargo/config.toml"));
         if ROLLING.contains(&self) {
-            // With these, the dependencies get the same features as for the tests.
-            cargo.args(["--workspace", "--test", "tidy"]);
+            // The dependencies get the same features as for the tests only if a test or an example
+            // is built, too. An empty example of a crate without dependencies costs least.
+            let examples = source.join("server/raft/examples");
+            fs::create_dir_all(&examples).unwrap();
+            fs::write(examples.join("empty.rs"), "//! Does nothing.\nfn main() {}\n").unwrap();
+            cargo.args(["--workspace", "--example", "empty"]);
             cargo.arg("--features=store/s3,store/otlp");
         }
         // Cargo has set these for the test. The build script of `ring` watches them, so the next

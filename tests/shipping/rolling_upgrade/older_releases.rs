@@ -1,0 +1,37 @@
+//! Upgrades from the releases before the last one. `.ci/release` runs these tests.
+
+use model::version::COLLECTIONS;
+use support::releases::{OLDER, Release};
+
+use super::{assert_builds, polls, restarts, upgrade, users};
+
+/// The older releases. Each is printed, so that a failure names its release.
+fn releases() -> impl Iterator<Item = Release> {
+    OLDER.iter().copied().inspect(|release| eprintln!("release {}", release.commit))
+}
+
+/// `.ci/release` runs this test first, so that no other one waits for the builds.
+#[test]
+fn build() {
+    releases().for_each(assert_builds);
+}
+
+#[test]
+fn a_cluster_of_each_is_upgraded_under_load_and_can_go_back() {
+    releases().for_each(upgrade);
+}
+
+#[test]
+fn waiting_clients_are_served_across_each_and_this_program() {
+    releases().filter(|it| it.format >= COLLECTIONS).for_each(polls::serve_waiting_clients);
+}
+
+#[test]
+fn their_nodes_are_restarted_with_this_program() {
+    releases().for_each(restarts::restart_all);
+}
+
+#[test]
+fn a_second_password_waits_for_the_servers_and_ends_with_its_user() {
+    users::give_a_second_password(Release::named("1da5ec53"));
+}
