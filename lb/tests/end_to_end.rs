@@ -1,9 +1,6 @@
 //! A load balancer with real links and a real client port. The servers are simulated: they send the
 //! reports that the test wants. Time is virtual.
 
-#[path = "../../common/src/os/test_clock.rs"]
-mod test_clock;
-
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
 use std::sync::{Arc, Mutex};

@@ -9,7 +9,5 @@ pub mod sockets;
 pub mod sync;
 pub mod systemd;
 pub mod terminal;
-#[cfg(test)]
-pub(crate) mod test_clock;
 pub mod time;
 pub mod usage;

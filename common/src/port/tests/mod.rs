@@ -13,7 +13,6 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::os::test_clock;
 use crate::protocol::memcached::VERSION_REPLY;
 
 pub(super) mod calls;

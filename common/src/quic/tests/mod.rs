@@ -17,7 +17,6 @@ use tokio::sync::mpsc;
 
 use super::{ClusterKey, Endpoint, Lane, Link, Receive};
 use crate::cluster::control::{Hello, Party};
-use crate::os::test_clock;
 use crate::telemetry::tests::Warnings;
 
 /// More than any test should ever need, less than anybody waits.

@@ -5,7 +5,5 @@ pub(super) mod lone_reads;
 pub(super) mod operators;
 pub(super) mod registration;
 pub(super) mod reply_path;
-#[cfg(test)]
-mod test_clock;
 pub(super) mod transport;
 pub(super) mod watch_connection;

@@ -177,7 +177,6 @@ mod tests {
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::runtime::network::test_clock;
 
     const TIMEOUT: Duration = Duration::from_secs(20);
 

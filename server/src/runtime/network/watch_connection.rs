@@ -92,7 +92,6 @@ mod tests {
 
     use super::*;
     use crate::control::network::leader_watch::{FIRST_PAUSE, QUICK_DIALS, STEADY_AFTER};
-    use crate::runtime::network::test_clock;
 
     use common::port::{Counters, Listener, PortConfig};
     use tokio::net::TcpListener;

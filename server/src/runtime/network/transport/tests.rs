@@ -8,7 +8,6 @@ use netpath::{Bottleneck, Direction, Path};
 use raft::{Membership, SnapshotMeta};
 
 use super::*;
-use crate::runtime::network::test_clock;
 
 const CLUSTER: ClusterId = ClusterId(7);
 

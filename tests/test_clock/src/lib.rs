@@ -22,7 +22,7 @@ const ROUNDS_PER_TICK: u32 = 4;
 const TICKS_PER_WAIT: u32 = 10;
 
 /// Puts the current runtime on this clock, unless its time is virtual already.
-pub(crate) fn start() {
+pub fn start() {
     if is_paused() {
         return;
     }
