@@ -1,4 +1,4 @@
-//! A few dozen seeds with every `cargo test`; many more with `cargo simulate`.
+//! Runs reach the rare cases, repeat exactly, and find the bugs of the simulated parts.
 
 use simulator::{Bug, Counts, Hunt, JobCounts, Options, Tally, WatchCounts, catch, on_a_runner};
 
