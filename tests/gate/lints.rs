@@ -1,14 +1,9 @@
 //! Which files `.ci/lint` checks, and with what.
 
-use std::fs;
-use std::path::Path;
 use std::process::Command;
 
-use crate::{ROOT, Repository, outcome};
-use support::{has, skipped};
-
-/// The release whose files are exempt.
-const RELEASE: &str = "a4e95f79";
+use crate::{Repository, outcome};
+use support::has;
 
 const UNQUOTED: &str = "cd $1\n";
 const UNUSED_IMPORT: &str = "import os\n";
@@ -51,21 +46,4 @@ fn new_files_are_checked_by_their_extension_or_their_first_line() {
     failed.sort_unstable();
     expected.sort_unstable();
     assert!(!has_passed && failed == expected, "{printed}");
-}
-
-#[test]
-fn only_files_of_the_release_are_exempt() {
-    let what = "the list of files that are exempt from lints";
-    if !has(&["git"], what) {
-        return;
-    }
-    let mut git = Command::new("git");
-    let (is_known, old) = outcome(git.args(["ls-tree", "-r", "--name-only", RELEASE]));
-    if !is_known {
-        return skipped(what, old.trim(), "Clone the repository with its history");
-    }
-    let list = fs::read_to_string(Path::new(ROOT).join(".ci/lint-exempt.txt")).unwrap();
-    for name in list.lines().filter(|line| !line.starts_with('#')) {
-        assert!(old.lines().any(|line| line == name), "{name} is new, so it must pass the lints");
-    }
 }

@@ -1,6 +1,11 @@
 //! The gate cannot be fooled. Its own scripts run here, in small repositories of their own.
+//!
+//! ```text
+//! .ci/release gate
+//! ```
 
 mod lints;
+mod lists;
 mod verdicts;
 
 use std::fs;

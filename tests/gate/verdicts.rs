@@ -1,5 +1,5 @@
-//! What makes `.ci/run` red. The script and `.ci/watchdog` are the real ones, and `step.sh` stands
-//! in for the steps.
+//! What makes `.ci/run` and `.ci/release` red. They and `.ci/watchdog` are the real scripts, and
+//! `step.sh` stands in for the steps.
 
 use std::fs;
 use std::path::Path;
@@ -10,13 +10,14 @@ use tempfile::NamedTempFile;
 
 use crate::{ROOT, Repository, outcome};
 
-/// The programs that the gate calls.
-const STEPS: [&str; 19] = [
+/// The programs that the scripts call.
+const STEPS: [&str; 20] = [
     ".ci/install",
     ".ci/lint",
     "benches/instructions",
     "benches/outages",
     "target/debug/simulator",
+    "target/simulate/simulator",
     "target/tools/bin/cargo",
     "target/tools/bin/git",
     "target/tools/bin/mdbook",
@@ -32,6 +33,8 @@ const STEPS: [&str; 19] = [
     "tests/clients/run_redis",
     "tests/clients/run_watch",
 ];
+
+const SCRIPTS: [&str; 2] = ["run", "release"];
 
 const TESTS: &str = "cargo test --workspace";
 
@@ -51,21 +54,31 @@ impl Gate {
         if !has(&["bash", "python3"], "the verdicts of the gate") {
             return None;
         }
-        let repository = Repository::with(&["run", "watchdog", "path.sh"]);
+        let repository =
+            Repository::with(&["run", "release", "steps.sh", "suites.sh", "watchdog", "path.sh"]);
         for step in STEPS {
             repository.link("tests/gate/step.sh", step);
         }
         Some(Gate(repository))
     }
 
-    fn run(&self, variables: &[(&str, &str)]) -> Run {
+    /// Runs a script of `.ci` with its arguments, such as `release lints`.
+    fn run(&self, line: &str, variables: &[(&str, &str)]) -> Run {
         let played = NamedTempFile::new().unwrap();
-        let mut gate = Command::new(self.0.path().join(".ci/run"));
-        gate.envs(variables.iter().copied()).env("PLAYED", played.path());
+        let mut words = line.split(' ');
+        let mut gate = Command::new(self.0.path().join(".ci").join(words.next().unwrap()));
+        gate.args(words).envs(variables.iter().copied()).env("PLAYED", played.path());
         // The gate is strict by itself.
         let (is_green, printed) = outcome(gate.env_remove("CI").env_remove("STORE_PROGRAMS"));
         assert_eq!(printed.contains("All passed"), is_green, "{printed}");
         Run { is_green, printed, played: fs::read_to_string(played).unwrap() }
+    }
+
+    /// The steps of a run without faults, a line each.
+    fn steps(&self, line: &str) -> String {
+        let run = self.run(line, &[]);
+        assert!(run.is_green, "{run:#?}");
+        run.played
     }
 }
 
@@ -78,15 +91,46 @@ impl Run {
 #[test]
 fn any_step_that_fails_makes_the_gate_red_and_is_not_repeated() {
     let Some(gate) = Gate::new() else { return };
-    let green = gate.run(&[]);
-    assert!(green.is_green, "{green:#?}");
+    let mut played = String::new();
+    for script in SCRIPTS {
+        let steps = gate.steps(script);
+        for step in steps.lines() {
+            let run = gate.run(script, &[("STEP", step), ("FAULT", "exit 1")]);
+            assert!(!run.is_green && run.times(step) == 1, "{step}: {run:#?}");
+        }
+        played += &steps;
+    }
     for program in STEPS.map(|path| path.trim_start_matches("target/tools/bin/")) {
-        assert!(green.played.lines().any(|line| line.starts_with(program)), "{program}");
+        assert!(played.lines().any(|line| line.split(' ').next() == Some(program)), "{program}");
     }
-    for step in green.played.lines() {
-        let run = gate.run(&[("STEP", step), ("FAULT", "exit 1")]);
-        assert!(!run.is_green && run.times(step) == 1, "{step}: {run:#?}");
+}
+
+#[test]
+fn what_one_step_skips_of_a_suite_another_one_runs() {
+    let Some(gate) = Gate::new() else { return };
+    let played = SCRIPTS.map(|script| gate.steps(script)).concat();
+    for suite in ["faults", "shipping"] {
+        let command = format!("{TESTS} --test {suite} -- ");
+        let steps = Vec::from_iter(played.lines().filter_map(|line| line.strip_prefix(&command)));
+        let runs_the_rest = |step: &&str| step.split(' ').all(|word| word.starts_with("--skip="));
+        assert!(steps.iter().any(runs_the_rest), "{steps:#?}");
+        let filters = Vec::from_iter(steps.iter().flat_map(|step| step.split(' ')));
+        for skipped in filters.iter().filter_map(|filter| filter.strip_prefix("--skip=")) {
+            assert!(filters.contains(&skipped), "no step runs {skipped}");
+        }
     }
+}
+
+#[test]
+fn parts_of_a_release_run_alone_and_an_unknown_one_is_refused() {
+    let Some(gate) = Gate::new() else { return };
+    assert_eq!(
+        gate.steps("release browser"),
+        ".ci/install\ncargo build-shipped\ntests/browser/install\ntests/browser/run.mjs\n"
+    );
+    let run = gate.run("release browser lint", &[]);
+    assert!(!run.is_green && run.played.is_empty(), "{run:#?}");
+    assert!(run.printed.contains("no part 'lint'") && run.printed.contains(" lints "), "{run:#?}");
 }
 
 #[test]
@@ -95,10 +139,13 @@ fn tests_that_crash_hang_or_leave_something_out_make_the_gate_red() {
     for (fault, limit_s, complaint) in [
         ("kill -KILL $$", "600", "has failed with code -9"),
         ("echo '!! SKIPPED: a part' >&2", "600", "has left something out"),
+        ("echo running 0 tests", "600", "has run no test"),
         ("exec sleep 600", "1", "has not ended within 1 s"),
     ] {
-        let run =
-            gate.run(&[("STEP", TESTS), ("FAULT", fault), ("STORE_TEST_LIMIT_SECONDS", limit_s)]);
+        let run = gate.run(
+            "run",
+            &[("STEP", TESTS), ("FAULT", fault), ("STORE_TEST_LIMIT_SECONDS", limit_s)],
+        );
         assert!(!run.is_green && run.printed.contains(complaint), "{run:#?}");
     }
 }
@@ -109,18 +156,25 @@ fn the_gate_calls_the_readme_s_command_strictly_and_on_its_own_build() {
     let readme = fs::read_to_string(Path::new(ROOT).join("README.md")).unwrap();
     let line = readme.lines().find(|line| line.starts_with("$ cargo test")).unwrap();
     assert_eq!(line[2..].split('#').next().unwrap().trim(), TESTS);
-    let run = gate.run(&[("STEP", TESTS), ("FAULT", "[[ $CI == true && ! -v STORE_PROGRAMS ]]")]);
+    let run =
+        gate.run("run", &[("STEP", TESTS), ("FAULT", "[[ $CI == true && ! -v STORE_PROGRAMS ]]")]);
     assert!(run.is_green && run.times(TESTS) == 1, "{run:#?}");
 }
 
 #[test]
 fn faults_and_real_clients_get_the_release_build() {
     let Some(gate) = Gate::new() else { return };
-    let faults = "cargo test --workspace --test faults";
-    for step in [faults, "tests/clients/run_queues", "benches/outages --check"] {
-        let run =
-            gate.run(&[("STEP", step), ("FAULT", "[[ $STORE_PROGRAMS == */target/release ]]")]);
-        assert!(run.is_green && run.times(step) == 1, "{run:#?}");
+    let kinds = ["--test faults -- ", "--test shipping -- ", "clients/run", "benches/outages"];
+    let check = ("FAULT", "[[ $STORE_PROGRAMS == */target/release ]]");
+    for script in SCRIPTS {
+        let played = gate.steps(script);
+        let steps =
+            Vec::from_iter(played.lines().filter(|step| kinds.iter().any(|it| step.contains(it))));
+        assert!(!steps.is_empty(), "{played}");
+        for step in steps {
+            let run = gate.run(script, &[("STEP", step), check]);
+            assert!(run.is_green && run.times(step) == 1, "{run:#?}");
+        }
     }
 }
 

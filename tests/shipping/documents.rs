@@ -50,7 +50,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("cargo test ", "it runs this test"),
     ("UPDATE_GOLDEN=1 cargo test ", "it runs other tests"),
     ("benches/", "it measures for minutes"),
-    ("tests/browser/", "the gate runs it"),
+    ("tests/browser/", "`.ci/release` runs it"),
     ("rm -r tests/golden_folders/vN", "it changes this repository"),
 ];
 

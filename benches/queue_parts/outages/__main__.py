@@ -3,7 +3,7 @@
     cargo build-shipped
     benches/outages                                   the table for the manual, with its method
     benches/outages killed --system store --library rq     one cell of it
-    benches/outages --check                           the gate's short form, with its own faults
+    benches/outages --check                           the short form, with its own faults
 
 Each fault has a new cluster in a network namespace, so it takes root. It installs the libraries
 and Valkey as the tests do. STORE_PROGRAMS names the folder of another build. It leaves no process

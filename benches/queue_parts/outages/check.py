@@ -1,4 +1,4 @@
-"""The short form, for the gate: no acknowledged job is lost unseen, and no worker ends.
+"""The short form, for .ci/release: no acknowledged job is lost unseen, and no worker ends.
 
 The workload leaves out what libraries do by their own design, at Valkey too:
 

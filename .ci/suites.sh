@@ -1,0 +1,18 @@
+# shellcheck shell=bash disable=SC2034
+# How the suites `faults` and `shipping` are divided. One script runs the modules of a list, and
+# the other one skips just those. So every test runs, also a new one.
+
+# .ci/release runs these, and .ci/run the rest of `faults`.
+long_faults=(
+    balancers:: by_hand:: commands:: crowded:: disk_errors:: greedy:: health:: interrupted::
+    joining:: large_values:: links:: listing:: long_frames:: long_requests:: machine:: membership::
+    other_hosts:: relays:: slow:: slow_network:: soak::
+)
+
+# .ci/run runs these, except their submodules `older_releases`.
+compatibility=(released_api:: released_data:: released_lines:: rolling_upgrade::)
+
+# The parts of .ci/release with these names. Its part `shipping` runs what no list names.
+manual=(documents:: hints:: several_hosts::)
+packages=(archive:: packages:: service::)
+kubernetes=(kubernetes:: platforms::)
