@@ -76,6 +76,7 @@ impl Far {
 
 #[tokio::test]
 async fn packets_that_overtake_each_other_are_not_lost() {
+    let _place = support::places::beside_another();
     let path = Path { delay: 5 * MS, jitter: 45 * MS, ..Path::CLEAR };
     let mut far = Far::connect(path).await;
     // As many packets as where Ethernet limits them.
@@ -87,6 +88,7 @@ async fn packets_that_overtake_each_other_are_not_lost() {
 
 #[tokio::test]
 async fn packets_that_come_late_twice_or_never_make_no_difference() {
+    let _place = support::places::beside_another();
     let path =
         Path { jitter: 4 * MS, lost_permille: 30, doubled_permille: 200, mtu: 1500, ..Path::CLEAR };
     let mut far = Far::connect(path).await;
@@ -101,6 +103,7 @@ async fn packets_that_come_late_twice_or_never_make_no_difference() {
 
 #[tokio::test]
 async fn a_path_that_takes_no_large_packets_any_more_is_noticed() {
+    let _place = support::places::beside_another();
     let clear = Path { delay: MS, ..Path::CLEAR };
     let mut far = Far::connect(clear).await;
     far.carry(4 * MEBIBYTE).await;
@@ -111,6 +114,7 @@ async fn a_path_that_takes_no_large_packets_any_more_is_noticed() {
 
 #[tokio::test]
 async fn a_slow_path_is_filled_and_heartbeats_still_get_through() {
+    let _place = support::places::beside_another();
     let link = Bottleneck { bits_per_second: 10_000_000, queue_bytes: 60_000 };
     let path = Path { delay: 2 * MS, bottleneck: Some(link), mtu: 1500, ..Path::CLEAR };
     let mut far = Far::connect(path).await;

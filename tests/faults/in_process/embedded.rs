@@ -115,6 +115,7 @@ async fn stop(replica: Replica<Words>) {
 
 #[tokio::test]
 async fn any_replica_takes_commands() {
+    let _place = support::places::beside_another();
     let cluster = Cluster::of(3);
     let replicas = [1, 2, 3].map(|id| cluster.start(id));
     let [a, b, c] = &replicas;
@@ -129,6 +130,7 @@ async fn any_replica_takes_commands() {
 
 #[tokio::test]
 async fn replicas_of_several_processes_find_each_other() {
+    let _place = support::places::beside_another();
     // No other test has this address, and the system assigns no such ports.
     let [_, _, high, low] = std::process::id().to_be_bytes();
     let address = |id| SocketAddr::from(([127, 200, high, low], 30_000 + id as u16));
@@ -148,6 +150,7 @@ async fn replicas_of_several_processes_find_each_other() {
 
 #[tokio::test]
 async fn who_was_cut_off_for_long_gets_a_snapshot() {
+    let _place = support::places::beside_another();
     let cluster = Cluster::of(3);
     let replicas = [1, 2, 3].map(|id| cluster.start(id));
     let [a, b, c] = &replicas;
@@ -164,6 +167,7 @@ async fn who_was_cut_off_for_long_gets_a_snapshot() {
 
 #[tokio::test]
 async fn a_link_can_be_cut_one_way() {
+    let _place = support::places::beside_another();
     let cluster = Cluster::of(2);
     let replicas = [1, 2].map(|id| cluster.start(id));
     let [a, b] = &replicas;
@@ -179,6 +183,7 @@ async fn a_link_can_be_cut_one_way() {
 
 #[tokio::test]
 async fn a_folder_brings_everything_back() {
+    let _place = support::places::beside_another();
     let cluster = Cluster::of(3);
     let mut expected = Vec::new();
     for life in 0..3 {
@@ -199,6 +204,7 @@ async fn a_folder_brings_everything_back() {
 
 #[tokio::test]
 async fn a_damaged_snapshot_comes_back_from_the_others() {
+    let _place = support::places::beside_another();
     let cluster = Cluster::of(3);
     let replicas = [1, 2, 3].map(|id| cluster.start(id));
     let said = cluster.fill(&[&replicas[0]]).await;
@@ -213,6 +219,7 @@ async fn a_damaged_snapshot_comes_back_from_the_others() {
 
 #[tokio::test]
 async fn a_state_machine_may_refuse_its_snapshot() {
+    let _place = support::places::beside_another();
     let cluster = Cluster::of(1);
     let replica = cluster.start(1);
     cluster.fill(&[&replica]).await;
@@ -242,6 +249,7 @@ impl StateMachine for Picky {
 
 #[tokio::test]
 async fn an_id_runs_once() {
+    let _place = support::places::beside_another();
     let cluster = Cluster::of(1);
     assert!(matches!(cluster.try_start(2), Err(StartError::NotAMember(NodeId(2)))));
     let replica = cluster.start(1);
@@ -254,6 +262,7 @@ async fn an_id_runs_once() {
 
 #[tokio::test]
 async fn whoever_waits_hears_of_the_end() {
+    let _place = support::places::beside_another();
     let cluster = Cluster::of(2);
     let replica = cluster.start(1);
     let proposed = replica.propose("never");

@@ -18,10 +18,12 @@ const ELECTED_WITHIN: Duration = Duration::from_secs(30);
 
 #[tokio::test]
 async fn leaders_are_killed_and_one_is_cut_off() {
+    let _place = support::places::undisturbed();
     election::run(2, ELECTED_WITHIN).await.unwrap();
 }
 
 #[tokio::test]
 async fn student_records_survive_trouble() {
+    let _place = support::places::undisturbed();
     students::run(60, ELECTED_WITHIN, 1).await.unwrap();
 }

@@ -41,6 +41,7 @@ fn copy(from: &Path, to: &Path) {
 
 #[tokio::test]
 async fn replicas_go_on_from_their_snapshots_and_logs() {
+    let _place = support::places::beside_another();
     let dir = tempfile::tempdir().unwrap();
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     copy(&root.join("tests/released/b67f1a9/embedded"), dir.path());

@@ -21,6 +21,7 @@ use common::cluster::control::{MemberInfo, MemberRecord};
 use common::cluster::ids::{ClusterId, FolderId, ServerId};
 use common::os::sockets::Sockets;
 use server::config::{FixedCluster, Progress, ServerConfig};
+use support::places::{Places, beside_another};
 use tokio_util::sync::CancellationToken;
 
 /// How long anything may take.
@@ -33,6 +34,7 @@ struct Trio {
     running: Vec<Option<Running>>,
     steps: Arc<Mutex<Vec<(u64, Progress)>>>,
     checkpoint_after_bytes: u64,
+    _place: Places,
 }
 
 struct Running {
@@ -83,6 +85,7 @@ impl Trio {
     }
 
     fn stopped(mut prepare: impl FnMut(u64, &std::path::Path)) -> Trio {
+        let place = beside_another();
         let dir = tempfile::tempdir().unwrap();
         let (mut free, mut members) = (free_addresses(), Vec::new());
         for id in 1..=3 {
@@ -103,7 +106,7 @@ impl Trio {
         }
         let running = (0..3).map(|_| None).collect();
         let steps = Arc::default();
-        Trio { dir, members, running, steps, checkpoint_after_bytes: 1 << 40 }
+        Trio { dir, members, running, steps, checkpoint_after_bytes: 1 << 40, _place: place }
     }
 
     fn home(&self, id: u64) -> PathBuf {
