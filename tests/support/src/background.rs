@@ -12,9 +12,10 @@ use tempfile::TempDir;
 use super::places::{Places, beside_another};
 use super::preload::library;
 use super::process::{
-    Finished, assert_no_panic, client_program, command, finish, finish_in_time, is_alive, run,
-    signal, store_program,
+    Finished, assert_no_panic, client_program, command, finish, is_alive, run, signal,
+    store_program,
 };
+use super::timeouts;
 
 /// The folder. When it is dropped, everything that runs on it is ended.
 #[derive(Debug)]
@@ -52,10 +53,10 @@ impl Background {
     pub fn store(&self, line: &str) -> Finished {
         let mut store =
             command(store_program(), self.cwd(), &line.split_whitespace().collect::<Vec<_>>());
-        if line.starts_with("up") && !self.home().exists() {
-            store.envs(super::timeouts::of_new_node());
+        if ["up", "addlb", "addsrv"].iter().any(|name| line.starts_with(name)) {
+            store.envs(timeouts::of_new_node());
         }
-        finish_in_time(&mut store)
+        timeouts::until_answered(&mut store)
     }
 
     /// A cluster.

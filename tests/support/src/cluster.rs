@@ -11,8 +11,10 @@ use tempfile::TempDir;
 use super::memcached::Connection;
 use super::places::{Places, beside_another, several, undisturbed};
 use super::ports::free_port;
-use super::process::{Finished, Process, client_program, is_stopped, run, signal, store_program};
-use super::{eventually, settled};
+use super::process::{
+    Finished, Process, client_program, command, is_stopped, run, signal, store_program,
+};
+use super::{eventually, settled, timeouts};
 
 /// After this time, a wait counts as a hang. It is not a promise about speed.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -121,7 +123,8 @@ impl TestCluster {
 
     /// Runs `store` in the cluster's folder.
     pub fn store(&self, line: &str) -> Finished {
-        run(store_program(), self.cwd(), &line.split_whitespace().collect::<Vec<_>>())
+        let words: Vec<_> = line.split_whitespace().collect();
+        timeouts::until_answered(&mut command(store_program(), self.cwd(), &words))
     }
 
     /// Runs `client` against the load balancer.

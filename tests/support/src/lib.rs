@@ -10,7 +10,8 @@
 //!   the one exception.
 //! - **Servers are compared** only when they are [`settled`]: call `wait_until_level` first.
 //! - **Time.** Tests wait for conditions, and fail only if those never come. The simulator checks
-//!   promises about time, and `benches/pauses` measures them.
+//!   promises about time, and `benches/pauses` measures them. A time to live is compared with clock
+//!   readings around the calls. What only a quick machine shows is in `tests/faults/punctual`.
 //! - **Failures** are final. A hang is a failure, and so is a node that panics.
 //! - **Programs beyond Rust** may be missing: ask [`has`] first, and add them to `.ci/install`.
 

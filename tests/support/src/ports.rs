@@ -14,10 +14,19 @@ const FIRST: u16 = 10_000;
 const BLOCKS: u16 = 100;
 const BLOCK_PORTS: u16 = 200;
 
+/// By default, a server of a fixed cluster serves clients this far above its port for peers.
+const PAIR_DISTANCE: u16 = 1000;
+
+static OWN: Mutex<Reserved> = Mutex::new(Reserved::new());
+
 /// A port for TCP and UDP that no other test gets.
 pub fn free_port() -> u16 {
-    static OWN: Mutex<Reserved> = Mutex::new(Reserved::new());
     OWN.lock().unwrap_or_else(PoisonError::into_inner).take()
+}
+
+/// Two such ports for a server of a fixed cluster: for its peers, and the default one for clients.
+pub fn free_pair() -> (u16, u16) {
+    OWN.lock().unwrap_or_else(PoisonError::into_inner).take_pair()
 }
 
 struct Reserved {
@@ -35,13 +44,29 @@ impl Reserved {
             if let Some(port) = self.unused.pop_first() {
                 return port;
             }
-            // The connections of the last run may linger, so each run begins elsewhere.
-            let start = std::process::id() as u16 % BLOCKS;
-            let block = (start..BLOCKS).chain(0..start).find_map(lock_block);
-            let (lock, ports) = block.expect("other test programs leave a block of ports");
-            self.locks.push(lock);
-            self.unused = &ports.collect() - &bound_ports();
+            self.add_block();
         }
+    }
+
+    fn take_pair(&mut self) -> (u16, u16) {
+        loop {
+            let mut pairs = self.unused.iter().map(|port| (*port, port + PAIR_DISTANCE));
+            if let Some((low, high)) = pairs.find(|(_, high)| self.unused.contains(high)) {
+                self.unused.remove(&low);
+                self.unused.remove(&high);
+                return (low, high);
+            }
+            self.add_block();
+        }
+    }
+
+    fn add_block(&mut self) {
+        // The connections of the last run may linger, so each run begins elsewhere.
+        let start = std::process::id() as u16 % BLOCKS;
+        let block = (start..BLOCKS).chain(0..start).find_map(lock_block);
+        let (lock, ports) = block.expect("other test programs leave a block of ports");
+        self.locks.push(lock);
+        self.unused.extend(&ports.collect::<BTreeSet<_>>() - &bound_ports());
     }
 }
 
@@ -68,6 +93,10 @@ fn bound_ports() -> BTreeSet<u16> {
 fn two_programs_never_get_the_same_port() {
     let mut programs = [Reserved::new(), Reserved::new()];
     let mut seen = BTreeSet::new();
+    for program in &mut programs {
+        let (low, high) = program.take_pair();
+        assert!(high - low == PAIR_DISTANCE && seen.insert(low) && seen.insert(high));
+    }
     for turn in 0..3 * usize::from(BLOCK_PORTS) {
         assert!(seen.insert(programs[turn % 2].take()));
     }

@@ -1,7 +1,7 @@
 //! One `store` process in the foreground, as a child of the test.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, PipeWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
@@ -191,6 +191,17 @@ pub fn resident_kib(pid: u32) -> u64 {
     line.trim().trim_end_matches(" kB").parse().unwrap()
 }
 
+/// A pipe that nobody reads. A child that another thread starts has a copy of the reading end until
+/// it runs its program, so this waits until a write fails.
+pub fn closed_pipe() -> PipeWriter {
+    let (reader, mut writer) = std::io::pipe().unwrap();
+    drop(reader);
+    eventually("the pipe is closed", PATIENCE, || {
+        writer.write_all(b"\n").err().ok_or_else(|| "it has a reader".to_owned())
+    });
+    writer
+}
+
 /// The load balancer of commands that know no other one. It does not exist. Without it, they would
 /// ask at the default port, where another cluster may run.
 const NOBODY: &str = "127.0.0.1:1";
@@ -201,6 +212,9 @@ pub fn command(program: &str, dir: &Path, args: &[&str]) -> Command {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let path = std::iter::once(programs).chain(std::env::split_paths(&path));
     let mut command = Command::new(program);
+    if Path::new(program).ends_with("client") {
+        command.args(timeouts::of_client_program(args));
+    }
     command.args(args).current_dir(dir).stdin(Stdio::null());
     // The suggested commands depend on these variables.
     command.env_remove("CARGO").env("PATH", std::env::join_paths(path).unwrap());
