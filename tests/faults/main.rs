@@ -47,6 +47,7 @@ mod options;
 mod other_hosts;
 mod pops;
 mod power_cut;
+mod punctual;
 mod quic_paths;
 mod redis_crate;
 mod relays;

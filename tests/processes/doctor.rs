@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use serde_json::Value;
 use support::background::Background;
 use support::process::{Finished, command, finish, store_program};
+use support::timeouts::promptly;
 
 /// Runs it without a load balancer from the environment.
 fn doctor(home: &Background, args: &[&str]) -> Finished {
@@ -46,23 +47,34 @@ fn a_machine_is_checked_before_its_first_node() {
 fn a_healthy_cluster_is_well_and_trouble_comes_with_advice() {
     let home = Background::new();
     home.up(3);
-    let well = doctor(&home, &["--json"]);
-    for subject in ["folder", "key", "files", "version", "clock", "cluster"] {
-        is_ok(&well, subject);
-    }
-    for node in ["lb-1", "srv-1", "srv-2", "srv-3"] {
-        let ways = about(&well, node);
-        let is_reached = |[_, what, _]: &[String; 3]| {
-            what.contains("it answers by TCP in ") && what.contains("by UDP in ")
+    // A node that stalls is rightly reported as silent.
+    let well = promptly("the cluster is well, and all nodes are reached", || {
+        let found = doctor(&home, &["--json"]);
+        for subject in ["folder", "key", "files"] {
+            is_ok(&found, subject);
+        }
+        let is_reached = |node| {
+            about(&found, node).iter().any(|[_, what, _]| {
+                what.contains("it answers by TCP in ") && what.contains("by UDP in ")
+            })
         };
-        assert!(ways.iter().any(is_reached), "{node}: {well:#?}");
+        let is_well = about(&found, "cluster").iter().all(|[state, ..]| state == "ok");
+        match is_well && ["lb-1", "srv-1", "srv-2", "srv-3"].into_iter().all(is_reached) {
+            true => Ok(found),
+            false => Err(format!("{found:#?}")),
+        }
+    });
+    for subject in ["version", "clock", "cluster"] {
+        is_ok(&well, subject);
     }
 
     home.store("stop srv-2").expect(0);
     let key = home.home().join("cluster.key");
     fs::set_permissions(&key, Permissions::from_mode(0o644)).unwrap();
-    let ill = doctor(&home, &[]).expect(1);
-    let ill = ill.says("`store start srv-2`").says("chmod 600 ").says("PROBLEM  key");
+    let ill = promptly("it misses the server", || {
+        let ill = doctor(&home, &[]).expect(1).says("chmod 600 ").says("PROBLEM  key");
+        if ill.out.contains("`store start srv-2`") { Ok(ill) } else { Err(ill.out) }
+    });
     ill.complains("problems");
 
     home.store("down").expect(0);

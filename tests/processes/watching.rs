@@ -146,7 +146,6 @@ fn commands_locks_and_examples_use_watches() {
     the_examples_run(&library);
     let id = the_command_prints_and_resumes(&cluster, &library);
     a_waiter_asks_for_the_lock_only_when_it_is_free(&cluster, &library);
-    library.run(more_waiters_than_connections_take_turns(&library.store));
 
     let mut watch = library.run(library.store.watch("app/", WatchOptions::now())).unwrap();
     for _ in 0..8 {
@@ -248,29 +247,4 @@ fn a_waiter_asks_for_the_lock_only_when_it_is_free(cluster: &TestCluster, librar
     until_one_waits(cluster);
     assert_eq!(library.run(lock.release()), Ok(true));
     assert_eq!((said.next().as_deref(), waiter.end().code()), (Some("mine"), Some(0)));
-}
-
-/// The first two watch, and leave two connections for the others and for the program.
-async fn more_waiters_than_connections_take_turns(store: &Cluster) {
-    let store = store.another(Options { connections: 4, ..store.options().clone() });
-    let first = Lock::acquire(&store, "many", for_long()).await.unwrap();
-    let (mut waiters, mut tokens) = (Vec::new(), vec![first.token()]);
-    for count in 1..=6 {
-        let theirs = store.clone();
-        waiters.push(tokio::spawn(async move {
-            let lock = Lock::acquire(&theirs, "many", for_long()).await.unwrap();
-            (lock.token(), lock.release().await)
-        }));
-        let lines = |queue: &client::Value| queue.value.iter().filter(|it| **it == b'\n').count();
-        while store.get(&["many.queue"]).await.unwrap().first().map(lines) != Some(count) {
-            sleep(Duration::from_millis(5)).await;
-        }
-    }
-    assert_eq!(first.release().await, Ok(true));
-    for waiter in waiters {
-        let (token, released) = waiter.await.unwrap();
-        assert_eq!(released, Ok(true));
-        tokens.push(token);
-    }
-    assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
 }

@@ -1,7 +1,6 @@
 //! Channels across the nodes of a cluster. `redis_differential` compares the replies.
 
-use std::net::SocketAddr;
-use std::{fs, thread};
+use std::fs;
 
 use support::background::Background;
 use support::certificates::{with_tls, write_certificates};
@@ -45,14 +44,13 @@ fn messages_reach_the_subscribers_of_all_nodes() {
 }
 
 #[test]
-fn users_hear_only_their_prefix_and_are_never_idle() {
+fn users_hear_only_their_prefix() {
     let home = Background::new();
     write_certificates(&home);
     let users = home.cwd().join("users");
     fs::write(&users, "default:pw\nshop:pw:shop/:rw\n").unwrap();
     let options = "--auth-file users --tls-cert cert.pem --tls-key key.pem --threads 3";
-    home.store(&format!("up --servers 1 --ip {} {options} --idle-timeout 2s", home.lb.ip()))
-        .expect(0);
+    home.store(&format!("up --servers 1 --ip {} {options}", home.lb.ip())).expect(0);
     let log_in = |name| {
         let mut client = with_tls(&home, home.lb);
         assert_eq!(client.call(&["AUTH", name, "pw"]), "+OK");
@@ -63,7 +61,6 @@ fn users_hear_only_their_prefix_and_are_never_idle() {
         assert!(shop.ask(line).starts_with("-NOPERM"), "{line}");
     }
     shop.expect(&[("PSUBSCRIBE *", "[psubscribe, *, :1]")]);
-    assert!(log_in("default").is_closed(), "it is idle");
     let mut admin = log_in("default");
     admin.send(pipeline("PUBLISH other 1; PUBLISH shop/a 2; SUBSCRIBE other")).unwrap();
     assert_eq!([(); 3].map(|()| admin.reply()), [":0", ":1", "[subscribe, other, :1]"]);
@@ -138,52 +135,6 @@ fn a_read_does_not_overtake_a_subscribe_behind_an_unsubscribe() {
         let [_, subscribed] = [(); 2].map(|()| listener.reply());
         assert_eq!(subscribed, format!("[subscribe, {channel}, :1]"));
     }
-}
-
-#[test]
-fn subscribers_miss_and_repeat_no_message_when_their_load_balancer_restarts() {
-    let home = Background::new();
-    fs::write(home.cwd().join("users"), "default:pw\nshop:pw:shop/:rw\n").unwrap();
-    let up = format!("up --servers 1 --ip {} --auth-file users --threads 3", home.lb.ip());
-    home.store(&up).expect(0);
-    let log_in = |node, lines: &str| {
-        let mut client = Redis::open(node).unwrap();
-        assert!(!ask_all(&mut client, lines).contains("-ERR"));
-        client
-    };
-    let mut listeners = [
-        ("AUTH pw; SUBSCRIBE shop/n", "[message, shop/n"),
-        ("HELLO 3 AUTH default pw; SUBSCRIBE shop/n", ">[message, shop/n"),
-        ("AUTH shop pw; PSUBSCRIBE *", "[pmessage, *, shop/n"),
-    ]
-    .map(|(lines, start)| (log_in(home.lb, lines), start));
-    // The server goes on publishing while the load balancer is away.
-    let mut publisher = log_in(SocketAddr::new(home.lb.ip(), 7001), "AUTH pw");
-    let mut sent = 0;
-    thread::scope(|scope| {
-        let restarts = scope.spawn(|| {
-            for _ in 0..2 {
-                home.store("restart lb-1").expect(0);
-            }
-        });
-        while !restarts.is_finished() {
-            ask_all(&mut publisher, &format!("PUBLISH other x; PUBLISH shop/n {sent}"));
-            sent += 1;
-        }
-    });
-    for (listener, start) in &mut listeners {
-        for number in 0..sent {
-            assert_eq!(listener.reply(), format!("{start}, {number}]"));
-        }
-    }
-    let [(first, _), _, (shop, _)] = &mut listeners;
-    first.expect(&[("UNSUBSCRIBE", "[unsubscribe, shop/n, :0]")]);
-    await_count(&mut publisher, "shop/n", 1);
-
-    // The next process has its own rules.
-    fs::write(home.cwd().join("other"), "default:pw\nshop:pw:shop/own/:rw\n").unwrap();
-    home.store("restart lb-1 --auth-file other").expect(0);
-    assert!(shop.is_closed());
 }
 
 #[test]

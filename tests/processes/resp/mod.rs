@@ -4,7 +4,6 @@ mod access;
 mod blocking;
 mod channels;
 mod collections;
-mod entries;
 mod functions;
 mod limits;
 mod monitor;

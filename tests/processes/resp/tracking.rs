@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 use support::background::Background;
 use support::cluster::{PATIENCE, TestCluster};
@@ -10,6 +11,9 @@ use support::memcached::Connection;
 use support::resp::{Redis, ask_all};
 
 pub(super) const EVERYTHING: &str = ">[invalidate, nil]";
+
+/// An invalidation waits this long for the reply to the write that has caused it.
+const HOLD: Duration = Duration::from_secs(1);
 
 fn invalidation(key: &str) -> String {
     format!(">[invalidate, [{key}]]")
@@ -39,10 +43,18 @@ fn own_writes_are_told_before_the_next_reply(client: &mut Redis) {
     for (write, reply) in [("RPUSH own a b", ":2"), ("BLPOP own 0", "[own, a]"), ("DEL own", ":1")]
     {
         client.ask("LLEN own");
-        client.expect(&[("LREM own 0 none", ":0"), (write, reply), ("PING", &invalidation("own"))]);
-        assert_eq!(client.reply(), "+PONG");
+        client.expect(&[("LREM own 0 none", ":0")]);
+        write_and_ping(client, write, reply, &invalidation("own"));
     }
-    client.expect(&[("FLUSHALL", "+OK"), ("PING", EVERYTHING)]);
+    write_and_ping(client, "FLUSHALL", "+OK", EVERYTHING);
+}
+
+fn write_and_ping(client: &mut Redis, write: &str, reply: &str, invalidation: &str) {
+    let began = Instant::now();
+    let first = client.ask(write);
+    let is_overtaken = began.elapsed() >= HOLD && first == invalidation;
+    let expected = if is_overtaken { [invalidation, reply] } else { [reply, invalidation] };
+    assert_eq!([first, client.ask("PING")], expected, "{write}");
     assert_eq!(client.reply(), "+PONG");
 }
 
@@ -107,7 +119,7 @@ fn evictions_and_changes_without_a_history_invalidate() {
 }
 
 #[test]
-fn users_hear_of_their_own_keys_by_redirection_and_through_a_restart() {
+fn users_hear_of_their_own_keys_by_redirection() {
     let home = Background::new();
     fs::write(home.cwd().join("users"), "default:secret\nshop:pw:shop/:rw\n").unwrap();
     home.store(&format!("up --servers 1 --ip {} --auth-file users", home.lb.ip())).expect(0);
@@ -134,8 +146,6 @@ fn users_hear_of_their_own_keys_by_redirection_and_through_a_restart() {
     }
 
     assert_eq!(ask_all(&mut shop, "CLIENT TRACKING off; CLIENT TRACKING on"), "+OK; +OK");
-    home.store("restart lb-1").expect(0);
-    assert_eq!(shop.reply(), EVERYTHING);
     shop.expect(&[("GET shop/b", "1")]);
     admin.expect(&[("DEL shop/b", ":1")]);
     assert_eq!(shop.reply(), invalidation("shop/b"));
