@@ -8,7 +8,7 @@ use support::background::Background;
 use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;
 use support::ports::free_port;
-use support::process::{command, is_alive, resident_kib, run, store_program};
+use support::process::{closed_pipe, command, is_alive, resident_kib, run, store_program};
 
 /// A configuration, the pid asked for, and what the error must name.
 const CONFIGURATIONS: &[(&str, &str, &[&str])] = &[
@@ -66,8 +66,7 @@ fn a_bad_configuration_is_an_error_with_file_line_and_field() {
 fn closed_outputs_change_no_exit_code() {
     let home = Background::new();
     let closed = |line: &str| {
-        let (reader, out) = std::io::pipe().unwrap();
-        drop(reader);
+        let out = closed_pipe();
         let mut command =
             command(store_program(), home.cwd(), &line.split_whitespace().collect::<Vec<_>>());
         command.stdout(out.try_clone().unwrap()).stderr(out);

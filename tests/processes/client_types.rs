@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::time::Instant;
 
 use client::transaction::{Content, Op, Reply, Transaction};
 use client::watch::{Update, WatchOptions};
@@ -63,8 +64,11 @@ fn every_verb_sees_every_type() {
             }
             assert_eq!(client(&format!("get|{key}")).expect(0).out, format!("{key} {printed}"));
             assert_eq!(client(&format!("ttl|{key}")).expect(0).out, "never\n");
+            let began = Instant::now();
             client(&format!("touch|{key}|1000")).expect(0);
-            client(&format!("ttl|{key}")).expect(0).says("9");
+            let left: u64 = client(&format!("ttl|{key}")).expect(0).out.trim().parse().unwrap();
+            let passed = began.elapsed().as_secs();
+            assert!((999 - passed..=1000).contains(&left), "{left} after {passed} s");
             assert_eq!(client(&format!("gat|0|{key}")).expect(0).out, format!("{key} {printed}"));
             client(&format!("ttl|{key}")).expect(0).says("never");
             let gets = client(&format!("gets|{key}")).expect(0).out;

@@ -7,7 +7,7 @@ use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;
 use support::memcached::Connection;
 use support::places::beside_another;
-use support::ports::free_port;
+use support::ports::{free_pair, free_port};
 use support::process::{Process, client_program, is_alive, run, store_program};
 
 #[test]
@@ -64,9 +64,10 @@ fn nodes_may_listen_elsewhere_than_others_reach_them() {
     let place = |cport, sport| {
         format!("--cip {ip} --cport {cport} --sip {ip} --sport {sport} --listen 0.0.0.0")
     };
-    home.store(&format!("addlb {}", place(cport, sport))).expect(0);
-    home.store(&format!("addsrv --wait 0 {}", place(0, 0))).expect(0);
-    home.store(&format!("addsrv {}", place(0, 0))).expect(0);
+    // On all addresses, the default port for HTTP would be that of other tests, too.
+    home.store(&format!("addlb {} --http {}", place(cport, sport), free_port())).expect(0);
+    home.store(&format!("addsrv --wait 0 {}", place(free_port(), free_port()))).expect(0);
+    home.store(&format!("addsrv {}", place(free_port(), free_port()))).expect(0);
     let get = |ip: &str| {
         run(client_program(), home.cwd(), &["--lb", &format!("{ip}:{cport}"), "get", "k"])
     };
@@ -77,6 +78,8 @@ fn nodes_may_listen_elsewhere_than_others_reach_them() {
     home.store("down").expect(0);
     home.store("up").expect(0);
     get("127.0.0.1").expect(0).says("v");
+    // This one is not restarted: the system may give the ports that it has chosen to others.
+    home.store(&format!("addsrv {}", place(0, 0))).expect(0);
     let status = home.store("status --json").expect(0);
     assert!(status.out.contains(&ip.to_string()) && !status.out.contains("0.0.0.0"), "{status:#?}");
 }
@@ -226,8 +229,7 @@ fn a_fixed_cluster_runs_from_the_first_shape_of_the_configuration() {
 #[test]
 fn a_fixed_cluster_runs_from_the_second_shape_of_the_configuration() {
     // Clients are found 1000 ports up.
-    let peers: Vec<_> = (0..3).map(|_| free_port()).collect();
-    let clients: Vec<_> = peers.iter().map(|port| port + 1000).collect();
+    let (peers, clients): (Vec<_>, Vec<_>) = (0..3).map(|_| free_pair()).unzip();
     let servers: Vec<_> =
         (0..3).map(|i| format!(r#""{}": "127.0.0.1:{}""#, i + 1, peers[i])).collect();
     let config = format!(

@@ -132,8 +132,8 @@ fn libmemcached_finds_nothing_wrong(cluster: &TestCluster) {
     }
     for address in cluster.nodes() {
         let port = address.port().to_string();
-        let run = Command::new("memccapable").args(["-h", "127.0.0.1", "-p", &port]).output();
-        let run = run.unwrap();
+        let options = ["-h", "127.0.0.1", "-p", &port, "-t", "60"];
+        let run = Command::new("memccapable").args(options).output().unwrap();
         let said = String::from_utf8_lossy(&run.stdout);
         assert!(run.status.success() && said.contains("All tests passed"), "{address}: {said}");
     }
@@ -144,7 +144,12 @@ fn our_client_works_with_a_memcached_that_is_not_ours() {
     let Some(stock) = Stock::start() else { return };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let options = client::Options::default();
+        let options = client::Options {
+            deadline: PATIENCE,
+            attempt_timeout: PATIENCE,
+            connect_timeout: PATIENCE,
+            ..client::Options::default()
+        };
         let cluster = client::Cluster::with_servers(vec![stock.address], options);
         cluster.set("n", "41").await.unwrap();
         assert_eq!(cluster.incr("n", 1).await, Ok(Some(42)));

@@ -61,7 +61,9 @@ fn dumps_and_backups_have_collections_of_any_size() {
     assert_copied(&mut original, &mut copy);
     let streams = ["stream", "long-stream"].map(|key| format!("XINFO STREAM {key} FULL COUNT 0"));
     for line in streams.iter().chain(&expiries) {
-        assert!(original.ask(line) == copy.ask(line), "{line}");
+        let [wanted, found] = [original.ask(line), copy.ask(line)];
+        let mut parts = wanted.split(", ").zip(found.split(", ")).enumerate();
+        assert!(wanted == found, "{line}: {:?}", parts.find(|(_, (a, b))| a != b));
     }
 
     let (lb, counted) = (cluster.lb_client(), format!(" {} items", 2 * all));

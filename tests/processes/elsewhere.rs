@@ -10,7 +10,10 @@ use nix::sys::signal::Signal;
 use support::background::Background;
 use support::cluster::{PATIENCE, TestCluster};
 use support::memcached::Connection;
-use support::process::{client_program, command, finish, run, signal, store_program};
+use support::process::{
+    client_program, closed_pipe, command, finish_in_time, run, signal, store_program,
+};
+use support::timeouts::until_answered;
 use support::{Running, eventually};
 
 fn words(line: &str) -> Vec<&str> {
@@ -65,10 +68,8 @@ fn a_folder_that_is_not_there_is_an_error_and_is_not_made() {
         assert!(finished.out.is_empty(), "{finished:#?}");
         // Without a reader those that only look have nothing to do; the others say the same.
         let only_looks = ["status", "log", "keystore", "verify"].contains(&words(line)[0]);
-        let (reader, out) = std::io::pipe().unwrap();
-        drop(reader);
         let mut unread = command(store_program(), home.cwd(), &words(line));
-        let status = unread.stdout(out).stderr(Stdio::null()).status().unwrap();
+        let status = unread.stdout(closed_pipe()).stderr(Stdio::null()).status().unwrap();
         assert_eq!(status.code(), Some(if only_looks { 0 } else { code }), "{line}, unread");
     }
     for command in commands(store_program()) {
@@ -126,9 +127,12 @@ fn another_system_is_called_what_it_is() {
     // All at once: most of the time they wait for the one that says nothing.
     let try_all = |answer: Answer, what: &str| {
         let at = serve(answer).to_string();
+        let is_silent = answer("version") == Some("");
+        let finish = if is_silent { finish_in_time } else { until_answered };
         for line in ["status", "status --json", "backup a.backup", "removesrv srv-1", "transfer"] {
             let line = format!("{line} --lb {at}");
-            let finished = home.store(&line).expect(3).complains(&at).complains(what);
+            let mut store = command(store_program(), home.cwd(), &words(&line));
+            let finished = finish(&mut store).expect(3).complains(&at).complains(what);
             assert!(finished.out.is_empty(), "{finished:#?}");
         }
         // The variable is used, too.
@@ -170,7 +174,9 @@ fn a_host_with_servers_only_asks_their_load_balancer() {
     }
     let cwd = cluster.cwd().join("host");
     let store = |line: &str| {
-        finish(command(store_program(), &cwd, &words(line)).env("STORE_LB", other.to_string()))
+        until_answered(
+            command(store_program(), &cwd, &words(line)).env("STORE_LB", other.to_string()),
+        )
     };
     let status: serde_json::Value =
         serde_json::from_str(&store("status --json").expect(0).out).unwrap();
@@ -181,7 +187,10 @@ fn a_host_with_servers_only_asks_their_load_balancer() {
     store("removesrv srv-9").expect(1).complains("srv-9");
     store("backup a.backup").expect(0);
     cluster.stop_lb();
-    store("status").expect(3).says("the servers say").says("srv-1");
+    // Here the load balancer's silence is the answer.
+    let mut status = command(store_program(), &cwd, &["status"]);
+    let status = finish_in_time(status.env("STORE_LB", other.to_string()));
+    status.expect(3).says("the servers say").says("srv-1");
     // The folder names no load balancer, so the variable counts, and the command line before it.
     std::fs::remove_dir_all(&host).unwrap();
     store("status").expect(0).says("other at");
@@ -224,8 +233,7 @@ fn commands_end_with_their_reader_also_while_they_wait() {
     for (script, code) in [(String::new(), 0), ("get hello\n".repeat(300), 2)] {
         let mut command = command(client_program(), home.cwd(), &["shell"]);
         let command = command.env("STORE_LB", home.lb.to_string()).stdin(Stdio::piped());
-        let (mut child, reader) = reading(command, 0);
-        drop(reader);
+        let mut child = Running::start(command.stdout(closed_pipe()).stderr(Stdio::piped()));
         child.stdin.take().unwrap().write_all(script.as_bytes()).unwrap();
         ends(child, code, "shell");
     }
@@ -329,8 +337,11 @@ fn a_load_balancer_without_room_is_not_said_to_be_broken() {
     let home = Background::new();
     let ip = home.lb.ip();
     home.store(&format!("addlb --cip {ip} --sip {ip} --max-connections 1")).expect(0);
-    let mut client = Connection::open(home.lb).unwrap();
-    client.ask("version\r\n").unwrap();
+    let client = eventually("a client has the only place", PATIENCE, || {
+        let mut client = Connection::open(home.lb).unwrap();
+        let answer = client.ask("version\r\n").map_err(|error| error.to_string())?;
+        if answer.starts_with("VERSION") { Ok(client) } else { Err(answer) }
+    });
     // It says that it has no room, and hangs up. Often, only the latter arrives.
     let status = home.store("status").expect(3).complains("but gave no answer: ");
     assert!(!status.err.contains("kill"), "{status:?}");

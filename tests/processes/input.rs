@@ -6,8 +6,9 @@ use std::os::unix::fs::MetadataExt as _;
 use support::background::Background;
 use support::cluster::PATIENCE;
 use support::eventually;
-use support::process::{client_program, command, finish, run, store_program};
+use support::process::{client_program, command, finish, store_program};
 use support::terminal::Terminal;
+use support::timeouts::until_answered;
 
 /// `text` as Windows PowerShell's `>` saves it.
 fn utf16(text: &str) -> Vec<u8> {
@@ -55,7 +56,8 @@ fn sizes_times_and_names_are_read_as_people_type_them() {
     home.client("ttl b").expect(1);
 
     let list = format!("memcached://{0}, {0}", home.lb);
-    run(store_program(), home.cwd(), &["status", "--lb", &list]).expect(0).says("srv-1");
+    let mut status = command(store_program(), home.cwd(), &["status", "--lb", &list]);
+    until_answered(&mut status).expect(0).says("srv-1");
     home.store("log srv-1").expect(0).says(" a v");
     home.store("keystore srv-1").expect(0).says("a v");
     home.store("backup a.backup --from srv-1").expect(0);
@@ -165,7 +167,7 @@ fn what_the_client_reads_otherwise_than_it_may_be_meant_is_named() {
     up(&home, "");
     let fed = |name: &str, text: &str| {
         fs::write(home.cwd().join("input"), text).unwrap();
-        let line = format!("client --lb {} {name} < input", home.lb);
+        let line = format!("client --lb {} --timeout 60s {name} < input", home.lb);
         finish(&mut command("sh", home.cwd(), &["-c", &line]))
     };
     for (key, members) in [

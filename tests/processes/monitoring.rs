@@ -36,6 +36,14 @@ fn wait_for(address: SocketAddr, path: &str, status: u16) -> String {
     })
 }
 
+/// The node's own reason. While its loop stalls, the HTTP port can only say so.
+fn why_not_ready(address: SocketAddr) -> String {
+    eventually("the node answers", PATIENCE, || {
+        let why = wait_for(address, "/ready", 503);
+        if why.contains("does not answer") { Err(why) } else { Ok(why) }
+    })
+}
+
 /// Words that begin as metrics do.
 fn names(text: &str) -> BTreeSet<String> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
@@ -174,9 +182,9 @@ fn a_node_is_ready_while_clients_get_answers() {
     let join = format!("--join {}", cluster.lb_server());
     let first = server_with_http(&mut cluster, "srv-1", &join);
     assert_eq!(get(first, "/health").unwrap().status, 200);
-    assert!(wait_for(first, "/ready", 503).contains("in no cluster yet"));
+    assert!(why_not_ready(first).contains("in no cluster yet"));
     let lb = lb_with_http(&mut cluster, "");
-    assert!(wait_for(lb, "/ready", 503).contains("reaches no leader"));
+    assert!(why_not_ready(lb).contains("reaches no leader"));
     let second = server_with_http(&mut cluster, "srv-2", &join);
     for node in [first, second, lb] {
         wait_for(node, "/ready", 200);

@@ -74,6 +74,12 @@ fn a_log_that_is_kept_reaches_back_to_the_beginning() {
     let archived =
         |dir: &Path| std::fs::read_dir(dir.join("log-file/archive")).map_or(0, Iterator::count);
     let mut server = cluster.connect("srv-1");
+    // The leader logs entries of its own at any time, so only the log knows this one's index.
+    assert_eq!(server.set("round", "0").unwrap(), "STORED");
+    cluster.wait_until_level();
+    let log = cluster.store(&format!("log {}", dir.display())).expect(0).out;
+    let early = log.lines().find_map(|line| line.strip_suffix(" round 0")).unwrap();
+    let early: u64 = early.parse().unwrap();
     let big = "x".repeat(100_000);
     let mut rounds = 0;
     eventually("segments are archived", PATIENCE, || {
@@ -98,15 +104,14 @@ fn a_log_that_is_kept_reaches_back_to_the_beginning() {
     let settings = std::fs::read_to_string(dir.join("settings.json")).unwrap();
     assert!(settings.contains("\"keep_log\": \"true\""), "{settings}");
 
-    // Entry 1 is the leader's own; round n comes after 2 n others.
     let first = cluster.store(&format!("log {}", dir.display())).expect(0).out;
     let first: u64 = first.split(' ').next().unwrap().parse().unwrap();
-    assert!(first > 10, "the log itself begins later: {first}");
-    let line = format!("restore --log {} --until 7 --dir new", dir.display());
-    cluster.store(&line).expect(0).says("7 entries");
+    assert!(first > early.max(10), "the log itself begins later: {first}");
+    let line = format!("restore --log {} --until {early} --dir new", dir.display());
+    cluster.store(&line).expect(0).says(&format!("{early} entries"));
     let restored = cluster.store("keystore new/srv-1").expect(0).out;
     let round = restored.lines().find_map(|line| line.strip_prefix("round ")).unwrap();
-    assert!(["1", "2", "3"].contains(&round), "{round}");
+    assert_eq!(round, "0");
     // Without the archive there is a gap, and it is named.
     std::fs::rename(dir.join("log-file/archive"), dir.join("aside")).unwrap();
     cluster.store(&line.replace("new", "newer")).expect(1).complains("--keep-log");

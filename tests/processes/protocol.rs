@@ -253,7 +253,8 @@ impl Wire {
     fn dump(&mut self) -> String {
         self.0.write_all(b"lru_crawler metadump all\r\n").unwrap();
         let (mut answer, mut piece) = (Vec::new(), [0; 4096]);
-        while !answer.ends_with(b"END\r\n") {
+        let is_refusal = |answer: &[u8]| answer.starts_with(b"BUSY") && answer.ends_with(b"\r\n");
+        while !answer.ends_with(b"END\r\n") && !is_refusal(&answer) {
             let read = self.0.read(&mut piece).unwrap();
             assert!(read > 0, "closed behind {}", String::from_utf8_lossy(&answer));
             answer.extend_from_slice(&piece[..read]);
@@ -274,21 +275,47 @@ fn without_tokens(answer: &str, expected: &str) -> String {
     }
 }
 
+/// Puts the expected time to live in the place of one that is up to `passed_s` seconds shorter.
+fn without_ageing(answer: &str, expected: &str, passed_s: u64) -> String {
+    let ttl = |word: &str| word.trim_end().strip_prefix('t')?.parse::<u64>().ok();
+    let mut wanted = expected.split_inclusive([' ', '\r']);
+    let words = answer.split_inclusive([' ', '\r']).map(|word| {
+        match (ttl(word), wanted.next().and_then(ttl)) {
+            (Some(left), Some(full)) if (left..=left + passed_s).contains(&full) => {
+                word.replace(&left.to_string(), &full.to_string())
+            }
+            _ => word.to_owned(),
+        }
+    });
+    words.collect()
+}
+
 fn check(address: SocketAddr, who: &str, is_ours: bool) {
     let mut wire = Wire::open(address);
     wire.ask(&[b"flush_all\r\n"]);
+    let began = Instant::now();
+    let mut last_sent = began;
     for (at, request, expected) in GOLDEN {
         if *at == OursAlone && !is_ours {
             continue;
         }
+        // A time to live in an answer was set by its request, or by the one before.
+        let set_after = std::mem::replace(&mut last_sent, Instant::now());
         let answer = String::from_utf8_lossy(&wire.ask(&[request.as_bytes()])).into_owned();
-        let answer = without_tokens(&answer, expected);
+        // memcached's clock ticks once a second, at any moment, and catches up after a stall.
+        let passed_s =
+            if is_ours { set_after.elapsed().as_secs() } else { began.elapsed().as_secs() + 1 };
+        let answer = without_tokens(&without_ageing(&answer, expected, passed_s), expected);
         match (at, is_ours) {
             (Ours, false) => assert_ne!(answer, *expected, "{who}: {request:?} is no difference"),
             _ => assert_eq!(answer, *expected, "{who}: {request:?}"),
         }
     }
-    assert_eq!(without_tokens(&wire.dump(), DUMP), DUMP, "{who}");
+    let dump = eventually("memcached's own crawl has ended", PATIENCE, || match wire.dump() {
+        busy if !is_ours && busy.starts_with("BUSY") => Err(busy),
+        dump => Ok(dump),
+    });
+    assert_eq!(without_tokens(&dump, DUMP), DUMP, "{who}");
 }
 
 #[test]

@@ -4,12 +4,12 @@
 
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use common::cluster::control::{Hello, MemberInfo, Party, Report, Role, ToLb, ToServer, Waiting};
 use common::cluster::ids::{ClusterId, FolderId, ServerId};
-use common::quic::{ClusterKey, Endpoint, Lane, Receive};
+use common::quic::{ClusterKey, ConnectError, Endpoint, Lane, Link, Receive};
 use model::version::Versions;
 use support::cluster::{PATIENCE, TestCluster};
 use support::ports::free_port;
@@ -62,7 +62,7 @@ impl Stranger {
         let socket = self.socket.as_ref().unwrap().try_clone().unwrap();
         self.runtime.block_on(async {
             let endpoint = Endpoint::new(socket, &self.key, hello).unwrap();
-            let error = endpoint.connect(to).await.map(|_| ()).map_err(|error| error.to_string());
+            let error = dial(&endpoint, to).await.map(|_| ()).map_err(|error| error.to_string());
             endpoint.close().await;
             error
         })
@@ -75,7 +75,7 @@ impl Stranger {
         let text = serde_json::to_vec(&ToLb::Report(Box::new(report.clone()))).unwrap();
         self.runtime.block_on(async {
             let endpoint = Endpoint::new(socket, &self.key, hello).unwrap();
-            let (link, _) = endpoint.connect(lb).await.unwrap();
+            let link = dial(&endpoint, lb).await.unwrap();
             let (sender, mut messages) = mpsc::unbounded_channel();
             link.start(Arc::new(Messages(sender)));
             let refused = async {
@@ -95,6 +95,17 @@ impl Stranger {
             endpoint.close().await;
             why
         })
+    }
+}
+
+/// Dials until the peer accepts or refuses. One attempt lasts only a second.
+async fn dial(endpoint: &Endpoint, to: SocketAddr) -> Result<Link, ConnectError> {
+    let began = Instant::now();
+    loop {
+        match endpoint.connect(to).await {
+            Err(ConnectError::Timeout { .. }) if began.elapsed() < PATIENCE => {}
+            answer => return answer.map(|(link, _)| link),
+        }
     }
 }
 
@@ -198,10 +209,15 @@ fn a_server_of_another_cluster_is_refused() {
     store(&format!("addlb --dir {dir} --cport {client} --sport {server} --expect 1")).expect(0);
     let ports = format!("--cport {} --sport {}", free_port(), free_port());
     store(&format!("addsrv --dir {dir} --name other-1 {ports}")).expect(0).says("is a voter");
-    store(&format!("stop other-1 --dir {dir}")).expect(0);
 
     let lb = cluster.lb_server();
-    store(&format!("addsrv --dir {dir} --name other-1 --join {lb}"))
+    // For a server that has its vote, the command waits only a second for the load balancer.
+    let joined = eventually("the load balancer answers", PATIENCE, || {
+        store(&format!("stop other-1 --dir {dir}")).expect(0);
+        let joined = store(&format!("addsrv --dir {dir} --name other-1 --join {lb}"));
+        if joined.out.contains("(no answer by UDP)") { Err(joined.out) } else { Ok(joined) }
+    });
+    joined
         .expect(1)
         .complains("belongs to cluster")
         .complains("register it with a load balancer of its own cluster");

@@ -7,7 +7,8 @@ use client::{Cluster, Options};
 use support::background::Background;
 use support::certificates::write_certificates;
 use support::cluster::PATIENCE;
-use support::process::{Finished, client_program, command, finish, store_program};
+use support::process::{Finished, client_program, command, store_program};
+use support::timeouts::until_answered;
 
 /// A cluster of one server with two users.
 fn cluster(options: &str) -> Background {
@@ -25,7 +26,7 @@ fn typed(home: &Background, variables: &[(&str, &str)], line: &str) -> Finished 
     fs::create_dir_all(&away).unwrap();
     let words: Vec<_> = line.split(' ').collect();
     let program = if words[0] == "store" { store_program() } else { client_program() };
-    let done = finish(command(program, &away, &words[1..]).envs(variables.iter().copied()));
+    let done = until_answered(command(program, &away, &words[1..]).envs(variables.iter().copied()));
     assert!(!done.out.contains("hunter") && !done.err.contains("hunter"), "{done:?}");
     done
 }

@@ -5,8 +5,9 @@ use std::fs;
 use support::background::Background;
 use support::cluster::PATIENCE;
 use support::eventually;
-use support::process::{command, finish, store_program};
+use support::process::{command, store_program};
 use support::resp::Redis;
+use support::timeouts::until_answered;
 
 /// A cluster with the user `app`, whose password is `one`. Each password is in a file of its name.
 fn with_user(rights: &str) -> Background {
@@ -102,7 +103,7 @@ fn new_rights_reach_open_connections_of_both_passwords() {
 fn the_cluster_key_comes_before_the_variables_for_clients() {
     let home = with_user("--read-only");
     let with = |variable, file, words: &[&str]| {
-        finish(command(store_program(), home.cwd(), words).env(variable, file))
+        until_answered(command(store_program(), home.cwd(), words).env(variable, file))
     };
     let authority = rcgen::generate_simple_self_signed(["other".to_owned()]).unwrap();
     fs::write(home.cwd().join("ca.pem"), authority.cert.pem()).unwrap();

@@ -57,8 +57,10 @@ fn a_terminal_shows_the_cluster_until_somebody_leaves() {
     home.up(2);
     for key in ["q", "\x1b", "\x03"] {
         let mut viewer = Viewer::sit_down(&home, "");
+        // The leader has a colour.
+        viewer.sees(GREEN);
         viewer.terminal.types(key);
-        assert!(viewer.leaves().contains(GREEN), "the leader has a colour");
+        viewer.leaves();
     }
     let viewer = Viewer::sit_down(&home, "1");
     signal(viewer.view.id(), Signal::SIGTERM);

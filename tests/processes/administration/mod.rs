@@ -183,7 +183,7 @@ fn a_backup_is_written_on_request() {
 fn nobody_administers_without_the_token() {
     let (cluster, [lb, _]) = start();
     let right = Admin { at: lb, token: TOKEN };
-    for path in [
+    let paths = [
         "/api/login",
         "/api/longest",
         "/api/traffic",
@@ -197,10 +197,23 @@ fn nobody_administers_without_the_token() {
         "/api/remove",
         "/api/backup",
         "/api/log",
-    ] {
-        for token in ["", "0123456789abcdeg", "0123456789abcdef0"] {
-            assert_eq!(Admin { at: lb, token }.post(path, "srv-1").status, 401, "{path} {token}");
+    ];
+    assert_eq!(Admin { at: lb, token: "first" }.post(paths[0], "").status, 401);
+    // All at once, as each wrong token is answered after half a second.
+    std::thread::scope(|scope| {
+        for path in paths {
+            scope.spawn(move || {
+                for token in ["", "0123456789abcdeg", "0123456789abcdef0"] {
+                    assert_eq!(
+                        Admin { at: lb, token }.post(path, "srv-1").status,
+                        401,
+                        "{path} {token}"
+                    );
+                }
+            });
         }
+    });
+    for path in paths {
         // A form of another site, a page whose name points here, and a link.
         for headers in ["Origin: http://evil.example\r\n", "Origin: null\r\n"] {
             assert_eq!(right.post_with(path, "srv-1", headers).status, 403, "{path} {headers}");

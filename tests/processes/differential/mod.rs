@@ -53,7 +53,7 @@ fn meta(dice: &mut Dice) -> String {
     match dice.below(5) {
         0 | 1 => format!(
             "mg {key}{}{common}\r\n",
-            dice.some(&["v", "s", "f", "u", "q", "N900", "R90", "T900"])
+            dice.some(&["v", "s", "f", "u", "q", "N900", "R50", "T900"])
         ),
         2 => {
             let mode = dice.pick(&["", "", " MS", " ME", " MA", " MP", " MR", " MX"]);

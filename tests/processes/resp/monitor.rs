@@ -70,8 +70,12 @@ fn monitors_are_few_and_one_that_does_not_read_is_closed() {
     assert_eq!(client.ask("CLIENT LIST").matches(" flags=O ").count(), 16);
     monitors.truncate(1);
     let zeros = "\0".repeat(4096);
+    // A monitor gets four bytes for each zero. The wait begins once its limit has been sent.
+    for _ in 0..model::limits::MAX_UNREAD_MESSAGE_BYTES / (2 * 4 * zeros.len()) {
+        assert_eq!(client.call(&["COMMAND", "INFO", &zeros, &zeros]), "[nil, nil]");
+    }
     eventually("all are gone", PATIENCE, || {
-        for _ in 0..500 {
+        for _ in 0..100 {
             assert_eq!(client.call(&["COMMAND", "INFO", &zeros, &zeros]), "[nil, nil]");
         }
         Some(client.ask("CLIENT LIST")).filter(|it| it.contains(" flags=O ")).map_or(Ok(()), Err)

@@ -160,8 +160,6 @@ fn users_see_and_kill_by_their_rights() {
     fs::write(home.cwd().join("users"), "admin:pw\ndefault:pw:shop/:rw\nreader:pw::r\n").unwrap();
     let ip = home.lb.ip();
     home.store(&format!("up --servers 1 --ip {ip} --auth-file users --log-slow 1ms")).expect(0);
-    let mut stranger = Redis::open(home.lb).unwrap();
-    assert!(stranger.ask("CLIENT LIST").starts_with("-NOAUTH"));
     let [mut admin, mut reader, mut shop, mut worker] = ["admin", "reader", "default", "default"]
         .map(|name| {
             let mut client = Redis::open(home.lb).unwrap();
@@ -175,6 +173,9 @@ fn users_see_and_kill_by_their_rights() {
     admin.send(pipeline("BLPOP jobs 0")).unwrap();
     eventually("it waits", PATIENCE, || has_lines(&reader.ask("INFO"), &["blocked_clients:1"]));
 
+    // It connects after the slow steps, as the time for a login is limited.
+    let mut stranger = Redis::open(home.lb).unwrap();
+    assert!(stranger.ask("CLIENT LIST").starts_with("-NOAUTH"));
     assert!(reader.ask("CLIENT LIST").contains(" user=admin "));
     assert!(reader.ask("SLOWLOG RESET").starts_with("-NOPERM"));
     for user in [&mut reader, &mut shop] {
