@@ -100,7 +100,7 @@ impl Image {
                     image.entrypoint = serde_json::from_str(words).unwrap();
                 }
                 Some(("CMD", words)) => {
-                    image.default_command = serde_json::from_str(words).unwrap()
+                    image.default_command = serde_json::from_str(words).unwrap();
                 }
                 Some(("HEALTHCHECK", rest)) => {
                     let (_, words) = rest.split_once("CMD").unwrap();
