@@ -13,7 +13,7 @@ use support::background::Background;
 use support::cluster::{PATIENCE, TestCluster};
 use support::errors::{Call, Errors, Fault};
 use support::memcached::Connection;
-use support::ports::free_port;
+use support::ports::{free_pair, free_port};
 use support::process::{finish, signal, store_program};
 use support::{Running, eventually};
 
@@ -25,15 +25,16 @@ struct Single {
     // It ends before its folder goes.
     child: Option<Running>,
     home: Background,
-    port: u16,
+    client_port: u16,
 }
 
 impl Single {
     fn new() -> Single {
-        let (home, port) = (Background::new(), free_port());
+        let home = Background::new();
+        let (port, client_port) = free_pair();
         let config = format!("{{\"Ser\": {{\"1\": \"127.0.0.1:{port}\"}}}}");
         fs::write(home.cwd().join("config.json"), config).unwrap();
-        Single { home, port, child: None }
+        Single { home, client_port, child: None }
     }
 
     /// The command that starts the node.
@@ -72,7 +73,7 @@ impl Single {
     }
 
     fn connect(&self) -> Connection {
-        let address = ([127, 0, 0, 1], self.port + 1000).into();
+        let address = ([127, 0, 0, 1], self.client_port).into();
         eventually("it takes clients", PATIENCE, || {
             Connection::open(address).map_err(|error| error.to_string())
         })
