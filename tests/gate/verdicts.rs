@@ -11,13 +11,12 @@ use tempfile::NamedTempFile;
 use crate::{ROOT, Repository, outcome};
 
 /// The programs that the scripts call.
-const STEPS: [&str; 20] = [
+const STEPS: [&str; 19] = [
     ".ci/install",
     ".ci/lint",
     "benches/instructions",
     "benches/outages",
     "target/debug/simulator",
-    "target/simulate/simulator",
     "target/tools/bin/cargo",
     "target/tools/bin/git",
     "target/tools/bin/mdbook",
