@@ -120,7 +120,7 @@ fn evictions_and_changes_without_a_history_invalidate() {
 
 #[test]
 fn users_hear_of_their_own_keys_by_redirection() {
-    let home = Background::new();
+    let home = Background::for_users();
     fs::write(home.cwd().join("users"), "default:secret\nshop:pw:shop/:rw\n").unwrap();
     home.store(&format!("up --servers 1 --ip {} --auth-file users", home.lb.ip())).expect(0);
     let [mut admin, mut shop, mut listener] =
