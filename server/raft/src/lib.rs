@@ -31,6 +31,8 @@
 //!   says that the leader itself asked for the election (transfer). So a removed server cannot
 //!   disturb the others.
 //! - **CheckQuorum.** A leader that has not heard a majority for the maximum timeout steps down.
+//! - **Resignation.** Its last entry then says which entries it has committed. A leader that finds
+//!   this at the end of its log drops the others (`election/resignation.rs`).
 //! - **Replication.** The leader first *probes* a peer to find out where the logs agree. Rejections
 //!   carry a conflicting term as a hint, so this takes a round trip per term, not per entry. Then
 //!   appends are pipelined within a window of bytes. Small appends wait for the answer to the one

@@ -3,4 +3,5 @@
 pub(crate) mod adaptive_timeout;
 pub(crate) mod candidate;
 pub(crate) mod leader_exit;
+mod resignation;
 pub(crate) mod transfer;

@@ -53,6 +53,17 @@ impl core::fmt::Display for NodeId {
 pub trait Payload: Clone {
     /// Size in bytes, as it counts against windows and batch limits.
     fn size(&self) -> usize;
+
+    /// A resignation that follows this command, and keeps the entries up to an index (crate page,
+    /// "The algorithm"). `None` if some replicas could not read one.
+    fn resignation(&self, _keeps: Index) -> Option<Self> {
+        None
+    }
+
+    /// That index, if this is a resignation.
+    fn resignation_keeps(&self) -> Option<Index> {
+        None
+    }
 }
 
 /// One entry of the replicated log.

@@ -28,12 +28,15 @@
 //! - A restart brings back everything that was durable, or a floor that covers the loss.
 //! - Below its floor, a node votes for no log that ends before the floor, and does not campaign.
 //! - A turn leaves no work behind.
+//! - A resignation is never committed.
+//! - Without a lease, a read waits for a majority's echo of its own round.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+mod rounds;
 mod watched;
 
 use crate::interface::config::Restored;
@@ -193,6 +196,7 @@ impl<P: Payload + PartialEq> Checker<P> {
             membership_entry: membership_entry(node),
             disk,
             lost,
+            open_round: None,
         };
         self.nodes.insert(id, seen);
         self.check_node(node)
@@ -317,6 +321,8 @@ impl<P: Payload + PartialEq> Checker<P> {
                 format!("{id} at {:?}, floor {:?}", node.log.last(), lost.floor)
             })?;
         }
+        let open_round = core::mem::replace(&mut seen.open_round, rounds::OpenRound::of(node));
+        open_round.map_or(Ok(()), |round| round.check(node))?;
         seen.hard = hard;
         seen.commit = node.commit;
         seen.leads = node.is_leader().then_some((term, last));
@@ -420,6 +426,11 @@ impl<P: Payload + PartialEq> Checker<P> {
                 format!("{id} applies {index} after {}", seen.applied)
             })?;
             seen.applied = index;
+            let resigns =
+                matches!(&entry.body, Body::Command(it) if it.resignation_keeps().is_some());
+            ensure(!resigns, "what a leader has given up is dropped", || {
+                format!("{id} applies the resignation at {index}")
+            })?;
             let applicable = node.is_leader() || seen.disk.holds(index, term);
             ensure(applicable, "only a leader is ahead of its disk", || {
                 format!("{id} applies {index} of term {term}")

@@ -21,6 +21,7 @@ pub(super) struct Watched {
     pub(super) disk: Disk,
     /// The durable data that the node has lost, until its disk has reached the same position again.
     pub(super) lost: Option<Lost>,
+    pub(super) open_round: Option<super::rounds::OpenRound>,
 }
 
 /// Durable data that a node has lost.

@@ -78,6 +78,11 @@ impl Reads {
         }
     }
 
+    /// The newest round whose reads still wait.
+    pub(crate) fn newest_open(&self) -> Option<u64> {
+        self.confirming.back().map(|(round, _)| round.number)
+    }
+
     /// When the next round begins, if its reads wait behind an open one.
     pub(crate) fn overlaps_at(&self, config: &Config) -> Option<Time> {
         let (newest, _) = self.confirming.back().filter(|_| !self.waiting.is_empty())?;

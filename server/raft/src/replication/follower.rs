@@ -165,7 +165,7 @@ impl<P: Payload> Node<P> {
         true
     }
 
-    fn truncate_log(&mut self, from: Index) {
+    pub(crate) fn truncate_log(&mut self, from: Index) {
         self.log.truncate(from);
         self.out.events.push(Event::Truncated { from });
         if self.memberships.truncate(from) {

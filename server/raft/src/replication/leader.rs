@@ -117,6 +117,7 @@ impl<P: Payload> Node<P> {
     }
 
     pub(crate) fn become_leader(&mut self) {
+        self.drop_resigned();
         let (commits_from, first_own) = (self.end_of_leases(), self.log.last().index + 1);
         let leader = Leader { commits_from, first_own, ..Leader::default() };
         self.role = Role::Leader(Box::new(leader));
@@ -138,7 +139,7 @@ impl<P: Payload> Node<P> {
         self.heartbeat_all();
     }
 
-    fn append_own(&mut self, body: Body<P>) -> (Index, Term) {
+    pub(crate) fn append_own(&mut self, body: Body<P>) -> (Index, Term) {
         let (index, term) = (self.log.last().index + 1, self.term());
         self.log.append(Entry { index, term, body });
         (index, term)
@@ -170,7 +171,7 @@ impl<P: Payload> Node<P> {
         if !self.has_quorum_contact() {
             // CheckQuorum: a replica that cannot commit must not look like a leader (dissertation,
             // section 6.2).
-            self.become_follower(self.term());
+            self.resign();
             return;
         }
         let Role::Leader(leader) = &mut self.role else { return };
