@@ -10,7 +10,7 @@
 //! checkpoints. In version 4, effects may take several entries, writes name the keys that were read
 //! before them, and nodes send signs of progress, datagrams, and frames over 16 MiB. In version 5,
 //! a forwarded transaction names the version of its origin, a blocking pop has a delivery tag, and
-//! values may exceed the item size.
+//! values may exceed the item size. In version 6, a leader without a majority logs its resignation.
 //!
 //! # To change a format
 //!
@@ -33,7 +33,7 @@ use serde::{Deserialize, Serialize};
 pub const OLDEST: u32 = 1;
 
 /// The newest version that this program speaks.
-pub const NEWEST: u32 = 5;
+pub const NEWEST: u32 = 6;
 
 /// The first version with transactions, databases and hashes.
 pub const TRANSACTIONS: u32 = 3;
@@ -89,6 +89,12 @@ pub const MANDATES: u32 = 5;
 
 /// The first version whose servers send RDB files.
 pub const RDB_FILES: u32 = 5;
+
+/// The first version in which a leader that loses its majority logs which entries it has committed.
+pub const RESIGNATIONS: u32 = 6;
+
+/// The first version in which Unix times follow clocks that were set back, without an operator.
+pub const FOLLOWED_CLOCKS: u32 = 6;
 
 /// The versions that a program speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -59,6 +59,7 @@ fn command_lines(
             writeln!(out, "{index} (part {} of a transaction)", part.number)?;
         }
         Action::Clock if all => writeln!(out, "{index} (clock)")?,
+        Action::Resign { keeps } if all => writeln!(out, "{index} (resignation after {keeps})")?,
         Action::Configure { change } if all => {
             let change = change_of(change).map(|change| change.in_words());
             writeln!(out, "{index} ({})", change.unwrap_or_default())?;
@@ -66,6 +67,7 @@ fn command_lines(
         Action::Check { .. }
         | Action::Verdict { .. }
         | Action::Clock
+        | Action::Resign { .. }
         | Action::Part(_)
         | Action::Configure { .. } => {}
         Action::Evict { keys, .. } => {

@@ -10,6 +10,7 @@
 //!              bit 3, with bit 1: the entry has format 3
 //!              bit 4, with bits 1 and 3: the entry has format 4
 //!              bit 5, with bits 1, 3 and 4: the entry has format 5
+//!              bit 6, with bits 1 and 3 to 5: the entry has format 6
 //! reads      39 length:u32 key, at least one; only before an operation, from format 4 on
 //! action     an operation as in common/model/src/operation, or one of the cluster's own:
 //! check      32 algorithm:u8
@@ -22,6 +23,7 @@
 //!              From format 5 on, all but the last may have a fragment in place of effects
 //! fragment   2 left:u32 bytes of one change; `left` counts those from here to its end
 //! bundle     40 the effects of several transactions: see `bundle.rs`; from format 5 on
+//! resign     41 keeps:u64; from format 6 on
 //! format 0   48 operation
 //! ```
 //!
@@ -37,7 +39,7 @@ use model::operation::{
 };
 use model::settings::Change;
 use model::transaction::Effects;
-use model::version::{BUNDLES, LONG_WORK, NEWEST, TRANSACTIONS, rehearses};
+use model::version::{BUNDLES, LONG_WORK, NEWEST, RESIGNATIONS, TRANSACTIONS, rehearses};
 
 pub use bundle::{Bundle, BundleBuilder};
 
@@ -102,6 +104,11 @@ pub enum Action<'a> {
     Configure {
         /// The change: see [`change_of`].
         change: &'a [u8],
+    },
+    /// The last entry of a leader that has lost its majority. Changes nothing.
+    Resign {
+        /// The next leader drops the entries after this index.
+        keeps: u64,
     },
     /// The digest that the majority has noted at an earlier check. Changes nothing.
     Verdict {
@@ -199,7 +206,7 @@ const NAMED: u8 = 1;
 const OFFSET: u8 = 4;
 
 /// The bits that stand for each version, from 0 on. The last is the one that a rehearsal adds.
-const FORMATS: [u8; NEWEST as usize + 2] = [0, 0, 0x02, 0x0a, 0x1a, 0x3a, 0x3a | REHEARSED];
+const FORMATS: [u8; NEWEST as usize + 2] = [0, 0, 0x02, 0x0a, 0x1a, 0x3a, 0x7a, 0x7a | REHEARSED];
 
 const CHECK: u8 = 32;
 const VERDICT: u8 = 33;
@@ -210,6 +217,7 @@ const EFFECTS: u8 = 37;
 const PART: u8 = 38;
 const READS: u8 = 39;
 const BUNDLE: u8 = 40;
+const RESIGN: u8 = 41;
 const FORMAT_0: u8 = 48;
 
 /// The bit that marks the stamps of the version that a rehearsal adds.
@@ -225,6 +233,19 @@ pub struct Payload(pub Bytes);
 impl raft::Payload for Payload {
     fn size(&self) -> usize {
         self.0.len()
+    }
+
+    fn resignation(&self, keeps: raft::Index) -> Option<Self> {
+        let stamp = Command::stamp_of(&self.0).ok().filter(|it| it.version >= RESIGNATIONS)?;
+        let mut bytes = Vec::new();
+        Command::new(stamp, None, Action::Resign { keeps }).encode(&mut bytes);
+        Some(Payload(bytes.into()))
+    }
+
+    fn resignation_keeps(&self) -> Option<raft::Index> {
+        let mut action = &self.0[..];
+        take_stamp(&mut action).ok()?;
+        Some(u64::from_le_bytes(action.strip_prefix(&[RESIGN])?.try_into().ok()?))
     }
 }
 
@@ -336,6 +357,10 @@ impl<'a> Command<'a> {
                 out.put_u8(algorithm);
             }
             Action::Clock => out.put_u8(CLOCK),
+            Action::Resign { keeps } => {
+                out.put_u8(RESIGN);
+                out.put_u64_le(keeps);
+            }
             Action::Configure { change } => {
                 out.put_u8(CONFIGURE);
                 out.put_slice(change);
@@ -370,6 +395,9 @@ impl<'a> Command<'a> {
         let (stamp, id) = take_stamp(&mut bytes)?;
         let action = match bytes {
             [CLOCK] => Action::Clock,
+            [RESIGN, rest @ ..] if rest.len() == 8 && stamp.version >= RESIGNATIONS => {
+                Action::Resign { keeps: { rest }.get_u64_le() }
+            }
             [CHECK, algorithm] => Action::Check { algorithm: *algorithm },
             [VERDICT, rest @ ..] if rest.len() == 16 => {
                 let mut rest = rest;
@@ -458,7 +486,7 @@ mod tests {
 
     #[test]
     fn each_format_keeps_its_bits_and_others_are_refused() {
-        let kinds = [0x00, 0x02, 0x0a, 0x1a, 0x3a];
+        let kinds = [0x00, 0x02, 0x0a, 0x1a, 0x3a, 0x7a];
         for (version, kind) in (1..).zip(kinds) {
             let command = Command::new(Stamp { version, ..Stamp::from(7) }, None, Action::Clock);
             let mut bytes = Vec::new();
@@ -466,7 +494,7 @@ mod tests {
             assert_eq!(bytes, [kind, 7, 0, 0, 0, 0, 0, 0, 0, CLOCK]);
             assert_eq!(Command::decode(&bytes), Ok(command));
         }
-        for kind in [OFFSET, 0x08, 0x22, 0x7a] {
+        for kind in [OFFSET, 0x08, 0x22, 0x5a, 0xfa] {
             assert_eq!(Command::decode(&[kind; 32]), Err(CommandError::Stamp(kind)));
         }
     }

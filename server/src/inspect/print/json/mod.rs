@@ -192,6 +192,7 @@ fn is_inner(command: &Command<'_>) -> bool {
         Action::Check { .. }
             | Action::Verdict { .. }
             | Action::Clock
+            | Action::Resign { .. }
             | Action::Part(_)
             | Action::Configure { .. }
             | Action::Write(Operation::OpenSession(_))
@@ -222,6 +223,7 @@ fn command_line<'a>(command: &'a Command<'a>) -> Line<'a> {
         Action::Bundle(_) => unreachable!("each member has its own line"),
         Action::Part(_) => Line { op: Some("part"), ..line },
         Action::Clock => Line { op: Some("clock"), ..line },
+        Action::Resign { .. } => Line { op: Some("resign"), ..line },
         Action::Configure { change } => {
             let change = change_of(change).map(|change| change.in_words()).ok();
             Line { op: Some("configure"), change, ..line }

@@ -122,7 +122,10 @@ impl Keystore {
                 self.data.configure(change);
                 return Applied::Noted;
             }
-            Action::Check { .. } | Action::Clock | Action::Verdict { .. } => return Applied::Noted,
+            Action::Check { .. }
+            | Action::Clock
+            | Action::Resign { .. }
+            | Action::Verdict { .. } => return Applied::Noted,
         };
         if let Some(skipped) = self.skip(command) {
             return skipped;

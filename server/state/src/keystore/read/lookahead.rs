@@ -183,6 +183,7 @@ impl Lookahead {
             | Action::Part(_)
             | Action::Check { .. }
             | Action::Clock
+            | Action::Resign { .. }
             | Action::Verdict { .. } => {}
         }
     }
