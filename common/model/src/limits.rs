@@ -220,6 +220,9 @@ pub const MAX_PIPELINE_BYTES: usize = 1024 * 1024 * 1024;
 /// give up: spymemcached waits for 2.5 s.
 pub const REQUEST_DEADLINE: Duration = Duration::from_millis(2300);
 
+/// A longer time without a leader is an outage. It ends the blocking commands whose time is up.
+pub const LONGEST_FAILOVER: Duration = Duration::from_millis(1250);
+
 /// The longest deadline that the option may set.
 pub const MAX_REQUEST_DEADLINE: Duration = Duration::from_secs(10);
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::cluster::forward::{Attempt, Failure, Pending, WriteIds};
 use common::port::{Batch, Responder, Waits};
+use model::limits::LONGEST_FAILOVER;
 use model::request::poll::{KeysAnswer, PollKind, WaiterStage};
 use model::request::{Kind, Left, Request};
 use model::response::Response;
@@ -24,6 +25,8 @@ pub struct Job {
     deadline: Duration,
     /// Until then its client waits through an outage.
     paused_until: Duration,
+    /// See [`Batch::lapses_at`].
+    lapses_at: Duration,
     /// The ids of the slice's requests, and whether they were sent before.
     pub(super) attempt: Attempt,
     /// What the batch waits for, for the log of slow requests.
@@ -102,6 +105,7 @@ impl Job {
             is_write: false,
             deadline,
             paused_until,
+            lapses_at: Duration::MAX,
             attempt,
             waits,
             lacks_room,
@@ -200,6 +204,22 @@ impl Job {
 
     pub(super) fn is_write(&self) -> bool {
         self.is_write
+    }
+
+    /// The router gets the job.
+    pub(super) fn arrive(&mut self, now: Duration) {
+        self.lapses_at = self.batch.lapses_at(now);
+    }
+
+    /// Whether it is the request of a waiter that must wait for no leader any more.
+    pub(super) fn has_lapsed(&self, now: Duration) -> bool {
+        now >= self.lapses_at && !self.lacks_room
+    }
+
+    /// Its server has reported progress, so there was no outage until then.
+    pub(super) fn note_progress(&mut self, at: Duration) {
+        self.renew(at);
+        self.lapses_at = self.lapses_at.max(at + LONGEST_FAILOVER);
     }
 
     /// Extends the deadline of a batch that has waited long behind others.

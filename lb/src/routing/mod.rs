@@ -18,8 +18,8 @@
 //!   from a [`Session`] of this process.
 //! - **If there is no way to a server**, requests are parked, within bounds and until their
 //!   deadline.
-//! - **The pop of a waiter** is repeated until its outcome is known, or its client has left. So are
-//!   the writes of a client that waits through an outage, for as long as it does.
+//! - **The pop of a waiter** is repeated until its outcome is known, its client has left, or it lapses.
+//!   So are the writes of a client that waits through an outage, for as long as it does.
 //! - **While a server reports progress** of long work, the deadlines of its requests begin anew.
 //!
 //! [`Router`] does no IO except queueing frames, and the caller tells it the time. Its inputs are
@@ -120,6 +120,7 @@ impl<W: Wire> Router<W> {
     /// Takes a job whose next slice must be routed. [`Router::poll_answered`] returns it once the
     /// slice is answered.
     pub fn handle_job(&mut self, now: Duration, mut job: Job) {
+        job.arrive(now);
         if self.for_writes().is_some() {
             job.allow_late_chance(now);
         }
@@ -271,9 +272,9 @@ impl<W: Wire> Router<W> {
         while self.stops_by.is_none()
             && let Some((over, at)) = self.progress.pop_first()
         {
-            self.sent.sent_to(over).for_each(|job| job.renew(at));
+            self.sent.sent_to(over).for_each(|job| job.note_progress(at));
             if self.for_writes() == Some(over) {
-                self.parked.jobs_mut().for_each(|job| job.renew(at));
+                self.parked.jobs_mut().for_each(|job| job.note_progress(at));
             }
         }
     }
@@ -397,6 +398,7 @@ impl<W: Wire> Router<W> {
         let next = self.session.ended(&mut job.attempt, how, is_write);
         self.routed.repeats += u64::from(!matches!(next, Next::Fail(_)));
         match (next, other) {
+            (Next::Retry | Next::Park, _) if job.has_lapsed(now) => self.expire(job),
             (Next::Retry, _) => self.place(now, job),
             (Next::Park, Some(other)) => self.send(now, other, job),
             (Next::Park, None) => self.park(now, job),
@@ -443,7 +445,9 @@ impl<W: Wire> Router<W> {
     }
 
     fn is_overdue(&self, now: Duration, job: &Job) -> bool {
-        job.is_abandoned() || (job.deadline() <= now && !self.persists(now, job))
+        job.is_abandoned()
+            || job.has_lapsed(now)
+            || (job.deadline() <= now && !self.persists(now, job))
     }
 
     /// Answers a job whose time is up with what it has waited for.

@@ -18,8 +18,8 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
         return vec![Finding::new(
             Kind::ClusterTimeOff,
             format!(
-                "the cluster's time is {} s ahead of the servers' clocks, so items that are given \
-                 a Unix time expire that much too early",
+                "the cluster's time is {} s ahead of the servers' clocks, so TTLs stand still \
+                 while all servers are down",
                 ahead_ms / 1000
             ),
             "once the clocks of the hosts are right, set it back with `store reset-time`",

@@ -68,6 +68,8 @@ pub struct Batch {
     pub(super) breaks_on_error: bool,
     /// Set for the request of a waiter. It lives as long as that wants the request to be sent.
     pub(super) interest: Option<Weak<()>>,
+    /// Set for the request of a waiter with a timeout: see [`Batch::lapses_at`].
+    pub(super) lapses_after: Option<Duration>,
     /// Set if its client waits through an outage: something that lives until the client leaves, and
     /// the time that it has left.
     patience: Option<(Weak<()>, Duration)>,
@@ -196,6 +198,7 @@ impl Batch {
             rest: Rest::default(),
             breaks_on_error: false,
             interest: None,
+            lapses_after: None,
             patience: None,
             origin: Some(origin),
         }
@@ -271,6 +274,12 @@ impl Batch {
         self.interest.is_some()
             && !self.is_abandoned()
             && self.requests.iter().any(Request::is_write)
+    }
+
+    /// From when on a batch that arrives `now` waits for no leader, even if it may have been executed.
+    #[inline]
+    pub fn lapses_at(&self, now: Duration) -> Duration {
+        self.lapses_after.map_or(Duration::MAX, |after| now.saturating_add(after))
     }
 
     /// The time that the batch may wait without any progress.

@@ -27,6 +27,8 @@ pub struct Waits {
     /// For each [`Wait`], in microseconds. A batch that waits for an hour has failed long before.
     spent_us: [u32; 4],
     disk_us: u32,
+    /// Whether it has waited for a leader, however briefly.
+    pub(in crate::port) has_lacked_leader: bool,
     /// The name by which other nodes know the batch.
     pub(in crate::port) trace: Option<TraceId>,
 }
@@ -49,6 +51,7 @@ impl Waits {
             let spent = &mut self.spent_us[self.now as usize];
             *spent = spent.saturating_add(micros(now.saturating_sub(since)));
         }
+        self.has_lacked_leader |= next == Wait::Leader;
         (self.now, self.since) = (next, Some(now));
     }
 

@@ -16,13 +16,6 @@ use crate::port::introspection::Counters;
 use crate::port::polls::{Call, Unacked, Waiter, WaiterStep, unblocked, watch};
 use crate::protocol::{Codec, Replies};
 
-/// A reply is late if it comes this long after its command's timeout. Its client may have given up, and
-/// still keep the connection: Sidekiq 7 closes it a second later, which resets it.
-const LATE_AFTER: Duration = Duration::from_millis(250);
-
-/// A late reply counts as read once its client sends more, or has not reset the connection for so long.
-const CONFIRMED_AFTER: Duration = Duration::from_secs(5);
-
 /// The waiter of a connection.
 pub(super) struct Blocked {
     waiter: Waiter,
@@ -57,22 +50,6 @@ impl<C: Codec> Connection<C> {
     pub fn handle_receipt(&mut self, receipt: &KeysAnswer) {
         if let Some(blocked) = &mut self.blocked {
             blocked.waiter.handle_receipt(receipt);
-        }
-    }
-
-    /// After the close: a pop whose reply was written to a client that has ended its input. Only the
-    /// socket can tell whether the client has read it.
-    pub fn take_unconfirmed(&mut self) -> Option<Unacked> {
-        if !self.has_input_ended {
-            self.outbox.confirm();
-        }
-        self.outbox.unconfirmed.take()
-    }
-
-    #[cold]
-    pub(super) fn await_confirmation(&mut self, now: Duration) {
-        if !self.has_input_ended && self.is_due(now, self.outbox.written_at + CONFIRMED_AFTER) {
-            self.outbox.confirm();
         }
     }
 
@@ -111,9 +88,16 @@ impl<C: Codec> Connection<C> {
             Some(Err(error)) => self.handle_watched(now, watch::encode(transaction, &Ok(error))),
             Some(Ok(mut command)) => {
                 command.timeout = self.wait_left.take().unwrap_or(command.timeout);
+                if self.pause.has_begun() {
+                    self.pause.note_wait(now, now);
+                }
+                let behind = self.inbox.input.len() + self.inbox.backlog_bytes();
+                let delay =
+                    self.pause.arrivals.as_ref().map_or(Duration::ZERO, |it| it.delay(behind));
                 let waiter = Waiter::new(now, command, self.is_eager, self.config.answer_within)
                     .pausing(self.max_pause())
-                    .acked_by(&self.config.acks);
+                    .acked_by(&self.config.acks)
+                    .delayed(delay, self.pipeline.batches == 0);
                 self.blocked = Some(Box::new(Blocked { waiter, call: None, counters: None }));
             }
         }
@@ -166,7 +150,6 @@ impl<C: Codec> Connection<C> {
                 self.is_eager = !waiter.has_waited();
                 let rest = stops.then(|| waiter.rest(now));
                 let unacked = waiter.take_unacked();
-                let is_late = now.saturating_sub(waiter.deadline()) > LATE_AFTER;
                 self.is_parked = false;
                 self.blocked = None;
                 match reply {
@@ -174,7 +157,7 @@ impl<C: Codec> Connection<C> {
                     Some(_) if has_given_up && unacked.is_some() => {
                         return self.end(Ending::Orderly);
                     }
-                    Some(reply) => self.reply_to_waiter(now, reply, unacked, is_late),
+                    Some(reply) => self.reply_to_waiter(now, reply, unacked),
                     None if has_left || stops => {
                         self.try_to_move(now, rest.as_ref());
                         return self.end(Ending::Orderly);
@@ -186,19 +169,13 @@ impl<C: Codec> Connection<C> {
         }
     }
 
-    fn reply_to_waiter(
-        &mut self,
-        now: Duration,
-        reply: Replies,
-        unacked: Option<Unacked>,
-        is_late: bool,
-    ) {
+    fn reply_to_waiter(&mut self, now: Duration, reply: Replies, unacked: Option<Unacked>) {
         let is_muted = self.decoder.codec.is_muted();
         self.handle_watched(now, reply);
         match unacked {
             // Its client has asked for no reply.
             Some(unacked) if is_muted => unacked.ack(),
-            Some(unacked) => self.outbox.ack_when_written(unacked, is_late || self.has_input_ended),
+            Some(unacked) => self.outbox.ack_when_written(unacked),
             None => {}
         }
     }

@@ -22,6 +22,7 @@ use super::pipeline::{UNSPLIT_BYTES, WITHHOLD};
 use super::{Connection, Ending, Step};
 use crate::port::config::DRAIN_WITHIN;
 use crate::port::polls::channels::{Channels, Departure, Subscriber};
+use crate::protocol::Invalidation;
 use crate::protocol::{Codec, CodecState, resp};
 
 /// A client that trickles requests for so long without any reply does not wait for replies. Such
@@ -39,6 +40,9 @@ pub(in crate::port) struct Resumed {
     wait_left: Option<Duration>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     subscriptions: Option<Departure>,
+    /// It gets the invalidations of others, whose keys the next process does not know.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_target: bool,
     /// It gathers the messages for these until the connection runs.
     #[serde(skip)]
     subscriber: Option<Subscriber>,
@@ -98,6 +102,9 @@ impl<C: Codec> Connection<C> {
         self.decoder.codec.restore(resumed.codec);
         if let Some((departure, subscriber)) = resumed.subscriptions.zip(resumed.subscriber) {
             self.resume_subscriptions(&departure, subscriber);
+        }
+        if let Some(node) = self.decoder.registration.as_ref().filter(|_| resumed.is_target) {
+            node.client.redirected.add(vec![Invalidation::Everything]);
         }
         self.wait_left = resumed.wait_left;
         // What that process has executed may be the start of the same pipeline.
@@ -188,7 +195,9 @@ impl<C: Codec> Connection<C> {
         }
         let credentials = self.decoder.gate.credentials();
         let wait_left = waits.map(|it| it.timeout).or(self.wait_left);
-        let resumed = Resumed { codec, credentials, wait_left, subscriptions, subscriber: None };
+        let is_target = self.is_target();
+        let resumed =
+            Resumed { codec, credentials, wait_left, subscriptions, is_target, subscriber: None };
         self.draining.get_or_insert_default().moved = Some((resumed, input));
         true
     }

@@ -8,6 +8,7 @@ use model::request::Request;
 use model::response::refusal::Refusal;
 use model::transaction::Transaction;
 
+use super::fenced::Shown;
 use super::{Connection, Ending, Step, needs_data};
 use crate::port::batch::{Batch, Finish, Finished};
 use crate::port::config::{INITIAL_BYTES, KEEP_BYTES};
@@ -45,6 +46,8 @@ pub(super) struct Exchange {
     pub(super) began: Duration,
     /// The node's count of replaced bytes at that time.
     replaced: u64,
+    /// What its replies show, if the client gets invalidations.
+    shown: Option<Shown>,
     /// The buffer for the next replies.
     out: BytesMut,
 }
@@ -104,6 +107,9 @@ impl<C: Codec> Connection<C> {
         if !self.is_confirmed || self.pipeline.refuses_rest() || self.behind_subscription != 0 {
             refuse_data(&mut decoder.codec, &mut batch);
         }
+        if self.gets_invalidations() {
+            self.exchange.shown = Shown::by(&batch.requests);
+        }
         self.lend_patience(now, &mut batch);
         batch
     }
@@ -134,7 +140,13 @@ impl<C: Codec> Connection<C> {
     /// The batch is back.
     #[inline]
     pub fn handle_finished(&mut self, now: Duration, finished: Finished, delivery: Delivery) {
-        let Finished { mut requests, mut out, mut rest, complete, .. } = finished;
+        let Finished { mut requests, mut out, mut rest, complete, waits } = finished;
+        if (waits.has_lacked_leader || self.pause.has_begun()) && self.max_pause().is_some() {
+            self.pause.note_wait(now, self.exchange.began);
+        }
+        if let Some(shown) = self.exchange.shown.take() {
+            self.fence_replies(now, shown, delivery);
+        }
         self.exchange.is_out = false;
         let goes_on = complete && self.ending.is_none();
         if delivery == Delivery::HasRefusals {
@@ -197,7 +209,9 @@ impl<C: Codec> Connection<C> {
         self.exchange.replaced = self.config.counters.replaced_bytes();
         self.read_at = now;
         let requests = std::mem::take(&mut self.decoder.requests);
-        self.caching.iter().for_each(|it| it.handle_unblocked(&requests, &out));
+        if self.gets_invalidations() {
+            self.fence_unblocked(now, &requests, &out);
+        }
         // A client that has sent too much behind its command has met no outage.
         if refusals > 0 && self.max_pause().is_some() && self.may_read_ahead() {
             match Refused::of(&requests, out) {

@@ -36,7 +36,7 @@ impl<C: Codec> Connection<C> {
         if self.ending.is_none() && self.may_run() && !self.is_parked {
             return self.inbox.is_starved() && !self.decoder.has_requests();
         }
-        (self.outbox.is_blocked || self.is_parked) && self.may_read_ahead()
+        (self.outbox.is_blocked || self.is_parked || self.is_fenced()) && self.may_read_ahead()
     }
 
     /// The buffer to which the next bytes are appended.
@@ -57,9 +57,6 @@ impl<C: Codec> Connection<C> {
             draining.handle_input(now, bytes);
         }
         self.pause.handle_input(now, bytes);
-        if bytes > 0 {
-            self.outbox.confirm();
-        }
         self.pipeline.bytes += bytes;
         self.inbox.received(bytes);
         self.has_input_ended = bytes == 0;
@@ -110,7 +107,7 @@ impl<C: Codec> Connection<C> {
     /// others wait. Those for a client with a cache leave together with their invalidations.
     #[inline]
     pub fn may_write_at_once(&self) -> bool {
-        self.has_no_output() && !self.withholds_for_drain() && self.caching.is_none()
+        self.has_no_output() && !self.withholds_for_drain() && !self.gets_invalidations()
     }
 
     #[inline]
@@ -220,6 +217,7 @@ impl<C: Codec> Connection<C> {
     pub(super) fn abort(&mut self, ending: Ending) {
         self.inbox = Inbox::new(BytesMut::new());
         self.outbox = Outbox::default();
+        self.fences_before_reply = 0;
         self.pipeline = Pipeline::default();
         self.pause.abandon();
         self.has_input_ended = true;

@@ -19,10 +19,12 @@
 //! - No reply invites a client to repeat what may have been executed (`pipeline.rs`).
 //! - An outage is a pause for a Redis client, and no request is sent after it has left (`outage.rs`).
 
+mod arrivals;
 mod blocked;
 mod decoder;
 mod draining;
 mod exchange;
+mod fenced;
 mod flow;
 mod inbox;
 mod listed;
@@ -129,6 +131,8 @@ pub struct Connection<C: Codec> {
     held: HeldBytes,
     subscribed: Option<Box<Subscribed>>,
     caching: Option<Box<Caching>>,
+    /// So many fences of the outbox hold back the last reply.
+    fences_before_reply: usize,
     /// The topics that this client is subscribing to.
     subscribing: BTreeMap<Topic, PendingSubscription>,
     /// The port's newest pending subscription when the batch was decoded, or 0 once it need not wait.
@@ -196,6 +200,7 @@ impl<C: Codec> Connection<C> {
             config,
             subscribed: None,
             caching: None,
+            fences_before_reply: 0,
             subscribing: BTreeMap::new(),
             behind_subscription: 0,
             waker: Waker::noop().clone(),
@@ -233,9 +238,6 @@ impl<C: Codec> Connection<C> {
         if self.draining.is_some() {
             self.check_drain_deadline(now);
         }
-        if self.outbox.unconfirmed.is_some() {
-            self.await_confirmation(now);
-        }
         if self.is_tracking() {
             self.take_invalidations(now);
         }
@@ -246,8 +248,19 @@ impl<C: Codec> Connection<C> {
             let step =
                 if self.exchange.is_out { Some(self.await_batch(now)) } else { self.advance(now) };
             match step {
-                Some(step @ Step::Close(_)) => return step,
-                Some(step) if self.account_memory(now) => return step,
+                Some(step @ Step::Close(_)) => {
+                    self.end_tracking();
+                    return step;
+                }
+                Some(_) if self.is_fenced() && self.open_fences(now) => {}
+                Some(step) if self.account_memory(now) => {
+                    if self.has_input_ended
+                        && let Some(until) = self.outbox.probe(now)
+                    {
+                        self.wake_at(until);
+                    }
+                    return step;
+                }
                 _ => {}
             }
         }
@@ -355,6 +368,7 @@ impl<C: Codec> Connection<C> {
 
     #[inline]
     fn await_input(&mut self, now: Duration) -> Option<Step> {
+        self.pause.arrivals = None;
         // Nothing marks the end of the pipeline that has got `LOADING`.
         if self.pause.refuses_rest() {
             return self.end(Ending::Lingering);
@@ -385,7 +399,7 @@ impl<C: Codec> Connection<C> {
         if self.behind_subscription != 0 && self.awaits_subscription(now) {
             return Some(Step::Wait);
         }
-        if self.caching.as_ref().is_some_and(|it| it.must_wait()) {
+        if self.fences_before_reply > 0 || self.caching.as_ref().is_some_and(|it| it.must_wait()) {
             return Some(Step::Wait);
         }
         let is_refused = self.pipeline.refuses_rest();
@@ -414,7 +428,7 @@ impl<C: Codec> Connection<C> {
         let lacks_users = !self.is_confirmed && self.decoder.gate.is_open();
         if is_password && lacks_users && self.protocol == Protocol::Resp {
             let is_late = self.has_waited_in_vain(now, since);
-            return if is_late { self.end(Ending::Orderly) } else { Some(Step::Wait) };
+            return if is_late { self.end(Ending::Lingering) } else { Some(Step::Wait) };
         }
         if self.password_check().is_some() {
             return Some(Step::Hash);

@@ -18,11 +18,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use model::limits::LONGEST_FAILOVER;
 use model::limits::SMALL_BYTES;
 use model::request::Request;
 use model::response::refusal::Refusal;
 use model::transaction::Shape;
 
+use super::arrivals::Arrivals;
 use super::pipeline::UNSPLIT_BYTES;
 use super::{Connection, Ending, Step, needs_data};
 use crate::cluster::forward::Failure;
@@ -61,6 +63,7 @@ pub(super) struct Pause {
     last_bytes_at: Duration,
     /// The port's isolation when the client connected.
     opened_in: Option<u64>,
+    pub(super) arrivals: Option<Box<Arrivals>>,
 }
 
 impl Pause {
@@ -74,6 +77,7 @@ impl Pause {
             readable_at: None,
             last_bytes_at: Duration::ZERO,
             opened_in: config.isolation.period(),
+            arrivals: None,
         }
     }
 
@@ -83,10 +87,22 @@ impl Pause {
         let arrived = self.readable_at.take().unwrap_or(now);
         if bytes > 0 {
             self.last_bytes_at = now;
+            if self.reads_on.is_some() || self.arrivals.is_some() {
+                self.arrivals.get_or_insert_default().handle_input(now, bytes);
+            }
         } else if let Some(since) = self.reads_on
             && arrived >= since.max(self.last_bytes_at) + HALF_CLOSE_WITHIN
         {
             self.abandon();
+        }
+    }
+
+    /// Requests that were last sent at `sent_at` have waited for a leader until now.
+    #[cold]
+    pub(super) fn note_wait(&mut self, now: Duration, sent_at: Duration) {
+        let since = self.since.unwrap_or(sent_at);
+        if now >= since + LONGEST_FAILOVER {
+            self.arrivals.get_or_insert_default().handle_outage(since..now);
         }
     }
 

@@ -4,14 +4,19 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::BufMut;
+use bytes::{Buf, BytesMut};
 
 use crate::port::config::{INITIAL_BYTES, KEEP_BYTES, QUANTUM_BYTES};
 use crate::port::polls::Unacked;
 use crate::port::polls::channels::Mail;
+use crate::port::polls::tracking::Fence;
 use crate::protocol::Replies;
 
 /// Shorter pieces of mail are copied.
 const SHARED_FROM: usize = 1024;
+
+/// The time for a round trip to the client: see [`Outbox::probe`].
+const PROBE_FOR: Duration = Duration::from_millis(100);
 
 /// How a turn of writing has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,12 +43,22 @@ pub(super) struct Outbox {
     pub(super) since: Duration,
     /// When the socket last took something.
     pub(super) written_at: Duration,
-    /// The client of the last pop may have given up, so a write does not show that it reads the reply.
-    needs_confirmation: bool,
-    /// Such a pop, once its reply is written.
-    pub(super) unconfirmed: Option<Unacked>,
+    probe: Probe,
+    /// The number of chunks that are fences.
+    fences: usize,
 }
 
+/// How far [`Outbox::probe`] has come.
+#[derive(Clone, Copy, Default)]
+enum Probe {
+    #[default]
+    Unsent,
+    Queued,
+    WaitsUntil(Duration),
+    Over,
+}
+
+#[derive(Default)]
 struct Chunk {
     replies: Replies,
     size: Size,
@@ -52,11 +67,13 @@ struct Chunk {
     /// The pop whose reply is the last of these. Nothing is added behind that, so its client cannot
     /// have it before the whole chunk has left.
     unacked: Option<Unacked>,
+    /// Set if this is only a place for invalidations. Nothing behind it leaves before they are known.
+    fence: Option<Fence>,
 }
 
 impl Chunk {
     fn takes_more(&self, below_bytes: usize) -> bool {
-        self.size.replies < below_bytes && self.unacked.is_none()
+        self.size.replies < below_bytes && self.unacked.is_none() && self.fence.is_none()
     }
 }
 
@@ -100,21 +117,68 @@ impl Outbox {
                 last.replies.text.put(replies);
                 last.size.add(size);
             }
-            None => self.chunks.push_back(Chunk { replies, size, replaced, unacked: None }),
+            None => self.chunks.push_back(Chunk { replies, size, replaced, ..Chunk::default() }),
         }
     }
 
-    /// The client has the replies that were written.
-    #[inline]
-    pub(super) fn confirm(&mut self) {
-        if let Some(unacked) = self.unconfirmed.take() {
-            unacked.ack();
+    /// For a client that has ended its input, and so may have closed: sends one byte ahead of the reply to
+    /// a pop. If it has closed, its system refuses that byte, the next write fails, and the element goes
+    /// back. Returns the time until which the rest waits.
+    #[cold]
+    pub(super) fn probe(&mut self, now: Duration) -> Option<Duration> {
+        let pop = self.chunks.front_mut().filter(|first| first.unacked.is_some())?;
+        self.probe = match self.probe {
+            Probe::Unsent if pop.replies.len() > 1 => {
+                let replies = BytesMut::from(&[pop.replies.get_u8()][..]).into();
+                let ahead = Chunk { replies, replaced: pop.replaced, ..Chunk::default() };
+                self.chunks.push_front(ahead);
+                Probe::Queued
+            }
+            Probe::Queued => Probe::WaitsUntil(now + PROBE_FOR),
+            Probe::WaitsUntil(until) if now < until => self.probe,
+            Probe::Unsent | Probe::WaitsUntil(_) | Probe::Over => Probe::Over,
+        };
+        if let Probe::WaitsUntil(until) = self.probe { Some(until) } else { None }
+    }
+
+    /// Holds back all that is added from now on.
+    pub(super) fn push_fence(&mut self, now: Duration, fence: Fence, replaced: u64) {
+        if self.is_empty() {
+            self.since = now;
+            self.written_at = now;
         }
+        self.fences += 1;
+        self.chunks.push_back(Chunk { fence: Some(fence), replaced, ..Chunk::default() });
+    }
+
+    #[inline]
+    pub(super) fn fences(&self) -> usize {
+        self.fences
+    }
+
+    /// The first fence, with its position.
+    pub(super) fn first_fence(&self) -> Option<(usize, Fence)> {
+        let fences = self.chunks.iter().enumerate().filter_map(|(at, it)| Some((at, it.fence?)));
+        fences.rev().nth(self.fences.checked_sub(1)?)
+    }
+
+    /// Replaces the fence at this position by its invalidations.
+    pub(super) fn open_fence(&mut self, at: usize, invalidations: BytesMut) {
+        self.fences -= 1;
+        let bytes = invalidations.len();
+        if bytes == 0 {
+            self.chunks.remove(at);
+            return;
+        }
+        let chunk = &mut self.chunks[at];
+        chunk.fence = None;
+        chunk.replies = invalidations.into();
+        chunk.size = Size { replies: bytes, own: bytes, requests: bytes };
+        self.total.add(chunk.size);
     }
 
     /// Notes that the last reply is that of a pop.
-    pub(super) fn ack_when_written(&mut self, unacked: Unacked, needs_confirmation: bool) {
-        self.needs_confirmation = needs_confirmation;
+    pub(super) fn ack_when_written(&mut self, unacked: Unacked) {
         if let Some(last) = self.chunks.back_mut() {
             last.unacked = Some(unacked);
         }
@@ -156,7 +220,9 @@ impl Outbox {
 
     #[inline]
     pub(super) fn first(&mut self) -> Option<&mut Replies> {
-        self.chunks.front_mut().map(|chunk| &mut chunk.replies)
+        let first = self.chunks.front_mut()?;
+        let waits = first.fence.is_some() || matches!(self.probe, Probe::WaitsUntil(_));
+        (!waits).then_some(&mut first.replies)
     }
 
     /// Notes a turn of writing. Returns the length of the first chunk and its time, once it has left.
@@ -167,13 +233,8 @@ impl Outbox {
             return None;
         }
         let Chunk { size, unacked, .. } = self.chunks.pop_front()?;
-        match unacked {
-            Some(unacked) if self.needs_confirmation => {
-                self.confirm();
-                self.unconfirmed = Some(unacked);
-            }
-            Some(unacked) => unacked.ack(),
-            None => {}
+        if let Some(unacked) = unacked {
+            unacked.ack();
         }
         self.total.replies -= size.replies;
         self.total.own -= size.own;

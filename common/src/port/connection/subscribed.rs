@@ -98,7 +98,7 @@ impl<C: Codec> Connection<C> {
             return self.end(Ending::Orderly);
         }
         if self.max_pause().is_some_and(|most| self.is_due(now, self.read_at + most)) {
-            return self.end(Ending::Orderly);
+            return self.end(Ending::Lingering);
         }
         self.is_parked = true;
         Some(Step::Wait)
@@ -228,6 +228,8 @@ impl<C: Codec> Connection<C> {
             Ok(mail) => mail,
             Err(why) => return self.dismiss(now, why),
         };
+        // With RESP2, an invalidation must not come before the reply to the first `SUBSCRIBE`.
+        let may_fence = subscribed.changing.is_none() || self.caching.is_some();
         if subscribed.changing.take_if(|_| !mail.is_changing).is_some() {
             self.read_at = now;
             self.subscribed.take_if(|_| !mail.is_subscribed);
@@ -247,7 +249,10 @@ impl<C: Codec> Connection<C> {
         if self.outbox.bytes() > most_bytes + large_bytes {
             return self.dismiss(now, Dismissal::Behind);
         }
-        self.outbox.push_mail(now, mail, counters.replaced_bytes());
+        if may_fence && self.gets_invalidations() {
+            self.fence(now, None);
+        }
+        self.outbox.push_mail(now, mail, self.config.counters.replaced_bytes());
     }
 
     #[cold]

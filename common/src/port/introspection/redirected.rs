@@ -1,7 +1,7 @@
 //! The invalidations that other connections have redirected to one.
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use crate::os::sync::locked;
 use crate::protocol::Invalidation;
@@ -11,6 +11,7 @@ pub(in crate::port) struct Redirected {
     unread: Mutex<Vec<Invalidation>>,
     /// Their size. Every connection reads this often, so it is outside of the lock.
     bytes: AtomicUsize,
+    is_used: AtomicBool,
 }
 
 impl Redirected {
@@ -19,7 +20,14 @@ impl Redirected {
         self.bytes.load(Ordering::Acquire) == 0
     }
 
-    pub(super) fn add(&self, more: Vec<Invalidation>) {
+    /// Whether a connection has ever named this one as its target.
+    #[inline]
+    pub(in crate::port) fn is_used(&self) -> bool {
+        self.is_used.load(Ordering::Acquire)
+    }
+
+    pub(in crate::port) fn add(&self, more: Vec<Invalidation>) {
+        self.is_used.store(true, Ordering::Release);
         let mut unread = locked(&self.unread);
         for invalidation in more {
             if unread.first() == Some(&Invalidation::Everything) {

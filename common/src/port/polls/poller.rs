@@ -28,9 +28,14 @@ pub struct Call {
     pub(super) transaction: Transaction,
     /// Set by a waiter that wants the answer. Forwarders repeat the call while this lives.
     pub(super) interest: Option<Weak<()>>,
+    /// See [`Batch::lapses_at`].
+    pub(super) lapses_after: Option<Duration>,
 }
 
 impl Call {
+    pub(super) fn new(transaction: Transaction) -> Self {
+        Call { transaction, interest: None, lapses_after: None }
+    }
     /// Whether a waiter wants its answer, and no longer those to its earlier calls.
     pub fn wants_answer(&self) -> bool {
         self.interest.is_some()
@@ -45,6 +50,7 @@ impl Call {
         let requests = vec![Request::Transaction(self.transaction)];
         let mut batch = Batch::new(requests, BytesMut::new(), bytes, origin);
         batch.interest = self.interest;
+        batch.lapses_after = self.lapses_after;
         batch
     }
 
@@ -112,7 +118,7 @@ impl Poller {
 
     pub(super) fn send(&mut self, transaction: Transaction) -> Call {
         self.due_at = None;
-        Call { transaction, interest: None }
+        Call::new(transaction)
     }
 
     /// Decodes the outcome of the call under way, and schedules the next.

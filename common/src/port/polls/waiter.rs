@@ -13,12 +13,15 @@
 //! - Only its reply ends an attempt. A timeout could drop an element that is already popped.
 //! - No attempt begins after [`Waiter::handle_close`], and none is sent again.
 //! - If the outcome of an attempt is unknown, its elements are requeued, and the waiter goes on.
-//! - The lack of a leader is no error: the waiter asks again.
+//! - A failover is no error: the waiter asks again.
+//! - If its timeout passes in an outage, it *lapses*, and takes no element. Some clients have dropped
+//!   the call by then, but keep their connection.
 //! - A waiter keeps the ticket of its receipt, whoever repeats its poll.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::limits::LONGEST_FAILOVER;
 use model::request::poll::{Answer, KeysAnswer, KeysPoll, PollKind, QueueTicket};
 use model::request::waiter::Blocking;
 use model::response::refusal::Refusal;
@@ -33,6 +36,9 @@ use crate::protocol::resp::Popped;
 
 /// The leader answers at the timeout. If its answer is this late, the waiter times out by itself.
 const OVERDUE_AFTER: Duration = Duration::from_millis(50);
+
+/// A client still takes a reply so long after its command's timeout. Valkey GLIDE waits twice as long.
+const GRACE: Duration = Duration::from_millis(250);
 
 /// A waiter that has to end waits so long after its first poll for its ticket. Without that it cannot
 /// leave, and its poll would hold up the next element.
@@ -49,6 +55,9 @@ const TRANSIENT: [Refusal; 6] = [
 ];
 
 const UNBLOCKED: Reply = Reply::fixed_error("UNBLOCKED client unblocked via CLIENT UNBLOCK");
+
+/// For a lapsed command behind others. After `LOADING` or a close, its client might repeat those.
+const LAPSED: Reply = Reply::fixed_error("ERR the timeout has passed while there was no leader");
 
 /// The reply to a command that `CLIENT UNBLOCK` ends.
 pub(in crate::port) fn unblocked(as_error: bool) -> Reply {
@@ -93,6 +102,10 @@ pub struct Waiter {
     has_waited: bool,
     began: Duration,
     answer_within: Duration,
+    /// When it last heard of a leader, or else when it began.
+    heard_at: Duration,
+    /// Set if it had lapsed before it began: its reply, unless its keys are empty.
+    lapsed: Option<Replies>,
     /// How long it waits for a leader, if it may not answer nil for lack of one.
     max_pause: Option<Duration>,
     /// While this lives, forwarders repeat the current call.
@@ -122,6 +135,8 @@ impl Waiter {
             was_empty: false,
             has_waited: false,
             began: now,
+            heard_at: now,
+            lapsed: None,
             answer_within,
             max_pause: None,
             interest: None,
@@ -142,6 +157,19 @@ impl Waiter {
     #[must_use]
     pub fn acked_by(self, acks: &Acks) -> Self {
         Waiter { acks: self.command.transaction.needs().entry.then(|| acks.clone()), ..self }
+    }
+
+    /// The same for a command that an outage has held up for so long. It `is_first` of its pipeline, or not.
+    pub(in crate::port) fn delayed(mut self, delay: Duration, is_first: bool) -> Self {
+        if self.command.transaction.needs().entry
+            && delay >= self.command.timeout.saturating_add(GRACE)
+        {
+            self.lapsed =
+                Some(self.encode(&if is_first { Err(Refusal::NoLeader) } else { Ok(LAPSED) }));
+            self.state = State::Polling;
+        }
+        self.command.timeout = self.command.timeout.saturating_sub(delay);
+        self
     }
 
     /// What must travel with its reply, once it is [done](WaiterStep::Done).
@@ -198,6 +226,10 @@ impl Waiter {
                 self.state = if self.was_empty { self.timed_out() } else { State::Ready };
             }
         }
+        if matches!(self.state, State::Ready) && self.lapsed.is_some() {
+            self.state =
+                if self.was_empty { self.timed_out() } else { State::Done(self.lapsed.take()) };
+        }
         let leaves = match self.state {
             // Behind an attempt, this reaches the leader when the element is taken.
             State::Attempting => !self.pop_leaves,
@@ -208,7 +240,7 @@ impl Waiter {
             && std::mem::take(&mut self.must_leave)
         {
             let transaction = KeysPoll::leaving(&self.command, ticket);
-            return WaiterStep::Call(Call { transaction, interest: None });
+            return WaiterStep::Call(Call::new(transaction));
         }
         let mut call = match &mut self.state {
             State::Polling if self.poller.is_due(now) => {
@@ -236,6 +268,7 @@ impl Waiter {
             State::Done(reply) => return WaiterStep::Done(reply.take()),
         };
         call.interest = Some(Arc::downgrade(self.interest.insert(Arc::new(()))));
+        call.lapses_after = self.lapses_at().map(|at| at.saturating_sub(now));
         WaiterStep::Call(call)
     }
 
@@ -288,6 +321,7 @@ impl Waiter {
                 return State::Done(Some(self.encode(&error.into_result())));
             }
         };
+        self.heard_at = now;
         self.learn(&answer);
         self.must_leave = answer.is_ready && self.command.transaction.needs().entry;
         self.pop_leaves = answer.is_ready && answer.knows_pop;
@@ -333,22 +367,37 @@ impl Waiter {
         }
     }
 
-    /// However short its timeout is, it waits for a leader as long as any request. One that pauses
-    /// answers nil only if it has found its keys empty.
+    /// However short its timeout is, it waits through a failover. One that pauses answers nil only if it
+    /// has found its keys empty.
     fn refused(&mut self, now: Duration, why: Refusal) -> State {
         self.has_waited = true;
         self.poller.back_off(now);
         let max_pause = self.max_pause.filter(|_| !self.was_empty);
         let patience = max_pause.filter(|_| why.is_outage()).unwrap_or(self.answer_within);
+        let lapses_at = self.lapses_at().filter(|_| why.is_outage() && why != Refusal::Busy);
         match max_pause {
-            _ if now < self.deadline().max(self.began + patience) => State::Polling,
+            _ if now < lapses_at.unwrap_or(self.deadline().max(self.began + patience)) => {
+                State::Polling
+            }
             Some(_) => State::Done(Some(self.encode(&Err(why)))),
             None => self.timed_out(),
         }
     }
 
+    /// From when on the lack of a leader ends a command that takes elements.
+    fn lapses_at(&self) -> Option<Duration> {
+        let patience = match self.max_pause {
+            _ if !self.command.transaction.needs().entry => return None,
+            _ if self.was_empty && self.can_requeue() => Duration::ZERO,
+            Some(_) => LONGEST_FAILOVER,
+            None if self.can_requeue() => self.answer_within,
+            None => return None,
+        };
+        Some(self.deadline().checked_add(GRACE)?.max(self.heard_at + patience))
+    }
+
     /// When its timeout ends.
-    pub(in crate::port) fn deadline(&self) -> Duration {
+    fn deadline(&self) -> Duration {
         self.began.saturating_add(self.command.timeout)
     }
 

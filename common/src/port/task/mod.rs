@@ -176,7 +176,6 @@ impl<C: Codec> Task<C> {
         let ends_process = self.connection.ends_process();
         let moved = self.connection.take_moved();
         let was_busy = self.connection.was_busy_in_drain();
-        let unconfirmed = self.connection.take_unconfirmed();
         let (mut client, link) = self.into_socket();
         if let Some((resumed, input)) = moved {
             let known =
@@ -187,9 +186,7 @@ impl<C: Codec> Task<C> {
             return false;
         }
         link.send_close_notify().await;
-        if let Some(unacked) = unconfirmed {
-            client.confirm(unacked).await;
-        } else if ending == Ending::Lingering {
+        if ending == Ending::Lingering {
             client.linger(LINGER).await;
         } else if was_busy {
             client.linger(QUIET).await;

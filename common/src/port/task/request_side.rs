@@ -15,7 +15,6 @@ use tokio::net::tcp::OwnedReadHalf;
 use crate::port::access::{LINGER, TlsSession};
 use crate::port::config::{INITIAL_BYTES, KEEP_BYTES};
 use crate::port::introspection::Counters;
-use crate::port::polls::Unacked;
 use crate::protocol::Protocol;
 
 /// Redis skips an empty line, and memcached answers it. A client that sends nothing more within this
@@ -175,31 +174,6 @@ impl RequestSide {
         }
         self.counters.bytes_read.add(more as u64);
         more
-    }
-
-    /// Announces the end to a client that has ended its input, and finds out whether it has got the
-    /// reply to its pop. If it still reads, its system acknowledges the reply and the end. If it has
-    /// closed, that resets the connection. Either way, the socket then has no peer any more.
-    pub(super) async fn confirm(&self, unacked: Unacked) {
-        let socket = socket2::SockRef::from(self.socket.as_ref());
-        // A Unix socket takes no bytes for a client that has closed.
-        if socket.local_addr().is_ok_and(|address| address.is_unix()) {
-            return unacked.ack();
-        }
-        if socket.shutdown(std::net::Shutdown::Write).is_err() {
-            return;
-        }
-        let mut pause = Duration::from_millis(1);
-        while socket.peer_addr().is_ok() {
-            if pause > LINGER {
-                return unacked.forget();
-            }
-            tokio::time::sleep(pause).await;
-            pause *= 2;
-        }
-        if let Ok(None) = socket.take_error() {
-            unacked.ack();
-        }
     }
 
     /// Announces the end and discards what the client still sends. Closing with unread bytes would

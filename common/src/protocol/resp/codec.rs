@@ -241,6 +241,9 @@ impl Codec for Resp {
 
     fn answer(&mut self, notice: Notice, _: bool) -> Request {
         let state = &mut self.state;
+        // Redis without a password has one user. Any password is right if the client names it.
+        let is_anyone = notice == Notice::NoLogins && state.names_default_user;
+        let notice = if is_anyone { Notice::LoggedIn } else { notice };
         let reply = match notice {
             Notice::LoggedIn => std::mem::take(&mut state.greeting).apply(&mut state.profile),
             Notice::LoggedOut => Reply::status("RESET"),

@@ -42,6 +42,8 @@ pub(super) struct State {
     pub(super) scope: Option<Scope>,
     /// What the last login does if it succeeds.
     pub(super) greeting: Greeting,
+    /// Whether the login under way has `default` as the name of its user.
+    pub(super) names_default_user: bool,
     /// The last request, if the next commands depend on its reply.
     pub(super) pending: Option<(Awaited, Pending)>,
     /// Whether the last request ends the connection.
@@ -66,6 +68,7 @@ pub(super) enum Pending {
 impl State {
     pub(super) fn new() -> Self {
         State {
+            names_default_user: false,
             profile: Profile::new(),
             max_value_bytes: None,
             scope: None,
@@ -386,21 +389,19 @@ impl State {
                 if self.is_cluster_enabled() { Mode::Cluster } else { Mode::Standalone };
         }
         let (arguments, awaits_login) = (command.arguments(), self.max_value_bytes.is_none());
-        let has_users = awaits_login || self.scope.is_some();
         let (greeting, credentials) = match verb {
             Verb::Auth => login::auth(&arguments)?,
             _ => login::hello(&arguments)?,
         };
-        // Redis without a password has one user. Any password is right if the client names it.
-        let is_anyone = |name| !has_users && name == DEFAULT_USER && greeting.names_user();
         match credentials {
-            Some((name, password)) if !is_anyone(name) => {
+            Some((name, password)) => {
+                self.names_default_user = name == DEFAULT_USER && greeting.names_user();
                 self.greeting = greeting;
                 let [name, password] = [name, password].map(Bytes::copy_from_slice);
                 Ok(Parsed::Login(Login::Password { name, password }))
             }
             None if awaits_login => Err(HELLO_NEEDS_AUTH),
-            Some(_) | None => {
+            None => {
                 let reply = greeting.apply(&mut self.profile);
                 Ok(Parsed::Request(self.reply(&reply)))
             }

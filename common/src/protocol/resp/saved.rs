@@ -13,15 +13,12 @@ use crate::protocol::codec::RespState;
 
 impl Resp {
     /// `None` within `MULTI`, with subscriptions, for a monitor, and while a command is skipped.
-    /// Also `None` if it redirects invalidations, as its target would move at another moment.
     pub(super) fn saved(&mut self) -> Option<RespState> {
         let Resp { parser, state } = self;
         state.settle();
         let is_changing = state.subscriptions.as_ref().is_some_and(|it| it.is_changing());
         let tracking = state.tracking.as_ref();
-        let redirects = tracking.is_some_and(|it| it.options.redirect.is_some());
-        let is_plain =
-            !redirects && state.queue.is_none() && !is_changing && !state.tools.is_monitor;
+        let is_plain = state.queue.is_none() && !is_changing && !state.tools.is_monitor;
         (is_plain && !parser.is_skipping() && !state.tools.replying.skips()).then(|| RespState {
             is_resp3: state.profile.form == ReplyForm::Resp3,
             is_muted: state.tools.replying == Replying::Off,

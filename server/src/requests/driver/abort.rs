@@ -26,7 +26,10 @@ impl Driver {
         reads.recalled.tick(now.mono());
         let progress = local.progress;
         let is_late = |job: &Job| progress.deadline_of(job) <= now.mono();
-        let is_overdue = |job: &Job| is_late(job) && !job.awaits_outcome(now.mono());
+        let lacks_leader = local.node.leader().is_none();
+        let has_lapsed = |job: &Job| job.lapses_at <= now.mono() && (lacks_leader || is_late(job));
+        let is_overdue =
+            |job: &Job| has_lapsed(job) || (is_late(job) && !job.awaits_outcome(now.mono()));
         let late_pops = forwarding.take_sent(|_, job| is_late(job) && !is_overdue(job));
         forwarding.all_ended(now, local, late_pops, Ended::Lost);
 
@@ -41,6 +44,9 @@ impl Driver {
         reads.long.take_if(is_overdue, &mut long);
         long.into_iter().for_each(|job| forwarding.refuse_busy(now, local, job));
         forwarding.expire_parked(now, local);
+        for job in forwarding.parked.take_if(|job| has_lapsed(job)) {
+            job.give_up(Refusal::NoLeader);
+        }
 
         // The leader answers the reads for which this follower is too far behind.
         if local.other_leader().is_some() {

@@ -31,7 +31,9 @@ impl Driver {
         let deadline = self.deadline(now, &batch);
         let ids = batch.ids;
         self.local.telemetry.hot_keys.count(&batch.requests);
-        self.route(now, Job::new(batch, ids, deadline, None));
+        let mut job = Job::new(batch, ids, deadline, None);
+        job.lapses_at = job.batch.lapses_at(now.mono());
+        self.route(now, job);
     }
 
     /// Takes requests from a load balancer, or from a peer that takes this server for the leader.

@@ -38,6 +38,8 @@ pub(super) struct Job {
     pub(super) deadline: Duration,
     /// Until then its client waits through an outage.
     paused_until: Duration,
+    /// See [`Batch::lapses_at`].
+    pub(super) lapses_at: Duration,
     /// The sender and its number, if the batch was forwarded to this server.
     pub(super) forwarded: Option<ForwardId>,
     /// Set if its sender confirms the leader. It then drops the replies unless this mandate holds.
@@ -95,6 +97,7 @@ impl Job {
             is_cut_late: forwarded.is_some() && batch.requests.iter().all(gets_one),
             has_transactions: batch.requests.iter().any(|request| request.transaction().is_some()),
             paused_until: batch.overtime().map_or(Duration::ZERO, |more| deadline + more),
+            lapses_at: Duration::MAX,
             batch,
             cursor: 0,
             deadline,

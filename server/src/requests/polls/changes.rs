@@ -95,7 +95,10 @@ fn answer(local: &LocalState, poll: ChangesPoll) -> Result<ChangesAnswer, Refusa
     {
         return Err(Refusal::NotLogged);
     }
+    let newest = keystore.history().newest();
+    let index = newest.revision.saturating_sub(keystore.history().revision_of(0));
     Ok(ChangesAnswer {
+        newest: Some(EventId { revision: index, ..newest }),
         encoded: encoded.into(),
         through: last.unwrap_or(EventId::end_of(keystore.applied())),
         log: format!("{}+{}", local.process.cluster, keystore.history().revision_of(0)).into(),

@@ -54,7 +54,10 @@ impl Unapplied {
     /// Returns whether the action changes no other item.
     fn add_keys(&mut self, action: &Action<'_>) -> bool {
         match action {
-            Action::Clock | Action::Check { .. } | Action::Verdict { .. } => {}
+            Action::Clock
+            | Action::Resign { .. }
+            | Action::Check { .. }
+            | Action::Verdict { .. } => {}
             Action::Effects(effects) if !effects.change_databases() => {
                 self.keys.extend(effects.iter().map(|effect| (effect.db, effect.key.into())));
             }

@@ -26,6 +26,8 @@ pub struct ChangesAnswer {
     pub through: EventId,
     /// The name of the log. The places of two logs have nothing to do with each other.
     pub log: Bytes,
+    /// No change is after this place. A leader of format 5 does not tell.
+    pub newest: Option<EventId>,
 }
 
 /// A key that has changed, in any database.

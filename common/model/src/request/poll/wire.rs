@@ -7,7 +7,7 @@
 //! waiters.poll STAY_MS 0 0 WORD+            ->  the same
 //! waiters.poll TERM NUMBER 0                ->  OK
 //! channels.poll PORT AFTER                  ->  [messages, cluster]
-//! changes.keys [AFTER]                      ->  [changes, through, log]
+//! changes.keys [AFTER]                      ->  [changes, through, log, newest]
 //! ```
 //!
 //! Format 4 ignores `STAY_MS`. Since format 5, `knows_pop` follows `ids` if it is true.
@@ -262,7 +262,9 @@ impl Answer {
             Answer::Messages(answer) => Array(vec![Bulk(answer.encoded), Bulk(answer.cluster)]),
             Answer::Missed => MISSED,
             Answer::Changes(it) => {
-                Array(vec![Bulk(it.encoded), id_reply(it.through), Bulk(it.log)])
+                let mut parts = vec![Bulk(it.encoded), id_reply(it.through), Bulk(it.log)];
+                parts.extend(it.newest.map(id_reply));
+                Array(parts)
             }
         }
     }
@@ -336,7 +338,12 @@ fn changes_answer(reply: &Reply) -> Option<ChangesAnswer> {
     while !rest.is_empty() {
         Changed::take(&mut rest)?;
     }
-    Some(ChangesAnswer { encoded: encoded.clone(), through: id_of(through)?, log: log.clone() })
+    Some(ChangesAnswer {
+        encoded: encoded.clone(),
+        through: id_of(through)?,
+        log: log.clone(),
+        newest: parts.get(3).and_then(id_of),
+    })
 }
 
 fn id_reply(id: EventId) -> Reply {

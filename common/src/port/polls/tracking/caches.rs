@@ -114,10 +114,15 @@ impl Caches {
 
     /// The cursor has passed all changes up to this index.
     pub(super) fn pass(&mut self, index: u64) {
-        self.passed = index;
+        self.passed = self.passed.max(index);
         while self.announced.first().is_some_and(|first| first.0 <= index) {
             self.announced.pop_first();
         }
+    }
+
+    /// Whether all changes up to this index are posted. Without a log, caches keep nothing.
+    pub(super) fn has_passed(&self, index: u64) -> bool {
+        index <= self.passed || self.epoch().is_none()
     }
 
     pub(super) fn handle_footprints(&mut self, id: u64, footprints: &[Footprint]) {

@@ -8,6 +8,7 @@ use model::request::poll::{Answer, Changed, ChangesAnswer, ChangesPoll, PollKind
 use model::response::refusal::Refusal;
 
 use super::caches::Caches;
+use super::fences::Fences;
 use crate::port::batch::Finished;
 use crate::port::polls::poller::{Call, Outcome, Poller};
 
@@ -45,8 +46,19 @@ impl Cursor {
         self.poller.due_at().unwrap_or(Duration::MAX).min(self.silent_since + SILENCE)
     }
 
-    pub(super) fn poll(&mut self, now: Duration, caches: &mut Caches) -> Option<Call> {
+    /// The name of the log that it follows.
+    pub(super) fn log(&self) -> &[u8] {
+        self.last.as_ref().map_or(&[], |last| &last.log)
+    }
+
+    pub(super) fn poll(
+        &mut self,
+        now: Duration,
+        caches: &mut Caches,
+        fences: &mut Fences,
+    ) -> Option<Call> {
         if now >= self.silent_since + SILENCE {
+            fences.pass_all();
             self.silent_since = now;
             match self.is_starting {
                 true => self.start(caches),

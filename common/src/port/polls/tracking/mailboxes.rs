@@ -107,8 +107,28 @@ impl Mailboxes {
         ids.into_iter().for_each(|id| self.post_everything(id));
     }
 
+    /// Takes the invalidations of the clients that redirect to this connection.
+    pub(super) fn take_redirected(&mut self, target: u64) -> Vec<Invalidation> {
+        let sources = self.all.iter().filter(|(_, it)| it.options.redirect == Some(target));
+        let ids = Vec::from_iter(sources.map(|(id, _)| *id));
+        ids.into_iter().flat_map(|id| self.take(id)).collect()
+    }
+
+    /// Takes the invalidations of a client, and leaves the changes that `stays` chooses.
+    pub(super) fn take_except(
+        &mut self,
+        id: u64,
+        stays: impl Fn(u64, &[u8]) -> bool,
+    ) -> Vec<Invalidation> {
+        let left =
+            Vec::from_iter(self.of(id).keys.extract_if(.., |(index, key)| stays(*index, key)));
+        let taken = self.take(id);
+        left.into_iter().for_each(|(index, key)| self.post(&[id], index, &key));
+        taken
+    }
+
     /// As in Redis, each key that was read has a message of its own, and those of a prefix share one.
-    pub(super) fn take(&mut self, id: u64) -> Vec<Invalidation> {
+    fn take(&mut self, id: u64) -> Vec<Invalidation> {
         let mut keys = self.take_keys(id);
         let Mailbox { options, has_everything, .. } = self.of(id);
         if std::mem::take(has_everything) {

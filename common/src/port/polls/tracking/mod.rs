@@ -24,9 +24,11 @@
 //! | `mailboxes` | the invalidations that wait for each client |
 //! | `caches` | turns footprints and changes into invalidations |
 //! | `cursor` | follows the changes at the leader |
+//! | `fences` | tells when the changes before a reply or a message are posted |
 
 mod caches;
 mod cursor;
+mod fences;
 mod mailboxes;
 mod table;
 #[cfg(test)]
@@ -52,6 +54,8 @@ use caches::Caches;
 use cursor::Cursor;
 
 pub use cursor::SILENCE;
+pub(in crate::port) use fences::Fence;
+use fences::Fences;
 
 /// The tracker of a port. Clones share it. Its times count from any fixed moment.
 #[derive(Clone, Default)]
@@ -62,6 +66,7 @@ struct State {
     caches: Caches,
     /// `None` while nobody tracks.
     cursor: Option<Cursor>,
+    fences: Fences,
     /// Wakes its owner.
     waker: Option<Waker>,
     counters: Option<Arc<Counters>>,
@@ -79,10 +84,10 @@ impl Tracker {
     /// Does a step of work, and returns the next poll for the service, if one is due. Call it after
     /// each answer and each new client, and at the [timeout](Tracker::timeout).
     pub fn poll(&self, now: Duration) -> Option<Call> {
-        self.change(|State { caches, cursor, .. }| {
+        self.change(|State { caches, cursor, fences, .. }| {
             caches.table.free_some();
             if !caches.mailboxes.is_empty() {
-                return cursor.get_or_insert_with(|| Cursor::new(now)).poll(now, caches);
+                return cursor.get_or_insert_with(|| Cursor::new(now)).poll(now, caches, fences);
             }
             // A client that comes before the last poll returns need not wait for a start.
             if cursor.take_if(|cursor| !cursor.is_awaited(now)).is_some() {
@@ -101,6 +106,37 @@ impl Tracker {
         });
     }
 
+    /// The next probe for the service, if a fence needs one. Call it after each [`Tracker::poll`].
+    pub fn poll_probe(&self) -> Option<Call> {
+        self.change(|state| state.fences.poll(&mut state.caches))
+    }
+
+    /// Takes the answer to the latest probe. Drop the answers to earlier ones.
+    pub fn handle_probed(&self, finished: Finished) {
+        self.change(|State { caches, cursor, fences, .. }| {
+            fences.handle_answer(finished, cursor.as_ref().map_or(&[], Cursor::log), caches);
+        });
+    }
+
+    /// A fence behind the entry at `index`, or else behind all writes that were acknowledged by now.
+    pub(in crate::port) fn fence(&self, index: Option<u64>, waker: &Waker) -> Fence {
+        let State { caches, fences, waker: owner, .. } = &mut *locked(&self.0);
+        let fence = fences.add(index, waker, caches);
+        owner.iter().filter(|_| !fences.has_passed(fence, caches)).for_each(Waker::wake_by_ref);
+        fence
+    }
+
+    /// Whether the invalidations for all changes before the fence are posted.
+    pub(in crate::port) fn has_passed(&self, fence: Fence) -> bool {
+        let state = locked(&self.0);
+        state.fences.has_passed(fence, &state.caches)
+    }
+
+    /// Takes the invalidations of the clients that redirect to the connection with this id.
+    pub(in crate::port) fn take_redirected(&self, target: u64) -> Vec<Invalidation> {
+        locked(&self.0).caches.mailboxes.take_redirected(target)
+    }
+
     /// When to poll again at the latest. It may be in the past.
     pub fn timeout(&self) -> Option<Duration> {
         let state = locked(&self.0);
@@ -117,6 +153,7 @@ impl Tracker {
     ) {
         let began = Instant::now();
         let mut sent: Option<Returning> = None;
+        let mut probe: Option<Returning> = None;
         let mut timer = pin!(tokio::time::sleep_until(began));
         let mut stopped = pin!(stop.cancelled());
         let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
@@ -129,6 +166,15 @@ impl Tracker {
             }
             if let Some(call) = self.poll(now) {
                 sent = Some(call.submit(&*service, answer_within));
+                cx.waker().wake_by_ref();
+            }
+            if let Some(Poll::Ready(finished)) = probe.as_mut().map(|back| Pin::new(back).poll(cx))
+            {
+                probe = None;
+                self.handle_probed(finished);
+            }
+            if let Some(call) = self.poll_probe() {
+                probe = Some(call.submit(&*service, answer_within));
                 cx.waker().wake_by_ref();
             }
             if let Some(at) = self.timeout() {
@@ -198,9 +244,15 @@ impl Cache {
         locked(&self.tracker.0).caches.mailboxes.post_everything(self.id);
     }
 
-    /// Takes the invalidations that wait.
-    pub(in crate::port) fn take(&self) -> Vec<Invalidation> {
-        locked(&self.tracker.0).caches.mailboxes.take(self.id)
+    /// Gives the invalidations that wait to `deliver`, except the changes that `stays` chooses. The tracker
+    /// is locked meanwhile, so a target finds them either here or in its own queue.
+    pub(in crate::port) fn take_except<T>(
+        &self,
+        stays: impl Fn(u64, &[u8]) -> bool,
+        deliver: impl FnOnce(Vec<Invalidation>) -> T,
+    ) -> T {
+        let mut state = locked(&self.tracker.0);
+        deliver(state.caches.mailboxes.take_except(self.id, stays))
     }
 }
 

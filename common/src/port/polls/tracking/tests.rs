@@ -59,8 +59,15 @@ impl World {
             Changed { index, key, is_prefix: name.ends_with('*') }.encode(&mut encoded);
         }
         let through = EventId::end_of(index);
-        let answer = ChangesAnswer { encoded: encoded.into(), through, log: self.log.clone() };
+        let answer =
+            ChangesAnswer { encoded: encoded.into(), through, log: self.log.clone(), newest: None };
         self.answer(Ok(Answer::Changes(answer).into_reply()));
+    }
+}
+
+impl Cache {
+    fn take(&self) -> Vec<Invalidation> {
+        self.take_except(|_, _| false, |all| all)
     }
 }
 
