@@ -72,6 +72,7 @@ impl Driver {
         let (clock, context) = local.clock();
         let time_ms = clock.tick(now, context);
         local.keystore.see_time(time_ms);
+        local.follow_clocks(now);
         if self.expiry.tick(now, &local.node, &local.keystore) {
             local.propose_own(now, Action::Clock);
         }

@@ -66,7 +66,12 @@ impl Job {
 
     /// Leaves the next write for later, and everything behind it.
     pub(crate) fn split_before_writes(&mut self) {
-        let first = self.entries().next().map(|(position, _)| position);
+        self.split_before_write_behind(self.cursor);
+    }
+
+    /// The same for the first write from this position on that is not refused.
+    pub(crate) fn split_before_write_behind(&mut self, from: usize) {
+        let first = self.entries().map(|(position, _)| position).find(|position| *position >= from);
         if let Some(first) = first {
             self.batch.leave(Left { requests: self.batch.requests.len() - first, keys: 0 });
         }

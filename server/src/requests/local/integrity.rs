@@ -175,7 +175,10 @@ impl Integrity {
                 keystore.begin_digest();
                 return self.note(node, keystore);
             }
-            Action::Check { .. } | Action::Clock | Action::Configure { .. } => {}
+            Action::Check { .. }
+            | Action::Clock
+            | Action::Resign { .. }
+            | Action::Configure { .. } => {}
             Action::Verdict { index, digest } => {
                 if self.newest.0 == index {
                     // If a verdict is lost, that on a later check covers these commands.

@@ -1,10 +1,13 @@
-//! An operator's orders that become entries: a change of the settings, and a reset of the time.
+//! Entries that change the settings, or the offset between the cluster's time and Unix time.
 
 use common::cluster::control::OrderOutcome;
 use model::operation::Stamp;
+use model::settings::Source;
 use model::settings::{Change, MAX_USERS, USER};
+use model::version::FOLLOWED_CLOCKS;
 use state::command::Action;
 
+use super::time::VOTE_OFFSET;
 use super::{LocalState, Now};
 
 impl LocalState {
@@ -56,6 +59,7 @@ impl LocalState {
             return pending();
         }
         let (clock, context) = self.clock();
+        let before_ms = context.vote_offset_ms();
         let offset_ms = match clock.reset(now, context) {
             Ok(Some(offset_ms)) => offset_ms,
             Ok(None) => {
@@ -73,10 +77,37 @@ impl LocalState {
                     .to_owned(),
             );
         }
-        if self.propose_stamped(now, Stamp { offset_ms, ..stamp }, Action::Clock) {
-            let by_ms = offset_ms - stamp.offset_ms;
+        if self.propose_offsets(now, Stamp { offset_ms, ..stamp }, offset_ms) {
+            let by_ms = offset_ms - before_ms;
             tracing::warn!(by_ms, "the cluster's time is set back at an operator's request");
         }
         pending()
+    }
+
+    /// As a leader, lets Unix times follow the voters' wall clocks while the cluster's time is ahead.
+    pub(crate) fn follow_clocks(&mut self, now: Now) {
+        let applied = self.keystore.stamp();
+        let (clock, context) = self.clock();
+        let vote_offset_ms = context.vote_offset_ms();
+        if context.newest.offset_ms == applied.offset_ms
+            && let Some(offset_ms) = clock.offset_to_follow(now, context)
+            && let Some(stamp) = self.stamp_for_own_transaction(now)
+            && stamp.version >= FOLLOWED_CLOCKS
+        {
+            self.propose_offsets(now, Stamp { offset_ms, ..stamp }, vote_offset_ms);
+        }
+    }
+
+    /// Proposes an entry with the new offset of `stamp`. Returns whether the core has taken it.
+    fn propose_offsets(&mut self, now: Now, stamp: Stamp, vote_offset_ms: u64) -> bool {
+        let value = (vote_offset_ms != stamp.offset_ms).then_some(vote_offset_ms);
+        if value == self.keystore.settings().get(VOTE_OFFSET) {
+            return self.propose_stamped(now, stamp, Action::Clock);
+        }
+        let change = Change::of(Source::Membership, VOTE_OFFSET, value.map(|ms| ms.to_string()));
+        let change = serde_json::to_vec(&change).expect("a change is plain data");
+        // During a long write, the entry would get the stamp of that write.
+        !self.blocks_writes()
+            && self.propose_stamped(now, stamp, Action::Configure { change: &change })
     }
 }

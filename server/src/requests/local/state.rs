@@ -110,7 +110,8 @@ impl LocalState {
     #[inline]
     pub(crate) fn clock(&mut self) -> (&mut Clock, Context<'_>) {
         let newest = self.newest_stamp();
-        (&mut self.clock, Context { node: &self.node, versions: &self.versions, newest })
+        let settings = self.keystore.settings();
+        (&mut self.clock, Context { node: &self.node, versions: &self.versions, newest, settings })
     }
 
     /// The stamp for entries that are proposed now. `None`: this server does not lead, or does not
@@ -118,7 +119,7 @@ impl LocalState {
     #[inline]
     pub(crate) fn stamp(&mut self, now: Now) -> Option<Stamp> {
         let (clock, context) = self.clock();
-        let Context { node, versions, newest } = context;
+        let Context { node, versions, newest, .. } = context;
         let clock_ms = clock.time_ms(now, context)?;
         Some(Stamp { clock_ms, version: versions.to_write(node, newest), ..newest })
     }

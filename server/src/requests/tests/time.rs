@@ -119,3 +119,22 @@ fn format_2_begins_once_all_speak_it_and_then_stays() {
     };
     assert_eq!([1, 2, 1].map(&mut written_after), [1, 2, 2]);
 }
+
+#[test]
+fn unix_times_follow_corrected_clocks_without_a_reset() {
+    let mut cluster = Cluster::led(3);
+    // The second round is a mistake of all clocks, and its correction.
+    for ahead_ms in [DAY_MS, -DAY_MS] {
+        (1..=3).for_each(|server| cluster.set_ahead(server, ahead_ms));
+        cluster.advance_ms(500);
+        cluster.play(1, &lives("k", 60));
+        (1..=3).for_each(|server| cluster.set_ahead(server, 0));
+        cluster.advance_ms(500);
+        expect_unix_time(&mut cluster);
+        expect_a_ttl_to_run(&mut cluster);
+        cluster.play(3, "get k\r\n").expect(&hit("k", "x"));
+    }
+    cluster.isolate(1);
+    cluster.advance_ms(2_000);
+    expect_unix_time(&mut cluster);
+}

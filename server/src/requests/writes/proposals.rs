@@ -1,6 +1,7 @@
 //! Batches whose writes are in this server's log and wait to be applied.
 //!
-//! An entry is known not to be executed only when another entry was *committed* at its index.
+//! An entry is known not to be executed only when another entry was *committed* at its index, or
+//! one of a later term before it.
 //! Truncation in this server's log proves nothing: another replica may still have the entry, win an
 //! election and commit it.
 
@@ -51,6 +52,8 @@ impl Admitted {
 #[derive(Default)]
 pub(crate) struct Proposals {
     waiting: VecDeque<Proposed>,
+    /// No batch of an earlier term waits.
+    least_term: Term,
     /// The sum of the costs of all waiting batches.
     cost: Cost,
     /// The last syncs of the log-file: up to which index, and when.
@@ -146,9 +149,19 @@ impl Proposals {
         self.synced.push_back((index, now.mono()));
     }
 
-    /// Takes the next batch that has waited for another entry at this index, or before. The commit
-    /// of `entry` proves that the batch's own were not executed.
+    /// Takes the next batch that has waited for another entry at this index, or for one of an earlier
+    /// term. The commit of `entry` proves that the batch's own were not executed.
     pub(crate) fn take_lost(&mut self, entry: &Entry<Payload>) -> Option<Box<Job>> {
+        while self.least_term < entry.term {
+            match self.waiting.iter().position(|it| it.span.term < entry.term) {
+                Some(at) => {
+                    if let Some(job) = self.remove(at)?.job {
+                        return Some(job);
+                    }
+                }
+                None => self.least_term = entry.term,
+            }
+        }
         loop {
             let front = self.waiting.front()?;
             let is_its_own = entry.index <= front.span.last && entry.term == front.span.term;
@@ -215,10 +228,15 @@ impl Proposals {
     }
 
     fn pop_front(&mut self) -> Option<Proposed> {
-        let front = self.waiting.pop_front()?;
-        self.cost.growth -= front.cost.growth;
-        self.cost.opens -= front.cost.opens;
-        Some(front)
+        self.remove(0)
+    }
+
+    #[inline]
+    fn remove(&mut self, at: usize) -> Option<Proposed> {
+        let removed = self.waiting.remove(at)?;
+        self.cost.growth -= removed.cost.growth;
+        self.cost.opens -= removed.cost.opens;
+        Some(removed)
     }
 
     /// The cost of all writes that are not applied yet.

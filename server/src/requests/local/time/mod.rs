@@ -4,6 +4,10 @@
 //! cluster's time just runs on. If all three clocks are set back a day, it runs on as well, because
 //! it never goes back. It is then a day ahead of them, until an operator [resets](Clock::reset) it.
 //!
+//! Unix times [follow](Clock::offset_to_follow) the three clocks at once, by the offset in the stamps.
+//! Votes keep the earlier offset until the reset. So if the clocks were set back by mistake, and jump
+//! ahead again, no item expires by that.
+//!
 //! Five times a second, the leader tells its peers the time and asks for their clocks. Each server
 //! has two of them:
 //!
@@ -23,11 +27,15 @@ use std::collections::BTreeSet;
 
 use common::cluster::control::{OrderOutcome, ToPeer};
 use model::operation::Stamp;
+use model::settings::ClusterSettings;
 use raft::{NodeId, Term, Time};
 
 use super::cluster::versions::Versions;
 use super::{Node, Now};
 use poll::{AGREE_MS, Poll, Reading, Voters};
+
+/// The hidden setting with the offset for votes, while the stamps have a greater one.
+pub(crate) const VOTE_OFFSET: &str = "vote-offset";
 
 /// The first version in which servers answer [`ToPeer::AskTime`].
 const POLLED_FROM: u32 = 2;
@@ -93,6 +101,7 @@ pub(crate) struct Context<'a> {
     pub(crate) versions: &'a Versions,
     /// The stamp of the newest entry in this server's log.
     pub(crate) newest: Stamp,
+    pub(crate) settings: &'a ClusterSettings,
 }
 
 impl Context<'_> {
@@ -105,7 +114,15 @@ impl Context<'_> {
 
     /// A wall clock's time on the replicated clock.
     fn shifted(&self, wall_ms: u64) -> u64 {
-        wall_ms.saturating_add(self.newest.offset_ms)
+        wall_ms.saturating_add(self.vote_offset_ms())
+    }
+
+    /// What is added to a wall clock for its vote.
+    pub(crate) fn vote_offset_ms(&self) -> u64 {
+        match self.newest.offset_ms {
+            0 => 0,
+            offset_ms => self.settings.get(VOTE_OFFSET).unwrap_or(offset_ms),
+        }
     }
 }
 
@@ -266,7 +283,7 @@ impl Clock {
             self.count(now, context);
         }
         let estimate_ms = self.estimate_ms(now, context);
-        if self.is_news(estimate_ms.saturating_sub(context.newest.offset_ms), now.wall_ms) {
+        if self.is_news(estimate_ms.saturating_sub(context.vote_offset_ms()), now.wall_ms) {
             tracing::warn!(
                 behind_s = self.behind_ms() / 1000,
                 ahead_s = self.ahead_ms() / 1000,
@@ -303,6 +320,17 @@ impl Clock {
     /// How far this machine's clock is ahead of the cluster's time.
     pub(crate) fn ahead_ms(&self) -> u64 {
         self.compared.0.saturating_sub(self.compared.1)
+    }
+
+    /// As a leader, the offset that Unix times need to agree with the voters' wall clocks. `None`: the
+    /// stamps have about that offset, or the clocks differ.
+    pub(crate) fn offset_to_follow(&mut self, now: Now, context: Context<'_>) -> Option<u64> {
+        let time_ms = self.time_ms(now, context)?;
+        let within_ms = RESET_WITHIN_MS.cast_signed();
+        let wall_ms = self.leading.poll.agreed_wall_ms(now.mono_us, now.wall_ms, within_ms)?;
+        let is_ahead = time_ms > context.shifted(wall_ms).saturating_add(RESET_WITHIN_MS);
+        let offset_ms = if is_ahead { time_ms - wall_ms } else { context.vote_offset_ms() };
+        (offset_ms.abs_diff(context.newest.offset_ms) > RESET_WITHIN_MS).then_some(offset_ms)
     }
 
     /// As a leader, the offset with which the replicated clock shows the time of the voters' wall

@@ -7,6 +7,9 @@
 //! **A write can use the room that earlier ones of its batch free.** A transaction's effects tell how
 //! much that is. A store of memcached that finds no room waits until those writes are applied.
 //!
+//! **A refusal leaves before any later write of its batch is proposed.** No entry records the refusal.
+//! If it were lost, the batch would come again, and the refused write would run after the later one.
+//!
 //! After a delete of a prefix, nobody knows how much memory is free until the sweep has passed the
 //! whole keystore. Stores sweep a part of it themselves. If they find too little, they do not wait for
 //! the rest, but may exceed the limit a little: see [`CREDIT`].
@@ -62,7 +65,11 @@ impl Admission {
             if !refused.is_empty() {
                 telemetry.count_out_of_memory(now, refused.len() as u64, keystore);
             }
+            let first = refused.first().copied();
             job.refuse(refused, Refusal::OutOfMemory);
+            if let Some(first) = first.filter(|_| job.attempt.is_named()) {
+                job.split_before_write_behind(first);
+            }
         }
         admitted
     }
@@ -89,8 +96,17 @@ impl Admission {
         admitted: &mut Admitted,
     ) -> Vec<usize> {
         let (mut refused, mut may_free) = (Vec::new(), false);
+        let mut previous = None;
         let mut prefetcher = Prefetcher::new(job.writes().filter_map(|(_, write)| write.key()));
         for (position, write) in job.writes() {
+            let follows_refusal = !refused.is_empty() && job.attempt.is_named();
+            // A write that is left for later must evict nothing now.
+            if follows_refusal
+                && (keystore.limits().policy.evicts() || refused.last() != previous.as_ref())
+            {
+                break;
+            }
+            previous = Some(position);
             let Some(key) = write.key() else {
                 may_free |= opened_by(write).is_none();
                 continue;
