@@ -164,6 +164,11 @@ fn a_cluster_that_is_ahead_keeps_its_ttls_running_and_is_reset() {
     let sent = Instant::now();
     store(lb, "brief", 1);
     expect_end(&[lb], "brief", sent + SECOND - EXACT, Instant::now() + SECOND + EXACT);
+    let mut redis = support::resp::Redis::open(lb).unwrap();
+    let deadline_s = unix_ms() / 1000 + 1800;
+    redis.expect(&[(&format!("SET dated v EXAT {deadline_s}"), "+OK"), ("GET dated", "v")]);
+    let left_s: u64 = redis.ask("TTL dated")[1..].parse().unwrap();
+    assert!((1790..=1800).contains(&left_s), "{left_s}");
     let said = cluster.store("doctor");
     assert!(said.out.contains("`store reset-time"), "{said:?}");
 

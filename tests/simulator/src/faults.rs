@@ -106,10 +106,12 @@ pub enum Fault {
     Configure,
     /// The leader is cut off and replaced. Load balancers still reach it, and hear of that late.
     DeposedLeader,
+    /// A majority of the servers crashes for some seconds, and the leader does not.
+    LoneLeader,
 }
 
 /// Every kind, in order of declaration.
-pub const ALL_FAULTS: [Fault; 43] = [
+pub const ALL_FAULTS: [Fault; 44] = [
     Fault::Loss,
     Fault::Delay,
     Fault::Reorder,
@@ -153,6 +155,7 @@ pub const ALL_FAULTS: [Fault; 43] = [
     Fault::LongAbsence,
     Fault::Configure,
     Fault::DeposedLeader,
+    Fault::LoneLeader,
 ];
 
 impl Fault {
@@ -220,6 +223,7 @@ impl Fault {
             Fault::GreedyClients => "greedy-clients",
             Fault::LongAbsence => "long-absence",
             Fault::Configure => "configure",
+            Fault::LoneLeader => "lone-leader",
             Fault::DeposedLeader => "deposed-leader",
         }
     }

@@ -82,6 +82,7 @@ impl World {
             }
             Fault::CrashLeader => self.crash(leader.unwrap_or(host), length),
             Fault::CrashAll => self.cut_power(length, rng),
+            Fault::LoneLeader => self.leave_leader_alone(rng),
             Fault::SlowSync => self.disk_mode(host, DiskMode::Slow, length),
             Fault::Configure => self.configure(host, length, rng),
             Fault::Upgrade => self.change_program(host, length, rng),
@@ -129,6 +130,15 @@ impl World {
             Fault::LostWrites if self.may_rot(host) => self.lose_write(host, length, rng),
             Fault::Wipe | Fault::BitRot | Fault::RotAnywhere => {}
             Fault::MemoryRot | Fault::LostFiles | Fault::LostWrites => {}
+        }
+    }
+
+    fn leave_leader_alone(&mut self, rng: &mut Rng) {
+        let Some(leader) = self.leader() else { return };
+        let followers = Vec::from_iter(self.members().filter(|host| *host != leader));
+        let length = *rng.pick(&[700_000, 2_000_000, 6_000_000]);
+        for host in followers.iter().take(followers.len() / 2 + 1) {
+            self.crash(*host, length);
         }
     }
 
@@ -224,7 +234,7 @@ impl World {
     }
 
     /// Stops or kills a load balancer.
-    fn end_lb(&mut self, length: Micros, rng: &mut Rng) {
+    pub(crate) fn end_lb(&mut self, length: Micros, rng: &mut Rng) {
         let lb = rng.below(self.lbs.len() as u64) as usize;
         let forgets = rng.chance(500);
         match rng.chance(300) {

@@ -314,6 +314,9 @@ fn add_rare_faults(seed: u64, drawn: FaultSet) -> FaultSet {
     if Rng::new(seed, 28).chance(100) {
         faults = faults.with(Fault::GreedyClients);
     }
+    if Rng::new(seed, 207).chance(120) {
+        faults = faults.with(Fault::LoneLeader);
+    }
     if Rng::new(seed, 41).chance(200) {
         faults = faults.with(Fault::Configure);
     }
@@ -345,6 +348,7 @@ fn draw_faults(rng: &mut Rng) -> FaultSet {
         Fault::LongAbsence,
         Fault::Configure,
         Fault::DeposedLeader,
+        Fault::LoneLeader,
     ];
     let drawn = ALL_FAULTS.into_iter().filter(|fault| !later.contains(fault));
     let set = drawn

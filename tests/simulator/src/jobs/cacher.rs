@@ -4,7 +4,8 @@
 //! Once an increment is acknowledged, a lower value is gone from a cache:
 //!
 //! - at once, if the increment was that client's own;
-//! - when its node polls for later changes, unless the client waits for a write;
+//! - before the reply to any request that the client sends afterwards;
+//! - when its node polls for later changes, unless the client waits for a write or a fence;
 //! - after [`STALE_FOR`] in which its node has run, whatever is cut off.
 
 use std::collections::BTreeMap;
@@ -58,6 +59,9 @@ impl Cacher {
             self.writes = Some(key);
             return Some(Sending::line(&format!("INCR {name}")));
         }
+        if rng.chance(150) {
+            return Some(Sending::line("PING"));
+        }
         if self.cache.contains_key(&key) {
             context.record.counts.cached += 1;
             return None;
@@ -83,6 +87,22 @@ impl Cacher {
         if let Value::Integer(value) = reply { Some((key, *value)) } else { None }
     }
 
+    /// Checks the cache when the reply to a request from `asked_at` arrives.
+    pub(super) fn check_order(
+        &self,
+        asked_at: Micros,
+        increments: &Increments,
+    ) -> Result<(), Violation> {
+        for (&key, &(value, _)) in &self.cache {
+            let mut later = increments.range((key, value + 1)..(key, i64::MAX));
+            if let Some(((_, newer), _)) = later.find(|(_, (when, _))| when.at < asked_at) {
+                let what = format!("the cache has {value} for k{key}, not {newer}");
+                return Err(Violation::new("no reply overtakes an earlier invalidation", what));
+            }
+        }
+        Ok(())
+    }
+
     /// Takes an invalidation.
     pub(super) fn hear(&mut self, keys: &Value) {
         let is_named = |key: Key| keys.parts().contains(&Value::Bulk(key_name(key)));
@@ -101,7 +121,10 @@ impl World {
                 for ((_, newer), (when, writer)) in later {
                     let rule = if *writer == number {
                         "a client with a cache sees its own write"
-                    } else if when.applied <= port.tracked_through && cacher.writes.is_none() {
+                    } else if when.applied <= port.tracked_through
+                        && cacher.writes.is_none()
+                        && !port.is_fenced(number)
+                    {
                         "no invalidation is lost"
                     } else if self.now > when.at.max(read_at).max(port.paused_at) + STALE_FOR {
                         "no cache is stale for long"

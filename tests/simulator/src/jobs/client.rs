@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use common::port::MAX_PAUSE;
+use model::limits::{LONGEST_FAILOVER, REQUEST_DEADLINE};
 use model::response::refusal::Refusal;
 use model::transaction::ReplyForm;
 
@@ -117,6 +118,7 @@ impl Client {
 impl World {
     /// Lets a client connect, send its next request, or hang up.
     pub(super) fn act(&mut self, number: usize) {
+        self.check_lapse(number);
         let phase = self.jobs.finish.phase;
         let nodes = self.listening_nodes();
         let client = &mut self.jobs.clients[number];
@@ -242,6 +244,9 @@ impl World {
             Role::Subscriber(subscriber) => subscriber.learn(reply, &mut context),
             Role::Swapper(swapper) => swapper.learn(reply),
             Role::Cacher(cacher) => {
+                if !matches!(reply.parts().first().unwrap_or(reply), Value::Error(_)) {
+                    cacher.check_order(client.asked_at, &self.jobs.increments)?;
+                }
                 let counted = cacher.learn(reply, self.now);
                 self.jobs.increments.extend(counted.map(|it| (it, (context.when, number))));
             }
@@ -249,12 +254,46 @@ impl World {
         Ok(())
     }
 
+    /// Whether the timeout of its blocking command has passed, and more time than a failover takes.
+    fn is_overdue(&self, number: usize) -> bool {
+        let client = &self.jobs.clients[number];
+        let Role::Worker(worker) = &client.role else { return false };
+        let until = worker.wait.and_then(|wait| wait.until);
+        // Its node measures that time by a clock that may drift.
+        until.is_some_and(|at| {
+            self.now >= at.max(client.asked_at + micros(LONGEST_FAILOVER) * 9 / 10)
+        })
+    }
+
+    /// A blocking pop ends within an outage in which its timeout passes.
+    fn check_lapse(&mut self, number: usize) {
+        if self.leader().is_some() {
+            self.jobs.led_at = self.now;
+        }
+        let client = &self.jobs.clients[number];
+        if let Role::Worker(worker) = &client.role
+            && let Some(until) = worker.wait.and_then(|wait| wait.until)
+            && let Some(port) = client.node.and_then(|node| self.jobs.ports.get(&node))
+            && worker.queues() != [Queue::Feed]
+            && self.now
+                > until.max(self.jobs.led_at).max(port.paused_at)
+                    + micros(REQUEST_DEADLINE + LONGEST_FAILOVER)
+        {
+            self.fail(
+                "an overdue pop does not outlast an outage",
+                format!("j{number} still waits"),
+            );
+        }
+    }
+
     /// Whether its node may close its connection for an outage. To a waiter or a subscriber, only the
-    /// longest pause or the early end of a session is one.
+    /// longest pause or the early end of a session is one, or the lapse of a pop that cannot be undone.
     pub(super) fn may_hear_of_outage(&self, number: usize) -> bool {
         let client = &self.jobs.clients[number];
         let listens = match &client.role {
-            Role::Worker(worker) => worker.wait.is_some(),
+            Role::Worker(worker) => {
+                worker.wait.is_some_and(|it| !it.is_reliable || !self.is_overdue(number))
+            }
             Role::Subscriber(_) => true,
             Role::Producer(_) | Role::Cacher(_) | Role::Swapper(_) => false,
         };
@@ -277,6 +316,8 @@ impl World {
         let is_excused = if is_refusal(error, Refusal::OutcomeUnknown) {
             let sessions_end = self.plan.sessions.spare.is_some();
             sessions_end || client.node.is_some_and(|node| !self.takes_clients(node))
+        } else if text.starts_with("-LOADING") || text.starts_with("-MISCONF") {
+            self.is_overdue(number)
         } else {
             (self.upgrades() || self.awaits_first_meeting()) && text.contains("upgrade")
         };

@@ -80,6 +80,10 @@ impl World {
             return;
         }
         self.leave_removed_servers();
+        // On the narrowest links, a learner catches up only while producers pause.
+        if self.jobs.finish.phase == Phase::Working {
+            self.jobs.finish.enter(Phase::Draining, self.now);
+        }
         let leader = self.leader().and_then(|host| self.hosts[host].driver());
         let Some(leader) = leader.filter(|_| self.membership_is_settled()) else {
             self.jobs.finish.moved_at = self.now;
@@ -101,7 +105,6 @@ impl World {
         }
         match (finish.phase, filled, late) {
             _ if stays_old => self.end_jobs(),
-            (Phase::Working, ..) => finish.enter(Phase::Draining, self.now),
             (Phase::Draining, None, None) => finish.enter(Phase::Counting, self.now),
             (Phase::Waking, _, None) => self.end_jobs(),
             _ if self.now < finish.moved_at + MOVES_WITHIN => {}
@@ -113,7 +116,7 @@ impl World {
                 };
                 self.fail(rule, format!("j{number} gets nothing in the phase {phase:?}"));
             }
-            (Phase::Counting | Phase::Filling | Phase::Over, ..) => {}
+            (Phase::Working | Phase::Counting | Phase::Filling | Phase::Over, ..) => {}
         }
     }
 

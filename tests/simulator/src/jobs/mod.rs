@@ -17,8 +17,9 @@
 //! time, and no pop that cannot be undone begins after its close. At the end, `PUBLISH` must count
 //! exactly the connected subscribers.
 //!
-//! A waiter may get only two errors: a refusal during an upgrade, and an unknown outcome if its node stops
-//! or sessions end early. Its connection may close then, too, or when the longest pause is over.
+//! A waiter may get a refusal during an upgrade, and an unknown outcome if its node stops or sessions end
+//! early. Its connection may close then, too, or when the longest pause is over. Once its timeout and the
+//! time of a failover have passed, it may also get `LOADING` or `MISCONF`.
 
 mod cacher;
 mod client;
@@ -97,7 +98,6 @@ impl Plan {
             && self.work.memory_bytes.is_none()
             && !self.has_transactions()
             && !self.has_watchers()
-            && Rng::new(self.seed, 90).chance(750)
     }
 
     /// The end of a session excuses a lost reply, so most of these runs have room for all sessions.
@@ -128,6 +128,8 @@ pub(crate) struct Jobs {
     /// Those that have a worker.
     queues: Vec<Queue>,
     increments: Increments,
+    /// When a client last found that a server leads.
+    led_at: Micros,
     finish: Finish,
 }
 

@@ -14,8 +14,10 @@ use super::finish::Phase;
 use super::port::{Output, Port};
 use crate::control::micros;
 use crate::event::Event;
+use crate::faults::Fault;
 use crate::oracle::Violation;
 use crate::queue::Micros;
+use crate::rng::Rng;
 use crate::world::World;
 
 /// Most turns of a port at one moment.
@@ -42,6 +44,8 @@ impl fmt::Display for Node {
 pub(crate) enum Due {
     /// The next turn of a client.
     Client(usize),
+    /// A host, or else a load balancer, ends while a pop is under way.
+    Crash(Option<usize>),
     /// A timeout of a port.
     Timeout,
     /// A host learns that its link to this peer has lost requests or their answers.
@@ -65,7 +69,22 @@ impl World {
         match due {
             Due::Client(number) if !is_over => self.act(number),
             Due::LinkLost(host, peer) => self.give(host, Input::LinkLost(peer)),
-            Due::Client(_) | Due::Timeout => {}
+            Due::Crash(host) if !self.healed => self.crash_during_pop(host),
+            Due::Client(_) | Due::Crash(_) | Due::Timeout => {}
+        }
+    }
+
+    fn crash_during_pop(&mut self, host: Option<usize>) {
+        let fault = if host.is_some() { Fault::Crash } else { Fault::LbLoss };
+        if !self.allowed.and(self.plan.faults).has(fault) {
+            return;
+        }
+        self.steady.begin_anew(self.now);
+        let rng = &mut Rng::new(self.plan.seed, self.now);
+        let length = rng.around(self.plan.fault_length).max(5_000);
+        match host {
+            Some(host) => self.crash(host, length),
+            None => self.end_lb(length, rng),
         }
     }
 
@@ -170,6 +189,12 @@ impl World {
             let transactions = batch.requests.iter().filter_map(|it| it.transaction());
             format!("{node} calls {:?}", Vec::from_iter(transactions.map(|it| it.body())))
         });
+        let rng = &mut Rng::new(self.plan.seed, self.now);
+        if batch.needs_outcome() && rng.chance(60) {
+            let host = if let Node::Host(host) = node { Some(host) } else { None };
+            let at = self.now + rng.below(5 * self.plan.network.latency + 2 * self.plan.sync);
+            self.queue.push(at, Event::Jobs(Due::Crash(host), self.round));
+        }
         match node {
             Node::Host(host) => self.give(host, Input::Client(batch)),
             Node::Lb(lb) => {

@@ -109,6 +109,7 @@ struct Socket {
     /// That of the receipt for its current command.
     ticket: Option<QueueTicket>,
     is_closed: bool,
+    /// Bytes for a client that has hung up reset its connection, so the next write fails.
     is_reset: bool,
     /// It takes no reply before this time, like a connection on a busy thread.
     busy_until: Option<Duration>,
@@ -128,6 +129,7 @@ pub(super) struct Port {
     id: u64,
     acks_request: Option<Arc<Origin>>,
     tracker_request: Option<Arc<Origin>>,
+    probe_request: Option<Arc<Origin>>,
     /// Its tracker has asked for the changes after this entry.
     pub(super) tracked_through: u64,
     /// When its node last stood still.
@@ -151,6 +153,7 @@ impl Port {
             id,
             acks_request: None,
             tracker_request: None,
+            probe_request: None,
             tracked_through: 0,
             paused_at: 0,
             is_stopping: false,
@@ -183,6 +186,11 @@ impl Port {
     /// Whether the blocking command of this client waits for an element.
     pub(super) fn waits(&self, client: usize) -> bool {
         self.sockets.iter().any(|it| it.client == Some(client) && it.connection.is_waiting())
+    }
+
+    /// Whether the invalidations of this client wait to leave in front of a reply.
+    pub(super) fn is_fenced(&self, client: usize) -> bool {
+        self.sockets.iter().any(|it| it.client == Some(client) && it.connection.is_fenced())
     }
 
     /// Whether this client is connected here, and all that it has sent was read.
@@ -236,7 +244,7 @@ impl Port {
 
     /// Its process ends. Returns the verdicts for the next one, of which a crash leaves none.
     pub(super) fn end(self) -> Verdicts {
-        self.sockets.into_iter().for_each(|mut socket| socket.confirm());
+        drop(self.sockets);
         if self.is_stopping { self.config.acks.unsent() } else { Verdicts::default() }
     }
 
@@ -324,6 +332,13 @@ impl Port {
             }
             out.push(Output::Call(batch.into()));
         }
+        if let Some(finished) = self.probe_request.as_ref().and_then(|origin| origin.take()) {
+            tracker.handle_probed(finished);
+        }
+        if let Some(call) = tracker.poll_probe() {
+            let origin = Arc::clone(self.probe_request.insert(Origin::new(&self.hub_signal)));
+            out.push(Output::Call(call.into_batch(origin).into()));
+        }
         self.hub_timeout =
             [hub.timeout(), acks.timeout(), tracker.timeout()].into_iter().flatten().min();
     }
@@ -359,15 +374,7 @@ impl Socket {
 
     fn close(&mut self, ending: Ending, out: &mut Vec<Output>) {
         self.is_closed = true;
-        self.confirm();
         out.extend(self.client.map(|client| Output::Closed(client, ending)));
-    }
-
-    /// Bytes for a client that has hung up reset its connection.
-    fn confirm(&mut self) {
-        if let Some(unacked) = self.connection.take_unconfirmed().filter(|_| !self.is_reset) {
-            unacked.ack();
-        }
     }
 
     fn ask(&mut self) -> Result<Output, Violation> {
@@ -396,6 +403,10 @@ impl Socket {
 
     fn write(&mut self, now: Duration, out: &mut Vec<Output>) -> bool {
         let Some(replies) = self.connection.output() else { return false };
+        if self.is_reset {
+            self.connection.handle_broken();
+            return true;
+        }
         let mut text = BytesMut::new();
         text.put(replies);
         self.is_reset |= self.client.is_none();

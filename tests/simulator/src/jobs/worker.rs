@@ -19,9 +19,9 @@ const ACTIVE: &str = "k0/99";
 pub(super) struct Wait {
     /// The last entry before it.
     pub(super) after: Index,
-    until: Option<Micros>,
+    pub(super) until: Option<Micros>,
     /// See [`Broken::is_reliable`].
-    is_reliable: bool,
+    pub(super) is_reliable: bool,
 }
 
 pub(super) struct Worker {

@@ -43,11 +43,6 @@ impl EvictionBound {
         EvictionBound { limit, largest_item: 0, largest_value, most_items: items.fold(1, u64::max) }
     }
 
-    /// Whether a leader can refuse a write for lack of memory.
-    pub(super) fn is_limited(&self) -> bool {
-        self.limit.is_some()
-    }
-
     /// Notes an item that was stored.
     pub(super) fn stored(&mut self, key: Key, item: &Item) {
         self.largest_item = self.largest_item.max(memory_bytes(key, item));

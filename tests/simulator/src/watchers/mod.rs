@@ -81,7 +81,13 @@ pub(crate) struct Watchers {
 impl Plan {
     /// Whether this run has watchers. They have their own random streams.
     pub(crate) fn has_watchers(&self) -> bool {
-        let permille = if self.has_collections() { 700 } else { 400 };
+        let permille = if self.has_collections() {
+            700
+        } else if self.has_transactions() {
+            400
+        } else {
+            220
+        };
         self.slow.is_none() && self.work.clients > 0 && Rng::new(self.seed, 70).chance(permille)
     }
 }

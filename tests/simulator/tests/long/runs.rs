@@ -47,6 +47,13 @@ fn a_few_dozen_seeds_break_no_rule() {
 }
 
 #[test]
+fn seeds_of_rare_cases_break_no_rule() {
+    for seed in [770_282, 880_507, 881_621, 881_805, 990_055, 991_099, 995_901] {
+        assert_eq!(on_a_runner(Options::of_seed(seed)).violation, None, "seed {seed}");
+    }
+}
+
+#[test]
 fn a_minute_of_churn_in_one_run() {
     let options = Options { churn_us: Some(60_000_000), ..Options::of_seed(1) };
     let report = on_a_runner(options);

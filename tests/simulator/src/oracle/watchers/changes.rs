@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use model::collections::types::Chunks;
 use model::collections::{Entries, LEAF_BYTES};
+use model::operation::StoreVerb;
 use model::operation::{Event, EventId, EventKind, ItemType, SCRIPTS_DB, Stamp};
 use model::version::{COLLECTIONS, TRANSACTIONS};
 use raft::Index;
@@ -146,6 +148,14 @@ impl Changes {
                 self.cleared(removal(EventKind::DeletePrefix, 0, prefix_of(key)), items);
             }
             Write::Delete => self.changed(key, old, items.get(&key), EventKind::Delete),
+            Write::Store { verb: StoreVerb::Append(_), .. } => {
+                let before = self.all.len();
+                self.changed(key, old, items.get(&key), EventKind::Expire);
+                // Each server turns a long string into chunks then.
+                self.all[before..]
+                    .iter_mut()
+                    .for_each(|it| it.may_be_deferred |= it.value.len() >= Chunks::LEAST_BYTES);
+            }
             // These remove an item only by a deadline in the past.
             Write::Store { .. }
             | Write::Touch { .. }

@@ -381,7 +381,7 @@ impl Replay<'_> {
         }
         events.sort_unstable();
         let mut floor = Floor { place: LogPoint::default(), op: None };
-        let (mut batch, mut call) = ((u64::MAX, floor), floor);
+        let mut batch = (u64::MAX, floor);
         let mut known = Known::default();
         for (moment, is_return, number) in events {
             if is_return {
@@ -392,14 +392,9 @@ impl Replay<'_> {
             }
             let op = &self.history.ops[number];
             if batch.0 != op.batch {
-                (batch, call) = ((op.batch, floor), floor);
+                batch = (op.batch, floor);
             }
-            // A leader without room may have refused an earlier write of the batch. If the batch is
-            // sent again, the next leader executes that write, and knows the later ones already.
-            let may_be_early =
-                self.eviction.is_limited() && matches!(op.action, Action::Write { .. });
-            let place =
-                self.place(number as OpId, op, if may_be_early { call } else { batch.1 })?;
+            let place = self.place(number as OpId, op, batch.1)?;
             // A write with an unknown outcome may take effect after later ones.
             if op.outcome != Outcome::Unknown {
                 batch.1.raise(place, number);
