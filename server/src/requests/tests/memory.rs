@@ -171,3 +171,17 @@ fn what_no_eviction_makes_room_for_is_refused() {
     cluster.play(1, &set("a.lock", "# yarn lockfile v1  ")).expect("STORED\r\n");
     cluster.play(1, &ten("c")).expect("STORED\r\n");
 }
+
+#[test]
+fn a_refusal_leaves_before_a_later_write_that_could_be_sent_again() {
+    let mut cluster = with_room_for(1);
+    cluster.play(1, &["session 5\r\n", &ten("a")].concat()).expect("OK\r\nSTORED\r\n");
+    let answer = cluster.play(1, "set b 0 0 1 @5.1.1\r\nx\r\ndelete a @5.2.1\r\n");
+    answer.expect(FULL);
+    assert_eq!(answer.0.lock().unwrap()[0].left().requests, 1);
+    cluster.play(1, "get a\r\n").expect(&hit("a", "0123456789"));
+    // The client has heard none of this, and sends both again.
+    cluster.play(1, "delete a @5.2.1\r\n").expect("DELETED\r\n");
+    let repeated = cluster.play(1, "set b 0 0 1 @5.1.1!\r\nx\r\ndelete a @5.2.1!\r\n");
+    repeated.expect(&[FULL, "DELETED\r\n"].concat());
+}

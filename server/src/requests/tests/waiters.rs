@@ -291,27 +291,30 @@ fn waiters_keep_their_order_under_the_next_leader() {
 }
 
 #[test]
-fn a_pop_gets_its_reply_long_after_the_deadline_of_other_writes() {
-    for server in [1, 2] {
+fn a_pop_outlasts_the_deadline_of_other_writes_but_not_its_own_timeout() {
+    let cases = [(60, "waits", "q a", ":1"), (1, "nil", "nil", ":2")];
+    for (server, (timeout, meanwhile, reply, left)) in
+        cases.into_iter().flat_map(|it| [(1, it), (2, it)])
+    {
         let mut world = World::new();
         // The first pop opens the server's session.
         world.block(server, "blpop q 0");
         world.command(1, "rpush q first");
         world.clients.clear();
-        world.block(server, "blpop q 1");
+        world.block(server, &format!("blpop q {timeout}"));
         world.cluster.command(2, "rpush q a b");
         world.cluster.pass_ms(2);
         world.step();
         world.cluster.turn(server);
         (1..=3).for_each(|id| world.cluster.isolate(id));
         world.pass(10 * SECOND);
-        world.expect(&["waits"]);
+        world.expect(&[meanwhile]);
         world.cluster.jump_clocks(world.cluster.now().wall_ms + 10 * SESSION_TTL_MS);
         world.cluster.heal();
         world.cluster.elect(1);
         world.pass(3 * SECOND);
-        world.expect(&["q a"]);
-        world.command(1, "llen q").is(":1");
+        world.expect(&[reply]);
+        world.command(1, "llen q").is(left);
     }
 }
 

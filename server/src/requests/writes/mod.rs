@@ -70,6 +70,12 @@ impl Writes {
         stamp: Stamp,
         mut job: Box<Job>,
     ) -> Step {
+        if job.attempt.is_exposed()
+            && local.keystore.limits().memory_bytes.is_some()
+            && admission::repeats::refuse_overtaken(local, stamp, &mut job)
+        {
+            return Step::Route(job);
+        }
         // The keystore's clock stands still between writes.
         let now_here = Now { wall_ms: stamp.clock_ms, ..now };
         let admitted = self.admission.admit(now_here, local, self.proposals.cost(), &mut job);

@@ -15,6 +15,7 @@
 //! the rest, but may exceed the limit a little: see [`CREDIT`].
 
 pub(crate) mod evictions;
+pub(crate) mod repeats;
 mod session_activity;
 
 use bytes::Bytes;
