@@ -42,10 +42,9 @@ fn waiters_are_served_at_every_node_and_outlast_a_lost_majority() {
     let mut waiter = blocked(cluster.lb_client(), "BRPOP jobs 0");
     let names = cluster.running();
     names.iter().for_each(|name| cluster.kill9(name));
-    producer.send(pipeline("BRPOP jobs 0.1")).unwrap();
+    producer.expect(&[("BRPOP jobs 0.1", "-LOADING no leader, not executed")]);
     names.iter().for_each(|name| cluster.start_server(name));
     cluster.wait_for_servers(3);
-    assert_eq!(producer.reply(), "nil");
     producer.expect(&[("RPUSH jobs a", ":1")]);
     assert_eq!(waiter.reply(), "[jobs, a]");
 }

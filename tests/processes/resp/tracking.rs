@@ -120,7 +120,7 @@ fn evictions_and_changes_without_a_history_invalidate() {
 
 #[test]
 fn users_hear_of_their_own_keys_by_redirection() {
-    let home = Background::for_users();
+    let home = Background::new();
     fs::write(home.cwd().join("users"), "default:secret\nshop:pw:shop/:rw\n").unwrap();
     home.store(&format!("up --servers 1 --ip {} --auth-file users", home.lb.ip())).expect(0);
     let [mut admin, mut shop, mut listener] =
@@ -160,4 +160,42 @@ fn a_client_whose_write_is_stuck_in_an_outage_loses_its_cache() {
     client.expect(&[("GET a", "nil")]);
     cluster.kill9(&cluster.wait_for_leader(PATIENCE));
     client.expect(&[("SET b 1", EVERYTHING)]);
+}
+
+#[test]
+fn no_reply_or_message_overtakes_the_invalidation_of_an_earlier_write() {
+    let cluster = TestCluster::start(3);
+    let mut writer = Redis::open(cluster.lb_client()).unwrap();
+    for node in cluster.nodes() {
+        let mut client = tracking(node, "on OPTIN");
+        client.ask("SUBSCRIBE news");
+        // What the client sends before the write, what goes with the write, what it sends after it.
+        let cases = [
+            ("BLPOP q 0\r\n", "RPUSH q job", "", "[q, job]"),
+            ("XREAD BLOCK 0 STREAMS s 0\r\n", "XADD s 1-1 f v", "", "[[1-1, [f, v]]]]"),
+            ("", "PUBLISH news hello", "", ">[message, news, hello]"),
+            ("", "SET flag up", "GET flag\r\n", "up"),
+            ("", "DEL s", "PING\r\n", "+PONG"),
+        ];
+        for (before, write, after, reply) in cases.repeat(5) {
+            ask_all(&mut client, "CLIENT CACHING yes; GET k");
+            client.send(before).unwrap();
+            ask_all(&mut writer, &format!("MULTI; INCR k; {write}; EXEC"));
+            client.send(after).unwrap();
+            assert_eq!(client.reply(), invalidation("k"), "{write}");
+            let got = client.reply();
+            assert!(got.ends_with(reply), "{write}: {got}");
+        }
+        drop(client);
+        let mut listener = Redis::open(node).unwrap();
+        let id = listener.ask("CLIENT ID").split_off(1);
+        listener.ask("SUBSCRIBE news");
+        let mut reader = tracking(node, &format!("on REDIRECT {id}"));
+        for _ in 0..5 {
+            reader.ask("GET k");
+            ask_all(&mut writer, "MULTI; INCR k; PUBLISH news hello; EXEC");
+            let told = [listener.reply(), listener.reply()];
+            assert_eq!(told, ["[message, __redis__:invalidate, [k]]", "[message, news, hello]"]);
+        }
+    }
 }

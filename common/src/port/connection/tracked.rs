@@ -11,7 +11,8 @@ use bytes::{Bytes, BytesMut};
 use model::request::Request;
 use model::transaction::{Footprint, Tracked, Transaction};
 
-use super::{Connection, Ending, needs_data};
+use super::fenced::Shown;
+use super::{Connection, Ending};
 use crate::port::batch::{Finish, Finished};
 use crate::port::config::KEEP_BYTES;
 use crate::port::polls::channels::{Dismissal, Mail};
@@ -72,7 +73,7 @@ impl Caching {
         requests: &mut [Request],
         origin: Arc<dyn Finish>,
     ) -> Arc<dyn Finish> {
-        let holds = requests.iter().any(Request::is_write) || !requests.iter().any(needs_data);
+        let holds = requests.iter().any(Request::is_write) || Shown::by(requests).is_none();
         self.held_since = holds.then_some(now);
         let epoch = self.cache.epoch();
         let mut is_tracked = false;

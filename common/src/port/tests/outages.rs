@@ -102,7 +102,7 @@ fn after_the_bound_a_pipeline_without_effect_gets_loading() {
     let aborted = "-EXECABORT Transaction discarded because of: no leader, not executed\r\n";
     for (requests, replies, closes) in [
         ("INCR a\nGET b\n".into(), LOADING.repeat(2), false),
-        ("BRPOP q 2\n".into(), LOADING.into(), false),
+        ("XREAD BLOCK 2000 STREAMS s 0\n".into(), LOADING.into(), false),
         (
             "MULTI\nINCR a\nGET b\nEXEC\n".into(),
             ["+OK\r\n", LOADING, LOADING, aborted].concat(),
@@ -117,6 +117,18 @@ fn after_the_bound_a_pipeline_without_effect_gets_loading() {
         assert!((MAX_PAUSE..MAX_PAUSE + 3 * SECOND).contains(&driven.now), "{:?}", driven.now);
         assert_eq!(driven.replies(), replies);
         assert_eq!((driven.is_closed(), driven.executed), (closes, 0), "{requests:.20}");
+    }
+}
+
+#[test]
+fn a_blocking_pop_lapses_behind_its_timeout_but_not_within_a_failover() {
+    for (request, after_ms) in [("BRPOP q 2\n", 2250), ("BRPOP q 0.1\n", 1250)] {
+        let mut driven = client(request);
+        driven.outage(MAX_PAUSE);
+        let due = Duration::from_millis(after_ms);
+        assert!((due..due + 2 * SECOND).contains(&driven.now), "{:?}", driven.now);
+        assert_eq!(driven.replies(), LOADING);
+        assert_eq!((driven.is_closed(), driven.executed), (false, 0));
     }
 }
 
