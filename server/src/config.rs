@@ -25,6 +25,8 @@ pub struct ServerConfig {
     pub name: String,
     /// The server's folder, which holds `identity` and `lock`.
     pub dir: PathBuf,
+    /// The data folder around it, which says whether the store runs in Redis's place.
+    pub data_dir: Option<PathBuf>,
     /// The write-ahead log: a folder of segments; `DIR/log-file` by default.
     pub log_file: PathBuf,
     /// The checkpoint; `DIR/keystore-file` by default.
@@ -111,6 +113,7 @@ impl ServerConfig {
             max_value_bytes: DEFAULT_MAX_VALUE_BYTES,
             checkpoint_after_bytes: 64 << 20,
             keep_log: false,
+            data_dir: None,
             memory_bytes: None,
             eviction: EvictionPolicy::None,
             history_bytes: DEFAULT_HISTORY_BYTES,

@@ -60,6 +60,7 @@ pub struct Snapshot<R> {
     dialect: Dialect,
     db: u64,
     unread: Option<Layout>,
+    is_preamble: bool,
 }
 
 impl<R: BufRead> Snapshot<R> {
@@ -73,7 +74,19 @@ impl<R: BufRead> Snapshot<R> {
         let digits = header.strip_prefix(b"REDIS").or_else(|| header.strip_prefix(b"VALKEY"));
         let version = digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
         let version = version.ok_or(Error::NoSnapshot)?;
-        Ok(Snapshot { input, version, dialect: Dialect::of_version(version)?, db: 0, unread: None })
+        Ok(Snapshot {
+            input,
+            version,
+            dialect: Dialect::of_version(version)?,
+            db: 0,
+            unread: None,
+            is_preamble: false,
+        })
+    }
+
+    /// The same for the start of an append-only file. What follows the snapshot stays unread.
+    pub fn open_preamble(bytes: R) -> Result<Self> {
+        Ok(Snapshot { is_preamble: true, ..Snapshot::open(bytes)? })
     }
 
     /// How many bytes it has read.
@@ -136,7 +149,7 @@ impl<R: BufRead> Snapshot<R> {
         // With `rdbchecksum no`, it is 0.
         let stored = if self.version >= 5 { u64::from_le_bytes(self.input.array()?) } else { 0 };
         require(stored == 0 || stored == computed, "its checksum is wrong")?;
-        if self.input.is_at_end()? {
+        if self.is_preamble || self.input.is_at_end()? {
             return Ok(());
         }
         Err(Error::Unsupported("more data behind the snapshot, as in an append-only file".into()))

@@ -3,6 +3,7 @@
 //! [`storage::backup_file`] has their format, and [`common::quic::backups`] fetches them.
 
 pub mod rdb;
+pub mod redis_files;
 pub mod repository;
 pub mod restore;
 mod revisions;

@@ -73,7 +73,8 @@ impl Member {
             peer: resources.info.peer,
             replayed: disk.replayed,
         });
-        let mut devices = RealDevices::new(resources, cluster, NodeId(id.0), disk.log)?;
+        let mut devices =
+            RealDevices::new(resources, cluster, NodeId(id.0), disk.log, replica.driver().saves())?;
         devices.set_members(replica.driver());
         let Resources { access, config, inbox, clock, .. } = &devices.resources;
         let (now, options) = (clock.now(), access.options(cluster, &config.options));

@@ -20,10 +20,12 @@
 //! | --- | --- |
 //! | `body`, `condition` | what a client asks for |
 //! | `run` | the whole run, of which each of its [`commands`] is a step |
+//! | `load` | the keys of a Redis's snapshot as effects |
 //! | `tracked` | what a client with a cache learns besides the reply |
 
 mod body;
 mod condition;
+mod load;
 mod run;
 #[cfg(test)]
 mod tests;
@@ -34,6 +36,7 @@ use bytes::Bytes;
 use crate::commands::{self, Access, Spec};
 use crate::limits::{MAX_COMMANDS, MAX_PLAIN_TRANSACTION_BYTES, MAX_WORDS, Sizes};
 use crate::version::{LARGE_VALUES, LONG_WORK, NEWEST, TRANSACTIONS};
+pub use load::SnapshotPart;
 
 pub use crate::commands::draft::{
     Aborted, BYTES_PER_ITEM, Backlog, Base, Budget, Call, Draft, Edit, Effect, Effects, Facts,

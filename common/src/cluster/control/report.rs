@@ -216,6 +216,8 @@ pub struct DriverCounts {
     pub pops_in_doubt: u64,
     /// The databases in which a move has ended without releasing the expiries, as bits.
     pub unfinished_moves: u16,
+    /// Whether Redis's folder has files that the store has neither loaded nor written.
+    pub foreign_redis_files: bool,
     /// Its watches, and their history.
     pub watches: WatchCounts,
 }

@@ -82,6 +82,7 @@ kinds! {
     StoreNearlyFull "store-nearly-full" Warning Some("memory");
     PopsInDoubt "pops-in-doubt" Warning Some("queues");
     MoveUnfinished "move-unfinished" Warning Some("data");
+    RedisFilesNotLoaded "redis-files-not-loaded" Warning None;
     MemoryNearLimit "memory-near-limit" Warning None;
     DiskNearlyFull "disk-nearly-full" Warning None;
     ConnectionsNearLimit "connections-near-limit" Warning None;

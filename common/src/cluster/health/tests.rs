@@ -211,6 +211,10 @@ fn data_without_a_majority_are_critical() {
     assert_eq!(ids(&three_with(&[1], |it| it.driver.data_disagree = true)), ["data-disagree"]);
     assert_eq!(ids(&three_with(&[1, 2, 3], |it| it.driver.pops_in_doubt = 2)), ["pops-in-doubt"]);
     assert_eq!(
+        ids(&three_with(&[1], |it| it.driver.foreign_redis_files = true)),
+        ["redis-files-not-loaded srv-1"]
+    );
+    assert_eq!(
         ids(&three_with(&[1, 2, 3], |it| it.driver.unfinished_moves = 8)),
         ["move-unfinished"]
     );

@@ -35,6 +35,8 @@ pub struct Condition {
     pub pops_in_doubt: u64,
     /// The databases in which a move has ended without releasing the expiries, as bits.
     pub unfinished_moves: u16,
+    /// Whether Redis's folder has files that the store has neither loaded nor written.
+    pub foreign_redis_files: bool,
 }
 
 impl Condition {
@@ -52,6 +54,7 @@ impl Condition {
             data_disagree: driver.data_disagree,
             pops_in_doubt: driver.pops_in_doubt,
             unfinished_moves: driver.unfinished_moves,
+            foreign_redis_files: driver.foreign_redis_files,
         }
     }
 }

@@ -85,6 +85,10 @@ impl Driver {
         self.executor.tick(keystore);
         self.forwarding.unpark |= !self.forwarding.parked.is_empty();
         telemetry.peak_memory_bytes = telemetry.peak_memory_bytes.max(keystore.memory_bytes());
+        if let Some(dump) = &mut *telemetry.saves.dump() {
+            dump.writes = telemetry.counts.writes();
+            dump.follows = node.leader().is_some_and(|leader| leader != node.id());
+        }
         telemetry.hot_keys.tick(now.mono().as_secs());
         telemetry.recent.tick(now.mono_us, node.commit(), keystore);
         let waits = node.is_leader() && node.last_index() > node.commit();

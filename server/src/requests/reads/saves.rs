@@ -22,7 +22,11 @@ pub(crate) fn await_checkpoint(now: Now, local: &mut LocalState, mut job: Box<Jo
     let saves = &local.telemetry.saves;
     match saves.outcome(*job.checkpoint.get_or_insert_with(|| saves.request())) {
         Some(is_written) => {
-            job.finish_with(&if is_written { Reply::OK } else { NOT_WRITTEN });
+            job.finish_with(&match saves.dump_error() {
+                Some(why) => Reply::error(format!("ERR {why}")),
+                None if is_written => Reply::OK,
+                None => NOT_WRITTEN,
+            });
             Step::Done
         }
         // A server that stops does not complete its checkpoint.

@@ -234,7 +234,10 @@ fn facts(local: &LocalState) -> Facts {
         is_checkpointing: process.counters.is_checkpointing(),
         log_bytes: process.counters.log_bytes(),
         saves: telemetry.saves.clone(),
-        saved_at_s: process.counters.checkpoint_at_ms().max(process.started_ms) / 1000,
+        saved_at_s: match &*telemetry.saves.dump() {
+            Some(dump) => dump.saved_at_s,
+            None => process.counters.checkpoint_at_ms().max(process.started_ms) / 1000,
+        },
         hot_keys: telemetry.hot_keys.keys.clone(),
         running_script: local.running_script.clone(),
     }

@@ -18,6 +18,7 @@ use state::keystore::Frozen;
 use storage::files::File;
 use storage::keystore_file::{self, CHECKPOINT_BYTES_PER_SECOND, Progress};
 
+use super::dump_file::DumpFile;
 use crate::control::Input;
 use crate::runtime::inbox::Inbox;
 
@@ -32,12 +33,19 @@ pub(crate) struct CheckpointWriter {
     /// The current checkpoint goes at full speed.
     hurries: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
+    dump: Option<Arc<DumpFile>>,
 }
 
 impl CheckpointWriter {
     pub(crate) fn new(path: PathBuf, inbox: Arc<Inbox>, counters: Arc<Counters>) -> Self {
         let (stops, hurries) = Default::default();
-        CheckpointWriter { path, inbox, counters, stops, hurries, thread: None }
+        CheckpointWriter { path, inbox, counters, stops, hurries, thread: None, dump: None }
+    }
+
+    /// The same writer for a server that may run in Redis's place.
+    pub(crate) fn with_dump(mut self, dump: Option<Arc<DumpFile>>) -> Self {
+        self.dump = dump;
+        self
     }
 
     /// Writes a checkpoint; [`Input::Checkpointed`] follows.
@@ -46,7 +54,9 @@ impl CheckpointWriter {
         let (counters, stops) = (Arc::clone(&self.counters), Arc::clone(&self.stops));
         self.hurries = Arc::default();
         let hurries = Arc::clone(&self.hurries);
+        let dump = self.dump.clone().filter(|it| it.is_wanted());
         let write = move || {
+            dump.iter().for_each(|it| it.write(&state, &stops));
             let mut at_rate = keystore_file::at_rate(CHECKPOINT_BYTES_PER_SECOND);
             let mut pace = |progress: Progress| match () {
                 () if stops.load(Ordering::Relaxed) => Err(io::ErrorKind::Interrupted.into()),

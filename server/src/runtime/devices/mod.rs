@@ -3,6 +3,7 @@
 pub(super) mod backup_writer;
 pub(super) mod checkpoint_writer;
 pub(super) mod clock;
+mod dump_file;
 mod log_shipper;
 pub(super) mod log_writer;
 pub(super) mod snapshot_files;
@@ -17,6 +18,7 @@ use common::cluster::ids::{ClusterId, ServerId};
 use common::os::usage;
 use common::port::Finish;
 use common::quic::{Lane, Link, PathStats};
+use model::commands::draft::Saves;
 use model::settings::ClusterSettings;
 use nix::time::{ClockId, clock_gettime};
 use raft::{Envelope, Fetch, Index, NodeId, Persist, SnapshotMeta, Time};
@@ -61,7 +63,12 @@ impl RealDevices {
         cluster: ClusterId,
         id: NodeId,
         log: LogFile,
+        saves: &Saves,
     ) -> anyhow::Result<Self> {
+        let dump = match &resources.config.data_dir {
+            Some(dir) => dump_file::DumpFile::open(dir, &resources.config.name, saves)?,
+            None => None,
+        };
         let me = Me { cluster, id };
         let keystore_file = resources.config.keystore_file.clone();
         Ok(RealDevices {
@@ -76,7 +83,8 @@ impl RealDevices {
                 keystore_file.clone(),
                 Arc::clone(&resources.inbox),
                 Arc::clone(&resources.counters),
-            ),
+            )
+            .with_dump(dump),
             snapshots: SnapshotFiles::new(keystore_file, Arc::clone(&resources.inbox)),
             resources,
         })

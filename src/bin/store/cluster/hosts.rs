@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use common::cluster::status::Status;
 use common::os::dns::Remote;
 use common::quic::ClusterKey;
+use common::quic::ConnectError;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -15,7 +16,7 @@ use crate::data_dir::{DataDir, Node};
 use crate::output::{CommandResult, Failure};
 
 /// The addresses for servers of the load balancers that are not in the folder.
-pub(super) fn other_lbs(data_dir: &DataDir) -> Vec<SocketAddr> {
+pub(crate) fn other_lbs(data_dir: &DataDir) -> Vec<SocketAddr> {
     let known = joined(data_dir, |_| true).unwrap_or_default();
     let own = data_dir.load_balancers().unwrap_or_default();
     let saved = own.iter().filter_map(|(node, _)| lb::cluster::saved_state::peek(&node.dir));
@@ -75,6 +76,15 @@ pub(super) fn client_addresses(
 /// The status from the first load balancer that answers at one of these addresses for servers.
 pub(crate) fn status_at(data_dir: &DataDir, peers: &[SocketAddr]) -> Option<Status> {
     query::status(&[client_addresses(data_dir, peers, 1).pop()?]).ok()
+}
+
+/// Whether a node answers at this address for servers, and has another cluster key.
+pub(crate) fn has_other_key(data_dir: &DataDir, peer: SocketAddr) -> bool {
+    let Ok(key) = ClusterKey::load(&data_dir.key_file()) else { return false };
+    let greeted = query::wait_for(async {
+        timeout(query::ANSWER, link::greet(peer, &key)).await.ok()?.err()
+    });
+    matches!(greeted, Ok(Some(ConnectError::DifferentKey { .. })))
 }
 
 /// The status of the folder's own cluster, if a load balancer answers.

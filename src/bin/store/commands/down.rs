@@ -46,5 +46,5 @@ pub(crate) fn run(args: &DownArgs) -> CommandResult {
         false if had_orphans => {}
         false => say!("Nothing runs on {}.", data_dir.dir().display()),
     }
-    Ok(())
+    super::redis_files::save_final(&data_dir)
 }

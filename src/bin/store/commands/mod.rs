@@ -14,6 +14,7 @@ mod manual;
 mod migrate;
 mod rebalance;
 mod recover;
+mod redis_files;
 mod removelb;
 mod removesrv;
 mod reset_time;

@@ -5,6 +5,7 @@
 //! store-data/
 //!   cluster.key
 //!   requirepass          the file of users that `--requirepass` stands for
+//!   redis-files.json     which of Redis's files the store has loaded or written
 //!   commands.lock        held while a command starts nodes
 //!   lb-1/, srv-1/, ...
 //!     lock               held by the running process, holds its pid
@@ -207,6 +208,15 @@ impl DataDir {
             }
         }
         Ok(lbs)
+    }
+
+    /// Whether any of its nodes has belonged to a cluster, or may have.
+    pub(crate) fn has_cluster(&self) -> CommandResult<bool> {
+        Ok(self.nodes()?.iter().any(|node| {
+            let saved = lb::cluster::saved_state::peek(&node.dir);
+            saved.is_some_and(|it| it.cluster.is_some())
+                || ["log-file", "keystore-file"].iter().any(|file| node.dir.join(file).exists())
+        }))
     }
 
     /// The name for a new server: the first srv-N whose folder does not exist, or has a stopped

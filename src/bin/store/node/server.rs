@@ -165,7 +165,13 @@ fn serve(
     let config = plan.options.config(&node.name, &node.dir, key_file);
     let goes_on = reexec::last_restart().is_some();
     let options = plan.raw.settings()?;
-    let config = ServerConfig { lbs: plan.lbs.clone(), options, goes_on, ..config };
+    let config = ServerConfig {
+        lbs: plan.lbs.clone(),
+        options,
+        goes_on,
+        data_dir: Some(data_dir.dir().to_owned()),
+        ..config
+    };
     let mut recorder = Recorder { node: node.clone(), plan, serving: None, recorded: None, lock };
     // On its own thread, so that heartbeats do not wait for a slow disk.
     let (steps, next) = mpsc::channel();

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 
 use crate::transfer::spool::Spool;
 
-pub(super) type Words = Vec<Vec<u8>>;
+pub(super) use model::commands::replication::Words;
 
 /// Commands that take effect together, each with its database.
 #[derive(Default)]

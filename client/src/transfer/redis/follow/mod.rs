@@ -14,7 +14,6 @@ mod obstacles;
 mod receive;
 mod release;
 mod shared;
-mod translate;
 mod wire;
 
 use std::sync::Arc;

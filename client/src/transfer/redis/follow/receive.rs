@@ -7,13 +7,13 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use common::os::time::unix_ms;
+use model::commands::replication::{Translator, may_be_expiry};
 use model::limits::MAX_TRANSACTION_BYTES;
 use tokio::io::{AsyncBufRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::time::{Instant, sleep};
 
 use super::backlog::Unit;
 use super::shared::{Event, Shared};
-use super::translate::{Translator, may_be_expiry};
 use super::wire::{Wire, garbage};
 use crate::connection::protocol::put_redis_command;
 use crate::transfer::redis::link::SourceError;

@@ -35,6 +35,14 @@ impl Budget {
         effects_bytes: 2 * MIB,
     };
 
+    /// For effects that enter no log.
+    pub const UNLIMITED: Budget = Budget {
+        work_bytes: usize::MAX / 8,
+        draft_bytes: usize::MAX / 8,
+        reply_bytes: usize::MAX / 8,
+        effects_bytes: usize::MAX / 8,
+    };
+
     /// The limits of a transaction in a cluster that writes this version. Its commands may take
     /// about as long as its scripts.
     pub fn whole(version: u32, script_time: Duration) -> Budget {

@@ -55,7 +55,7 @@ pub use names::{CHANGES_PREFIX, check_stream_name};
 pub use numbering::Swap;
 pub use open::Open;
 pub use reply::{Answer, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
-pub use saves::Saves;
+pub use saves::{DumpStatus, Saves};
 pub use scope::Scope;
 pub use sightings::Sightings;
 pub use sizes::longer_than;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Numbers a server's checkpoints, so that a client can ask for the next one and wait for it. Clones
 /// share the numbers, because a command may run on another thread.
@@ -16,6 +17,26 @@ struct Numbers {
     begun: AtomicU64,
     ended: AtomicU64,
     written: AtomicU64,
+    dump: Mutex<Option<DumpStatus>>,
+}
+
+/// The RDB file that a server in Redis's place writes with these checkpoints.
+#[derive(Clone, Default, Debug)]
+pub struct DumpStatus {
+    /// Redis's `dir`.
+    pub dir: String,
+    /// Redis's `dbfilename`.
+    pub name: String,
+    /// The Unix time at which it was last written, or else that of the start.
+    pub saved_at_s: u64,
+    /// Why the last attempt has failed.
+    pub error: Option<String>,
+    /// Whether that folder has files of Redis that the store has neither loaded nor written.
+    pub has_foreign_files: bool,
+    /// The number of writes that this server has executed.
+    pub writes: u64,
+    /// Whether another server leads, and so gets the saves.
+    pub follows: bool,
 }
 
 impl Saves {
@@ -24,6 +45,16 @@ impl Saves {
         let number = self.0.begun.load(Relaxed) + 1;
         self.0.wanted.fetch_max(number, Relaxed);
         number
+    }
+
+    /// The state of the RDB file, if there is one.
+    pub fn dump(&self) -> MutexGuard<'_, Option<DumpStatus>> {
+        self.0.dump.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Why the last save has not written that file.
+    pub fn dump_error(&self) -> Option<String> {
+        self.dump().as_ref()?.error.clone()
     }
 
     /// Whether a checkpoint that was asked for has not ended yet.

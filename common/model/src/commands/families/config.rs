@@ -43,7 +43,7 @@ fn parameters(draft: &Draft<'_>) -> Vec<(&'static str, String)> {
     let facts = draft.facts();
     let setting = |name| draft.setting(name).map(|entry| entry.value.clone());
     let policy = setting(EVICT).and_then(|it| it.parse().ok()).unwrap_or(facts.policy);
-    vec![
+    let mut all = vec![
         ("appendfsync", "always".to_owned()),
         ("appendonly", "yes".to_owned()),
         ("cluster-enabled", if draft.is_cluster_enabled() { "yes" } else { "no" }.to_owned()),
@@ -54,7 +54,11 @@ fn parameters(draft: &Draft<'_>) -> Vec<(&'static str, String)> {
         ("proto-max-bulk-len", draft.max_string_bytes().to_string()),
         ("save", String::new()),
         ("slowlog-max-len", MAX_SLOW_REQUESTS.to_string()),
-    ]
+    ];
+    if let Some(dump) = &*facts.saves.dump() {
+        all.extend([("dbfilename", dump.name.clone()), ("dir", dump.dir.clone())]);
+    }
+    all
 }
 
 fn config_get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {

@@ -105,7 +105,10 @@ fn persistence(_: &mut Draft<'_>, facts: &Facts) -> String {
         ("async_loading", &0),
         ("rdb_bgsave_in_progress", &u8::from(facts.saves.is_pending())),
         ("rdb_last_save_time", &facts.saved_at_s),
-        ("rdb_last_bgsave_status", &status(facts.is_checkpoint_failing)),
+        (
+            "rdb_last_bgsave_status",
+            &status(facts.is_checkpoint_failing || facts.saves.dump_error().is_some()),
+        ),
         ("aof_enabled", &1),
         ("aof_rewrite_in_progress", &u8::from(facts.is_checkpointing || facts.saves.is_pending())),
         ("aof_last_bgrewrite_status", &status(facts.is_checkpoint_failing)),

@@ -93,6 +93,12 @@ pub(crate) fn make_report(local: &LocalState, backlog: Backlog, uptime_secs: u64
             commit_stalled_secs: local.telemetry.recent.commit_stalled_secs(),
             data_disagree: local.integrity.is_disputed(),
             pops_in_doubt: local.telemetry.pops_in_doubt,
+            foreign_redis_files: local
+                .telemetry
+                .saves
+                .dump()
+                .as_ref()
+                .is_some_and(|it| it.has_foreign_files),
             unfinished_moves: local.keystore.get_in(CHANNELS_DB, &HOLDS).map_or(0, |holds| {
                 abandoned_holds(
                     &Hash::of(holds.collection()),

@@ -1,10 +1,15 @@
-//! `store migrate --from dump.rdb`.
+//! `store migrate --from dump.rdb`, or from an AOF.
 
 use std::fs::{self, File};
+use std::io::{self, BufWriter, Write as _};
 use std::path::Path;
 
 use client::transfer::Progress;
 use client::transfer::redis::RdbFile;
+use common::os::files::{Disk, FileSystem as _};
+use model::rdb::Format;
+use server::backup::rdb::Items;
+use server::backup::redis_files::Source;
 
 use super::outcome::{STAY, conclude, failure, show_forecast};
 use super::{counter, target};
@@ -15,11 +20,13 @@ use crate::output::{CommandResult, Failure};
 pub(super) fn run(args: &MigrateArgs, path: &Path) -> CommandResult {
     let name = path.display();
     let unreadable = |error| Failure::usage(format!("cannot read {name}: {error}"));
-    if !fs::metadata(path).map_err(unreadable)?.is_file() {
-        return Err(Failure::usage(format!("{name} is no regular file: name an RDB file")));
-    }
+    let source = Source::at(path).map_err(|error| Failure::usage(format!("{error:#}")))?;
     let to = target(args)?;
-    let file = RdbFile::verify(File::open(path).map_err(unreadable)?)
+    let file = match source {
+        Source::Snapshot(_) => File::open(path).map_err(unreadable)?,
+        Source::Aof(_) | Source::Manifest(_) => snapshot_of(&source)?,
+    };
+    let file = RdbFile::verify(file)
         .map_err(|error| Failure::refused(format!("{name}: {error}; nothing was copied")))?;
     let progress = Progress::new("migrate", Some(file.keys()));
     if args.check {
@@ -34,4 +41,24 @@ pub(super) fn run(args: &MigrateArgs, path: &Path) -> CommandResult {
     let copied = wait_for(file.copy(&to, args.keep, counter(&progress)))?;
     progress.finish();
     conclude(&copied.map_err(|error| failure(&name, error, STAY))?)
+}
+
+/// Runs the commands of an AOF in memory, and writes the result to a file without a name.
+fn snapshot_of(source: &Source) -> CommandResult<File> {
+    let state = crate::commands::redis_files::read(source, true)?.state.keystore.freeze();
+    let path = std::env::temp_dir().join(format!("store-{:016x}.rdb", rand::random::<u64>()));
+    let write = || -> io::Result<File> {
+        let mut out = BufWriter::new(Disk::create(&path)?);
+        let file = File::open(&path)?;
+        fs::remove_file(&path)?;
+        let items = Items::Frozen(&state);
+        items.write(&items.outline(Format::default())?, &mut out)?;
+        out.flush().map(|()| file)
+    };
+    write().map_err(|error| {
+        Failure::refused(format!(
+            "cannot write {}: {error}; TMPDIR names another folder",
+            path.display()
+        ))
+    })
 }

@@ -63,8 +63,30 @@ pub(crate) fn run(args: &RestoreArgs) -> CommandResult {
     Ok(())
 }
 
-/// Creates the server's folder. It gets its name in the last step, so it is either complete or
-/// absent.
+/// Creates the folder of a new cluster's first server. It gets its name in the last step, after
+/// `prepare`, so it is either complete or absent.
+pub(super) fn found(
+    data_dir: &DataDir,
+    founder: &Founder,
+    state: &State,
+    prepare: impl FnOnce(ClusterId) -> CommandResult,
+) -> CommandResult<ClusterId> {
+    let node = data_dir.node(&founder.name);
+    let beside = data_dir.node(&format!("{}{RESTORING}", founder.name));
+    // A command that was killed may have left it.
+    let _ = fs::remove_dir_all(&beside.dir);
+    let cluster = restore::found(&beside.dir, founder, state)?;
+    let mut settings = ServerSettings::new(founder.client, founder.peer, Vec::new());
+    settings.registered = true;
+    beside.record(&Settings::Server(settings))?;
+    prepare(cluster)?;
+    Disk::place(&beside.dir, &node.dir).map_err(|error| {
+        Failure::refused(format!("cannot make the folder {}: {error}", node.dir.display()))
+    })?;
+    Ok(cluster)
+}
+
+/// Restores, and tells the result.
 fn make(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult {
     let mut state = state(args, data_dir)?;
     let index = state.meta.index;
@@ -77,17 +99,10 @@ fn make(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult {
     let keeps_revisions = args.bump_revision.is_some();
     let founder = Founder { name: args.name.clone(), peer, client, keeps_revisions };
     let node = data_dir.node(&args.name);
-    let beside = data_dir.node(&format!("{}{RESTORING}", args.name));
-    let cluster = restore::found(&beside.dir, &founder, &state)?;
-    let mut settings = ServerSettings::new(client, peer, Vec::new());
-    settings.registered = true;
-    beside.record(&Settings::Server(settings))?;
     // Otherwise a load balancer without knowledge might form a cluster of fresh servers before this
     // server has read its files.
-    remember(data_dir, LB_NAME, cluster)?;
-    Disk::place(&beside.dir, &node.dir).map_err(|error| {
-        Failure::refused(format!("cannot make the folder {}: {error}", node.dir.display()))
-    })?;
+    let cluster =
+        found(data_dir, &founder, &state, |cluster| remember(data_dir, LB_NAME, cluster))?;
     let act = format!("restore: it is the first server of cluster {cluster}");
     logging::note_act(&node.log_path(), &act);
     say!(

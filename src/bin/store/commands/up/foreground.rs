@@ -10,8 +10,11 @@ use serde_json::json;
 use tracing::{error, warn};
 
 use super::nodes::Nodes;
+use super::one_cluster;
 use super::{POLL, host, redis};
 use crate::cluster::{self, Cluster};
+use crate::commands::redis_files;
+use crate::data_dir::command_lock::CommandLock;
 use crate::data_dir::{DataDir, Settings};
 use crate::options::RawOptions;
 use crate::options::command_line::UpArgs;
@@ -41,11 +44,16 @@ pub(super) fn run(mut args: UpArgs, data_dir: &DataDir) -> CommandResult {
             watch(&args, foreground, || chosen.is_some_and(|ip| !host::has(ip)));
         }
         Ok(())
-    })
+    })?;
+    // A start that was interrupted still has the lock, and has served nobody.
+    let Some(_lock) = CommandLock::try_take(data_dir)? else { return Ok(()) };
+    redis_files::save_final(data_dir)
 }
 
 fn start(args: &UpArgs, data_dir: &DataDir, is_part: bool) -> CommandResult {
     let mut nodes = Nodes::lock(args, data_dir)?;
+    let files = nodes.first_start()?;
+    one_cluster::check_first(args, data_dir)?;
     let mut for_lbs = for_lbs(args);
     if !data_dir.key_file().exists() {
         host::may_make_key(args, data_dir)?;
@@ -62,6 +70,8 @@ fn start(args: &UpArgs, data_dir: &DataDir, is_part: bool) -> CommandResult {
         }
         nodes.start_lbs(expected, &for_lbs)?;
     }
+    one_cluster::check_others(args, data_dir)?;
+    nodes.load(files, &names)?;
     nodes.start_servers(&names)?;
     let failures = nodes.into_failures();
     let Some(first) = failures.first() else { return Ok(()) };

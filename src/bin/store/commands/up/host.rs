@@ -91,7 +91,7 @@ pub(super) fn address(
 }
 
 /// This host as `--join` would name it. `None` without that option.
-fn own(args: &UpArgs) -> Option<SocketAddr> {
+pub(super) fn own(args: &UpArgs) -> Option<SocketAddr> {
     let ip = args.ip.filter(|_| !args.join.is_empty())?;
     Some(SocketAddr::new(ip, args.sport.unwrap_or(LB_SERVER_PORT)))
 }

@@ -6,6 +6,7 @@ mod foreground;
 mod host;
 mod next_steps;
 mod nodes;
+mod one_cluster;
 mod redis;
 
 use std::net::SocketAddr;
@@ -21,6 +22,9 @@ use nodes::Nodes;
 
 /// The whole cluster must have a leader within this time.
 const LEADER: Duration = Duration::from_secs(20);
+
+/// The same with a file of users. Each new server first hashes their passwords, which is slow on purpose.
+const LEADER_WITH_USERS: Duration = Duration::from_secs(120);
 
 /// The time between two questions for the leader.
 const POLL: Duration = Duration::from_millis(10);
@@ -38,16 +42,20 @@ pub(crate) fn run(mut args: UpArgs) -> CommandResult {
     // One host of several has only a part of the cluster. Nodes that it lacks run elsewhere.
     let is_part = args.servers.is_none() && args.ip.is_none() && cluster::is_spread(&data_dir)?;
     let names = nodes.server_names(is_part)?;
+    let files = nodes.first_start()?;
     let lb = match is_part && data_dir.load_balancers()?.is_empty() {
         true => None,
         false => Some(nodes.start_lbs(names.len(), &RawOptions::default())?),
     };
+    nodes.load(files, &names).inspect_err(|_| drop(crate::supervisor::stop::end_all(&data_dir)))?;
     let mut processes = nodes.start_servers(&names)?;
     nodes.list(&names);
     access::warn_of(&access::files(&data_dir));
     nodes.finish()?;
     let lb = lb.map_or_else(|| load_balancer_elsewhere(args), Ok)?;
-    let (name, leader, dashboard) = wait_for_leader(lb, &mut processes)?;
+    let has_users = access::files(&data_dir).iter().any(|it| it.users.is_some());
+    let within = if has_users && !processes.is_empty() { LEADER_WITH_USERS } else { LEADER };
+    let (name, leader, dashboard) = wait_for_leader(lb, &mut processes, within)?;
     let after = began.elapsed().as_secs_f64();
     say!("{name} ({leader}) leads: the cluster serves after {after:.2} s.\n");
     query::wait_for(demonstrate(lb, began))?.map_err(|error| {
@@ -81,8 +89,9 @@ fn load_balancer_elsewhere(args: &UpArgs) -> CommandResult<SocketAddr> {
 fn wait_for_leader(
     lb: SocketAddr,
     processes: &mut [Background],
+    within: Duration,
 ) -> CommandResult<(String, SocketAddr, Option<SocketAddr>)> {
-    let until = Instant::now() + LEADER;
+    let until = Instant::now() + within;
     let mut trouble = "it names none".to_owned();
     while Instant::now() < until {
         let asked = query::status(&[lb]);
@@ -102,7 +111,7 @@ fn wait_for_leader(
     Err(Failure::unreachable(format!(
         "no leader after {} s: the load balancer at {lb} was asked, {trouble}; \
          `store status` shows what the servers do, server.log in each folder why",
-        LEADER.as_secs()
+        within.as_secs()
     )))
 }
 

@@ -2,11 +2,16 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use ::server::backup::restore::Founder;
+
 use super::host;
 use crate::cluster::{diagnosis, hosts, query};
+use crate::commands::redis_files::FirstStart;
+use crate::commands::restore;
 use crate::data_dir::{DataDir, LbSettings, ServerSettings};
 use crate::node::announce::LbAddresses;
 use crate::node::server;
+use crate::node::sockets;
 use crate::options::command_line::UpArgs;
 use crate::options::{LbOptions, OF_ONE_NODE, Origin, RawOptions, ServerOptions};
 use crate::output::{CommandResult, Failure, say, table};
@@ -104,6 +109,12 @@ impl<'a> Nodes<'a> {
         let known = data_dir.load_balancers()?;
         if known.is_empty() {
             let name = format!("lb-{}", host::name(args).as_deref().unwrap_or("1"));
+            if let Some(cluster) =
+                super::one_cluster::of_folder(data_dir)?.filter(|_| !args.join.is_empty())
+            {
+                // It would adopt the cluster of whichever host reports first.
+                restore::remember(data_dir, &name, cluster)?;
+            }
             return self.start_lb(&name, &first.with("expect", servers.to_string()), "started");
         }
         let mut answers = None;
@@ -140,6 +151,38 @@ impl<'a> Nodes<'a> {
         let LbAddresses { client, server, .. } = process.wait_for_lb()?;
         self.add_row(name, Some(process.pid()), Some([client, server]), what);
         Ok(client)
+    }
+
+    /// What this start has to load of Redis's files.
+    pub(super) fn first_start(&self) -> CommandResult<Option<FirstStart>> {
+        let Some(layout) = &self.args.redis_files else { return Ok(None) };
+        FirstStart::of(self.supervisor.data_dir, layout, host::count(self.args) > 1)
+    }
+
+    /// Makes the first of these servers from Redis's files. Clients wait at the load balancer meanwhile.
+    pub(super) fn load(&self, files: Option<FirstStart>, names: &[String]) -> CommandResult {
+        let Some((files, name)) = files.zip(names.first()) else { return Ok(()) };
+        let data_dir = self.supervisor.data_dir;
+        let node = data_dir.node(name);
+        if node.running().is_some() {
+            return Err(Failure::refused(format!(
+                "{name} runs without data: `store down` stops it"
+            )));
+        }
+        let parsed = at(self.args.ip, self.args.server.raw.for_further_nodes()).parse()?;
+        let plan = server::plan(&parsed, data_dir, &node)?;
+        files.load(|state| {
+            // No cluster has had it, so it holds only the log of a start that has failed.
+            let _ = std::fs::remove_dir_all(&node.dir);
+            let sockets = plan.place.bind(plan.options.listen, sockets::choose_another, &[])?;
+            let founder = Founder {
+                name: name.clone(),
+                peer: sockets.peer_address,
+                client: sockets.client_address,
+                keeps_revisions: false,
+            };
+            restore::found(data_dir, &founder, state, |_| Ok(())).map(drop)
+        })
     }
 
     /// Starts the servers that do not run, all at once. Returns the processes that were accepted.

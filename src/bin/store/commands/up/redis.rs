@@ -10,20 +10,15 @@ use crate::data_dir::DataDir;
 use crate::node::sockets::LOOPBACK;
 use crate::options::command_line::UpArgs;
 use crate::options::values::LB_SERVER_PORT;
-use crate::output::{CommandResult, complain, suggestions};
+use crate::output::{CommandResult, complain};
 
 /// Completes the options.
 pub(super) fn prepare(args: &mut UpArgs, data_dir: &DataDir) -> CommandResult {
     set_password(args, data_dir)?;
-    let Some(snapshot) = &args.redis_snapshot else { return Ok(()) };
-    let lbs = data_dir.load_balancers()?;
-    if lbs.is_empty() && snapshot.exists() {
-        let snapshot = suggestions::path(snapshot);
-        complain!(
-            "store: warning: Redis's data are not loaded: `store migrate --from {snapshot}` copies \
-             them in, once this store serves"
-        );
+    if args.redis_files.is_none() {
+        return Ok(());
     }
+    let lbs = data_dir.load_balancers()?;
     // Several Redis on one host differ only in --port and --dir.
     let ip = args.server.values.server.listen.or(args.ip).unwrap_or(LOOPBACK);
     if lbs.is_empty() && args.join.is_empty() && UdpSocket::bind((ip, LB_SERVER_PORT)).is_err() {

@@ -131,9 +131,9 @@ pub(crate) struct TransferArgs {
     store migrate --from redis://10.0.0.5 --follow\n\n\
     This copies a Redis that is in use, follows its writes, and says when to switch.\n\n\
     store migrate --from dump.rdb\n\n\
-    This loads a snapshot of Redis or Valkey.")]
+    This loads a snapshot of Redis or Valkey. An AOF or an appendonlydir works as well.")]
 pub(crate) struct MigrateArgs {
-    /// The memcached, a Redis as `redis://HOST[:PORT][/DB]`, or an RDB file
+    /// The memcached, a Redis as `redis://HOST[:PORT][/DB]`, an RDB file, or an AOF
     #[arg(long, value_name = "HOST[:PORT]", value_parser = SourceParser)]
     #[arg(required_unless_present = "repair")]
     pub(crate) from: Option<Source>,
@@ -219,14 +219,17 @@ impl TypedValueParser for SourceParser {
             if redis::Url::is_meant(text) {
                 return text.parse().map(Source::Redis);
             }
-            let is_path = text.trim_end_matches('/').contains('/') || text.ends_with(".rdb");
+            let is_path = text.trim_end_matches('/').contains('/')
+                || [".rdb", ".aof", "appendonlydir"]
+                    .iter()
+                    .any(|end| text.trim_end_matches('/').ends_with(end));
             if is_path && !text.contains("://") && (!text.contains('@') || Path::new(text).exists())
             {
                 return Ok(Source::File(text.into()));
             }
             match lbs::resolve(text, MEMCACHED_PORT) {
                 Ok(addresses) => Ok(Source::Memcached(Memcached { addresses, typed: text.into() })),
-                Err(_) if Path::new(text).is_file() => Ok(Source::File(text.into())),
+                Err(_) if Path::new(text).exists() => Ok(Source::File(text.into())),
                 Err(why) => Err(why),
             }
         })

@@ -9,6 +9,7 @@ mod settings;
 
 use std::path::{Path, PathBuf};
 
+use clap::builder::{PathBufValueParser, TypedValueParser as _};
 use clap::{Args, Parser, Subcommand};
 use client::lbs::LbNames;
 
@@ -122,8 +123,24 @@ pub(crate) enum Command {
 #[derive(Args, Clone, Debug)]
 pub(crate) struct DataDirArgs {
     /// Data folder, with one folder for each node [default: the variable STORE_DIR, or store-data]
-    #[arg(long)]
+    #[arg(long, value_parser = PathBufValueParser::new().map(data_folder))]
     dir: Option<PathBuf>,
+}
+
+/// The data folder that `dir` stands for. It may also be Redis's `dir`, with the data folder within.
+pub(crate) fn data_folder(dir: PathBuf) -> PathBuf {
+    let inner = dir.join(DEFAULT_DIR);
+    if has_nodes(&inner) && !has_nodes(&dir) { inner } else { dir }
+}
+
+/// Whether a command has made nodes in this folder, or has begun to.
+pub(crate) fn has_nodes(dir: &Path) -> bool {
+    let mut folders = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|it| it.path());
+    folders.any(|node| {
+        ["settings.json.copy", "keystore-file", "log-file"]
+            .iter()
+            .any(|file| node.join(file).exists())
+    })
 }
 
 impl DataDirArgs {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, ValueHint};
 use common::os::dns::Remote;
+use server::backup::redis_files::Layout;
 
 use super::{Command, DataDirArgs};
 use crate::options::{LbOptions, NodeOptions, Parsed, RawOptions, ServerOptions, values};
@@ -67,9 +68,9 @@ pub(crate) struct UpArgs {
     /// A configuration file of Redis or Valkey
     #[arg(value_hint = ValueHint::FilePath, value_name = "REDIS.CONF")]
     redis_conf: Option<PathBuf>,
-    /// Set by `sources`: the command takes the place of a Redis, which had this snapshot
-    #[arg(long, hide = true)]
-    pub(crate) redis_snapshot: Option<PathBuf>,
+    /// Set by `sources`: the command takes the place of a Redis, which had these files
+    #[arg(long, hide = true, value_parser = |json: &str| serde_json::from_str::<Layout>(json))]
+    pub(crate) redis_files: Option<Layout>,
     /// Then run a client and a job queue, kill and restart the leader, and tell what they saw
     #[arg(long)]
     pub(crate) demo: bool,

@@ -3,13 +3,16 @@
 //! A first pass checks the form and counts the size, and keeps nothing. The second adds each piece
 //! by the methods that other commands use, so no byte of the payload becomes a structure of ours.
 
+use std::io::BufRead;
+
 use bytes::Bytes;
 use collections::types::{Consumer, End, Group, HashBuilder, List, Set, SortedSet, Stream, Type};
-use rdb::{Error, Payload, Piece, ValueType, Visitor};
+use rdb::{Error, Key, Payload, Piece, Snapshot, ValueType, Visitor};
 
 use crate::commands::draft::{BYTES_PER_ITEM, Draft, Item, Reply, longer_than};
 use crate::commands::families::field_expiry::LATEST_MS;
-use crate::operation::ItemType;
+use crate::commands::families::held_expiry::held_ms;
+use crate::operation::{DATABASES, ItemType};
 
 const BAD_FORMAT: Reply = Reply::fixed_error("ERR Bad data format");
 
@@ -18,21 +21,9 @@ const PIECE_BYTES: usize = 16;
 
 /// The item without an expiry. `None` for a hash whose fields have all expired.
 pub(super) fn item_of(draft: &mut Draft<'_>, payload: Payload<'_>) -> Result<Option<Item>, Reply> {
-    let mut value = match payload.value_type().map_err(|_| BAD_FORMAT)? {
-        ValueType::String => Value::String(Bytes::new()),
-        ValueType::List => Value::List(List::default()),
-        ValueType::Set => Value::Set(Set::default()),
-        ValueType::SortedSet => Value::SortedSet(SortedSet::default()),
-        ValueType::Hash => Value::Hash(Box::default()),
-        ValueType::Stream => Value::Stream(Box::default()),
-        ValueType::Other(name) => {
-            return Err(Reply::error(format!(
-                "ERR Bad data format: this store lacks the type {name}"
-            )));
-        }
-    };
-    let is_string = matches!(value, Value::String(_));
-    let limit = if is_string { draft.max_string_bytes() } else { draft.max_element_bytes() };
+    let mut value = Value::empty(&payload.value_type().map_err(|_| BAD_FORMAT)?)
+        .map_err(|why| Reply::error(format!("ERR Bad data format: {why}")))?;
+    let limit = value.limit(draft);
     let mut measure = Measure { draft, bytes: 0 };
     let read = payload.value(limit, &mut measure);
     let is_empty = measure.bytes == 0;
@@ -45,6 +36,42 @@ pub(super) fn item_of(draft: &mut Draft<'_>, payload: Payload<'_>) -> Result<Opt
     let mut add = |piece: Piece<'_>| value.add(draft, piece).then_some(()).ok_or(Error::Stopped);
     payload.value(limit, &mut add).map_err(|_| BAD_FORMAT)?;
     Ok(value.into_item())
+}
+
+/// Stores the key that a snapshot has just named. If it `holds` expiries, nothing counts as expired.
+///
+/// # Errors
+/// The reason why the key cannot be stored.
+pub(crate) fn load_key(
+    draft: &mut Draft<'_>,
+    snapshot: &mut Snapshot<impl BufRead>,
+    key: &Key,
+    holds: bool,
+) -> Result<(), String> {
+    let hold = |ms: u64| if holds { held_ms(ms) } else { ms };
+    let expires_ms = key.expires_ms.map(|ms| hold(ms).cast_signed());
+    if expires_ms.is_some_and(|ms| ms < draft.now_ms()) {
+        return Ok(());
+    }
+    let db = u8::try_from(key.db).ok().filter(|db| *db < DATABASES);
+    draft.select(db.ok_or_else(|| format!("this store has {DATABASES} databases"))?);
+    let name = Bytes::copy_from_slice(key.name.as_ref().ok_or("its name is too long")?);
+    let mut value = Value::empty(&key.value_type)?;
+    let limit = value.limit(draft);
+    let mut add = |mut piece: Piece<'_>| {
+        if let Piece::Field(_, _, Some(ms)) = &mut piece {
+            *ms = hold(*ms);
+        }
+        value.add(draft, piece).then_some(()).ok_or(Error::Damaged("an element comes twice"))
+    };
+    if !snapshot.value(limit, &mut add).map_err(|error| error.to_string())? {
+        return Err(format!("an element has more than {limit} bytes"));
+    }
+    let Some(item) = value.into_item() else { return Ok(()) };
+    match draft.put(&name, Item { expires_ms, ..item }) {
+        Err(Reply::Error(why)) => Err(why.escape_ascii().to_string()),
+        other => other.map_err(|reply| format!("{reply:?}")),
+    }
 }
 
 /// Charges the work of both passes, and stops at the limits of the transaction.
@@ -79,6 +106,27 @@ enum Value {
 }
 
 impl Value {
+    fn empty(value_type: &ValueType) -> Result<Value, String> {
+        Ok(match value_type {
+            ValueType::String => Value::String(Bytes::new()),
+            ValueType::List => Value::List(List::default()),
+            ValueType::Set => Value::Set(Set::default()),
+            ValueType::SortedSet => Value::SortedSet(SortedSet::default()),
+            ValueType::Hash => Value::Hash(Box::default()),
+            ValueType::Stream => Value::Stream(Box::default()),
+            ValueType::Other(name) => return Err(format!("this store lacks the type {name}")),
+        })
+    }
+
+    /// The most bytes of one of its pieces.
+    fn limit(&self, draft: &Draft<'_>) -> usize {
+        if matches!(self, Value::String(_)) {
+            draft.max_string_bytes()
+        } else {
+            draft.max_element_bytes()
+        }
+    }
+
     /// Returns `false` if it has that member or name already.
     fn add(&mut self, draft: &Draft<'_>, piece: Piece<'_>) -> bool {
         match (self, piece) {

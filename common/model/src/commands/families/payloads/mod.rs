@@ -1,6 +1,6 @@
 //! `DUMP` and `RESTORE`: one value in Redis's format.
 
-mod build;
+pub(crate) mod build;
 pub(crate) mod dump;
 mod restore;
 

@@ -21,6 +21,12 @@ const TRANSLATED: &str = "bind daemonize dir hide-user-data-from-log include max
     maxmemory-policy notify-keyspace-events port protected-mode requirepass timeout \
     tls-auth-clients tls-ca-cert-file tls-cert-file tls-key-file tls-port unixsocket unixsocketperm";
 
+/// These name Redis's own files.
+pub(super) const OF_FILES: &str =
+    "aof-load-truncated appenddirname appendfilename appendonly dbfilename save";
+
+pub(super) const DURABLE: &str = "every write is on disk before its reply";
+
 const USERS: &str = "users have a prefix of keys or may only read: `store user add NAME` adds one";
 
 /// What `CONFIG REWRITE` writes for a Redis without users.
@@ -33,6 +39,7 @@ const NO_USERS: &[&str] = &[
 /// Names with blanks between them. `*` at the end stands for any rest. The first match counts.
 const DIRECTIVES: &[(&str, Handling)] = &[
     (TRANSLATED, Translated),
+    (OF_FILES, Translated),
     ("user", Only(NO_USERS, USERS)),
     ("aclfile rename-command", Only(&[""], USERS)),
     ("tls-auth-clients-user", Only(&["off"], "users log in with passwords")),
@@ -47,9 +54,9 @@ const DIRECTIVES: &[(&str, Handling)] = &[
     ("cluster-enabled", Only(&["no"], "the setting cluster-clients serves cluster clients")),
     ("loadmodule", Only(&[], "there are no modules")),
     (
-        "save append* aof* auto-aof-* no-appendfsync-on-rewrite rdb* dbfilename \
+        "appendfsync aof* auto-aof-* no-appendfsync-on-rewrite rdb* \
          stop-writes-on-bgsave-error shutdown-*",
-        Needless("every write is on disk before its reply"),
+        Needless(DURABLE),
     ),
     (
         "repl-* replica-* slave-* min-replicas-* min-slaves-* masterauth masteruser primaryauth \
@@ -79,15 +86,21 @@ const DIRECTIVES: &[(&str, Handling)] = &[
 
 pub(super) fn find(name: &str) -> Option<Handling> {
     let is_plain = name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
-    let is_it =
-        |known: &str| known.strip_suffix('*').map_or(known == name, |it| name.starts_with(it));
-    let found = DIRECTIVES.iter().find(|(names, _)| is_plain && names.split(' ').any(is_it));
+    let found = DIRECTIVES.iter().find(|(names, _)| is_plain && is_among(name, names));
     found.map(|(_, handling)| *handling)
+}
+
+/// Whether a list like those above has this name. `*` may also stand at the start.
+pub(super) fn is_among(name: &str, names: &str) -> bool {
+    names.split(' ').any(|known| match known.split_once('*') {
+        Some((start, end)) => name.starts_with(start) && name.ends_with(end),
+        None => known == name,
+    })
 }
 
 /// Why a line with this first word is refused. The word is not repeated, as it may be a password.
 pub(super) fn unknown(name: &str) -> String {
-    match value::meant(name, TRANSLATED.split(' ')) {
+    match value::meant(name, TRANSLATED.split(' ').chain(OF_FILES.split(' '))) {
         Some(meant) => format!("this directive is not known: did you mean `{meant}`?"),
         None => {
             "this directive is not known: remove the line. A TOML file needs --config".to_owned()

@@ -2,11 +2,12 @@
 //!
 //! As in Redis, `--maxmemory 1gb` and the line `maxmemory 1gb` are the same *directive*, and the last
 //! one of a name counts. This file collects them. `catalog` says which are refused or have no effect,
-//! and `translation` turns the others into our options.
+//! `syntax` checks their values, and `translation` turns the others into our options.
 //!
 //! `store redis-server` is `store up --foreground --servers 1` with Redis's defaults.
 
 mod catalog;
+mod syntax;
 #[cfg(test)]
 mod tests;
 mod translation;
@@ -48,6 +49,11 @@ impl Directive {
             [value] => Ok(value),
             _ => Err(self.error("it takes one value: put a value with blanks in quotes")),
         }
+    }
+
+    /// The words of a directive that takes a list, which may be one value.
+    fn words(&self) -> impl Iterator<Item = &str> {
+        self.values.iter().flat_map(|value| value.split_whitespace())
     }
 
     fn is_yes(&self) -> CommandResult<bool> {

@@ -29,7 +29,7 @@ fn read(line: &str, text: impl AsRef<[u8]>) -> Result<(String, String), String> 
     let (words, notes) = translate().map_err(|failure| failure.message)?;
     Cli::try_parse_from(&words).map_err(|error| error.to_string())?;
     let options = words.iter().filter_map(|word| word.to_str()?.strip_prefix("--"));
-    let mut options: Vec<_> = options.filter(|it| !it.starts_with("redis-snapshot")).collect();
+    let mut options: Vec<_> = options.filter(|it| !it.starts_with("redis-files")).collect();
     options.sort_unstable();
     Ok((options.join(" "), notes.join("\n")))
 }
@@ -83,7 +83,7 @@ fn flags_become_options() {
 
 #[test]
 fn a_file_is_read_as_people_save_it_and_needless_lines_are_named_once() {
-    let text = "# Größe isn't set\n  PORT 1\nport\t2 \n\nsave 1 1\nsave 2 2\ndir '/a b'\nunixsocket s\n\
+    let text = "# Größe isn't set\n  PORT 1\nport\t2 \n\nrdbchecksum no\nrdbchecksum yes\ndir '/a b'\nunixsocket s\n\
                 requirepass \"\\x41 #\\\"\"\nbind ::1\nnotify-keyspace-events \"\"";
     let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
     let utf16 = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -94,7 +94,7 @@ fn a_file_is_read_as_people_save_it_and_needless_lines_are_named_once() {
             options,
             "cport=2 dir=/a b/store-data ip=::1 requirepass=A #\" unix-socket=/a b/s"
         );
-        assert_eq!(notes, "no effect, as every write is on disk before its reply: save");
+        assert_eq!(notes, "no effect, as every write is on disk before its reply: rdbchecksum");
     }
 }
 
@@ -142,4 +142,32 @@ fn a_reset_ends_an_option_and_gives_a_setting_its_default() {
     let now = RawOptions::default().with_resets(&["listen", "evict", "memory_limit"]);
     let left = RawOptions::default().with("evict", "none");
     assert_eq!(now.take_resets(&before), (RawOptions::default(), left));
+}
+
+#[test]
+fn no_directive_hides_in_the_value_of_another() {
+    for (flags, file) in [
+        ("'--appendonly yes --requirepass secret'", ""),
+        ("'--appendonly=yes --requirepass secret'", ""),
+        ("--logfile 'a.log --requirepass secret'", ""),
+        ("--save 60 1 requirepass secret", ""),
+        ("--save '' requirepass secret", ""),
+        ("'--masterauth a --requirepass secret'", ""),
+        ("FILE", "appendonly yes requirepass secret"),
+        ("FILE", "tcp-keepalive 300 requirepass secret"),
+        ("FILE", "client-output-buffer-limit normal 0 0 0 bind secret"),
+        ("FILE --port 7000", "port 6379 bind secret"),
+        ("FILE", "appendonly secret"),
+        ("FILE", "appendonyl secret"),
+        ("FILE", "dbfilename ../secret"),
+        ("FILE", "hz secret"),
+        ("FILE", "save 60"),
+    ] {
+        let error =
+            read(&format!("redis-server {flags}"), file).expect_err(&format!("{flags} {file}"));
+        assert!(!error.contains("secret"), "{error}");
+    }
+    let sound = "save \"60 1\"\nsave \"\"\nclient-output-buffer-limit pubsub 32mb 8mb 60\n\
+                 list-max-listpack-size -2\nmaxmemory-clients 5%\nlogfile \"\"\nappendonly YES";
+    read("redis-server FILE", sound).unwrap();
 }

@@ -6,14 +6,16 @@ use std::ffi::OsStr;
 use std::net::{IpAddr, Ipv4Addr};
 
 use model::limits::MAX_LOGIN_BYTES;
+use server::backup::redis_files::{Layout, SavePoint};
 
 use super::super::line::Line;
 use super::super::{ADDRESSES, value};
 use super::catalog::{self, Handling};
 use super::{Directive, Directives};
-use crate::options::command_line::DEFAULT_DIR;
+use crate::options::command_line::{DEFAULT_DIR, has_nodes};
 use crate::options::{Origin, RawOptions, values};
 use crate::output::CommandResult;
+use crate::output::Failure;
 
 /// As in Redis, these end when their directive is gone. A password and TLS do not.
 const RESET: [&str; 7] = [
@@ -55,6 +57,7 @@ impl Directives {
         let mut it =
             Translation { directives: self, line, origins, is_whole, resets, needless, notes };
         it.sort_out()?;
+        it.files()?;
         it.process()?;
         it.password()?;
         it.ports()?;
@@ -115,6 +118,7 @@ impl Translation<'_, '_> {
 
     fn sort_out(&mut self) -> CommandResult {
         for directive in &self.directives.all {
+            super::syntax::check(directive)?;
             match catalog::find(&directive.name) {
                 Some(Handling::Needless(why)) => self.skip(&directive.name, why),
                 Some(Handling::Only(harmless, advice))
@@ -129,15 +133,74 @@ impl Translation<'_, '_> {
         Ok(())
     }
 
+    fn files(&mut self) -> CommandResult {
+        let all = self.directives;
+        let outer = all.path(".")?;
+        let inner = all.path(DEFAULT_DIR)?;
+        // `store restore` and `store up` put the nodes into the folder itself.
+        let is_outer = has_nodes(&outer) && !has_nodes(&inner);
+        if self.is_whole && has_nodes(&outer) && !is_outer {
+            let inner = inner.display();
+            self.notes.push(format!(
+                "warning: {inner} is served, and not the store in the folder around it"
+            ));
+        }
+        match all.get("dir") {
+            Some(dir) => self.set(dir, "dir", if is_outer { &outer } else { &inner })?,
+            None if is_outer && all.is_server => self.set_default("dir", &outer),
+            None => {}
+        }
+        if !self.is_whole {
+            catalog::OF_FILES.split(' ').for_each(|name| self.skip(name, catalog::DURABLE));
+            return Ok(());
+        }
+        let name = |directive: &str, default: &str| -> CommandResult<String> {
+            Ok(all.value(directive)?.filter(|name| !name.is_empty()).unwrap_or(default).to_owned())
+        };
+        let layout = Layout {
+            dir: std::path::absolute(&outer).unwrap_or(outer),
+            dbfilename: name("dbfilename", "dump.rdb")?,
+            appendonly: all.get("appendonly").map_or(Ok(false), Directive::is_yes)?,
+            appenddirname: name("appenddirname", "appendonlydir")?,
+            appendfilename: name("appendfilename", "appendonly.aof")?,
+            aof_load_truncated: all
+                .get("aof-load-truncated")
+                .map_or(Ok(true), Directive::is_yes)?,
+            save: self.save_points(),
+        };
+        if !layout.appendonly && layout.save.as_ref().is_some_and(Vec::is_empty) {
+            self.notes.push(format!("without save and appendonly, too, {}", catalog::DURABLE));
+        }
+        let json = serde_json::to_string(&layout);
+        self.set_default(
+            "redis_files",
+            json.map_err(|_| Failure::usage("choose a --dir whose path is UTF-8"))?,
+        );
+        Ok(())
+    }
+
+    /// Each `save` adds its points, and one without any removes those before it.
+    fn save_points(&self) -> Option<Vec<SavePoint>> {
+        let mut points = None;
+        for save in self.directives.all.iter().filter(|it| it.name == "save") {
+            let numbers: Vec<u64> = save.words().flat_map(str::parse).collect();
+            let points: &mut Vec<SavePoint> = points.get_or_insert_default();
+            if numbers.is_empty() {
+                points.clear();
+            }
+            points.extend(
+                numbers
+                    .as_chunks()
+                    .0
+                    .iter()
+                    .map(|&[seconds, writes]| SavePoint { seconds, writes }),
+            );
+        }
+        points
+    }
+
     fn process(&mut self) -> CommandResult {
         let all = self.directives;
-        if let Some(dir) = all.get("dir") {
-            self.set(dir, "dir", all.path(DEFAULT_DIR)?)?;
-        }
-        if self.is_whole {
-            let snapshot = all.value("dbfilename")?.filter(|name| !name.is_empty());
-            self.set_default("redis_snapshot", all.path(snapshot.unwrap_or("dump.rdb"))?);
-        }
         let detaches = all.get("daemonize").map(Directive::is_yes).transpose()?;
         if all.is_server {
             self.set_default("servers", "1");

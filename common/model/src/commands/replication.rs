@@ -1,17 +1,20 @@
-//! Turns what a Redis sends to its replicas into commands for the cluster.
+//! Turns what a Redis sends to its replicas, or appends to its AOF, into our commands.
 //!
 //! Most commands stay as they are: the Redis has replaced random choices and scripts by their effects.
 //! But each expiry is [held](held_ms), and newer forms become those of format 4 where it has any. A
 //! Redis sends a command only if it had an effect, so a condition on the whole command can be dropped.
 
-use model::commands::{Spec, held_ms, integer};
-use model::limits::MAX_ELEMENT_BYTES;
-use model::operation::DATABASES;
-use model::rdb::{Payload, Piece, ValueType};
+use rdb::{Payload, Piece, ValueType};
 
-use super::backlog::Words;
-use crate::transfer::redis::left::shown;
-use crate::transfer::redis::target::databases;
+use super::{Spec, held_ms, integer};
+use crate::limits::MAX_ELEMENT_BYTES;
+use crate::operation::DATABASES;
+
+/// A command.
+pub type Words = Vec<Vec<u8>>;
+
+/// An error shows so many bytes of a command's name.
+const SHOWN_BYTES: usize = 60;
 
 /// `HSETEX ... KEEPTTL`, which Redis 8 also sends for `HINCRBYFLOAT`.
 const SET_FIELDS_KEEPING_EXPIRY: &[u8] = b"\
@@ -21,35 +24,36 @@ for i = 1, #ARGV, 2 do
   if at > 0 then redis.call('hpexpireat', KEYS[1], string.format('%.0f', at), 'fields', 1, ARGV[i]) end
 end";
 
-#[derive(Clone, Copy)]
-pub(super) struct Translator {
+/// Translates one stream of commands.
+#[derive(Clone, Copy, Debug)]
+pub struct Translator {
     /// The one database that is followed.
     only: Option<u8>,
     /// The selected database of the Redis.
     db: i64,
-    pub(super) is_in_multi: bool,
+    /// Whether a `MULTI` has had no `EXEC` yet.
+    pub is_in_multi: bool,
 }
 
 /// Whether a Redis sends this command when something expires.
-pub(super) fn may_be_expiry(words: &Words) -> bool {
+pub fn may_be_expiry(words: &Words) -> bool {
     is_among(&words[0], "del unlink hdel")
 }
 
 impl Translator {
-    pub(super) fn new(only: Option<u8>) -> Self {
+    /// For all databases, or `only` for one.
+    pub fn new(only: Option<u8>) -> Self {
         Translator { only, db: 0, is_in_multi: false }
     }
 
     /// The commands for one of the Redis, each with its database. An error says why there are none.
-    pub(super) fn translate(
-        &mut self,
-        mut words: Words,
-        now_ms: u64,
-    ) -> Result<Vec<(u8, Words)>, String> {
+    pub fn translate(&mut self, mut words: Words, now_ms: u64) -> Result<Vec<(u8, Words)>, String> {
         words[0].make_ascii_lowercase();
         let name = words[0].clone();
-        let cannot =
-            |why: &str| format!("the Redis has run {}, {why}", shown(&name).to_uppercase());
+        let cannot = |why: &str| {
+            let shown = name[..name.len().min(SHOWN_BYTES)].to_ascii_uppercase();
+            format!("the Redis has run {}, {why}", shown.escape_ascii())
+        };
         let lacking = || cannot("which the store cannot repeat: change the program that uses it");
         let is_followed = |db: &[u8]| self.only.is_none_or(|it| integer(db) == Some(it.into()));
         let is_here = self.only.is_none_or(|only| self.db == i64::from(only));
@@ -75,7 +79,8 @@ impl Translator {
                 ));
             }
             (b"flushall", _) => {
-                return Ok(databases(self.only).map(|db| (db, join(&[b"flushdb"], &[]))).collect());
+                let databases = self.only.map_or(0..DATABASES, |db| db..db + 1);
+                return Ok(databases.map(|db| (db, join(&[b"flushdb"], &[]))).collect());
             }
             (b"swapdb", both) if !both.iter().any(|db| is_followed(db)) => {}
             (b"swapdb", both) if both.iter().all(|db| is_followed(db)) => {

@@ -1,0 +1,67 @@
+//! Turns the keys of a Redis's snapshot into effects, without a command for each.
+
+use std::io::BufRead;
+
+use rdb::{Section, Snapshot};
+
+use crate::commands::draft::{Budget, Draft, Effects, Reply, Scope, Source};
+use crate::commands::load_key;
+use crate::limits::MAX_STRING_BYTES;
+
+/// A part ends after so many sections, or bytes of the snapshot.
+const SECTIONS: usize = 128;
+const BYTES: u64 = 256 * 1024;
+
+/// An error shows so many bytes of a key.
+const SHOWN_BYTES: usize = 60;
+
+/// Some consecutive sections of a snapshot.
+#[derive(Debug, Default)]
+pub struct SnapshotPart {
+    /// Those that are no keys.
+    pub others: Vec<Section>,
+    /// Whether the snapshot ends with them, and is sound.
+    pub is_last: bool,
+    changes: Vec<u8>,
+}
+
+impl SnapshotPart {
+    /// Reads the next part. `empty` has no items, and tells the time. With `holds`, expiries are
+    /// [held](crate::commands::held_ms).
+    ///
+    /// # Errors
+    /// The snapshot is damaged, or has a key that this store cannot hold.
+    pub fn read(
+        snapshot: &mut Snapshot<impl BufRead>,
+        empty: &dyn Source,
+        holds: bool,
+    ) -> Result<SnapshotPart, String> {
+        let scope = Scope::default();
+        let mut draft = Draft::new(empty, &scope, MAX_STRING_BYTES, Budget::UNLIMITED);
+        let mut part = SnapshotPart::default();
+        let end = snapshot.position() + BYTES;
+        for _ in 0..SECTIONS {
+            match snapshot.section().map_err(|error| error.to_string())? {
+                Some(Section::Key(key)) => {
+                    load_key(&mut draft, snapshot, &key, holds).map_err(|why| {
+                        let name = key.name.as_deref().unwrap_or_default();
+                        let name = name[..name.len().min(SHOWN_BYTES)].escape_ascii();
+                        format!("the key `{name}` in database {}: {why}", key.db)
+                    })?;
+                }
+                Some(other) => part.others.push(other),
+                None => part.is_last = true,
+            }
+            if part.is_last || snapshot.position() >= end {
+                break;
+            }
+        }
+        draft.encode(true, &mut part.changes);
+        Ok(part)
+    }
+
+    /// What stores its keys.
+    pub fn effects(&self) -> Effects<'_> {
+        Effects { guard: None, flushes: 0, reply: Reply::ENCODED_OK, changes: &self.changes }
+    }
+}
