@@ -22,6 +22,8 @@ pub(super) struct Service {
     pub(super) value_bytes: usize,
     /// How many of a thousand batches meet a fault.
     faults: u64,
+    /// Whether each of those is a long lack of a leader.
+    has_outages: bool,
     /// When the current batch came.
     called_at: Duration,
     pub(super) has_refused: bool,
@@ -36,6 +38,7 @@ impl Service {
             may_write: true,
             value_bytes: *rng.pick(&[0, 100]),
             faults: *rng.pick(&[0, 100, 400]),
+            has_outages: rng.chance(400),
             called_at: Duration::ZERO,
             has_refused: false,
         }
@@ -67,6 +70,7 @@ impl Service {
         }
         assert!(self.batch.is_none(), "a connection has two batches under way");
         let (delay_ms, failures) = match rng.chance(self.faults) {
+            true if self.has_outages => (2300, 1000),
             true => *rng.pick(&[(0, 1000), (0, 500), (2300, 1000), (2000, 0)]),
             false => (rng.below(20), 0),
         };
@@ -86,7 +90,7 @@ impl Service {
         }
         // Without a leader, all requests have the same fate.
         let refusals = [Refusal::NoLeader, Refusal::Busy, Refusal::OutcomeUnknown];
-        let refusals = &refusals[..*rng.pick(&[1, 3, 3])];
+        let refusals = &refusals[..if self.has_outages { 1 } else { *rng.pick(&[1, 3, 3]) }];
         for position in 0..batch.requests.len() {
             let request = &batch.requests[position];
             let is_write = request.is_write();

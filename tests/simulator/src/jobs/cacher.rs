@@ -41,6 +41,8 @@ pub(super) struct Cacher {
     cache: BTreeMap<Key, (i64, Micros)>,
     reads: Option<Key>,
     writes: Option<Key>,
+    /// Whether its next request is a `PING`, which waits for invalidations.
+    pings: bool,
 }
 
 impl Cacher {
@@ -53,14 +55,14 @@ impl Cacher {
             let options = self.options.insert(*rng.pick(&all));
             return Some(Sending::line(&format!("CLIENT TRACKING {options}")));
         };
+        if std::mem::take(&mut self.pings) {
+            return Some(Sending::line("PING"));
+        }
         let key = *rng.pick(&COUNTERS);
         let name = key_name(key).escape_ascii().to_string();
         if rng.chance(300) {
             self.writes = Some(key);
             return Some(Sending::line(&format!("INCR {name}")));
-        }
-        if rng.chance(150) {
-            return Some(Sending::line("PING"));
         }
         if self.cache.contains_key(&key) {
             context.record.counts.cached += 1;
@@ -111,6 +113,18 @@ impl Cacher {
 }
 
 impl World {
+    /// Lets each client that has something in its cache send a `PING`.
+    pub(super) fn tell_cachers(&mut self) {
+        for number in 0..self.jobs.clients.len() {
+            if let Role::Cacher(cacher) = &mut self.jobs.clients[number].role
+                && !cacher.cache.is_empty()
+            {
+                cacher.pings = true;
+                self.send_next(number);
+            }
+        }
+    }
+
     /// Checks the caches of the clients at a port that has nothing more to do.
     pub(super) fn check_caches(&self, node: Node) -> Result<(), Violation> {
         let port = &self.jobs.ports[&node];

@@ -249,6 +249,9 @@ impl World {
                 }
                 let counted = cacher.learn(reply, self.now);
                 self.jobs.increments.extend(counted.map(|it| (it, (context.when, number))));
+                if counted.is_some() {
+                    self.queue.push(self.now + 1, Event::Jobs(Due::Told, self.round));
+                }
             }
         }
         Ok(())

@@ -44,6 +44,8 @@ impl fmt::Display for Node {
 pub(crate) enum Due {
     /// The next turn of a client.
     Client(usize),
+    /// The clients with caches hear of a write from its writer, and race its invalidation.
+    Told,
     /// A host, or else a load balancer, ends while a pop is under way.
     Crash(Option<usize>),
     /// A timeout of a port.
@@ -70,7 +72,8 @@ impl World {
             Due::Client(number) if !is_over => self.act(number),
             Due::LinkLost(host, peer) => self.give(host, Input::LinkLost(peer)),
             Due::Crash(host) if !self.healed => self.crash_during_pop(host),
-            Due::Client(_) | Due::Crash(_) | Due::Timeout => {}
+            Due::Told if !is_over => self.tell_cachers(),
+            Due::Client(_) | Due::Told | Due::Crash(_) | Due::Timeout => {}
         }
     }
 

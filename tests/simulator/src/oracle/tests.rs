@@ -377,7 +377,7 @@ fn an_eviction_of_too_many_items_is_found() {
 }
 
 #[test]
-fn only_a_leader_without_memory_changes_the_order_of_a_pipeline() {
+fn not_even_a_leader_without_memory_changes_the_order_of_a_pipeline() {
     let mut story = Story::default();
     let ops = [story.set(0, "a"), story.set(0, "b")];
     let Op { batch, call, .. } = story.history.ops[ops[0] as usize];
@@ -387,7 +387,7 @@ fn only_a_leader_without_memory_changes_the_order_of_a_pipeline() {
     replies.into_iter().for_each(|(op, reply)| story.end(op, Outcome::Replied(reply)));
     assert_eq!(story.witness().unwrap_err().rule, "a write before its call");
     story.memory_bytes = Some(300);
-    assert_eq!(story.witness(), Ok(()));
+    assert_eq!(story.witness().unwrap_err().rule, "a write before its call");
 }
 
 #[test]

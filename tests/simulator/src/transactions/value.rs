@@ -106,7 +106,7 @@ pub(crate) fn take_resp(form: ReplyForm, text: &mut &[u8]) -> Option<Value> {
     let (kind, rest) = take_line(text)?.split_first()?;
     let mut array = |count: i64| (0..count).map(|_| take_resp(form, text)).collect::<Option<_>>();
     Some(match (kind, rest, form) {
-        (b'+', b"OK" | b"QUEUED", _) => Value::Ok,
+        (b'+', b"OK" | b"QUEUED" | b"PONG", _) => Value::Ok,
         (b'-', ..) => Value::error(rest),
         (b':', ..) => Value::Integer(integer(rest)?),
         (b'$' | b'*', b"-1", ReplyForm::Resp2) | (b'_', b"", ReplyForm::Resp3) => Value::Nil,

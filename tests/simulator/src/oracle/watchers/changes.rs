@@ -28,6 +28,8 @@ pub(super) struct Change {
     pub(super) due_ms: Option<u64>,
     /// Whether a history may have it without its fields, and find those when it is asked.
     may_be_deferred: bool,
+    /// The same for a string that a server may just as well hold in one piece.
+    may_have_chunks: bool,
 }
 
 impl Change {
@@ -43,7 +45,14 @@ impl Change {
             _ => Bytes::new(),
         };
         let may_be_deferred = item.is_string() && item.is_tree();
-        Change { head, key: key_name(key), value, due_ms: None, may_be_deferred }
+        Change {
+            head,
+            key: key_name(key),
+            value,
+            due_ms: None,
+            may_be_deferred,
+            may_have_chunks: false,
+        }
     }
 
     /// The most bytes that it takes in a history. A server may take a hash for a byte shorter for
@@ -148,20 +157,20 @@ impl Changes {
                 self.cleared(removal(EventKind::DeletePrefix, 0, prefix_of(key)), items);
             }
             Write::Delete => self.changed(key, old, items.get(&key), EventKind::Delete),
-            Write::Store { verb: StoreVerb::Append(_), .. } => {
+            Write::Store { verb: StoreVerb::Append(_), .. }
+            | Write::Invalidate
+            | Write::Refresh { .. } => {
                 let before = self.all.len();
                 self.changed(key, old, items.get(&key), EventKind::Expire);
-                // Each server turns a long string into chunks then.
+                // An append turns a long string into chunks, and the others keep those.
                 self.all[before..]
                     .iter_mut()
-                    .for_each(|it| it.may_be_deferred |= it.value.len() >= Chunks::LEAST_BYTES);
+                    .for_each(|it| it.may_have_chunks = it.value.len() >= Chunks::LEAST_BYTES);
             }
             // These remove an item only by a deadline in the past.
-            Write::Store { .. }
-            | Write::Touch { .. }
-            | Write::Arithmetic { .. }
-            | Write::Invalidate
-            | Write::Refresh { .. } => self.changed(key, old, items.get(&key), EventKind::Expire),
+            Write::Store { .. } | Write::Touch { .. } | Write::Arithmetic { .. } => {
+                self.changed(key, old, items.get(&key), EventKind::Expire);
+            }
         }
     }
 
@@ -220,7 +229,7 @@ impl Changes {
         let ends_it = |it: &Change| {
             it.head.kind != EventKind::Deadline && it.concerns(change.head.db, &change.key)
         };
-        (change.may_be_deferred && later.any(ends_it)).then_some(change)
+        ((change.may_be_deferred || change.may_have_chunks) && later.any(ends_it)).then_some(change)
     }
 
     /// The events after one place, and up to another.
@@ -233,5 +242,5 @@ impl Changes {
 /// An event without an item.
 fn removal(kind: EventKind, db: u8, key: Bytes) -> Change {
     let (head, value) = (Event::new(kind, db, b""), Bytes::new());
-    Change { head, key, value, due_ms: None, may_be_deferred: false }
+    Change { head, key, value, due_ms: None, may_be_deferred: false, may_have_chunks: false }
 }
