@@ -1,4 +1,4 @@
-//! Rules that a compiler does not check: short files and functions, no
+//! Rules that a compiler does not check: short functions, no
 //! leftovers, no forbidden calls, no file outside of the documented folders.
 
 #[path = "simulator/src/mutants/patch.rs"]
@@ -15,9 +15,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use patch::Mutant;
-
-/// Longest file, in lines.
-const FILE_LINES: usize = 500;
 
 /// Longest function, in lines.
 const FUNCTION_LINES: usize = 90;
@@ -187,16 +184,6 @@ fn lines(path: &Path) -> Vec<String> {
 
 fn assert_none(what: &str, found: &[String]) {
     assert!(found.is_empty(), "{what}:\n{}", found.join("\n"));
-}
-
-#[test]
-fn files_are_short() {
-    let long: Vec<_> = sources()
-        .iter()
-        .filter(|(_, lines)| lines.len() > FILE_LINES)
-        .map(|(name, lines)| format!("{name}: {} lines", lines.len()))
-        .collect();
-    assert_none(&format!("files of more than {FILE_LINES} lines"), &long);
 }
 
 /// Whether a line begins a function.

@@ -45,6 +45,7 @@ mod nemesis;
 mod once;
 mod options;
 mod other_hosts;
+mod outages;
 mod pops;
 mod power_cut;
 mod punctual;

@@ -86,16 +86,20 @@ fn the_elements_of_clients_that_are_gone_come_back() {
 }
 
 #[test]
-fn a_late_reply_that_its_client_never_reads_comes_back() {
+fn a_late_reply_is_delivered_however_its_connection_ends() {
     let Held { home, mut workers, _script } = hold_pops(&["jobs"], "0.1");
     let mut client = after_pops(home.lb);
     assert_eq!([workers[0].reply(), workers[1].reply()], ["[jobs, 0]", "[jobs, 1]"]);
     workers[0].expect(&[("PING", "+PONG")]);
+    for (job, worker) in workers.iter_mut().enumerate().skip(3) {
+        assert_eq!(worker.reply(), format!("[jobs, {job}]"));
+    }
+    // Unread bytes turn a close into a reset, as the goodbye of TLS does.
     drop(workers);
-    wait_for_reply(&mut client, "SORT jobs", "[2, 3, 4, 5, 6, 7]");
+    client.expect(&[("LLEN jobs", ":0")]);
     assert_eq!(home.store("stop lb-1").expect(0).err, "");
     home.store("start lb-1").expect(0);
-    Redis::open(home.lb).unwrap().expect(&[("LLEN jobs", ":6")]);
+    Redis::open(home.lb).unwrap().expect(&[("LLEN jobs", ":0")]);
 }
 
 #[test]

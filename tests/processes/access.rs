@@ -14,7 +14,7 @@ use support::wait_for_log;
 
 #[test]
 fn a_cluster_with_users_and_tls_is_used_and_looked_after() {
-    let home = Background::for_users();
+    let home = Background::new();
     write_certificates(&home);
     fs::write(home.cwd().join("users"), "alice:secret\nreader:pw::r\n").unwrap();
     fs::write(home.cwd().join("reader"), "reader:pw\n").unwrap();
@@ -100,7 +100,7 @@ fn a_stranger_in_the_place_of_a_node_learns_no_password() {
 
 #[test]
 fn passwords_go_only_to_ports_that_ask_for_them() {
-    let home = Background::for_users();
+    let home = Background::new();
     fs::write(home.cwd().join("users"), "alice:secret\n").unwrap();
     home.up(1);
     home.client("--login users set greeting hello").expect(0);
@@ -120,7 +120,7 @@ fn passwords_go_only_to_ports_that_ask_for_them() {
 
 #[test]
 fn a_line_of_users_with_two_readings_is_named_wherever_an_operator_looks() {
-    let home = Background::for_users();
+    let home = Background::new();
     let write = |name: &str, text: &str| fs::write(home.cwd().join(name), text).unwrap();
     write("users", "bob:correct horse\napp:hunter:two\n");
     let named = "users: line 2: the password ends at the second colon";

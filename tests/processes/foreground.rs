@@ -16,7 +16,7 @@ use support::process::{command, finish, signal, store_program};
 use support::resp::Redis;
 
 /// Starts `store`, and waits until it serves. `IP` stands for the folder's address.
-fn start(home: &Background, line: &str, variables: &[(&str, &str)]) -> Foreground {
+pub(crate) fn start(home: &Background, line: &str, variables: &[(&str, &str)]) -> Foreground {
     let line = line.replace("IP", &home.lb.ip().to_string());
     let mut store = command(store_program(), home.cwd(), &line.split(' ').collect::<Vec<_>>());
     let up = Foreground::start(store.envs(variables.iter().copied()));
@@ -98,11 +98,9 @@ fn a_redis_conf_is_in_force_and_so_are_its_edits() {
     let save = |text: &str| fs::write(home.cwd().join("redis.conf"), text).unwrap();
     save(
         "maxmemory 100m\nmaxmemory-policy allkeys-lru\nnotify-keyspace-events Ex\n\
-         unixsocket redis.sock\nappendonly yes",
+         unixsocket redis.sock\nappendfsync no",
     );
-    fs::write(home.cwd().join("dump.rdb"), "").unwrap();
     let mut up = start(&home, "redis-server redis.conf --bind IP --requirepass se:cret", &[]);
-    up.says("store migrate --from dump.rdb");
     assert!(connect(address).ask("GET color").starts_with("-NOAUTH"));
     Redis::over(UnixStream::connect(home.cwd().join("redis.sock")).unwrap()).expect(&[
         ("AUTH se:cret", "+OK"),
@@ -112,7 +110,7 @@ fn a_redis_conf_is_in_force_and_so_are_its_edits() {
         ("CONFIG GET notify-keyspace-events", "[notify-keyspace-events, xE]"),
     ]);
     up.stop(Signal::SIGINT);
-    assert_eq!(up.output().matches("appendonly").count(), 1);
+    assert_eq!(up.output().matches("appendfsync").count(), 1);
     assert!(!up.output().contains("se:cret"));
 
     write_certificates(&home);

@@ -85,7 +85,7 @@ fn a_recorded_memory_limit_keeps_its_meaning() {
 
 #[test]
 fn files_in_utf16_are_read_and_the_hints_work_with_passwords() {
-    let home = Background::for_users();
+    let home = Background::new();
     let write = |name: &str, text: &str| fs::write(home.cwd().join(name), utf16(text)).unwrap();
     write("users", "# the shop\nshop:p\\:w:shop/:rw \nalice:secret \n");
     write("alice", "alice:secret\n");

@@ -36,6 +36,7 @@ mod printed_collections;
 mod protocol;
 mod reads;
 mod redis_failover;
+mod redis_files;
 mod resp;
 mod restarts;
 mod security;

@@ -12,7 +12,7 @@ use support::timeouts::until_answered;
 
 /// A cluster of one server with two users.
 fn cluster(options: &str) -> Background {
-    let home = Background::for_users();
+    let home = Background::new();
     write_certificates(&home);
     fs::write(home.cwd().join("users"), "default:hunter2\nada:a,hunter2@/\n").unwrap();
     let ip = home.lb.ip();

@@ -124,3 +124,20 @@ fn the_cluster_key_comes_before_the_variables_for_clients() {
     with("STORE_LOGIN", "one.login", &status).expect(0);
     with("STORE_LOGIN", "two.login", &status).expect(3);
 }
+
+#[test]
+fn a_login_as_default_before_there_are_users_counts_afterwards() {
+    let home = Background::new();
+    home.up(1);
+    let logins = ["AUTH default secret", "HELLO 2 AUTH default secret", "AUTH default wrong"];
+    let [mut plain, mut greeting, mut wrong] = logins.map(|login| {
+        let mut client = Redis::open(home.lb).unwrap();
+        assert!(!client.ask(login).starts_with('-'), "{login}");
+        client
+    });
+    fs::write(home.cwd().join("password"), "secret").unwrap();
+    home.store("user add default --password-file password").expect(0);
+    assert!(wrong.is_closed());
+    plain.expect(&[("INCR n", ":1")]);
+    greeting.expect(&[("INCR n", ":2")]);
+}

@@ -229,3 +229,32 @@ fn three_hosts_get_tls_and_passwords_node_by_node() {
         other => Err(format!("{other:?}")),
     });
 }
+
+#[test]
+fn hosts_that_have_each_restored_a_backup_form_one_cluster_or_refuse() {
+    for tls in ["", "--tls-cert ../cert.pem --tls-key ../key.pem"] {
+        let Some(hosts) = Hosts::with_tools() else { return };
+        support::certificates::write_certificates(&hosts.home);
+        hosts.types(0, "store up --servers 1 --dir old && client set k v --lb 127.0.0.1:5002 && store backup ../a.backup --dir old").expect(0);
+        hosts.types(0, "store down --dir old").expect(0);
+        let up = |order: [u8; 3]| {
+            let join = order.map(|host| format!("10.0.0.{host}")).join(",");
+            format!("store up --foreground --join {join} --port 6379 --requirepass secret {tls}")
+        };
+        let mut running = BTreeMap::new();
+        hosts.play(&["store restore ../a.backup # on A, B and C".to_owned()], &mut running);
+        hosts.types(1, &up([1, 2, 3])).expect(1).complains("has a cluster of its own");
+        hosts.play(&[up([1, 2, 3]) + " # on A"], &mut running);
+        let copy_key = "cp -p ../host-0/store-data/cluster.key store-data";
+        hosts.types(1, &up([2, 1, 3])).expect(1).complains("has another cluster key");
+        hosts
+            .types(1, &format!("{copy_key} && {}", up([2, 1, 3])))
+            .expect(1)
+            .complains("has the cluster");
+        let advised = format!("mv store-data away && mkdir -m 700 store-data && {copy_key}");
+        hosts.play(&[advised, up([1, 2, 3])].map(|line| line + " # on B and C"), &mut running);
+        hosts.await_three_voters();
+        hosts.play(&[up([1, 2, 3]) + " # on B"], &mut running);
+        hosts.types(2, "store keystore store-data/srv-*").expect(0).says("k");
+    }
+}

@@ -136,3 +136,58 @@ fn clients_wait_at_the_socket_of_a_supervisor() {
         assert_eq!(reply.unwrap().0, count);
     }
 }
+
+#[test]
+fn no_cache_outlasts_a_restart() {
+    let home = Background::new();
+    up(&home, "");
+    let open = || Redis::open(home.lb).unwrap();
+    let [mut subscribed, mut pushed, mut orphaned, mut own] = [(); 4].map(|()| open());
+    let mut readers = [&mut subscribed, &mut pushed, &mut orphaned].map(|listener| {
+        let id = listener.ask("CLIENT ID").split_off(1);
+        let mut reader = open();
+        reader.expect(&[(&format!("CLIENT TRACKING on REDIRECT {id}"), "+OK"), ("GET k", "nil")]);
+        reader
+    });
+    subscribed.ask("SUBSCRIBE __redis__:invalidate");
+    for client in [&mut pushed, &mut orphaned, &mut own] {
+        client.ask("HELLO 3");
+    }
+    own.expect(&[("CLIENT TRACKING on", "+OK"), ("GET k", "nil")]);
+    // It cannot move, and is closed.
+    readers[2].expect(&[("MULTI", "+OK")]);
+    home.store("restart lb-1").expect(0);
+    assert!(readers[2].is_closed());
+    assert_eq!(subscribed.reply(), "[message, __redis__:invalidate, nil]");
+    assert_eq!([pushed.reply(), orphaned.reply(), own.reply()], [">[invalidate, nil]"; 3]);
+    readers[0].expect(&[("GET k", "nil")]);
+    open().expect(&[("SET k new", "+OK")]);
+    let mut told =
+        std::iter::repeat_with(|| subscribed.reply()).skip_while(|it| it.ends_with("nil]"));
+    assert_eq!(told.next().unwrap(), "[message, __redis__:invalidate, [k]]");
+}
+
+#[test]
+fn each_other_state_outlasts_a_restart_or_ends_with_its_connection() {
+    let home = Background::new();
+    up(&home, "");
+    let [mut muted, mut skipping, mut monitor, mut pattern, mut shard, mut watcher, mut other] =
+        [(); 7].map(|()| Redis::open(home.lb).unwrap());
+    muted.send("CLIENT REPLY OFF\r\nINCR muted\r\n").unwrap();
+    skipping.send("CLIENT REPLY SKIP\r\n").unwrap();
+    pattern.ask("PSUBSCRIBE n*");
+    shard.ask("SSUBSCRIBE news");
+    watcher.send("XREAD BLOCK 0 STREAMS changes:w $\r\n").unwrap();
+    wait_for(&mut other, "GET muted", "1");
+    wait_for(&mut other, "CLIENT LIST", "cmd=xread");
+    monitor.expect(&[("MONITOR", "+OK")]);
+    home.store("restart lb-1").expect(0);
+    assert!(skipping.is_closed() && monitor.is_closed() && watcher.is_closed());
+    muted.send("INCR muted\r\n").unwrap();
+    muted.expect(&[("CLIENT REPLY ON", "+OK"), ("GET muted", "2")]);
+    other.expect(&[("PUBLISH news a", ":1"), ("SPUBLISH news b", ":1")]);
+    assert_eq!(
+        [pattern.reply(), shard.reply()],
+        ["[pmessage, n*, news, a]", "[smessage, news, b]"]
+    );
+}

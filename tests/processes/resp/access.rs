@@ -12,7 +12,7 @@ use support::{eventually, http};
 
 #[test]
 fn users_have_the_same_rights_as_in_memcacheds_protocol() {
-    let home = Background::for_users();
+    let home = Background::new();
     write_certificates(&home);
     fs::write(home.cwd().join("users"), "default:secret\nshop:pw1:shop/:rw\nreader:pw2::r\n")
         .unwrap();

@@ -45,7 +45,7 @@ fn messages_reach_the_subscribers_of_all_nodes() {
 
 #[test]
 fn users_hear_only_their_prefix() {
-    let home = Background::for_users();
+    let home = Background::new();
     write_certificates(&home);
     let users = home.cwd().join("users");
     fs::write(&users, "default:pw\nshop:pw:shop/:rw\n").unwrap();
@@ -139,7 +139,7 @@ fn a_read_does_not_overtake_a_subscribe_behind_an_unsubscribe() {
 
 #[test]
 fn a_prefix_gives_no_way_to_the_notifications_or_addresses_of_others() {
-    let home = Background::for_users();
+    let home = Background::new();
     fs::write(home.cwd().join("users"), "default:pw\nlow:pw:_:rw\n").unwrap();
     home.store(&format!("up --servers 1 --ip {} --auth-file users", home.lb.ip())).expect(0);
     let mut low = Redis::open(home.lb).unwrap();

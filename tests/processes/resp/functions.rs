@@ -68,7 +68,7 @@ fn a_library_that_is_refused_leaves_the_old_one() {
 
 #[test]
 fn a_function_has_its_callers_rights_and_only_full_rights_change_it() {
-    let home = Background::for_users();
+    let home = Background::new();
     std::fs::write(home.cwd().join("users"), "default:pw\nshop:pw:shop/:rw\nreader:pw::r\n")
         .unwrap();
     home.store(&format!("up --servers 1 --ip {} --auth-file users", home.lb.ip())).expect(0);

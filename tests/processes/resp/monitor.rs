@@ -22,7 +22,7 @@ fn seen(monitor: &mut Redis, count: usize) -> String {
 
 #[test]
 fn a_monitor_sees_what_its_user_may_see_and_no_password() {
-    let home = Background::for_users();
+    let home = Background::new();
     fs::write(home.cwd().join("users"), "admin:pw\nshop:pw:s?/:rw\nreader:pw::r\n").unwrap();
     home.store(&format!("up --servers 1 --ip {} --auth-file users", home.lb.ip())).expect(0);
     let names = ["admin", "shop", "reader", "reader", "shop"];

@@ -156,7 +156,7 @@ fn statistics_count_errors_and_begin_anew_at_a_reset() {
 
 #[test]
 fn users_see_and_kill_by_their_rights() {
-    let home = Background::for_users();
+    let home = Background::new();
     fs::write(home.cwd().join("users"), "admin:pw\ndefault:pw:shop/:rw\nreader:pw::r\n").unwrap();
     let ip = home.lb.ip();
     home.store(&format!("up --servers 1 --ip {ip} --auth-file users --log-slow 1ms")).expect(0);

@@ -10,6 +10,7 @@ mod follow;
 mod functions;
 mod payloads;
 mod sources;
+mod swap;
 mod way_back;
 
 use std::net::SocketAddr;

@@ -52,6 +52,7 @@ const FINDINGS: &[(&str, &str)] = &[
     ("Full", "store-full"),
     ("NearlyFull", "store-nearly-full"),
     ("PopsInDoubt", "pops-in-doubt"),
+    ("RedisFilesNotLoaded", "redis-files-not-loaded"),
     ("MoveUnfinished", "move-unfinished"),
     ("DataDisagree", "data-disagree"),
     ("TooFewVoters", "fewer-voters"),

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use tempfile::TempDir;
 
-use super::places::{Places, beside_another, several};
+use super::places::{Places, beside_another};
 use super::preload::library;
 use super::process::{
     Finished, assert_no_panic, client_program, command, finish, is_alive, run, signal,
@@ -37,16 +37,7 @@ pub fn own_ip() -> Ipv4Addr {
 impl Background {
     #[expect(clippy::new_without_default, reason = "it waits for a place")]
     pub fn new() -> Background {
-        Background::in_places(beside_another())
-    }
-
-    /// For `up --auth-file`. Each node hashes each password, which can take a second of a processor,
-    /// and `up` waits only 20 s. So few other clusters run beside this one.
-    pub fn for_users() -> Background {
-        Background::in_places(several(3))
-    }
-
-    fn in_places(places: Places) -> Background {
+        let places = beside_another();
         let lb = SocketAddr::from((own_ip(), 5002));
         Background { _places: places, dir: TempDir::new().unwrap(), lb }
     }

@@ -1,0 +1,118 @@
+//! `store redis-server` takes a real server's place, with the same folder and flags, and gives it back.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use nix::sys::signal::Signal::SIGTERM;
+use support::background::Background;
+use support::foreground::Foreground;
+use support::process::{command, finish, store_program};
+use support::resp::Redis;
+use support::stock::{REDIS_8, VALKEY};
+
+use super::{assert_has, describe, fill, play};
+
+const FORMS: [&str; 3] =
+    ["--appendonly no", "--appendonly yes", "--appendonly yes --aof-use-rdb-preamble no"];
+
+fn flags(home: &Background, form: &str) -> String {
+    format!("--bind {} --protected-mode no --dir . {form}", home.lb.ip())
+}
+
+/// Runs a server for the time of `work`, and stops it as a container's would be.
+fn with<T>(home: &Background, program: &str, form: &str, work: impl FnOnce(&mut Redis) -> T) -> T {
+    let program =
+        Path::new(program).canonicalize().map_or(program.to_owned(), |it| it.display().to_string());
+    let flags = flags(home, form);
+    let mut server =
+        Foreground::start(&mut command(&program, home.cwd(), &Vec::from_iter(flags.split(' '))));
+    server.wait_until_ready();
+    let result = work(&mut Redis::open(SocketAddr::new(home.lb.ip(), 6379)).unwrap());
+    server.stop(SIGTERM);
+    result
+}
+
+#[test]
+fn all_types_go_there_and_back() {
+    for program in ["redis-server", VALKEY, REDIS_8] {
+        if !support::has(&[program], "a swap") {
+            continue;
+        }
+        for form in FORMS {
+            let home = Background::new();
+            let before = with(&home, program, form, |redis| {
+                fill(redis, true);
+                let code =
+                    "#!lua name=lib\nredis.register_function('one', function() return 1 end)";
+                assert_eq!(redis.call(&["FUNCTION", "LOAD", code]), "lib");
+                if form == FORMS[2] {
+                    play(redis, "BGREWRITEAOF");
+                    support::eventually("the rewrite ends", support::cluster::PATIENCE, || {
+                        redis.ask("INFO").find("aof_rewrite_in_progress:0").ok_or_else(String::new)
+                    });
+                }
+                play(
+                    redis,
+                    "SET timed 1 EX 9999; INCRBYFLOAT timed 0.5; SADD some a b c; SPOP some",
+                );
+                describe(redis)
+            });
+            // An AOF does not keep all that a snapshot does, so this is what the server itself loads.
+            let loaded = with(&home, program, form, describe);
+            assert_eq!(loaded.len(), before.len());
+            println!("{program} {form}");
+            let after = with(&home, store_program(), form, |redis| {
+                assert_has(redis, &loaded);
+                play(redis, "FCALL one 0; RPUSH later a b; DEL some");
+                if (program, form) == (VALKEY, FORMS[2]) {
+                    // As the manual says: this AOF does not name its writer.
+                    home.store("config set rdb-format valkey").expect(0);
+                }
+                describe(redis)
+            });
+            with(&home, program, form, |redis| {
+                assert_has(redis, &after);
+                play(redis, "FCALL one 0");
+            });
+        }
+    }
+}
+
+#[test]
+fn waiting_jobs_of_bullmq_run_after_each_swap() {
+    if !support::has(&[VALKEY, "node"], "a swap with jobs") {
+        return;
+    }
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    for form in &FORMS[..2] {
+        let home = Background::new();
+        let bullmq = |order: &str| {
+            let mut node = command(
+                "node",
+                root,
+                &["tests/clients/swapped_jobs.js", &home.lb.ip().to_string(), order],
+            );
+            finish(node.env("NODE_PATH", root.join("target/clients/node_modules"))).expect(0).out
+        };
+        for (from, to) in [(VALKEY, store_program()), (store_program(), VALKEY)] {
+            with(&home, from, form, |_| bullmq("add"));
+            assert_eq!(with(&home, to, form, |_| bullmq("work")), "30 runs of 30 jobs, 0 left\n");
+        }
+    }
+}
+
+#[test]
+fn a_load_that_is_killed_at_any_step_begins_again() {
+    for step in 1.. {
+        let home = Background::new();
+        let snapshot = b"REDIS0009\xfe\0\0\x03bob\x0230\xff\0\0\0\0\0\0\0\0";
+        std::fs::write(home.cwd().join("dump.rdb"), snapshot).unwrap();
+        let ended = home.killed_at(step, &flags(&home, "--daemonize yes"));
+        let is_over = ended.is_some() || !home.cwd().join("dump.rdb").exists();
+        home.store("down");
+        with(&home, store_program(), FORMS[0], |redis| redis.expect(&[("GET bob", "30")]));
+        if is_over {
+            return assert!(step > 5, "the load has only {step} steps");
+        }
+    }
+}
