@@ -175,6 +175,13 @@ groups:
         annotations:
           summary: A move from a Redis has ended before its switch, so its items do not expire.
 
+      - alert: StoreRedisFilesNotLoaded
+        expr: max by (job, cluster) (store_finding{id="redis-files-not-loaded"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: A server runs beside files of Redis whose data it does not serve.
+
       - alert: StoreNearlyFull
         expr: max by (job, cluster) (store_finding{id="store-nearly-full"}) > 0
         for: 5m
@@ -227,7 +234,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: The cluster's time is off, so items expire at the wrong time.
+          summary: The cluster's time differs from the clocks of its servers.
 
       - alert: StoreClockOff
         expr: max by (job, cluster, node) (store_node_finding{id="clock-off"})
