@@ -170,6 +170,11 @@ impl Hub {
                 cursor.undelivered = next.encoded;
                 cursor.cluster = Some(next.cluster);
             }
+            // No subscription has begun, so nobody has missed a message.
+            Answer::Missed if cursor.cluster.is_none() => {
+                self.cursor = None;
+                self.register_anew();
+            }
             _ => self.fail(Dismissal::PortBehind),
         }
     }

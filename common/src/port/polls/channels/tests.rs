@@ -197,6 +197,18 @@ fn whoever_would_miss_a_message_is_dismissed() {
 }
 
 #[test]
+fn a_first_registration_whose_place_is_gone_is_made_anew() {
+    let mut world = World::new();
+    let subscriber = world.subscribe("", &["a"]);
+    world.register();
+    world.answer_poll(Ok(Answer::Missed.into_reply()));
+    world.index += 9;
+    assert_eq!(world.register(), "2 all channels a 1");
+    world.deliver(&[("a", "x"), (PORT, "2"), ("a", "y")]);
+    assert_eq!(read(&subscriber), "ack a y");
+}
+
+#[test]
 fn an_omission_dismisses_only_those_who_may_have_wanted_it() {
     let mut world = World::new();
     let [flooded, other] = ["a", "b"].map(|channel| world.subscribe("", &[channel]));
