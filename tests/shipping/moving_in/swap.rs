@@ -34,7 +34,9 @@ fn with<T>(home: &Background, program: &str, form: &str, work: impl FnOnce(&mut 
 
 #[test]
 fn all_types_go_there_and_back() {
-    for program in ["redis-server", VALKEY, REDIS_8] {
+    for (program, format) in
+        [("redis-server", "redis-7.0"), (VALKEY, "valkey"), (REDIS_8, "redis-8.8")]
+    {
         if !support::has(&[program], "a swap") {
             continue;
         }
@@ -64,9 +66,9 @@ fn all_types_go_there_and_back() {
             let after = with(&home, store_program(), form, |redis| {
                 assert_has(redis, &loaded);
                 play(redis, "FCALL one 0; RPUSH later a b; DEL some");
-                if (program, form) == (VALKEY, FORMS[2]) {
+                if form == FORMS[2] {
                     // As the manual says: this AOF does not name its writer.
-                    home.store("config set rdb-format valkey").expect(0);
+                    home.store(&format!("config set rdb-format {format}")).expect(0);
                 }
                 describe(redis)
             });

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Result, Sink, Write};
 
-use super::format::{Format, REDIS_5, REDIS_7_0, REDIS_7_2, REDIS_7_4, VALKEY_9};
+use super::format::{Format, REDIS_5, REDIS_7_0, REDIS_7_2, REDIS_7_4, REDIS_8_8, VALKEY_9};
 use super::output::Output;
 use super::value::Value;
 use crate::checksum::crc64;
@@ -110,6 +110,7 @@ impl Outline {
             REDIS_7_0 => "Redis from 7.0 on, and Valkey",
             REDIS_7_2 => "Redis from 7.2 on, and Valkey",
             REDIS_7_4 => "Redis from 7.4 on, but not Valkey",
+            REDIS_8_8 => "Redis from 8.8 on, but not Valkey",
             _ => "Valkey from 9.1 on, but not Redis",
         }
     }

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use collections::types::{Group, Stream, StreamEntry, StreamId};
 
-use super::format::{Format, REDIS_7_0, REDIS_7_2, VALKEY_9};
+use super::format::{Format, REDIS_7_0, REDIS_7_2, REDIS_8_8, VALKEY_9};
 use super::output::Output;
 use crate::packed::Listpack;
 use crate::stream::COMMON_NAMES;
@@ -31,8 +31,10 @@ pub(super) fn write(
     for entries in nodes(stream) {
         let node = node(&entries, out.format);
         // Earlier servers must refuse what they would misread.
-        if node.is_at_border && out.format == Format::Valkey {
-            out.version = VALKEY_9;
+        match out.format {
+            Format::Valkey if node.is_at_border => out.version = VALKEY_9,
+            Format::Redis88 if node.is_at_border => out.version = REDIS_8_8,
+            _ => {}
         }
         out.text(&raw_id(entries[0].id))?;
         out.text(&node.finish())?;
@@ -105,7 +107,7 @@ fn raw_id(id: StreamId) -> [u8; 16] {
 fn node(entries: &[StreamEntry<'_>], format: Format) -> Listpack {
     let base = entries[0].id;
     let names: Vec<_> = entries[0].fields().map(|(name, _)| name).collect();
-    let mut node = Listpack::new(format != Format::Valkey);
+    let mut node = Listpack::new(matches!(format, Format::Redis | Format::Redis70));
     for count in [entries.len(), 0, names.len()] {
         node.integer(count as u64);
     }

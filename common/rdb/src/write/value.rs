@@ -83,7 +83,7 @@ fn write_hash(
     match (earliest_ms, out.format) {
         (None, _) => out.begin((4, REDIS_5), key)?,
         (Some(_), Format::Valkey) => out.begin((22, VALKEY_9), key)?,
-        (Some(_), Format::Redis) => {
+        (Some(_), Format::Redis | Format::Redis88) => {
             out.begin((24, REDIS_7_4), key)?;
             out.time(earliest_ms)?;
         }
@@ -97,7 +97,7 @@ fn write_hash(
     }
     out.count(hash.len())?;
     for (name, value) in hash.fields() {
-        if let (Some(earliest_ms), Format::Redis) = (earliest_ms, out.format) {
+        if let (Some(earliest_ms), Format::Redis | Format::Redis88) = (earliest_ms, out.format) {
             out.number(expiry(name).map_or(0, |ms| ms - earliest_ms + 1))?;
         }
         out.text(name)?;

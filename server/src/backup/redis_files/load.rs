@@ -76,6 +76,10 @@ pub fn load(source: &Source, progress: &mut dyn FnMut(u64, u64)) -> anyhow::Resu
     Ok(loader.loaded)
 }
 
+fn numbers_of(version: &[u8]) -> Vec<u32> {
+    String::from_utf8_lossy(version).split('.').flat_map(str::parse).collect()
+}
+
 fn size_of_file(path: &Path) -> anyhow::Result<u64> {
     let found = fs::metadata(path).with_context(|| format!("cannot read {}", path.display()))?;
     ensure!(found.is_file(), "{} is no regular file", path.display());
@@ -158,6 +162,9 @@ impl Loader {
                 (b"valkey-ver", [b'7' | b'8', b'.', ..]) => {}
                 (b"valkey-ver", _) => self.loaded.format = Format::Valkey,
                 (b"redis-ver", [b'7', b'.', b'0', ..]) => self.loaded.format = Format::Redis70,
+                (b"redis-ver", _) if numbers_of(version)[..] >= [8, 8][..] => {
+                    self.loaded.format = Format::Redis88;
+                }
                 _ => {}
             },
             Section::Key(_) => {}

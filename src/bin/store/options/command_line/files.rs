@@ -105,7 +105,7 @@ pub(crate) struct BackupArgs {
     /// The cluster key [default: cluster.key in the data folder]
     #[arg(long, value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
-    /// Write an RDB file for redis, redis-7.0 or valkey instead
+    /// Write an RDB file for redis, redis-7.0, redis-8.8 or valkey instead
     #[arg(long, value_name = "FORMAT")]
     pub(crate) rdb: Option<Format>,
     /// Overwrite an existing file
