@@ -121,10 +121,12 @@ impl World {
         self.check_lapse(number);
         let phase = self.jobs.finish.phase;
         let nodes = self.listening_nodes();
+        // On the narrowest links, hurried workers would keep a learner from catching up.
+        let hurries = phase != Phase::Working && self.membership_is_settled();
         let client = &mut self.jobs.clients[number];
         let pause = match (phase, &client.role) {
             (Phase::Working, _) => client.rng.around(client.think).clamp(100, 2_000 * MS),
-            (_, Role::Worker(_)) => 5 * MS,
+            (_, Role::Worker(_)) => (if hurries { 5 } else { 100 }) * MS,
             (_, Role::Producer(_) | Role::Subscriber(_) | Role::Cacher(_) | Role::Swapper(_)) => {
                 100 * MS
             }
