@@ -1,12 +1,12 @@
 //! Where Redis's directives put its files, and which of them a start loads.
 
-use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use common::os::files::folder_of;
 use serde::{Deserialize, Serialize};
+use storage::files::{self, File};
 
 /// Redis's directives about its files, under their own names.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -87,8 +87,8 @@ impl Layout {
 
 /// What cannot be read may have data, and so stops a load.
 fn may_have_data(path: &Path) -> bool {
-    match fs::metadata(path) {
-        Ok(found) if found.is_dir() => !fs::read_dir(path).is_ok_and(|mut it| it.next().is_none()),
+    match path.metadata() {
+        Ok(found) if found.is_dir() => !files::list(path).is_ok_and(|it| it.is_empty()),
         Ok(found) => found.len() > 0,
         Err(error) => error.kind() != io::ErrorKind::NotFound,
     }
@@ -102,7 +102,7 @@ impl Source {
     pub fn at(path: &Path) -> anyhow::Result<Source> {
         let name = path.display();
         let has_extension = |wanted: &str| path.extension().is_some_and(|it| it == wanted);
-        let found = fs::metadata(path).with_context(|| format!("cannot read {name}"))?;
+        let found = path.metadata().with_context(|| format!("cannot read {name}"))?;
         if !found.is_file() {
             let [manifest] = &manifests_in(path)[..] else {
                 bail!("{name} is no regular file: name an RDB file, an AOF, or the folder of one");
@@ -135,6 +135,6 @@ impl Source {
 }
 
 fn manifests_in(folder: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    let paths = files::list(folder).into_iter().flatten();
     paths.filter(|path| path.extension().is_some_and(|it| it == "manifest")).collect()
 }

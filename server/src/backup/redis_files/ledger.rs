@@ -4,18 +4,17 @@
 //! A file is known by its fingerprint, so it stays known in a copy of the folder. The fingerprint is on
 //! disk before the file has its name.
 
-use std::fs::{self, File, Permissions};
 use std::io::{self, BufWriter, Write as _};
-use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, ensure};
-use common::os::files::{self, Disk, FileSystem as _};
+use common::os::files::{FILE_MODE, FileSystem as _, beside};
 use model::rdb::Format;
 use model::settings::RDB_FORMAT;
 use serde::{Deserialize, Serialize};
 use state::keystore::Frozen;
+use storage::files::{self, Disk, File, Ownership};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Layout, SavePoint, Source, aof};
@@ -74,7 +73,7 @@ impl Ledger {
     /// It cannot be read.
     pub fn read(data_dir: &Path) -> anyhow::Result<Option<Ledger>> {
         let path = data_dir.join(FILE_NAME);
-        let text = match fs::read(&path) {
+        let text = match files::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.with_context(|| format!("cannot read {}", path.display()))?,
         };
@@ -145,13 +144,13 @@ impl Ledger {
     /// # Errors
     /// Those of the disk.
     pub fn note_load(&mut self, source: &Source, format: Format) -> anyhow::Result<()> {
-        let found = fs::metadata(source.path())?;
+        let Ownership { mode, uid, gid } = Ownership::of(source.path())?;
         self.predecessor = Some(Predecessor {
             format: format.to_string(),
             has_single_aof: matches!(source, Source::Aof(_)),
-            mode: found.mode() & 0o666 | files::FILE_MODE,
-            uid: found.uid(),
-            gid: found.gid(),
+            mode: mode | FILE_MODE,
+            uid,
+            gid,
         });
         self.loaded =
             [source.path(), &self.layout.snapshot()].into_iter().flat_map(fingerprint).collect();
@@ -165,8 +164,7 @@ impl Ledger {
     pub fn set_loaded_aside(&mut self) -> anyhow::Result<Vec<PathBuf>> {
         let mut moved = Vec::new();
         for path in self.layout.present().iter().filter(|path| is_among(path, &self.loaded)) {
-            let mut names =
-                (1_u32..).map(|number| files::beside(path, &format!(".loaded-{number}")));
+            let mut names = (1_u32..).map(|number| beside(path, &format!(".loaded-{number}")));
             let free = names.find(|name| !name.exists()).expect("numbers do not end");
             Disk::place(path, &free)
                 .with_context(|| format!("cannot rename {}", path.display()))?;
@@ -187,7 +185,7 @@ impl Ledger {
             return Ok(());
         }
         for path in self.layout.present().iter().filter(|path| is_among(path, &self.written)) {
-            let outdated = files::beside(path, OUTDATED);
+            let outdated = beside(path, OUTDATED);
             remove(&outdated);
             Disk::place(path, &outdated)
                 .with_context(|| format!("cannot rename {}", path.display()))?;
@@ -225,7 +223,7 @@ impl Ledger {
             if path != this.layout.aof_folder() {
                 return this.write_rdb(side, state, never);
             }
-            files::make_dirs(side)?;
+            files::create_dir_all(side)?;
             this.hand_over(side)?;
             let base = format!("{}.1.base.rdb", this.layout.appendfilename);
             this.write_rdb(&side.join(&base), state, never)?;
@@ -250,7 +248,7 @@ impl Ledger {
         let is_free =
             || !self.layout.present().iter().any(|it| it == path) || is_among(path, &self.written);
         ensure!(is_free(), "{name} has data that this store has not written: move it away");
-        let side = files::beside(path, &format!(".{server}.tmp"));
+        let side = beside(path, &format!(".{server}.tmp"));
         remove(&side);
         let filled =
             fill(self, &side).and_then(|()| fingerprint(&side)).inspect_err(|_| remove(&side));
@@ -259,7 +257,7 @@ impl Ledger {
         self.writer = Some(server.to_owned());
         self.record()?;
         Disk::place(&side, path).with_context(|| format!("cannot write {name}"))?;
-        remove(&files::beside(path, OUTDATED));
+        remove(&beside(path, OUTDATED));
         // If an earlier one comes back, somebody has restored it.
         let present = Vec::from_iter(self.layout.present().iter().flat_map(|it| fingerprint(it)));
         self.written.retain(|it| *it != new && present.contains(it));
@@ -277,10 +275,12 @@ impl Ledger {
                 .outline(inherited.unwrap_or_default())
                 .or_else(|_| items.outline(Format::default()))?,
         };
-        let file = Disk::create(path)?;
-        let mut out = BufWriter::with_capacity(BUFFER_BYTES, Interruptible { file: &file, stops });
+        let mut file = Disk::create(path)?;
+        let mut out =
+            BufWriter::with_capacity(BUFFER_BYTES, Interruptible { file: &mut file, stops });
         items.write(&outline, &mut out)?;
         out.flush()?;
+        drop(out);
         self.hand_over(path)?;
         Disk::sync(&file)
     }
@@ -288,15 +288,12 @@ impl Ledger {
     /// Gives a new file or folder the owner and the permissions that Redis's had.
     fn hand_over(&self, path: &Path) -> io::Result<()> {
         let Some(Predecessor { mode, uid, gid, .. }) = self.predecessor else { return Ok(()) };
-        // Only root may.
-        let _ = chown(path, Some(uid), Some(gid));
-        let search = if path.is_dir() { (mode & 0o444) >> 2 } else { 0 };
-        fs::set_permissions(path, Permissions::from_mode(mode | search))
+        Ownership { mode, uid, gid }.give_to(path)
     }
 }
 
 struct Interruptible<'a> {
-    file: &'a File,
+    file: &'a mut File,
     stops: &'a AtomicBool,
 }
 
@@ -315,7 +312,7 @@ impl io::Write for Interruptible<'_> {
 
 /// Removes a file or a folder of the store's own, if it is there.
 fn remove(path: &Path) {
-    let _ = fs::remove_file(path).or_else(|_| fs::remove_dir_all(path));
+    let _ = files::remove_all(path);
 }
 
 fn is_among(path: &Path, fingerprints: &[u64]) -> bool {
@@ -325,7 +322,7 @@ fn is_among(path: &Path, fingerprints: &[u64]) -> bool {
 /// A hash of the length and both ends of a file, or of all files in a folder.
 fn fingerprint(path: &Path) -> io::Result<u64> {
     let of_file = |path: &Path| -> io::Result<u64> {
-        let found = fs::metadata(path)?;
+        let found = path.metadata()?;
         if !found.is_file() {
             return Ok(0);
         }
@@ -338,5 +335,5 @@ fn fingerprint(path: &Path) -> io::Result<u64> {
     if !path.is_dir() {
         return of_file(path);
     }
-    fs::read_dir(path)?.try_fold(1_u64, |sum, entry| Ok(sum.wrapping_add(of_file(&entry?.path())?)))
+    files::list(path)?.iter().try_fold(1_u64, |sum, it| Ok(sum.wrapping_add(of_file(it)?)))
 }

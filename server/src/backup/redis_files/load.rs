@@ -2,7 +2,6 @@
 //!
 //! The commands of an AOF ran before their keys expired. So all expiries are held until the last one.
 
-use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, Seek as _};
 use std::path::Path;
 use std::sync::mpsc;
@@ -24,6 +23,7 @@ use script::Scripts;
 use script::limits::Limits;
 use state::command::{Action, Command};
 use state::keystore::View;
+use storage::files::File;
 use storage::replay::State;
 
 use super::{Source, aof};
@@ -81,7 +81,7 @@ fn numbers_of(version: &[u8]) -> Vec<u32> {
 }
 
 fn size_of_file(path: &Path) -> anyhow::Result<u64> {
-    let found = fs::metadata(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let found = path.metadata().with_context(|| format!("cannot read {}", path.display()))?;
     ensure!(found.is_file(), "{} is no regular file", path.display());
     Ok(found.len())
 }

@@ -12,6 +12,7 @@ mod direct;
 pub mod errors;
 #[cfg(any(test, feature = "faults"))]
 pub mod faults;
+mod ownership;
 #[cfg(not(any(test, feature = "faults")))]
 mod plain;
 mod replaced;
@@ -27,6 +28,7 @@ use nix::fcntl::{FcntlArg, OFlag, fcntl};
 pub use direct::{DirectWriter, write_directly};
 #[cfg(any(test, feature = "faults"))]
 use faults::Watch;
+pub use ownership::Ownership;
 #[cfg(not(any(test, feature = "faults")))]
 use plain::Watch;
 
