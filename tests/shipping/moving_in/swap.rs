@@ -34,8 +34,7 @@ fn with<T>(home: &Background, program: &str, form: &str, work: impl FnOnce(&mut 
 
 #[test]
 fn all_types_go_there_and_back() {
-    for (program, format) in
-        [("redis-server", "redis-7.0"), (VALKEY, "valkey"), (REDIS_8, "redis-8.8")]
+    for (program, format) in [("redis-server", "redis"), (VALKEY, "valkey"), (REDIS_8, "redis-8.8")]
     {
         if !support::has(&[program], "a swap") {
             continue;
