@@ -85,7 +85,7 @@ fn fill(dir: &Path, founder: &Founder, state: &State) -> anyhow::Result<ClusterI
     let CheckpointMeta { index, term, .. } = state.meta;
     let meta = CheckpointMeta { index, term, membership };
     let keystore_file = dir.join("keystore-file");
-    keystore_file::write(&keystore_file, &state.keystore.freeze().for_restore(), &meta)?;
+    keystore_file::write_first(&keystore_file, &state.keystore.freeze().for_restore(), &meta)?;
     keystore_file::write_members(&keystore_file, &meta.membership)?;
     let (mut log, _) = LogFile::open(&dir.join("log-file"), LogOptions::default(), 0)?;
     if index > 0 {

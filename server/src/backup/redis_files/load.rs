@@ -30,10 +30,13 @@ use super::{Source, aof};
 
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// So many parts of a snapshot wait between the thread that reads and the one that stores.
+/// A part of an AOF ends with the first whole command or transaction behind so many bytes.
+const PART_BYTES: usize = 64 * 1024;
+
+/// So many parts of a file wait between the thread that reads and the one that stores.
 const WAITING_PARTS: usize = 16;
 
-/// After so many entries or commands, garbage is freed and progress is told.
+/// After so many entries, garbage is freed.
 const STEP: u64 = 1024;
 
 /// The data of a Redis.
@@ -86,6 +89,46 @@ fn size_of_file(path: &Path) -> anyhow::Result<u64> {
     Ok(found.len())
 }
 
+/// Lets a second thread `read` parts until one is the last, while this one takes them.
+fn read_ahead<P: Send>(
+    mut read: impl FnMut() -> anyhow::Result<Part<P>> + Send,
+    progress: &mut dyn FnMut(u64),
+    mut take: impl FnMut(P) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let (sender, parts) = mpsc::sync_channel(WAITING_PARTS);
+    let read_all = move || loop {
+        let part = read();
+        let goes_on = part.as_ref().is_ok_and(|part| !part.is_last);
+        if sender.send(part).is_err() || !goes_on {
+            return;
+        }
+    };
+    std::thread::scope(|scope| {
+        std::thread::Builder::new()
+            .spawn_scoped(scope, read_all)
+            .context("cannot start a thread")?;
+        for part in parts {
+            let part = part?;
+            take(part.content)?;
+            progress(part.end);
+        }
+        Ok(())
+    })
+}
+
+fn transaction_of(db: u8, words: &[impl AsRef<[u8]>]) -> anyhow::Result<Transaction> {
+    let mut body = BytesMut::with_capacity(words.iter().map(|word| word.as_ref().len() + 8).sum());
+    put_single(db, words.iter().map(AsRef::as_ref), &mut body);
+    Ok(Transaction::new(body.freeze(), ReplyForm::Resp2, MAX_STRING_BYTES)?)
+}
+
+struct Part<P> {
+    content: P,
+    /// Its end in the file.
+    end: u64,
+    is_last: bool,
+}
+
 struct Loader {
     loaded: Loaded,
     now: Stamp,
@@ -123,29 +166,16 @@ impl Loader {
         progress: &mut dyn FnMut(u64),
     ) -> anyhow::Result<()> {
         let Loader { now, is_aof, .. } = *self;
-        let (sender, parts) = mpsc::sync_channel(WAITING_PARTS);
+        let keystore = State::empty().keystore;
         let read = move || {
-            let keystore = &State::empty().keystore;
-            let empty = View { keystore, lookahead: None, now, facts: &Facts::default };
-            loop {
-                let part = SnapshotPart::read(&mut snapshot, &empty, is_aof);
-                let goes_on = part.as_ref().is_ok_and(|part| !part.is_last);
-                if sender.send((part, snapshot.position())).is_err() || !goes_on {
-                    return;
-                }
-            }
+            let empty = View { keystore: &keystore, lookahead: None, now, facts: &Facts::default };
+            let content =
+                SnapshotPart::read(&mut snapshot, &empty, is_aof).map_err(|why| anyhow!(why))?;
+            Ok(Part { end: snapshot.position(), is_last: content.is_last, content })
         };
-        std::thread::scope(|scope| {
-            std::thread::Builder::new()
-                .spawn_scoped(scope, read)
-                .context("cannot start a thread")?;
-            for (part, position) in parts {
-                let part = part.map_err(|why| anyhow!(why))?;
-                self.store(part.effects());
-                part.others.iter().try_for_each(|section| self.take_section(section))?;
-                progress(position);
-            }
-            Ok(())
+        read_ahead(read, progress, |part| {
+            self.store(part.effects());
+            part.others.iter().try_for_each(|section| self.take_section(section))
         })
     }
 
@@ -178,28 +208,38 @@ impl Loader {
         progress: &mut dyn FnMut(u64),
     ) -> anyhow::Result<()> {
         let mut translator = Translator::new(None);
-        let mut queued = Vec::new();
-        for count in 1_u64.. {
-            let words = match aof::next_command(input) {
-                Ok(Some(words)) => words,
-                Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => {
-                    return Err(error.into());
+        let clock_ms = self.now.clock_ms;
+        let mut is_truncated = false;
+        let read = || {
+            let (mut content, mut whole, mut bytes, mut is_last) = (Vec::new(), 0, 0, false);
+            while !is_last && (bytes < PART_BYTES || translator.is_in_multi) {
+                match aof::next_command(input) {
+                    Ok(Some(words)) => {
+                        for (db, words) in
+                            translator.translate(words, clock_ms).map_err(|why| anyhow!(why))?
+                        {
+                            let transaction = transaction_of(db, &words)?;
+                            bytes += transaction.body().len();
+                            content.push(transaction);
+                        }
+                    }
+                    Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => {
+                        return Err(error.into());
+                    }
+                    end => {
+                        is_truncated = end.is_err() || translator.is_in_multi;
+                        is_last = true;
+                    }
                 }
-                end => {
-                    self.loaded.is_truncated = end.is_err() || translator.is_in_multi;
-                    break;
+                if !translator.is_in_multi {
+                    whole = content.len();
                 }
-            };
-            queued.extend(
-                translator.translate(words, self.now.clock_ms).map_err(|why| anyhow!(why))?,
-            );
-            if !translator.is_in_multi {
-                queued.drain(..).try_for_each(|(db, words)| self.run(db, &words))?;
             }
-            if count.is_multiple_of(STEP) {
-                progress(input.stream_position()?);
-            }
-        }
+            content.truncate(whole);
+            Ok(Part { content, end: input.stream_position()?, is_last })
+        };
+        read_ahead(read, progress, |part| part.iter().try_for_each(|it| self.execute(it)))?;
+        self.loaded.is_truncated = is_truncated;
         Ok(())
     }
 
@@ -216,17 +256,19 @@ impl Loader {
             .try_for_each(|(db, key)| self.run(db, &[RELEASE_EXPIRIES.as_bytes(), &key]))
     }
 
-    /// Redis logs only commands that have succeeded. So an error means that the data would differ.
     fn run(&mut self, db: u8, words: &[impl AsRef<[u8]>]) -> anyhow::Result<()> {
-        let mut body = BytesMut::new();
-        put_single(db, words.iter().map(AsRef::as_ref), &mut body);
-        let transaction = Transaction::new(body.freeze(), ReplyForm::Resp2, MAX_STRING_BYTES)?;
+        self.execute(&transaction_of(db, words)?)
+    }
+
+    /// Redis logs only commands that have succeeded. So an error means that the data would differ.
+    fn execute(&mut self, transaction: &Transaction) -> anyhow::Result<()> {
         let keystore = &self.loaded.state.keystore;
         let view = View { keystore, lookahead: None, now: self.now, facts: &Facts::default };
         let done = transaction.run(&view, &mut self.scripts, Budget::UNLIMITED);
         self.scripts.take_time();
         if let Reply::Error(why) = &done.reply {
-            bail!("its command {} fails: {}", words[0].as_ref().escape_ascii(), why.escape_ascii());
+            let name = transaction.parts().commands().flatten().next().unwrap_or_default();
+            bail!("its command {} fails: {}", name.escape_ascii(), why.escape_ascii());
         }
         self.store(done.effects(None, Reply::ENCODED_OK));
         Ok(())

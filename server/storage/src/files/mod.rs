@@ -8,6 +8,7 @@
 //!
 //! `tests/tidy.rs` checks that other modules use only this one.
 
+mod cached;
 mod direct;
 pub mod errors;
 #[cfg(any(test, feature = "faults"))]
@@ -25,6 +26,7 @@ use std::path::{Path, PathBuf};
 use common::os::files::{FILE_MODE, FileSystem, make_dirs};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 
+pub(crate) use cached::write_cached;
 pub use direct::{DirectWriter, write_directly};
 #[cfg(any(test, feature = "faults"))]
 use faults::Watch;

@@ -80,8 +80,8 @@ pub use raft::SnapshotMeta as CheckpointMeta;
 pub use read::{load, read, read_from};
 pub use write::write_beside_log;
 pub use write::{
-    CHECKPOINT_BYTES_PER_SECOND, Progress, WriteError, Written, at_rate, write, write_paced,
-    write_to,
+    CHECKPOINT_BYTES_PER_SECOND, Progress, WriteError, Written, at_rate, write, write_first,
+    write_paced, write_to,
 };
 
 #[cfg(doc)]

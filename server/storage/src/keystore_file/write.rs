@@ -14,7 +14,7 @@ use super::{
     BLOCK_HEADER_BYTES, CheckpointMeta, DATABASES, FOOTER, HEADER_BYTES, HISTORY, ITEMS, MAGIC,
     MESSAGES, PART, POSITION, PROGRAM, SESSIONS, SETTINGS, VERSION, VERSIONS, digest_of,
 };
-use crate::files::{DirectWriter, Disk, write_directly};
+use crate::files::{DirectWriter, Disk, write_cached, write_directly};
 use crate::log_file::put_membership;
 
 /// A block ends when its items have this size.
@@ -118,6 +118,20 @@ pub fn at_rate(bytes_per_second: u64) -> impl FnMut(Progress) -> io::Result<()> 
 /// As [`write_paced`].
 pub fn write(path: &Path, frozen: &Frozen, meta: &CheckpointMeta) -> Result<Written, WriteError> {
     write_paced(path, frozen.clone(), meta, &mut |_| Ok(()))
+}
+
+/// Like [`write()`], for a new server that reads the file next.
+///
+/// # Errors
+/// As [`write_paced`].
+pub fn write_first(
+    path: &Path,
+    frozen: &Frozen,
+    meta: &CheckpointMeta,
+) -> Result<Written, WriteError> {
+    Disk::replace_with(path, |file| {
+        write_cached(file, |out| write_to(out, frozen, meta).map(|(_, written)| written))
+    })
 }
 
 /// Durably writes `frozen` as the checkpoint at `path`, and replaces the old one. Frees `frozen`
