@@ -65,6 +65,8 @@ fn a_snapshot_is_loaded_saved_and_written_at_the_end() {
     assert!(!has(&home, "d/my.rdb", ""), "it would look current");
     drop(up);
     home.store("down --dir d").expect(0);
+    home.store("verify d").expect(0).says("d/store-data/srv-1");
+    home.store("log d").expect(2).complains("store log d/store-data/srv-1");
     assert!(has(&home, "d/my.rdb", "fourth"));
 
     write(&home, "d/my.rdb", backup);

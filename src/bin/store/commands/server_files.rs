@@ -7,7 +7,7 @@ use server::backup::repository::Location;
 
 use crate::cluster::query;
 use crate::data_dir::{DataDir, Node, Settings, is_folder};
-use crate::options::command_line::{DEFAULT_DIR, DataDirArgs};
+use crate::options::command_line::{DEFAULT_DIR, DataDirArgs, data_folder};
 use crate::options::values;
 use crate::output::{CommandResult, Failure, complain, suggestions};
 
@@ -117,6 +117,7 @@ impl Files {
         if let Some(files) = Files::of(dir)? {
             return Ok(files);
         }
+        let dir = &data_folder(dir.to_owned());
         let servers = DataDir::at(dir)?.servers()?;
         if servers.is_empty() {
             return Err(Failure::usage(format!(

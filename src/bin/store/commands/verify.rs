@@ -9,7 +9,7 @@ use server::inspect::verify::{self, Finding, Health};
 
 use super::server_files::Files;
 use crate::data_dir::{DataDir, Node, Settings, is_folder};
-use crate::options::command_line::VerifyArgs;
+use crate::options::command_line::{VerifyArgs, data_folder};
 use crate::output::{CommandResult, Failure, emit, say, table};
 
 /// Advice about damaged files.
@@ -96,6 +96,10 @@ fn look(path: &Path, reports: &mut Vec<Report>) -> CommandResult {
     }
     reports.extend(of_backups(&Location::Folder(path.to_owned()))?);
     if reports.len() == before {
+        let inner = data_folder(path.clone());
+        if inner != *path {
+            return look(&inner, reports);
+        }
         return Err(Failure::usage(format!(
             "{shown} holds no server and no scheduled backup: give a server's folder, a data folder \
              or a backup"
