@@ -221,7 +221,7 @@ pub const MAX_PIPELINE_BYTES: usize = 1024 * 1024 * 1024;
 pub const REQUEST_DEADLINE: Duration = Duration::from_millis(2300);
 
 /// A longer time without a leader is an outage. It ends the blocking commands whose time is up.
-pub const LONGEST_FAILOVER: Duration = Duration::from_millis(1250);
+pub const LONGEST_FAILOVER: Duration = REQUEST_DEADLINE;
 
 /// The longest deadline that the option may set.
 pub const MAX_REQUEST_DEADLINE: Duration = Duration::from_secs(10);

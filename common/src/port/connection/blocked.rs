@@ -41,15 +41,21 @@ impl<C: Codec> Connection<C> {
 
     /// The answer to the last call that [wants one](Call::wants_answer).
     pub fn handle_answer(&mut self, now: Duration, finished: Finished) {
-        if let Some(blocked) = &mut self.blocked {
-            blocked.waiter.handle_answer(now, finished);
-        }
+        self.tell_waiter(|waiter| waiter.handle_answer(now, finished));
     }
 
     /// The receipt for that call, before its answer.
     pub fn handle_receipt(&mut self, receipt: &KeysAnswer) {
-        if let Some(blocked) = &mut self.blocked {
-            blocked.waiter.handle_receipt(receipt);
+        self.tell_waiter(|waiter| waiter.handle_receipt(receipt));
+    }
+
+    /// Shares with the port what the waiter learns about an outage.
+    fn tell_waiter(&mut self, tell: impl FnOnce(&mut Waiter)) {
+        let Some(blocked) = &mut self.blocked else { return };
+        let was_in_outage = blocked.waiter.is_in_outage();
+        tell(&mut blocked.waiter);
+        if blocked.waiter.is_in_outage() != was_in_outage {
+            self.config.isolation.set_outage(!was_in_outage);
         }
     }
 
@@ -96,6 +102,7 @@ impl<C: Codec> Connection<C> {
                     self.pause.arrivals.as_ref().map_or(Duration::ZERO, |it| it.delay(behind));
                 let waiter = Waiter::new(now, command, self.is_eager, self.config.answer_within)
                     .pausing(self.max_pause())
+                    .in_outage(self.config.isolation.is_outage())
                     .acked_by(&self.config.acks)
                     .delayed(delay, self.pipeline.batches == 0);
                 self.blocked = Some(Box::new(Blocked { waiter, call: None, counters: None }));

@@ -29,6 +29,7 @@ struct Shared {
     /// The number of changes between having a leader and not. It is odd without one.
     changes: AtomicU64,
     has_others: AtomicBool,
+    is_outage: AtomicBool,
 }
 
 impl Isolation {
@@ -53,6 +54,15 @@ impl Isolation {
             Some(_) if self.0.has_others.load(Ordering::Relaxed) => Reach::OthersMay,
             Some(_) => Reach::Nothing,
         }
+    }
+
+    /// Whether a waiter has waited through a whole failover in vain, and no later one has heard a leader.
+    pub(in crate::port) fn is_outage(&self) -> bool {
+        self.0.is_outage.load(Ordering::Relaxed)
+    }
+
+    pub(in crate::port) fn set_outage(&self, is_outage: bool) {
+        self.0.is_outage.store(is_outage, Ordering::Relaxed);
     }
 
     /// A number for the current time without a leader. `None` while there is one.

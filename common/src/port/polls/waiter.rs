@@ -104,6 +104,8 @@ pub struct Waiter {
     answer_within: Duration,
     /// When it last heard of a leader, or else when it began.
     heard_at: Duration,
+    /// The leader is known to be away for longer than a failover takes.
+    is_in_outage: bool,
     /// Set if it had lapsed before it began: its reply, unless its keys are empty.
     lapsed: Option<Replies>,
     /// How long it waits for a leader, if it may not answer nil for lack of one.
@@ -136,6 +138,7 @@ impl Waiter {
             has_waited: false,
             began: now,
             heard_at: now,
+            is_in_outage: false,
             lapsed: None,
             answer_within,
             max_pause: None,
@@ -159,6 +162,11 @@ impl Waiter {
         Waiter { acks: self.command.transaction.needs().entry.then(|| acks.clone()), ..self }
     }
 
+    /// The same at a port that may know of an outage. It then need not wait through a failover.
+    pub(in crate::port) fn in_outage(self, is_in_outage: bool) -> Self {
+        Waiter { is_in_outage, ..self }
+    }
+
     /// The same for a command that an outage has held up for so long. It `is_first` of its pipeline, or not.
     pub(in crate::port) fn delayed(mut self, delay: Duration, is_first: bool) -> Self {
         if self.command.transaction.needs().entry
@@ -180,6 +188,11 @@ impl Waiter {
     /// Whether its attempts can be undone.
     pub(in crate::port) fn can_requeue(&self) -> bool {
         self.acks.is_some() && self.command.needs_ack()
+    }
+
+    /// Whether it has begun in an outage and heard no leader since, or has lapsed in one.
+    pub(in crate::port) fn is_in_outage(&self) -> bool {
+        self.is_in_outage
     }
 
     /// When its command began.
@@ -329,6 +342,7 @@ impl Waiter {
     }
 
     fn learn(&mut self, answer: &KeysAnswer) {
+        self.is_in_outage = false;
         self.command.set_ids(&answer.ids);
         self.ticket = Some(answer.ticket);
         self.was_empty |= answer.was_empty;
@@ -344,7 +358,10 @@ impl Waiter {
         let is_empty = matches!(popped, Popped::Nothing | Popped::Refused(_));
         self.unacked.take_if(|_| is_empty).into_iter().for_each(Unacked::forget);
         // Any other pop may not have reached the leader.
-        self.must_leave &= !matches!(popped, Popped::Nothing | Popped::Replied(_));
+        if matches!(popped, Popped::Nothing | Popped::Replied(_)) {
+            self.must_leave = false;
+            self.is_in_outage = false;
+        }
         match popped {
             Popped::Nothing => {
                 self.was_empty = true;
@@ -379,7 +396,10 @@ impl Waiter {
             _ if now < lapses_at.unwrap_or(self.deadline().max(self.began + patience)) => {
                 State::Polling
             }
-            Some(_) => State::Done(Some(self.encode(&Err(why)))),
+            Some(_) => {
+                self.is_in_outage |= lapses_at.is_some();
+                State::Done(Some(self.encode(&Err(why))))
+            }
             None => self.timed_out(),
         }
     }
@@ -389,6 +409,7 @@ impl Waiter {
         let patience = match self.max_pause {
             _ if !self.command.transaction.needs().entry => return None,
             _ if self.was_empty && self.can_requeue() => Duration::ZERO,
+            Some(_) if self.is_in_outage => Duration::ZERO,
             Some(_) => LONGEST_FAILOVER,
             None if self.can_requeue() => self.answer_within,
             None => return None,

@@ -120,16 +120,47 @@ fn after_the_bound_a_pipeline_without_effect_gets_loading() {
     }
 }
 
+/// After how many milliseconds of an outage this command gets `LOADING`.
+fn lapse_ms(port: &PortConfig, request: &str) -> u128 {
+    let mut driven = client_at(port, request);
+    assert!(matches!(driven.poll(), Step::Ask));
+    let call = driven.connection.take_call().unwrap();
+    let (origin, back) = return_channel();
+    let mut batch = call.into_batch(origin);
+    driven.now = batch.lapses_at(driven.now);
+    batch.fail(0..1, Failure::not_executed(Refusal::NoLeader));
+    batch.finish();
+    driven.connection.handle_answer(driven.now, returned(back));
+    driven.outage(MAX_PAUSE);
+    assert_eq!(driven.replies(), LOADING);
+    assert_eq!((driven.is_closed(), driven.executed), (false, 0));
+    driven.now.as_millis()
+}
+
 #[test]
 fn a_blocking_pop_lapses_behind_its_timeout_but_not_within_a_failover() {
-    for (request, after_ms) in [("BRPOP q 2\n", 2250), ("BRPOP q 0.1\n", 1250)] {
-        let mut driven = client(request);
-        driven.outage(MAX_PAUSE);
-        let due = Duration::from_millis(after_ms);
-        assert!((due..due + 2 * SECOND).contains(&driven.now), "{:?}", driven.now);
-        assert_eq!(driven.replies(), LOADING);
-        assert_eq!((driven.is_closed(), driven.executed), (false, 0));
+    for (request, after_ms) in [
+        ("BRPOP q 3\n", 3250),
+        ("BRPOP q 0.1\n", 2300),
+        ("BLMOVE a b LEFT LEFT 1\n", 2300),
+        ("XREADGROUP GROUP g c BLOCK 1000 STREAMS s >\n", 2300),
+    ] {
+        assert_eq!(lapse_ms(&PortConfig::default(), request), after_ms, "{request}");
     }
+}
+
+#[test]
+fn a_port_remembers_an_outage_until_a_waiter_hears_a_leader() {
+    let port = PortConfig::default();
+    assert_eq!([(); 3].map(|()| lapse_ms(&port, "BRPOP q 1\n")), [2300, 1250, 1250]);
+
+    let mut driven = client_at(&port, "BRPOP q 1\n");
+    for _ in 0..2 {
+        assert!(matches!(driven.poll(), Step::Ask));
+        let call = driven.connection.take_call().unwrap();
+        driven.connection.handle_answer(driven.now, finish(call, Ok(Reply::NilArray)));
+    }
+    assert_eq!(lapse_ms(&port, "BRPOP q 1\n"), 2300);
 }
 
 #[test]
