@@ -295,11 +295,10 @@ impl Driver {
                 self.reads.ask(now, &mut self.local.node);
             }
         }
-        let Driver { local, executor, polls, pruning, in_doubt, expiry, .. } = self;
-        polls.channels.serve(now, local, executor);
+        self.propose_own_transactions(now);
+        let Driver { local, polls, expiry, .. } = self;
+        polls.channels.serve(now, local);
         polls.changes.serve(now, local);
-        pruning.prune(now, local, executor);
-        in_doubt.tick(now, local, executor);
         expiry.report_expiries(now, local);
         local.process.counters.set_replaced_bytes(local.keystore.replaced_bytes());
     }

@@ -105,11 +105,24 @@ impl Driver {
         let step = self.writes.long.advance(now, &mut self.local, &mut self.writes.proposals);
         self.dispatch(now, step);
         if !self.local.blocks_writes() {
-            // Evictions come first, or one long write after the other would starve them.
+            // These come first, or one long write after the other would starve them.
             self.writes.evict(now, &mut self.local);
+            self.propose_own_transactions(now);
             for job in std::mem::take(&mut self.writes.long.blocked) {
                 self.route(now, job);
             }
+        }
+    }
+
+    /// Removes expired fields, drops dead ports, and settles pops in doubt. What is due during a long
+    /// write stays due.
+    #[inline]
+    pub(super) fn propose_own_transactions(&mut self, now: Now) {
+        let Driver { local, executor, polls, pruning, in_doubt, .. } = self;
+        pruning.prune(now, local, executor);
+        if !local.blocks_writes() {
+            polls.channels.tick(now, local, executor);
+            in_doubt.tick(now, local, executor);
         }
     }
 

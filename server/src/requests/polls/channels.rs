@@ -68,12 +68,17 @@ impl Channels {
         std::mem::take(&mut self.table).into_jobs()
     }
 
-    /// Answers the polls that are ready, and checks the leases if that is due.
+    /// Answers the polls that are ready.
     #[inline]
-    pub(crate) fn serve(&mut self, now: Now, local: &mut LocalState, executor: &mut Executor) {
+    pub(crate) fn serve(&mut self, now: Now, local: &LocalState) {
         if self.table.has_parked() {
             self.answer_ready(now, local);
         }
+    }
+
+    /// Checks the leases if that is due.
+    #[inline]
+    pub(crate) fn tick(&mut self, now: Now, local: &mut LocalState, executor: &mut Executor) {
         if now.mono_us >= self.next_check {
             self.check_leases(now, local, executor);
         }
