@@ -42,6 +42,8 @@ const PROBE_BYTES: u64 = 200;
 #[derive(Default)]
 pub(crate) struct Ending {
     pub(crate) healed_at: Micros,
+    /// When the last slow read of a snapshot ends. Healing does not shorten it.
+    pub(crate) slow_until: Micros,
     pub(crate) stage: Stage,
     /// The hosts that return only when the others serve.
     pub(crate) away: Vec<usize>,

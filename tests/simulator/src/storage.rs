@@ -46,7 +46,9 @@ impl World {
         };
         match process.ports.chunks.front() {
             Some(SnapshotTask::Write { done: true, .. }) if self.disk_rng.chance(250) => {
-                self.disk_rng.below(LONGEST_READ)
+                let latency = self.disk_rng.below(LONGEST_READ);
+                self.ending.slow_until = self.ending.slow_until.max(self.now + latency);
+                latency
             }
             _ => usual + self.disk_rng.between(10_000, 500_000),
         }

@@ -48,9 +48,9 @@ impl Service {
         self.written.contains(key.as_bytes())
     }
 
-    /// For how long it has had the current batch, if it has one.
+    /// For how long it has had the current batch, unless it returns that now.
     pub(super) fn delay(&self, now: Duration) -> Option<Duration> {
-        self.batch.as_ref().map(|_| now - self.called_at)
+        self.batch.as_ref().filter(|(_, at, _)| now < *at).map(|_| now - self.called_at)
     }
 
     pub(super) fn call(

@@ -74,6 +74,8 @@ pub(super) struct Client {
     phase: Phase,
     /// Whether it has got something of the last request of a producer.
     pub(super) is_done: bool,
+    /// Whether its last reply was an error.
+    was_refused: bool,
 }
 
 impl Client {
@@ -92,6 +94,7 @@ impl Client {
             asked_at: 0,
             phase: Phase::Working,
             is_done: false,
+            was_refused: false,
         }
     }
 
@@ -121,12 +124,11 @@ impl World {
         self.check_lapse(number);
         let phase = self.jobs.finish.phase;
         let nodes = self.listening_nodes();
-        // On the narrowest links, hurried workers would keep a learner from catching up.
-        let hurries = phase != Phase::Working && self.membership_is_settled();
         let client = &mut self.jobs.clients[number];
         let pause = match (phase, &client.role) {
             (Phase::Working, _) => client.rng.around(client.think).clamp(100, 2_000 * MS),
-            (_, Role::Worker(_)) => (if hurries { 5 } else { 100 }) * MS,
+            // On the narrowest links, a loop of refused pops would keep followers from catching up.
+            (_, Role::Worker(_)) => (if client.was_refused { 200 } else { 5 }) * MS,
             (_, Role::Producer(_) | Role::Subscriber(_) | Role::Cacher(_) | Role::Swapper(_)) => {
                 100 * MS
             }
@@ -171,6 +173,7 @@ impl World {
 
     /// Ends the connection of a client, if it has one.
     pub(super) fn hang_up(&mut self, number: usize) {
+        self.note_outage(number);
         let client = &mut self.jobs.clients[number];
         let Some(node) = client.node.take() else { return };
         self.out.watch.trace.note(|| format!("j{number} is no longer at {node}"));
@@ -188,6 +191,7 @@ impl World {
 
     /// Gives a client what its connection has written.
     pub(super) fn receive(&mut self, number: usize, mut text: &[u8]) -> Result<(), Violation> {
+        self.note_outage(number);
         while let all @ [_, ..] = text {
             let impossible = || {
                 let what = format!("j{number} gets {}", all.escape_ascii());
@@ -211,6 +215,7 @@ impl World {
                 cacher.hear(keys);
                 continue;
             }
+            client.was_refused = matches!(reply, Value::Error(_));
             client.awaited = client.awaited.checked_sub(1).ok_or_else(impossible)?;
             if client.awaited == 0 && std::mem::replace(&mut client.has_greeted, true) {
                 if let Some(error @ [b'-', ..]) = take_line(&mut &*all) {
@@ -259,15 +264,25 @@ impl World {
         Ok(())
     }
 
-    /// Whether the timeout of its blocking command has passed, and more time than a failover takes.
+    /// Whether the timeout of its blocking command has passed, and its port may know of an outage.
     fn is_overdue(&self, number: usize) -> bool {
         let client = &self.jobs.clients[number];
         let Role::Worker(worker) = &client.role else { return false };
         let until = worker.wait.and_then(|wait| wait.until);
+        let port = client.node.and_then(|node| self.jobs.ports.get(&node));
         // Its node measures that time by a clock that may drift.
-        until.is_some_and(|at| {
-            self.now >= at.max(client.asked_at + micros(LONGEST_FAILOVER) * 9 / 10)
-        })
+        let is_outage = self.now >= client.asked_at + micros(LONGEST_FAILOVER) * 9 / 10
+            || port.is_some_and(|port| port.has_met_outage);
+        is_outage && until.is_some_and(|at| self.now >= at)
+    }
+
+    fn note_outage(&mut self, number: usize) {
+        if self.is_overdue(number)
+            && let Some(node) = self.jobs.clients[number].node
+            && let Some(port) = self.jobs.ports.get_mut(&node)
+        {
+            port.has_met_outage = true;
+        }
     }
 
     /// A blocking pop ends within an outage in which its timeout passes.

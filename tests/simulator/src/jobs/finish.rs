@@ -107,7 +107,7 @@ impl World {
             _ if stays_old => self.end_jobs(),
             (Phase::Draining, None, None) => finish.enter(Phase::Counting, self.now),
             (Phase::Waking, _, None) => self.end_jobs(),
-            _ if self.now < finish.moved_at + MOVES_WITHIN => {}
+            _ if self.now < finish.moved_at.max(self.ending.slow_until) + MOVES_WITHIN => {}
             (Phase::Draining, Some(queue), _) => self.fail(ASLEEP, format!("{queue:?} has some")),
             (phase @ (Phase::Draining | Phase::Waking), _, Some(number)) => {
                 let rule = match (&self.jobs.clients[number].role, phase) {

@@ -14,7 +14,7 @@ use common::port::connection::{Connection, Delivery, Ending, Step, Written};
 use common::port::{Acks, Batch, ClientAddress, Finish, Finished, PortConfig};
 use common::protocol::resp::Resp;
 use common::protocol::{Codec, Protocol};
-use model::limits::DEFAULT_MAX_VALUE_BYTES;
+use model::limits::{DEFAULT_MAX_VALUE_BYTES, LONGEST_FAILOVER};
 use model::request::Request;
 use model::request::poll::{ChangesPoll, KeysAnswer, Poll, QueueTicket};
 use model::request::verdicts::Verdicts;
@@ -108,6 +108,8 @@ struct Socket {
     out: Option<(Purpose, Arc<Origin>)>,
     /// That of the receipt for its current command.
     ticket: Option<QueueTicket>,
+    /// When it has read that its client has hung up.
+    left_at: Option<Duration>,
     is_closed: bool,
     /// Bytes for a client that has hung up reset its connection, so the next write fails.
     is_reset: bool,
@@ -134,6 +136,8 @@ pub(super) struct Port {
     pub(super) tracked_through: u64,
     /// When its node last stood still.
     pub(super) paused_at: Micros,
+    /// One of its workers has waited for longer than a failover takes.
+    pub(super) has_met_outage: bool,
     is_stopping: bool,
 }
 
@@ -156,6 +160,7 @@ impl Port {
             probe_request: None,
             tracked_through: 0,
             paused_at: 0,
+            has_met_outage: false,
             is_stopping: false,
         }
     }
@@ -173,6 +178,7 @@ impl Port {
             transaction: None,
             out: None,
             ticket: None,
+            left_at: None,
             is_closed: false,
             is_reset: false,
             busy_until: None,
@@ -281,6 +287,9 @@ impl Port {
         for socket in &mut self.sockets {
             let is_free = socket.busy_until.take_if(|until| *until <= now).is_some();
             if socket.signal.take() || is_free || is_due(socket.connection.timeout()) {
+                // The waiter of a client that has hung up right behind its command goes on.
+                self.has_met_outage |=
+                    socket.left_at.is_some_and(|at| now >= at + LONGEST_FAILOVER * 3 / 4);
                 socket.run(now, out)?;
                 has_work = true;
             }
@@ -421,6 +430,7 @@ impl Socket {
         if reads {
             self.connection.input_buffer().put(self.input.split());
             self.connection.handle_input(now, bytes);
+            self.left_at = (bytes == 0).then_some(now);
         }
         reads
     }
