@@ -397,7 +397,8 @@ impl Waiter {
                 State::Polling
             }
             Some(_) => {
-                self.is_in_outage |= lapses_at.is_some();
+                // The call of a client that has left gets the same refusal, also beside a leader.
+                self.is_in_outage |= lapses_at.is_some() && self.interest.is_some();
                 State::Done(Some(self.encode(&Err(why))))
             }
             None => self.timed_out(),
