@@ -70,6 +70,8 @@ pub(super) struct Client {
     pub(super) awaited: usize,
     /// When it has sent its last request.
     asked_at: Micros,
+    /// Whether a leader had yet to meet all members then.
+    asked_early: bool,
     /// The phase in which it has sent that.
     phase: Phase,
     /// Whether it has got something of the last request of a producer.
@@ -92,6 +94,7 @@ impl Client {
             has_greeted: false,
             awaited: 0,
             asked_at: 0,
+            asked_early: false,
             phase: Phase::Working,
             is_done: false,
             was_refused: false,
@@ -148,6 +151,7 @@ impl World {
 
     /// Lets a client send its next request. Returns whether it has one.
     pub(super) fn send_next(&mut self, number: usize) -> bool {
+        let is_early = self.awaits_first_meeting();
         let phase = self.jobs.finish.phase;
         let mut context =
             Context { when: self.when(), phase, record: &mut self.clients.history.jobs };
@@ -159,6 +163,7 @@ impl World {
         {
             self.out.watch.trace.note(|| format!("j{number} to {node}: {sending:?}"));
             let has_commands = matches!(sending, Sending::Commands(_));
+            client.asked_early = is_early;
             port.send(number, sending, client.form);
             if matches!(client.role, Role::Cacher(_)) && client.rng.chance(300) {
                 port.delay_reply(number, self.now + client.rng.below(300 * MS));
@@ -339,7 +344,8 @@ impl World {
         } else if text.starts_with("-LOADING") || text.starts_with("-MISCONF") {
             self.is_overdue(number)
         } else {
-            (self.upgrades() || self.awaits_first_meeting()) && text.contains("upgrade")
+            (self.upgrades() || client.asked_early || self.awaits_first_meeting())
+                && text.contains("upgrade")
         };
         if is_excused { Ok(()) } else { Err(Violation::new(rule, format!("j{number}: {text}"))) }
     }

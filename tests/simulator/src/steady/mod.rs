@@ -94,8 +94,14 @@ impl World {
             .collect();
         let votes =
             |host: &&usize| self.hosts[**host].disk.id.is_some_and(|id| membership.is_voter(id));
-        let is_majority =
-            2 * (1 + follow.iter().filter(votes).count()) > membership.voters().count();
+        // A follower that has yet to catch up, maybe by a snapshot, helps to commit nothing.
+        let is_current = |host: &&usize| {
+            self.hosts[**host]
+                .driver()
+                .is_some_and(|it| it.node().last_index() >= driver.node().commit())
+        };
+        let is_majority = 2 * (1 + follow.iter().filter(votes).filter(is_current).count())
+            > membership.voters().count();
         let is_linked = |host: usize| {
             self.control.is_linked(host, lb) && self.reach_each_other(host, lb_node(lb))
         };
