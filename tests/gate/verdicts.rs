@@ -11,7 +11,7 @@ use tempfile::NamedTempFile;
 use crate::{ROOT, Repository, outcome};
 
 /// The programs that the scripts call.
-const STEPS: [&str; 19] = [
+const STEPS: [&str; 20] = [
     ".ci/install",
     ".ci/lint",
     "benches/instructions",
@@ -27,6 +27,7 @@ const STEPS: [&str; 19] = [
     "tests/clients/memcached_tests",
     "tests/clients/run",
     "tests/clients/run_move",
+    "tests/clients/run_outages",
     "tests/clients/run_queues",
     "tests/clients/run_restarts",
     "tests/clients/run_redis",
