@@ -138,7 +138,8 @@ fn verify_says_what_is_well_and_what_is_not() {
 
     // What is no server's.
     cluster.store("verify nowhere").expect(2).complains("nowhere is not there");
-    cluster.store("verify .").expect(2).complains("holds no server");
+    fs::create_dir(cluster.cwd().join("empty")).unwrap();
+    cluster.store("verify empty").expect(2).complains("holds no server");
     fs::write(cluster.cwd().join("foreign"), "not a backup").unwrap();
     cluster.store("verify foreign").expect(1).says("FOREIGN").says("is not a backup");
 }
