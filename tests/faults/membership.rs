@@ -82,7 +82,8 @@ fn an_operator_removes_servers_as_long_as_that_is_safe() {
     cluster.wait_for_voters(&[&leader]);
     assert_eq!(cluster.connect(&leader).set("alone", "1").unwrap(), "STORED");
 
-    let wrong = cluster.store(&format!("removesrv srv-1 --dir {}", cluster.cwd().display()));
+    std::fs::create_dir(cluster.cwd().join("empty")).unwrap();
+    let wrong = cluster.store("removesrv srv-1 --dir empty");
     wrong.expect(2).complains("cluster.key");
 }
 
