@@ -100,6 +100,7 @@ fn every_command_that_a_message_advises_works_as_printed() {
     last_resorts(&shell);
     by_hand(&shell);
     fixed_clusters(&shell);
+    redis_files(&shell);
     let followed = shell.followed.borrow();
     let missing: Vec<_> = advised()
         .into_iter()
@@ -258,6 +259,21 @@ fn fixed_clusters(shell: &Shell) {
     let refused = shell.types("store recover 'a log.server'").expect(1);
     shell.follows(&refused, "store backup").expect(0);
     shell.follows(&refused, "store restore").expect(0);
+}
+
+/// An AOF that Redis would not load either.
+fn redis_files(shell: &Shell) {
+    let folder = shell.home.cwd().join("a volume");
+    std::fs::create_dir(&folder).unwrap();
+    std::fs::write(folder.join("appendonly.aof"), "*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n").unwrap();
+    shell.types("store redis-server --bind 127.0.0.1 --dir 'a volume' >redis.log 2>&1 &").expect(0);
+    let started = eventually("it serves", PATIENCE, || {
+        let log = shell.types("cat redis.log");
+        if log.out.contains("Ready to accept") { Ok(log) } else { Err(log.out) }
+    });
+    shell.follows(&started, "store migrate").expect(0);
+    shell.types("client get --lb 127.0.0.1:6379 n").expect(0).says("n 1");
+    shell.types("store down --dir 'a volume'").expect(0);
 }
 
 /// The commands in messages of the source code, with `{...}` for inserted values.
