@@ -1,6 +1,6 @@
 //! The element of a blocking pop reaches its client, or comes back, or is kept in doubt.
 //!
-//! In each test, eight pops wait at the leader behind a script, which runs until its time is up. They
+//! In most tests, eight pops wait at the leader behind a script, which runs until its time is up. They
 //! take their elements after that, whatever has become of their clients and their load balancer.
 
 use std::io::Read;
@@ -9,7 +9,7 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use common::os::folder_lock::holder;
 use nix::sys::signal::Signal::SIGKILL;
 use support::background::Background;
-use support::cluster::PATIENCE;
+use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;
 use support::memcached::Connection;
 use support::process::signal;
@@ -139,6 +139,21 @@ fn a_stop_says_what_it_has_left_and_the_next_start_settles_it() {
     home.store("stop lb-1").expect(0).complains("their last blocking pops");
     home.store("start lb-1").expect(0);
     wait_for_reply(&mut after_pops(home.lb), "SORT jobs", ALL_JOBS);
+}
+
+#[test]
+fn a_server_that_stops_keeps_the_acks_of_its_own_port() {
+    let mut cluster = TestCluster::start(1);
+    let open = |cluster: &TestCluster| Redis::open(cluster.client_address("srv-1")).unwrap();
+    let (mut client, mut worker) = (open(&cluster), open(&cluster));
+    // The worker does not read, and its socket cannot take all of this.
+    assert_eq!(client.call(&["RPUSH", "jobs", &"j".repeat(32 << 20)]), ":1");
+    worker.send(command(&["BLPOP", "jobs", "0"])).unwrap();
+    wait_for_reply(&mut client, "LLEN jobs", ":0");
+    cluster.stop("srv-1");
+    cluster.start_server("srv-1");
+    cluster.wait_for_servers(1);
+    wait_for_reply(&mut open(&cluster), "LLEN jobs", ":1");
 }
 
 #[test]

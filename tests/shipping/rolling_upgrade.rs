@@ -17,7 +17,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use job_writer::JobWriter;
 use model::version::{COLLECTIONS, FUNCTIONS, TRANSACTIONS, Versions};
@@ -106,6 +106,8 @@ struct Upgrade<'a> {
     cluster: TestCluster,
     rounds: &'a [AtomicU64],
     from: Release,
+    /// When srv-2, which has clients at its own port, has ended as the release.
+    stops: Vec<Instant>,
 }
 
 impl Upgrade<'_> {
@@ -145,6 +147,7 @@ impl Upgrade<'_> {
 
     fn restart(&mut self, name: &str, program: &[String]) {
         self.cluster.stop(name);
+        self.stops.extend((name == "srv-2" && program == NEW).then(Instant::now));
         self.start(name, program);
     }
 
@@ -296,7 +299,7 @@ fn upgrade(from: Release) {
     let (rounds, other_rounds) = all_rounds.split_at(addresses.len());
     let (redis_rounds, job_rounds) = other_rounds.split_at(redis_at.len());
     let stop = AtomicBool::new(false);
-    let mut upgrade = Upgrade { cluster, rounds: &all_rounds, from };
+    let mut upgrade = Upgrade { cluster, rounds: &all_rounds, from, stops: Vec::new() };
     std::thread::scope(|scope| {
         let _stop = Stop(&stop);
         for (session, (address, rounds)) in (1..).zip(addresses.into_iter().zip(rounds)) {
@@ -313,7 +316,9 @@ fn upgrade(from: Release) {
         upgrade.play(&old);
     });
     redis_writers.iter().for_each(RedisWriter::assert_written);
-    job_writers.iter().for_each(JobWriter::assert_written);
+    for writer in &job_writers {
+        writer.assert_written(&job_writer::pops_in_doubt(addresses[1], &upgrade.stops));
+    }
     let mut lb = Connection::open(addresses[0]).unwrap();
     for (own, rounds) in (1..).zip(rounds) {
         assert_written(&mut lb, own, rounds.load(Ordering::Relaxed));

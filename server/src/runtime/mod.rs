@@ -82,7 +82,9 @@ struct Resources {
     progress: ProgressFn,
     clock: Clock,
     started_ms: u64,
-    port_config: CancellationToken,
+    close_port: CancellationToken,
+    /// The task of the port for clients.
+    port: Option<AbortOnDropHandle<()>>,
     /// These tasks end when this is dropped.
     tasks: Vec<AbortOnDropHandle<()>>,
     /// Serves metrics until this is dropped.
@@ -183,7 +185,8 @@ impl Resources {
             progress,
             clock: Clock::start(),
             started_ms: unix_ms(),
-            port_config: CancellationToken::new(),
+            close_port: CancellationToken::new(),
+            port: None,
             tasks: vec![spawn(accepting)],
             _http: None,
         })
@@ -214,8 +217,9 @@ impl Resources {
         self._http = http.transpose().context("cannot serve HTTP")?;
         usage::watch(files_of(&self.config), &counters);
         let rotating = key_rotation::follow(key_file.clone(), key, self.endpoint.clone(), access);
-        let serving = Listener::serve(listener, port_config, service, self.port_config.clone());
-        self.tasks.extend([spawn(serving), spawn(reporting), spawn(rotating)]);
+        let serving = Listener::serve(listener, port_config, service, self.close_port.clone());
+        self.port = Some(spawn(serving));
+        self.tasks.extend([spawn(reporting), spawn(rotating)]);
         Ok(())
     }
 
@@ -317,13 +321,17 @@ impl Resources {
 
     /// Says goodbye to the load balancers and closes the sockets.
     async fn end(mut self) -> anyhow::Result<()> {
-        self.port_config.cancel();
+        self.close_port.cancel();
         for (_, sender) in &self.to_lbs {
             let _ = sender.send(ToLb::Goodbye);
         }
         self.refuse_routed().await;
         self.tasks.clear();
         self.endpoint.close().await;
+        // Its last act is to save the acks that it could not send. It bounds its own waits.
+        while self.port.as_ref().is_some_and(|port| !port.is_finished()) {
+            self.refuse_routed().await;
+        }
         Ok(())
     }
 }

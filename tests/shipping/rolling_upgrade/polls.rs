@@ -86,7 +86,8 @@ fn serve_under(upgrade: &Upgrade<'_>, leader: &str, served: &mut usize) {
 
 pub(super) fn serve_waiting_clients(from: Release) {
     let Some(old) = from.programs().map(|programs| programs.prefix()) else { return };
-    let mut upgrade = Upgrade { cluster: start_cluster(&old), rounds: &[], from };
+    let mut upgrade =
+        Upgrade { cluster: start_cluster(&old), rounds: &[], from, stops: Vec::new() };
     // A new cluster begins in format 1, whose checkpoints have no history for the watches.
     eventually("the release's format", PATIENCE, || {
         let format = upgrade.number(&upgrade.cluster.leader()?, "format_version")?;

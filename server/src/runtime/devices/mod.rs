@@ -191,7 +191,7 @@ impl ClientPort for RealDevices {
     }
 
     fn close_to_clients(&mut self) {
-        self.resources.port_config.cancel();
+        self.resources.close_port.cancel();
     }
 }
 
