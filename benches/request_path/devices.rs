@@ -13,8 +13,8 @@ use common::cluster::ids::ServerId;
 use common::port::{Finish, Finished};
 use common::quic::{Lane, PathStats};
 use raft::{Envelope, Fetch, Index, NodeId, Persist, SnapshotMeta};
-use server::config::{Arriving, Progress};
 use server::control::network::wire;
+use server::control::progress::{Arriving, Progress};
 use server::control::{
     BackupStore, CheckpointStore, ClientPort, Leader, Links, LoadBalancers, LogStore, Monitor,
     Peers, ProcessorUse, ServerFolder, SnapshotStore, Threads, Wrote,

@@ -19,7 +19,6 @@ pub mod input;
 pub mod os;
 pub mod port;
 pub mod protocol;
-#[cfg(feature = "quic")]
 pub mod quic;
 mod released;
 pub mod telemetry;

@@ -62,7 +62,6 @@ impl UnauthenticatedTasks {
     }
 
     /// The number of unauthenticated connections.
-    #[cfg(feature = "quic")]
     pub(crate) fn count(&self) -> usize {
         self.0.iter().filter(|entry| entry.is_pending()).count()
     }

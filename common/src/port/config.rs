@@ -140,7 +140,7 @@ pub struct PortConfig {
     /// The node's folder, in which it leaves those of `acks` that it could not send.
     pub dir: Option<Arc<Path>>,
     /// Who answers `SYNC`.
-    pub rdb_source: Option<Arc<dyn RdbSource>>,
+    pub rdb_source: Option<RdbSource>,
     /// Who knows the nodes for `CLUSTER`.
     pub shard_source: Option<Arc<dyn ShardSource>>,
     /// The hub of its subscribers.

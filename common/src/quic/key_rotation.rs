@@ -8,12 +8,16 @@ use super::Endpoint;
 use crate::auth::cluster_key::ClusterKey;
 use crate::os::reload;
 use crate::os::sync::locked;
-use crate::port::Access;
 use crate::telemetry::audit;
 
-/// Uses the keys in `file` for new links and logins as they change. `key` are those that are in use
+/// Uses the keys in `file` for new links as they change. `key` are those that are in use
 /// now. If the file cannot be read or understood, nothing changes. Never returns.
-pub async fn follow(file: PathBuf, key: ClusterKey, endpoint: Endpoint, access: Arc<Access>) {
+pub async fn follow(
+    file: PathBuf,
+    key: ClusterKey,
+    endpoint: Endpoint,
+    on_change: impl Fn(&ClusterKey) + Send + Sync + 'static,
+) {
     let (key, has_warned) = (Mutex::new(key), AtomicBool::new(false));
     let read = move || {
         let new = ClusterKey::read(&file)?;
@@ -24,7 +28,7 @@ pub async fn follow(file: PathBuf, key: ClusterKey, endpoint: Endpoint, access: 
         }
         let mut key = locked(&key);
         if new != *key {
-            access.set_key(&new);
+            on_change(&new);
             endpoint.set_key(&new);
             let accepts = match new.is_certificate() {
                 true => "certificates".to_owned(),

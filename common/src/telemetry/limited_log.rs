@@ -20,7 +20,6 @@ pub(crate) struct LimitedLog(Mutex<HashMap<SocketAddr, Instant>>);
 
 impl LimitedLog {
     /// Logs that a peer was refused, unless its address was logged a moment ago.
-    #[cfg(feature = "quic")]
     pub(crate) fn warn(&self, remote: SocketAddr, why: &str) {
         if self.is_due(remote, tokio::time::Instant::now().into_std()) {
             // Whoever calls may have chosen the text. It must not look like lines of this log.

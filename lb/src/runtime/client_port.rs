@@ -9,6 +9,7 @@ use std::time::Duration;
 use common::cluster::status::{Status, json_statistics};
 use common::os::sync::locked;
 use common::os::time::unix_ms;
+use common::port::RdbSource;
 use common::port::stats::{Stats, resets};
 use common::port::{Batch, Counters, Responder, Service, ShardSource};
 use common::protocol::resp::Shard;
@@ -88,8 +89,10 @@ impl ClientPort {
     }
 
     /// Answers `SYNC` from a follower if it can, as `store backup` does.
-    pub(crate) fn rdb_source(self: Arc<Self>, endpoint: Endpoint) -> Arc<RdbRelay> {
-        RdbRelay::new(endpoint, move || choose(&self.status(), None).unwrap_or_default())
+    pub(crate) fn rdb_source(self: Arc<Self>, endpoint: Endpoint) -> RdbSource {
+        let relay =
+            RdbRelay::new(endpoint, move || choose(&self.status(), None).unwrap_or_default());
+        RdbSource::new(move |framing| relay.reply(framing))
     }
 
     fn status(&self) -> Status {

@@ -138,7 +138,10 @@ async fn serve(
     let http = sockets.http.map(|socket| HttpPort::start(socket, open()));
     let _http = http.transpose().context("cannot serve HTTP")?;
     let _reporting = AbortOnDropHandle::new(tokio::spawn(web::report_start(node())));
-    let rotating = key_rotation::follow(config.key_file, key, endpoint.clone(), access.clone());
+    let logins = access.clone();
+    let rotating = key_rotation::follow(config.key_file, key, endpoint.clone(), move |key| {
+        logins.set_key(key)
+    });
     let _rotating = AbortOnDropHandle::new(tokio::spawn(rotating));
     let reach = ReachWatch::new(&port_config);
     let port_config =

@@ -16,7 +16,7 @@ use raft::{Envelope, Fetch, Index, NodeId, Output, Persist, SnapshotMeta, Term, 
 use state::command::Payload;
 use state::keystore::{Frozen, Keystore};
 
-use crate::config::{Arriving, Progress};
+use crate::control::progress::{Arriving, Progress};
 use crate::requests::{Driver, ForwardId, Forwarder, Node, Task};
 
 #[cfg(doc)]

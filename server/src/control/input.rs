@@ -15,8 +15,8 @@ use state::keystore::Keystore;
 use storage::keystore_file::WriteError;
 
 use super::disk::snapshots::{Arrived, Chunk, Unread};
-use crate::backup::repository::{Kept, Shipped};
 use crate::requests::Ran;
+use common::cluster::control::{Shipped, WrittenBackup};
 
 /// An event for the replica.
 #[derive(Debug)]
@@ -124,7 +124,7 @@ pub enum Input {
     /// The snapshot that arrived is now the keystore-file, and the log begins after it.
     Placed,
     /// The newest backup of this cluster in the repository, after looking there or writing one.
-    BackedUp(Result<Option<Kept>, String>),
+    BackedUp(Result<Option<WrittenBackup>, String>),
     /// The log beside the backups was continued. `None`: that failed.
     Shipped(Option<Shipped>),
     /// A long transaction has run.

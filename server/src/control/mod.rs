@@ -57,6 +57,7 @@ pub mod lifecycle;
 pub mod membership;
 pub mod network;
 mod orders;
+pub mod progress;
 mod reporter;
 mod settings;
 #[cfg(test)]

@@ -41,6 +41,7 @@ use common::cluster::status::NodeKind;
 use common::os::dns::Remote;
 use common::os::sockets::Sockets;
 use common::os::time::unix_ms;
+use common::port::RdbSource;
 use common::port::{Access, Counters, Listener, PortConfig, Service, usage};
 use common::quic::backups::RdbRelay;
 use common::quic::{ClusterKey, Endpoint, Link, key_rotation};
@@ -205,7 +206,8 @@ impl Resources {
         let port_config = PortConfig::new(clients, &key, (*max_value_bytes, options))?;
         let dir = Some(self.config.dir.as_path().into());
         let mut port_config = PortConfig { counters: Arc::clone(&counters), dir, ..port_config };
-        port_config.rdb_source = Some(RdbRelay::of_server(self.endpoint.clone())?);
+        let relay = RdbRelay::of_server(self.endpoint.clone())?;
+        port_config.rdb_source = Some(RdbSource::new(move |framing| relay.reply(framing)));
         let access = Arc::clone(&port_config.access);
         access.set_settings(&Arc::default(), false);
         self.access = Arc::clone(&access);
@@ -216,7 +218,10 @@ impl Resources {
         let reporting = web::report_start(node());
         self._http = http.transpose().context("cannot serve HTTP")?;
         usage::watch(files_of(&self.config), &counters);
-        let rotating = key_rotation::follow(key_file.clone(), key, self.endpoint.clone(), access);
+        let rotating =
+            key_rotation::follow(key_file.clone(), key, self.endpoint.clone(), move |key| {
+                access.set_key(key)
+            });
         let serving = Listener::serve(listener, port_config, service, self.close_port.clone());
         self.port = Some(spawn(serving));
         self.tasks.extend([spawn(reporting), spawn(rotating)]);

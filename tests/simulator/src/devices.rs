@@ -11,8 +11,8 @@ use common::port::Finish;
 use common::quic;
 use lb::cluster::registry::LinkId;
 use raft::{Envelope, Fetch, Index, NodeId, Output, Persist, SnapshotMeta, SnapshotTask};
-use server::config::{Arriving, Progress};
 use server::control::network::wire;
+use server::control::progress::{Arriving, Progress};
 use server::control::{
     BackupStore, CheckpointStore, ClientPort, Leader, Links, LoadBalancers, LogStore, Monitor,
     Peers, ProcessorUse, ServerFolder, SnapshotStore, Threads,

@@ -105,7 +105,6 @@ impl Certificates {
     }
 
     /// Whether a certificate of this chain is revoked.
-    #[cfg(feature = "quic")]
     pub(crate) fn revoke(&self, chain: &[CertificateDer<'_>]) -> bool {
         self.check(chain, UnixTime::now()) == Err(rustls::CertificateError::Revoked.into())
     }

@@ -10,7 +10,6 @@ pub(crate) mod tls;
 #[cfg(test)]
 mod tests;
 
-#[cfg(feature = "quic")]
 pub(crate) use certificates::Certificates;
 pub use error::KeyError;
 pub use key::ClusterKey;

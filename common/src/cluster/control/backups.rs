@@ -62,6 +62,25 @@ impl Backups {
     }
 }
 
+/// The state of the log in a repository.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Shipped {
+    /// Its last entry.
+    pub last: u64,
+    /// Entries before were removed from the server's own log too early. Only a backup leads to what
+    /// is behind them.
+    pub has_gap: bool,
+}
+
+/// A scheduled backup that is complete.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct WrittenBackup {
+    /// When it was taken, in Unix milliseconds.
+    pub taken_ms: u64,
+    /// Its length.
+    pub bytes: u64,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

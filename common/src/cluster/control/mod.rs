@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ids::{ClusterId, FolderId, ServerId};
 
-pub use backups::Backups;
+pub use backups::{Backups, Shipped, WrittenBackup};
 pub use balancers::{LbList, LbReport, LbState, ListedLb};
 pub use peer::ToPeer;
 pub use queues::Queue;

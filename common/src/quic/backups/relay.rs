@@ -21,7 +21,6 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use super::fetch::{FetchError, Fetched, fetch};
 use super::link::Wanted;
 use crate::auth::cluster_key::ClusterKey;
-use crate::port::RdbSource;
 use crate::protocol::RdbFraming;
 use crate::quic::endpoint::Endpoint;
 
@@ -37,7 +36,7 @@ const AGAIN_AFTER: Duration = Duration::from_millis(200);
 
 type Servers = dyn Fn() -> Vec<SocketAddr> + Send + Sync;
 
-/// The [`RdbSource`] of a node.
+/// Passes RDB files from servers to a node's clients.
 pub struct RdbRelay {
     endpoint: Endpoint,
     servers: Arc<Servers>,
@@ -49,16 +48,16 @@ impl RdbRelay {
     pub fn new(
         endpoint: Endpoint,
         servers: impl Fn() -> Vec<SocketAddr> + Send + Sync + 'static,
-    ) -> Arc<Self> {
+    ) -> Self {
         let places = Arc::new(Semaphore::new(MAX_TRANSFERS));
-        Arc::new(RdbRelay { endpoint, servers: Arc::new(servers), places })
+        RdbRelay { endpoint, servers: Arc::new(servers), places }
     }
 
     /// Fetches from the server that has `endpoint`. That may not reach the address it gives others.
     ///
     /// # Errors
     /// The system's error about the socket.
-    pub fn of_server(endpoint: Endpoint) -> io::Result<Arc<Self>> {
+    pub fn of_server(endpoint: Endpoint) -> io::Result<Self> {
         let mut own = endpoint.local_addr()?;
         match &mut own {
             SocketAddr::V4(own) if own.ip().is_unspecified() => own.set_ip(Ipv4Addr::LOCALHOST),
@@ -83,21 +82,13 @@ impl RdbRelay {
         });
         thread.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
     }
-}
-
-impl RdbSource for RdbRelay {
-    fn reply(&self, framing: RdbFraming) -> Receiver<Bytes> {
+    /// The reply in pieces: a framed file, or an error. This does not block.
+    pub fn reply(&self, framing: RdbFraming) -> Receiver<Bytes> {
         let (to, pieces) = channel(PIECES_AHEAD);
         if let Err(why) = self.start(framing, to.clone()) {
             refuse(&to, &why);
         }
         pieces
-    }
-}
-
-impl fmt::Debug for RdbRelay {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RdbRelay").finish_non_exhaustive()
     }
 }
 

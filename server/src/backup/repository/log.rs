@@ -9,6 +9,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 
 use anyhow::ensure;
+use common::cluster::control::Shipped;
 use common::cluster::ids::ClusterId;
 use raft::{Entry, Index};
 use state::command::Payload;
@@ -59,16 +60,6 @@ pub(super) fn excerpts_in(names: &Names) -> Vec<Excerpt> {
     let mut excerpts: Vec<_> = names.iter().filter_map(|(name, _)| Excerpt::of(name)).collect();
     excerpts.sort_unstable();
     excerpts
-}
-
-/// The state of the log in a repository.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Shipped {
-    /// Its last entry.
-    pub last: Index,
-    /// Entries before were removed from the server's own log too early. Only a backup leads to what
-    /// is behind them.
-    pub has_gap: bool,
 }
 
 impl Repository {

@@ -50,7 +50,7 @@ use location::Files;
 
 pub use generations::{Generation, Listed};
 pub use location::Location;
-pub use log::{KeptLog, Shipped};
+pub use log::KeptLog;
 
 const SUFFIX: &str = ".backup";
 const UNFINISHED: &str = ".tmp";

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use raft::Index;
 
-use crate::backup::repository::Shipped;
 use crate::control::{BackupStore, elapsed};
 use crate::requests::{Driver, Now};
+use common::cluster::control::Shipped;
 
 /// The newest entries are added as often as this, or as often as backups are due.
 const SHIP_EVERY: Duration = Duration::from_secs(60);

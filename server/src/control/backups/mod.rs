@@ -29,8 +29,8 @@ use super::lifecycle::shutdown::Shutdown;
 use super::network::tell_peer;
 use super::settings::InForce;
 use super::{BackupStore, Links, Settings, elapsed};
-use crate::backup::repository::{Kept, Shipped};
 use crate::requests::{Driver, Now};
+use common::cluster::control::{Shipped, WrittenBackup};
 use log_shipping::{Shipping, tail_bytes};
 
 /// Servers tell their leader what they know as often as this, and at once if it changes.
@@ -276,13 +276,17 @@ impl Backups {
     }
 
     /// The repository was read, or a backup was written to it: it has this newest one.
-    pub(super) fn backed_up(&mut self, result: Result<Option<Kept>, String>, driver: &mut Driver) {
+    pub(super) fn backed_up(
+        &mut self,
+        result: Result<Option<WrittenBackup>, String>,
+        driver: &mut Driver,
+    ) {
         self.change_own(driver, |own| {
             own.is_busy = false;
             match result {
                 Ok(newest) => {
                     own.failed = None;
-                    if let Some(Kept { taken_ms, bytes, .. }) = newest {
+                    if let Some(WrittenBackup { taken_ms, bytes }) = newest {
                         (own.last_ms, own.last_bytes) = (Some(taken_ms), bytes);
                     }
                 }

@@ -10,7 +10,7 @@ use common::cluster::ids::ServerId;
 use raft::{Body, Index, Message, NodeId, Time};
 use state::command::Payload;
 
-use crate::config::Progress;
+use crate::control::progress::Progress;
 use crate::control::{Monitor, SnapshotStore, elapsed};
 use crate::requests::{Driver, Now, records};
 

@@ -15,9 +15,9 @@ use model::version::LONG_WORK;
 use raft::NodeId;
 
 use super::{tell_peer, wire};
-use crate::config::Progress;
 use crate::control::membership::tracker::handle_assignment;
 use crate::control::membership::{Assignment, stops_after_refusal};
+use crate::control::progress::Progress;
 use crate::control::{Devices, Ending, Links, Replica};
 use crate::requests::{DigestReport, Driver, Forward, ForwardId, Forwarder, Now};
 

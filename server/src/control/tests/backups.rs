@@ -22,7 +22,7 @@ fn a_backup_is_written_when_it_is_due_and_again_if_it_fails() {
     assert_eq!(backups_after(failure(), 9), 2);
     assert_eq!(backups_after(None, 1), 3);
     // The first turn after a minute comes with the time of the one before.
-    let kept = Kept { taken_ms: 1_700_000_035_000, cluster: CLUSTER, bytes: 7 };
+    let kept = WrittenBackup { taken_ms: 1_700_000_035_000, bytes: 7 };
     assert_eq!(backups_after(Some(Ok(Some(kept))), 59), 3);
     assert_eq!(backups_after(None, 1), 3);
     assert_eq!(backups_after(None, 1), 4);
@@ -38,7 +38,7 @@ fn a_backup_that_is_dated_yesterday_is_not_followed_by_another_at_once() {
     alone.pass(3 * SECOND);
     for (count, day_ms) in [(1, 24 * 3600 * 1000), (2, 23 * 3600 * 1000)] {
         assert_eq!(alone.notes.backups, count);
-        let kept = Kept { taken_ms: alone.now.wall_ms - day_ms, cluster: CLUSTER, bytes: 7 };
+        let kept = WrittenBackup { taken_ms: alone.now.wall_ms - day_ms, bytes: 7 };
         alone.input(Input::BackedUp(Ok(Some(kept))));
         alone.pass(50 * SECOND);
         assert_eq!(alone.notes.backups, count, "the clock of whoever wrote it is wrong");
@@ -51,7 +51,7 @@ fn a_server_that_hangs_over_a_backup_is_left_out() {
     let mut alone = Alone::leading(Found::default());
     let daily = control::Backups::every(24 * 3600);
     alone.replica.driver_mut().published_mut().backups = Some(daily.clone());
-    let kept = Kept { taken_ms: alone.now.wall_ms, cluster: CLUSTER, bytes: 7 };
+    let kept = WrittenBackup { taken_ms: alone.now.wall_ms, bytes: 7 };
     alone.input(Input::BackedUp(Ok(Some(kept))));
     alone.pass(SECOND);
     let order = |alone: &mut Alone| {
@@ -72,7 +72,7 @@ fn a_backup_that_is_dated_tomorrow_holds_up_no_other() {
     let mut alone = Alone::leading(Found::default());
     alone.replica.driver_mut().published_mut().backups = Some(control::Backups::every(60));
     let taken_ms = alone.now.wall_ms + 24 * 3600 * 1000;
-    let kept = Kept { taken_ms, cluster: CLUSTER, bytes: 7 };
+    let kept = WrittenBackup { taken_ms, bytes: 7 };
     alone.input(Input::BackedUp(Ok(Some(kept))));
     for (seconds, backups) in [(1, 0), (3, 0), (59, 0), (1, 1)] {
         alone.pass(seconds * SECOND);

@@ -25,9 +25,9 @@ use super::disk::log::Log;
 use super::membership::info_bytes;
 use super::network::wire;
 use super::*;
-use crate::backup::repository::Kept;
-use crate::config::{Arriving, Progress};
+use crate::control::progress::{Arriving, Progress};
 use crate::requests::{ForwardId, Node, ProcessInfo};
+use common::cluster::control::WrittenBackup;
 
 const CLUSTER: ClusterId = ClusterId(7);
 const SECOND: Time = 1_000_000;

@@ -26,8 +26,22 @@ use writer::{LINES, LogFormat, LogLines, append_to, complain};
 /// Chooses what is logged.
 const VARIABLE: &str = "STORE_LOG";
 
-/// The crate that reads and writes a server's files.
-const STORAGE: &str = "store_storage";
+/// Targets of log lines, each with another name that a filter may use for it.
+const ALIASES: [(&str, &str); 13] = [
+    ("store_storage", "store_server"),
+    ("store_replica::control", "store_server::control"),
+    ("store_replica::requests", "store_server::requests"),
+    ("store_tools::backup", "store_server::backup"),
+    ("store_tools::inspect", "store_server::inspect"),
+    ("store_base::auth", "store_common::auth"),
+    ("store_base::input", "store_common::input"),
+    ("store_base::os", "store_common::os"),
+    ("store_base::telemetry", "store_common::telemetry"),
+    ("store_cluster", "store_common::cluster"),
+    ("store_frontend", "store_common::port"),
+    ("store_protocol", "store_common::protocol"),
+    ("store_transport", "store_common::quic"),
+];
 
 /// Starts logging for the node `name`. `file` is where standard error goes, if this process is to look
 /// after it.
@@ -105,10 +119,25 @@ fn filter(asked: &str) -> Result<Targets, String> {
              for crates, e.g. store_server=trace,info"
         )
     })?;
-    // A server's files have a crate of their own. It follows the server's level, unless it is named.
-    let level_of = |wanted| targets.iter().find(|(name, _)| *name == wanted).map(|(_, it)| it);
-    let storage = level_of(STORAGE).or(level_of("store_server")).map(|level| (STORAGE, level));
-    Ok(targets.with_targets(storage).with_target(audit::TARGET, LevelFilter::INFO))
+    let by_alias = Vec::from_iter(
+        ALIASES.iter().flat_map(|(target, alias)| levels_by_alias(&targets, target, alias)),
+    );
+    Ok(targets.with_targets(by_alias).with_target(audit::TARGET, LevelFilter::INFO))
+}
+
+/// The levels that `filter` gives to `target` and its modules under the name `alias`. There are none
+/// if it names the target itself, or its crate.
+fn levels_by_alias(filter: &Targets, target: &str, alias: &str) -> Vec<(String, LevelFilter)> {
+    if filter.iter().any(|(name, _)| target.starts_with(name) && !alias.starts_with(name)) {
+        return Vec::new();
+    }
+    let covering = filter.iter().filter(|(name, _)| alias.starts_with(name));
+    let whole =
+        covering.max_by_key(|(name, _)| name.len()).map(|(_, level)| (target.to_owned(), level));
+    let modules = filter.iter().filter_map(|(name, level)| {
+        Some((format!("{target}{}", name.strip_prefix(alias)?), level))
+    });
+    whole.into_iter().chain(modules).collect()
 }
 
 #[cfg(test)]
@@ -125,7 +154,15 @@ mod tests {
         assert!(!passes("store_server=trace,warn", "store_lb", Level::INFO));
         assert!(!passes("store_lb=debug", "store_server", Level::ERROR));
         assert!(passes("store_server=debug", "store_storage::log_file", Level::DEBUG));
-        assert!(!passes("store_storage=warn,store_server=debug", STORAGE, Level::INFO));
+        assert!(!passes("store_storage=warn,store_server=debug", "store_storage", Level::INFO));
+        assert!(passes("store_server=debug", "store_replica::control::disk", Level::DEBUG));
+        assert!(passes("store_common::quic::link=debug", "store_transport::link", Level::DEBUG));
+        assert!(!passes("store_common::quic=debug", "store_frontend", Level::DEBUG));
+        assert!(!passes(
+            "store_replica=warn,store_server=debug",
+            "store_replica::control",
+            Level::INFO
+        ));
         for asked in ["off".to_owned(), format!("{}=off", audit::TARGET)] {
             assert!(passes(&asked, audit::TARGET, Level::INFO), "{asked}");
         }

@@ -76,8 +76,8 @@ proptest! {
         for request in run([&bytes[..]]) {
             // Every request that the parser accepts can be sent to another server.
             let mut frame = BytesMut::new();
-            crate::cluster::forward::encode_requests(std::slice::from_ref(&request), model::version::NEWEST, &mut frame);
-            prop_assert_eq!(crate::cluster::forward::decode_requests(frame.freeze()), Ok(vec![request]));
+            ::cluster::forward::encode_requests(std::slice::from_ref(&request), model::version::NEWEST, &mut frame);
+            prop_assert_eq!(::cluster::forward::decode_requests(frame.freeze()), Ok(vec![request]));
         }
     }
 
