@@ -7,21 +7,21 @@ mod fuzzing;
 use std::fs;
 use std::path::Path;
 
+use base::input::cluster_file::ClusterFile;
 use bytes::{Bytes, BytesMut};
-use common::cluster::control::{Hello, MemberInfo, ToLb, ToPeer, ToServer};
-use common::cluster::forward::{ForwardFrame, decode_forward, decode_requests, encode_requests};
-use common::input::cluster_file::ClusterFile;
-use common::protocol::memcached::Parser;
-use common::protocol::resp::Resp;
-use common::protocol::{BatchEnd, Codec, Parsed, Protocol, Replies};
-use common::quic::ClusterKey;
+use cluster::control::{Hello, MemberInfo, ToLb, ToPeer, ToServer};
+use cluster::forward::{ForwardFrame, decode_forward, decode_requests, encode_requests};
 use model::limits::MAX_ITEM_BYTES;
 use model::operation::{Operation, Store, StoreVerb};
+use protocol::memcached::Parser;
+use protocol::resp::Resp;
+use protocol::{BatchEnd, Codec, Parsed, Protocol, Replies};
 use state::command::Command;
 use state::keystore::{Keystore, KeystoreLimits};
 use storage::identity::{Folder, Identity};
 use storage::keystore_file::{self, CheckpointMeta};
 use storage::log_file::{LogFile, LogOptions, look};
+use transport::ClusterKey;
 
 use fuzzing::{Dice, corpus, fuzz, mutate};
 
@@ -31,12 +31,13 @@ const FIXED_BYTES: usize = 64 * 1024;
 #[test]
 fn messages_between_servers() {
     fuzz("wire::decode", &corpus::envelopes(), 100_000, FIXED_BYTES, |input| {
-        if let Ok(envelope) = server::control::network::wire::decode(&Bytes::copy_from_slice(input))
+        if let Ok(envelope) =
+            replica::control::network::wire::decode(&Bytes::copy_from_slice(input))
         {
             let mut again = Vec::new();
-            server::control::network::wire::encode(&envelope, &mut again);
+            replica::control::network::wire::encode(&envelope, &mut again);
             assert_eq!(
-                server::control::network::wire::decode(&again.into()),
+                replica::control::network::wire::decode(&again.into()),
                 Ok(envelope),
                 "reads what it writes"
             );

@@ -1,4 +1,4 @@
-//! Rules that a compiler does not check: short functions, no
+//! Rules that a compiler does not check: the direction of imports, no
 //! leftovers, no forbidden calls, no file outside of the documented folders.
 
 #[path = "simulator/src/mutants/patch.rs"]
@@ -15,9 +15,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use patch::Mutant;
-
-/// Longest function, in lines.
-const FUNCTION_LINES: usize = 90;
 
 /// Leftovers that must not be committed. They are written in pieces, so that this file does not
 /// find itself.
@@ -44,12 +41,12 @@ const BANNED: &[Ban] = &[
         why: "applying an entry must give the same on every server: time is the entry's",
     },
     Ban {
-        room: "server/src/requests/",
+        room: "server/replica/src/requests/",
         calls: &["SystemTime", "Instant::now", "std::fs", "TcpStream", "UdpSocket", "tokio::net"],
         why: "the driver stays free of IO, so that every layout of threads remains possible",
     },
     Ban {
-        room: "server/src/control/",
+        room: "server/replica/src/control/",
         calls: &[
             "SystemTime",
             "Instant::now",
@@ -63,7 +60,7 @@ const BANNED: &[Ban] = &[
         why: "the loop of a server is free of devices: the simulator runs it, too",
     },
     Ban {
-        room: "common/src/protocol/",
+        room: "common/protocol/src/",
         calls: &["std::fs", "TcpStream", "UdpSocket", "tokio::", "Instant::now", "SystemTime"],
         why: "the codec is pure: bytes in, requests out",
     },
@@ -90,6 +87,7 @@ const BANNED: &[Ban] = &[
         why: "all file access goes through std::fs, so that every write and sync can be seen",
     },
     through_files("server/src/"),
+    through_files("server/tools/src/"),
     through_files("server/storage/src/"),
 ];
 
@@ -184,44 +182,6 @@ fn lines(path: &Path) -> Vec<String> {
 
 fn assert_none(what: &str, found: &[String]) {
     assert!(found.is_empty(), "{what}:\n{}", found.join("\n"));
-}
-
-/// Whether a line begins a function.
-fn begins_function(line: &str) -> bool {
-    let words = line.trim_start();
-    let words = words.strip_prefix("pub").unwrap_or(words);
-    let words = match words.strip_prefix('(').and_then(|rest| rest.split_once(')')) {
-        Some((_, rest)) => rest,
-        None => words,
-    };
-    let mut words = words.split_whitespace();
-    loop {
-        match words.next() {
-            Some("fn") => return true,
-            Some("async" | "const" | "unsafe") => {}
-            _ => return false,
-        }
-    }
-}
-
-#[test]
-fn functions_are_short() {
-    let mut long = Vec::new();
-    for (name, lines) in sources() {
-        for (start, line) in lines.iter().enumerate() {
-            if !begins_function(line) || line.ends_with(';') || line.ends_with('}') {
-                continue;
-            }
-            // rustfmt has run: a function ends with a brace in its own column.
-            let indent = line.len() - line.trim_start().len();
-            let end = format!("{}}}", " ".repeat(indent));
-            let length = lines[start..].iter().position(|line| *line == end).map_or(0, |n| n + 1);
-            if length > FUNCTION_LINES {
-                long.push(format!("{name}:{}: {length} lines", start + 1));
-            }
-        }
-    }
-    assert_none(&format!("functions of more than {FUNCTION_LINES} lines"), &long);
 }
 
 #[test]

@@ -19,7 +19,7 @@ pub(crate) fn measure() {
     for line in ["status", "addsrv", "restart --all"] {
         row("healthy", line, 0);
     }
-    let lb = common::os::folder_lock::holder(&home.home().join("lb-1")).expect("it runs");
+    let lb = base::os::folder_lock::holder(&home.home().join("lb-1")).expect("it runs");
     signal(lb, Signal::SIGSTOP);
     for (line, code) in
         [("status", 3), ("stop srv-3", 0), ("addsrv --name srv-3", 0), ("addsrv", 3), ("down", 3)]

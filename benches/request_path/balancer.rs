@@ -4,14 +4,14 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use common::cluster::forward::{ForwardFrame, decode_forward};
-use common::port::Batch;
-use common::quic::SendError;
+use cluster::forward::{ForwardFrame, decode_forward};
+use frontend::Batch;
 use lb::cluster::registry::LinkId;
 use lb::config::Policy;
 use lb::routing::{Job, Router, Routes, Wire, proceed};
 use model::version::NEWEST;
-use server::control::Input;
+use replica::control::Input;
+use transport::SendError;
 
 use crate::cluster::Cluster;
 

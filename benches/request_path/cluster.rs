@@ -7,12 +7,12 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::cluster::control::MemberInfo;
-use common::cluster::ids::{ClusterId, FolderId};
+use cluster::control::MemberInfo;
+use cluster::ids::{ClusterId, FolderId};
 use model::version::NEWEST;
 use raft::{Config, Membership, NodeId, Restored, SnapshotMeta};
-use server::control::{Found, Input, Replica, Settings, Turn, Wrote};
-use server::requests::{Driver, Node, Now, ProcessInfo, info_bytes};
+use replica::control::{Found, Input, Replica, Settings, Turn, Wrote};
+use replica::requests::{Driver, Node, Now, ProcessInfo, info_bytes};
 use state::keystore::{Keystore, KeystoreLimits};
 use storage::log_file::{LogFile, LogOptions};
 

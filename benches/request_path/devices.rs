@@ -7,22 +7,22 @@ use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use common::cluster::control::{Incarnation, ToLb};
-use common::cluster::forward;
-use common::cluster::ids::ServerId;
-use common::port::{Finish, Finished};
-use common::quic::{Lane, PathStats};
+use cluster::control::{Incarnation, ToLb};
+use cluster::forward;
+use cluster::ids::ServerId;
+use frontend::{Finish, Finished};
 use raft::{Envelope, Fetch, Index, NodeId, Persist, SnapshotMeta};
-use server::control::network::wire;
-use server::control::progress::{Arriving, Progress};
-use server::control::{
+use replica::control::network::wire;
+use replica::control::progress::{Arriving, Progress};
+use replica::control::{
     BackupStore, CheckpointStore, ClientPort, Leader, Links, LoadBalancers, LogStore, Monitor,
     Peers, ProcessorUse, ServerFolder, SnapshotStore, Threads, Wrote,
 };
-use server::requests::{Driver, ForwardId, Forwarder, Task};
+use replica::requests::{Driver, ForwardId, Forwarder, Task};
 use state::command::Payload;
 use state::keystore::{Frozen, Keystore};
 use storage::log_file::LogFile;
+use transport::{Lane, PathStats};
 
 /// Sends the replies to the batch with this number to the load balancer.
 struct WayBack(u64, Sender<Bytes>);

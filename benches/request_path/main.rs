@@ -14,11 +14,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use clap::Parser;
-use common::port::connection::{Connection, Delivery, Step};
-use common::port::{ClientAddress, Finish, Finished, PortConfig};
-use common::protocol::resp::Resp;
-use common::protocol::{Codec, Protocol, memcached};
-use server::control::Input;
+use frontend::connection::{Connection, Delivery, Step};
+use frontend::{ClientAddress, Finish, Finished, PortConfig};
+use protocol::resp::Resp;
+use protocol::{Codec, Protocol, memcached};
+use replica::control::Input;
 
 use balancer::Balancer;
 use cluster::Cluster;

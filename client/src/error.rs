@@ -3,9 +3,9 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use common::cluster::status::NodeKind;
-use common::protocol::memcached::{PORT_CLOSED, SPEAK_TLS, UNAUTHENTICATED, refusal_of};
+use cluster::status::NodeKind;
 use model::response::refusal::Refusal;
+use protocol::memcached::{PORT_CLOSED, SPEAK_TLS, UNAUTHENTICATED, refusal_of};
 
 /// The reason why a request failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

@@ -73,15 +73,16 @@ pub use api::cluster::{Cluster, Outcome};
 pub use api::lock::{Lock, LockOptions};
 pub use api::meta::{Item, MetaCount, MetaDelete, MetaGet, MetaSet};
 pub use api::{status, transaction, watch};
-#[cfg(feature = "cli")]
-pub use cli::{Console, closed_pipe as output, command_line, lbs, run, values};
-pub use common::cluster::status::NodeKind;
+pub use cluster::status::NodeKind;
 pub use connection::Value;
 pub use connection::access::{Access, AccessArgs};
 pub use connection::protocol::Page;
-#[expect(deprecated, reason = "programs for release b67f1a9 use it")]
-pub use error::Role;
 pub use error::{Error, Tried, is_about_access};
 pub use model::operation::{Delta, StoreVerb};
 pub use routing::hedge as race;
 pub use routing::router::Options;
+
+#[cfg(feature = "cli")]
+pub use cli::{Console, closed_pipe as output, command_line, lbs, run, values};
+#[expect(deprecated, reason = "programs for release b67f1a9 use it")]
+pub use error::Role;

@@ -1,26 +1,29 @@
-//! What servers, load balancers and clients share. Each room may use those above it:
-//!
-//! | room | contents |
-//! | --- | --- |
-//! | [`os`] | files, sockets, names, usage, systemd |
-//! | [`input`] | values and files that people write |
-//! | [`telemetry`] | counters, histograms, the audit log, log levels |
-//! | [`auth`] | the cluster key, certificates, and peers that have not proved who they are |
-//! | [`protocol`] | the protocols of clients |
-//! | [`cluster`] | control messages, status, health, forwarding |
-//! | [`quic`] | authenticated links between nodes; behind the default feature `quic` |
-//! | [`port`] | the port for clients: connections, access, back pressure |
-//!
-//! This crate does not know what a server or a load balancer does with a request.
+//! The paths that types of the public API had in earlier releases. Only users' programs need this
+//! crate.
 
-pub mod auth;
-pub mod cluster;
-pub mod input;
-pub mod os;
-pub mod port;
-pub mod protocol;
-pub mod quic;
-mod released;
-pub mod telemetry;
+pub use base::{auth, input, os, telemetry};
+pub use cluster;
 
-pub use released::*;
+macro_rules! moved {
+    ($($old:ident { $($today:tt)+ })*) => {$(
+        #[deprecated(note = "docs/compatibility.md says where this is now")]
+        #[doc(hidden)]
+        pub mod $old {
+            pub use $($today)+;
+        }
+    )*};
+}
+
+moved! {
+    control { cluster::control::* }
+    counts { base::telemetry::counts::* }
+    folder { base::os::folder_lock::FolderLockError }
+    histogram { base::telemetry::histogram::* }
+    ids { cluster::ids::* }
+    memcached { model::operation::StoreVerb }
+    operation { model::operation::* }
+    settings { model::settings::* }
+    status { cluster::status::* }
+    udp { base::auth::cluster_key::{ClusterKey, KeyError} }
+    vitals { base::telemetry::vitals::* }
+}

@@ -92,7 +92,7 @@
 //! machine, in the order of the log ([`server::Program`]). The code is in
 //! [`server::embedding`].
 
-pub use common::auth::cluster_key::ClusterKey;
+pub use base::auth::cluster_key::ClusterKey;
 pub use raft::{Index, NodeId, Term};
 pub use server::embedding::{
     Failure, MAX_COMMAND_BYTES, Network, ProposeError, ReadError, Replica, ReplicaConfig,

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use common::port::PortOptions;
+use frontend::PortOptions;
 use model::limits::DEFAULT_MAX_VALUE_BYTES;
 use serde::{Deserialize, Serialize};
 use web::HttpAccess;

@@ -15,11 +15,11 @@
 
 use std::time::Duration;
 
-use common::cluster::control::{Report, Role};
-use common::cluster::status::{self, ClusterEvent, Heard, Routing, State, Status, Vote};
-use common::os::time::unix_ms;
-use common::port::Counters;
-use common::telemetry::counts::Counts;
+use base::os::time::unix_ms;
+use base::telemetry::counts::Counts;
+use cluster::control::{Report, Role};
+use cluster::status::{self, ClusterEvent, Heard, Routing, State, Status, Vote};
+use frontend::Counters;
 use model::response::Statistics;
 use serde::Serialize;
 use serde_json::{Value, json};

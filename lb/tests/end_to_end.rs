@@ -6,13 +6,10 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use base::os::sockets::Sockets;
 use bytes::Bytes;
-use common::cluster::control::{
-    Hello, MemberInfo, MemberRecord, Party, Report, Role, ToLb, ToServer,
-};
-use common::cluster::ids::{ClusterId, FolderId, ServerId};
-use common::os::sockets::Sockets;
-use common::quic::{ClusterKey, Endpoint, Lane, Link, Receive};
+use cluster::control::{Hello, MemberInfo, MemberRecord, Party, Report, Role, ToLb, ToServer};
+use cluster::ids::{ClusterId, FolderId, ServerId};
 use store_lb as lb;
 use store_lb::config::LbConfig;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -20,6 +17,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use transport::{ClusterKey, Endpoint, Lane, Link, Receive};
 
 /// Longest wait for any condition.
 const LIMIT: Duration = Duration::from_secs(10);

@@ -5,18 +5,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::cluster::control::{MemberRecord, Role, Waiting};
-use common::cluster::ids::{ClusterId, FolderId, ServerId};
-use common::os::dns::Remote;
-use common::port::PortOptions;
+use base::os::dns::Remote;
+use cluster::control::{MemberRecord, Role, Waiting};
+use cluster::ids::{ClusterId, FolderId, ServerId};
+use frontend::PortOptions;
 use model::limits::{DEFAULT_HISTORY_BYTES, DEFAULT_MAX_VALUE_BYTES};
-use model::settings::EvictionPolicy;
-use model::settings::Options;
+use model::settings::{EvictionPolicy, Options};
 use storage::log_file::LogOptions;
+use tools::backup::repository::Location;
 
-use crate::backup::repository::Location;
-
-pub use crate::control::progress::{Arriving, Progress};
+pub use replica::control::progress::{Arriving, Progress};
 pub use web::HttpAccess;
 
 /// Settings of one server process.

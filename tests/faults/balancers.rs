@@ -277,8 +277,7 @@ fn commands_work_beside_a_load_balancer_that_stands_still() {
     let status = || two.cluster.store(&format!("status --dir {dir}")).expect(0);
     client();
     status();
-    let stopped =
-        common::os::folder_lock::holder(&two.cluster.home().join("lb-1")).expect("it runs");
+    let stopped = base::os::folder_lock::holder(&two.cluster.home().join("lb-1")).expect("it runs");
     signal(stopped, SIGSTOP);
     client();
     // The first one has been asked before, and has not answered.

@@ -59,7 +59,7 @@ fn nodes_are_added_by_hand_with_short_options() {
     signal(pid, Signal::SIGKILL);
     // Its threads end one after the other, and the last one lets go of the folder.
     let folder = home.home().join("srv-3");
-    eventually("srv-3 is gone", PATIENCE, || match common::os::folder_lock::holder(&folder) {
+    eventually("srv-3 is gone", PATIENCE, || match base::os::folder_lock::holder(&folder) {
         None => Ok(()),
         Some(pid) => Err(pid.to_string()),
     });

@@ -25,7 +25,7 @@ fn settings(home: &Background, name: &str) -> PathBuf {
 }
 
 fn pid(home: &Background, name: &str) -> u32 {
-    common::os::folder_lock::holder(&home.home().join(name)).expect("it runs")
+    base::os::folder_lock::holder(&home.home().join(name)).expect("it runs")
 }
 
 #[test]

@@ -260,7 +260,7 @@ fn a_new_server_that_cannot_start_says_why_and_ends() {
         .expect(1)
         .complains("srv-1 did not start")
         .complains("No space left on device");
-    assert_eq!(common::os::folder_lock::holder(&cluster.home().join("srv-1")), None);
+    assert_eq!(base::os::folder_lock::holder(&cluster.home().join("srv-1")), None);
 }
 
 #[test]
@@ -285,7 +285,7 @@ fn a_background_server_begins_again_until_it_is_stopped() {
     let (cluster, errors) = (Background::new(), Errors::build());
     up(&cluster, &errors).expect(0);
     let folder = cluster.home().join("srv-1");
-    let pid = common::os::folder_lock::holder(&folder);
+    let pid = base::os::folder_lock::holder(&folder);
     assert!(pid.is_some());
     let mut workload = Workload::start(&[cluster.lb]);
     let faults = || {
@@ -297,18 +297,18 @@ fn a_background_server_begins_again_until_it_is_stopped() {
         std::thread::scope(|scope| {
             let restarts = scope.spawn(|| wait_for_log(&folder, &again));
             while !restarts.is_finished() {
-                assert_eq!(common::os::folder_lock::holder(&folder), pid, "it keeps its folder");
+                assert_eq!(base::os::folder_lock::holder(&folder), pid, "it keeps its folder");
             }
         });
         errors.heal();
         wait_status(&cluster, "restarts ", false);
-        assert_eq!(common::os::folder_lock::holder(&folder), pid, "it is the same process");
+        assert_eq!(base::os::folder_lock::holder(&folder), pid, "it is the same process");
         errors.fail(&broken);
         wait_status(&cluster, "srv-1 restarts in", true);
         cluster.store("stop srv-1").expect(0);
         errors.heal();
         wait_status(&cluster, "restarts ", false);
-        assert_eq!(common::os::folder_lock::holder(&folder), None, "it stays down");
+        assert_eq!(base::os::folder_lock::holder(&folder), None, "it stays down");
     };
     workload.during(faults).unwrap();
     workload.check(&[cluster.lb]).unwrap();
@@ -330,11 +330,9 @@ fn one_that_is_removed_while_it_waits_to_restart_stays_out() {
         wait_status(&cluster, "srv-1 restarts in", true);
         cluster.store("removesrv srv-1").expect(0);
         errors.heal();
-        eventually("its process ends", PATIENCE, || {
-            match common::os::folder_lock::holder(&folder) {
-                Some(pid) => Err(format!("{pid}: {}", cluster.store("status").out)),
-                None => Ok(()),
-            }
+        eventually("its process ends", PATIENCE, || match base::os::folder_lock::holder(&folder) {
+            Some(pid) => Err(format!("{pid}: {}", cluster.store("status").out)),
+            None => Ok(()),
         });
     };
     workload.during(faults).unwrap();

@@ -234,7 +234,7 @@ fn an_interrupted_backup_leaves_nothing() {
     let home = Background::new();
     found(&home, 2);
     // The other one is no majority, so the backup waits.
-    let lost = common::os::folder_lock::holder(&home.home().join("srv-2")).unwrap();
+    let lost = base::os::folder_lock::holder(&home.home().join("srv-2")).unwrap();
     signal(lost, Signal::SIGKILL);
     for end in [Signal::SIGINT, Signal::SIGTERM] {
         // Shells ignore SIGINT for what they run in the background, such as this test.

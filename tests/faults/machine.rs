@@ -225,7 +225,7 @@ fn a_log_that_was_moved_away_is_begun_anew() {
     let home = Background::new();
     home.up(1);
     let folder = home.home().join("srv-1");
-    let pid = common::os::folder_lock::holder(&folder).expect("it runs");
+    let pid = base::os::folder_lock::holder(&folder).expect("it runs");
     fs::rename(folder.join("server.log"), folder.join("moved.log")).unwrap();
     signal(pid, Signal::SIGHUP);
     eventually("a new log", PATIENCE, || {

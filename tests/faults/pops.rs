@@ -6,7 +6,7 @@
 use std::io::Read;
 use std::net::{Shutdown, SocketAddr, TcpStream};
 
-use common::os::folder_lock::holder;
+use base::os::folder_lock::holder;
 use nix::sys::signal::Signal::SIGKILL;
 use support::background::Background;
 use support::cluster::{PATIENCE, TestCluster};

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::cluster::control::{Hello, Party};
-use common::quic::{ClusterKey, Endpoint, Lane, Link, Receive};
+use cluster::control::{Hello, Party};
 use netpath::{Bottleneck, Path, Relay};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
+use transport::{ClusterKey, Endpoint, Lane, Link, Receive};
 
 /// The time for a handshake, and for each frame.
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use common::os::time::unix_ms;
+use base::os::time::unix_ms;
 use support::background::Background;
 use support::cluster::{PATIENCE, TestCluster};
 use support::memcached::Connection;

@@ -2,15 +2,15 @@
 
 use std::net::SocketAddr;
 
+use base::telemetry::counts::Counts;
+use base::telemetry::histogram::Durations;
 use bytes::Bytes;
-use common::cluster::control::{
+use cluster::control::{
     Hello, Incarnation, MemberInfo, MemberRecord, Party, Reached, Report, Role, ToLb, ToPeer,
     ToServer,
 };
-use common::cluster::forward::{self, Pace, Rejection, WriteIds, encode_requests};
-use common::cluster::ids::{ClusterId, FolderId, ServerId};
-use common::telemetry::counts::Counts;
-use common::telemetry::histogram::Durations;
+use cluster::forward::{self, Pace, Rejection, WriteIds, encode_requests};
+use cluster::ids::{ClusterId, FolderId, ServerId};
 use model::operation::{Arithmetic, Delete, Delta, OpenSession, Operation, Store, StoreVerb};
 use model::request::Left;
 use raft::{Body, Entry, Envelope, Member, Membership, Message, NodeId, SnapshotMeta, Suffrage};
@@ -101,7 +101,7 @@ pub(crate) fn envelopes() -> Vec<Vec<u8>> {
     let encode = |message| {
         let mut out = Vec::new();
         let envelope = Envelope { from: NodeId(1), to: NodeId(2), term: 3, message };
-        server::control::network::wire::encode(&envelope, &mut out);
+        replica::control::network::wire::encode(&envelope, &mut out);
         out
     };
     messages().into_iter().map(encode).collect()
@@ -166,10 +166,10 @@ pub(crate) fn resp_streams() -> Vec<Vec<u8>> {
 /// Batches of requests as servers forward them.
 pub(crate) fn batches() -> Vec<Vec<u8>> {
     let parse = |stream: Vec<u8>| {
-        let mut parser = common::protocol::memcached::Parser::new(1024);
+        let mut parser = protocol::memcached::Parser::new(1024);
         let mut input = stream.as_slice().into();
         let mut requests = Vec::new();
-        while let common::protocol::Parsed::Request(request) = parser.next(&mut input) {
+        while let protocol::Parsed::Request(request) = parser.next(&mut input) {
             requests.push(request);
         }
         [model::version::COLLECTIONS, model::version::NEWEST].map(|version| {
@@ -231,18 +231,18 @@ fn report(cluster: ClusterId, record: &MemberRecord) -> Report {
         sync_us: 200,
         resident_bytes: 1 << 20,
         disk_bytes: 1 << 30,
-        disk: common::cluster::control::WrittenToDisk { log_syncs: 9, ..Default::default() },
+        disk: cluster::control::WrittenToDisk { log_syncs: 9, ..Default::default() },
         pid: 1,
         version: "0.1.0".to_owned(),
         may_found: true,
         heard_of: Some(ClusterId(9)),
         unheard: vec![address],
-        trouble: Some(common::cluster::control::Trouble::DiskFull),
+        trouble: Some(cluster::control::Trouble::DiskFull),
         was_slow: true,
-        backups: Some(common::cluster::control::Backups::every(3600)),
+        backups: Some(cluster::control::Backups::every(3600)),
         gone_leader: Some((ServerId(2), 2)),
-        elected: Some(common::cluster::control::Cause::Gone(ServerId(2))),
-        handed_over: Some((2, common::cluster::control::HandOver::Stop)),
+        elected: Some(cluster::control::Cause::Gone(ServerId(2))),
+        handed_over: Some((2, cluster::control::HandOver::Stop)),
         dismissed: vec![record.clone()],
         incarnations: vec![Incarnation { count: 1, nonce: 7 }],
         settings: Default::default(),
@@ -250,10 +250,7 @@ fn report(cluster: ClusterId, record: &MemberRecord) -> Report {
         vitals: Default::default(),
         longest: Vec::new(),
         lb_list: None,
-        driver: common::cluster::control::DriverCounts {
-            refused_messages: 1,
-            ..Default::default()
-        },
+        driver: cluster::control::DriverCounts { refused_messages: 1, ..Default::default() },
     }
 }
 
@@ -318,7 +315,7 @@ fn controls_of_servers(lb: SocketAddr) -> impl Iterator<Item = Vec<u8>> {
     let messages = [
         ToPeer::Order { lb, order: Box::new(ToServer::Campaign { term: 3 }) },
         ToPeer::Answer { lb, answer: Box::new(ToLb::Goodbye) },
-        ToPeer::Backups(common::cluster::control::Backups::every(3600)),
+        ToPeer::Backups(cluster::control::Backups::every(3600)),
         ToPeer::BackUp,
         ToPeer::Options { confirmed: Some(3), differing: [("keep".into(), "3".into())].into() },
         ToPeer::Settings { settings: Box::default() },

@@ -238,12 +238,12 @@ fn commands_end_with_their_reader_also_while_they_wait() {
         ends(child, code, "shell");
     }
     // The server continues, only the command does not wait any more.
-    let suspended = common::os::folder_lock::holder(&home.home().join("srv-1")).unwrap();
+    let suspended = base::os::folder_lock::holder(&home.home().join("srv-1")).unwrap();
     signal(suspended, Signal::SIGSTOP);
     let (child, reader) = reading(&mut command(store_program(), home.cwd(), &["addsrv"]), 5);
     drop(reader);
     ends(child, 0, "addsrv");
-    assert!(common::os::folder_lock::holder(&home.home().join("srv-3")).is_some());
+    assert!(base::os::folder_lock::holder(&home.home().join("srv-3")).is_some());
     signal(suspended, Signal::SIGCONT);
     home.store("down").expect(0);
 }
@@ -309,7 +309,7 @@ fn a_node_that_ends_slowly_is_waited_for_and_named() {
     let script = "trap '' TERM; exec 9>lock; flock 9; echo $$ >&9; while :; do sleep 0.1; done";
     let mut node = Running::start(Command::new("sh").args(["-c", script]).current_dir(&folder));
     eventually("it holds the folder", PATIENCE, || {
-        common::os::folder_lock::holder(&folder).ok_or_else(|| "nobody does".to_owned())
+        base::os::folder_lock::holder(&folder).ok_or_else(|| "nobody does".to_owned())
     });
     let mut stop = command(store_program(), home.cwd(), &["stop", "srv-1"]);
     let mut stop = stop.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();

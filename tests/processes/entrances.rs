@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 
-use common::os::folder_lock::holder;
+use base::os::folder_lock::holder;
 use nix::sys::signal::Signal;
 use support::background::Background;
 use support::cluster::PATIENCE;

@@ -5,7 +5,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
 
-use common::os::folder_lock::holder;
+use base::os::folder_lock::holder;
 use nix::sys::signal::Signal;
 use support::background::Background;
 use support::certificates::{with_tls, write_certificates};

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use common::os::folder_lock::holder;
+use base::os::folder_lock::holder;
 use support::background::Background;
 use support::cluster::PATIENCE;
 use support::load::Load;

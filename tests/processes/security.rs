@@ -4,12 +4,12 @@
 use std::fs;
 use std::path::Path;
 
-use common::quic::ClusterKey;
 use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;
 use support::ports::free_port;
 use support::process::{command, finish};
 use support::pulse::Pulse;
+use transport::ClusterKey;
 
 const NODES: [&str; 4] = ["lb-1", "srv-1", "srv-2", "srv-3"];
 

@@ -7,15 +7,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use common::cluster::control::{Hello, MemberInfo, Party, Report, Role, ToLb, ToServer, Waiting};
-use common::cluster::ids::{ClusterId, FolderId, ServerId};
-use common::quic::{ClusterKey, ConnectError, Endpoint, Lane, Link, Receive};
+use cluster::control::{Hello, MemberInfo, Party, Report, Role, ToLb, ToServer, Waiting};
+use cluster::ids::{ClusterId, FolderId, ServerId};
 use model::version::Versions;
 use support::cluster::{PATIENCE, TestCluster};
 use support::ports::free_port;
 use support::process::{run, store_program};
 use support::{eventually, wait_for_log};
 use tokio::sync::mpsc;
+use transport::{ClusterKey, ConnectError, Endpoint, Lane, Link, Receive};
 
 const OWN_FOLDER: FolderId = FolderId(0xF0);
 

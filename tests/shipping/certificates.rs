@@ -6,13 +6,13 @@ use std::path::Path;
 use std::process::Command;
 
 use client::AccessArgs;
-use common::port::{AccessFiles, TlsFiles};
-use common::quic::ClusterKey;
+use frontend::{AccessFiles, TlsFiles};
 use support::background::Background;
 use support::cluster::TestCluster;
 use support::ports::free_port;
 use support::process::{client_program, command, finish, store_program};
 use support::wait_for_log;
+use transport::ClusterKey;
 
 const P256: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256";
 const LEAF: &str = "-addext basicConstraints=CA:FALSE";

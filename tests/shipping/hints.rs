@@ -3,7 +3,7 @@
 
 use std::cell::RefCell;
 
-use common::os::folder_lock::holder;
+use base::os::folder_lock::holder;
 use nix::sys::signal::Signal;
 use support::background::Background;
 use support::cluster::PATIENCE;

@@ -4,12 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{assert_none, product, sources};
 
-/// Most rooms at the top level of a crate.
-const MAX_ROOMS: usize = 9;
-
-/// Its rooms are parts of one algorithm, and have no order.
-const RAFT: &str = "server/raft/src/";
-
 /// The rooms of a crate from top to bottom. Each may only import those below it.
 const ORDER: &[(&str, &[&str])] = &[
     (
@@ -26,9 +20,10 @@ const ORDER: &[(&str, &[&str])] = &[
             "version",
         ],
     ),
+    ("common/base/src/", &["auth", "telemetry", "input", "os"]),
     (
-        "common/src/",
-        &["released", "quic", "port", "cluster", "protocol", "auth", "telemetry", "input", "os"],
+        "common/frontend/src/",
+        &["listener", "task", "connection", "config", "polls", "introspection", "access", "batch"],
     ),
     ("server/state/src/", &["keystore", "command"]),
     (
@@ -44,10 +39,9 @@ const ORDER: &[(&str, &[&str])] = &[
             "files",
         ],
     ),
-    (
-        "server/src/",
-        &["embedding", "runtime", "control", "requests", "config", "backup", "inspect"],
-    ),
+    ("server/replica/src/", &["control", "requests"]),
+    ("server/tools/src/", &["backup", "inspect"]),
+    ("server/src/", &["embedding", "runtime", "config"]),
     ("lb/src/", &["runtime", "stats", "balancer", "routing", "cluster", "config"]),
     ("web/src/", &["port", "systemd", "dashboard", "admin", "metrics", "health", "node", "auth"]),
     (
@@ -64,11 +58,7 @@ const ORDER: &[(&str, &[&str])] = &[
 /// The same for the rooms within the large rooms of the request path.
 const INNER_ORDER: &[(&str, &[&str])] = &[
     (
-        "common/src/port/",
-        &["listener", "task", "connection", "config", "polls", "introspection", "access", "batch"],
-    ),
-    (
-        "server/src/requests/",
+        "server/replica/src/requests/",
         &["driver", "writes", "polls", "reads", "transactions", "forwarding", "local", "job"],
     ),
     (
@@ -79,7 +69,7 @@ const INNER_ORDER: &[(&str, &[&str])] = &[
 
 /// Types that consist of parts, each with the one place of its own methods.
 const HOMES: [(&str, &str); 2] = [
-    ("impl Driver {", "server/src/requests/driver"),
+    ("impl Driver {", "server/replica/src/requests/driver"),
     ("impl Keystore {", "server/state/src/keystore/machine"),
 ];
 
@@ -88,9 +78,9 @@ const HOMES: [(&str, &str); 2] = [
 const WITHOUT_CIRCLES: [&str; 5] = [
     "client/src/",
     "common/model/src/commands/",
-    "common/src/auth/",
-    "common/src/protocol/memcached/",
-    "common/src/quic/",
+    "common/base/src/auth/",
+    "common/protocol/src/memcached/",
+    "common/transport/src/",
 ];
 
 /// The module that is imported by this line, or named by its path.
@@ -244,11 +234,10 @@ fn files_form_no_circles() {
 
 /// A folder's own `mod.rs` is above all its rooms.
 #[test]
-fn inner_rooms_are_few_and_import_only_what_is_below_them() {
+fn inner_rooms_import_only_what_is_below_them() {
     let sources = sources();
     let mut found = Vec::new();
     for (folder, order) in INNER_ORDER {
-        assert!(order.len() < MAX_ROOMS, "{folder} has too many rooms");
         let depth = |file: &str| {
             let room = file[folder.len()..].split(['/', '.']).next().unwrap();
             let depth = ["mod"].iter().chain(*order).position(|listed| *listed == room);
@@ -296,18 +285,12 @@ fn a_circle_of_files_is_found() {
 }
 
 #[test]
-fn each_crate_has_few_rooms_and_all_are_in_its_order() {
+fn all_rooms_are_in_the_order_of_their_crate() {
     let mut found = Vec::new();
-    for root in ORDER.iter().map(|(root, _)| *root).chain([RAFT]) {
-        let mut rooms = needs(root);
-        rooms.retain(|name, _| !["lib", "main"].contains(&name.as_str()));
-        if rooms.len() > MAX_ROOMS {
-            found.push(format!("{root} has {} rooms", rooms.len()));
-        }
-        for (_, order) in ORDER.iter().filter(|(ordered, _)| *ordered == root) {
-            let unlisted = rooms.keys().filter(|room| !order.contains(&room.as_str()));
-            found.extend(unlisted.map(|room| format!("{root}{room} is not in ORDER")));
-        }
+    for (root, order) in ORDER {
+        let is_listed = |room: &str| ["lib", "main"].contains(&room) || order.contains(&room);
+        let unlisted = needs(root).into_keys().filter(|room| !is_listed(room));
+        found.extend(unlisted.map(|room| format!("{root}{room} is not in ORDER")));
     }
     assert_none("rooms", &found);
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_TYPE, HeaderName};
-use common::cluster::health::{self, Finding};
-use common::cluster::status::{NodeKind, Status};
+use cluster::health::{self, Finding};
+use cluster::status::{NodeKind, Status};
 use serde_json::json;
 
 use crate::node::Node;

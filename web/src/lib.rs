@@ -4,7 +4,7 @@
 //! | --- | --- | --- |
 //! | `/health` | 200 while the process lives | both |
 //! | `/health/cluster` | the findings about the cluster; 503 if there is a problem | both |
-//! | `/ready` | 200 if the node is [ready](common::cluster::readiness), else 503 and the reason | both |
+//! | `/ready` | 200 if the node is [ready](cluster::readiness), else 503 and the reason | both |
 //! | `/metrics` | metrics for Prometheus | both |
 //! | `/` and its files | the dashboard | load balancers |
 //! | `/api/stream` | the state of the cluster each second, as server-sent events | load balancers |

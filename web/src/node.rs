@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::os::systemd;
 use bytes::{Bytes, BytesMut};
-use common::cluster::control::{Order, OrderOutcome, Report};
-use common::cluster::readiness::{self, Needs, NotReady};
-use common::cluster::status::{NodeKind, Status, read_json};
-use common::os::systemd;
-use common::port::{Batch, Counters, Finished, Service, return_channel};
+use cluster::control::{Order, OrderOutcome, Report};
+use cluster::readiness::{self, Needs, NotReady};
+use cluster::status::{NodeKind, Status, read_json};
+use frontend::{Batch, Counters, Finished, Service, return_channel};
 use model::request::Request;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Semaphore, mpsc};

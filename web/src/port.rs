@@ -17,8 +17,8 @@ use axum::http::header::{
 use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::Response;
 use axum::routing::get;
-use common::cluster::status::NodeKind;
-use common::os::handover;
+use base::os::handover;
+use cluster::status::NodeKind;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;

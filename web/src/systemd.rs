@@ -14,8 +14,8 @@
 
 use std::time::{Duration, Instant};
 
-use common::cluster::readiness::Needs;
-use common::os::systemd;
+use base::os::systemd;
+use cluster::readiness::Needs;
 
 use crate::node::Node;
 

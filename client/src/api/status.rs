@@ -4,9 +4,9 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::cluster::control::Report;
-use common::cluster::readiness;
-use common::cluster::status::{CURRENT, ClusterEvent, Status};
+use cluster::control::Report;
+use cluster::readiness;
+use cluster::status::{CURRENT, ClusterEvent, Status};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 

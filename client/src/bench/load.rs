@@ -9,7 +9,7 @@ use std::os::fd::AsRawFd;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use common::cluster::status::NodeKind;
+use cluster::status::NodeKind;
 use indicatif::ProgressBar;
 use mio::net::TcpStream;
 use mio::unix::SourceFd;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use base::input;
+use base::input::expiry::Expiry;
 use clap::builder::RangedU64ValueParser;
 use clap::{Args, ValueEnum, value_parser};
-use common::input;
-use common::input::expiry::Expiry;
 use model::limits::DEFAULT_MAX_VALUE_BYTES;
 
 /// Limits for one thread.

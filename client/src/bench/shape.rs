@@ -1,9 +1,9 @@
 //! The shape of a load: how popular its keys are, and which sizes and TTLs its values have. A
 //! [`Sampler`] draws requests from it, in constant time and memory for any number of keys.
 
+use base::input;
+use base::input::expiry::{Expiry, LONGEST_RELATIVE_S};
 use clap::Args;
-use common::input;
-use common::input::expiry::{Expiry, LONGEST_RELATIVE_S};
 use model::limits::DEFAULT_MAX_VALUE_BYTES;
 
 use super::options::{Operation, Plan, within};

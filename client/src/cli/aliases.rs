@@ -14,8 +14,8 @@
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 
+use base::input::command_line::CommandLine;
 use clap::{CommandFactory, Parser};
-use common::input::command_line::CommandLine;
 
 use super::args::Arguments;
 use super::shell::split::split_word;

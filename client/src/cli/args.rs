@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use base::input::{self, RedisUrl};
 use clap::{Args, Parser, Subcommand, value_parser};
-use common::input::{self, RedisUrl};
 use model::operation::DATABASES;
 
 use super::exit::Stop;

@@ -7,7 +7,7 @@ use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use common::input::expiry::Expiry;
+use base::input::expiry::Expiry;
 use model::limits::DEFAULT_MAX_VALUE_BYTES;
 use model::operation::{Delta, StoreVerb};
 use serde_json::{Map, Value as Json};

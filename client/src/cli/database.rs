@@ -8,11 +8,11 @@ use std::cell::Cell;
 use std::collections::HashSet;
 use std::time::{Duration, SystemTime};
 
-use common::input::expiry::LONGEST_RELATIVE_S;
-use common::protocol::memcached::refusal_of;
+use base::input::expiry::LONGEST_RELATIVE_S;
 use model::limits::MAX_ITEM_BYTES;
 use model::operation::{Delta, StoreVerb, unsigned};
 use model::response::refusal::Refusal;
+use protocol::memcached::refusal_of;
 use tokio::time::{Instant, sleep};
 
 use super::exit::Stop;

@@ -4,7 +4,7 @@ use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 
-use common::input::without_passwords;
+use base::input::without_passwords;
 
 use super::console::Console;
 use crate::api::transaction::TransactionError;

@@ -1,7 +1,7 @@
 //! Requests for many keys: `list`, `delete --prefix` and `flush`.
 
+use base::input::prefix_warning;
 use bytes::Bytes;
-use common::input::prefix_warning;
 use model::operation::ItemType;
 
 use super::commands::Executor;

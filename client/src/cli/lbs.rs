@@ -6,8 +6,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use base::input::{self, Address, RedisUrl};
 use clap::Args;
-use common::input::{self, Address, RedisUrl};
 
 /// Where a load balancer listens for clients, unless told otherwise.
 pub const CLIENT_PORT: u16 = 5002;

@@ -17,6 +17,8 @@ mod lock;
 mod redis_line;
 mod request;
 mod shell;
+#[cfg(test)]
+mod tests;
 mod text;
 mod transfer;
 mod txn;
@@ -26,9 +28,9 @@ mod watch;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 
+use base::input::without_passwords;
+use base::os::terminal::Output;
 use clap::CommandFactory;
-use common::input::without_passwords;
-use common::os::terminal::Output;
 use tokio::runtime::Runtime;
 
 use args::{Arguments, Command};
@@ -117,7 +119,7 @@ fn execute(arguments: &Arguments, console: &mut Console<'_>) -> Result<u8, Stop>
             transfer::load(args, &runtime()?, &target.cluster()?, *json, console)
         }
         Command::Watch(args) => {
-            console.warn(common::input::prefix_warning(args.prefix.as_encoded_bytes()))?;
+            console.warn(base::input::prefix_warning(args.prefix.as_encoded_bytes()))?;
             runtime()?.block_on(watch::run(args, &database()?, *json, console))
         }
         Command::Lock(args) => runtime()?.block_on(lock::run(args, &database()?, console)),
@@ -140,6 +142,3 @@ fn runtime() -> io::Result<Runtime> {
     tests::use_virtual_time(&runtime);
     Ok(runtime)
 }
-
-#[cfg(test)]
-mod tests;

@@ -4,9 +4,9 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use base::input;
+use base::input::expiry::{self, Expiry};
 use clap::{Args, Subcommand};
-use common::input;
-use common::input::expiry::{self, Expiry};
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Request {

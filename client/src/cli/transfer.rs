@@ -5,8 +5,8 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, IsTerminal};
 use std::thread;
 
-use common::input::prefix_warning;
-use common::input::text_file::Lines;
+use base::input::prefix_warning;
+use base::input::text_file::Lines;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 

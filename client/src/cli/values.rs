@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-use common::input;
+use base::input;
 
 /// Parses a time such as `500ms`, `5s`, `1.5m`, `2h` or `1d`. A day has 24 hours. Only 0 needs no
 /// unit.

@@ -4,6 +4,8 @@
 pub(crate) mod access;
 mod answer;
 pub(crate) mod protocol;
+#[cfg(test)]
+mod tests;
 pub(crate) mod unix_socket;
 
 use std::future::poll_fn;
@@ -12,8 +14,8 @@ use std::net::SocketAddr;
 use std::task::Poll;
 use std::time::Duration;
 
+use ::protocol::memcached::UNAUTHENTICATED;
 use bytes::{Buf, BytesMut};
-use common::protocol::memcached::UNAUTHENTICATED;
 use model::limits::{MAX_DISCOVERY_LINES, MAX_LONG_FRAME_BYTES};
 use model::transaction::Reply;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
@@ -408,6 +410,3 @@ fn unexpected(what: &str, line: &[u8]) -> String {
     let cut = &line[..line.len().min(80)];
     format!("unexpected answer to {what}: `{}`", cut.escape_ascii())
 }
-
-#[cfg(test)]
-mod tests;

@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use common::protocol::memcached::UNAUTHENTICATED;
+use protocol::memcached::UNAUTHENTICATED;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 

@@ -8,7 +8,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use common::protocol::memcached::{STORED, UNAUTHENTICATED};
+use protocol::memcached::{STORED, UNAUTHENTICATED};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;

@@ -32,8 +32,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use common::os::sync::locked;
-use common::os::time::unix_ms;
+use base::os::sync::locked;
+use base::os::time::unix_ms;
 use model::operation::migration_mark;
 use tokio::sync::RwLock;
 use tokio::time::{Instant, sleep, sleep_until, timeout};

@@ -2,11 +2,11 @@
 
 use std::io;
 
+use base::os::time::unix_ms;
 use bytes::BytesMut;
-use common::os::time::unix_ms;
-use common::protocol::Parsed;
-use common::protocol::memcached::Parser;
 use model::request::Request;
+use protocol::Parsed;
+use protocol::memcached::Parser;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::dirty_keys::DirtyKeys;

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use common::cluster::status::NodeKind;
-use common::os::sync::locked;
+use base::os::sync::locked;
+use cluster::status::NodeKind;
 use tokio::time::{Instant, timeout_at};
 
 use super::hedge::first_good;

@@ -10,7 +10,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::cluster::status::NodeKind;
+use cluster::status::NodeKind;
 use tokio::time::Instant;
 
 use crate::error::Tried;
@@ -263,7 +263,7 @@ impl KnownServers {
 
 #[cfg(test)]
 mod tests {
-    use common::cluster::status::NodeKind::LoadBalancer;
+    use cluster::status::NodeKind::LoadBalancer;
 
     use super::*;
 

@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::cluster::status::NodeKind;
+use cluster::status::NodeKind;
 use rand::RngExt;
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@
 //! balancer's policy is another. Every server accepts every command, so the router stays with a
 //! server until that fails, then takes the next one.
 //!
-//! The table in `common/src/cluster/forward/attempt.rs` says when it is safe to repeat a request. A write
+//! The table in `common/cluster/src/forward/attempt.rs` says when it is safe to repeat a request. A write
 //! has ids once the server has opened a session. A write without ids is sent once; if its answer is
 //! lost, it ends with [`Error::OutcomeUnknown`]. There is a pause before each repetition. At the
 //! deadline, a write that may have been executed ends with [`Error::OutcomeUnknown`], and any other
@@ -14,10 +14,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::cluster::forward::{Ended, Next};
-use common::protocol::memcached::refusal_of;
+use cluster::forward::{Ended, Next};
 use model::limits::REQUEST_DEADLINE;
 use model::response::refusal::Refusal;
+use protocol::memcached::refusal_of;
 use tokio::time::Instant;
 
 use super::discovery::Discovery;

@@ -1,14 +1,14 @@
 //! The ids of this client's writes. With them, a write whose answer was lost can be sent again and
 //! takes effect once.
 //!
-//! `common/src/protocol/memcached/ids.rs` describes the protocol. The first write opens a session,
+//! `common/protocol/src/memcached/ids.rs` describes the protocol. The first write opens a session,
 //! which is valid on all connections. If a server does not support sessions, writes have no ids.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::cluster::forward::{Attempt, Ended, Next, Session, WriteIds};
-use common::protocol::memcached::{write_open_session, write_token};
+use cluster::forward::{Attempt, Ended, Next, Session, WriteIds};
+use protocol::memcached::{write_open_session, write_token};
 use tokio::time::Instant;
 
 use crate::connection::protocol::TOKEN_BYTES;

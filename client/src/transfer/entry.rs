@@ -1,6 +1,6 @@
 //! An item on its way between stores and files.
 
-use common::os::time::unix_ms;
+use base::os::time::unix_ms;
 
 use crate::connection::Value;
 

@@ -5,6 +5,8 @@
 
 use std::sync::{Arc, Mutex};
 
+use base::os::sync::locked;
+
 use super::batch::Batch;
 use super::entry::now;
 use super::fetch::get_valid;
@@ -13,8 +15,6 @@ use super::spool::{Spool, spool_failed};
 use crate::api::cluster::Cluster;
 use crate::connection::protocol::Listed;
 use crate::error::Error;
-
-use common::os::sync::locked;
 
 /// Expiries are exact to this many seconds.
 const INEXACT_S: u64 = 2;

@@ -15,7 +15,7 @@
 
 use std::time::Duration;
 
-use common::protocol::memcached::refusal_of_line;
+use protocol::memcached::refusal_of_line;
 use tokio::time::{Instant, sleep};
 
 use super::spool::{Spool, Spooled, spool_failed};
@@ -37,7 +37,7 @@ fn parse(line: &[u8]) -> Option<Listed> {
         let at = memchr::memchr(b'=', word)?;
         let (name, value) = (&word[..at], &word[at + 1..]);
         match name {
-            b"key" => listed.key = common::input::percent_decoded(value)?,
+            b"key" => listed.key = base::input::percent_decoded(value)?,
             // `-1` does not parse as a number.
             b"exp" => listed.expires = parse_number(value),
             b"size" => listed.bytes = usize::try_from(parse_number(value)?).ok()?,

@@ -3,7 +3,7 @@
 //! The pages of an item fit together if they have the same cas token. Tokens and cursors are valid
 //! at every server, so a failover is only a pause.
 
-use common::os::time::unix_ms;
+use base::os::time::unix_ms;
 use model::collections::Entries;
 use model::operation::ItemType;
 

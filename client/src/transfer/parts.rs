@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use common::os::time::unix_ms;
+use base::os::time::unix_ms;
 
 use super::evictions::Copied;
 use super::record::{Extended, Part, exist};

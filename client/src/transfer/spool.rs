@@ -6,7 +6,7 @@ use std::io::{self, BufRead, BufReader, Cursor, Read, Seek, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use common::os::usage::free_bytes;
+use base::os::usage::free_bytes;
 
 use crate::connection::protocol::Listed;
 use crate::error::Error;

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 
-use common::os::time::unix_ms;
+use base::os::time::unix_ms;
 use model::limits::DEFAULT_MAX_VALUE_BYTES;
 use model::operation::StoreVerb;
 use tokio::sync::mpsc;

@@ -9,8 +9,8 @@
 
 use std::cmp::Reverse;
 
-use common::cluster::control::{MemberRecord, Report, Role, ToServer};
-use common::cluster::ids::{ClusterId, ServerId};
+use cluster::control::{MemberRecord, Report, Role, ToServer};
+use cluster::ids::{ClusterId, ServerId};
 
 use super::Balancer;
 use crate::cluster::events::{Kind, Severity};

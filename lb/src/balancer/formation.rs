@@ -1,7 +1,7 @@
 //! How this load balancer comes to know its cluster: it forms, sees or remembers one.
 
-use common::cluster::control::Waiting;
-use common::cluster::ids::ClusterId;
+use cluster::control::Waiting;
+use cluster::ids::ClusterId;
 
 use super::{Balancer, Output};
 use crate::cluster::bootstrap::{self, BOOTSTRAP_WAIT, Decision};

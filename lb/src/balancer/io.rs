@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use common::cluster::control::{Hello, ToLb, ToServer};
-use common::cluster::ids::{ClusterId, FolderId};
+use cluster::control::{Hello, ToLb, ToServer};
+use cluster::ids::{ClusterId, FolderId};
 
 use crate::cluster::events::Event;
 use crate::cluster::registry::LinkId;

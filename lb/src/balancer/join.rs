@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::cluster::control::{MemberRecord, ToServer, Waiting};
-use common::cluster::ids::{FolderId, ServerId};
+use cluster::control::{MemberRecord, ToServer, Waiting};
+use cluster::ids::{FolderId, ServerId};
 
 use super::{Balancer, Output};
 use crate::cluster::bootstrap::{BOOTSTRAP_WAIT, Decision};

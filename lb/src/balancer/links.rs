@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::cluster::control::{Hello, Party, ToServer};
-use common::cluster::ids::FolderId;
+use cluster::control::{Hello, Party, ToServer};
+use cluster::ids::FolderId;
 
 use super::{Balancer, Output};
 use crate::cluster::events::Severity;

@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::cluster::control::{LbList, LbReport, LbState, ListedLb, ToServer};
-use common::protocol::resp::Shard;
+use cluster::control::{LbList, LbReport, LbState, ListedLb, ToServer};
 use model::limits::{LB_SILENT_AFTER, REPORT_INTERVAL};
+use protocol::resp::Shard;
 
 use super::Balancer;
 use crate::cluster::events::Severity;

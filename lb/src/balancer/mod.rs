@@ -14,27 +14,6 @@
 //! 5. Which servers should clients use ([`discovery`])?
 //! 6. Which load balancer should they use ([`Master`])?
 
-use std::collections::{BTreeMap, VecDeque};
-use std::net::SocketAddr;
-use std::time::Duration;
-
-use common::cluster::control::{Report, Role, ToLb, ToServer, Waiting};
-use common::cluster::discovery::ServerList;
-use common::cluster::ids::{ClusterId, FolderId, ServerId};
-use model::limits::{SILENT_AFTER, UNSEEN_AFTER};
-use model::settings::READS;
-use model::version::NEWEST;
-
-use crate::cluster::discovery::{self, View};
-use crate::cluster::events::{Events, Kind, Severity};
-use crate::cluster::leader::known_leader;
-use crate::cluster::liveness::Liveness;
-use crate::cluster::registration::{self, Verdict};
-use crate::cluster::registry::{Change, Entry, LinkId, Registry};
-use crate::cluster::saved_state::SavedState;
-use crate::config::Policy;
-use crate::routing::{Quorum, Routes};
-
 mod failover;
 mod formation;
 mod io;
@@ -48,6 +27,26 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use cluster::control::{Report, Role, ToLb, ToServer, Waiting};
+use cluster::discovery::ServerList;
+use cluster::ids::{ClusterId, FolderId, ServerId};
+use model::limits::{SILENT_AFTER, UNSEEN_AFTER};
+use model::settings::READS;
+use model::version::NEWEST;
+
+use crate::cluster::discovery::{self, View};
+use crate::cluster::events::{Events, Kind, Severity};
+use crate::cluster::leader::known_leader;
+use crate::cluster::liveness::Liveness;
+use crate::cluster::registration::{self, Verdict};
+use crate::cluster::registry::{Change, Entry, LinkId, Registry};
+use crate::cluster::saved_state::SavedState;
+use crate::config::Policy;
+use crate::routing::{Quorum, Routes};
 use failover::Failover;
 use links::{OpenLink, Phase};
 use master::Standing;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::cluster::control::{Order, OrderOutcome, ToLb, ToServer};
-use common::cluster::ids::ServerId;
+use cluster::control::{Order, OrderOutcome, ToLb, ToServer};
+use cluster::ids::ServerId;
 
 use super::{Balancer, Output};
 use crate::cluster::events::{Event, Severity};

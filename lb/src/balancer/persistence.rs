@@ -7,7 +7,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::cluster::ids::ClusterId;
+use cluster::ids::ClusterId;
 
 use crate::cluster::saved_state::SavedState;
 

@@ -14,8 +14,8 @@
 
 use std::net::SocketAddr;
 
-use common::cluster::control::{MemberRecord, ToServer};
-use common::cluster::ids::{FolderId, ServerId};
+use cluster::control::{MemberRecord, ToServer};
+use cluster::ids::{FolderId, ServerId};
 
 use super::Balancer;
 use crate::cluster::registry::{Entry, LinkId};

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::cluster::control::ToServer;
+use cluster::control::ToServer;
 use model::settings::{ClusterSettings, Conflict, Options};
 
 use super::Balancer;

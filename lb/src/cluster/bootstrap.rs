@@ -15,8 +15,8 @@
 
 use std::time::Duration;
 
-use common::cluster::control::{MemberInfo, MemberRecord, Waiting};
-use common::cluster::ids::{ServerId, split_number};
+use cluster::control::{MemberInfo, MemberRecord, Waiting};
+use cluster::ids::{ServerId, split_number};
 use model::limits::REPORT_INTERVAL;
 
 /// A load balancer that has just started listens this long for members of an existing cluster
@@ -74,8 +74,9 @@ pub fn decide<'a>(
 
 #[cfg(test)]
 mod tests {
+    use cluster::ids::FolderId;
+
     use super::*;
-    use common::cluster::ids::FolderId;
 
     fn servers(count: u16) -> Vec<MemberInfo> {
         (1..=count)

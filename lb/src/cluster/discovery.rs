@@ -12,9 +12,9 @@
 
 use std::net::SocketAddr;
 
-use common::cluster::control::Role;
-use common::cluster::discovery::ServerList;
-use common::cluster::ids::ClusterId;
+use cluster::control::Role;
+use cluster::discovery::ServerList;
+use cluster::ids::ClusterId;
 use model::limits::MAX_DISCOVERY_LINES;
 
 use super::leader::{KnownLeader, known_leader};

@@ -10,8 +10,8 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-use common::cluster::control::{Cause, HandOver, MemberRecord, Role, Trouble};
-use common::cluster::ids::{ClusterId, ServerId};
+use cluster::control::{Cause, HandOver, MemberRecord, Role, Trouble};
+use cluster::ids::{ClusterId, ServerId};
 
 use super::registry::{Entry, LinkId, Registry};
 

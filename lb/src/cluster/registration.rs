@@ -12,9 +12,9 @@
 
 use std::time::Duration;
 
-use common::cluster::control::{MemberInfo, MemberRecord, Report};
-use common::cluster::ids::ClusterId;
-use common::cluster::incarnations::stale;
+use cluster::control::{MemberInfo, MemberRecord, Report};
+use cluster::ids::ClusterId;
+use cluster::incarnations::stale;
 use model::limits::REPORT_INTERVAL;
 
 use super::registry::{Entry, LinkId, MAX_SERVERS, Registry};

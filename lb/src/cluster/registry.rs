@@ -8,11 +8,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::cluster::control::{
-    MemberInfo, MemberRecord, Report, Role, ToServer, Trouble, Waiting,
-};
-use common::cluster::ids::{ClusterId, FolderId, ServerId};
-use common::telemetry::counts::Counts;
+use base::telemetry::counts::Counts;
+use cluster::control::{MemberInfo, MemberRecord, Report, Role, ToServer, Trouble, Waiting};
+use cluster::ids::{ClusterId, FolderId, ServerId};
 
 /// Identifies one link between this load balancer and a server. Never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -8,15 +8,14 @@
 //! that dies between two `Adopt` messages completes the same bootstrap later, with the same ids,
 //! instead of starting another one.
 
-use std::fs;
-use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use anyhow::{Context, bail};
-use common::cluster::control::MemberRecord;
-use common::cluster::ids::{ClusterId, FolderId};
-use common::os::files::{Disk, FileSystem as _, copy_of, either};
+use base::os::files::{Disk, FileSystem as _, copy_of, either};
+use cluster::control::MemberRecord;
+use cluster::ids::{ClusterId, FolderId};
 use serde::{Deserialize, Serialize};
 
 /// The version of the file's format. Files with a newer one are refused.
@@ -141,9 +140,10 @@ pub fn save(dir: &Path, saved: &SavedState) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use cluster::control::MemberInfo;
+    use cluster::ids::ServerId;
+
     use super::*;
-    use common::cluster::control::MemberInfo;
-    use common::cluster::ids::ServerId;
 
     fn example() -> SavedState {
         let info = MemberInfo {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::cluster::forward::{Attempt, Failure, Pending, WriteIds};
-use common::port::{Batch, Responder, Waits};
+use cluster::forward::{Attempt, Failure, Pending, WriteIds};
+use frontend::{Batch, Responder, Waits};
 use model::limits::LONGEST_FAILOVER;
 use model::request::poll::{KeysAnswer, PollKind, WaiterStage};
 use model::request::{Kind, Left, Request};

@@ -1,7 +1,7 @@
 //! The way of a client's requests to the servers and back.
 //!
 //! Servers dial the load balancer to register, and the same links carry the requests
-//! ([`common::cluster::forward`]). One read from a client becomes one frame to a server, and the answer
+//! ([`cluster::forward`]). One read from a client becomes one frame to a server, and the answer
 //! becomes one write to the client. Frames from several connections share packets if they are sent
 //! in the same turn of the runtime.
 //!
@@ -13,7 +13,7 @@
 //!   accepts every request, and passes on what only the leader can do. If that follower is lost, or
 //!   does not pass requests on, another one takes its place.
 //! - **If a server is lost** or does not execute a slice, the table in
-//!   `common/src/cluster/forward/attempt.rs` decides. Servers and the client library use the same table.
+//!   `common/cluster/src/forward/attempt.rs` decides. Servers and the client library use the same table.
 //!   Repeated writes keep their ids, so they take effect once. The ids are the client's own, or
 //!   from a [`Session`] of this process.
 //! - **If there is no way to a server**, requests are parked, within bounds and until their
@@ -32,25 +32,24 @@ mod policy;
 mod questions;
 mod reads;
 mod routes;
-mod wire;
-
 #[cfg(test)]
 mod tests;
+mod wire;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::cluster::forward::{
+use cluster::forward::{
     self, Attempt, Ended, Failure, ForwardReply, InFlight, Next, ParkingLot, Pending, Session,
     Unnamed,
 };
-use common::cluster::status::Routing;
-use common::port::Wait;
-use common::quic::SendError;
+use cluster::status::Routing;
+use frontend::Wait;
 use model::limits::MAX_ROUTED_BYTES;
 use model::request::Left;
 use model::response::refusal::Refusal;
 use model::version::LARGE_VALUES;
+use transport::SendError;
 
 use crate::cluster::registry::LinkId;
 use crate::config::Policy;

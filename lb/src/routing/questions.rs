@@ -10,8 +10,8 @@
 //! So followers that fail delay the reads of one moment. Later ones take at most as long as if the
 //! leader confirmed them by itself.
 
-use common::cluster::forward::{Confirmation, Mandate};
-use common::cluster::ids::ServerId;
+use cluster::forward::{Confirmation, Mandate};
+use cluster::ids::ServerId;
 
 use super::routes::Quorum;
 use crate::cluster::registry::LinkId;

@@ -2,7 +2,7 @@
 //!
 //! They leave under the leader's mandate. At the end of the turn, one question for all of them goes
 //! to the followers, and their replies are held until it is confirmed.
-//! `common/src/cluster/forward/mandate.rs` says why that is linearizable. A reply is computed twice
+//! `common/cluster/src/forward/mandate.rs` says why that is linearizable. A reply is computed twice
 //! only if the mandate ends first.
 //!
 //! A *lone* read has no others to share a packet with. It goes as a datagram, and so does its reply.
@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use common::cluster::forward::{self, Confirmation, Ended, ForwardReply, Pending, Rejection};
-use common::port::Wait;
-use common::quic::{MAX_DATAGRAM_BYTES, SendError};
+use cluster::forward::{self, Confirmation, Ended, ForwardReply, Pending, Rejection};
+use frontend::Wait;
+use transport::{MAX_DATAGRAM_BYTES, SendError};
 
 use super::job::{Job, Way};
 use super::questions::{Circle, Questions};

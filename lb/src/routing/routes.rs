@@ -1,7 +1,7 @@
 //! The servers that requests may go to.
 
-use common::cluster::forward::Mandate;
-use common::cluster::ids::ServerId;
+use cluster::forward::Mandate;
+use cluster::ids::ServerId;
 use model::version::{MANDATES, NEWEST};
 
 use crate::cluster::leader::KnownLeader;

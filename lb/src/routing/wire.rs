@@ -1,10 +1,10 @@
 //! What the router needs of a link.
 
 use bytes::{BufMut, BytesMut};
-use common::cluster::forward::{Pending, encode_requests, share_requests};
-use common::protocol::Replies;
-use common::quic::{Lane, Link, SendError};
+use cluster::forward::{Pending, encode_requests, share_requests};
 use model::limits::{MAX_LARGE_BYTES, SHARED_FROM_BYTES};
+use protocol::Replies;
+use transport::{Lane, Link, SendError};
 
 use super::Job;
 

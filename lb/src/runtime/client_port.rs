@@ -6,19 +6,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use common::cluster::status::{Status, json_statistics};
-use common::os::sync::locked;
-use common::os::time::unix_ms;
-use common::port::RdbSource;
-use common::port::stats::{Stats, resets};
-use common::port::{Batch, Counters, Responder, Service, ShardSource};
-use common::protocol::resp::Shard;
-use common::quic::backups::{RdbRelay, choose};
-use common::quic::{Endpoint, Link};
+use base::os::sync::locked;
+use base::os::time::unix_ms;
+use cluster::status::{Status, json_statistics};
+use frontend::stats::{Stats, resets};
+use frontend::{Batch, Counters, RdbSource, Responder, Service, ShardSource};
 use model::request::Request;
 use model::response::{Response, Statistics};
+use protocol::resp::Shard;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
+use transport::backups::{RdbRelay, choose};
+use transport::{Endpoint, Link};
 
 use crate::balancer::Balancer;
 use crate::config::Policy;
@@ -239,11 +238,12 @@ fn micros(time: Duration) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+    use cluster::ids::ClusterId;
+
     use super::*;
     use crate::balancer::Settings;
     use crate::cluster::saved_state::SavedState;
-    use bytes::Bytes;
-    use common::cluster::ids::ClusterId;
 
     fn answer(request: &Request) -> String {
         let settings = Settings {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::port::{Counters, Isolation, MAX_PAUSE, PortConfig, Reach};
+use frontend::{Counters, Isolation, MAX_PAUSE, PortConfig, Reach};
 
 use super::sentinel::Sentinel;
 use crate::balancer::Balancer;

@@ -11,11 +11,11 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
-use common::cluster::control::SentinelInfo;
-use common::os::handover;
-use common::port::{PortConfig, serve_sentinel};
-use common::protocol::resp::SentinelView;
+use base::os::handover;
+use cluster::control::SentinelInfo;
+use frontend::{PortConfig, serve_sentinel};
 use model::settings::{SENTINEL_NAME, default_of};
+use protocol::resp::SentinelView;
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::AbortOnDropHandle;
 

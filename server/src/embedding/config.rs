@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use common::cluster::control::{Report, Role};
+use cluster::control::{Report, Role};
 use raft::{NodeId, Term};
 
 use super::Network;

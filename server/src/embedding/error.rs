@@ -4,8 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use raft::NodeId;
-
-use crate::control::Ending;
+use replica::control::Ending;
 
 /// The reason why a replica cannot be started.
 #[derive(Debug, thiserror::Error)]

@@ -5,11 +5,11 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
-use common::cluster::control::{MemberInfo, MemberRecord};
-use common::cluster::ids::{ClusterId, FolderId, ServerId};
-use common::os::sync::locked;
-use common::quic::ClusterKey;
+use base::os::sync::locked;
+use cluster::control::{MemberInfo, MemberRecord};
+use cluster::ids::{ClusterId, FolderId, ServerId};
 use raft::NodeId;
+use transport::ClusterKey;
 
 use super::error::StartError;
 use crate::config::FixedCluster;

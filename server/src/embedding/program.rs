@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use common::os::sync::locked;
+use base::os::sync::locked;
 use raft::Index;
 
 use super::StateMachine;

@@ -3,10 +3,10 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use base::os::sync::locked;
 use bytes::{Bytes, BytesMut};
-use common::cluster::control::Report;
-use common::os::sync::locked;
-use common::port::{Batch, Finish, Finished, Service};
+use cluster::control::Report;
+use frontend::{Batch, Finish, Finished, Service};
 use model::operation::{Operation, Store, StoreVerb};
 use model::request::{Confirm, Request};
 use raft::{Index, NodeId};

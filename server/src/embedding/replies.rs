@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use base::os::sync::locked;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use common::os::sync::locked;
 use tokio::sync::oneshot;
 
 /// The callers that wait at this replica.

@@ -2,15 +2,15 @@
 
 use std::net::SocketAddr;
 
-use common::cluster::control::ToServer;
-use common::cluster::ids::{ClusterId, ServerId};
+use cluster::control::ToServer;
+use cluster::ids::{ClusterId, ServerId};
+use replica::control::Input;
+use replica::control::lifecycle::pending_member::{Heard, PendingMember};
 
 use super::inbox::Arrival;
 use super::network::reply_path;
 use super::{Resources, startup};
 use crate::config::Progress;
-use crate::control::Input;
-use crate::control::lifecycle::pending_member::{Heard, PendingMember};
 
 /// Serves until a load balancer names a cluster. Returns `None` if the server is asked to stop.
 pub(super) async fn wait_for_adoption(

@@ -5,20 +5,20 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use common::cluster::control::Report;
-use common::cluster::incarnations::FIXED_WAY_ON;
-use common::port::Service;
-use common::quic::ClusterKey;
+use cluster::control::Report;
+use cluster::incarnations::FIXED_WAY_ON;
+use frontend::Service;
 use raft::NodeId;
+use replica::control::{Ending, Input};
 use state::keystore::Program;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use transport::ClusterKey;
 
 use super::member::Member;
 use super::startup::{self, Opened, embedded_format0};
 use super::{Addresses, Resources};
 use crate::config::ServerConfig;
-use crate::control::{Ending, Input};
 
 /// The address for clients of a server that has none.
 pub const NO_CLIENTS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);

@@ -2,11 +2,11 @@
 
 use std::io;
 
+use replica::control::{Ending, NeedsRestart};
 use storage::files::errors::{Meaning, judge};
 
 use super::Resources;
 use crate::config::Progress;
-use crate::control::{Ending, NeedsRestart};
 
 /// An operator has removed this server from its cluster: [`run`](crate::run) ends with this.
 /// Starting the server again brings it back, so that must only happen on request.

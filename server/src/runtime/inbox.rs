@@ -6,17 +6,17 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use base::os::sync::locked;
 use bytes::Bytes;
-use common::cluster::control::{Hello, Order};
-use common::cluster::forward;
-use common::os::sync::locked;
-use common::port::{Batch, Service};
-use common::quic::{Lane, Link};
+use cluster::control::{Hello, Order};
+use cluster::forward;
+use frontend::{Batch, Service};
 use raft::NodeId;
+use replica::control::Input;
+use tools::backup::serve::Asked;
+use transport::{Lane, Link};
 
 use super::network::lone_reads::LoneRead;
-use crate::backup::serve::Asked;
-use crate::control::Input;
 
 /// A link to a load balancer, with its number in this process.
 pub(crate) struct LbLink {
@@ -203,7 +203,7 @@ impl Service for Inbox {
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
-    use common::port::{Finish, Finished};
+    use frontend::{Finish, Finished};
     use model::request::Request;
 
     use super::*;

@@ -4,10 +4,13 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::cluster::control::{Hello, OrderOutcome, Party};
-use common::cluster::ids::{ClusterId, ServerId};
+use cluster::control::{Hello, OrderOutcome, Party};
+use cluster::ids::{ClusterId, ServerId};
 use model::version::Versions;
 use raft::NodeId;
+use replica::control::membership::{reached, stale_here};
+use replica::control::{Ending, Input, LoadBalancers as _, Peers as _, Replica, Settings, Turn};
+use replica::requests::{Driver, Now, ProcessInfo};
 use storage::{keystore_file, log_file};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
@@ -19,9 +22,6 @@ use super::startup::Disk;
 use super::startup::identity::{hello_of, incarnations_of};
 use super::{Resources, spawn};
 use crate::config::Progress;
-use crate::control::membership::{reached, stale_here};
-use crate::control::{Ending, Input, LoadBalancers as _, Peers as _, Replica, Settings, Turn};
-use crate::requests::{Driver, Now, ProcessInfo};
 
 pub(super) struct Member {
     pub(super) replica: Replica,

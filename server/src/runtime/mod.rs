@@ -1,4 +1,4 @@
-//! Runs a [`Replica`](crate::control::Replica) on real sockets, timers, threads and files. It makes
+//! Runs a [`Replica`](replica::control::Replica) on real sockets, timers, threads and files. It makes
 //! no decisions.
 //!
 //! | room | contents |
@@ -35,25 +35,24 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use common::cluster::control::{MemberInfo, Party, Report, ToLb};
-use common::cluster::ids::{ClusterId, ServerId};
-use common::cluster::status::NodeKind;
-use common::os::dns::Remote;
-use common::os::sockets::Sockets;
-use common::os::time::unix_ms;
-use common::port::RdbSource;
-use common::port::{Access, Counters, Listener, PortConfig, Service, usage};
-use common::quic::backups::RdbRelay;
-use common::quic::{ClusterKey, Endpoint, Link, key_rotation};
+use base::os::dns::Remote;
+use base::os::sockets::Sockets;
+use base::os::time::unix_ms;
+use cluster::control::{MemberInfo, Party, Report, ToLb};
+use cluster::ids::{ClusterId, ServerId};
+use cluster::status::NodeKind;
+use frontend::{Access, Counters, Listener, PortConfig, RdbSource, Service, usage};
 use model::limits::PROBE_TIMEOUT;
+use replica::control::{Ending, Input};
 use storage::identity::Folder;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
+use transport::backups::RdbRelay;
+use transport::{ClusterKey, Endpoint, Link, key_rotation};
 use web::{HttpPort, Node};
 
 use crate::config::{self, BackupPlan, ProgressFn, ServerConfig};
-use crate::control::{Ending, Input};
 use devices::clock::Clock;
 use inbox::{Arrival, Inbox};
 use network::registration::{Lb, Linked};

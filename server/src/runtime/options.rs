@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::cluster::ids::ClusterId;
-use common::port::Access;
+use cluster::ids::ClusterId;
+use frontend::Access;
 use model::settings::{BACKUP_EVERY, BACKUP_TO, ClusterSettings, KEEP, KEEP_LOG, Options};
+use replica::control::Input;
 
 use super::inbox::Inbox;
 use crate::config::{BackupPlan, ServerConfig};
-use crate::control::Input;
 
 /// Tells the replica this server's options whenever its file of users changes. Never returns.
 pub(super) async fn follow_options(

@@ -25,7 +25,7 @@ use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
 
 use bytes::{Buf, BufMut};
-use common::cluster::ids::{ClusterId, ServerId};
+use cluster::ids::{ClusterId, ServerId};
 use serde::{Deserialize, Serialize};
 use state::keystore::{Frozen, Keystore};
 

@@ -4,11 +4,11 @@ use std::fs;
 use std::net::{TcpListener, UdpSocket};
 use std::os::unix::net::UnixListener;
 
-use common::quic::ClusterKey;
-
-use super::{at, up};
 use support::background::Background;
 use support::process::{command, finish, store_program};
+use transport::ClusterKey;
+
+use super::{at, up};
 
 #[test]
 fn everything_is_checked_before_anything_stops() {

@@ -3,15 +3,15 @@
 use std::net::TcpStream;
 use std::{fs, thread};
 
-use common::os::folder_lock::holder;
+use base::os::folder_lock::holder;
 use nix::sys::signal::Signal;
-
-use super::{at, up, wait_for};
 use support::background::Background;
 use support::cluster::PATIENCE;
 use support::eventually;
 use support::process::signal;
 use support::resp::Redis;
+
+use super::{at, up, wait_for};
 
 const ASK: &str = "SENTINEL get-master-addr-by-name mymaster";
 

@@ -17,9 +17,9 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use common::cluster::control::{MemberInfo, MemberRecord};
-use common::cluster::ids::{ClusterId, FolderId, ServerId};
-use common::os::sockets::Sockets;
+use base::os::sockets::Sockets;
+use cluster::control::{MemberInfo, MemberRecord};
+use cluster::ids::{ClusterId, FolderId, ServerId};
 use server::config::{FixedCluster, Progress, ServerConfig};
 use support::places::{Places, beside_another};
 use tokio_util::sync::CancellationToken;

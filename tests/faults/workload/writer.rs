@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use common::port::MAX_PAUSE;
+use frontend::MAX_PAUSE;
 use support::cluster::PATIENCE;
 
 use super::client::{Client, Failure};

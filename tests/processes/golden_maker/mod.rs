@@ -9,8 +9,8 @@ mod transactions;
 use std::fs;
 use std::path::Path;
 
-use common::cluster::control::MemberInfo;
-use common::cluster::ids::{ClusterId, ServerId};
+use cluster::control::MemberInfo;
+use cluster::ids::{ClusterId, ServerId};
 use model::operation::{
     Arithmetic, Delete, DeletePrefix, Delta, Operation, Stamp, Store, StoreVerb,
 };

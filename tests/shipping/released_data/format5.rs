@@ -43,7 +43,7 @@ fn assert_noted(stored: &Stored) {
 fn a_folder_opens_and_takes_further_writes() {
     each_release(|stored, expected| {
         let dir = "format5/store-data";
-        let unsent_acks = || common::port::unsent_acks(&stored.path(dir).join("lb-1")).len();
+        let unsent_acks = || frontend::unsent_acks(&stored.path(dir).join("lb-1")).len();
         assert_ne!(unsent_acks(), 0, "the load balancer's file is not understood");
         let all = ["items", "functions", "doubts", "history", "writes", "written"];
         // The second start reads what the first one has written.

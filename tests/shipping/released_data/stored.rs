@@ -6,7 +6,6 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
-use server::backup::restore::{Until, replay};
 use storage::log_file::LogArchive;
 use storage::replay::State;
 use support::background::Background;
@@ -15,6 +14,7 @@ use support::eventually;
 use support::namespace::Namespace;
 use support::process::Finished;
 use support::resp::Redis;
+use tools::backup::restore::{Until, replay};
 
 use super::replies::Exchange;
 

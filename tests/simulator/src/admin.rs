@@ -1,12 +1,12 @@
 //! Changes of the membership from outside: hosts join the cluster, start over, leave and return.
 //! Also decides which faults are allowed, so that the cluster is certain to recover.
 
-use common::cluster::ids::{ClusterId, ServerId};
-use common::quic::Lane;
+use cluster::ids::{ClusterId, ServerId};
 use raft::{Membership, NodeId};
-use server::control::lifecycle::pending_member::Heard;
-use server::control::membership::{self, Assignment};
-use server::control::{self};
+use replica::control;
+use replica::control::lifecycle::pending_member::Heard;
+use replica::control::membership::{self, Assignment};
+use transport::Lane;
 
 use crate::control::{address_of, is_removal};
 use crate::event::Event;
@@ -45,7 +45,7 @@ impl World {
         &mut self,
         host: usize,
         lb: usize,
-        message: common::cluster::control::ToServer,
+        message: cluster::control::ToServer,
     ) {
         let heard = self.hosts[host].pending.hear(address_of(lb), message);
         if matches!(heard, Heard::Dismissed(_)) {
@@ -77,8 +77,7 @@ impl World {
         self.start(host);
         if campaign {
             let Assignment { cluster, id, voters, campaign } = assignment;
-            let message =
-                common::cluster::control::ToServer::Adopt { cluster, id, voters, campaign };
+            let message = cluster::control::ToServer::Adopt { cluster, id, voters, campaign };
             self.give(host, control::Input::FromLb { lb: address_of(lb), message });
         }
     }

@@ -1,8 +1,8 @@
 //! Parses the answers to the clients.
 
 use bytes::Bytes;
-use common::protocol::memcached;
 use model::response::refusal::Refusal;
+use protocol::memcached;
 
 use crate::history::{Action, Outcome, Reply, Seen, Write};
 use crate::transactions;

@@ -9,8 +9,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::cluster::control::LbState;
-use common::cluster::ids::{ClusterId, FolderId};
+use cluster::control::LbState;
+use cluster::ids::{ClusterId, FolderId};
 use lb::Balancer;
 use lb::balancer::{Input, Output, Settings};
 use lb::cluster::saved_state::SavedState;

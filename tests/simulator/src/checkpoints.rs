@@ -2,7 +2,7 @@
 //! failed, or something on the disk is damaged or missing.
 
 use raft::Persist;
-use server::control::Found;
+use replica::control::Found;
 use state::command::Payload;
 
 use crate::disk::entry_bytes;

@@ -9,11 +9,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use common::port::{Batch, Finish, Finished};
-use common::quic::SendError;
+use frontend::{Batch, Finish, Finished};
 use lb::cluster::registry::LinkId;
 use lb::routing::{Job, Router, Wire, proceed};
 use model::request::Request;
+use transport::SendError;
 
 use crate::plan::Plan;
 use crate::queue::Micros;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
-use common::cluster::forward::WriteIds;
+use cluster::forward::WriteIds;
 use model::operation::{self, Operation, StoreVerb};
 use model::request::{Confirm, Form, Request};
 use raft::Index;

@@ -1,6 +1,6 @@
 //! The clocks of a host, which may differ from all others.
 
-use server::requests::Now;
+use replica::requests::Now;
 
 use crate::queue::Micros;
 

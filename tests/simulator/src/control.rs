@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::cluster::control::{Hello, Order, Party, Report, ToLb, ToServer};
-use common::quic::SILENCE_LIMIT;
+use cluster::control::{Hello, Order, Party, Report, ToLb, ToServer};
 use lb::balancer;
 use lb::cluster::registry::LinkId;
 use model::limits::REPORT_INTERVAL;
-use server::control::Input;
+use replica::control::Input;
+use transport::SILENCE_LIMIT;
 
 use crate::client_port::Frames;
 use crate::event::Event;
@@ -165,7 +165,7 @@ impl World {
         let (folder, peer) = (info.folder, info.peer);
         let from = match (at.disk.cluster, at.disk.id) {
             (Some(cluster), Some(id)) => {
-                let id = common::cluster::ids::ServerId(id.0);
+                let id = cluster::ids::ServerId(id.0);
                 Party::Member {
                     cluster,
                     id,

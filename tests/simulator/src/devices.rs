@@ -5,19 +5,18 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use common::cluster::control::{Incarnation, ToLb};
-use common::cluster::ids::ServerId;
-use common::port::Finish;
-use common::quic;
+use cluster::control::{Incarnation, ToLb};
+use cluster::ids::ServerId;
+use frontend::Finish;
 use lb::cluster::registry::LinkId;
 use raft::{Envelope, Fetch, Index, NodeId, Output, Persist, SnapshotMeta, SnapshotTask};
-use server::control::network::wire;
-use server::control::progress::{Arriving, Progress};
-use server::control::{
+use replica::control::network::wire;
+use replica::control::progress::{Arriving, Progress};
+use replica::control::{
     BackupStore, CheckpointStore, ClientPort, Leader, Links, LoadBalancers, LogStore, Monitor,
     Peers, ProcessorUse, ServerFolder, SnapshotStore, Threads,
 };
-use server::requests::{Driver, ForwardId, Forwarder, Node, Task};
+use replica::requests::{Driver, ForwardId, Forwarder, Node, Task};
 use state::command::Payload;
 use state::keystore::{Frozen, Keystore};
 
@@ -38,12 +37,12 @@ pub(crate) struct VirtualDevices<'a> {
     pub(crate) out: &'a mut Outgoing,
 }
 
-fn lane_of(lane: quic::Lane) -> Lane {
+fn lane_of(lane: transport::Lane) -> Lane {
     match lane {
-        quic::Lane::Urgent => Lane::Urgent,
-        quic::Lane::Bulk | quic::Lane::Snapshot => Lane::Bulk,
-        quic::Lane::Request | quic::Lane::Large => Lane::Request,
-        quic::Lane::Control => Lane::Control,
+        transport::Lane::Urgent => Lane::Urgent,
+        transport::Lane::Bulk | transport::Lane::Snapshot => Lane::Bulk,
+        transport::Lane::Request | transport::Lane::Large => Lane::Request,
+        transport::Lane::Control => Lane::Control,
     }
 }
 
@@ -56,7 +55,12 @@ impl Links for VirtualDevices<'_> {
         }
     }
 
-    fn say(&mut self, to: Forwarder, lane: quic::Lane, write: impl FnOnce(&mut BytesMut)) -> bool {
+    fn say(
+        &mut self,
+        to: Forwarder,
+        lane: transport::Lane,
+        write: impl FnOnce(&mut BytesMut),
+    ) -> bool {
         match to {
             Forwarder::Peer(peer) => self.out.say(peer, lane_of(lane), write),
             Forwarder::LoadBalancer(link) => {
@@ -84,7 +88,7 @@ impl Links for VirtualDevices<'_> {
     }
 
     /// Hosts with slow links only exist in runs in which server 1 is on host 0, and so on.
-    fn path(&self, peer: NodeId) -> Option<quic::PathStats> {
+    fn path(&self, peer: NodeId) -> Option<transport::PathStats> {
         let peer = (peer.0 as usize - 1).min(MAX_HOSTS - 1);
         Some(self.out.paths.measured(self.out.watch.trace.now, self.host, peer))
     }
@@ -92,7 +96,7 @@ impl Links for VirtualDevices<'_> {
 
 impl Peers for VirtualDevices<'_> {
     /// Links are opened when a message is sent. The loop hears of closed ones through
-    /// [`Input::LinkLost`](server::control::Input::LinkLost).
+    /// [`Input::LinkLost`](replica::control::Input::LinkLost).
     fn set_members(&mut self, driver: &Driver) -> Vec<NodeId> {
         let turned_away = self.ports.set_members(driver).into_iter();
         self.out.errands.extend(turned_away.map(|(id, why)| Errand::TurnAway(id, why)));

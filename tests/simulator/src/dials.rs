@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use server::control::{DIAL_WITHIN, Dialled, Input, Leader, Watch};
+use replica::control::{DIAL_WITHIN, Dialled, Input, Leader, Watch};
 
 use crate::event::Event;
 use crate::queue::Micros;

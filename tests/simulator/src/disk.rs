@@ -13,8 +13,8 @@
 use std::collections::VecDeque;
 use std::path::Path;
 
-use common::cluster::ids::ClusterId;
-use common::cluster::incarnations::Incarnations;
+use cluster::ids::ClusterId;
+use cluster::incarnations::Incarnations;
 use raft::{Body, Entry, HardState, Index, Membership, NodeId, Persist, Position, SnapshotMeta};
 use state::command::Payload;
 use state::keystore::{Frozen, Keystore, KeystoreLimits};

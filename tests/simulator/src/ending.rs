@@ -3,11 +3,11 @@
 //! The leader refuses new sessions while the table is full of sessions in use. So once all clients
 //! have been silent for a while, a new session must be granted.
 
-use common::protocol::memcached;
 use model::operation::{ItemView, StoreVerb};
 use model::request::Request;
 use model::response::refusal::Refusal;
 use model::version::TRANSACTIONS;
+use protocol::memcached;
 use state::keystore::{ITEM_OVERHEAD_BYTES, Keystore};
 
 use crate::clients::Answer;

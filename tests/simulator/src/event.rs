@@ -1,7 +1,7 @@
 //! What can happen in a run.
 
 use bytes::Bytes;
-use common::cluster::control::Incarnation;
+use cluster::control::Incarnation;
 use lb::cluster::registry::LinkId;
 use raft::{Fetch, Index, NodeId, SnapshotMeta};
 use state::keystore::Frozen;
@@ -41,7 +41,7 @@ pub(crate) enum Event {
     Run {
         host: usize,
         life: u32,
-        task: Box<server::requests::Task>,
+        task: Box<replica::requests::Task>,
     },
     Checkpointed {
         host: usize,

@@ -17,11 +17,11 @@
 
 use std::time::Duration;
 
-use common::cluster::forward::WriteIds;
+use cluster::forward::WriteIds;
 use lb::routing::Job;
 use model::limits::{MAX_PARKED_BYTES, MAX_ROUTED_BYTES, REQUEST_DEADLINE};
 use model::request::{Form, Request};
-use server::control::Input;
+use replica::control::Input;
 
 use crate::history::key_name;
 use crate::world::World;

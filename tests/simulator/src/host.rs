@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use common::cluster::control::{MemberInfo, Party, Reached, Report, ToLb, Trouble};
-use common::cluster::ids::{ClusterId, FolderId, ServerId};
-use common::port::Finished;
+use cluster::control::{MemberInfo, Party, Reached, Report, ToLb, Trouble};
+use cluster::ids::{ClusterId, FolderId, ServerId};
+use frontend::Finished;
 use lb::cluster::registry::LinkId;
 use model::version::NEWEST;
 use raft::{Fetch, NodeId, SnapshotMeta, SnapshotTask};
-use server::control::lifecycle::pending_member::PendingMember;
-use server::control::membership::gate::TurnedAway;
-use server::control::{self, Ending, LogStore as _, Replica, Turn, Wrote, membership};
-use server::requests::{Driver, Now, ProcessInfo};
+use replica::control::lifecycle::pending_member::PendingMember;
+use replica::control::membership::gate::TurnedAway;
+use replica::control::{self, Ending, LogStore as _, Replica, Turn, Wrote, membership};
+use replica::requests::{Driver, Now, ProcessInfo};
 use state::keystore::Frozen;
 
 use crate::clock::Clock;
@@ -115,7 +115,7 @@ pub(crate) enum Errand {
     /// Sync the written batch.
     Sync,
     Fetch(Fetch),
-    Run(Box<server::requests::Task>),
+    Run(Box<replica::requests::Task>),
     Checkpoint(Box<(Frozen, SnapshotMeta)>),
     /// Read or write a chunk of a snapshot.
     Chunk(SnapshotTask),

@@ -8,9 +8,9 @@
 //! membership, and have the note on their disks. Otherwise, data that only the lost state and one
 //! other server had could be lost.
 
-use common::cluster::control::Reached;
+use cluster::control::Reached;
 use raft::NodeId;
-use server::control::membership::info_of;
+use replica::control::membership::info_of;
 
 use crate::event::Event;
 use crate::queue::Micros;

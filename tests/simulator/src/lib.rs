@@ -6,7 +6,7 @@
 //!
 //! # What is real
 //!
-//! The server's own loop (`server::control`) runs here, with the Raft core, the driver, the codecs,
+//! The server's own loop (`replica::control`) runs here, with the Raft core, the driver, the codecs,
 //! the keystore and the format of the keystore-file. So do all decisions about checkpoints,
 //! snapshots, full disks, members, stops, and starts from a damaged disk. The load balancer and its
 //! router are also the real ones, without their sockets. A simulated host provides the devices of

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use model::settings::EvictionPolicy;
 use raft::{Config, NodeId, Restored};
-use server::control::membership::reached;
-use server::control::{Ending, Found, Input, Replica, Settings};
-use server::requests::{Driver, IntegrityOptions, Node};
+use replica::control::membership::reached;
+use replica::control::{Ending, Found, Input, Replica, Settings};
+use replica::requests::{Driver, IntegrityOptions, Node};
 use state::command::Payload;
 use state::keystore::{Keystore, KeystoreLimits};
 use storage::recovery::{self, Decision};

@@ -10,8 +10,8 @@
 use std::collections::BTreeMap;
 
 use raft::NodeId;
-use server::control::membership::gate::TurnedAway;
-use server::control::network::dialling::dials_after;
+use replica::control::membership::gate::TurnedAway;
+use replica::control::network::dialling::dials_after;
 
 use crate::bugs::Bug;
 use crate::control::micros;

@@ -9,7 +9,7 @@ use std::cell::RefCell;
 use std::io::{self, Write};
 use std::sync::Once;
 
-use common::telemetry::log_queue::{LogQueue, LogReader, log_queue};
+use base::telemetry::log_queue::{LogQueue, LogReader, log_queue};
 
 use crate::bugs::Bug;
 use crate::queue::Micros;

@@ -11,8 +11,8 @@
 //! reaches.
 
 use raft::{Entry, HardState, Index, Persist, Position};
-use server::control::membership::reached;
-use server::requests::Driver;
+use replica::control::membership::reached;
+use replica::requests::Driver;
 use state::command::Payload;
 
 use crate::disk::Disk;

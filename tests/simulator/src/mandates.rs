@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use common::cluster::forward::{ForwardFrame, ForwardReply, decode_forward};
+use cluster::forward::{ForwardFrame, ForwardReply, decode_forward};
 use lb::cluster::registry::LinkId;
 
 use crate::network::Cut;

@@ -3,7 +3,7 @@
 //! - The leader replaces no master that it could hear for the last four seconds.
 //! - After the recovery, all name the same one, and none is missed.
 
-use common::cluster::control::LbState;
+use cluster::control::LbState;
 use lb::balancer::Master;
 
 use crate::network::lb_node;

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::cluster::forward::WriteIds;
-use common::protocol::memcached;
+use cluster::forward::WriteIds;
 use model::response::refusal::Refusal;
+use protocol::memcached;
 
 use crate::clients::Answer;
 use crate::queue::Micros;

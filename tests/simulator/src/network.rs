@@ -21,12 +21,12 @@ pub(crate) enum Lane {
 
 impl Lane {
     /// The lane of a real link.
-    pub(crate) fn of_link(self) -> common::quic::Lane {
+    pub(crate) fn of_link(self) -> transport::Lane {
         match self {
-            Lane::Urgent => common::quic::Lane::Urgent,
-            Lane::Bulk => common::quic::Lane::Bulk,
-            Lane::Request => common::quic::Lane::Request,
-            Lane::Control => common::quic::Lane::Control,
+            Lane::Urgent => transport::Lane::Urgent,
+            Lane::Bulk => transport::Lane::Bulk,
+            Lane::Request => transport::Lane::Request,
+            Lane::Control => transport::Lane::Control,
         }
     }
 

@@ -11,7 +11,7 @@
 //! A removed server must not become a member again in that incarnation or an earlier one, whichever
 //! server leads, and whatever load balancers have forgotten.
 
-use common::cluster::control::{Hello, Order, OrderOutcome, Party, ToLb, ToServer};
+use cluster::control::{Hello, Order, OrderOutcome, Party, ToLb, ToServer};
 use lb::balancer::Input;
 use lb::cluster::registry::LinkId;
 use model::settings::Change;

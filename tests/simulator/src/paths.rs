@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use common::quic::PathStats;
+use transport::PathStats;
 
 use crate::plan::MAX_HOSTS;
 use crate::queue::Micros;

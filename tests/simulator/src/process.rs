@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::BytesMut;
-use common::cluster::control::{HandOver, Party};
-use common::cluster::forward::{self, WriteIds};
-use common::cluster::ids::ClusterId;
-use common::port::{Batch, Finish, Finished};
+use cluster::control::{HandOver, Party};
+use cluster::forward::{self, WriteIds};
+use cluster::ids::ClusterId;
+use frontend::{Batch, Finish, Finished};
 use lb::cluster::registry::LinkId;
 use model::request::Request;
 use model::request::poll::KeysAnswer;
 use raft::{NodeId, SnapshotMeta, SnapshotTask};
-use server::control::membership::gate::{Gate, TurnedAway};
-use server::control::{self, Replica};
-use server::requests::{Driver, ForwardId, Forwarder, Now};
+use replica::control::membership::gate::{Gate, TurnedAway};
+use replica::control::{self, Replica};
+use replica::requests::{Driver, ForwardId, Forwarder, Now};
 
 use crate::bounds::Bounds;
 use crate::checkpoints::Reasons;

@@ -7,14 +7,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use common::cluster::forward::{self, ForwardFrame, Rejection};
-use common::port::Finished;
+use cluster::forward::{self, ForwardFrame, Rejection};
+use frontend::Finished;
 use lb::cluster::registry::LinkId;
 use lb::config::Policy;
 use lb::routing::{Job, Router};
 use model::request::Request;
-use server::control::Input;
-use server::control::lifecycle::pending_member;
+use replica::control::Input;
+use replica::control::lifecycle::pending_member;
 
 use crate::client_port::{ClientPort, LbEnd};
 use crate::clients::Answer;

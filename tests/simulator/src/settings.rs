@@ -11,7 +11,7 @@ use model::settings::{
     BACKUP_EVERY, Change, ClusterSettings, HISTORY_SIZE, KEEP, Options, READS, Source, USER,
 };
 use raft::NodeId;
-use server::control::Input;
+use replica::control::Input;
 
 use crate::operator::Wish;
 use crate::queue::Micros;

@@ -5,9 +5,9 @@
 use std::io::{Error, ErrorKind};
 use std::sync::mpsc;
 
-use common::cluster::control::Trouble;
+use cluster::control::Trouble;
 use raft::{Fetch, Index, SnapshotMeta, SnapshotTask};
-use server::control::{Arrived, Chunk, Input, RETRY_LOG_AFTER, Unread};
+use replica::control::{Arrived, Chunk, Input, RETRY_LOG_AFTER, Unread};
 use state::keystore::Frozen;
 use storage::keystore_file::WriteError;
 

@@ -1,8 +1,8 @@
 //! Sends batches from the clients to the hosts.
 
-use common::port::Finished;
+use frontend::Finished;
 use model::request::{Request, WriteIds};
-use server::control::Input;
+use replica::control::Input;
 
 use crate::clients::{Answer, When};
 use crate::event::Event;

@@ -31,7 +31,7 @@ impl World {
 
     /// Checks the work that a server has counted in its last turn.
     pub(crate) fn check_work(&mut self, host: usize) {
-        let work = self.hosts[host].driver().map(server::requests::Driver::last_work);
+        let work = self.hosts[host].driver().map(replica::requests::Driver::last_work);
         if let Some(work) = work.filter(|work| work.overdraft > 0) {
             let what = format!(
                 "h{host} has begun {} of {} slots of work after its budget was spent",

@@ -4,7 +4,7 @@
 //! other voters, it cannot return data in a turn that has no other input. The history would seldom
 //! show a breach, because a deposed leader soon has uncommitted entries, for which the write waits.
 
-use common::port::Finished;
+use frontend::Finished;
 use model::request::Request;
 
 use crate::world::World;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raft::{Event, Membership, Message, NodeId, Output, RoleKind, Term};
-use server::requests::Node;
+use replica::requests::Node;
 use state::command::Payload;
 
 use crate::oracle::Violation;

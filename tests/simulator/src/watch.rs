@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use common::cluster::control::MemberInfo;
-use common::cluster::ids::FolderId;
+use cluster::control::MemberInfo;
+use cluster::ids::FolderId;
 use raft::invariants::Checker;
 use raft::{
     Body, DurableMark, Event, Index, Membership, NodeId, Output, Restored, RoleKind, SnapshotMeta,
     Term,
 };
-use server::control::membership::info_of;
-use server::requests::Node;
+use replica::control::membership::info_of;
+use replica::requests::Node;
 use state::command::Payload;
 
 use crate::history::Moment;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::BytesMut;
-use common::cluster::ids::ClusterId;
+use cluster::ids::ClusterId;
 use lb::cluster::saved_state::SavedState;
 use model::request::Request;
 use raft::{Membership, NodeId};
-use server::control;
+use replica::control;
 
 use crate::absence::Absence;
 use crate::balancers::Lb;

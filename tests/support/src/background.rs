@@ -101,7 +101,7 @@ impl Background {
     pub fn pids(&self) -> Vec<u32> {
         let Ok(entries) = std::fs::read_dir(self.home()) else { return Vec::new() };
         let dirs = entries.filter_map(|entry| Some(entry.ok()?.path()));
-        dirs.filter_map(|dir| common::os::folder_lock::holder(&dir)).collect()
+        dirs.filter_map(|dir| base::os::folder_lock::holder(&dir)).collect()
     }
 }
 
@@ -114,7 +114,7 @@ fn holders(dir: &Path) -> Vec<u32> {
     let and_below = |path: PathBuf| [folders(&path), vec![path]].concat();
     let all = folders(dir).into_iter().flat_map(and_below).flat_map(and_below);
     let all: std::collections::BTreeSet<_> = all.collect();
-    all.into_iter().filter_map(|dir| common::os::folder_lock::holder(&dir)).collect()
+    all.into_iter().filter_map(|dir| base::os::folder_lock::holder(&dir)).collect()
 }
 
 impl Drop for Background {

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
+use base::telemetry::audit;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use common::telemetry::audit;
 use model::commands::glob::MAX_PATTERN_BYTES;
 use model::limits::MAX_ITEM_BYTES;
 use model::operation::{ItemType, is_plain_key};

@@ -34,13 +34,13 @@ use axum::http::StatusCode;
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
+use base::telemetry::{audit, log_levels};
 use bytes::{Bytes, BytesMut};
-use common::cluster::control::{Order, OrderOutcome};
-use common::protocol::Parsed;
-use common::protocol::memcached::Parser;
-use common::telemetry::{audit, log_levels};
+use cluster::control::{Order, OrderOutcome};
 use model::operation::{Target, packed_keys};
 use model::request::{ListForm, Request};
+use protocol::Parsed;
+use protocol::memcached::Parser;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -280,8 +280,8 @@ mod tests {
             only_look,
         };
         let meant = OrderOutcome::Removes {
-            id: common::cluster::ids::ServerId(3),
-            folder: common::cluster::ids::FolderId(9),
+            id: cluster::ids::ServerId(3),
+            folder: cluster::ids::FolderId(9),
             name: "srv-3".to_owned(),
         };
         let unknown = OrderOutcome::Unknown("no server has this name".to_owned());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::extract::State;
-use common::cluster::control::Queue;
+use cluster::control::Queue;
 use model::transaction::{Backlog, Reply};
 
 use super::Answer;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::extract::State;
-use common::os::terminal::escaped;
+use base::os::terminal::escaped;
 use model::transaction::Reply::{self, Array, Bulk, Integer};
 use serde_json::{Value, json};
 

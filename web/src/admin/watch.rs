@@ -15,10 +15,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
+use base::os::time::unix_ms;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use common::os::time::unix_ms;
 use model::commands::glob;
 use model::limits::MAX_POLL_WAIT;
 use model::operation::{Event, EventId, EventKind, ItemType};

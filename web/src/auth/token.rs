@@ -16,7 +16,7 @@ use axum::http::StatusCode;
 use axum::http::header::{AUTHORIZATION, HeaderMap, WWW_AUTHENTICATE};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use common::telemetry::audit;
+use base::telemetry::audit;
 use ring::digest::{Digest, SHA256, digest};
 
 /// The shortest token. Nobody guesses 16 random characters.
@@ -54,7 +54,7 @@ impl Token {
     /// The file cannot be read, or its token could be guessed.
     pub(crate) fn read(&self) -> io::Result<Digest> {
         let file = self.file.display();
-        let text = common::input::text_file::read_decoded(&self.file)
+        let text = base::input::text_file::read_decoded(&self.file)
             .map_err(|error| io::Error::new(error.kind(), format!("{file}: {error}")))?;
         let token = text.trim_ascii();
         if token.len() < MIN_BYTES || !token.iter().all(u8::is_ascii_graphic) {

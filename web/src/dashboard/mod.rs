@@ -14,7 +14,7 @@ use axum::middleware::from_fn_with_state;
 use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use common::os::time::unix_ms;
+use base::os::time::unix_ms;
 use futures_util::{Stream, StreamExt, stream};
 use tokio::time::{MissedTickBehavior, interval};
 

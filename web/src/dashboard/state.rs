@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use common::cluster::control::Backups;
-use common::cluster::health::{self, Finding};
-use common::cluster::samples::{Sample, Samples};
-use common::cluster::status::{ClusterEvent, Status};
+use cluster::control::Backups;
+use cluster::health::{self, Finding};
+use cluster::samples::{Sample, Samples};
+use cluster::status::{ClusterEvent, Status};
 use serde::Serialize;
 use tokio::sync::broadcast;
 

@@ -1,8 +1,8 @@
 //! Metrics by which the alerts of `docs/monitoring/alerts.yml` fire when only load balancers are
 //! scraped, and by which they tell clusters apart.
 
-use common::cluster::ids::ClusterId;
-use common::cluster::status::{Said, Status};
+use cluster::ids::ClusterId;
+use cluster::status::{Said, Status};
 
 use super::exposition::{Exposition, Type};
 

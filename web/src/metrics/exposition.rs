@@ -8,7 +8,7 @@
 
 use std::fmt::{Display, Write};
 
-use common::telemetry::histogram::Histogram;
+use base::telemetry::histogram::Histogram;
 
 /// The type of a metric.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

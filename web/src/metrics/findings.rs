@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use common::cluster::health::{Finding, Kind};
+use cluster::health::{Finding, Kind};
 
 use super::exposition::{Exposition, Type};
 use crate::health::{findings, status};

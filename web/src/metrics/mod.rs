@@ -10,11 +10,11 @@ use std::sync::{Arc, OnceLock};
 
 use axum::extract::State;
 use axum::http::header::{CONTENT_TYPE, HeaderName};
-use common::cluster::control::{Backups, Report, Role, Trouble, WrittenToDisk};
-use common::cluster::status::{Balancer, NodeKind, Said, Server, Status, Vote};
-use common::os::time::unix_ms;
-use common::port::Counters;
-use common::telemetry::counts::Counted;
+use base::os::time::unix_ms;
+use base::telemetry::counts::Counted;
+use cluster::control::{Backups, Report, Role, Trouble, WrittenToDisk};
+use cluster::status::{Balancer, NodeKind, Said, Server, Status, Vote};
+use frontend::Counters;
 
 use crate::node::Node;
 use exposition::{Exposition, Type};

@@ -1,8 +1,8 @@
 //! Metrics of queues, and of the clients that wait for them or for messages.
 
-use common::cluster::control::Queue;
-use common::cluster::status::Status;
-use common::telemetry::vitals::Vitals;
+use base::telemetry::vitals::Vitals;
+use cluster::control::Queue;
+use cluster::status::Status;
 use model::transaction::{Backlog, Measured};
 
 use super::exposition::{Exposition, Type};

@@ -1,7 +1,7 @@
 //! Metrics of watches and their history.
 
-use common::cluster::control::WatchCounts;
-use common::cluster::status::Status;
+use cluster::control::WatchCounts;
+use cluster::status::Status;
 
 use super::exposition::{Exposition, Type};
 use super::reports;

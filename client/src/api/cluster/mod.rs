@@ -1,11 +1,14 @@
 //! The commands of the store as methods.
 
+#[cfg(test)]
+mod tests;
+
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::input::{self, Address, RedisUrl};
+use base::input::{self, Address, RedisUrl};
 use model::operation::{Delta, StoreVerb};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -359,6 +362,3 @@ impl Cluster {
 pub(crate) fn misfit(answer: &Answer) -> Error {
     Error::ServerError(format!("an answer that does not fit the request: {answer:?}"))
 }
-
-#[cfg(test)]
-mod tests;

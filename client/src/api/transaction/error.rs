@@ -1,8 +1,8 @@
 //! The reasons why a transaction fails.
 
-use common::protocol::memcached::refusal_of;
 use model::response::refusal::Refusal;
 use model::transaction::{OUT_OF_MEMORY, Reply};
+use protocol::memcached::refusal_of;
 
 use crate::connection::protocol::UNKNOWN_COMMAND;
 use crate::error::Error;

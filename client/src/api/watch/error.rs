@@ -1,9 +1,9 @@
 //! The reasons why a watch ends.
 
-use common::protocol::memcached::refusal_of;
 use model::request::poll::TooOld;
 use model::response::refusal::Refusal;
 use model::transaction::Reply;
+use protocol::memcached::refusal_of;
 
 use super::event::EventId;
 use crate::api::transaction::printable;

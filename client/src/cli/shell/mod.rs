@@ -8,8 +8,8 @@ pub(crate) mod split;
 
 use std::io::{self, BufRead, ErrorKind};
 
+use base::input::text_file::Lines;
 use clap::{CommandFactory, Parser};
-use common::input::text_file::Lines;
 use tokio::runtime::Runtime;
 
 use super::aliases;

@@ -5,8 +5,8 @@
 //! | `"a b"` | one word, with the escapes `\n`, `\r`, `\t`, `\b`, `\a`, `\x41`, `\"` and `\\` |
 //! | `'a b'` | one word. Only `\'` is an escape |
 
-use common::os::terminal::escaped;
-use common::protocol::resp::quoted_byte;
+use base::os::terminal::escaped;
+use protocol::resp::quoted_byte;
 
 /// The words of a Redis command.
 pub(in crate::cli) fn words(mut line: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {

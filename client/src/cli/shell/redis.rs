@@ -7,9 +7,9 @@
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 
+use base::os::terminal::escaped;
 use clap::CommandFactory;
 use clap::error::{ContextKind, ContextValue};
-use common::os::terminal::escaped;
 use model::commands::{Spec, database};
 use serde_json::json;
 

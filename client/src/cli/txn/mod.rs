@@ -6,8 +6,8 @@ mod print;
 use std::ffi::OsString;
 use std::io::BufRead;
 
+use base::input::text_file::Lines;
 use clap::Args;
-use common::input::text_file::Lines;
 use model::limits::MAX_ITEM_BYTES;
 use tokio::runtime::Runtime;
 

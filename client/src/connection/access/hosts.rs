@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use common::input::Address;
+use base::input::Address;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};

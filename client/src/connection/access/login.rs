@@ -8,8 +8,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use common::input::text_file::{self, FileError};
-use common::input::user_fields;
+use base::input::text_file::{self, FileError};
+use base::input::user_fields;
 
 /// A name and its password.
 #[derive(Clone)]

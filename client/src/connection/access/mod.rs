@@ -10,16 +10,15 @@ mod hosts;
 mod login;
 mod url;
 
-use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fmt, io};
 
-use common::auth::cluster_key::ClusterKey;
-use common::auth::pki::{self, PkiFile, Usage};
-use common::input::text_file::FileError;
-use common::protocol::memcached::PROVES_KEY;
+use base::auth::cluster_key::ClusterKey;
+use base::auth::pki::{self, PkiFile, Usage};
+use base::input::text_file::FileError;
+use protocol::memcached::PROVES_KEY;
 use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::sign::SingleCertAndKey;

@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
-use common::input::RedisUrl;
+use base::input::RedisUrl;
 
 use super::{Access, AccessArgs};
 

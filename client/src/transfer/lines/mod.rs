@@ -25,13 +25,15 @@
 //! `docs/commands.md` has all members.
 
 mod collections;
+#[cfg(test)]
+mod tests;
 
 use std::borrow::Cow;
 use std::io::{self, Write};
 
+use base::input::expiry::FIRST_UNIX_TIME;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use common::input::expiry::FIRST_UNIX_TIME;
 use model::operation::{DATABASES, ItemType};
 use serde::{Deserialize, Serialize};
 
@@ -390,6 +392,3 @@ pub(crate) fn parse_record(line: &[u8], number: u64) -> Result<Record, String> {
         }
     })
 }
-
-#[cfg(test)]
-mod tests;

@@ -14,7 +14,7 @@
 
 use std::collections::HashMap;
 
-use common::os::time::unix_ms;
+use base::os::time::unix_ms;
 
 use super::plan::{Plan, Prefer, RebalanceError, Report};
 use crate::api::transaction::{Condition, Done, Op, Output, Transaction, TransactionError};

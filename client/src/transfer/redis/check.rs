@@ -1,6 +1,6 @@
 //! Finds out what would not work in the cluster, and changes nothing.
 
-use common::input::size_text;
+use base::input::size_text;
 use model::commands::Spec;
 use model::commands::draft::CHANGES_PREFIX;
 use model::limits::ITEM_OVERHEAD_BYTES;

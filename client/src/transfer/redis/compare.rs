@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use common::os::time::unix_ms;
+use base::os::time::unix_ms;
 use tokio::time::Instant;
 
 use super::left::place;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use common::os::time::unix_ms;
+use base::os::time::unix_ms;
 use model::operation::{LOCK_SUFFIX, lock_holder};
 
 use super::journal::Journal;

@@ -1,6 +1,6 @@
 //! What a Redis tells about itself.
 
-use common::os::time::unix_ms;
+use base::os::time::unix_ms;
 
 use super::link::{Link, Reply, SourceError};
 use super::replies::{MAX_PAGE_BYTES, named};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use common::input::size_text;
+use base::input::size_text;
 use model::limits::{MAX_ITEM_BYTES, MAX_LONG_KEY_BYTES};
 use model::operation::DATABASES;
 

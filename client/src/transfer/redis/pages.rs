@@ -4,7 +4,7 @@
 //! item that takes several requests is read until two passes find the same, except for the fields
 //! that have expired since.
 
-use common::os::time::unix_ms;
+use base::os::time::unix_ms;
 use model::collections::types::StreamId;
 use model::operation::ItemType;
 

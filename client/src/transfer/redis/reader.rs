@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use common::os::time::unix_ms;
+use base::os::time::unix_ms;
 use model::limits::MAX_LONG_KEY_BYTES;
 use model::operation::{DATABASES, ItemType};
 

@@ -1,6 +1,6 @@
 //! Compares what programs notice of the settings of a Redis and of a cluster.
 
-use common::input::size_text;
+use base::input::size_text;
 use model::settings::NOTIFY_KEYSPACE_EVENTS;
 
 use super::check::Forecast;

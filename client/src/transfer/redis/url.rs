@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use common::input::{Address, RedisUrl};
+use base::input::{Address, RedisUrl};
 
 /// The URL of a Redis. It is printed without its login, and errors quote no part of it.
 #[derive(Clone, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! Servers that an operator has removed stop, and stay removed until they are started again.
 
-use common::cluster::control::{Order, OrderOutcome};
+use cluster::control::{Order, OrderOutcome};
 
 use super::*;
 

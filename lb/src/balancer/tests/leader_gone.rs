@@ -166,7 +166,7 @@ fn a_failover_is_one_event_with_its_steps() {
 
 #[test]
 fn the_events_say_why_another_server_leads() {
-    use common::cluster::control::{Cause, HandOver, Trouble};
+    use cluster::control::{Cause, HandOver, Trouble};
     let event = |elected, handed_over| {
         let mut world = World::new(2);
         let mut servers = led(&mut world, 3);

@@ -1,6 +1,6 @@
 //! What a sentinel says of the master, and what its load balancer reports.
 
-use common::cluster::control::{LbList, LbState, ListedLb, SentinelInfo};
+use cluster::control::{LbList, LbState, ListedLb, SentinelInfo};
 
 use super::*;
 

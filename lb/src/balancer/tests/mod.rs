@@ -1,14 +1,6 @@
 //! Tests of the balancer on virtual time. A server consists only of its reports, and the test
 //! decides which messages are lost.
 
-use std::net::SocketAddr;
-
-use common::cluster::control::{
-    Backups, Hello, Incarnation, MemberInfo, MemberRecord, Party, Role,
-};
-
-use super::*;
-
 mod bootstrap;
 mod churn;
 mod contact;
@@ -21,6 +13,12 @@ mod refusals;
 mod rotation;
 mod several;
 mod unseen;
+
+use std::net::SocketAddr;
+
+use cluster::control::{Backups, Hello, Incarnation, MemberInfo, MemberRecord, Party, Role};
+
+use super::*;
 
 const CLUSTER: ClusterId = ClusterId(0xC1);
 const OTHER_CLUSTER: ClusterId = ClusterId(0xC2);

@@ -1,4 +1,4 @@
-use common::cluster::control::Incarnation;
+use cluster::control::Incarnation;
 
 use super::*;
 

@@ -1,5 +1,5 @@
-use common::cluster::control::Trouble;
-use common::telemetry::counts::{Counted, Counts};
+use base::telemetry::counts::{Counted, Counts};
+use cluster::control::Trouble;
 
 use super::*;
 

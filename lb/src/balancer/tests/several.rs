@@ -1,6 +1,6 @@
 //! Several load balancers with the same servers.
 
-use common::cluster::control::{Order, OrderOutcome};
+use cluster::control::{Order, OrderOutcome};
 
 use super::unseen::{operator, outcome};
 use super::*;

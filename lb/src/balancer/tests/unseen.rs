@@ -1,6 +1,6 @@
 //! The link to the leader is lost, but other servers still follow it.
 
-use common::cluster::control::{Order, OrderOutcome, Trouble};
+use cluster::control::{Order, OrderOutcome, Trouble};
 
 use super::*;
 

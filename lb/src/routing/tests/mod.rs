@@ -1,22 +1,5 @@
 //! Tests of the router, with links that record the queued frames.
 
-use std::sync::{Arc, Mutex};
-
-use bytes::{Bytes, BytesMut};
-use common::cluster::forward::{
-    ForwardFrame, Rejection, WriteIds, decode_forward, decode_requests,
-};
-use common::port::{Batch, Finish, Finished, Responder};
-use common::protocol::Parsed;
-use common::protocol::memcached::Parser;
-use model::limits::{LATE_CHANCE, REQUEST_DEADLINE};
-use model::operation::{OpenSession, Operation};
-use model::request::Request;
-use model::response::Response;
-
-use super::*;
-use fake_link::FakeLink;
-
 mod bounds;
 mod fake_link;
 mod parts;
@@ -27,6 +10,21 @@ mod reads;
 mod stop;
 mod unseen;
 mod versions;
+
+use std::sync::{Arc, Mutex};
+
+use bytes::{Bytes, BytesMut};
+use cluster::forward::{ForwardFrame, Rejection, WriteIds, decode_forward, decode_requests};
+use frontend::{Batch, Finish, Finished, Responder};
+use model::limits::{LATE_CHANCE, REQUEST_DEADLINE};
+use model::operation::{OpenSession, Operation};
+use model::request::Request;
+use model::response::Response;
+use protocol::Parsed;
+use protocol::memcached::Parser;
+
+use super::*;
+use fake_link::FakeLink;
 
 /// The answer to a client.
 #[derive(Clone, Default)]

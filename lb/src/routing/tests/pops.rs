@@ -1,6 +1,6 @@
 //! The pop of a waiter has no deadline once it is sent.
 
-use common::port::{Waiter, WaiterStep};
+use frontend::{Waiter, WaiterStep};
 use model::limits::SESSION_RENEWED_AFTER;
 use model::request::poll::{KeysPoll, QueueTicket};
 use model::request::waiter::Blocking;
@@ -81,7 +81,7 @@ fn so_is_any_write_for_as_long_as_its_client_waits() {
         let (client, presence) = (Client::default(), Arc::new(()));
         let requests = vec![Request::Transaction(blocking().transaction)];
         let mut batch = Batch::new(requests, BytesMut::new(), 0, Arc::new(client.clone()));
-        batch.set_patience(&presence, common::port::MAX_PAUSE);
+        batch.set_patience(&presence, frontend::MAX_PAUSE);
         world.proceed(Some(Job::new(batch, world.now + REQUEST_DEADLINE)));
         let first = world.only(0);
         world.nobody_leads();

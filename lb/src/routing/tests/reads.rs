@@ -1,7 +1,7 @@
 //! Reads for which the router confirms the leader.
 
-use common::cluster::forward::{Confirmation, Mandate};
-use common::cluster::ids::ServerId;
+use cluster::forward::{Confirmation, Mandate};
+use cluster::ids::ServerId;
 
 use super::super::reads::{ASK_ALL_AFTER, REPEAT_AFTER};
 use super::*;

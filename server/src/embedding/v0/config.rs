@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use common::os::sync::locked;
-use common::quic::ClusterKey;
+use base::os::sync::locked;
+use transport::ClusterKey;
 
 use super::{NodeId, Status};
 use crate::embedding;

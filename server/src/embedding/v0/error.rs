@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use common::os::folder_lock::FolderLockError;
+use base::os::folder_lock::FolderLockError;
 use storage::log_file::LogError;
 
 use super::NodeId;
@@ -73,7 +73,7 @@ impl StartError {
             }
             embedding::StartError::Folder(_)
             | embedding::StartError::Thread(_)
-            | embedding::StartError::Panicked => match common::os::folder_lock::holder(dir) {
+            | embedding::StartError::Panicked => match base::os::folder_lock::holder(dir) {
                 None => StartError::Io { path: dir.to_owned(), source: io::Error::other(error) },
                 pid => FolderLockError::Held { dir: dir.to_owned(), pid }.into(),
             },

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use base::os::sync::locked;
 use bytes::Bytes;
-use common::os::sync::locked;
 use storage::files;
 use tokio::sync::{broadcast, watch};
 

@@ -8,17 +8,17 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use common::cluster::control::{Backups, MemberInfo};
-use common::cluster::ids::ClusterId;
-use common::port::{Batch, Finish, Finished};
+use cluster::control::{Backups, MemberInfo};
+use cluster::ids::ClusterId;
+use frontend::{Batch, Finish, Finished};
+use replica::control::Input;
+use replica::requests::Now;
 use state::keystore::Frozen;
 use storage::backup_file::BackupMeta;
 use storage::keystore_file::CheckpointMeta;
+use tools::backup::repository::Repository;
 
-use crate::backup::repository::Repository;
 use crate::config::BackupPlan;
-use crate::control::Input;
-use crate::requests::Now;
 use crate::runtime::inbox::{Arrival, Asker, Inbox};
 use crate::runtime::member::Member;
 use crate::runtime::{Resources, unix_ms};
@@ -37,8 +37,9 @@ pub(crate) fn look(
     let (location, inbox) = (plan.to.clone(), Arc::clone(inbox));
     tokio::task::spawn_blocking(move || {
         let all = Repository::open(&location).and_then(|repository| repository.list());
-        let newest =
-            all.map(|all| all.into_iter().rfind(|kept| !is_new && kept.cluster == cluster));
+        let newest = all.map(|all| {
+            all.into_iter().rfind(|kept| !is_new && kept.cluster == cluster).map(|it| it.written())
+        });
         inbox.push(Input::BackedUp(newest.map_err(|error| noted(&error))));
     });
     let log_ms = plan.keep_log.then_some(0);
@@ -114,7 +115,7 @@ impl Member {
         };
         let MemberInfo { name, .. } = &self.devices.resources.info;
         let (cluster, server) = (Some(driver.process().cluster), name.clone());
-        let id = Some(common::cluster::ids::ServerId(driver.node().id().0));
+        let id = Some(cluster::ids::ServerId(driver.node().id().0));
         let about = move |frozen: &Frozen, meta: &CheckpointMeta| {
             let about =
                 BackupMeta { cluster, server, id, ..BackupMeta::new(frozen, meta, unix_ms()) };
@@ -145,7 +146,9 @@ impl Member {
                         let (file, bytes) = (kept.name(), kept.bytes);
                         tracing::info!(location = %plan.to, file, bytes, "a backup is complete");
                     }
-                    inbox.push(Input::BackedUp(added.map(Some).map_err(|error| noted(&error))));
+                    inbox.push(Input::BackedUp(
+                        added.map(|it| Some(it.written())).map_err(|error| noted(&error)),
+                    ));
                 });
             }
         }

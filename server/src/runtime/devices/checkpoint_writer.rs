@@ -12,14 +12,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-use common::port::Counters;
+use frontend::Counters;
 use raft::SnapshotMeta;
+use replica::control::Input;
 use state::keystore::Frozen;
 use storage::files::File;
 use storage::keystore_file::{self, CHECKPOINT_BYTES_PER_SECOND, Progress};
 
 use super::dump_file::DumpFile;
-use crate::control::Input;
 use crate::runtime::inbox::Inbox;
 
 /// Writes one checkpoint at a time. Dropping it ends an unfinished one, which the next start does
@@ -110,12 +110,12 @@ impl Drop for CheckpointWriter {
 mod tests {
     use std::time::Duration;
 
-    use common::os::files::unfinished;
+    use base::os::files::unfinished;
     use raft::{Membership, NodeId};
-
-    use super::*;
     use state::keystore::{Keystore, KeystoreLimits};
     use storage::files::faults::{Faults, Kind};
+
+    use super::*;
 
     /// Describes a state without any entry.
     fn empty() -> SnapshotMeta {

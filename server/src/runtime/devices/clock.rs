@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime};
 use raft::Time;
+use replica::requests::Now;
 use tokio::time::Instant;
 
-use crate::requests::Now;
 use crate::runtime::unix_ms;
 
 /// Counts from the start of the process.

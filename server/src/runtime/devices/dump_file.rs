@@ -6,12 +6,11 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use common::os::sync::locked;
-use common::os::time::unix_ms;
+use base::os::sync::locked;
+use base::os::time::unix_ms;
 use model::commands::draft::{DumpStatus, Saves};
 use state::keystore::Frozen;
-
-use crate::backup::redis_files::Ledger;
+use tools::backup::redis_files::Ledger;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 

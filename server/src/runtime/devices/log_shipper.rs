@@ -4,14 +4,14 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use common::cluster::ids::ClusterId;
-use common::os::sync::locked;
+use base::os::sync::locked;
+use cluster::ids::ClusterId;
 use raft::Index;
+use replica::control::Input;
+use replica::requests::Driver;
 use storage::log_file::LogReader;
+use tools::backup::repository::Repository;
 
-use crate::backup::repository::Repository;
-use crate::control::Input;
-use crate::requests::Driver;
 use crate::runtime::{Resources, unix_ms};
 
 /// A server that stops gives up on a place that takes no excerpt for this long.

@@ -1,5 +1,5 @@
 //! Writes the log-file, either on the driver's thread or on a thread beside it. The
-//! [replica](crate::control) decides which.
+//! [replica](replica::control) decides which.
 //!
 //! If the disk has no room for a batch or for the next segment, the thread tries until there is
 //! room. The driver meanwhile continues with everything that needs no disk.
@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, TryLockError, mpsc};
 use std::time::{Duration, Instant};
 
-use common::os::files::folder_of;
-use common::os::sync::locked;
+use base::os::files::folder_of;
+use base::os::sync::locked;
 use raft::{Index, Persist, Position, SnapshotMeta};
+use replica::control::{Input, RETRY_LOG_AFTER, Wrote};
 use state::command::Payload;
 use storage::files;
 use storage::log_file::{Context as _, LogError, LogFile};
 
-use crate::control::{Input, RETRY_LOG_AFTER, Wrote};
 use crate::runtime::inbox::Inbox;
 
 enum Work {

@@ -1,4 +1,4 @@
-//! The product's implementation of [`Devices`](crate::control::Devices): real links, files and threads.
+//! The product's implementation of [`Devices`](replica::control::Devices): real links, files and threads.
 
 pub(super) mod backup_writer;
 pub(super) mod checkpoint_writer;
@@ -12,19 +12,24 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::os::usage;
 use bytes::BytesMut;
-use common::cluster::control::{Backups, Incarnation, Report, ToLb};
-use common::cluster::ids::{ClusterId, ServerId};
-use common::os::usage;
-use common::port::Finish;
-use common::quic::{Lane, Link, PathStats};
+use cluster::control::{Backups, Incarnation, Report, ToLb};
+use cluster::ids::{ClusterId, ServerId};
+use frontend::Finish;
 use model::commands::draft::Saves;
 use model::settings::ClusterSettings;
 use nix::time::{ClockId, clock_gettime};
 use raft::{Envelope, Fetch, Index, NodeId, Persist, SnapshotMeta, Time};
+use replica::control::{
+    BackupStore, CheckpointStore, ClientPort, Input, Leader, Links, LoadBalancers, LogStore,
+    Monitor, Peers, ProcessorUse, ServerFolder, SnapshotStore, Threads,
+};
+use replica::requests::{Driver, ForwardId, Forwarder, Task};
 use state::command::Payload;
 use state::keystore::{Frozen, Keystore};
 use storage::log_file::{LogFile, LogReader, LogUsage};
+use transport::{Lane, Link, PathStats};
 
 use super::Resources;
 use super::network::reply_path::{ForwardOrigin, LbLinks};
@@ -33,11 +38,6 @@ use super::network::watch_connection::LeaderWatch;
 use super::startup::identity::incarnations_of;
 use super::startup::refetch;
 use crate::config::{Arriving, Progress};
-use crate::control::{
-    BackupStore, CheckpointStore, ClientPort, Input, Leader, Links, LoadBalancers, LogStore,
-    Monitor, Peers, ProcessorUse, ServerFolder, SnapshotStore, Threads,
-};
-use crate::requests::{Driver, ForwardId, Forwarder, Task};
 use checkpoint_writer::CheckpointWriter;
 use log_shipper::LogShipper;
 use log_writer::LogWriter;

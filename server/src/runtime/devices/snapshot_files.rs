@@ -20,14 +20,14 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use common::os::sync::locked;
+use base::os::sync::locked;
 use raft::{Index, NodeId, SnapshotMeta};
+use replica::control::{Arrived, CHUNK_BYTES, Chunk, Input, Unread};
 use state::keystore::Keystore;
 use storage::files::{self, File};
 use storage::keystore_file::{self, Growth, KeystoreFileError};
 
 use crate::config::Arriving;
-use crate::control::{Arrived, CHUNK_BYTES, Chunk, Input, Unread};
 use crate::runtime::inbox::Inbox;
 
 /// The interval for syncing an arriving snapshot, so that there is no long sync at its end.

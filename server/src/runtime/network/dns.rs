@@ -8,12 +8,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::cluster::control::MemberRecord;
-use common::os::dns::Remote;
+use base::os::dns::Remote;
+use cluster::control::MemberRecord;
+use replica::control::Input;
 use tokio::sync::oneshot;
 
 use crate::config::FixedCluster;
-use crate::control::Input;
 use crate::runtime::inbox::Inbox;
 
 /// A lookup may take this long.

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use common::cluster::control::{Order, OrderOutcome, ToLb, ToServer};
-use common::quic::{Lane, Link};
-use common::telemetry::audit;
+use base::telemetry::audit;
+use cluster::control::{Order, OrderOutcome, ToLb, ToServer};
+use tools::backup::serve;
+use transport::{Lane, Link};
 
-use crate::backup::serve;
 use crate::runtime::inbox::{Arrival, Asker, Inbox};
 
 /// Waits for the requests of the operator `who` on this link.

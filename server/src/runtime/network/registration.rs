@@ -11,20 +11,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use base::os::dns::Remote;
+use base::os::sync::locked;
 use bytes::Bytes;
-use common::cluster::control::{Hello, Party, Report, SentinelInfo, ToLb, ToServer};
-use common::cluster::forward::{PROGRESS_FRAME, number_of_requests};
-use common::os::dns::Remote;
-use common::os::sync::locked;
-use common::quic::{ConnectError, Endpoint, Lane, Link, Receive};
+use cluster::control::{Hello, Party, Report, SentinelInfo, ToLb, ToServer};
+use cluster::forward::{PROGRESS_FRAME, number_of_requests};
 use model::limits::REPORT_INTERVAL;
+use replica::control::Input;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
+use transport::{ConnectError, Endpoint, Lane, Link, Receive};
 
 use super::dns::{LOOK_UP, look_up};
 use super::lone_reads::Treatment;
 use crate::config::{Progress, ProgressFn};
-use crate::control::Input;
 use crate::runtime::inbox::{Arrival, Inbox, LbLink};
 
 /// Pause after a link was lost or an attempt failed.
@@ -272,7 +272,7 @@ async fn report_while_open(
     }
 }
 
-fn send(link: &Link, message: &ToLb) -> Result<(), common::quic::SendError> {
+fn send(link: &Link, message: &ToLb) -> Result<(), transport::SendError> {
     let json = serde_json::to_vec(message).unwrap_or_default();
     link.send(Lane::Control, &json)
 }

@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::os::sync::locked;
 use bytes::{Buf, Bytes, BytesMut};
-use common::cluster::forward;
-use common::os::sync::locked;
-use common::port::{Counters, Finish, Finished, Sender};
-use common::protocol::Replies;
-use common::quic::{Lane, Link, MAX_DATAGRAM_BYTES, SendError};
+use cluster::forward;
+use frontend::{Counters, Finish, Finished, Sender};
 use model::limits::SMALL_BYTES;
 use model::request::Left;
 use model::request::poll::KeysAnswer;
+use protocol::Replies;
+use replica::control::lifecycle::pending_member;
+use replica::requests::{ForwardId, Forwarder, Rejection};
+use transport::{Lane, Link, MAX_DATAGRAM_BYTES, SendError};
 
-use crate::control::lifecycle::pending_member;
-use crate::requests::{ForwardId, Forwarder, Rejection};
 use crate::runtime::Resources;
 use crate::runtime::inbox::{Arrival, LbLink};
 
@@ -171,10 +171,10 @@ impl Resources {
 mod tests {
     use std::net::UdpSocket;
 
-    use common::cluster::control::{Hello, Party};
-    use common::cluster::forward::{ForwardFrame, ForwardReply};
-    use common::quic::{ClusterKey, Endpoint, Receive};
+    use cluster::control::{Hello, Party};
+    use cluster::forward::{ForwardFrame, ForwardReply};
     use tokio::sync::mpsc;
+    use transport::{ClusterKey, Endpoint, Receive};
 
     use super::*;
 

@@ -10,13 +10,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::port::{OVER_LIMIT, WATCHING};
+use frontend::{OVER_LIMIT, WATCHING};
+use replica::control::{DIAL_WITHIN, Dialled, Input, Leader, Watch};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::control::{DIAL_WITHIN, Dialled, Input, Leader, Watch};
 use crate::runtime::inbox::Inbox;
 
 /// A member's watch on its leader. There is none while it leads, or has no leader.
@@ -90,12 +90,12 @@ mod tests {
     use std::net::Ipv4Addr;
     use std::sync::atomic::{AtomicU8, Ordering};
 
-    use super::*;
-    use crate::control::network::leader_watch::{FIRST_PAUSE, QUICK_DIALS, STEADY_AFTER};
-
-    use common::port::{Counters, Listener, PortConfig};
+    use frontend::{Counters, Listener, PortConfig};
+    use replica::control::network::leader_watch::{FIRST_PAUSE, QUICK_DIALS, STEADY_AFTER};
     use tokio::net::TcpListener;
     use tokio_util::sync::CancellationToken;
+
+    use super::*;
 
     /// As long as a test waits for what must come.
     const LONG: Duration = Duration::from_secs(20);

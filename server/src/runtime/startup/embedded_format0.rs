@@ -18,11 +18,12 @@ use std::io;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
+use base::os::files::beside;
+use base::os::folder_lock::FolderLock;
 use bytes::{Buf, Bytes};
-use common::os::files::beside;
-use common::os::folder_lock::FolderLock;
 use model::operation::{Operation, Store, StoreVerb};
 use raft::{Body, Entry, Membership, NodeId, Position};
+use replica::control::membership::info_bytes;
 use state::command::{Command, Payload};
 use storage::identity::{Folder, Identity};
 use storage::log_file::{self, LogFile, take_membership};
@@ -31,7 +32,6 @@ use storage::replay::State;
 use storage::{files, keystore_file};
 
 use crate::config::{FixedCluster, ServerConfig};
-use crate::control::membership::info_bytes;
 
 /// Entries per write of the new log.
 const BATCH: usize = 64;

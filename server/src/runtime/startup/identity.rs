@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
-use common::cluster::control::{Hello, Incarnation, MemberInfo, Party, Report};
-use common::cluster::ids::{ClusterId, ServerId};
-use common::os::dns::Remote;
+use base::os::dns::Remote;
+use cluster::control::{Hello, Incarnation, MemberInfo, Party, Report};
+use cluster::ids::{ClusterId, ServerId};
 use storage::identity::{Folder, FolderError, Identity};
 use storage::log_file;
 

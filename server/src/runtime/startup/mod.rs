@@ -12,10 +12,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use common::cluster::control::MemberRecord;
-use common::cluster::ids::{ClusterId, ServerId};
-use common::os::files::beside;
+use base::os::files::beside;
+use cluster::control::MemberRecord;
+use cluster::ids::{ClusterId, ServerId};
 use raft::{Membership, NodeId, Restored};
+use replica::control;
+use replica::control::membership::info_bytes;
 use state::command::Payload;
 use state::keystore::{Keystore, KeystoreLimits};
 use storage::files;
@@ -29,8 +31,6 @@ use storage::replay::streaming::{self, Replaying};
 
 use super::Resources;
 use crate::config::{Progress, ServerConfig};
-use crate::control;
-use crate::control::membership::info_bytes;
 use identity::hello_of;
 
 /// The length of a lease of any leader (`raft::Config::lease_us`). After a failover, writes wait for

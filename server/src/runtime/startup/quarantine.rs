@@ -5,8 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use common::cluster::incarnations::FIXED_WAY_ON;
-use common::os::files::beside;
+use base::os::files::beside;
+use cluster::incarnations::FIXED_WAY_ON;
 use storage::files;
 
 use crate::config::ServerConfig;

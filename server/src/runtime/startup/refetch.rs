@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use common::os::files::FileSystem as _;
+use base::os::files::FileSystem as _;
 use storage::files::{self, Disk};
 
 fn note(dir: &Path) -> PathBuf {

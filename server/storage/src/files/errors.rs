@@ -17,7 +17,7 @@
 
 use std::io::{self, ErrorKind};
 
-use common::cluster::control::Trouble;
+use cluster::control::Trouble;
 
 /// Too many open files in the whole system. The number is the same on Linux, the BSDs and macOS.
 const ENFILE: i32 = 23;

@@ -23,14 +23,15 @@ use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use common::os::files::{FILE_MODE, FileSystem, make_dirs};
+use base::os::files::{FILE_MODE, FileSystem, make_dirs};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 
 pub(crate) use cached::write_cached;
 pub use direct::{DirectWriter, write_directly};
+pub use ownership::Ownership;
+
 #[cfg(any(test, feature = "faults"))]
 use faults::Watch;
-pub use ownership::Ownership;
 #[cfg(not(any(test, feature = "faults")))]
 use plain::Watch;
 

@@ -4,20 +4,23 @@
 //! object as compact JSON with sorted keys.
 //!
 //! A server that does not know for certain who it is must not vote. So there is a second copy,
-//! `identity.copy`, and each write replaces first one, then the other (`common::os::files`). If one
+//! `identity.copy`, and each write replaces first one, then the other (`base::os::files`). If one
 //! copy is damaged or missing, the other counts. If they differ, the later one counts. In these
 //! cases, both are written anew.
+
+#[cfg(test)]
+mod tests;
 
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 
-use common::cluster::control::Incarnation;
-use common::cluster::ids::{ClusterId, FolderId, ServerId};
-use common::cluster::incarnations::Incarnations;
-use common::os::files::FileSystem as _;
-use common::os::folder_lock::{FolderLock, FolderLockError, holder};
+use base::os::files::FileSystem as _;
+use base::os::folder_lock::{FolderLock, FolderLockError, holder};
+use cluster::control::Incarnation;
+use cluster::ids::{ClusterId, FolderId, ServerId};
+use cluster::incarnations::Incarnations;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -385,6 +388,3 @@ fn parse(file: &Path, bytes: &[u8]) -> Result<Written, FolderError> {
     let identity = identity.map_err(|error| damaged(file, error.to_string()))?;
     Ok((inner["writes"].as_u64().unwrap_or(0), identity))
 }
-
-#[cfg(test)]
-mod tests;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use common::os::files::beside;
+use base::os::files::beside;
 use raft::Membership;
 use state::keystore::{Keystore, KeystoreLimits};
 

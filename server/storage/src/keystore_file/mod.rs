@@ -188,5 +188,5 @@ impl KeystoreFileError {
 
 /// The name of a checkpoint while it is being written.
 fn side_path(path: &Path) -> PathBuf {
-    common::os::files::beside(path, ".tmp")
+    base::os::files::beside(path, ".tmp")
 }

@@ -4,8 +4,8 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use base::os::files::FileSystem as _;
 use bytes::BufMut;
-use common::os::files::FileSystem as _;
 use model::collections::{Totals, Tree};
 use model::operation::EventId;
 use state::keystore::{Frozen, History, Kept, Sections, encode_settings};

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use common::cluster::control::Trouble;
+use cluster::control::Trouble;
 
 use crate::files::errors::{Meaning, judge};
 

@@ -157,7 +157,7 @@
 //! each new term or vote, reset and compaction, and when the process ends. The thread that prepares
 //! segments does this once the batch is durable, so no write waits for it. Between these points,
 //! only other servers can recognise an older state, while they know what this server has
-//! acknowledged (`server::control::membership::incarnations`).
+//! acknowledged (`replica::control::membership::incarnations`).
 //!
 //! **Repair** ([`LogOpener::rebuild`]) writes what is left (the promise, the floor, and the entries
 //! after the checkpoint) into a new segment. Its start record says that no earlier segment is

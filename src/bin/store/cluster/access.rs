@@ -9,11 +9,11 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
+use base::input::RedisUrl;
 use clap::{Args, FromArgMatches};
 use client::{Access, AccessArgs};
-use common::input::RedisUrl;
-use common::port::AccessFiles;
-use common::quic::ClusterKey;
+use frontend::AccessFiles;
+use transport::ClusterKey;
 
 use crate::data_dir::DataDir;
 use crate::options::ClientPort;
@@ -101,6 +101,6 @@ pub(crate) fn warn_of(files: &[AccessFiles]) {
 }
 
 /// The options of a node's port for clients.
-pub(crate) fn port(node: &crate::data_dir::Node) -> Option<common::port::PortOptions> {
+pub(crate) fn port(node: &crate::data_dir::Node) -> Option<frontend::PortOptions> {
     Some(node.readable_settings()?.options()?.read::<ClientPort>().ok()?.read())
 }

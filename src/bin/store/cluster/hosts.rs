@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use common::cluster::status::Status;
-use common::os::dns::Remote;
-use common::quic::ClusterKey;
-use common::quic::ConnectError;
+use base::os::dns::Remote;
+use cluster::status::Status;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use transport::{ClusterKey, ConnectError};
 
 use super::link::{self, LbLink};
 use super::{Cluster, of_folder, query, reached};

@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use common::cluster::control::Party;
-use common::quic::{ClusterKey, ConnectError, Endpoint, Link};
+use cluster::control::Party;
+use transport::{ClusterKey, ConnectError, Endpoint, Link};
 
 /// A connection to a load balancer.
 pub(crate) struct LbLink {

@@ -21,12 +21,12 @@ pub(crate) mod query;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use base::os::dns::Remote;
 use client::lbs::{self, LbNames};
 use client::race;
-use common::cluster::control::Report;
-use common::cluster::status::{State, Status};
-use common::os::dns::Remote;
-use common::quic::ClusterKey;
+use cluster::control::Report;
+use cluster::status::{State, Status};
+use transport::ClusterKey;
 
 use crate::data_dir::{DataDir, LbSettings, ServerSettings, Settings, is_folder};
 use crate::options::command_line::{ClusterArgs, DataDirArgs};

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::race;
-use common::cluster::control::{Order, OrderOutcome, Role, ToLb, ToServer};
-use common::quic::{ClusterKey, Endpoint, Lane, Link, Receive};
+use cluster::control::{Order, OrderOutcome, Role, ToLb, ToServer};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout_at};
+use transport::{ClusterKey, Endpoint, Lane, Link, Receive};
 
 use super::link::{self, LbLink};
 use super::{Cluster, query};

@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::Context;
 use client::race;
 use client::status::{Peer, ask};
-use common::cluster::control::Report;
-use common::cluster::status::{ClusterEvent, Status};
+use cluster::control::Report;
+use cluster::status::{ClusterEvent, Status};
 
 use super::access;
 use crate::output::CommandResult;

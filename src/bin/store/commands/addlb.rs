@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use common::os::dns::Remote;
+use base::os::dns::Remote;
 
 use crate::cluster::{hosts, orders};
 use crate::data_dir::{DataDir, Node, ServerSettings};

@@ -2,7 +2,7 @@
 
 use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
 
-use common::os::dns::Remote;
+use base::os::dns::Remote;
 use serde_json::json;
 
 use crate::cluster::{Cluster, hosts};

@@ -14,7 +14,7 @@
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
-use common::input::command_line::CommandLine;
+use base::input::command_line::CommandLine;
 
 use super::server_files::Files;
 use crate::data_dir::DataDir;

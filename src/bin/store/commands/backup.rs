@@ -5,18 +5,18 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use common::input::Address;
-use common::os::files::{self, Disk, FileSystem as _, folder_of};
-use common::os::time::unix_ms;
-use common::quic::ClusterKey;
-use common::quic::backups::link::{AboutRdb, Wanted};
-use common::quic::backups::{self, FetchError, Fetched, choose};
+use base::input::Address;
+use base::os::files::{self, Disk, FileSystem as _, folder_of};
+use base::os::time::unix_ms;
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use model::rdb::Format;
-use server::backup::rdb::{self, Items};
 use storage::backup_file::{self, BackupMeta};
 use storage::identity::Folder;
 use storage::replay::State;
+use tools::backup::rdb::{self, Items};
+use transport::ClusterKey;
+use transport::backups::link::{AboutRdb, Wanted};
+use transport::backups::{self, FetchError, Fetched, choose};
 
 use super::server_files::Files;
 use crate::cluster::Cluster;

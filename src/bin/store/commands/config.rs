@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use base::telemetry::audit;
 use client::status::Peer;
-use common::cluster::control::Order;
-use common::cluster::status::Status;
-use common::port::{AccessFiles, copy_of_users};
-use common::telemetry::audit;
+use cluster::control::Order;
+use cluster::status::Status;
+use frontend::{AccessFiles, copy_of_users};
 use model::commands::glob::MAX_PATTERN_BYTES;
 use model::limits::MAX_SCRIPT_TIME;
 use model::settings::{
@@ -91,11 +91,11 @@ fn read(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<String>
                 copy => Ok(copy),
             }
         }
-        REQUIRE_TLS => match common::input::boolean(value) {
+        REQUIRE_TLS => match base::input::boolean(value) {
             Ok(is_required) => Ok(is_required.to_string()),
             Err(_) => Ok(value.parse::<RequiredTls>().map_err(|why| wrong(&why))?.to_string()),
         },
-        SCRIPT_TIME => match common::input::duration(value).map_err(|why| wrong(&why))? {
+        SCRIPT_TIME => match base::input::duration(value).map_err(|why| wrong(&why))? {
             time if time.as_millis() >= 10 && time <= MAX_SCRIPT_TIME => {
                 Ok(time.as_millis().to_string())
             }
@@ -107,9 +107,7 @@ fn read(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<String>
         PUBLIC_QUEUES => Ok(value.to_owned()),
         RETURN_IN_DOUBT => Ok(value.parse::<Prefixes>().map_err(wrong)?.to_string()),
         RDB_FORMAT => Ok(value.parse::<model::rdb::Format>().map_err(wrong)?.to_string()),
-        CLUSTER_CLIENTS => {
-            Ok(common::input::boolean(value).map_err(|why| wrong(&why))?.to_string())
-        }
+        CLUSTER_CLIENTS => Ok(base::input::boolean(value).map_err(|why| wrong(&why))?.to_string()),
         SENTINEL_NAME => {
             let is_plain = |char: char| char.is_ascii_alphanumeric() || ".-_".contains(char);
             match value.trim() {

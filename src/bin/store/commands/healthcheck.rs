@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use client::Access;
-use common::cluster::readiness;
-use common::quic::ClusterKey;
+use cluster::readiness;
+use transport::ClusterKey;
 
 use crate::cluster::query;
 use crate::data_dir::DataDir;

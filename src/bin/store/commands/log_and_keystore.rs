@@ -3,8 +3,8 @@
 
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
 
-use common::os::terminal::Output;
-use server::inspect::print::{
+use base::os::terminal::Output;
+use tools::inspect::print::{
     ItemOptions, PrintError, PrintOptions, follow_log_file, print_keystore_file, print_log_file,
 };
 

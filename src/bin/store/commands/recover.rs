@@ -1,6 +1,6 @@
 //! `store recover`: makes a new cluster from a surviving server.
 
-use server::backup::restore::Survivor;
+use tools::backup::restore::Survivor;
 
 use super::restore::{elsewhere, remember};
 use super::server_files::Files;

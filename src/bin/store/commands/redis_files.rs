@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use indicatif::HumanBytes;
-use server::backup::redis_files::{self, Layout, Ledger, Loaded, Source};
 use storage::replay::State;
+use tools::backup::redis_files::{self, Layout, Ledger, Loaded, Source};
 
 use crate::data_dir::DataDir;
 use crate::output::{CommandResult, Failure, complain, suggestions};

@@ -1,6 +1,6 @@
 //! `store removelb`: has the cluster forget a load balancer that is gone for good.
 
-use common::cluster::control::Order;
+use cluster::control::Order;
 
 use crate::cluster::orders;
 use crate::options::command_line::RemoveLbArgs;

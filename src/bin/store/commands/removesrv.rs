@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use common::cluster::control::{Order, OrderOutcome};
-use common::cluster::ids::FolderId;
+use cluster::control::{Order, OrderOutcome};
+use cluster::ids::FolderId;
 use storage::identity::Folder;
 use tokio::time::{Instant, sleep};
 

@@ -1,6 +1,6 @@
 //! `store reset-time`: sets a cluster's time back to that of its servers' clocks.
 
-use common::cluster::control::Order;
+use cluster::control::Order;
 
 use crate::cluster::orders;
 use crate::options::command_line::ClusterArgs;

@@ -13,7 +13,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use common::cluster::status::{Status, Vote};
+use cluster::status::{Status, Vote};
 
 use super::start::{self, CheckedNode};
 use crate::cluster::{Cluster, access, query};
@@ -215,7 +215,7 @@ fn is_back(checked: &CheckedNode) -> Result<(), Blocked> {
         return ready(client).map_err(Blocked::ForNow);
     }
     let status = query::status(&[client]).map_err(Blocked::ForNow)?;
-    common::cluster::readiness::balancer(&status).map_err(|not| Blocked::ForNow(not.why))
+    cluster::readiness::balancer(&status).map_err(|not| Blocked::ForNow(not.why))
 }
 
 /// Checks that the voters that are ready are a majority without the server at `peer`.
@@ -251,8 +251,8 @@ fn majority_without(
 
 #[cfg(test)]
 mod tests {
-    use common::cluster::control::{MemberInfo, MemberRecord};
-    use common::cluster::ids::{FolderId, ServerId};
+    use cluster::control::{MemberInfo, MemberRecord};
+    use cluster::ids::{FolderId, ServerId};
 
     use super::*;
 
@@ -269,7 +269,7 @@ mod tests {
             MemberRecord { id: ServerId(number.into()), voter: number <= voters, info }
         };
         let members: Vec<_> = (1..=voters + learners).map(member).collect();
-        let servers = common::cluster::status::servers(&[], &members, None);
+        let servers = cluster::status::servers(&[], &members, None);
         let status = Status { servers, ..Status::of_servers(&[]) };
         let ready = |client: SocketAddr| match down.contains(&client.port()) {
             true => Err("it is down".to_owned()),

@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use common::input::cluster_file::ClusterFile;
-use common::os::files;
+use base::input::cluster_file::ClusterFile;
+use base::os::files;
 
 use crate::data_dir::Node;
 use crate::node::fixed_server::{Paths, serve_member};

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use server::backup::repository::Location;
+use tools::backup::repository::Location;
 
 use crate::cluster::query;
 use crate::data_dir::{DataDir, Node, Settings, is_folder};

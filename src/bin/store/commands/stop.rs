@@ -23,7 +23,7 @@ pub(crate) fn run(args: &StopArgs) -> CommandResult {
         say!("{} does not run.", args.name);
     }
     stop::end(found)?;
-    if let pops @ 1.. = common::port::unsent_acks(&data_dir.find(&args.name)?.dir).len() {
+    if let pops @ 1.. = frontend::unsent_acks(&data_dir.find(&args.name)?.dir).len() {
         let name = &args.name;
         complain!(
             "store: warning: {name} could not tell the cluster whether its clients got their last \

@@ -1,6 +1,6 @@
 //! `store transfer`: hands leadership to another server.
 
-use common::cluster::control::{Order, OrderOutcome};
+use cluster::control::{Order, OrderOutcome};
 
 use crate::cluster::orders::{self, OrderChannel};
 use crate::options::command_line::TransferArgs;

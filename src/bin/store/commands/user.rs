@@ -2,7 +2,7 @@
 
 use std::io::{IsTerminal, Read, stdin};
 
-use common::input::{prefix_warning, text_file};
+use base::input::{prefix_warning, text_file};
 use model::limits::MAX_LOGIN_BYTES;
 use model::settings::{AUTH_FILE, ClusterSettings, OLD_PASSWORD, PasswordHash, StoredUser, USER};
 use serde_json::json;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use serde_json::json;
-use server::backup::repository::{Location, Repository};
-use server::inspect::verify::{self, Finding, Health};
+use tools::backup::repository::{Location, Repository};
+use tools::inspect::verify::{self, Finding, Health};
 
 use super::server_files::Files;
 use crate::data_dir::{DataDir, Node, Settings, is_folder};

@@ -20,7 +20,7 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::time::Duration;
 
 use anyhow::Context;
-use common::os::files::FILE_MODE;
+use base::os::files::FILE_MODE;
 use serde::{Deserialize, Serialize};
 
 use super::{DataDir, orphans, owner};

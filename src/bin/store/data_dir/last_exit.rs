@@ -5,8 +5,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use common::os::files::{Disk, FileSystem as _};
-use common::os::time::unix_ms;
+use base::os::files::{Disk, FileSystem as _};
+use base::os::time::unix_ms;
 use serde::{Deserialize, Serialize};
 
 use super::{DataDir, Node};
@@ -85,7 +85,7 @@ mod tests {
         let data_dir = DataDir::create(temp.path()).unwrap();
         let node = data_dir.node("srv-1");
         fs::create_dir(&node.dir).unwrap();
-        let lock = common::os::folder_lock::FolderLock::acquire(&node.dir).unwrap();
+        let lock = base::os::folder_lock::FolderLock::acquire(&node.dir).unwrap();
         assert_eq!(lines(&all(&data_dir).unwrap()), "");
         let at_once = || {
             let notes = all(&data_dir).unwrap();

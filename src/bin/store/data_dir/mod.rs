@@ -35,9 +35,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use common::cluster::ids::split_number;
-use common::os::{files, folder_lock};
-use common::quic::ClusterKey;
+use base::os::{files, folder_lock};
+use cluster::ids::split_number;
+use transport::ClusterKey;
 
 use crate::output::{CommandResult, Failure};
 use crate::process::image;
@@ -302,7 +302,7 @@ pub(crate) fn unreadable(dir: &Path, error: &std::io::Error) -> Failure {
 pub(crate) mod tests {
     use super::*;
     use crate::options::RawOptions;
-    use common::os::dns::Remote;
+    use base::os::dns::Remote;
     use std::fs::File;
 
     pub(crate) fn server(registered: bool) -> Settings {

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::Context;
-use common::os::dns::Remote;
-use common::os::files::{self, Disk, FileSystem as _};
+use base::os::dns::Remote;
+use base::os::files::{self, Disk, FileSystem as _};
 use serde::{Deserialize, Serialize};
 use storage::identity::Folder;
 use tracing::warn;
@@ -227,7 +227,7 @@ impl Node {
 fn keep_memory_limit(settings: &mut serde_json::Value) {
     if let Some(serde_json::Value::String(limit)) = settings.pointer_mut("/options/memory_limit")
         && limit.parse::<u32>().is_ok()
-        && common::input::memory_limit(limit).is_err()
+        && base::input::memory_limit(limit).is_err()
     {
         limit.push('m');
     }

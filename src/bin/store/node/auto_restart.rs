@@ -18,7 +18,7 @@ use std::backtrace::{Backtrace, BacktraceStatus};
 use std::panic;
 use std::time::{Duration, Instant};
 
-use common::os::{folder_lock, handover, systemd};
+use base::os::{folder_lock, handover, systemd};
 use tracing::{error, warn};
 
 use super::announce::Announcement;

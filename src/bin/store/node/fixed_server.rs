@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
-use common::cluster::control::{MemberInfo, MemberRecord};
-use common::cluster::ids::{ClusterId, FolderId, ServerId};
-use common::input::cluster_file::{ClusterFile, ClusterServer};
-use common::os::dns::Remote;
-use common::quic::ClusterKey;
+use base::input::cluster_file::{ClusterFile, ClusterServer};
+use base::os::dns::Remote;
+use cluster::control::{MemberInfo, MemberRecord};
+use cluster::ids::{ClusterId, FolderId, ServerId};
 use server::config::{FixedCluster, NamedMember, Progress, ServerConfig};
 use storage::identity::{Folder, Identity};
 use tracing::warn;
+use transport::ClusterKey;
 
 use super::sockets::{self, ListenAddresses};
 use super::{auto_restart, lifecycle};

@@ -1,16 +1,16 @@
 //! The common part of all node processes: their log, signals and lock, and a report of the end.
 
 use anyhow::Context;
-use common::os::files::make_dirs;
-use common::os::{folder_lock, systemd};
+use base::os::files::make_dirs;
+use base::os::{folder_lock, systemd};
 use tracing::{error, info};
 
 use super::announce::{self, Announcement};
 use super::auto_restart;
 use crate::data_dir::{Node, last_exit};
 use crate::output::{CommandResult, Failure};
+use crate::process::logging;
 use crate::process::logging::writer::{self, LogFormat};
-use crate::process::logging::{self};
 use crate::process::{handover, lifeline, open_files, signals};
 
 /// Runs a node in this process until it is asked to stop, or must stay down. The reason is logged,

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use common::os::dns::Remote;
+use base::os::dns::Remote;
 use lb::config::LbConfig;
 use tracing::{info, warn};
 

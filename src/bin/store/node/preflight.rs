@@ -3,10 +3,10 @@
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
-use common::os::handover::overlap;
-use common::port::{PortOptions, UnixSocketFile};
-use common::quic::{ClusterKey, ConnectError};
+use base::os::handover::overlap;
+use frontend::{PortOptions, UnixSocketFile};
 use server::config::HttpAccess;
+use transport::{ClusterKey, ConnectError};
 
 use super::sockets::{self, ListenAddresses, Port, Purpose, Reserved};
 use crate::cluster::{link, query};

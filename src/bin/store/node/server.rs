@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, mpsc};
 
+use base::os::dns::Remote;
 use client::lbs;
-use common::os::dns::Remote;
 use server::config::{Progress, ServerConfig};
 use tracing::warn;
 
@@ -259,9 +259,10 @@ impl Recorder {
 
 #[cfg(test)]
 mod tests {
+    use cluster::control::Role;
+    use cluster::ids::ServerId;
+
     use super::*;
-    use common::cluster::control::Role;
-    use common::cluster::ids::ServerId;
 
     fn recorder(node: &Node, registered: bool) -> Recorder {
         let raw = RawOptions::default();

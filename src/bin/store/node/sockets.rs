@@ -5,11 +5,11 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::time::Duration;
 
+use base::os::handover;
+use base::os::sockets::Sockets;
 use client::status;
-use common::cluster::ids::split_number;
-use common::os::handover;
-use common::os::sockets::Sockets;
-use common::port::PortOptions;
+use cluster::ids::split_number;
+use frontend::PortOptions;
 use nix::errno::Errno;
 use tracing::warn;
 

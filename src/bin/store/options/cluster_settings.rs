@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 use model::settings::{ALL, AUTH_FILE, EvictionPolicy, KeyspaceEvents, Options, REQUIRE_TLS};
-use server::backup::repository::Location;
+use tools::backup::repository::Location;
 
 use super::{ClientPort, RawOptions, ServerOptions};
 use crate::output::CommandResult;

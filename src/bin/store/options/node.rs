@@ -13,16 +13,16 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use base::input;
 use clap::ValueHint::FilePath;
 use clap::builder::BoolishValueParser;
 use clap::{ArgAction, Args};
-use common::input;
-use common::port::{AccessFiles, MAX_PAUSE, PortOptions, TlsFiles, UnixSocketFile};
+use frontend::{AccessFiles, MAX_PAUSE, PortOptions, TlsFiles, UnixSocketFile};
 use lb::config::{LbConfig, Policy};
 use model::limits::REQUEST_DEADLINE;
 use model::settings::{EvictionPolicy, KeyspaceEvents};
-use server::backup::repository::Location;
 use server::config::{BackupPlan, HttpAccess, ServerConfig};
+use tools::backup::repository::Location;
 
 use super::port_values;
 use super::values::{self, AnswerWithin, HttpAddress};

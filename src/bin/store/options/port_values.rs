@@ -1,8 +1,8 @@
 //! Parsers for the options of the port for clients: its buffers, Unix socket and proxies.
 
-use common::input::size;
-use common::os::usage::usable_bytes;
-use common::port::ProxyPlace;
+use base::input::size;
+use base::os::usage::usable_bytes;
+use frontend::ProxyPlace;
 use model::limits::DEFAULT_MAX_BUFFER_BYTES;
 
 use super::values::HttpAddress;

@@ -7,7 +7,7 @@ use clap::ValueHint::FilePath;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use serde::{Deserialize, Serialize};
-use server::backup::repository::Location;
+use tools::backup::repository::Location;
 
 use super::origin::{is_note, note_of};
 use crate::output::{CommandResult, Failure};

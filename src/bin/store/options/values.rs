@@ -5,13 +5,13 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use base::input::{Address, duration, size};
+use base::os::dns::Remote;
 use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, Command};
-use common::input::{Address, duration, size};
-use common::os::dns::Remote;
 use model::limits::{MAX_HISTORY_BYTES, MAX_ITEM_BYTES, MAX_REQUEST_DEADLINE};
-use server::backup::repository::Location;
+use tools::backup::repository::Location;
 
 /// The default port of a load balancer for servers.
 pub(crate) const LB_SERVER_PORT: u16 = 5001;
@@ -168,7 +168,7 @@ pub(crate) fn listen(text: &str) -> Result<IpAddr, String> {
 
 /// Parses an IP address and a port for listening.
 pub(crate) fn listen_at(text: &str) -> Result<SocketAddr, String> {
-    if common::input::RedisUrl::parse(text).is_ok_and(|url| url.is_tls) {
+    if base::input::RedisUrl::parse(text).is_ok_and(|url| url.is_tls) {
         return Err("a URL does not turn on TLS at this port: write IP:PORT".to_owned());
     }
     let place = Address::parse(text).ok().as_ref().and_then(with_port);

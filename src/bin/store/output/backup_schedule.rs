@@ -1,7 +1,7 @@
 //! The facts about scheduled backups that `store status` and `store doctor` show.
 
-use common::cluster::control::Backups;
-use common::cluster::status::Status;
+use cluster::control::Backups;
+use cluster::status::Status;
 use indicatif::HumanBytes;
 
 use super::table::uptime;

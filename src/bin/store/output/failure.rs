@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use common::input::without_passwords;
+use base::input::without_passwords;
 
 use super::suggestions;
 use crate::process::reexec;

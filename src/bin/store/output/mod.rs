@@ -16,11 +16,15 @@ pub(crate) mod time;
 
 use std::io::{self, IsTerminal, Write};
 
-use common::os::terminal;
+use base::os::terminal;
+
+pub(crate) use complain;
+pub(crate) use emit;
+pub(crate) use failure::{CommandResult, Failure, REMOVED, exit_with};
+pub(crate) use say;
 
 #[cfg(test)]
 pub(crate) use failure::USAGE;
-pub(crate) use failure::{CommandResult, Failure, REMOVED, exit_with};
 
 /// Prints a line for people to standard output, with suggested commands ready to be typed. Unlike
 /// `println!`, it does not panic if the reader has gone (`| head`).
@@ -29,7 +33,6 @@ macro_rules! say {
         $crate::output::emit!("{}", $crate::output::suggestions::typeable(&format!($($arg)*)))
     };
 }
-pub(crate) use say;
 
 /// Prints a line for programs to standard output.
 macro_rules! emit {
@@ -37,7 +40,6 @@ macro_rules! emit {
         $crate::output::print_line(format!($($arg)*))
     };
 }
-pub(crate) use emit;
 
 /// Prints a line to standard output. It may have text from other machines.
 pub(crate) fn print_line(mut line: String) {
@@ -55,4 +57,3 @@ macro_rules! complain {
         $crate::process::logging::writer::complain(&$crate::output::suggestions::typeable(&format!($($arg)*)))
     };
 }
-pub(crate) use complain;

@@ -8,8 +8,8 @@
 use std::path::Path;
 use std::sync::OnceLock;
 
+use base::input::without_passwords;
 use clap::Command;
-use common::input::without_passwords;
 
 static COMPLETION: OnceLock<Completion> = OnceLock::new();
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-pub(crate) use common::os::time::in_words as uptime;
+pub(crate) use base::os::time::in_words as uptime;
 
 /// Renders rows under a header. Each column is as wide as its widest cell. Columns in `right` are
 /// aligned to the right, like numbers.

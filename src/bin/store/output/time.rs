@@ -1,8 +1,8 @@
 //! Points in time in the form in which they are typed and shown: RFC 3339.
 
-use common::input;
+use base::input;
 use jiff::Timestamp;
-use server::backup::restore::Until;
+use tools::backup::restore::Until;
 
 /// Parses the end of a restore: an index, `@seconds` since 1970, or a time like
 /// `2026-03-01T12:00:00Z`.

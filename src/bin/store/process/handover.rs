@@ -21,8 +21,8 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use common::os::files::FILE_MODE;
-use common::os::handover::{self, Passed};
+use base::os::files::FILE_MODE;
+use base::os::handover::{self, Passed};
 use nix::sys::socket::{ControlMessage, MsgFlags, sendmsg};
 use rustix::io::retry_on_intr;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};

@@ -5,7 +5,7 @@ use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use common::os::handover::overlap;
+use base::os::handover::overlap;
 
 /// The states of a TCP socket that listens, and of a UDP socket without a peer.
 const LISTENING: [&str; 2] = ["0A", "07"];

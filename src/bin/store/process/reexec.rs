@@ -7,7 +7,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Instant;
 
-use common::os::systemd;
+use base::os::systemd;
 
 use super::logging::writer;
 

@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use common::os::sync::locked;
-use common::os::systemd;
+use base::os::sync::locked;
+use base::os::systemd;
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::unistd::Pid;
 use tracing::{info, warn};
@@ -20,8 +20,9 @@ use super::stop::POLL;
 use crate::data_dir::{DataDir, Node, Settings};
 use crate::output::{CommandResult, Failure};
 use crate::process::lifeline::{self, Greeting};
+use crate::process::logging;
 use crate::process::logging::writer::{self, LogFormat};
-use crate::process::{logging, spawn_without_signals, state};
+use crate::process::{spawn_without_signals, state};
 
 /// A node that is asked to stop ends within five seconds, unless it hangs.
 const ENDS_WITHIN: Duration = Duration::from_secs(7);

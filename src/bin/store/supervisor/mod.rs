@@ -26,7 +26,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 use anyhow::Context;
-use common::os::files;
+use base::os::files;
 
 use crate::data_dir::DataDir;
 use crate::data_dir::command_lock::CommandLock;
@@ -100,7 +100,7 @@ impl<'a> Supervisor<'a> {
             .args([format!("--name={name}"), format!("--log-format={}", log.as_str())])
             .args(options.words())
             // systemd has not started this node, and hears nothing of it.
-            .env_remove(common::os::systemd::SOCKET)
+            .env_remove(base::os::systemd::SOCKET)
             .envs(lifeline::variable())
             .stdin(self.lock.share().context("cannot share the lock")?)
             .stdout(Stdio::piped())

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use common::os::dns::Remote;
+use base::os::dns::Remote;
 use server::config::{Progress, founder};
 
 use super::background::Background;
@@ -148,10 +148,12 @@ impl Registrations {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use common::cluster::control::Role;
-    use common::cluster::ids::ServerId;
     use std::path::Path;
+
+    use cluster::control::Role;
+    use cluster::ids::ServerId;
+
+    use super::*;
 
     fn lb(port: u16) -> SocketAddr {
         SocketAddr::from(([127, 0, 0, 1], port))

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use client::output;
-use common::cluster::control::Waiting;
+use cluster::control::Waiting;
 use serde_json::json;
 use server::config::Progress;
 

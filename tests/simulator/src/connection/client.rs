@@ -2,7 +2,7 @@
 //! the pipeline again if the first one is `TRYAGAIN` or `LOADING`.
 
 use bytes::{Buf, BytesMut};
-use common::protocol::Protocol;
+use protocol::Protocol;
 
 use super::service::Service;
 use crate::oracle::Violation;

@@ -14,13 +14,13 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
-use common::port::connection::{Connection, Delivery, Ending, Step, Written};
-use common::port::{ClientAddress, Finish, Finished, MAX_PAUSE, PortConfig};
-use common::protocol::memcached::Memcached;
-use common::protocol::resp::Resp;
-use common::protocol::{Codec, Protocol};
+use frontend::connection::{Connection, Delivery, Ending, Step, Written};
+use frontend::{ClientAddress, Finish, Finished, MAX_PAUSE, PortConfig};
 use model::limits::MAX_BATCH_REQUESTS;
 use model::settings::{Change, ClusterSettings, PasswordHash, Source, StoredUser};
+use protocol::memcached::Memcached;
+use protocol::resp::Resp;
+use protocol::{Codec, Protocol};
 
 use crate::oracle::Violation;
 use crate::rng::Rng;

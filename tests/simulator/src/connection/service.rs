@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use common::port::Batch;
+use frontend::Batch;
 use model::operation::Operation;
 use model::request::{Kind, Left, Request};
 use model::response::Response;

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use common::port::tracking::SILENCE;
+use frontend::tracking::SILENCE;
 
 use super::client::{Role, Sending, words};
 use super::finish::Phase;

@@ -2,7 +2,7 @@
 //! on a connection to any node. While there are faults, it hangs up now and then.
 
 use bytes::Bytes;
-use common::port::MAX_PAUSE;
+use frontend::MAX_PAUSE;
 use model::limits::{LONGEST_FAILOVER, REQUEST_DEADLINE};
 use model::response::refusal::Refusal;
 use model::transaction::ReplyForm;

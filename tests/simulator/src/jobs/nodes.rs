@@ -3,11 +3,11 @@
 use std::fmt;
 use std::time::Duration;
 
-use common::port::Batch;
-use common::port::connection::Ending;
+use frontend::Batch;
+use frontend::connection::Ending;
 use lb::routing::Job;
 use raft::NodeId;
-use server::control::Input;
+use replica::control::Input;
 
 use super::client::Role;
 use super::finish::Phase;

@@ -9,17 +9,17 @@ use std::task::Wake;
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
-use common::port::channels::{Channels, HubRequest};
-use common::port::connection::{Connection, Delivery, Ending, Step, Written};
-use common::port::{Acks, Batch, ClientAddress, Finish, Finished, PortConfig};
-use common::protocol::resp::Resp;
-use common::protocol::{Codec, Protocol};
+use frontend::channels::{Channels, HubRequest};
+use frontend::connection::{Connection, Delivery, Ending, Step, Written};
+use frontend::{Acks, Batch, ClientAddress, Finish, Finished, PortConfig};
 use model::limits::{DEFAULT_MAX_VALUE_BYTES, LONGEST_FAILOVER};
 use model::request::Request;
 use model::request::poll::{ChangesPoll, KeysAnswer, Poll, QueueTicket};
 use model::request::verdicts::Verdicts;
 use model::request::waiter::Blocking;
 use model::transaction::{Builder, ReplyForm, Shape, Transaction};
+use protocol::resp::Resp;
+use protocol::{Codec, Protocol};
 
 use super::DB;
 use super::client::Sending;

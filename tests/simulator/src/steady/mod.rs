@@ -133,7 +133,7 @@ impl World {
 
     /// Notes that a load balancer must answer this batch.
     pub(crate) fn expect_answer(&mut self, lb: usize, batch: u64) {
-        // Some repeated requests must be refused: see `server::requests`, "What is certain".
+        // Some repeated requests must be refused: see `replica::requests`, "What is certain".
         // So must a first sending whose client has hung up before it arrives, and has repeated it.
         if self.clients.ids(batch).again || self.clients.is_given_up(batch) {
             return;

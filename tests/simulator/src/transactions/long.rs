@@ -3,7 +3,7 @@
 
 use model::transaction::Budget;
 use raft::{Body, Index};
-use server::requests::{Driver, Thresholds};
+use replica::requests::{Driver, Thresholds};
 use state::command::{Action, Command};
 
 use crate::event::Event;

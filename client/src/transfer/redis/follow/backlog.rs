@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io;
 use std::sync::Mutex;
 
-use common::os::sync::locked;
+use base::os::sync::locked;
 use model::collections::packing::{put_bytes, put_number, take_bytes, take_number};
 use tokio::sync::Notify;
 

@@ -6,7 +6,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use common::os::time::unix_ms;
+use base::os::time::unix_ms;
 use model::commands::replication::{Translator, may_be_expiry};
 use model::limits::MAX_TRANSACTION_BYTES;
 use tokio::io::{AsyncBufRead, AsyncWrite, AsyncWriteExt, BufReader};

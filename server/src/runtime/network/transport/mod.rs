@@ -1,11 +1,14 @@
 //! Links to the other servers.
 //!
 //! Each pair of servers shares one link, so that acknowledgements travel with the data of the other
-//! direction. [`crate::control::network::dialling`] decides which of the two dials. It dials until there is a link.
+//! direction. [`replica::control::network::dialling`] decides which of the two dials. It dials until there is a link.
 //!
 //! A new link replaces an older one to the same peer, since a peer only dials when it has lost its
 //! link. If both servers dial at once, each may keep the link that the other one closes. Then the
 //! server with the smaller id dials again at once, and the other one waits.
+
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,17 +17,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use common::cluster::control::{Hello, Incarnation, MemberRecord, Party, Reached};
-use common::cluster::forward::PROGRESS_FRAME;
-use common::cluster::ids::{ClusterId, ServerId};
-use common::quic::{Endpoint, Lane, Link, Receive};
+use cluster::control::{Hello, Incarnation, MemberRecord, Party, Reached};
+use cluster::forward::PROGRESS_FRAME;
+use cluster::ids::{ClusterId, ServerId};
 use raft::{Envelope, Index, Message, NodeId};
+use replica::control::membership::gate::{Gate, TurnedAway, no_member};
+use replica::control::network::dialling::dials_after;
+use replica::control::network::wire;
 use state::command::Payload;
 use tokio::time::Instant;
+use transport::{Endpoint, Lane, Link, Receive};
 
-use crate::control::membership::gate::{Gate, TurnedAway, no_member};
-use crate::control::network::dialling::dials_after;
-use crate::control::network::wire;
 use crate::runtime::inbox::{Arrival, Inbox};
 
 /// Pause after a link was lost.
@@ -403,6 +406,3 @@ async fn dial(
         pause = (pause * 2).min(LONGEST_PAUSE);
     }
 }
-
-#[cfg(test)]
-mod tests;

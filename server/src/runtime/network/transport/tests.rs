@@ -1,11 +1,11 @@
 use std::collections::VecDeque;
 use std::net::UdpSocket;
 
-use common::cluster::control::{Incarnation, MemberInfo};
-use common::cluster::ids::{FolderId, ServerId};
-use common::quic::ClusterKey;
+use cluster::control::{Incarnation, MemberInfo};
+use cluster::ids::{FolderId, ServerId};
 use netpath::{Bottleneck, Direction, Path};
 use raft::{Membership, SnapshotMeta};
+use transport::ClusterKey;
 
 use super::*;
 

@@ -9,6 +9,7 @@ use state::command::Command;
 use state::keystore::Keystore;
 use storage::keystore_file::{self, CheckpointMeta};
 use storage::log_file::{LogFile, LogOptions};
+use tools::backup::restore::Survivor;
 
 use super::bits;
 use super::crash::{self, scratch};
@@ -16,7 +17,6 @@ use super::life::{Files, Moment, files_in, moments};
 use super::lost::{active, losses};
 use super::start::{Outcome, Started, replay, same, start, start_with};
 use super::workload::{self, OPTIONS};
-use crate::backup::restore::Survivor;
 
 /// One of so many bits is flipped. It is no divisor of 8, so that all bits of a byte take part.
 const BITS: usize = 23;

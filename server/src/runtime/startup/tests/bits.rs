@@ -19,7 +19,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use common::cluster::ids::{ClusterId, ServerId};
+use cluster::ids::{ClusterId, ServerId};
 use model::operation::{Operation, Store, StoreVerb};
 use raft::{Body, Entry, HardState, Index, NodeId, Position};
 use rand::rngs::SmallRng;

@@ -4,8 +4,8 @@ use std::collections::HashSet;
 use std::fs;
 use std::path::Path;
 
-use common::cluster::control::{MemberInfo, MemberRecord};
-use common::cluster::ids::{ClusterId, FolderId, ServerId};
+use cluster::control::{MemberInfo, MemberRecord};
+use cluster::ids::{ClusterId, FolderId, ServerId};
 use crashed_disk::Disk;
 use model::operation::{Operation, Store, StoreVerb};
 use raft::{Body, Entry, HardState, Index, NodeId};
@@ -16,12 +16,12 @@ use storage::keystore_file;
 use storage::log_file::{LogArchive, LogOptions};
 use storage::replay::State;
 use tempfile::TempDir;
+use tools::inspect::verify::{self, Health};
 
 use super::crash::scratch;
 use super::life::{Files, files_in};
 use super::start::{Outcome, Started, config, start};
 use crate::config::FixedCluster;
-use crate::inspect::verify::{self, Health};
 use crate::runtime::startup::embedded_format0;
 
 const OPTIONS: LogOptions = LogOptions { segment_bytes: 4096, keep: true };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
-use common::cluster::ids::{ClusterId, ServerId};
+use cluster::ids::{ClusterId, ServerId};
 use model::operation::{Operation, Store, StoreVerb};
 use raft::{Body, Entry, HardState, Index, Membership, NodeId, Position, Term};
 use rand::rngs::SmallRng;

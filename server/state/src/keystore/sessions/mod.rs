@@ -24,7 +24,7 @@
 //! a transaction is still not applied again, but its sender gets an unknown outcome.
 //!
 //! New sessions of clients must not push out those that are in use. The leader decides about that
-//! before it proposes a session, by its own monotonic clock (`server/src/requests/writes/admission/session_activity.rs`).
+//! before it proposes a session, by its own monotonic clock (`server/replica/src/requests/writes/admission/session_activity.rs`).
 //!
 //! # A clock that is wrong
 //!

@@ -1,7 +1,7 @@
 //! The cluster: asks for its status, and lists the findings about it.
 
-use common::cluster::health;
-use common::cluster::status::{Balancer, Status};
+use cluster::health;
+use cluster::status::{Balancer, Status};
 
 use super::{Finding, LocalNode, State, network};
 use crate::cluster::{Cluster, query};
@@ -119,8 +119,8 @@ fn version(status: &Status) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use common::cluster::control::{MemberInfo, MemberRecord, Report, Role};
-    use common::cluster::ids::{ClusterId, FolderId, ServerId};
+    use cluster::control::{MemberInfo, MemberRecord, Report, Role};
+    use cluster::ids::{ClusterId, FolderId, ServerId};
 
     use super::*;
 

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use common::os::files::{Disk, FileSystem as _};
+use base::os::files::{Disk, FileSystem as _};
 
 use super::folder::existing;
 use super::{Finding, LocalNode, shortest_timeout};

@@ -4,9 +4,9 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use common::quic::ClusterKey;
 use nix::sys::statvfs::statvfs;
 use nix::unistd::{AccessFlags, access};
+use transport::ClusterKey;
 
 use super::{Finding, LocalNode};
 use crate::data_dir::{DataDir, owner};

@@ -10,7 +10,7 @@
 //!
 //! Each module has the checks of one subject. A check first measures or asks, and then judges the
 //! result in a function without input or output, which the tests call. The cluster itself is judged
-//! by [`common::cluster::health`]: the checks here are those that need this machine.
+//! by [`::cluster::health`]: the checks here are those that need this machine.
 
 mod access;
 mod clocks;
@@ -22,7 +22,7 @@ mod network;
 
 use std::time::Duration;
 
-use common::cluster::health::{self, Kind};
+use ::cluster::health::{self, Kind};
 use serde::Serialize;
 use serde_json::json;
 

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use base::os::time::unix_ms;
 use client::Options;
-use common::cluster::health::{self, Kind};
-use common::cluster::status::Status;
-use common::os::time::unix_ms;
-use common::quic::{ClusterKey, ConnectError};
+use cluster::health::{self, Kind};
+use cluster::status::Status;
+use transport::{ClusterKey, ConnectError};
 
 use super::clocks::{self, Clock};
 use super::{Finding, LocalNode, shortest_timeout};
@@ -276,7 +276,7 @@ mod tests {
     fn only_silence_is_blamed_on_a_firewall() {
         let addr = ([10, 0, 0, 1], 6001).into();
         let tcp = |said: &str| {
-            let kind = common::cluster::status::NodeKind::Server;
+            let kind = cluster::status::NodeKind::Server;
             let tried = vec![client::Tried { address: addr, kind, said: said.to_owned() }];
             Miss::of_tcp(&client::Error::Unreachable { tried, advice: "" })
         };

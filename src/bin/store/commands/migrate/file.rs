@@ -4,12 +4,12 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter, Write as _};
 use std::path::Path;
 
+use base::os::files::{Disk, FileSystem as _};
 use client::transfer::Progress;
 use client::transfer::redis::RdbFile;
-use common::os::files::{Disk, FileSystem as _};
 use model::rdb::Format;
-use server::backup::rdb::Items;
-use server::backup::redis_files::Source;
+use tools::backup::rdb::Items;
+use tools::backup::redis_files::Source;
 
 use super::outcome::{STAY, conclude, failure, show_forecast};
 use super::{counter, target};

@@ -15,9 +15,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use base::input::text_file::Lines;
 use client::transfer::{self, Progress, Which, Written};
 use client::{Access, AccessArgs, Error, Options, is_about_access};
-use common::input::text_file::Lines;
 
 use crate::cluster::query::wait_for;
 use crate::cluster::{Cluster, access};

@@ -6,9 +6,9 @@ mod yaml;
 
 use std::time::Duration;
 
+use base::input::{text_file, without_passwords};
 use client::transfer::rebalance::{Plan, Prefer, RebalanceError, Report};
 use client::{Access, Cluster, Options, lbs};
-use common::input::{text_file, without_passwords};
 use serde_json::json;
 
 use crate::cluster::query::wait_for;

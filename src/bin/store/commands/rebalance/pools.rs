@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use common::input::boolean;
+use base::input::boolean;
 use model::operation::DATABASES;
 
 use super::ring::{HASHES, Hash, Placement, Server};

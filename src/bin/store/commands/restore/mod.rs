@@ -7,16 +7,16 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use common::cluster::ids::ClusterId;
-use common::os::files::{self, Disk, FileSystem as _};
-use common::os::time::unix_ms;
-use common::quic::ClusterKey;
+use base::os::files::{self, Disk, FileSystem as _};
+use base::os::time::unix_ms;
+use cluster::ids::ClusterId;
 use indicatif::HumanBytes;
 use lb::cluster::saved_state::{self, SavedState};
-use server::backup::restore::{self, Founder};
 use storage::backup_file;
 use storage::keystore_file::KeystoreFileError;
 use storage::replay::State;
+use tools::backup::restore::{self, Founder};
+use transport::ClusterKey;
 
 use crate::data_dir::command_lock::{CommandLock, Work};
 use crate::data_dir::{DataDir, LOST_FOUND, RESTORING, ServerSettings, Settings, unreadable};

@@ -6,14 +6,14 @@
 
 use std::path::Path;
 
-use common::cluster::control::MemberInfo;
-use common::cluster::ids::ClusterId;
-use server::backup::repository::{self, KeptLog};
-use server::backup::restore::{self, Until};
+use cluster::control::MemberInfo;
+use cluster::ids::ClusterId;
 use storage::identity::Folder;
 use storage::keystore_file::KeystoreFileError;
 use storage::log_file::LogArchive;
 use storage::replay::State;
+use tools::backup::repository::{self, KeptLog};
+use tools::backup::restore::{self, Until};
 
 use crate::commands::server_files::Files;
 use crate::options::command_line::RestoreArgs;

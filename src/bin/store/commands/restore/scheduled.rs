@@ -8,11 +8,11 @@
 
 use std::path::Path;
 
-use server::backup::repository::{Generation, Kept, Listed, Location, Repository, is_damage};
-use server::backup::restore::Until;
 use storage::backup_file::{Backup, BackupMeta};
 use storage::keystore_file::KeystoreFileError;
 use storage::replay::State;
+use tools::backup::repository::{Generation, Kept, Listed, Location, Repository, is_damage};
+use tools::backup::restore::Until;
 
 use super::replay::{self, Outcome};
 use crate::options::command_line::RestoreArgs;

@@ -15,7 +15,7 @@ mod watch;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use common::cluster::status::Status;
+use cluster::status::Status;
 use serde_json::json;
 
 use crate::cluster::Cluster;

@@ -15,9 +15,9 @@
 //!  12s  srv-2 leads in term 1     the newest event first
 //! ```
 
-use common::cluster::samples::{Sample, Samples};
-use common::cluster::status::ClusterEvent;
-use common::os::terminal;
+use base::os::terminal;
+use cluster::samples::{Sample, Samples};
+use cluster::status::ClusterEvent;
 
 use super::Observation;
 use super::servers::{self, Columns, Tone};

@@ -1,10 +1,10 @@
 //! The table of the servers.
 
 use anstyle::{AnsiColor, Style};
-use common::cluster::control::Role;
-use common::cluster::ids::split_number;
-use common::cluster::status::{Said, Server, State, Vote};
-use common::os::time::unix_ms;
+use base::os::time::unix_ms;
+use cluster::control::Role;
+use cluster::ids::split_number;
+use cluster::status::{Said, Server, State, Vote};
 
 use super::view::View;
 use crate::output::table::{self, age, count, micros, size};

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use common::cluster::health::{self, Finding};
-use common::cluster::status::{Said, Status, Vote};
+use cluster::health::{self, Finding};
+use cluster::status::{Said, Status, Vote};
 use serde_json::json;
 
 use super::servers::{self, Columns, Tone};
@@ -148,9 +148,9 @@ pub(super) mod tests {
     use std::net::SocketAddr;
     use std::time::Duration;
 
-    use common::cluster::control::{MemberInfo, MemberRecord, Report, Role, Trouble};
-    use common::cluster::ids::{ClusterId, FolderId, ServerId};
-    use common::telemetry::counts::Counted;
+    use base::telemetry::counts::Counted;
+    use cluster::control::{MemberInfo, MemberRecord, Report, Role, Trouble};
+    use cluster::ids::{ClusterId, FolderId, ServerId};
 
     use super::super::WATCH;
     use super::*;
@@ -219,7 +219,7 @@ pub(super) mod tests {
     fn a_leader_that_is_not_seen_is_said_to_be_so() {
         let mut unseen = view(&[report(10, 0)]);
         assert!(text(&unseen, None, false).contains("Without a load balancer, the servers say:"));
-        unseen.status.lb = Some(common::cluster::status::Balancer {
+        unseen.status.lb = Some(cluster::status::Balancer {
             settings_version: 0,
             conflicts: Vec::new(),
             closed: None,

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anstream::{AutoStream, ColorChoice};
 use anyhow::Context;
-use common::cluster::status::ClusterEvent;
-use common::os::time::unix_ms;
+use base::os::time::unix_ms;
+use cluster::status::ClusterEvent;
 use crossterm::cursor::{Hide, MoveTo, Show};
 use crossterm::event::{self, Event, KeyCode, KeyEvent, KeyModifiers};
 use crossterm::execute;

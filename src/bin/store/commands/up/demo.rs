@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use client::{Cluster, Error, Options};
-use common::cluster::status::Status;
+use cluster::status::Status;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 

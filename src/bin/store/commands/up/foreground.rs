@@ -3,15 +3,14 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use common::cluster::readiness;
-use common::os::systemd;
-use common::quic::ClusterKey;
+use base::os::systemd;
+use cluster::readiness;
 use serde_json::json;
 use tracing::{error, warn};
+use transport::ClusterKey;
 
 use super::nodes::Nodes;
-use super::one_cluster;
-use super::{POLL, host, redis};
+use super::{POLL, host, one_cluster, redis};
 use crate::cluster::{self, Cluster};
 use crate::commands::redis_files;
 use crate::data_dir::command_lock::CommandLock;

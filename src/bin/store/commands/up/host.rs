@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use common::os::dns::Remote;
+use base::os::dns::Remote;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 use storage::identity::Folder;

@@ -3,9 +3,9 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
+use base::input::{text_file, user_fields};
 use client::lbs;
-use common::input::{text_file, user_fields};
-use common::port::AccessFiles;
+use frontend::AccessFiles;
 
 use crate::cluster::{access, query};
 use crate::data_dir::DataDir;

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use ::server::backup::restore::Founder;
+use tools::backup::restore::Founder;
 
 use super::host;
 use crate::cluster::{diagnosis, hosts, query};
@@ -10,8 +10,7 @@ use crate::commands::redis_files::FirstStart;
 use crate::commands::restore;
 use crate::data_dir::{DataDir, LbSettings, ServerSettings};
 use crate::node::announce::LbAddresses;
-use crate::node::server;
-use crate::node::sockets;
+use crate::node::{server, sockets};
 use crate::options::command_line::UpArgs;
 use crate::options::{LbOptions, OF_ONE_NODE, Origin, RawOptions, ServerOptions};
 use crate::output::{CommandResult, Failure, say, table};

@@ -6,7 +6,7 @@
 
 use std::net::SocketAddr;
 
-use common::cluster::ids::ClusterId;
+use cluster::ids::ClusterId;
 use storage::identity::Folder;
 
 use super::host;

@@ -3,7 +3,7 @@
 use std::net::UdpSocket;
 
 use anyhow::Context;
-use common::os::files::{Disk, FileSystem as _};
+use base::os::files::{Disk, FileSystem as _};
 
 use crate::cluster::access;
 use crate::data_dir::DataDir;

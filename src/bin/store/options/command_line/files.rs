@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
 use model::rdb::Format;
-use server::backup::repository::Location;
-use server::backup::restore::Until;
+use tools::backup::repository::Location;
+use tools::backup::restore::Until;
 
 use super::{AddressArgs, ClusterArgs, DataDirArgs};
 use crate::options::values;

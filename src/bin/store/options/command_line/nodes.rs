@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use base::os::dns::Remote;
 use clap::{ArgGroup, Args, ValueHint};
-use common::os::dns::Remote;
-use server::backup::redis_files::Layout;
+use tools::backup::redis_files::Layout;
 
 use super::{Command, DataDirArgs};
 use crate::options::{LbOptions, NodeOptions, Parsed, RawOptions, ServerOptions, values};
@@ -192,7 +192,7 @@ pub(crate) struct AddSrvArgs {
     #[arg(long, requires = "name")]
     pub(crate) existing: bool,
     /// Longest wait until the server votes; it then continues in the background. 0: do not wait
-    #[arg(long, default_value = "60s", value_parser = common::input::duration, value_name = "TIME")]
+    #[arg(long, default_value = "60s", value_parser = base::input::duration, value_name = "TIME")]
     pub(crate) wait: Duration,
     /// Report each step as one JSON object per line
     #[arg(long, conflicts_with = "foreground")]

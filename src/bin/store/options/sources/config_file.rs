@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
+use base::input::text_file;
 use clap::{Arg, Command, CommandFactory, ValueHint};
-use common::input::text_file;
 use toml::de::{DeTable, DeValue};
 
 use super::{ADDRESSES, is_of_nodes, memcached_flags, value};

@@ -9,7 +9,7 @@ use clap::{Arg, ArgAction, Command};
 pub(super) fn check(option: &Arg, text: &OsStr) -> Result<OsString, String> {
     let long = option.get_long().unwrap_or_default();
     if matches!(option.get_action(), ArgAction::SetTrue) || option.is_require_equals_set() {
-        return common::input::boolean(&text.to_string_lossy()).map(|is| is.to_string().into());
+        return base::input::boolean(&text.to_string_lossy()).map(|is| is.to_string().into());
     }
     if text.to_string_lossy().contains(char::is_control) {
         return Err(format!("the value of --{long} has a line end or another control character"));

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Parser;
-use common::port::PortOptions;
+use frontend::PortOptions;
 use lb::config::LbConfig;
 use server::config::ServerConfig;
 

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::auth::pki::PkiFile;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use common::auth::pki::PkiFile;
 use percent_encoding::percent_decode_str;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

@@ -12,16 +12,17 @@ pub(crate) mod writer;
 use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
-use common::telemetry::{audit, log_levels};
+use base::telemetry::{audit, log_levels};
 use jiff::Timestamp;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer as _, reload};
 
+use writer::{LINES, LogFormat, LogLines, append_to, complain};
+
 #[cfg(feature = "otlp")]
 use spans::start as spans;
-use writer::{LINES, LogFormat, LogLines, append_to, complain};
 
 /// Chooses what is logged.
 const VARIABLE: &str = "STORE_LOG";

@@ -18,8 +18,8 @@ use std::sync::OnceLock;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
-use common::os::files::{self, FILE_MODE};
-use common::telemetry::log_queue::{LogQueue, LogReader, log_queue};
+use base::os::files::{self, FILE_MODE};
+use base::telemetry::log_queue::{LogQueue, LogReader, log_queue};
 use jiff::Timestamp;
 use nix::unistd::dup2_stderr;
 
@@ -68,7 +68,7 @@ pub(crate) fn append_to(path: &Path) -> io::Result<File> {
 /// Prints a line to standard error. A node does not wait for whoever reads it.
 pub(crate) fn complain(line: &str) {
     let line = match io::stderr().is_terminal() {
-        true => common::os::terminal::escaped_but_colors(line) + "\n",
+        true => base::os::terminal::escaped_but_colors(line) + "\n",
         false => format!("{line}\n"),
     };
     match LINES.get() {

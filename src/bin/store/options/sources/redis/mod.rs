@@ -15,9 +15,9 @@ mod translation;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use base::input::text_file;
 use clap::Command;
-use common::input::text_file;
-use common::protocol::resp::split_words;
+use protocol::resp::split_words;
 
 use super::Variables;
 use super::line::{Kind, Line};
@@ -57,7 +57,7 @@ impl Directive {
     }
 
     fn is_yes(&self) -> CommandResult<bool> {
-        common::input::boolean(self.value()?).map_err(|_| self.error("write yes or no"))
+        base::input::boolean(self.value()?).map_err(|_| self.error("write yes or no"))
     }
 }
 

@@ -6,7 +6,7 @@ use std::ffi::OsStr;
 use std::net::{IpAddr, Ipv4Addr};
 
 use model::limits::MAX_LOGIN_BYTES;
-use server::backup::redis_files::{Layout, SavePoint};
+use tools::backup::redis_files::{Layout, SavePoint};
 
 use super::super::line::Line;
 use super::super::{ADDRESSES, value};
@@ -14,8 +14,7 @@ use super::catalog::{self, Handling};
 use super::{Directive, Directives};
 use crate::options::command_line::{DEFAULT_DIR, has_nodes};
 use crate::options::{Origin, RawOptions, values};
-use crate::output::CommandResult;
-use crate::output::Failure;
+use crate::output::{CommandResult, Failure};
 
 /// As in Redis, these end when their directive is gone. A password and TLS do not.
 const RESET: [&str; 7] = [
@@ -367,7 +366,7 @@ impl Translation<'_, '_> {
             "volatile-lfu" | "volatile-random" | "volatile-ttl" => "volatile-lru",
             same => same,
         };
-        let is_limit = |it: &OsStr| common::input::memory_limit(&it.to_string_lossy()) != Ok(0);
+        let is_limit = |it: &OsStr| base::input::memory_limit(&it.to_string_lossy()) != Ok(0);
         if nearest.ends_with("-lru") && !self.line.values("memory_limit").any(is_limit) {
             self.skip("maxmemory-policy", "there is no maxmemory");
             return Ok(());

@@ -1,0 +1,181 @@
+//! Certificates instead of a shared key, for those who have a certificate authority.
+//!
+//! The key file then has no secret, but names the files of this host:
+//!
+//! ```text
+//! ca    /etc/store/ca.pem         who has a certificate of these authorities is a member
+//! cert  /etc/store/host-1.pem     this host's certificate, then those that lead to an authority
+//! key   /etc/store/host-1.key     its private key
+//! crl   /etc/store/revoked.pem    optional: lists of revoked certificates
+//! ```
+//!
+//! Both sides of a link check the other's certificate in the same way: as that of a TLS client. Names
+//! in it do not count, because nodes move, and commands have no address.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::limits::EXPIRES_SOON;
+use ring::digest::{SHA256, digest};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
+use rustls::sign::CertifiedKey;
+use rustls::{DigitallySignedStruct, SignatureScheme};
+
+use super::provider::crypto_provider;
+use crate::auth::pki::{self, PkiFile, Usage};
+use crate::input::text_file::FileError;
+
+/// The first words of the lines of such a key file.
+const WORDS: [&str; 4] = ["ca", "cert", "key", "crl"];
+
+/// The certificate of this host, and the rules for those of others.
+#[derive(Debug)]
+pub struct Certificates {
+    pub(super) own: Arc<CertifiedKey>,
+    pub(super) verifier: Arc<dyn ClientCertVerifier>,
+    /// A hash of the private key. It takes the place of the shared key for secrets of this host.
+    pub(super) secret: [u8; 32],
+    /// A hash of all files, which shows whether one has changed.
+    contents: [u8; 32],
+}
+
+impl PartialEq for Certificates {
+    fn eq(&self, other: &Self) -> bool {
+        self.contents == other.contents
+    }
+}
+
+impl Eq for Certificates {}
+
+impl Certificates {
+    /// Whether the text of a key file names certificates.
+    pub(super) fn are_named_in(text: &str) -> bool {
+        let first = lines(text).next().and_then(|(_, line)| line.split_whitespace().next());
+        first.is_some_and(|word| WORDS.contains(&word))
+    }
+
+    /// Reads the files that `text` names. Relative paths begin at `folder`.
+    ///
+    /// # Errors
+    /// What is wrong, and in which file. Also if others would refuse this host's certificate.
+    pub(super) fn read(text: &str, folder: &Path) -> Result<Self, String> {
+        let files = read_named(text, folder)?;
+        let file = |word| files.get(word).ok_or_else(|| format!("a line `{word} FILE` is missing"));
+        let (ca, cert, key) = (file("ca")?, file("cert")?, file("key")?);
+        let text = |error: FileError| error.to_string();
+        let roots = ca.authorities().map_err(text)?;
+        let weak = ca.weak_authorities(&roots);
+        if weak.len() == roots.len() {
+            return Err(weak[0].to_string());
+        }
+        let revoked = files.get("crl").map_or(Ok(Vec::new()), PkiFile::revocation_lists);
+        // While one authority replaces another, the lists may be of one of them only.
+        let verifier =
+            WebPkiClientVerifier::builder_with_provider(roots.into(), crypto_provider().into())
+                .with_crls(revoked.map_err(text)?)
+                .allow_unknown_revocation_status()
+                .build()
+                .map_err(|error| unusable_list(&error))?;
+        let own = pki::identity(cert, key, Usage::Client).map_err(text)?;
+        let secret = hash(key.private_key().map_err(text)?.secret_der());
+        let contents: Vec<_> = files.values().flat_map(|file| hash(file.bytes())).collect();
+        let read = Certificates { own: own.into(), verifier, secret, contents: hash(&contents) };
+        let why = match read.check(&read.own.cert, UnixTime::now()) {
+            Ok(()) => return Ok(read),
+            Err(rustls::Error::InvalidCertificate(why)) => pki::explain(&why, Usage::Client),
+            Err(error) => error.to_string(),
+        };
+        Err(format!("{} would be refused by {}: {why}", cert.path().display(), ca.path().display()))
+    }
+
+    fn check(&self, chain: &[CertificateDer<'_>], at: UnixTime) -> Result<(), rustls::Error> {
+        let (first, rest) = chain.split_first().ok_or(rustls::Error::NoCertificatesPresented)?;
+        self.verifier.verify_client_cert(first, rest, at).map(drop)
+    }
+
+    /// Whether this host's certificate will be refused in two weeks.
+    pub(super) fn expire_soon(&self) -> bool {
+        let then = Duration::from_secs(UnixTime::now().as_secs()) + EXPIRES_SOON;
+        self.check(&self.own.cert, UnixTime::since_unix_epoch(then)).is_err()
+    }
+
+    /// Whether a certificate of this chain is revoked.
+    pub fn revoke(&self, chain: &[CertificateDer<'_>]) -> bool {
+        self.check(chain, UnixTime::now()) == Err(rustls::CertificateError::Revoked.into())
+    }
+}
+
+/// The lines that are neither empty nor comments, with their numbers.
+fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let lines = (1..).zip(text.lines().map(str::trim));
+    lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
+}
+
+/// The files that `text` names, by the first words of their lines.
+fn read_named<'a>(text: &'a str, folder: &Path) -> Result<BTreeMap<&'a str, PkiFile>, String> {
+    let mut files = BTreeMap::new();
+    for (number, line) in lines(text) {
+        // The line is not quoted, as it may be a shared key.
+        let named = line.split_once(char::is_whitespace).filter(|(word, _)| WORDS.contains(word));
+        let Some((word, path)) = named else {
+            return Err(format!("line {number} must be `ca`, `cert`, `key` or `crl`, and a file"));
+        };
+        let file = PkiFile::read(&folder.join(path.trim()));
+        if files.insert(word, file.map_err(|error| format!("cannot read {error}"))?).is_some() {
+            return Err(format!("there are two lines `{word}`: put both into one file"));
+        }
+    }
+    Ok(files)
+}
+
+fn unusable_list(error: &VerifierBuilderError) -> String {
+    format!(
+        "a revocation list cannot be used ({error}): it must be of version 2, which `openssl ca \
+         -gencrl` makes only if its configuration names a file as crlnumber"
+    )
+}
+
+fn hash(bytes: &[u8]) -> [u8; 32] {
+    digest(&SHA256, bytes).as_ref().try_into().expect("SHA-256 has 32 bytes")
+}
+
+impl ServerCertVerifier for Certificates {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _server_name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        self.verifier.verify_client_cert(end_entity, intermediates, now)?;
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.verifier.verify_tls12_signature(message, cert, dss)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.verifier.verify_tls13_signature(message, cert, dss)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.verifier.supported_verify_schemes()
+    }
+}

@@ -1,0 +1,239 @@
+//! The cluster key: 32 secret bytes that every process of a cluster has.
+//!
+//! While the key is replaced, a file has several keys, one on each line. A process shows the first
+//! one to others, and accepts all of them:
+//!
+//! ```text
+//! 5f1c...   the old key         5f1c...   old          c07a...   new          c07a...   new
+//!                               c07a...   new          5f1c...   old
+//! ```
+//!
+//! Instead of keys, the file can name certificates: see `certificates.rs`.
+
+use std::fmt;
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::sync::Arc;
+
+use nix::sys::statvfs::{FsFlags, statvfs};
+use nix::unistd::{AccessFlags, access};
+use ring::hkdf;
+use ring::rand::{SecureRandom as _, SystemRandom};
+
+use super::certificates::Certificates;
+use super::error::KeyError;
+use crate::input::text_file;
+use crate::os::files;
+
+/// The length of the key.
+const KEY_BYTES: usize = 32;
+
+/// Most keys in a file. Two are needed to replace one.
+const MAX_KEYS: usize = 4;
+
+/// Separates the keys that are derived here from those of any other use of the same secret.
+const SALT: &[u8] = b"store cluster key 1";
+
+/// The secret that proves that a process belongs to the cluster. All keys of links are
+/// derived from it by HKDF. The secret itself is never sent.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ClusterKey {
+    own: [u8; KEY_BYTES],
+    /// Further keys that are accepted from others.
+    also: Vec<[u8; KEY_BYTES]>,
+    /// If there are certificates, only they count for others, and `own` is a secret of this host.
+    pub certificates: Option<Arc<Certificates>>,
+}
+
+impl ClusterKey {
+    /// Draws a new key.
+    ///
+    /// # Panics
+    /// The system cannot provide random bytes.
+    #[must_use]
+    pub fn generate() -> Self {
+        let mut bytes = [0; KEY_BYTES];
+        SystemRandom::new().fill(&mut bytes).expect("the system gives random bytes");
+        Self::from_bytes(bytes)
+    }
+
+    /// Makes a key from given bytes, for example in a test.
+    #[must_use]
+    pub fn from_bytes(bytes: [u8; KEY_BYTES]) -> Self {
+        Self { own: bytes, also: Vec::new(), certificates: None }
+    }
+
+    /// Reads a key file like [`read`](Self::read). Warns if it is [exposed](Self::exposure).
+    ///
+    /// # Errors
+    /// [`KeyError`] names the file and the way out.
+    pub fn load(path: &Path) -> Result<Self, KeyError> {
+        let key = Self::read(path)?;
+        if let Some((mode, remedy)) = Self::exposure(path).filter(|_| !key.is_certificate()) {
+            tracing::warn!(
+                path = %path.display(),
+                mode = format_args!("{mode:o}"),
+                "others can read the cluster key: {remedy}"
+            );
+        }
+        Ok(key)
+    }
+
+    /// The mode of a key file that other users than its owner can read, and what to do about it. If
+    /// the owner is root, as with the secrets of a container, a group may read it.
+    pub fn exposure(path: &Path) -> Option<(u32, String)> {
+        let file = fs::metadata(path).ok()?;
+        let (mode, is_roots) = (file.mode() & 0o777, file.uid() == 0);
+        if mode & (if is_roots { 0o037 } else { 0o077 }) == 0 {
+            return None;
+        }
+        let shown = path.to_string_lossy();
+        let shown = shlex::try_quote(&shown).ok()?;
+        let remedy = if statvfs(path).is_ok_and(|disk| disk.flags().contains(FsFlags::ST_RDONLY)) {
+            "it is mounted read-only, so change its mode where it comes from; in Kubernetes, give \
+             the secret defaultMode: 0440, and the pod an fsGroup"
+                .to_owned()
+        } else if is_roots && access(path, AccessFlags::W_OK).is_err() {
+            // With mode 600, only root could read it.
+            format!("as root, give it to the group of the nodes' user, and run chmod 640 {shown}")
+        } else {
+            format!("chmod 600 {shown}")
+        };
+        Some((mode, remedy))
+    }
+
+    /// Reads a key file: 64 hexadecimal digits on a line, for each key; or the names of certificates.
+    /// A line that begins with `#` is a comment.
+    ///
+    /// # Errors
+    /// [`KeyError`] names the file and the way out.
+    pub fn read(path: &Path) -> Result<Self, KeyError> {
+        let read = |source: io::Error| match source.kind() {
+            io::ErrorKind::NotFound => KeyError::Missing { path: path.to_owned() },
+            _ => KeyError::Read { path: path.to_owned(), source },
+        };
+        // The file is read as bytes. So a file of another kind counts as malformed, not as
+        // unreadable.
+        let text = text_file::read_decoded(path).map_err(read)?;
+        if let Some(text) = str::from_utf8(&text).ok().filter(|it| Certificates::are_named_in(it)) {
+            let read = Certificates::read(text, files::folder_of(path))
+                .map_err(|why| KeyError::Certificates { path: path.to_owned(), why })?;
+            return Ok(Self {
+                own: read.secret,
+                also: Vec::new(),
+                certificates: Some(read.into()),
+            });
+        }
+        parse(&text).map_err(|why| KeyError::Malformed { path: path.to_owned(), why })
+    }
+
+    /// Reads the key file, or creates it with a new key. If several processes do this at once, all
+    /// get the same key.
+    ///
+    /// # Errors
+    /// [`KeyError`] names the file and the way out.
+    pub fn load_or_create(path: &Path) -> Result<Self, KeyError> {
+        match Self::load(path) {
+            Err(KeyError::Missing { .. }) => {}
+            other => return other,
+        }
+        let key = Self::generate();
+        match files::create(path, key.to_text().as_bytes()) {
+            Ok(()) => Ok(key),
+            // Another process was faster, so its key counts.
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Self::load(path),
+            Err(source) => Err(KeyError::Write { path: path.to_owned(), source }),
+        }
+    }
+
+    fn to_text(&self) -> String {
+        let mut text = hex(&self.own);
+        text.push('\n');
+        text
+    }
+
+    /// Whether this host shows a certificate, instead of a key that all hosts share.
+    pub fn is_certificate(&self) -> bool {
+        self.certificates.is_some()
+    }
+
+    /// Whether this host shows a certificate that expires within two weeks.
+    pub fn expires_soon(&self) -> bool {
+        self.certificates.as_ref().is_some_and(|certificates| certificates.expire_soon())
+    }
+
+    /// When the certificate that this host shows expires, in Unix milliseconds.
+    pub fn expires_ms(&self) -> Option<u64> {
+        crate::auth::pki::expires_ms(&self.certificates.as_ref()?.own.cert)
+    }
+
+    /// The accepted keys, each alone. The first is the one that this process shows to others.
+    pub fn each(&self) -> impl Iterator<Item = ClusterKey> {
+        std::iter::once(self.own).chain(self.also.iter().copied()).map(Self::from_bytes)
+    }
+
+    /// A short fingerprint for comparing the keys of two hosts. It reveals nothing about the key.
+    #[must_use]
+    pub fn fingerprint(&self) -> String {
+        hex(&self.derive::<4>(&[b"fingerprint"]))
+    }
+
+    /// A secret for one `purpose`, which tells nothing about the key.
+    pub fn derive<const N: usize>(&self, purpose: &[&[u8]]) -> [u8; N] {
+        let mut out = [0; N];
+        hkdf::Salt::new(hkdf::HKDF_SHA256, SALT)
+            .extract(&self.own)
+            .expand(purpose, Length(N))
+            .and_then(|okm| okm.fill(&mut out))
+            .expect("HKDF gives up to 8160 bytes");
+        out
+    }
+}
+
+impl fmt::Debug for ClusterKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ClusterKey({})", self.fingerprint())
+    }
+}
+
+struct Length(usize);
+
+impl hkdf::KeyType for Length {
+    fn len(&self) -> usize {
+        self.0
+    }
+}
+
+fn hex(bytes: &[u8]) -> String {
+    use fmt::Write as _;
+    let mut text = String::with_capacity(bytes.len() * 2);
+    for byte in bytes {
+        write!(text, "{byte:02x}").expect("a string takes everything");
+    }
+    text
+}
+
+fn parse(text: &[u8]) -> Result<ClusterKey, &'static str> {
+    let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+    let lines = lines.filter(|line| !matches!(line.first(), None | Some(b'#')));
+    let keys: Result<Vec<_>, _> = lines.map(secret).collect();
+    match &keys?[..] {
+        [] => Err("it is empty"),
+        [_, rest @ ..] if rest.len() >= MAX_KEYS => Err("it has too many lines"),
+        [own, rest @ ..] => Ok(ClusterKey { own: *own, also: rest.to_vec(), certificates: None }),
+    }
+}
+
+fn secret(digits: &[u8]) -> Result<[u8; KEY_BYTES], &'static str> {
+    if digits.len() != KEY_BYTES * 2 {
+        return Err("a line has another length");
+    }
+    let mut key = [0; KEY_BYTES];
+    for (byte, pair) in key.iter_mut().zip(digits.chunks_exact(2)) {
+        let digit = |at: usize| char::from(pair[at]).to_digit(16).ok_or("it has other characters");
+        *byte = u8::try_from(digit(0)? * 16 + digit(1)?).expect("two digits make a byte");
+    }
+    Ok(key)
+}

@@ -1,0 +1,121 @@
+//! When an item expires, as it is typed: `60`, `1h`, `90d`, `never`, `2027-01-01T00:00:00Z`.
+//!
+//! The protocol has one number. Up to 30 days it counts seconds from now, and above that it is a
+//! Unix time. So a longer time is added to this machine's clock here.
+
+use std::time::SystemTime;
+
+use jiff::Timestamp;
+
+/// The most seconds that the protocol counts from now: 30 days.
+pub const LONGEST_RELATIVE_S: i64 = 30 * 24 * 3600;
+
+/// A smaller number is not meant as a Unix time: that would be before September 2001.
+pub const FIRST_UNIX_TIME: i64 = 1_000_000_000;
+
+/// As a Unix time in seconds, this is after the year 5000. In milliseconds, it is in 1973.
+const FIRST_IN_MILLISECONDS: i64 = 100_000_000_000;
+
+/// The help of each argument that is an [`Expiry`].
+pub const HELP: &str =
+    "When it expires: seconds, a time like 1h or 90d, a Unix time or a date; 0: never";
+
+/// An expiry time for the protocol.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Expiry {
+    /// Seconds from now, a Unix time, 0 for never, or a negative number for at once.
+    pub exptime: i64,
+    /// What the user may not expect of it.
+    pub warning: Option<&'static str>,
+}
+
+impl Expiry {
+    /// Parses `text` by this machine's clock.
+    ///
+    /// # Errors
+    /// The text is neither a length of time nor a point in time.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        Self::parse_at(text, now.as_secs_f64().ceil() as i64)
+    }
+
+    fn parse_at(text: &str, now: i64) -> Result<Self, String> {
+        let typed = text.trim();
+        let after = |seconds: i64| match seconds {
+            ..=LONGEST_RELATIVE_S => Expiry { exptime: seconds, warning: None },
+            _ => Expiry { exptime: now.saturating_add(seconds), warning: None },
+        };
+        let at = |time: i64| {
+            let warning = match time {
+                FIRST_IN_MILLISECONDS.. => Some("a Unix time counts seconds, not milliseconds"),
+                _ if time < now => Some("that time has passed, so the item expires at once"),
+                _ => None,
+            };
+            Expiry { exptime: if time > LONGEST_RELATIVE_S { time } else { -1 }, warning }
+        };
+        match typed.parse() {
+            Ok(time @ FIRST_UNIX_TIME..) => return Ok(at(time)),
+            Ok(seconds) => return Ok(after(seconds)),
+            Err(_) if typed.eq_ignore_ascii_case("never") => return Ok(after(0)),
+            Err(_) => {}
+        }
+        if let Some(time) = super::point_in_time(typed) {
+            return Ok(at(Timestamp::as_second(time)));
+        }
+        let length = super::long_duration(typed)
+            .map_err(|why| format!("{why}, as seconds, or as a date like 2030-01-01T00:00:00Z"))?;
+        // A part of a second must not become 0, which is never.
+        Ok(after(length.as_secs_f64().ceil() as i64))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: i64 = 1_800_000_000;
+
+    #[test]
+    fn a_length_of_time_counts_from_now_however_long_it_is() {
+        for (text, exptime) in [
+            ("0", 0),
+            ("Never", 0),
+            ("-1", -1),
+            (" 60 ", 60),
+            ("1h", 3600),
+            ("200ms", 1),
+            ("30d", 2_592_000),
+            ("2592000", 2_592_000),
+            ("2592001", NOW + 2_592_001),
+            ("7776000", NOW + 7_776_000),
+            ("90d", NOW + 7_776_000),
+            ("730d", NOW + 63_072_000),
+            ("1900000000", 1_900_000_000),
+            ("@1900000000", 1_900_000_000),
+            ("2030-01-01T01:00:00+01:00", 1_893_456_000),
+        ] {
+            assert_eq!(
+                Expiry::parse_at(text, NOW),
+                Ok(Expiry { exptime, warning: None }),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_point_in_time_that_cannot_be_meant_is_named() {
+        for (text, exptime, warning) in [
+            ("1700000000", 1_700_000_000, "has passed"),
+            ("1970-01-01T00:00:00Z", -1, "has passed"),
+            ("@60", -1, "has passed"),
+            ("1900000000000", 1_900_000_000_000, "not milliseconds"),
+        ] {
+            let expiry = Expiry::parse_at(text, NOW).unwrap();
+            assert_eq!(expiry.exptime, exptime, "{text}");
+            assert!(expiry.warning.unwrap().contains(warning), "{text}");
+        }
+        for bad in ["", "soon", "1.5", "1M", "1y", "2030-01-01", "2030-01-01T00:00:00"] {
+            assert!(Expiry::parse_at(bad, NOW).unwrap_err().contains("write it like"), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,13 @@
+//! The operating system: files, sockets, names, clocks, terminals, systemd.
+
+pub mod dns;
+pub mod files;
+pub mod folder_lock;
+pub mod handover;
+pub mod reload;
+pub mod sockets;
+pub mod sync;
+pub mod systemd;
+pub mod terminal;
+pub mod time;
+pub mod usage;

@@ -1,0 +1,246 @@
+//! How many requests of each kind were answered. Servers count them, reports carry them, and
+//! `stats` shows them under memcached's names.
+
+use model::operation::{Arithmetic, Delta, Meta, Operation, Outcome, Plain, Store, StoreVerb};
+use model::request::{Confirm, Request};
+use model::response::Lookups;
+use serde::{Deserialize, Serialize};
+
+macro_rules! counted {
+    ($($what:ident $name:literal)*) => {
+        /// The counters for requests of clients.
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        pub enum Counted {
+            $(#[doc = concat!("`", $name, "`")] $what,)*
+        }
+
+        /// Their names in memcached.
+        pub const COUNTED: &[&str] = &[$($name),*];
+    };
+}
+
+counted! {
+    CmdGet "cmd_get"
+    CmdSet "cmd_set"
+    CmdFlush "cmd_flush"
+    CmdTouch "cmd_touch"
+    CmdMeta "cmd_meta"
+    GetHits "get_hits"
+    GetMisses "get_misses"
+    GetExpired "get_expired"
+    GetFlushed "get_flushed"
+    DeleteMisses "delete_misses"
+    DeleteHits "delete_hits"
+    IncrMisses "incr_misses"
+    IncrHits "incr_hits"
+    DecrMisses "decr_misses"
+    DecrHits "decr_hits"
+    CasMisses "cas_misses"
+    CasHits "cas_hits"
+    CasBadval "cas_badval"
+    TouchHits "touch_hits"
+    TouchMisses "touch_misses"
+    StoreTooLarge "store_too_large"
+    StoreNoMemory "store_no_memory"
+    TotalItems "total_items"
+    Evictions "evictions"
+    EvictedUnfetched "evicted_unfetched"
+    EvictedNonzero "evicted_nonzero"
+    Reclaimed "reclaimed"
+    ExpiredUnfetched "expired_unfetched"
+}
+
+const _: () = assert!(
+    COUNTED.len() == 28,
+    "releases read `Counts` as an array of this length: give a new counter a field of its own"
+);
+
+/// How many requests were answered since the process started. Each request is counted by the server
+/// that executed it, so the counts of several servers can be added.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Counts([u64; COUNTED.len()]);
+
+impl Counts {
+    /// Adds `more` to a counter.
+    pub fn add(&mut self, what: Counted, more: u64) {
+        self.0[what as usize] += more;
+    }
+
+    /// The value of a counter.
+    pub fn of(&self, what: Counted) -> u64 {
+        self.0[what as usize]
+    }
+
+    /// The value of the counter with this name in memcached; 0 if there is none.
+    pub fn named(&self, name: &str) -> u64 {
+        COUNTED.iter().position(|counted| *counted == name).map_or(0, |at| self.0[at])
+    }
+
+    /// Adds the counts of another server.
+    pub fn add_all(&mut self, other: &Counts) {
+        self.0.iter_mut().zip(other.0).for_each(|(sum, more)| *sum += more);
+    }
+
+    /// Whether the process of the `earlier` counts has ended, and another one has counted these.
+    pub fn began_after(&self, earlier: &Counts) -> bool {
+        self.0.iter().zip(earlier.0).any(|(now, then)| *now < then)
+    }
+
+    /// What was counted since `earlier`.
+    #[must_use]
+    pub fn since(mut self, earlier: &Counts) -> Self {
+        self.0.iter_mut().zip(earlier.0).for_each(|(now, then)| *now = now.saturating_sub(then));
+        self
+    }
+
+    /// Counts the keys of a `get`, and how many of them were found.
+    pub fn add_get(&mut self, keys: u64, hits: u64) {
+        self.add(Counted::CmdGet, keys);
+        self.add(Counted::GetHits, hits);
+        self.add(Counted::GetMisses, keys - hits);
+    }
+
+    /// Counts a read. As in memcached, `cmd_meta` counts only `me`, which is no `get`.
+    pub fn add_read(&mut self, request: &Request, lookups: &Lookups) {
+        if let Request::MetaGet { debug: true, .. } = request {
+            self.add(Counted::CmdMeta, 1);
+        } else {
+            self.add_get(lookups.keys, lookups.hits);
+        }
+        self.add_missing(lookups);
+    }
+
+    /// Counts what a request has missed because it had expired or was flushed.
+    pub fn add_missing(&mut self, lookups: &Lookups) {
+        self.add(Counted::GetExpired, lookups.expired);
+        self.add(Counted::GetFlushed, lookups.flushed);
+    }
+
+    /// Counts a write by its outcome.
+    pub fn add_write<B: AsRef<[u8]>>(
+        &mut self,
+        operation: &Operation<B>,
+        confirm: &Confirm,
+        outcome: Outcome,
+    ) {
+        use Counted as C;
+
+        let found = |hits, misses| if outcome == Outcome::NotFound { misses } else { hits };
+        match operation {
+            _ if *confirm == Confirm::TooLarge => self.add(C::StoreTooLarge, 1),
+            Operation::Store(Store { verb, .. })
+            | Operation::Meta(Meta { write: Plain::Store(Store { verb, .. }), .. }) => {
+                if let StoreVerb::Cas(_) = verb {
+                    let badval = outcome == Outcome::Exists;
+                    self.add(
+                        if badval { C::CasBadval } else { found(C::CasHits, C::CasMisses) },
+                        1,
+                    );
+                }
+                self.add(C::TotalItems, u64::from(outcome == Outcome::Stored));
+                self.add(C::CmdSet, 1);
+            }
+            Operation::Delete(_) | Operation::Meta(Meta { write: Plain::Delete(_), .. }) => {
+                self.add(found(C::DeleteHits, C::DeleteMisses), 1);
+            }
+            Operation::Arithmetic(Arithmetic { delta, .. })
+            | Operation::Meta(Meta {
+                write: Plain::Arithmetic(Arithmetic { delta, .. }), ..
+            }) => {
+                self.add(
+                    match delta {
+                        Delta::Incr(_) => found(C::IncrHits, C::IncrMisses),
+                        Delta::Decr(_) => found(C::DecrHits, C::DecrMisses),
+                    },
+                    1,
+                );
+            }
+            Operation::Touch(_) => {
+                self.add(C::CmdTouch, 1);
+                self.add(found(C::TouchHits, C::TouchMisses), 1);
+            }
+            Operation::Refresh(_) => self.add_get(1, u64::from(outcome != Outcome::NotFound)),
+            Operation::Flush(_) | Operation::DeletePrefix(_) => self.add(C::CmdFlush, 1),
+            Operation::OpenSession(_) => {}
+        }
+    }
+
+    /// How many requests went through the log.
+    pub fn writes(&self) -> u64 {
+        let others = [
+            Counted::CmdSet,
+            Counted::CmdFlush,
+            Counted::CmdTouch,
+            Counted::DeleteHits,
+            Counted::DeleteMisses,
+            Counted::IncrHits,
+            Counted::IncrMisses,
+            Counted::DecrHits,
+            Counted::DecrMisses,
+        ];
+        others.into_iter().map(|what| self.of(what)).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use model::operation::Delete;
+    use model::request::{Form, Keys};
+
+    #[test]
+    fn reads_are_counted_as_in_memcached() {
+        let mut counts = Counts::default();
+        let (key, flags) = (Bytes::from_static(b"k"), Bytes::new());
+        let get = Request::Get { keys: Keys::One(key.clone()), form: Form::Lines };
+        let me = Request::MetaGet { key, flags, debug: true, claims: false, peeks: true };
+        counts.add_read(&get, &Lookups { keys: 9, hits: 4, expired: 2, flushed: 1 });
+        counts.add_read(&me, &Lookups { keys: 1, hits: 0, expired: 1, flushed: 0 });
+        for (what, number) in [
+            (Counted::CmdGet, 9),
+            (Counted::GetHits, 4),
+            (Counted::GetMisses, 5),
+            (Counted::GetExpired, 3),
+            (Counted::GetFlushed, 1),
+            (Counted::CmdMeta, 1),
+        ] {
+            assert_eq!(counts.of(what), number, "{what:?}");
+        }
+    }
+
+    #[test]
+    fn writes_are_counted_by_their_outcome() {
+        let mut counts = Counts::default();
+        let (key, value) = (&b"k"[..], &b"v"[..]);
+        let store = |verb| Operation::Store(Store { verb, key, flags: 0, exptime: 0, value });
+        let delete = Operation::Delete(Delete { key });
+        for (operation, confirm, outcome) in [
+            (store(StoreVerb::Set), Confirm::Outcome, Outcome::Stored),
+            (store(StoreVerb::Add), Confirm::Outcome, Outcome::NotStored),
+            (store(StoreVerb::Cas(1)), Confirm::Outcome, Outcome::Exists),
+            (store(StoreVerb::Cas(1)), Confirm::Outcome, Outcome::NotFound),
+            (delete, Confirm::Nothing, Outcome::Deleted),
+            (delete, Confirm::TooLarge, Outcome::Deleted),
+        ] {
+            counts.add_write(&operation, &confirm, outcome);
+        }
+        for (what, number) in [
+            (Counted::CmdSet, 4),
+            (Counted::TotalItems, 1),
+            (Counted::CasBadval, 1),
+            (Counted::CasMisses, 1),
+            (Counted::CasHits, 0),
+            (Counted::DeleteHits, 1),
+            (Counted::StoreTooLarge, 1),
+        ] {
+            assert_eq!(counts.of(what), number, "{what:?}");
+        }
+        assert_eq!(counts.writes(), 5);
+        let mut sum = counts;
+        sum.add_all(&counts);
+        assert_eq!(sum.writes(), 10);
+    }
+}

@@ -1,0 +1,72 @@
+//! Log lines about refused peers and clients, limited in number.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use crate::os::sync::locked;
+
+/// The least time between two lines about the same address.
+const INTERVAL: Duration = Duration::from_secs(10);
+
+/// Most addresses that are remembered. If as many are refused within one interval, further ones are
+/// not logged.
+const MAX_ADDRESSES: usize = 256;
+
+/// When each address was last logged.
+#[derive(Debug, Default)]
+pub struct LimitedLog(Mutex<HashMap<SocketAddr, Instant>>);
+
+impl LimitedLog {
+    /// Logs that a peer was refused, unless its address was logged a moment ago.
+    pub fn warn(&self, remote: SocketAddr, why: &str) {
+        if self.is_due(remote, tokio::time::Instant::now().into_std()) {
+            // Whoever calls may have chosen the text. It must not look like lines of this log.
+            let why = why.replace(char::is_control, " ");
+            tracing::warn!(%remote, "refused a peer: {why}");
+        }
+    }
+
+    /// Whether a line about this address may be logged now.
+    pub fn is_due(&self, remote: SocketAddr, now: Instant) -> bool {
+        let mut mentioned = locked(&self.0);
+        if mentioned.len() >= MAX_ADDRESSES {
+            mentioned.retain(|_, at| now.duration_since(*at) < INTERVAL);
+        }
+        let room = mentioned.len() < MAX_ADDRESSES;
+        match mentioned.get_mut(&remote) {
+            Some(at) if now.duration_since(*at) < INTERVAL => false,
+            Some(at) => {
+                *at = now;
+                true
+            }
+            None if room => {
+                mentioned.insert(remote, now);
+                true
+            }
+            None => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mentions_an_address_once_per_interval_and_not_too_many() {
+        let log = LimitedLog::default();
+        let now = Instant::now();
+        let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
+        assert!(log.is_due(at(1), now));
+        assert!(!log.is_due(at(1), now + INTERVAL / 2));
+        assert!(log.is_due(at(1), now + INTERVAL));
+        for port in 2..5000 {
+            log.is_due(at(port), now + INTERVAL);
+        }
+        assert_eq!(log.0.lock().unwrap().len(), MAX_ADDRESSES);
+        assert!(!log.is_due(at(6000), now + INTERVAL));
+        assert!(log.is_due(at(6000), now + INTERVAL * 2));
+    }
+}

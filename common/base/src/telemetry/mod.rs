@@ -1,0 +1,11 @@
+//! What a node counts, measures and logs.
+
+pub mod audit;
+pub mod commands;
+pub mod counts;
+pub mod errors;
+pub mod histogram;
+pub mod limited_log;
+pub mod log_levels;
+pub mod log_queue;
+pub mod vitals;

@@ -1,0 +1,482 @@
+//! Frames on [`Lane::Request`](transport::Lane::Request): forwarded batches of requests, and the
+//! answers to them. Large answers have the same form, and go on
+//! [`Lane::Large`](transport::Lane::Large).
+//!
+//! ```text
+//! requests         1  number u64  session u64  first_sequence u64  done_below u64  requests
+//! requests again   2  as 1
+//! done             3  number u64  replies
+//! not leader       4  number u64
+//! session unknown  5  number u64
+//! lost             6  number u64
+//! digest           7  index u64  digest u64
+//! done in part     8  number u64  requests u32  keys u32  replies
+//! pace             9  stalled u64  queued u64  sync u64  majority u64  lossy u64
+//! progress        10  0 u64
+//! receipt         11  number u64  the answer of a poll, as a packed reply
+//! reads           20  number u64  first_sequence u64  term u64  voters u64  requests
+//! question        21  number u64  term u64  voters u64
+//! confirmation    22  number u64  server u64
+//! ```
+//!
+//! Integers are little-endian. `requests` has the format of [`encode_requests`]. `replies` are the
+//! bytes for the client, in order. "Done in part" also says how many requests are left, and how
+//! many keys of the first of them ([`Left`]).
+//!
+//! A *forwarder* (a load balancer, or a server that does not lead) numbers its sendings, and an
+//! answer carries the number of its sending. A batch that is sent again gets another number. So a
+//! late answer to the first sending is recognised and dropped.
+//!
+//! A digest is for the leader, and is not answered. The server has computed it at the integrity
+//! check with that index in the log.
+//!
+//! A pace is for the leader, too: it says how fast the server works.
+//!
+//! Progress is for forwarders, since version 4: their batches wait in a queue that moves.
+//!
+//! Reads, questions and confirmations are for a [`Mandate`], since version 5. Between a load balancer
+//! and a server, short frames may then also arrive on [`Lane::Urgent`](transport::Lane::Urgent).
+//! A batch there is a lone read, and one on [`Lane::Large`](transport::Lane::Large) its repetition.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use model::operation::{OpenSession, Operation};
+use model::request::poll::{Answer, KeysAnswer, PollKind};
+use model::request::{Confirm, Left, Request, WriteIds};
+use model::response::refusal::Refusal;
+use model::transaction::Reply;
+use model::version::OLDEST;
+use protocol::memcached::result_of_write;
+
+use super::mandate::{Confirmation, Mandate};
+use super::requests::encode_requests;
+use crate::ids::ServerId;
+
+/// A frame of the request lane.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ForwardFrame {
+    /// Requests to execute.
+    Requests {
+        /// The sender's number of this sending.
+        number: u64,
+        /// The ids of the writes among them.
+        ids: WriteIds,
+        /// The requests, encoded by [`encode_requests`].
+        requests: Bytes,
+    },
+    /// Reads for which the sender confirms the leader.
+    Reads {
+        /// The sender's number of this sending.
+        number: u64,
+        /// Their name in the logs. They have no session.
+        ids: WriteIds,
+        /// The receiver refuses them unless it has this mandate.
+        mandate: Mandate,
+        /// The requests, encoded by [`encode_requests`].
+        requests: Bytes,
+    },
+    /// Asks whether a mandate still holds. If not, there is no answer.
+    Question {
+        /// The number of the sender's last reads.
+        number: u64,
+        /// Their mandate.
+        mandate: Mandate,
+    },
+    /// The answer to a question.
+    Confirmation(Confirmation),
+    /// The answer to a sending of the receiver.
+    Reply {
+        /// The receiver's number of that sending.
+        number: u64,
+        /// The outcome.
+        reply: ForwardReply,
+    },
+    /// The sender's result of an integrity check.
+    Digest {
+        /// The index of the check's entry.
+        index: u64,
+        /// The digest of the sender's data at that entry.
+        digest: u64,
+    },
+    /// How fast the sender works.
+    Pace(Pace),
+    /// Long work is under way at the sender, or a long frame is arriving from it.
+    Progress,
+}
+
+/// How fast a server works, in microseconds. A healthy one has some hundred for `sync_us`, and
+/// hardly anything else.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Pace {
+    /// The time in each of the last seconds for which its process stood still.
+    pub stalled_us: u64,
+    /// The time for which it waits whenever it needs a processor, on average.
+    pub queued_us: u64,
+    /// The time for a write to the log with its sync, as a moving average.
+    pub sync_us: u64,
+    /// The additional delay until it reaches a majority of the servers, compared with its best
+    /// time.
+    pub majority_us: u64,
+    /// The additional delay by packets that it loses on the way to the receiver.
+    pub lossy_us: u64,
+}
+
+/// The outcome of a forwarded batch.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ForwardReply {
+    /// The batch was executed, with these reply bytes.
+    Done(Bytes),
+    /// The beginning of the batch was executed, with these reply bytes. The rest was not, and is to
+    /// be sent again.
+    DoneInPart(Left, Bytes),
+    /// The batch was not executed, or not to its end.
+    Refused(Rejection),
+    /// The batch is the first poll of a [waiter](model::request::waiter), and stays at the leader. Its
+    /// outcome follows.
+    Receipt(Box<KeysAnswer>),
+}
+
+impl ForwardReply {
+    /// Whether the reply says that a session was opened.
+    pub fn is_ok(&self) -> bool {
+        matches!(self, ForwardReply::Done(replies) if result_of_write(replies).is_ok())
+    }
+
+    /// Why no session was opened, if the leader refuses all writes for that reason. It is also the
+    /// answer to the writes that wait for the session.
+    pub fn refusal_of_all_writes(&self) -> Option<Refusal> {
+        let ForwardReply::Done(replies) = self else { return None };
+        let why = result_of_write(replies).err()?;
+        matches!(why, Refusal::DiskFull | Refusal::NotLogged).then_some(why)
+    }
+}
+
+/// The reason why a forwarded batch has no replies.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Rejection {
+    /// This sending was certainly not executed: the peer does not lead, or has no room for it.
+    NotLeader,
+    /// This sending was certainly not executed: the session was never opened, or has expired.
+    SessionUnknown,
+    /// The batch may have been executed, or a part of it: the peer lost leadership meanwhile. It
+    /// should be sent again with the same ids.
+    Lost,
+}
+
+/// The reason why bytes are not a valid frame of the request lane.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum ForwardError {
+    /// The frame ends early.
+    #[error("a frame of the request lane is cut short")]
+    Short,
+    /// This version does not know the kind of the frame.
+    #[error("a frame of the request lane has the unknown kind {0}; is the peer a newer version?")]
+    UnknownKind(u8),
+    /// Bytes follow the end of the frame.
+    #[error("{0} bytes follow a frame of the request lane")]
+    Trailing(usize),
+}
+
+const REQUESTS: u8 = 1;
+const REQUESTS_AGAIN: u8 = 2;
+const DONE: u8 = 3;
+const NOT_LEADER: u8 = 4;
+const SESSION_UNKNOWN: u8 = 5;
+const LOST: u8 = 6;
+const DIGEST: u8 = 7;
+const DONE_IN_PART: u8 = 8;
+const PACE: u8 = 9;
+const PROGRESS: u8 = 10;
+const READS: u8 = 20;
+const QUESTION: u8 = 21;
+const CONFIRMATION: u8 = 22;
+const RECEIPT: u8 = 11;
+
+/// The bytes of [`ForwardFrame::Progress`].
+pub const PROGRESS_FRAME: &[u8] = &[PROGRESS, 0, 0, 0, 0, 0, 0, 0, 0];
+
+/// The number of bytes before the requests of a [`ForwardFrame::Requests`]. This is the longest
+/// head of all frames.
+pub const HEAD_BYTES: usize = 1 + 4 * 8;
+
+/// Begins a [`ForwardFrame::Requests`]. The caller appends the encoded requests.
+pub fn encode_requests_head(number: u64, ids: &WriteIds, out: &mut impl BufMut) {
+    put_head(if ids.again { REQUESTS_AGAIN } else { REQUESTS }, number, out);
+    out.put_u64_le(ids.session);
+    out.put_u64_le(ids.first_sequence);
+    out.put_u64_le(ids.done_below);
+}
+
+/// Whether a frame on [`Lane::Request`](transport::Lane) has requests of clients.
+pub fn is_requests(frame: &[u8]) -> bool {
+    matches!(frame.first(), Some(&(REQUESTS | REQUESTS_AGAIN | READS)))
+}
+
+/// The number of a frame with requests of clients.
+pub fn number_of_requests(frame: &[u8]) -> Option<u64> {
+    frame.get(1..).filter(|_| is_requests(frame))?.try_get_u64_le().ok()
+}
+
+/// Begins a [`ForwardFrame::Reads`]. The caller appends the encoded requests.
+pub fn encode_reads_head(number: u64, ids: &WriteIds, mandate: Mandate, out: &mut impl BufMut) {
+    put_head(READS, number, out);
+    out.put_u64_le(ids.first_sequence);
+    out.put_u64_le(mandate.term);
+    out.put_u64_le(mandate.voters);
+}
+
+/// Encodes [`ForwardFrame::Question`].
+pub fn encode_question(number: u64, mandate: Mandate, out: &mut impl BufMut) {
+    put_head(QUESTION, number, out);
+    out.put_u64_le(mandate.term);
+    out.put_u64_le(mandate.voters);
+}
+
+/// Whether a frame is a [`ForwardFrame::Question`].
+pub fn is_question(frame: &[u8]) -> bool {
+    frame.first() == Some(&QUESTION)
+}
+
+/// Encodes [`ForwardFrame::Confirmation`].
+pub fn encode_confirmation(confirmation: Confirmation, out: &mut impl BufMut) {
+    put_head(CONFIRMATION, confirmation.number, out);
+    out.put_u64_le(confirmation.by.0);
+}
+
+/// The request that opens `session`, which must not be 0.
+pub fn open_session(session: u64) -> Request {
+    let operation = Operation::OpenSession(OpenSession { session });
+    Request::Write { operation, confirm: Confirm::Outcome }
+}
+
+/// Encodes a [`ForwardFrame::Requests`] that opens `session`.
+pub fn encode_open_session(number: u64, session: u64, out: &mut impl BufMut) {
+    encode_requests_head(number, &WriteIds::default(), out);
+    encode_requests(&[open_session(session)], OLDEST, out);
+}
+
+/// Encodes [`ForwardReply::Done`], or [`ForwardReply::DoneInPart`] if something is left.
+pub fn encode_done(number: u64, left: Left, replies: impl Buf, out: &mut impl BufMut) {
+    if left == Left::default() {
+        put_head(DONE, number, out);
+    } else {
+        put_head(DONE_IN_PART, number, out);
+        out.put_u32_le(left.requests as u32);
+        out.put_u32_le(left.keys as u32);
+    }
+    out.put(replies);
+}
+
+/// Encodes [`ForwardReply::Receipt`].
+pub fn encode_receipt(number: u64, receipt: &KeysAnswer, out: &mut BytesMut) {
+    put_head(RECEIPT, number, out);
+    Answer::Keys(receipt.clone()).into_reply().encode(out);
+}
+
+/// Encodes [`ForwardReply::Refused`].
+pub fn encode_rejection(number: u64, why: Rejection, out: &mut impl BufMut) {
+    let kind = match why {
+        Rejection::NotLeader => NOT_LEADER,
+        Rejection::SessionUnknown => SESSION_UNKNOWN,
+        Rejection::Lost => LOST,
+    };
+    put_head(kind, number, out);
+}
+
+/// Encodes [`ForwardFrame::Digest`].
+pub fn encode_digest(index: u64, digest: u64, out: &mut impl BufMut) {
+    put_head(DIGEST, index, out);
+    out.put_u64_le(digest);
+}
+
+/// Encodes [`ForwardFrame::Pace`].
+pub fn encode_pace(pace: Pace, out: &mut impl BufMut) {
+    put_head(PACE, pace.stalled_us, out);
+    out.put_u64_le(pace.queued_us);
+    out.put_u64_le(pace.sync_us);
+    out.put_u64_le(pace.majority_us);
+    out.put_u64_le(pace.lossy_us);
+}
+
+fn put_head(kind: u8, number: u64, out: &mut impl BufMut) {
+    out.put_u8(kind);
+    out.put_u64_le(number);
+}
+
+/// Decodes a frame. Requests and replies are slices of it, not copies.
+///
+/// # Errors
+/// The bytes are not a valid frame.
+pub fn decode_forward(frame: &Bytes) -> Result<ForwardFrame, ForwardError> {
+    let mut input = frame.clone();
+    let kind = input.try_get_u8().map_err(|_| ForwardError::Short)?;
+    let number = u64(&mut input)?;
+    let decoded = match kind {
+        REQUESTS | REQUESTS_AGAIN => {
+            let ids = WriteIds {
+                session: u64(&mut input)?,
+                first_sequence: u64(&mut input)?,
+                done_below: u64(&mut input)?,
+                again: kind == REQUESTS_AGAIN,
+            };
+            ForwardFrame::Requests { number, ids, requests: std::mem::take(&mut input) }
+        }
+        READS => ForwardFrame::Reads {
+            number,
+            ids: WriteIds { first_sequence: u64(&mut input)?, ..WriteIds::default() },
+            mandate: mandate(&mut input)?,
+            requests: std::mem::take(&mut input),
+        },
+        QUESTION => ForwardFrame::Question { number, mandate: mandate(&mut input)? },
+        CONFIRMATION => {
+            ForwardFrame::Confirmation(Confirmation { number, by: ServerId(u64(&mut input)?) })
+        }
+        DONE => {
+            let reply = ForwardReply::Done(std::mem::take(&mut input));
+            ForwardFrame::Reply { number, reply }
+        }
+        DONE_IN_PART => {
+            let left = Left { requests: u32(&mut input)?, keys: u32(&mut input)? };
+            let reply = ForwardReply::DoneInPart(left, std::mem::take(&mut input));
+            ForwardFrame::Reply { number, reply }
+        }
+        RECEIPT => ForwardFrame::Reply { number, reply: receipt(std::mem::take(&mut input))? },
+        NOT_LEADER => refused(number, Rejection::NotLeader),
+        SESSION_UNKNOWN => refused(number, Rejection::SessionUnknown),
+        LOST => refused(number, Rejection::Lost),
+        DIGEST => ForwardFrame::Digest { index: number, digest: u64(&mut input)? },
+        PACE => ForwardFrame::Pace(Pace {
+            stalled_us: number,
+            queued_us: u64(&mut input)?,
+            sync_us: u64(&mut input)?,
+            majority_us: u64(&mut input)?,
+            lossy_us: u64(&mut input)?,
+        }),
+        PROGRESS => ForwardFrame::Progress,
+        other => return Err(ForwardError::UnknownKind(other)),
+    };
+    match input.len() {
+        0 => Ok(decoded),
+        more => Err(ForwardError::Trailing(more)),
+    }
+}
+
+fn receipt(input: Bytes) -> Result<ForwardReply, ForwardError> {
+    match Reply::decode_shared(input).and_then(|reply| Answer::of(PollKind::Keys, &reply)) {
+        Some(Answer::Keys(receipt)) => Ok(ForwardReply::Receipt(receipt.into())),
+        _ => Err(ForwardError::Short),
+    }
+}
+
+fn refused(number: u64, why: Rejection) -> ForwardFrame {
+    ForwardFrame::Reply { number, reply: ForwardReply::Refused(why) }
+}
+
+fn mandate(input: &mut Bytes) -> Result<Mandate, ForwardError> {
+    Ok(Mandate { term: u64(input)?, voters: u64(input)? })
+}
+
+fn u64(input: &mut Bytes) -> Result<u64, ForwardError> {
+    input.try_get_u64_le().map_err(|_| ForwardError::Short)
+}
+
+fn u32(input: &mut Bytes) -> Result<usize, ForwardError> {
+    input.try_get_u32_le().map(|number| number as usize).map_err(|_| ForwardError::Short)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::forward::decode_requests;
+
+    fn frame(write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
+        let mut frame = Vec::new();
+        write(&mut frame);
+        frame.into()
+    }
+
+    #[test]
+    fn every_frame_survives() {
+        for again in [false, true] {
+            let ids = WriteIds { session: 3, first_sequence: u64::MAX, done_below: 5, again };
+            let requests = [Request::Version, Request::Quit];
+            let encoded = frame(|out| {
+                encode_requests_head(7, &ids, out);
+                assert_eq!(out.len(), HEAD_BYTES);
+                encode_requests(&requests, OLDEST, out);
+            });
+            match decode_forward(&encoded) {
+                Ok(ForwardFrame::Requests { number: 7, ids: decoded, requests: bytes }) => {
+                    assert_eq!(decoded, ids);
+                    assert_eq!(decode_requests(bytes).unwrap(), requests);
+                }
+                other => panic!("{other:?}"),
+            }
+        }
+
+        let open = frame(|out| encode_open_session(8, 9, out));
+        match decode_forward(&open) {
+            Ok(ForwardFrame::Requests { number: 8, ids, requests }) => {
+                assert_eq!(ids, WriteIds::default());
+                assert_eq!(decode_requests(requests).unwrap(), [open_session(9)]);
+            }
+            other => panic!("{other:?}"),
+        }
+        let replies = [
+            (frame(|out| encode_done(1, Left::default(), &b"STORED\r\n"[..], out)), {
+                ForwardReply::Done(Bytes::from_static(b"STORED\r\n"))
+            }),
+            (frame(|out| encode_done(1, Left::default(), &b""[..], out)), {
+                ForwardReply::Done(Bytes::new())
+            }),
+            (frame(|out| encode_done(1, Left { requests: 3, keys: 2 }, &b"V"[..], out)), {
+                ForwardReply::DoneInPart(Left { requests: 3, keys: 2 }, Bytes::from_static(b"V"))
+            }),
+        ];
+        let refusals = [Rejection::NotLeader, Rejection::SessionUnknown, Rejection::Lost]
+            .map(|why| (frame(|out| encode_rejection(1, why, out)), ForwardReply::Refused(why)));
+        let digest = frame(|out| encode_digest(4, u64::MAX, out));
+        let expected = ForwardFrame::Digest { index: 4, digest: u64::MAX };
+        assert_eq!(decode_forward(&digest), Ok(expected));
+        assert_eq!(decode_forward(&PROGRESS_FRAME.into()), Ok(ForwardFrame::Progress));
+        let pace =
+            Pace { stalled_us: 3, queued_us: 4, sync_us: u64::MAX, majority_us: 5, lossy_us: 7 };
+        assert_eq!(
+            decode_forward(&frame(|out| encode_pace(pace, out))),
+            Ok(ForwardFrame::Pace(pace))
+        );
+        for (encoded, reply) in replies.into_iter().chain(refusals) {
+            assert_eq!(decode_forward(&encoded), Ok(ForwardFrame::Reply { number: 1, reply }));
+        }
+    }
+
+    #[test]
+    fn the_frames_of_a_mandate_survive() {
+        let mandate = Mandate { term: 3, voters: u64::MAX };
+        let ids = WriteIds { first_sequence: 5, ..WriteIds::default() };
+        let reads = frame(|out| encode_reads_head(7, &ids, mandate, out));
+        assert_eq!((reads.len(), number_of_requests(&reads)), (HEAD_BYTES, Some(7)));
+        let expected = ForwardFrame::Reads { number: 7, ids, mandate, requests: Bytes::new() };
+        assert_eq!(decode_forward(&reads), Ok(expected));
+        let question = frame(|out| encode_question(7, mandate, out));
+        assert!(is_question(&question) && number_of_requests(&question).is_none());
+        assert_eq!(decode_forward(&question), Ok(ForwardFrame::Question { number: 7, mandate }));
+        let confirmation = Confirmation { number: 7, by: ServerId(2) };
+        let encoded = frame(|out| encode_confirmation(confirmation, out));
+        assert_eq!(decode_forward(&encoded), Ok(ForwardFrame::Confirmation(confirmation)));
+    }
+
+    #[test]
+    fn what_is_no_frame_is_refused() {
+        let requests = frame(|out| encode_requests_head(7, &WriteIds::default(), out));
+        for length in 0..requests.len() {
+            assert_eq!(decode_forward(&requests.slice(..length)), Err(ForwardError::Short));
+        }
+        let refusal = frame(|out| {
+            encode_rejection(1, Rejection::NotLeader, out);
+            out.push(0);
+        });
+        assert_eq!(decode_forward(&refusal), Err(ForwardError::Trailing(1)));
+        let unknown = frame(|out| put_head(99, 1, out));
+        assert_eq!(decode_forward(&unknown), Err(ForwardError::UnknownKind(99)));
+    }
+}

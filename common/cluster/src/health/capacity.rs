@@ -1,0 +1,90 @@
+//! Limits that are reached, or soon will be: of the items, of memory, disks and connections.
+
+use super::finding::{Finding, Kind};
+use crate::status::{Said, Status};
+
+/// A limit is near from this percentage on.
+const NEAR_PERCENT: u64 = 90;
+
+/// A store with less room than this takes hardly any item.
+const NO_ROOM_BYTES: u64 = 1024;
+
+/// A store that has refused a write for want of memory counts as full for this time, unless room is
+/// made. It may have room for smaller items.
+const REFUSED_WITHIN_SECS: u64 = 5 * 60;
+
+pub(super) fn check(status: &Status) -> Vec<Finding> {
+    let mut found = Vec::from_iter(items(status));
+    for node in status.nodes() {
+        let (name, vitals) = (node.name, node.vitals);
+        if let (Some(used), Some(limit)) = (vitals.cgroup_used_bytes, vitals.cgroup_limit_bytes)
+            && is_near(used, limit)
+        {
+            let cause = format!(
+                "the cgroup of {name} uses {} of its {}: at that limit, the kernel kills a process",
+                size(used),
+                size(limit)
+            );
+            let advice = "raise the limit of its container or unit, or keep less in memory: lower \
+                          memory-limit or --client-buffers";
+            found.push(Finding::new(Kind::MemoryNearLimit, cause, advice).at(name));
+        }
+        if is_near(node.connections, vitals.max_connections) {
+            let (open, most) = (node.connections, vitals.max_connections);
+            let cause = format!("{name} has {open} of at most {most} connections of clients");
+            let advice = "raise --max-connections and `ulimit -n`, or set --idle-timeout";
+            found.push(Finding::new(Kind::ConnectionsNearLimit, cause, advice).at(name));
+        }
+    }
+    // Once a write has failed, the server's trouble says so.
+    for (name, _, said) in status.live().filter(|(.., said)| said.trouble.is_none()) {
+        if let Some(free) = said.vitals.last_disk_bytes() {
+            let cause =
+                format!("the disk of {name} has {} free: its log soon cannot grow", size(free));
+            found.push(Finding::new(Kind::DiskNearlyFull, cause, "free disk space there").at(name));
+        }
+    }
+    found
+}
+
+/// The memory limit of a store that evicts nothing. For a cache, it is normal to be full.
+fn items(status: &Status) -> Option<Finding> {
+    // Only the leader's limit counts, and its items are the newest.
+    let said = status.leader().and_then(|leader| leader.said.as_ref());
+    let said = said.or_else(|| status.live().map(|it| it.2).max_by_key(|it| it.applied_index))?;
+    let (used, limit) = (said.memory_bytes, said.condition.limit_bytes);
+    if limit == 0 || said.condition.evicts {
+        return None;
+    }
+    let is_lately = |ago_secs| ago_secs < REFUSED_WITHIN_SECS;
+    // It may have been an earlier leader.
+    let has_refused = |said: &Said| said.condition.refused_ago_secs.is_some_and(is_lately);
+    // A store that is half empty is not full because of one huge item.
+    let refuses = used >= limit / 2 && status.live().any(|(.., said)| has_refused(said));
+    let taken = format!("its items take {} of {}", size(used), size(limit));
+    let (kind, cause) = if refuses || used.saturating_add(NO_ROOM_BYTES) > limit {
+        (Kind::StoreFull, format!("the store is full, and refuses writes: {taken}"))
+    } else if is_near(used, limit) {
+        (Kind::StoreNearlyFull, format!("the store soon refuses writes: {taken}"))
+    } else {
+        return None;
+    };
+    let mebibytes = used.max(limit).div_ceil(1 << 20).saturating_mul(2);
+    let advice = format!(
+        "delete items, or raise the limit if the servers have the memory: `store config set \
+         memory-limit {mebibytes}`; for a cache, set evict to lru"
+    );
+    Some(Finding::new(kind, cause, advice))
+}
+
+/// A `limit` of 0 is none.
+fn is_near(used: u64, limit: u64) -> bool {
+    limit > 0 && u128::from(used) * 100 >= u128::from(limit) * u128::from(NEAR_PERCENT)
+}
+
+fn size(bytes: u64) -> String {
+    match bytes as f64 / f64::from(1 << 20) {
+        mebibytes if mebibytes < 1024.0 => format!("{mebibytes:.1} MiB"),
+        mebibytes => format!("{:.1} GiB", mebibytes / 1024.0),
+    }
+}

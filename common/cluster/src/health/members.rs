@@ -1,0 +1,256 @@
+//! The leader, the voters, each server's part in replication, and the load balancers.
+
+use model::limits::UNSEEN_AFTER;
+
+use super::finding::{Finding, Kind};
+use crate::control::{LbState, ListedLb, Trouble};
+use crate::status::{Said, Server, State, Status, Vote};
+
+/// A leader of an earlier release does not say what it had committed some seconds ago. Then a server
+/// is behind with this lag, which is more than is written between two reports.
+const FAR_BEHIND_ENTRIES: u64 = 100_000;
+
+/// After so long without a commit, writes have missed their default deadline.
+const STALLED_AFTER_SECS: u64 = 5;
+
+pub(super) fn check(status: &Status) -> Vec<Finding> {
+    if status.cluster.is_none() {
+        return vec![no_cluster(status)];
+    }
+    let unseen = unseen_leader(status);
+    // To start it again would be the wrong advice.
+    let is_explained = |name: &String| unseen.is_some() && status.leader.as_ref() == Some(name);
+    let members = status.servers.iter();
+    let members =
+        members.filter(|(name, it)| it.vote != Some(Vote::Removed) && !is_explained(name));
+    let mut found: Vec<_> =
+        members.filter_map(|(name, it)| Some(server(status, name, it)?.at(name))).collect();
+    found.extend(unseen);
+    found.extend(status.load_balancers.iter().filter_map(|lb| lb_away(status, lb)));
+    found.extend([fewer_voters(status), majority(status), data(status)].into_iter().flatten());
+    found
+}
+
+/// The one that tells this status runs, although the leader may not have heard that yet.
+fn lb_away(status: &Status, lb: &ListedLb) -> Option<Finding> {
+    let ListedLb { name, client, state, .. } = lb;
+    let answers = status.lb.as_ref().is_some_and(|own| (&own.name, &own.client) == (name, client));
+    (*state == LbState::Silent && !answers).then(|| {
+        let cause = format!("the load balancer {name} at {client} is down, or reaches no leader");
+        let advice = format!(
+            "look at the end of its server.log, then start it: `store start {name}`; if it is gone \
+             for good: `store removelb {name}`"
+        );
+        Finding::new(Kind::LbAway, cause, advice).at(name)
+    })
+}
+
+fn no_cluster(status: &Status) -> Finding {
+    let Some(lb) = &status.lb else {
+        let advice = "start its load balancer, and as many servers as that expects";
+        return Finding::new(Kind::NoCluster, "there is no cluster yet", advice);
+    };
+    let (live, expected, peer) = (status.live().count(), lb.expect, lb.peer);
+    let advice = match live < expected {
+        true => format!("add a server with `store addsrv --join {peer}`"),
+        false => "if this lasts, server.log of the servers says what they wait for".to_owned(),
+    };
+    let cause = format!("there is no cluster yet: {live} of {expected} servers have registered");
+    Finding::new(Kind::NoCluster, cause, advice)
+}
+
+/// A leader that others follow, although the load balancer has not heard it for a while. During a
+/// failover, the followers' reports name the old or the new leader for a moment only.
+fn unseen_leader(status: &Status) -> Option<Finding> {
+    let (lb, name, leader) = (status.lb.as_ref()?, status.leader.as_ref()?, status.leader()?);
+    let silent_ms = leader.said.as_ref().map_or(lb.uptime_secs * 1000, |said| said.heard_ms);
+    let has_lasted = u128::from(silent_ms) >= UNSEEN_AFTER.as_millis();
+    if lb.leader_seen || leader.state.is_live() || !has_lasted {
+        return None;
+    }
+    let (kind, relay) = match &lb.relay {
+        Some(relay) => (Kind::LeaderRelayed, relay.as_str()),
+        None => (Kind::LeaderUnreachable, "no server"),
+    };
+    let cause =
+        format!("the leader {name} is not seen from {}: {relay} passes requests on to it", lb.name);
+    let advice = format!("look for what blocks UDP between {} and {}", leader.peer, lb.peer);
+    Some(Finding::new(kind, cause, advice).at(&lb.name))
+}
+
+/// The most important finding about one server.
+fn server(status: &Status, name: &str, server: &Server) -> Option<Finding> {
+    match server.state {
+        State::Silent => return Some(away(status, name, "it is silent")),
+        State::Stopped => return Some(away(status, name, "it was stopped")),
+        State::Live | State::Fresh => {}
+    }
+    let said = server.said.as_ref()?;
+    if let Some(trouble) = said.trouble {
+        let cause = format!("{name} has a problem: {}", trouble.name());
+        return Some(Finding::new(Kind::ServerTrouble, cause, remedy(trouble)));
+    }
+    if server.vote != Some(Vote::Voter) {
+        let advice = "it will once it has caught up; if this lasts, look at its server.log";
+        return Some(Finding::new(
+            Kind::ServerJoining,
+            format!("{name} does not vote yet"),
+            advice,
+        ));
+    }
+    let entries = behind(said, status.leader()?.said.as_ref()?)?;
+    Some(Finding::new(
+        Kind::ServerBehind,
+        format!("{name} is {entries} entries behind the leader"),
+        "stop no other server now; if this lasts, compare its disk and network with the others'",
+    ))
+}
+
+fn away(status: &Status, name: &str, how: &str) -> Finding {
+    let place = status.host_of(name).map(|ip| format!("on its host, {ip}: ")).unwrap_or_default();
+    let cause = format!("{name} is down: {how}");
+    let name = name.split('#').next().unwrap_or_default();
+    let advice =
+        format!("{place}look at the end of its server.log, then start it: `store start {name}`");
+    Finding::new(Kind::ServerAway, cause, advice)
+}
+
+/// By how many entries a server is behind, if it has not applied what was committed seconds ago. The
+/// lag alone says little: two reports are not of the same moment.
+fn behind(said: &Said, leader: &Said) -> Option<u64> {
+    let entries = leader.commit_index.saturating_sub(said.applied_index);
+    let is_behind = match leader.condition.earlier_commit_index {
+        Some(earlier) => said.applied_index < earlier,
+        None => entries > FAR_BEHIND_ENTRIES,
+    };
+    is_behind.then_some(entries)
+}
+
+fn remedy(trouble: Trouble) -> &'static str {
+    match trouble {
+        Trouble::DataDiffer | Trouble::Repairing => {
+            "it fetches its data again: keep the others running"
+        }
+        Trouble::DiskFull => "make room on its disk: it goes on by itself",
+        Trouble::OverQuota => "raise the quota of its user: it goes on by itself",
+        Trouble::ReadOnly => {
+            "look at the kernel's messages about its disk, and mount it for writing"
+        }
+        Trouble::TooManyFiles => "raise its limit of open files (ulimit -n) and restart it",
+        Trouble::NoMemory => "free memory on its machine, or raise its limit",
+        Trouble::NoPermission => "let its user write to its folder",
+        Trouble::DiskFails => "its server.log names the disk's error; replace the disk",
+        Trouble::NoCheckpoint => "make room on its disk: until then its log-file grows",
+        Trouble::SlowDisk => "find out who else uses its disk",
+        Trouble::SlowCpu => "find out who else uses its processors, or raise its CPU limit",
+        Trouble::SlowNetwork => "look for lost packets and a full link at its machine",
+    }
+}
+
+/// On several hosts, no command is right wherever it is typed: a second voter fails with its host.
+fn add_a_server(status: &Status) -> String {
+    if !status.is_on_several_hosts() {
+        return "add a server with `store addsrv`".to_owned();
+    }
+    let lb = status.lb.as_ref().map(|lb| format!(" {}", lb.peer)).unwrap_or_default();
+    format!(
+        "start a server on a host where none runs (a new one by addsrv with --cip, --sip and --join{lb})"
+    )
+}
+
+fn fewer_voters(status: &Status) -> Option<Finding> {
+    let (_, voters, _) = status.voters();
+    let wanted = status.wanted_voters.filter(|wanted| (1..*wanted).contains(&voters))?;
+    Some(Finding::new(
+        Kind::FewerVoters,
+        format!("the cluster has only {voters} of the {wanted} voters that are wanted"),
+        format!(
+            "{}, or accept fewer with `store config set voters {voters}`",
+            add_a_server(status)
+        ),
+    ))
+}
+
+/// Whether a majority can commit writes, and still can if one more server fails.
+fn majority(status: &Status) -> Option<Finding> {
+    let (live, all, needed) = status.voters();
+    let Some(leader) = &status.leader else { return Some(no_leader(status)) };
+    let cannot_write = |said: &Said| said.trouble.is_some_and(prevents_writing);
+    let unable = status.live().filter(|(_, it, _)| it.vote == Some(Vote::Voter));
+    let unable: Vec<_> = unable.filter(|it| cannot_write(it.2)).map(|(name, ..)| name).collect();
+    let able = live - unable.len();
+    if unable.contains(&leader.as_str()) || (able < needed && !unable.is_empty()) {
+        return Some(Finding::new(
+            Kind::WritesRefused,
+            format!("writes fail, because the log cannot be written at {}", unable.join(", ")),
+            format!("mend the problems of these servers: writes need {needed} of {all} voters"),
+        ));
+    }
+    if let Some(stalled) = stalled(status, leader) {
+        return Some(stalled);
+    }
+    (able <= needed).then(|| {
+        let state = if unable.is_empty() { "are live" } else { "can write" };
+        let outlook = match able < needed {
+            // The leader is about to step down, or only the load balancer has lost the others.
+            true => format!("unless the leader reaches {needed}, no writes are accepted"),
+            false => "if one more fails, no writes are accepted".to_owned(),
+        };
+        Finding::new(
+            Kind::NoSpareServer,
+            format!("{able} of {all} voters {state}: {outlook}"),
+            match able < all {
+                true => format!("bring the others back, or {}", add_a_server(status)),
+                false => format!("three servers survive the loss of one: {}", add_a_server(status)),
+            },
+        )
+    })
+}
+
+/// A leader that commits nothing, although no server reports a reason.
+fn stalled(status: &Status, leader: &str) -> Option<Finding> {
+    let (.., said) = status.live().find(|(name, ..)| *name == leader)?;
+    let secs = said.condition.commit_stalled_secs;
+    (secs >= STALLED_AFTER_SECS).then(|| {
+        Finding::new(
+            Kind::WritesStalled,
+            format!("writes wait, but the leader {leader} has committed nothing for {secs} s"),
+            "look for disks that hang, and for what drops UDP packets between the servers",
+        )
+    })
+}
+
+/// A server that repairs its data may not lead, but writes its log.
+fn prevents_writing(trouble: Trouble) -> bool {
+    trouble.prevents_leading() && trouble != Trouble::Repairing
+}
+
+fn no_leader(status: &Status) -> Finding {
+    let (live, all, needed) = status.voters();
+    if all == 0 || !status.has_all_reports() {
+        let advice = "more than half of the voters must run, and reach each other and the load \
+                      balancers by UDP";
+        return Finding::new(Kind::NoLeader, "no leader is known", advice);
+    }
+    let cause =
+        format!("no server leads: {live} of {all} voters are live, and a leader needs {needed}");
+    let advice = match live < needed {
+        true => {
+            "start the others; only if they are lost for ever, `store recover` makes a new \
+                 cluster of one"
+        }
+        false => "an election takes a moment; then look at server.log of the servers",
+    };
+    Finding::new(Kind::NoLeader, cause, advice)
+}
+
+fn data(status: &Status) -> Option<Finding> {
+    status.live().any(|(.., said)| said.condition.data_disagree).then(|| {
+        Finding::new(
+            Kind::DataDisagree,
+            "the servers hold different data, and no majority agrees",
+            "keep all servers running, write a backup, and compare them with `store keystore`: this \
+             is a bug or broken memory",
+        )
+    })
+}

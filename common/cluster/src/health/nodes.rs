@@ -1,0 +1,136 @@
+//! How the nodes are set up: certificates, settings, open ports, versions.
+
+use std::collections::BTreeMap;
+
+use base::os::time::in_words;
+use base::telemetry::vitals::ClientCertificate;
+use model::limits::EXPIRES_SOON;
+use model::settings::{AUTH_FILE, Conflict, REQUIRE_TLS, Shown};
+
+use super::finding::{Finding, Kind};
+use crate::status::{Node, Status};
+
+pub(super) fn check(status: &Status) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for node in status.nodes() {
+        let own = certificates(&node, status.at_ms)
+            .chain(conflicts(status, &node))
+            .chain(closed(&node))
+            .chain(client_certificate(&node, status.at_ms));
+        found.extend(own.map(|finding| finding.at(node.name)));
+    }
+    found.extend([limits(status), open_ports(status), versions(status)].into_iter().flatten());
+    found
+}
+
+fn certificates(node: &Node<'_>, now_ms: u64) -> impl Iterator<Item = Finding> {
+    let name = node.name;
+    let each = [
+        (node.vitals.tls_cert_expires_ms, "clients", "the files of --tls-cert and --tls-key"),
+        (node.vitals.host_cert_expires_ms, "other nodes", "the files that its cluster.key names"),
+    ];
+    each.into_iter().filter_map(move |(expires_ms, peers, files)| {
+        let expires_ms = expires_ms?;
+        let time = in_words(expires_ms.abs_diff(now_ms) / 1000);
+        let (kind, when) = match expires_ms.checked_sub(now_ms) {
+            None => (Kind::CertificateExpired, format!("has expired {time} ago: they refuse it")),
+            Some(left_ms) if u128::from(left_ms) < EXPIRES_SOON.as_millis() => {
+                (Kind::CertificateExpiring, format!("expires in {time}"))
+            }
+            Some(_) => return None,
+        };
+        let cause = format!("the certificate that {name} shows to {peers} {when}");
+        Some(Finding::new(kind, cause, format!("replace {files}: it reads them again by itself")))
+    })
+}
+
+/// Only a hint, as anybody can show an expired certificate.
+fn client_certificate(node: &Node<'_>, now_ms: u64) -> Option<Finding> {
+    let ClientCertificate { from, expires_ms } = node.vitals.expiring_client_cert?;
+    let time = in_words(expires_ms.abs_diff(now_ms) / 1000);
+    let when = match expires_ms < now_ms {
+        true => format!("has expired {time} ago"),
+        false => format!("expires in {time}"),
+    };
+    Some(Finding::new(
+        Kind::ClientCertificateExpiring,
+        format!("a client at {from} has shown {} a certificate that {when}", node.name),
+        "give that client a new one; this ends an hour after the old one was last shown",
+    ))
+}
+
+/// A node's options that are not the cluster's. That is as intended where an operator has changed
+/// the setting since, unless the node's own files still decide who gets in.
+fn conflicts(status: &Status, node: &Node<'_>) -> impl Iterator<Item = Finding> {
+    let is_overridden = |conflict: &&Conflict| {
+        let is_set = |it: &Shown| it.name == conflict.setting && it.source.starts_with("set by ");
+        status.settings.iter().any(is_set)
+            && ![AUTH_FILE, REQUIRE_TLS].contains(&&*conflict.setting)
+    };
+    let (overridden, differing) = node.conflicts.iter().partition(is_overridden);
+    let finding = |kind, conflicts: Vec<&Conflict>, advice| {
+        let each = conflicts.iter().map(|Conflict { setting, node, cluster }| {
+            format!("{setting} is {node} there, but {cluster} in the cluster")
+        });
+        let each = each.collect::<Vec<_>>().join("; ");
+        let cause = format!("the options of {} differ: {each}", node.name);
+        (!conflicts.is_empty()).then(|| Finding::new(kind, cause, advice))
+    };
+    let same = "restart it with the cluster's values, or change these; `store config` shows them";
+    let unused = "the cluster's values count: change the options at its next start";
+    let differing = finding(Kind::SettingsDiffer, differing, same);
+    differing.into_iter().chain(finding(Kind::OptionOverridden, overridden, unused))
+}
+
+fn closed(node: &Node<'_>) -> Option<Finding> {
+    let cause = format!("{} serves no clients: {}", node.name, node.closed?);
+    let advice = "restart it with what it lacks, or change the setting; `store config` shows them";
+    Some(Finding::new(Kind::NodeClosed, cause, advice))
+}
+
+/// Until a cluster has settings of its own, each server has its own memory limit.
+fn limits(status: &Status) -> Option<Finding> {
+    if status.wanted_voters.is_some() {
+        return None;
+    }
+    let members = status.live().filter(|(_, server, _)| server.id.is_some());
+    let groups = groups(members.map(|(name, _, said)| {
+        let limit = match (said.condition.limit_bytes, said.condition.evicts) {
+            (0, _) => "none".to_owned(),
+            (bytes, false) => format!("{} MiB", bytes >> 20),
+            (bytes, true) => format!("{} MiB with eviction", bytes >> 20),
+        };
+        (limit, name)
+    }))?;
+    Some(Finding::new(
+        Kind::SettingsDiffer,
+        format!("the servers differ in their memory limit: {groups}"),
+        "the leader's counts: restart the others with the same --memory-limit and --evict",
+    ))
+}
+
+fn open_ports(status: &Status) -> Option<Finding> {
+    let open = status.open_to_all();
+    let cause = format!("everybody who reaches {} can read and write everything", open.join(", "));
+    let advice = "require passwords (--auth-file), or protect the ports by a firewall";
+    (!open.is_empty()).then(|| Finding::new(Kind::OpenToAll, cause, advice))
+}
+
+fn versions(status: &Status) -> Option<Finding> {
+    let groups = groups(status.nodes().map(|node| (node.version.to_owned(), node.name)))?;
+    Some(Finding::new(
+        Kind::VersionsDiffer,
+        format!("there are several versions: {groups}"),
+        "restart the nodes of the older one with the new program, one after the other",
+    ))
+}
+
+/// Lists each value with the nodes that have it. `None` if all have the same.
+fn groups<'a>(values: impl Iterator<Item = (String, &'a str)>) -> Option<String> {
+    let mut names = BTreeMap::<_, Vec<_>>::new();
+    for (value, name) in values {
+        names.entry(value).or_default().push(name);
+    }
+    let each = names.iter().map(|(value, names)| format!("{value} ({})", names.join(", ")));
+    (names.len() > 1).then(|| each.collect::<Vec<_>>().join(", "))
+}

@@ -1,0 +1,233 @@
+//! Whether a node is ready. `/ready`, `READY=1` and `store restart` all ask here.
+//!
+//! A server is ready when the next one may stop: it votes, it has applied and synced everything
+//! that was acknowledged, its disk takes writes, and it serves clients. A follower cannot tell from
+//! its own indexes that it has caught up, because it learns only of commits that it has. So it is
+//! asked for a linearizable report ([`CURRENT`]).
+//!
+//! A load balancer is ready when it reaches a leader and serves clients. The leader's disk does not
+//! count: a proxy would drop all load balancers at once, and with them the reads that still work.
+
+use std::fmt;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::control::{Report, Role, Trouble};
+use super::status::{CURRENT, Status};
+
+/// The longest time for one look at a server. Probes of Kubernetes wait for a second by default.
+pub const LOOK_WITHIN: Duration = Duration::from_millis(800);
+
+/// The time between two questions to a server whose disk is behind.
+const SYNC_POLL: Duration = Duration::from_millis(20);
+
+/// Why a node is not ready.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct NotReady {
+    /// What has to happen.
+    pub needs: Needs,
+    /// The reason in words.
+    pub why: String,
+}
+
+/// What a node that is not ready waits for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Needs {
+    /// It reads its disk or catches up, and becomes ready by itself.
+    Time,
+    /// It knows of no cluster. It needs other nodes, which may be started only after it.
+    Cluster,
+    /// It reaches no leader. The others may be down, too.
+    Leader,
+    /// It has a problem that waiting may never solve.
+    Operator,
+}
+
+impl Needs {
+    fn because<T>(self, why: impl Into<String>) -> Result<T, NotReady> {
+        Err(NotReady { needs: self, why: why.into() })
+    }
+}
+
+impl fmt::Display for NotReady {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.why)
+    }
+}
+
+/// Looks at a server for [`LOOK_WITHIN`] at most. `ask(WHAT)` is its answer to `stats WHAT`, or why
+/// there is none.
+///
+/// # Errors
+/// Why it is not ready.
+pub async fn server<F>(ask: impl Fn(&'static str) -> F) -> Result<(), NotReady>
+where
+    F: Future<Output = Result<Report, String>>,
+{
+    let until = Instant::now() + LOOK_WITHIN;
+    let report = match timeout_at(until, ask("json")).await {
+        Ok(Ok(report)) => report,
+        Ok(Err(why)) => return Needs::Time.because(format!("the server does not answer: {why}")),
+        Err(_) => {
+            let why = "the server does not answer yet: it may be reading its disk";
+            return Needs::Time.because(why);
+        }
+    };
+    takes_part(&report)?;
+    let Ok(Ok(mut report)) = timeout_at(until, ask(CURRENT)).await else {
+        let applied = report.applied_index;
+        return Needs::Time.because(format!("the server is catching up: it is at entry {applied}"));
+    };
+    // A follower applies what the others have committed, even if its own disk hangs.
+    let acknowledged = report.applied_index;
+    while let Some(durable) = report.durable_index.filter(|durable| *durable < acknowledged) {
+        takes_part(&report)?;
+        let again = async {
+            sleep(SYNC_POLL).await;
+            ask("json").await
+        };
+        let Ok(Ok(later)) = timeout_at(until, again).await else {
+            let why = format!("the server's disk is behind: at entry {durable} of {acknowledged}");
+            return Needs::Time.because(why);
+        };
+        report = later;
+    }
+    takes_part(&report)?;
+    if let Some(free) = report.vitals.last_disk_bytes() {
+        let mebibytes = free >> 20;
+        return Needs::Operator
+            .because(format!("the server's disk is full: {mebibytes} MiB are free"));
+    }
+    serves_clients("server", report.closed.as_deref())
+}
+
+/// Whether the server votes, follows a leader and can write its log.
+fn takes_part(report: &Report) -> Result<(), NotReady> {
+    let refills = |trouble| matches!(trouble, Trouble::DataDiffer | Trouble::Repairing);
+    let trouble = report.trouble.filter(|trouble| trouble.prevents_leading());
+    if let Some(name) = trouble.filter(|trouble| !refills(*trouble)).map(Trouble::name) {
+        return Needs::Operator.because(format!("the server cannot write its log: {name}"));
+    }
+    let Some((_, id)) = report.member else {
+        let needs = if report.heard_of.is_some() { Needs::Leader } else { Needs::Cluster };
+        return needs.because("the server is in no cluster yet");
+    };
+    if report.leader.is_none() {
+        return Needs::Leader.because("the server knows no leader");
+    }
+    if let Some(name) = trouble.map(Trouble::name) {
+        return Needs::Time.because(format!("the server is fetching its data again: {name}"));
+    }
+    // A promotion that is not committed can be lost with its leader.
+    let votes = report.members.iter().any(|member| member.id == id && member.voter);
+    if report.role == Role::Learner || !votes {
+        return Needs::Time.because("the server does not vote yet: it is catching up");
+    }
+    Ok(())
+}
+
+/// Whether the load balancer that has made `status` is ready.
+///
+/// # Errors
+/// Why it is not.
+pub fn balancer(status: &Status) -> Result<(), NotReady> {
+    let Some(lb) = &status.lb else {
+        return Needs::Time.because("the load balancer does not answer");
+    };
+    if !lb.leader_seen && lb.relay.is_none() {
+        let needs = if status.cluster.is_some() { Needs::Leader } else { Needs::Cluster };
+        return needs.because("the load balancer reaches no leader");
+    }
+    serves_clients("load balancer", lb.closed.as_deref())
+}
+
+/// This is asked last, because a node without a leader may not know the cluster's settings yet.
+fn serves_clients(kind: &str, closed: Option<&str>) -> Result<(), NotReady> {
+    let Some(why) = closed else { return Ok(()) };
+    Needs::Operator.because(format!("the {kind} serves no clients: {why}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::pending;
+
+    use super::*;
+    use crate::control::{MemberInfo, MemberRecord};
+    use crate::ids::{ClusterId, FolderId, ServerId};
+
+    fn fresh() -> Report {
+        let (peer, client) = (([127, 0, 0, 1], 6001).into(), ([127, 0, 0, 1], 7001).into());
+        let (folder, name) = (FolderId(1), "srv-1".to_owned());
+        Report::fresh(MemberInfo { folder, name, peer, client, incarnation: None }, 1)
+    }
+
+    fn follower() -> Report {
+        Report {
+            member: Some((ClusterId(9), ServerId(1))),
+            role: Role::Follower,
+            leader: Some(ServerId(2)),
+            applied_index: 3,
+            durable_index: Some(3),
+            members: vec![MemberRecord { id: ServerId(1), voter: true, info: fresh().info }],
+            ..fresh()
+        }
+    }
+
+    /// What a server needs that gives this answer to every question.
+    async fn needs(report: Report) -> Option<Needs> {
+        server(|_| async { Ok(report.clone()) }).await.err().map(|not| not.needs)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_server_says_what_it_needs() {
+        let in_trouble = |trouble| Report { trouble: Some(trouble), ..follower() };
+        let closed = Report { closed: Some("it has no certificate".to_owned()), ..follower() };
+        let mut full = follower();
+        full.vitals.disk_free_bytes = Some(1 << 20);
+        let mut promoted = follower();
+        promoted.members[0].voter = false;
+        for (report, expected) in [
+            (follower(), None),
+            (Report { durable_index: None, ..follower() }, None),
+            (in_trouble(Trouble::SlowDisk), None),
+            (in_trouble(Trouble::NoCheckpoint), None),
+            (fresh(), Some(Needs::Cluster)),
+            (Report { heard_of: Some(ClusterId(9)), ..fresh() }, Some(Needs::Leader)),
+            (Report { leader: None, ..follower() }, Some(Needs::Leader)),
+            (Report { leader: None, ..closed.clone() }, Some(Needs::Leader)),
+            (Report { leader: None, ..in_trouble(Trouble::Repairing) }, Some(Needs::Leader)),
+            (Report { role: Role::Learner, ..follower() }, Some(Needs::Time)),
+            (Report { durable_index: Some(2), ..follower() }, Some(Needs::Time)),
+            (promoted, Some(Needs::Time)),
+            (in_trouble(Trouble::Repairing), Some(Needs::Time)),
+            (in_trouble(Trouble::DataDiffer), Some(Needs::Time)),
+            (in_trouble(Trouble::DiskFull), Some(Needs::Operator)),
+            (in_trouble(Trouble::ReadOnly), Some(Needs::Operator)),
+            (Report { leader: None, ..in_trouble(Trouble::OverQuota) }, Some(Needs::Operator)),
+            (full, Some(Needs::Operator)),
+            (closed, Some(Needs::Operator)),
+        ] {
+            assert_eq!(needs(report.clone()).await, expected, "{report:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_that_looks_well_to_itself_is_not_ready_until_it_is_current() {
+        let ask =
+            |what| async move { if what == CURRENT { pending().await } else { Ok(follower()) } };
+        let why = server(ask).await.unwrap_err().why;
+        assert_eq!(why, "the server is catching up: it is at entry 3");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_busy_server_is_ready_although_its_disk_is_always_a_little_behind() {
+        let applied = Cell::new(100);
+        let ask = |_| async {
+            let applied_index = applied.replace(applied.get() + 10);
+            Ok(Report { applied_index, durable_index: Some(applied_index - 15), ..follower() })
+        };
+        assert_eq!(server(ask).await, Ok(()));
+    }
+}

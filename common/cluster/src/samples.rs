@@ -1,0 +1,192 @@
+//! The load of a cluster over time: a sample for each second of the last minutes, for charts.
+
+use std::collections::{HashMap, VecDeque};
+
+use base::telemetry::histogram::Durations;
+use serde::Serialize;
+
+use super::ids::FolderId;
+use super::status::{Said, State, Status};
+
+/// Most samples: five minutes.
+const MAX_SAMPLES: usize = 300;
+
+/// The cluster within one second. Unknown values are `null`.
+#[derive(Clone, PartialEq, Debug, Serialize)]
+pub struct Sample {
+    /// Unix time in milliseconds.
+    pub at_ms: u64,
+    /// Keys read each second.
+    pub reads: f64,
+    /// Writes each second.
+    pub writes: f64,
+    /// Requests that were answered with `SERVER_ERROR` each second, also at the load balancer.
+    pub errors: f64,
+    /// The part of the read keys that were found.
+    pub hits: Option<f64>,
+    /// Half of the requests took at most this time, in microseconds.
+    pub p50_us: Option<f64>,
+    /// 99 of 100 requests took at most this time, in microseconds.
+    pub p99_us: Option<f64>,
+    /// Open connections of clients, also those of the load balancer.
+    pub connections: u64,
+    /// Memory of the largest server process, in bytes.
+    pub memory_bytes: u64,
+    /// Bytes written to a log each second. All servers write nearly the same, so the highest counts.
+    pub log_written_bytes: f64,
+    /// Disk space of the largest log, in bytes.
+    pub log_bytes: u64,
+    /// The largest of the servers' last checkpoints, in bytes.
+    pub checkpoint_bytes: u64,
+    /// Microseconds for a write to the log with its sync, on the slowest server.
+    pub sync_us: u64,
+}
+
+/// A server's report, and when it was made.
+struct Before {
+    said: Said,
+    at_ms: u64,
+}
+
+/// Makes samples out of what servers have counted since they started.
+#[derive(Default)]
+pub struct Samples {
+    list: VecDeque<Sample>,
+    servers: HashMap<FolderId, Before>,
+    /// The request times of the load balancer's port.
+    lb_times: Option<Durations>,
+    /// The errors at that port, and when there were so many.
+    lb_errors: Option<(u64, u64)>,
+}
+
+impl Samples {
+    /// All samples, oldest first.
+    pub fn list(&self) -> &VecDeque<Sample> {
+        &self.list
+    }
+
+    /// Adds a sample, and returns it.
+    pub fn add(&mut self, status: &Status, now_ms: u64) -> Sample {
+        let (mut reads, mut writes, mut hits) = (0.0, 0.0, 0.0);
+        let lb = status.lb.as_ref();
+        let lb_times = lb.map(|lb| lb.request_times);
+        let mut times = match (lb_times, self.lb_times) {
+            (Some(now), Some(before)) => now.since(&before),
+            _ => Durations::default(),
+        };
+        let lb_errors = lb.map(|lb| (lb.errors, now_ms));
+        let mut errors = match (lb_errors, self.lb_errors) {
+            (Some((now, _)), Some((before, at_ms))) if now_ms > at_ms => {
+                now.saturating_sub(before) as f64 * 1e3 / (now_ms - at_ms) as f64
+            }
+            _ => 0.0,
+        };
+        let (mut connections, mut memory_bytes) = (lb.map_or(0, |lb| lb.connections), 0);
+        let (mut log_written_bytes, mut log_bytes, mut checkpoint_bytes) = (0.0_f64, 0, 0);
+        let mut sync_us = 0;
+        let mut servers = HashMap::new();
+        for server in status.servers.values().filter(|server| server.state == State::Live) {
+            let Some(said) = &server.said else { continue };
+            let at_ms = now_ms.saturating_sub(said.heard_ms);
+            connections += said.connections;
+            memory_bytes = memory_bytes.max(said.resident_bytes);
+            log_bytes = log_bytes.max(said.disk.log_bytes);
+            checkpoint_bytes = checkpoint_bytes.max(said.disk.checkpoint_bytes);
+            sync_us = sync_us.max(said.sync_us);
+            // A server that has just appeared has counted for longer than this second, and one that
+            // has restarted has begun again at zero.
+            if let Some(before) = self.servers.get(&server.folder)
+                && before.said.pid == said.pid
+                && at_ms > before.at_ms
+            {
+                let seconds = (at_ms - before.at_ms) as f64 / 1e3;
+                let rate = |of: fn(&Said) -> u64| {
+                    of(said).saturating_sub(of(&before.said)) as f64 / seconds
+                };
+                reads += rate(|said| said.reads);
+                writes += rate(|said| said.writes);
+                errors += rate(|said| said.errors);
+                hits += rate(|said| said.hits);
+                let written = rate(|said| said.disk.log_written_bytes);
+                log_written_bytes = log_written_bytes.max(written);
+                times.add_all(&said.request_times.since(&before.said.request_times));
+            }
+            servers.insert(server.folder, Before { said: said.clone(), at_ms });
+        }
+        (self.servers, self.lb_times, self.lb_errors) = (servers, lb_times, lb_errors);
+        let sample = Sample {
+            at_ms: now_ms,
+            reads,
+            writes,
+            errors,
+            hits: (reads > 0.0).then(|| hits / reads),
+            p50_us: times.quantile_us(0.5),
+            p99_us: times.quantile_us(0.99),
+            connections,
+            memory_bytes,
+            log_written_bytes,
+            log_bytes,
+            checkpoint_bytes,
+            sync_us,
+        };
+        if self.list.len() == MAX_SAMPLES {
+            self.list.pop_front();
+        }
+        self.list.push_back(sample.clone());
+        sample
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use base::telemetry::counts::Counted;
+    use base::telemetry::histogram::Histogram;
+
+    use super::*;
+    use crate::control::{MemberInfo, Report};
+    use crate::ids::{ClusterId, ServerId};
+
+    /// A server with this process id that has read so many keys, and found half of them.
+    fn status(pid: u32, reads: u64) -> Status {
+        let address = "127.0.0.1:1".parse().unwrap();
+        let (folder, name) = (FolderId(1), "srv-1".to_owned());
+        let info = MemberInfo { folder, name, peer: address, client: address, incarnation: None };
+        let mut report = Report::fresh(info, pid);
+        report.member = Some((ClusterId(1), ServerId(1)));
+        report.counts.add(Counted::CmdGet, reads);
+        report.counts.add(Counted::GetHits, reads / 2);
+        report.connections = 2;
+        report.errors = reads / 100;
+        report.disk.log_written_bytes = 10 * reads;
+        report.disk.log_bytes = 1 << 20;
+        let times = Histogram::default();
+        times.add(Duration::from_micros(80), reads);
+        report.request_times = times.durations();
+        Status::of_servers(&[report])
+    }
+
+    #[test]
+    fn counts_become_rates() {
+        let mut samples = Samples::default();
+        assert_eq!(samples.add(&status(1, 1000), 10_000).reads, 0.0, "since when is unknown");
+        let sample = samples.add(&status(1, 1600), 12_000);
+        assert_eq!((sample.reads, sample.hits, sample.connections), (300.0, Some(0.5), 2));
+        assert_eq!(sample.errors, 3.0);
+        assert_eq!((sample.log_written_bytes, sample.log_bytes), (3000.0, 1 << 20));
+        assert!(sample.p99_us.is_some_and(|us| (50.0..=100.0).contains(&us)), "{sample:?}");
+        let sample = samples.add(&status(2, 50), 13_000);
+        assert_eq!((sample.reads, sample.hits, sample.p50_us), (0.0, None, None), "restarted");
+    }
+
+    #[test]
+    fn the_history_is_bounded() {
+        let mut samples = Samples::default();
+        for second in 0..1000 {
+            samples.add(&status(1, second), second * 1000);
+        }
+        assert_eq!(samples.list().len(), MAX_SAMPLES);
+        assert_eq!(samples.list().back().map(|sample| sample.at_ms), Some(999_000));
+    }
+}

@@ -1,0 +1,120 @@
+//! The rules in force at a port: its own files, combined with the cluster's settings. When they
+//! change, all connections are woken, and their gates review their clients.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::Waker;
+
+use base::os::sync::locked;
+use model::settings::{
+    AUTH_FILE, ClusterSettings, REQUIRE_TLS, RequiredTls, TOO_MANY_USERS, UNHASHED_USERS,
+};
+
+use super::users::Users;
+
+/// What a client without the cluster key must do to get in.
+#[derive(Clone, Default)]
+pub(super) struct InForce {
+    /// `None`: nobody needs to log in.
+    pub(super) users: Option<Arc<Users>>,
+    /// Why nobody gets in, and what to do about it.
+    pub(super) closed: Option<String>,
+    /// It grows with each change.
+    pub(super) generation: u64,
+}
+
+impl InForce {
+    /// The rules that follow these, at a port with these `own` users, and with files for this `tls`.
+    pub(super) fn next(
+        &self,
+        own: Option<&Users>,
+        tls: RequiredTls,
+        settings: &ClusterSettings,
+    ) -> Self {
+        let needs_login = own.is_some() || settings.needs_login();
+        let users =
+            needs_login.then(|| Arc::new(Users::in_force(own, settings, self.users.as_deref())));
+        let copy = settings.entry(AUTH_FILE).filter(|_| own.is_none()).map(|it| &*it.value);
+        let closed = match settings.get(REQUIRE_TLS).filter(|required| *required > tls) {
+            Some(RequiredTls::ClientCertificate) => Some(
+                "the cluster requires certificates of clients, and this node has no authority for \
+                 them: start it with --tls-cert, --tls-key and --tls-client-ca",
+            ),
+            Some(_) => Some(
+                "the cluster requires TLS, and this node has no certificate: start it with \
+                 --tls-cert and --tls-key",
+            ),
+            None if copy == Some(UNHASHED_USERS) => Some(
+                "the servers still hash the passwords of their file of users: wait, or start this \
+                 node with --auth-file",
+            ),
+            None if copy == Some(TOO_MANY_USERS) => Some(
+                "the cluster's file of users is too long to be copied: start this node with \
+                 --auth-file",
+            ),
+            None => None,
+        };
+        InForce { users, closed: closed.map(str::to_owned), generation: self.generation + 1 }
+    }
+}
+
+/// The rules in force, for all connections.
+#[derive(Default)]
+pub(super) struct Published {
+    /// The generation of the rules. A connection reads it before each batch.
+    generation: AtomicU64,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    rules: InForce,
+    wakers: HashMap<u64, Waker>,
+    next: u64,
+}
+
+/// A task is woken at each change of the rules, until this is dropped.
+pub(crate) struct Subscription {
+    published: Arc<Published>,
+    number: u64,
+}
+
+impl Published {
+    fn state(&self) -> MutexGuard<'_, State> {
+        locked(&self.state)
+    }
+
+    #[inline]
+    pub(super) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
+    }
+
+    pub(super) fn rules(&self) -> InForce {
+        self.state().rules.clone()
+    }
+
+    pub(super) fn set_rules(&self, rules: InForce) {
+        let mut state = self.state();
+        self.generation.store(rules.generation, Ordering::Release);
+        state.rules = rules;
+    }
+
+    pub(super) fn wake_all(&self) {
+        self.state().wakers.values().for_each(Waker::wake_by_ref);
+    }
+
+    pub(super) fn subscribe(self: &Arc<Self>, waker: Waker) -> Subscription {
+        let mut state = self.state();
+        state.next += 1;
+        let number = state.next;
+        state.wakers.insert(number, waker);
+        Subscription { published: Arc::clone(self), number }
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        self.published.state().wakers.remove(&self.number);
+    }
+}

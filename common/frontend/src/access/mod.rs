@@ -1,0 +1,353 @@
+//! Access to a client port: who may use it, and for what.
+//!
+//! Three kinds of files decide, and each is optional:
+//!
+//! ```text
+//! users      alice:secret            may do everything
+//!            reports:pw:stats/:r     may read the keys that begin with stats/
+//! TLS        a certificate chain and its key: the port speaks nothing but TLS
+//! client CA  only clients with a certificate of this authority get in
+//! ```
+//!
+//! The commands that manage the cluster need none of that: they prove by TLS that they have the
+//! cluster key. So does the port, and a stranger who listens in its place learns nothing.
+//!
+//! ```text
+//! first byte   what follows
+//! 1            TLS with the cluster key; then the client may do everything
+//! 22           TLS with the port's certificate, if it has one
+//! others       requests, unless the port has a certificate
+//! ```
+//!
+//! The cluster's settings add users, and may require TLS ([`Access::set_settings`]).
+//! [`Access::reload`] reads files that have changed. If a file cannot be read or understood, nothing
+//! changes. Connections stay, unless the new rules would not admit them (`gate.rs`).
+
+mod client_address;
+mod copy;
+mod expiries;
+mod gate;
+mod hashing;
+mod in_force;
+mod proxy;
+mod settings;
+#[cfg(test)]
+mod tests;
+mod tls;
+mod unix_socket;
+mod users;
+
+use std::collections::HashSet;
+use std::io;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use base::auth::cluster_key::ClusterKey;
+use base::auth::unauthenticated::PendingAuth;
+use base::input::text_file::{self, FileError};
+use base::os::sync::locked;
+use base::os::time::unix_ms;
+use base::telemetry::limited_log::LimitedLog;
+use base::telemetry::vitals::{ClientCertificate, Vitals};
+use bytes::{Buf as _, BytesMut};
+use model::settings::ClusterSettings;
+use model::transaction::Scope;
+use protocol::Protocol;
+use protocol::memcached::{PORT_CLOSED, PROVES_KEY, SPEAK_TLS, TLS_HANDSHAKE};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::sync::watch;
+
+use copy::Copier;
+use expiries::Expiries;
+use in_force::{InForce, Published};
+use tls::Tls;
+use users::Users;
+
+pub use client_address::ClientAddress;
+pub(crate) use gate::{Gate, Review};
+pub use hashing::PasswordCheck;
+pub use proxy::{Proxies, ProxyPlace};
+pub use settings::copy_of_users;
+pub use tls::TlsFiles;
+pub(crate) use tls::TlsSession;
+pub(crate) use unix_socket::{BACKLOG, accept};
+pub use unix_socket::{UnixSocket, UnixSocketFile};
+
+/// A connection that was closed for an error goes on reading for this time. So its client sees the
+/// reply instead of a reset.
+pub(crate) const LINGER: Duration = Duration::from_secs(1);
+
+/// The reason why a file that decides about access cannot be used.
+pub type AccessError = FileError;
+
+/// The files that decide about access. By default there are none.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct AccessFiles {
+    /// Names and passwords, like memcached's `-Y`.
+    pub users: Option<PathBuf>,
+    /// The files for TLS, if the port uses it.
+    pub tls: Option<TlsFiles>,
+}
+
+impl AccessFiles {
+    /// Whether every client that can reach the port gets in.
+    pub fn are_open(&self) -> bool {
+        let asks_for_certificate = self.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
+        self.users.is_none() && !asks_for_certificate
+    }
+
+    /// Reads the files, and returns what may not work as their author expects. Each warning names
+    /// its file and the remedy.
+    ///
+    /// # Errors
+    /// As [`Access::load`].
+    pub fn warnings(&self) -> Result<Vec<String>, AccessError> {
+        Ok(Rules::read(self)?.warnings)
+    }
+}
+
+/// The current content of the files.
+#[derive(Default)]
+struct Rules {
+    users: Option<Arc<Users>>,
+    tls: Option<Arc<rustls::ServerConfig>>,
+    /// The bytes of the files. They show whether anything has changed.
+    bytes: Vec<Vec<u8>>,
+    warnings: Vec<String>,
+    expires_ms: Option<u64>,
+}
+
+/// The access rules of a client port.
+#[derive(Default)]
+pub struct Access {
+    files: AccessFiles,
+    /// The TLS for commands that have the cluster key.
+    by_key: Mutex<Option<Arc<rustls::ServerConfig>>>,
+    rules: Mutex<Arc<Rules>>,
+    /// Its lock also puts changes of the rules in order.
+    settings: Mutex<Arc<ClusterSettings>>,
+    is_unconfirmed: AtomicBool,
+    /// The cluster's limit for values; 0 if it has none.
+    max_value_bytes: AtomicUsize,
+    in_force: Arc<Published>,
+    copier: Mutex<Copier>,
+    changes: watch::Sender<()>,
+    refusals: LimitedLog,
+    expiries: Expiries,
+}
+
+impl Access {
+    /// Reads the files. Commands that have the cluster key also get in.
+    ///
+    /// # Errors
+    /// The file that cannot be read or understood, and the reason.
+    pub fn load(files: AccessFiles, key: &ClusterKey) -> Result<Self, AccessError> {
+        let rules = Rules::read(&files)?;
+        rules.warn(&Rules::default());
+        let (by_key, rules) = (Mutex::new(Some(key.accepting_tls())), Mutex::new(Arc::new(rules)));
+        let access = Access { files, by_key, rules, ..Access::default() };
+        access.expiries.set_host_ms(key.expires_ms());
+        access.combine(&ClusterSettings::default());
+        Ok(access)
+    }
+
+    /// Lets commands in that have this cluster key, from now on.
+    pub fn set_key(&self, key: &ClusterKey) {
+        let by_key = Some(key.accepting_tls());
+        *locked(&self.by_key) = by_key;
+        self.expiries.set_host_ms(key.expires_ms());
+    }
+
+    /// When the certificates expire. The other fields are empty.
+    pub(crate) fn vitals(&self) -> Vitals {
+        Vitals {
+            tls_cert_expires_ms: self.rules().expires_ms,
+            host_cert_expires_ms: self.expiries.host_ms(),
+            expiring_client_cert: self.expiries.client(unix_ms()),
+            ..Vitals::default()
+        }
+    }
+
+    /// Reads the files again, and uses them if they have changed. Returns whether they have. Blocks
+    /// on the disk.
+    ///
+    /// # Errors
+    /// As [`Access::load`]. The previous rules then stay in force.
+    pub fn reload(&self) -> Result<bool, AccessError> {
+        let (before, new) = (self.rules(), Rules::read(&self.files)?);
+        new.warn(&before);
+        let is_new = before.bytes != new.bytes;
+        // A certificate expires without a change of its file.
+        if is_new || before.warnings != new.warnings {
+            *locked(&self.rules) = Arc::new(new);
+            self.combine(&locked(&self.settings));
+        }
+        Ok(is_new)
+    }
+
+    /// Whether there are files that may change.
+    pub(crate) fn has_files(&self) -> bool {
+        self.files != AccessFiles::default()
+    }
+
+    /// Whether every client that can reach the port gets in.
+    pub(crate) fn is_open(&self) -> bool {
+        self.files.are_open() && !self.needs_login() && self.closed().is_none()
+    }
+
+    /// Whether a client needs TLS or a login, or does not get in at all.
+    pub(crate) fn is_guarded(&self) -> bool {
+        let InForce { users, closed, .. } = self.in_force.rules();
+        self.has_files() || users.is_some() || closed.is_some()
+    }
+
+    /// Why no client gets in, if that is so.
+    pub(crate) fn closed(&self) -> Option<String> {
+        self.in_force.rules().closed
+    }
+
+    /// Whether clients need a name and a password.
+    pub(crate) fn needs_login(&self) -> bool {
+        self.in_force.rules().users.is_some()
+    }
+
+    /// The names and rights of the users. `None` if nobody needs to log in.
+    pub(crate) fn users(&self) -> Option<Vec<(Vec<u8>, Scope)>> {
+        let users = self.in_force.rules().users?;
+        Some(users.rights().map(|it| (it.name().to_vec(), it.scope())).collect())
+    }
+
+    /// The gate for a client without TLS, which has no time limit for its login.
+    pub(crate) fn gate(&self) -> Gate {
+        Gate::new(&self.in_force, PendingAuth::default())
+    }
+
+    /// The gate for a client without TLS from another process. `None` if no such client gets in.
+    pub(crate) fn readmit(&self, pending_auth: PendingAuth) -> Option<Gate> {
+        self.files.tls.is_none().then(|| Gate::new(&self.in_force, pending_auth))
+    }
+
+    /// Waits until the settings in force are known to be the cluster's.
+    pub(crate) async fn confirmed(&self) {
+        // The sender is a part of `self`.
+        let _ = self.changes().wait_for(|()| self.is_confirmed()).await;
+    }
+
+    fn rules(&self) -> Arc<Rules> {
+        locked(&self.rules).clone()
+    }
+
+    /// Waits for the first bytes of a client, and performs the TLS handshake if there is one. Returns
+    /// the TLS session and the gate of the connection. `input` gets the first bytes for the parser.
+    ///
+    /// # Errors
+    /// The client has left, or lacks the TLS or the certificate that the port requires.
+    pub(crate) async fn admit(
+        &self,
+        pending_auth: PendingAuth,
+        client: ClientAddress,
+        from: &mut OwnedReadHalf,
+        to: &mut OwnedWriteHalf,
+        input: &mut BytesMut,
+    ) -> io::Result<(Option<TlsSession>, Gate)> {
+        // Where everybody gets in, a client may be silent for as long as it likes.
+        let pending_auth = Some(pending_auth).filter(|_| self.is_guarded()).unwrap_or_default();
+        if input.is_empty() && from.read_buf(input).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let tls = self.rules().tls.clone();
+        let by_key = locked(&self.by_key).clone();
+        let is_by_key = input[0] == PROVES_KEY;
+        let config = match (input[0], tls, by_key, self.closed()) {
+            (PROVES_KEY, _, Some(by_key), _) => {
+                input.advance(1);
+                by_key
+            }
+            (_, _, _, Some(why)) => {
+                let line = Protocol::turning_away(input, &format!("{PORT_CLOSED}: {why}"));
+                to.write_all(line.as_bytes()).await?;
+                linger(from, to).await;
+                return Err(io::Error::other(why));
+            }
+            (TLS_HANDSHAKE, Some(tls), ..) => tls,
+            (_, None, ..) => return Ok((None, Gate::new(&self.in_force, pending_auth))),
+            (_, Some(_), ..) => {
+                to.write_all(Protocol::turning_away(input, SPEAK_TLS).as_bytes()).await?;
+                return Err(io::Error::other("it does not speak TLS"));
+            }
+        };
+        let session = TlsSession::new(config).map_err(io::Error::other)?;
+        let shaken = session.handshake(from, to, input).await;
+        let expires_ms =
+            shaken.as_ref().map_or_else(tls::expired_ms, |()| session.client_expires_ms());
+        if let Some(expires_ms) = expires_ms.filter(|_| !is_by_key) {
+            self.expiries.shown(ClientCertificate { from: client.ip(), expires_ms }, unix_ms());
+        }
+        if let Err(error) = shaken {
+            if let Some(why) = tls::refusal(&error).filter(|_| !is_by_key) {
+                self.note_refusal(client, &why);
+                linger(from, to).await;
+            }
+            return Err(error);
+        }
+        let gate = (!is_by_key).then(|| Gate::new(&self.in_force, pending_auth));
+        Ok((Some(session), gate.unwrap_or_default()))
+    }
+
+    /// Logs a failed handshake, unless one of the same host was logged a moment ago.
+    fn note_refusal(&self, client: ClientAddress, why: &str) {
+        if self.refusals.is_due(client.host(), std::time::Instant::now()) {
+            let why = why.replace(char::is_control, " ");
+            tracing::warn!(%client, "no TLS with a client: {why}");
+        }
+    }
+}
+
+impl std::fmt::Debug for Access {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Access").field("files", &self.files).finish_non_exhaustive()
+    }
+}
+
+impl Rules {
+    fn read(files: &AccessFiles) -> Result<Self, FileError> {
+        let mut rules = Rules::default();
+        if let Some(path) = &files.users {
+            let bytes = text_file::read(path)?;
+            let (users, warnings) = Users::parse(path, &bytes)?;
+            rules.users = Some(Arc::new(users));
+            rules.bytes.push(bytes);
+            rules.warnings.extend(warnings.iter().map(FileError::to_string));
+        }
+        if let Some(files) = &files.tls {
+            let Tls { config, bytes, warnings, expires_ms } = Tls::read(files)?;
+            rules.tls = Some(config);
+            rules.expires_ms = expires_ms;
+            rules.bytes.extend(bytes);
+            rules.warnings.extend(warnings.iter().map(FileError::to_string));
+        }
+        Ok(rules)
+    }
+
+    /// Logs the warnings that the rules `before` did not have.
+    fn warn(&self, before: &Rules) {
+        let known: HashSet<_> = before.warnings.iter().collect();
+        for warning in self.warnings.iter().filter(|warning| !known.contains(warning)) {
+            tracing::warn!("{warning}");
+        }
+    }
+}
+
+/// Announces the end, and discards what the client still sends. Closing with unread bytes would reset
+/// the connection, and the client could miss the reason.
+async fn linger(from: &mut OwnedReadHalf, to: &mut OwnedWriteHalf) {
+    let drain = async {
+        to.shutdown().await?;
+        tokio::io::copy(from, &mut tokio::io::sink()).await
+    };
+    // Either the client has closed, or the time is up.
+    let _ = tokio::time::timeout(LINGER, drain).await;
+}

@@ -1,0 +1,234 @@
+//! The PROXY protocol, versions 1 and 2: a proxy begins a connection with the address of its client.
+//!
+//! Only trusted addresses may send the header. They need not, because servers and the commands of
+//! `store` use the same port, often from the proxy's host. No request begins like a header, so nothing
+//! is guessed. The address is only shown, and decides nothing about access.
+
+use std::net::IpAddr;
+use std::str::FromStr;
+use std::time::{Duration, Instant};
+
+use base::telemetry::limited_log::LimitedLog;
+use bytes::{Buf as _, BytesMut};
+use ipnet::IpNet;
+use proxy_header::{Error, ParseConfig, ProxyHeader};
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+
+use super::client_address::ClientAddress;
+
+/// How the headers of the two versions begin.
+const SIGNATURES: [&[u8]; 2] = [b"PROXY ", b"\r\n\r\n\0\r\nQUIT\n"];
+
+/// The longest header. Those with all extensions of the usual proxies have a few hundred bytes.
+const MAX_HEADER_BYTES: usize = 4096;
+
+/// A proxy sends its header as soon as it has connected. Whoever is silent for this long is no proxy.
+const HEADER_WITHIN: Duration = Duration::from_secs(3);
+
+/// Where trusted proxies are.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ProxyPlace {
+    /// In this network, which may be one address.
+    Network(IpNet),
+    /// At the Unix socket.
+    Unix,
+}
+
+impl FromStr for ProxyPlace {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let text = text.trim();
+        if text.eq_ignore_ascii_case("unix") {
+            return Ok(ProxyPlace::Unix);
+        }
+        let one = |_| text.parse().map(|ip: IpAddr| ip.to_canonical().into());
+        text.parse().or_else(one).map(ProxyPlace::Network).map_err(|_| {
+            format!("`{text}` is not where a proxy is: write it like 10.0.0.7, 10.0.0.0/24 or unix")
+        })
+    }
+}
+
+impl ProxyPlace {
+    fn has(self, peer: ClientAddress) -> bool {
+        match (self, peer) {
+            (ProxyPlace::Network(network), ClientAddress::Tcp(peer)) => {
+                network.contains(&peer.ip().to_canonical())
+            }
+            (ProxyPlace::Unix, ClientAddress::Unix { .. }) => true,
+            _ => false,
+        }
+    }
+}
+
+/// The proxies that a port trusts. By default there are none, and the port knows no headers.
+#[derive(Default)]
+pub struct Proxies {
+    trusted: Vec<ProxyPlace>,
+    refusals: LimitedLog,
+}
+
+impl Proxies {
+    pub(crate) fn new(trusted: Vec<ProxyPlace>) -> Self {
+        Proxies { trusted, refusals: LimitedLog::default() }
+    }
+
+    /// Reads the header of a connection from `peer`, if it has one, and returns where the client is.
+    /// `input` gets the bytes that follow. `None`: the connection must be closed.
+    pub(crate) async fn client(
+        &self,
+        peer: ClientAddress,
+        socket: &mut (impl AsyncRead + Unpin),
+        input: &mut BytesMut,
+    ) -> Option<ClientAddress> {
+        if self.trusted.is_empty() {
+            return Some(peer);
+        }
+        let read = tokio::time::timeout(HEADER_WITHIN, self.read(peer, socket, input)).await;
+        let why = match read {
+            Ok(Ok(client)) => return Some(client),
+            Ok(Err(why)) => why,
+            Err(_) if has_signature(input) => "its header did not come in time",
+            Err(_) => return Some(peer),
+        };
+        if self.refusals.is_due(peer.host(), Instant::now()) {
+            tracing::warn!(%peer, "closed a connection with the PROXY protocol: {why}");
+        }
+        None
+    }
+
+    async fn read(
+        &self,
+        peer: ClientAddress,
+        socket: &mut (impl AsyncRead + Unpin),
+        input: &mut BytesMut,
+    ) -> Result<ClientAddress, &'static str> {
+        while !has_signature(input) {
+            let may_follow = SIGNATURES.iter().any(|signature| signature.starts_with(input));
+            // The next read finds an end or an error again.
+            if !may_follow || !matches!(socket.read_buf(input).await, Ok(1..)) {
+                return Ok(peer);
+            }
+        }
+        if !self.trusted.iter().any(|place| place.has(peer)) {
+            return Err("if that is a proxy of yours, add its address to --proxy-protocol");
+        }
+        let config = ParseConfig { include_tlvs: false, allow_v1: true, allow_v2: true };
+        loop {
+            match ProxyHeader::parse(&input[..input.len().min(MAX_HEADER_BYTES)], config) {
+                Ok((header, bytes)) => {
+                    // A proxy's own health check names no client.
+                    let client = header.proxied_address().map(|address| address.source.into());
+                    input.advance(bytes);
+                    return Ok(client.unwrap_or(peer));
+                }
+                Err(Error::BufferTooShort) if input.len() >= MAX_HEADER_BYTES => {
+                    return Err("its header has more than 4 KiB");
+                }
+                Err(Error::BufferTooShort) => {}
+                Err(_) => return Err("its header is malformed"),
+            }
+            if !matches!(socket.read_buf(input).await, Ok(1..)) {
+                return Err("it ended within its header");
+            }
+        }
+    }
+}
+
+fn has_signature(input: &[u8]) -> bool {
+    SIGNATURES.iter().any(|signature| input.starts_with(signature))
+}
+
+impl std::fmt::Debug for Proxies {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.trusted.fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt as _;
+
+    use super::*;
+
+    const PEER: &str = "10.0.0.7:1";
+    const V1: &[u8] = b"PROXY TCP4 192.0.2.9 10.0.0.1 4711 5002\r\n";
+
+    fn v2(command: u8, family: u8, rest: &[u8]) -> Vec<u8> {
+        [SIGNATURES[1], &[command, family], &(rest.len() as u16).to_be_bytes(), rest].concat()
+    }
+
+    /// The client and the bytes for the parser, if `sent` arrives in pieces of this size.
+    async fn read(trusted: &str, sent: &[u8], piece: usize) -> Option<(String, Vec<u8>)> {
+        let proxies = Proxies::new(trusted.split(',').flat_map(str::parse).collect());
+        let ((mut near, mut far), sent) = (tokio::io::duplex(piece), sent.to_vec());
+        tokio::spawn(async move {
+            let _ = far.write_all(&sent).await;
+            tokio::time::sleep(HEADER_WITHIN * 2).await;
+        });
+        let (peer, mut input) = (ClientAddress::Tcp(PEER.parse().unwrap()), BytesMut::new());
+        let client = proxies.client(peer, &mut near, &mut input).await?;
+        let mut rest = input.to_vec();
+        near.read_to_end(&mut rest).await.unwrap();
+        Some((client.to_string(), rest))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_header_names_the_client_however_it_is_split() {
+        let addresses = [192, 0, 2, 9, 10, 0, 0, 1, 0x12, 0x67, 0x13, 0x8a];
+        let extended = [&addresses[..], &[4, 0, 2, 0, 0]].concat();
+        for (header, client) in [
+            (V1.to_vec(), "192.0.2.9:4711"),
+            (b"PROXY TCP6 2001:db8::9 ::1 4711 5002\r\n".to_vec(), "[2001:db8::9]:4711"),
+            (b"PROXY UNKNOWN\r\n".to_vec(), PEER),
+            (v2(0x21, 0x11, &addresses), "192.0.2.9:4711"),
+            (v2(0x21, 0x11, &extended), "192.0.2.9:4711"),
+            (v2(0x20, 0, &[]), PEER),
+            (Vec::new(), PEER),
+        ] {
+            for piece in [1, 7, 1000] {
+                let sent = [&header[..], b"get a\r\n"].concat();
+                let wanted = (client.to_owned(), b"get a\r\n".to_vec());
+                assert_eq!(read("10.0.0.0/24", &sent, piece).await, Some(wanted), "{sent:?}");
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn clients_without_a_header_lose_no_byte() {
+        for sent in [&b""[..], b"\r\n", b"PRO", b"\r\n\r\nget a\r\n", b"\x80\x0a", b"\x16\x03"] {
+            for trusted in ["10.0.0.7", "unix"] {
+                assert_eq!(read(trusted, sent, 1).await, Some((PEER.to_owned(), sent.to_vec())));
+            }
+        }
+        assert_eq!(read("", V1, 9).await, Some((PEER.to_owned(), V1.to_vec())), "it is off");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_header_that_is_untrusted_wrong_long_or_late_ends_the_connection() {
+        assert_eq!(read("10.0.0.8,10.0.1.0/24,unix,::/0", V1, 99).await, None);
+        for sent in [
+            b"PROXY TCP4 here there 1 2\r\n".to_vec(),
+            b"PROXY TCP4 192.0.2.9 10.0.0.1 70000 5002\r\n".to_vec(),
+            [b"PROXY UNKNOWN", &[b' '; 200][..]].concat(),
+            V1[..20].to_vec(),
+            v2(0x31, 0x11, &[0; 12]),
+            v2(0x21, 0x11, &[0; 11]),
+            v2(0x21, 0x11, &[0; MAX_HEADER_BYTES]),
+        ] {
+            assert_eq!(read("10.0.0.7", &sent, 99).await, None, "{sent:?}");
+        }
+    }
+
+    #[test]
+    fn places_are_addresses_networks_or_the_unix_socket() {
+        let has = |place: &str, peer: &str| {
+            place.parse::<ProxyPlace>().unwrap().has(ClientAddress::Tcp(peer.parse().unwrap()))
+        };
+        assert!(has(" 10.0.0.7", "[::ffff:10.0.0.7]:1") && has("fd00::/8", "[fd00::1]:1"));
+        assert!(!has("UNIX", "127.0.0.1:1"));
+        for bad in ["true", "10.0.0.0/33", "10.0.0.7:80", "proxy.example.com"] {
+            assert!(bad.parse::<ProxyPlace>().unwrap_err().contains("like 10.0.0.7"), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! A port's part in the cluster's settings: it obeys them, and offers its file of users.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Waker;
+
+use base::input::text_file;
+use base::os::sync::locked;
+use cluster::ids::ClusterId;
+use model::settings::{
+    AUTH_FILE, CLUSTER_CLIENTS, ClusterSettings, MAX_ITEM_SIZE, Options, RequiredTls,
+    UNHASHED_USERS,
+};
+use tokio::sync::{oneshot, watch};
+
+use super::copy::Copier;
+use super::in_force::Subscription;
+use super::users::Users;
+use super::{Access, AccessError, AccessFiles};
+
+/// A server with at most so many users in its file hashes their passwords before it serves.
+const FEW_USERS: usize = 8;
+
+impl AccessFiles {
+    /// What a port with these files asks of its clients.
+    pub fn required_tls(&self) -> RequiredTls {
+        match &self.tls {
+            None => RequiredTls::No,
+            Some(tls) if tls.client_ca.is_none() => RequiredTls::Yes,
+            Some(_) => RequiredTls::ClientCertificate,
+        }
+    }
+}
+
+/// The value of the setting `auth-file` for the users in this file.
+///
+/// # Errors
+/// The file cannot be read or understood.
+pub fn copy_of_users(file: &Path, cluster: ClusterId) -> Result<String, AccessError> {
+    let (users, _) = Users::parse(file, &text_file::read(file)?)?;
+    let copy = Copier::default().copy(&users, (cluster, &ClusterSettings::default()), || true);
+    Ok(copy.expect("no hash was refused"))
+}
+
+impl Access {
+    /// Obeys these settings from now on. Until they `are_confirmed`, requests for data wait.
+    pub fn set_settings(&self, settings: &Arc<ClusterSettings>, are_confirmed: bool) {
+        let mut own = locked(&self.settings);
+        if own.version() != settings.version() {
+            *own = Arc::clone(settings);
+            self.max_value_bytes.store(own.get(MAX_ITEM_SIZE).unwrap_or(0), Ordering::Relaxed);
+            self.combine(&own);
+        }
+        // Only now, when these settings are in force.
+        if self.is_unconfirmed.swap(!are_confirmed, Ordering::AcqRel) == are_confirmed {
+            self.in_force.wake_all();
+            self.changes.send_replace(());
+        }
+    }
+
+    /// Puts the files and these settings in force.
+    pub(super) fn combine(&self, settings: &ClusterSettings) {
+        let (own, tls) = (self.rules(), self.files.required_tls());
+        let rules = self.in_force.rules().next(own.users.as_deref(), tls, settings);
+        match (self.in_force.rules().closed, &rules.closed) {
+            (None, Some(why)) => tracing::error!("this node serves no clients: {why}"),
+            (Some(_), None) => tracing::info!("this node serves clients again"),
+            _ => {}
+        }
+        self.in_force.set_rules(rules);
+        self.in_force.wake_all();
+        self.changes.send_replace(());
+    }
+
+    /// Whether the settings in force are known to be the cluster's.
+    #[inline]
+    pub(crate) fn is_confirmed(&self) -> bool {
+        !self.is_unconfirmed.load(Ordering::Acquire)
+    }
+
+    /// Whether the port answers `CLUSTER`.
+    pub(crate) fn is_cluster_enabled(&self) -> bool {
+        locked(&self.settings).get(CLUSTER_CLIENTS) == Some(true)
+    }
+
+    /// Whether the port speaks TLS.
+    pub(crate) fn has_tls(&self) -> bool {
+        self.files.tls.is_some()
+    }
+
+    /// Wakes a task whenever the rules change, or are confirmed.
+    pub(crate) fn subscribe(&self, waker: Waker) -> Subscription {
+        self.in_force.subscribe(waker)
+    }
+
+    /// Signals each change of the rules.
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    /// The cluster's limit for values, if it has one.
+    #[inline]
+    pub(crate) fn max_value_bytes(&self) -> Option<usize> {
+        Some(self.max_value_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
+    }
+
+    /// Hashes the passwords of a short file of users on another thread, so that [`Access::options`]
+    /// has them. It does not yield if there is nothing to hash.
+    pub async fn prepare_options(self: &Arc<Self>, cluster: ClusterId) {
+        let settings = Arc::<ClusterSettings>::default();
+        let needs_hash = self.rules().users.as_ref().is_some_and(|users| {
+            users.with_passwords().count() <= FEW_USERS
+                && locked(&self.copier).copy(users, (cluster, &settings), || false).is_none()
+        });
+        if needs_hash {
+            self.hash_users(cluster, settings).await;
+        }
+    }
+
+    /// The `given` options of this node, with the users of its file if their passwords are hashed.
+    pub fn options(&self, cluster: ClusterId, given: &Options) -> Options {
+        let copy = self.rules().users.as_ref().map(|users| {
+            let copy =
+                locked(&self.copier).copy(users, (cluster, &ClusterSettings::default()), || false);
+            copy.unwrap_or_else(|| UNHASHED_USERS.to_owned())
+        });
+        with_users(given, copy)
+    }
+
+    /// Copies the file of users on another thread. That ends early if this future is dropped.
+    async fn hash_users(
+        self: &Arc<Self>,
+        cluster: ClusterId,
+        settings: Arc<ClusterSettings>,
+    ) -> Option<String> {
+        let users = self.rules().users.clone()?;
+        let access = Arc::clone(self);
+        let (done, copy) = oneshot::channel();
+        tokio::task::spawn_blocking(move || {
+            let mut copier = locked(&access.copier).clone();
+            let copy = copier.copy(&users, (cluster, &settings), || !done.is_closed());
+            *locked(&access.copier) = copier;
+            let _ = done.send(copy);
+        });
+        copy.await.ok()?
+    }
+
+    /// Passes this node's options to `take`, once its passwords are hashed and whenever its copy of the
+    /// users changes. Never returns.
+    pub async fn follow_options(
+        self: Arc<Self>,
+        cluster: ClusterId,
+        given: Options,
+        take: impl Fn(Options),
+    ) {
+        if self.files.users.is_none() {
+            take(given);
+            return std::future::pending().await;
+        }
+        let mut changes = self.changes();
+        let in_force = || locked(&self.settings).clone();
+        let mut last = None;
+        loop {
+            let rules = self.rules();
+            let settings = in_force();
+            let copy = self.hash_users(cluster, Arc::clone(&settings)).await;
+            if copy.is_some() && copy != last {
+                take(with_users(&given, copy.clone()));
+                last = copy;
+            }
+            while Arc::ptr_eq(&rules, &self.rules())
+                && in_force().entry(AUTH_FILE) == settings.entry(AUTH_FILE)
+            {
+                // This is the sender, so the channel stays open.
+                let _ = changes.changed().await;
+            }
+        }
+    }
+}
+
+fn with_users(given: &Options, copy: Option<String>) -> Options {
+    given.clone().into_iter().chain(copy.map(|copy| (AUTH_FILE.to_owned(), copy))).collect()
+}

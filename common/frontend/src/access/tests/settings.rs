@@ -1,0 +1,96 @@
+//! Ports that follow the cluster's settings.
+
+use std::num::NonZeroU32;
+
+use model::response::refusal::Refusal;
+use model::settings::{Change, PasswordHash, Source, StoredUser};
+
+use super::*;
+
+const UNAUTHENTICATED: &str = "CLIENT_ERROR unauthenticated\r\n";
+
+fn with_alice() -> Arc<ClusterSettings> {
+    // The logins of all tests take turns at hashing, so a hash of the full cost would delay them.
+    let iterations = NonZeroU32::new(4096).unwrap();
+    let password = PasswordHash::with_iterations(b"secret", b"salt", iterations);
+    let user = StoredUser { name: "alice".into(), prefix: Vec::new(), writes: true, password };
+    let mut settings = ClusterSettings::default();
+    settings.apply(1, Change::of(Source::Options, "user.alice", Some(user.to_string())));
+    Arc::new(settings)
+}
+
+/// A client whose write waits at a port that does not know the settings yet.
+async fn waiting(running: &Running, access: &Access) -> TcpStream {
+    access.set_settings(&Arc::default(), false);
+    let mut client = running.connect().await;
+    exchange(&mut client, "version\r\n", "VERSION 1.6.45\r\n").await;
+    client.write_all(b"set a 0 0 1\r\n1\r\n").await.unwrap();
+    client
+}
+
+#[tokio::test]
+async fn a_request_waits_for_the_settings_and_is_executed_if_they_admit_its_client() {
+    let (running, access) = start(AccessFiles::default()).await;
+    let mut client = waiting(&running, &access).await;
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    access.set_settings(&Arc::default(), true);
+    exchange(&mut client, "", "STORED\r\n").await;
+}
+
+#[tokio::test]
+async fn a_request_that_has_waited_is_dropped_if_the_cluster_has_users() {
+    let (running, access) = start(AccessFiles::default()).await;
+    let mut client = waiting(&running, &access).await;
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    access.set_settings(&with_alice(), true);
+    assert!(!matches!(client.read(&mut [0]).await, Ok(1..)), "it got an answer");
+    let mut client = running.connect().await;
+    exchange(&mut client, "get a\r\n", UNAUTHENTICATED).await;
+    // The first login is checked against the hash, the second one against the first.
+    let login = "set x 0 0 12\r\nalice secret\r\nget a\r\n";
+    exchange(&mut client, login, "STORED\r\nEND\r\n").await;
+    exchange(&mut running.connect().await, login, "STORED\r\nEND\r\n").await;
+}
+
+#[tokio::test]
+async fn without_settings_a_request_fails_in_time() {
+    let (access, answer_within) = (Arc::<Access>::default(), Duration::from_millis(100));
+    let config = PortConfig { access: Arc::clone(&access), answer_within, ..Default::default() };
+    let running = start_with(Memory::default(), config).await;
+    let refusal = format!("{}\r\n", protocol::memcached::line_of(Refusal::NoLeader));
+    let mut client = waiting(&running, &access).await;
+    exchange(&mut client, "", &refusal).await;
+    // So many keys are asked for in two halves. The connection outlasts their one refusal.
+    let gat = format!("gat 0{}\r\nmn\r\n", " key".repeat(20));
+    exchange(&mut client, &gat, &format!("{refusal}MN\r\n")).await;
+}
+
+/// The client connects again after the end of its connection, but not after `WRONGPASS`.
+#[tokio::test]
+async fn no_password_of_a_redis_client_is_refused_before_the_settings_are_known() {
+    let (access, answer_within) = (Arc::<Access>::default(), Duration::from_millis(100));
+    let config = PortConfig { access: Arc::clone(&access), answer_within, ..Default::default() };
+    let running = start_with(Memory::default(), PortConfig { max_pause: None, ..config }).await;
+    access.set_settings(&Arc::default(), false);
+    let mut client = running.connect().await;
+    exchange(&mut client, "GET a\r\n", "-TRYAGAIN no leader, not executed\r\n").await;
+    exchange(&mut client, "AUTH alice secret\r\n", "").await;
+    expect_end(&mut client).await;
+    for (settings, reply) in [(Arc::default(), "-WRONGPASS"), (with_alice(), "+OK\r\n")] {
+        access.set_settings(&settings, true);
+        exchange(&mut running.connect().await, "AUTH alice secret\r\n", reply).await;
+    }
+}
+
+#[test]
+fn files_with_the_same_users_have_the_same_copy_in_one_cluster_only() {
+    let copy = |text: &str, cluster| {
+        let users = Users::parse(Path::new("users"), text.as_bytes()).unwrap().0;
+        let cluster = cluster::ids::ClusterId(cluster);
+        Copier::default().copy(&users, (cluster, &ClusterSettings::default()), || true)
+    };
+    assert_eq!(copy("a:1\nb:2\n", 1), copy("# others\r\nb:2\r\na:1", 1));
+    let first = copy("a:1", 1);
+    assert_ne!(first, copy("a:2", 1));
+    assert_ne!(first, copy("a:1", 2));
+}

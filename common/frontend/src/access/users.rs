@@ -1,0 +1,255 @@
+//! The file of users: memcached's format, with optional rights at the end of a line.
+//!
+//! ```text
+//! # name:password[:prefix:r|rw]
+//! alice:secret
+//! shop:pw1:shop/:rw       reads and writes the keys that begin with shop/
+//! reports:pw2::r          reads everything
+//! odd:pass\:word          a colon in the password
+//! ```
+//!
+//! `name:password:prefix` is short for `name:password:prefix:rw`. But to memcached, everything after
+//! the first colon is the password. Nothing in such a line tells which is meant. It keeps the meaning
+//! that files in use rely on, which is also the one with fewer rights, and it is named in a warning.
+//!
+//! Blanks at the ends of a name or a password are slips that nobody sees, so the user logs in
+//! without them. But memcached and earlier releases count them, so a login with them works, too.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use base::input::text_file::{self, FileError};
+use base::input::{prefix_warning, user_fields};
+use bytes::Bytes;
+use model::limits::MAX_LOGIN_BYTES;
+use model::request::Request;
+use model::settings::{ClusterSettings, StoredUser};
+use model::transaction::Scope;
+
+use super::hashing::{PasswordCheck, Secret, Verifier, secret};
+
+const COLONS: &str = "write a colon in a password as \\:";
+
+const TWO_READINGS: &str = "the password ends at the second colon, and the rest is taken for a \
+    prefix of keys, while memcached takes it for a part of the password. For a prefix, write \
+    name:password:prefix:rw. For a colon in the password, write name:pass\\:word";
+
+const BLANKS: &str = "the name or the password begins or ends with a blank: the user can log in \
+    with the blanks or without them. Remove them";
+
+/// The users that may log in.
+pub(super) struct Users(Vec<User>);
+
+#[derive(Clone)]
+struct User {
+    password: Password,
+    rights: Arc<Rights>,
+}
+
+#[derive(Clone)]
+enum Password {
+    /// From this node's file.
+    Plain(Vec<u8>, Secret),
+    /// From the cluster.
+    Hashed(Arc<Verifier>),
+}
+
+/// What a user may do.
+#[derive(PartialEq, Eq, Debug)]
+pub(super) struct Rights {
+    /// The user's name.
+    name: Vec<u8>,
+    /// The prefix of all keys that the user may use.
+    prefix: Bytes,
+    writes: bool,
+}
+
+impl User {
+    fn plain(name: &[u8], password: &[u8], prefix: &Bytes, writes: bool) -> User {
+        let rights = Arc::new(Rights { name: name.to_vec(), prefix: prefix.clone(), writes });
+        User { password: Password::Plain(password.to_vec(), secret(name, password)), rights }
+    }
+
+    /// A user of the cluster. What logins have shown `before` about the same hash stays known.
+    fn stored(
+        StoredUser { name, prefix, writes, password }: StoredUser,
+        before: Option<&Users>,
+    ) -> User {
+        let known =
+            before.and_then(|all| all.verifiers(&name).find(|it| it.hash == password).cloned());
+        let verifier = known.unwrap_or_else(|| Arc::new(Verifier::new(password)));
+        let rights = Arc::new(Rights { name, prefix: prefix.into(), writes });
+        User { password: Password::Hashed(verifier), rights }
+    }
+}
+
+impl Users {
+    /// Returns the users, and warnings about lines that may not do what their author meant.
+    pub(super) fn parse(path: &Path, bytes: &[u8]) -> Result<(Self, Vec<FileError>), FileError> {
+        let (mut users, mut trimmed, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
+        for (number, line) in (1..).zip(text_file::decode(bytes).split(|byte| *byte == b'\n')) {
+            // No part of a line is ever quoted: any may belong to a password.
+            let about = |why: &str| FileError::new(path, format!("line {number}: {why}"));
+            if matches!(line.trim_ascii().first(), None | Some(b'#')) {
+                continue;
+            }
+            let fields = user_fields(line);
+            let [name, password, rest @ ..] = &fields[..] else {
+                return Err(about("name:password is wanted"));
+            };
+            if name.is_empty() || password.is_empty() {
+                return Err(about("the name or the password is empty"));
+            }
+            let (prefix, writes) = match rest {
+                [] => (Bytes::new(), true),
+                [prefix] => {
+                    warnings.push(about(TWO_READINGS));
+                    (without_blanks(prefix).to_vec().into(), true)
+                }
+                [prefix, rights] => match rights.trim_ascii() {
+                    b"rw" => (prefix.clone().into(), true),
+                    b"r" => (prefix.clone().into(), false),
+                    _ => return Err(about(&format!("the rights are r or rw; {COLONS}"))),
+                },
+                _ => return Err(about(&format!("too many fields; {COLONS}"))),
+            };
+            warnings.extend(prefix_warning(&prefix).map(about));
+            users.push(User::plain(name, password, &prefix, writes));
+            let meant = (without_blanks(name), without_blanks(password));
+            if meant != (&name[..], &password[..]) {
+                warnings.push(about(BLANKS));
+                trimmed.push(User::plain(meant.0, meant.1, &prefix, writes));
+            }
+            warnings.extend(obstacle(meant.0, meant.1).map(about));
+        }
+        // A line that matches a login exactly decides its rights.
+        users.extend(trimmed);
+        match users.is_empty() {
+            true => Err(FileError::new(path, "there are no users in it")),
+            false => Ok((Users(users), warnings)),
+        }
+    }
+
+    /// The users of a node. Its `own` file takes the place of the cluster's copy, and the cluster's
+    /// added and removed users come before both.
+    pub(super) fn in_force(
+        own: Option<&Users>,
+        settings: &ClusterSettings,
+        before: Option<&Users>,
+    ) -> Users {
+        let stored = |user| User::stored(user, before);
+        let Some(Users(own)) = own else {
+            return Users(settings.users().map(stored).collect());
+        };
+        let own = own.iter().filter(|user| !settings.overrides_user(&user.rights.name));
+        Users(own.cloned().chain(settings.added_users().map(stored)).collect())
+    }
+
+    /// The users from this node's file, with their passwords.
+    pub(super) fn with_passwords(&self) -> impl Iterator<Item = (&Rights, &[u8])> {
+        self.0.iter().filter_map(|user| match &user.password {
+            Password::Plain(password, _) => Some((&*user.rights, &password[..])),
+            Password::Hashed(_) => None,
+        })
+    }
+
+    pub(super) fn rights(&self) -> impl Iterator<Item = &Rights> {
+        self.0.iter().map(|user| &*user.rights)
+    }
+
+    /// Whether there is a user with this name and these rights.
+    pub(super) fn has(&self, rights: &Rights) -> bool {
+        self.0.iter().any(|user| *user.rights == *rights)
+    }
+
+    /// The next hash that [`Users::log_in`] needs to judge this password.
+    pub(super) fn password_check(&self, name: &[u8], password: &[u8]) -> Option<PasswordCheck> {
+        let secret = secret(name, password);
+        let mut verdicts = self.verifiers(name).map(|it| (it, it.verdict(&secret)));
+        let (verifier, None) = verdicts.find(|(_, verdict)| *verdict != Some(false))? else {
+            return None;
+        };
+        Some(PasswordCheck { verifier: Arc::clone(verifier), secret, password: password.to_vec() })
+    }
+
+    fn verifiers(&self, name: &[u8]) -> impl Iterator<Item = &Arc<Verifier>> {
+        let named = self.0.iter().filter(move |user| user.rights.name == name);
+        named.filter_map(|user| match &user.password {
+            Password::Hashed(verifier) => Some(verifier),
+            Password::Plain(..) => None,
+        })
+    }
+
+    /// Returns the rights of the user with that name, if the password is known to be right.
+    pub(super) fn log_in(&self, name: &[u8], password: &[u8]) -> Option<Arc<Rights>> {
+        let secret = secret(name, password);
+        let user = self.0.iter().find(|user| match &user.password {
+            Password::Plain(_, own) => *own == secret,
+            Password::Hashed(verifier) => verifier.verdict(&secret) == Some(true),
+        })?;
+        Some(Arc::clone(&user.rights))
+    }
+}
+
+/// A field without blanks at its ends. It never becomes empty: an empty prefix allows all keys.
+fn without_blanks(field: &[u8]) -> &[u8] {
+    Some(field.trim_ascii()).filter(|rest| !rest.is_empty()).unwrap_or(field)
+}
+
+/// What may keep this user from logging in.
+fn obstacle(name: &[u8], password: &[u8]) -> Option<&'static str> {
+    if name.iter().any(u8::is_ascii_whitespace) {
+        Some("the name has a blank, so it cannot log in by the text protocol: remove the blank")
+    } else if password.trim_ascii().is_empty() {
+        Some("the password has only blanks, which clients must send: choose another")
+    } else if name.len() + password.len() >= MAX_LOGIN_BYTES {
+        Some("the name and the password are too long for a login of 1024 bytes: shorten them")
+    } else {
+        None
+    }
+}
+
+impl Rights {
+    /// The user's name.
+    pub(super) fn name(&self) -> &[u8] {
+        &self.name
+    }
+
+    /// Whether these rights include writes.
+    pub(super) fn writes(&self) -> bool {
+        self.writes
+    }
+
+    /// Whether these rights include everything.
+    pub(super) fn are_full(&self) -> bool {
+        self.writes && self.prefix.is_empty()
+    }
+
+    /// The same rights, for a transaction.
+    pub(super) fn scope(&self) -> Scope {
+        Scope { prefix: self.prefix.clone(), is_read_only: !self.writes }
+    }
+
+    /// Whether these rights allow the request. A transaction must have their [scope](Self::scope).
+    pub(super) fn allow(&self, request: &Request) -> bool {
+        let is_mine = |key: &[u8]| key.starts_with(&self.prefix);
+        match request {
+            Request::Get { keys, .. } => keys.iter().all(is_mine),
+            Request::MetaGet { key, .. } => is_mine(key),
+            Request::List(list) => is_mine(&list.prefix),
+            Request::Write { operation, .. } => self.writes && operation.stays_within(&self.prefix),
+            Request::Transaction(transaction) => transaction.is_allowed(),
+            // It shows the addresses of all users' clients.
+            Request::Stats { what } => {
+                let first = what.split(|byte| *byte == b' ').find(|word| !word.is_empty());
+                self.prefix.is_empty() || first != Some(b"conns")
+            }
+            Request::Replied(_)
+            | Request::Discover { .. }
+            | Request::Version
+            | Request::Verbosity { .. }
+            | Request::Quit
+            | Request::Answered { .. } => true,
+        }
+    }
+}

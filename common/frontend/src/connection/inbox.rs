@@ -1,0 +1,90 @@
+//! The bytes that a client has sent, until they are decoded.
+
+use std::collections::VecDeque;
+
+use bytes::BytesMut;
+
+use crate::config::{INITIAL_BYTES, KEEP_BYTES};
+
+/// The codec's input, and the backlog behind it. The backlog is in chunks, so it is never moved as a
+/// whole, and frees its memory as it is decoded.
+pub(super) struct Inbox {
+    pub(super) input: BytesMut,
+    /// The codec has found no complete request in `input`.
+    pub(super) is_exhausted: bool,
+    backlog: VecDeque<BytesMut>,
+    backlog_bytes: usize,
+}
+
+impl Inbox {
+    pub(super) fn new(input: BytesMut) -> Self {
+        Inbox { is_exhausted: input.is_empty(), input, backlog: VecDeque::new(), backlog_bytes: 0 }
+    }
+
+    /// Whether no request can be decoded without more bytes. These then go straight to the input.
+    #[inline]
+    pub(super) fn is_starved(&self) -> bool {
+        self.is_exhausted && self.backlog_bytes == 0
+    }
+
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.input.is_empty() && self.backlog_bytes == 0
+    }
+
+    #[inline]
+    pub(super) fn backlog_bytes(&self) -> usize {
+        self.backlog_bytes
+    }
+
+    /// The buffer for the next bytes. A chunk of the backlog has room for some.
+    #[inline]
+    pub(super) fn buffer(&mut self) -> &mut BytesMut {
+        if self.is_starved() {
+            return &mut self.input;
+        }
+        if self.backlog.back().is_none_or(|last| last.len() + INITIAL_BYTES > KEEP_BYTES) {
+            // A client that waits mostly sends nothing, so the first chunk begins small.
+            let bytes = if self.backlog.is_empty() { INITIAL_BYTES } else { KEEP_BYTES };
+            self.backlog.push_back(BytesMut::with_capacity(bytes));
+        }
+        self.backlog.back_mut().expect("there is a chunk")
+    }
+
+    /// Notes bytes that were appended to the [buffer](Inbox::buffer).
+    #[inline]
+    pub(super) fn received(&mut self, bytes: usize) {
+        match self.is_starved() {
+            true => self.is_exhausted = false,
+            false => self.backlog_bytes += bytes,
+        }
+    }
+
+    /// A copy of the first few kilobytes that are not decoded yet.
+    pub(super) fn peek(&self) -> BytesMut {
+        let mut copy = BytesMut::new();
+        for chunk in std::iter::once(&self.input).chain(self.backlog.front()) {
+            copy.extend_from_slice(&chunk[..chunk.len().min(INITIAL_BYTES - copy.len())]);
+        }
+        copy
+    }
+
+    /// Moves the first chunk of the backlog to the input.
+    pub(super) fn refill(&mut self) {
+        let Some(chunk) = self.backlog.pop_front() else { return };
+        self.input.extend_from_slice(&chunk);
+        self.backlog_bytes -= chunk.len();
+        self.is_exhausted = false;
+        if self.backlog_bytes == 0 {
+            self.backlog = VecDeque::new();
+        }
+    }
+
+    /// Gives up a large buffer, after requests of so many `bytes` were taken from it.
+    #[inline]
+    pub(super) fn shrink(&mut self, bytes: usize) {
+        if self.input.is_empty() && bytes.max(self.input.capacity()) > KEEP_BYTES {
+            self.input = BytesMut::new();
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! One connection, as the others see it. The connection writes here when something changes, which a
+//! command for data does not do.
+
+use std::os::fd::{AsRawFd, RawFd};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, OnceLock, Weak};
+use std::task::Waker;
+use std::time::Duration;
+
+use base::os::sync::locked;
+use bytes::Bytes;
+use model::transaction::Scope;
+use protocol::{ClientState, TrackingMode};
+use tokio::net::TcpStream;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::redirected::Redirected;
+use crate::access::ClientAddress;
+
+/// Reports a connection's last activity, from state that each batch updates anyway.
+pub(crate) trait Active: Send + Sync {
+    /// The time since the last request, and the last command of Redis.
+    fn activity(&self) -> (Duration, Option<&'static str>);
+}
+
+/// A connection.
+#[derive(Debug)]
+pub(crate) struct Client {
+    pub(crate) id: u64,
+    origin: ClientAddress,
+    /// Both ends, as Redis prints them.
+    pub(super) address: String,
+    pub(super) local_address: String,
+    descriptor: RawFd,
+    connected: Instant,
+    stop: CancellationToken,
+    is_killed: AtomicBool,
+    /// Set once its protocol is known.
+    task: OnceLock<(Weak<dyn Active>, Waker)>,
+    details: Mutex<Details>,
+    pub(crate) redirected: Redirected,
+}
+
+#[derive(Clone, Default, Debug)]
+pub(super) struct Details {
+    pub(super) state: ClientState,
+    pub(super) user: User,
+    pub(super) load: Load,
+    /// A `CLIENT UNBLOCK` that the connection has not seen yet, and whether it wants an error.
+    unblock: Option<bool>,
+}
+
+/// What a connection waits for, and holds meanwhile. For most, it is the default.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Load {
+    pub(crate) is_blocked: bool,
+    pub(crate) input_bytes: usize,
+    pub(crate) output_bytes: usize,
+    pub(crate) output_chunks: usize,
+}
+
+/// Who has logged in. A client that needs no login has no name, and all rights.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(super) struct User {
+    name: Option<Bytes>,
+    scope: Scope,
+}
+
+impl User {
+    pub(super) fn name(&self) -> &[u8] {
+        self.name.as_deref().unwrap_or(b"default")
+    }
+
+    pub(super) fn has_all_rights(&self) -> bool {
+        self.scope == Scope::default()
+    }
+
+    /// Client names and slow requests reveal keys, so seeing other users' needs access to all keys.
+    pub(super) fn sees(&self, other: &User) -> bool {
+        self.scope.prefix.is_empty() || self.name == other.name
+    }
+
+    pub(super) fn may_interrupt(&self, other: &User) -> bool {
+        self.has_all_rights() || self.name == other.name
+    }
+}
+
+impl Client {
+    pub(super) fn new(
+        id: u64,
+        socket: &TcpStream,
+        origin: ClientAddress,
+        stop: CancellationToken,
+    ) -> Self {
+        let local = socket2::SockRef::from(socket).local_addr().ok();
+        let local_address = local.and_then(|local| match local.as_pathname() {
+            Some(path) => Some(word(path.as_os_str().as_encoded_bytes()) + ":0"),
+            None => Some(local.as_socket()?.to_string()),
+        });
+        let local_address = local_address.unwrap_or_else(|| "?:0".to_owned());
+        Client {
+            id,
+            origin,
+            address: match origin {
+                ClientAddress::Tcp(address) => address.to_string(),
+                ClientAddress::Unix { .. } => local_address.clone(),
+            },
+            local_address,
+            descriptor: socket.as_raw_fd(),
+            connected: Instant::now(),
+            stop,
+            is_killed: AtomicBool::new(false),
+            task: OnceLock::new(),
+            details: Mutex::default(),
+            redirected: Redirected::default(),
+        }
+    }
+
+    pub(crate) fn origin(&self) -> ClientAddress {
+        self.origin
+    }
+
+    pub(crate) fn set_task(&self, active: Weak<dyn Active>, waker: Waker) {
+        self.task.get_or_init(|| (active, waker));
+    }
+
+    /// Has its connection polled.
+    pub(super) fn wake(&self) {
+        self.task.get().into_iter().for_each(|(_, waker)| waker.wake_by_ref());
+    }
+
+    pub(crate) fn set_user(&self, user: Option<(&[u8], Scope)>) {
+        let (name, scope) = user.unzip();
+        let name = name.map(Bytes::copy_from_slice);
+        self.details().user = User { name, scope: scope.unwrap_or_default() };
+    }
+
+    /// An order to unblock lapses with the wait that it was meant for. Until the connection takes
+    /// that order, it counts as unblocked.
+    pub(crate) fn set_load(&self, load: Load) {
+        let mut details = self.details();
+        details.unblock.take_if(|_| !load.is_blocked);
+        details.load = Load { is_blocked: load.is_blocked && details.unblock.is_none(), ..load };
+    }
+
+    /// The order to end a wait, if there is one: whether with an error.
+    pub(crate) fn take_unblock(&self) -> Option<bool> {
+        self.details().unblock.take()
+    }
+
+    #[inline]
+    pub(crate) fn is_killed(&self) -> bool {
+        self.is_killed.load(Ordering::Acquire)
+    }
+
+    pub(super) fn kill(&self) {
+        self.is_killed.store(true, Ordering::Release);
+        self.stop.cancel();
+    }
+
+    /// Returns whether it was blocked.
+    pub(super) fn unblock(&self, as_error: bool) -> bool {
+        let mut details = self.details();
+        let was_blocked = std::mem::take(&mut details.load.is_blocked);
+        if was_blocked && let Some((_, waker)) = self.task.get() {
+            details.unblock = Some(as_error);
+            waker.wake_by_ref();
+        }
+        was_blocked
+    }
+
+    pub(super) fn age(&self) -> Duration {
+        self.connected.elapsed()
+    }
+
+    pub(super) fn user(&self) -> User {
+        self.details().user.clone()
+    }
+
+    pub(super) fn details(&self) -> MutexGuard<'_, Details> {
+        locked(&self.details)
+    }
+
+    /// Its line in `CLIENT LIST`. Libraries need the fields of buffers that do not exist here.
+    pub(super) fn line(&self) -> String {
+        let Client { id, address, local_address, descriptor, .. } = self;
+        let active = self.task.get().and_then(|(active, _)| active.upgrade());
+        let (idle, command) = active.map_or((self.age(), None), |active| active.activity());
+        let Details { state, user, load, .. } = self.details().clone();
+        let ClientState { db, resp, queued_bytes, watched, .. } = state;
+        let Load { input_bytes, output_bytes, output_chunks, .. } = load;
+        let [channels, patterns, shards] = state.subscriptions;
+        let tracking = state.tracking.as_deref();
+        let flags = [
+            ('O', state.is_monitor),
+            ('P', state.is_subscribed()),
+            ('x', state.queued.is_some()),
+            ('b', load.is_blocked),
+            ('t', tracking.is_some()),
+            ('R', state.has_broken_redirect),
+            ('B', tracking.is_some_and(|it| it.mode == TrackingMode::Broadcast)),
+            ('U', matches!(self.origin, ClientAddress::Unix { .. })),
+            ('T', state.peeks),
+        ];
+        let flags: String = flags.iter().filter(|flag| flag.1).map(|flag| flag.0).collect();
+        format!(
+            "id={id} addr={address} laddr={local_address} fd={descriptor} name={name} age={age} \
+             idle={idle} flags={flags} db={db} sub={channels} psub={patterns} ssub={shards} \
+             multi={queued} watch={watched} \
+             qbuf={input_bytes} qbuf-free=0 argv-mem=0 multi-mem={queued_bytes} \
+             obl=0 oll={output_chunks} omem={output_bytes} tot-mem={bytes} events={events} \
+             cmd={command} user={user} redir={redirect} resp={resp} lib-name={library} \
+             lib-ver={version}\n",
+            name = word(&state.name),
+            age = self.age().as_secs(),
+            idle = idle.as_secs(),
+            flags = if flags.is_empty() { "N" } else { &flags },
+            queued = state.queued.map_or(-1, usize::cast_signed),
+            bytes = input_bytes + queued_bytes + output_bytes,
+            events = if output_chunks > 0 { "rw" } else { "r" },
+            command = command.unwrap_or("NULL"),
+            user = word(user.name()),
+            redirect = tracking.map_or(-1, |it| it.redirect.unwrap_or(0).cast_signed()),
+            library = word(&state.library),
+            version = word(&state.library_version),
+        )
+    }
+}
+
+/// A text as the value of a field.
+fn word(text: &[u8]) -> String {
+    String::from_utf8_lossy(text).replace(|it: char| it.is_whitespace() || it.is_control(), "_")
+}

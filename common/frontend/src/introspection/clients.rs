@@ -1,0 +1,198 @@
+//! The connections of a port, and the commands that list, kill and unblock them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use base::os::sync::locked;
+use base::telemetry::audit;
+use model::commands::draft::Answer;
+use model::commands::{NOT_AN_INTEGER, SYNTAX_ERROR, integer, quoting};
+use model::transaction::Reply;
+
+use super::client::{Client, User};
+
+/// Ids begin at a random number below this. A client behind a proxy may send an id to another node
+/// than it has it from, and must not hit a stranger there. Lua still prints such a number exactly.
+const FIRST_IDS: u64 = 1 << 46;
+
+/// The connections by their ids.
+#[derive(Debug)]
+pub(crate) struct Clients {
+    next_id: AtomicU64,
+    open: Mutex<BTreeMap<u64, Arc<Client>>>,
+}
+
+impl Default for Clients {
+    fn default() -> Self {
+        let first_id = 1 + RandomState::new().hash_one(0) % FIRST_IDS;
+        Clients { next_id: first_id.into(), open: Mutex::default() }
+    }
+}
+
+impl Clients {
+    pub(super) fn add(&self, with_id: impl FnOnce(u64) -> Client) -> Arc<Client> {
+        let client = Arc::new(with_id(self.next_id.fetch_add(1, Ordering::Relaxed)));
+        locked(&self.open).insert(client.id, client.clone());
+        client
+    }
+
+    /// Returns whether it was still listed.
+    pub(super) fn remove(&self, client: &Client) -> bool {
+        locked(&self.open).remove(&client.id).is_some()
+    }
+
+    pub(super) fn all(&self) -> Vec<Arc<Client>> {
+        locked(&self.open).values().cloned().collect()
+    }
+
+    /// `CLIENT LIST [TYPE type | ID id ...]`
+    pub(super) fn list(&self, user: &User, arguments: &[&[u8]]) -> Answer {
+        let mut filter = Filter::default();
+        match arguments {
+            [] => {}
+            [option, name] if option.eq_ignore_ascii_case(b"type") => {
+                filter.kind = Some(Kind::named(name)?);
+            }
+            [option, ids @ ..] if option.eq_ignore_ascii_case(b"id") && !ids.is_empty() => {
+                let ids = ids.iter().map(|id| integer(id).map(i64::cast_unsigned));
+                let ids: Option<_> = ids.collect();
+                filter.ids = Some(ids.ok_or(Reply::fixed_error("ERR Invalid client ID"))?);
+            }
+            _ => return Err(SYNTAX_ERROR),
+        }
+        let seen = self.matching(&filter).filter(|client| user.sees(&client.user()));
+        Ok(Reply::Text(seen.map(|client| client.line()).collect::<String>().into()))
+    }
+
+    /// `CLIENT KILL address`, or `CLIENT KILL filter value ...`
+    pub(super) fn kill(&self, asker: &Client, arguments: &[&[u8]]) -> Answer {
+        let filter = match arguments {
+            [address] => Filter { address: Some(address), ..Filter::default() },
+            _ => Filter::of_kill(asker, arguments)?,
+        };
+        let user = asker.user();
+        let mut killed = 0;
+        for client in self.matching(&filter) {
+            if user.may_interrupt(&client.user()) && self.remove(&client) {
+                client.kill();
+                killed += 1;
+            }
+        }
+        if killed > 0 {
+            let who = String::from_utf8_lossy(user.name());
+            audit::note(&who, asker.origin(), &format!("client kill, {killed} closed"));
+        }
+        match (arguments, killed) {
+            ([_], 0) => Err(Reply::fixed_error("ERR No such client")),
+            ([_], _) => Ok(Reply::OK),
+            _ => Ok(Reply::Integer(killed)),
+        }
+    }
+
+    /// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`
+    pub(super) fn unblock(&self, user: &User, arguments: &[&[u8]]) -> Answer {
+        let (id, as_error) = match arguments {
+            [id] => (id, false),
+            [id, how] if how.eq_ignore_ascii_case(b"timeout") => (id, false),
+            [id, how] if how.eq_ignore_ascii_case(b"error") => (id, true),
+            [_, _] => {
+                return Err(Reply::error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR"));
+            }
+            _ => {
+                return Err(Reply::fixed_error(
+                    "ERR unknown subcommand or wrong number of arguments for 'unblock'. Try CLIENT HELP.",
+                ));
+            }
+        };
+        let id = integer(id).ok_or(NOT_AN_INTEGER)?.cast_unsigned();
+        let client = self.within_reach(user, id);
+        Ok(Reply::count(client.is_some_and(|client| client.unblock(as_error))))
+    }
+
+    /// The client with this id, if `user` may interrupt it.
+    pub(super) fn within_reach(&self, user: &User, id: u64) -> Option<Arc<Client>> {
+        let client = locked(&self.open).get(&id).cloned();
+        client.filter(|client| user.may_interrupt(&client.user()))
+    }
+
+    fn matching(&self, filter: &Filter<'_>) -> impl Iterator<Item = Arc<Client>> {
+        let clients = match &filter.ids {
+            Some(ids) => ids.iter().filter_map(|id| locked(&self.open).get(id).cloned()).collect(),
+            None => self.all(),
+        };
+        clients.into_iter().filter(|client| filter.admits(client))
+    }
+}
+
+/// Redis's types of clients.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Normal,
+    Subscriber,
+    /// No connection is one: servers replicate over links of their own.
+    Replication,
+}
+
+impl Kind {
+    fn named(name: &[u8]) -> Result<Kind, Reply> {
+        match &name.to_ascii_lowercase()[..] {
+            b"normal" => Ok(Kind::Normal),
+            b"pubsub" => Ok(Kind::Subscriber),
+            b"master" | b"replica" | b"slave" => Ok(Kind::Replication),
+            _ => Err(quoting("ERR Unknown client type '", name, "'")),
+        }
+    }
+}
+
+/// Conditions that must all hold.
+#[derive(Default)]
+struct Filter<'a> {
+    ids: Option<BTreeSet<u64>>,
+    spared_id: Option<u64>,
+    kind: Option<Kind>,
+    address: Option<&'a [u8]>,
+    local_address: Option<&'a [u8]>,
+    user: Option<&'a [u8]>,
+    least_age_s: u64,
+}
+
+impl<'a> Filter<'a> {
+    fn of_kill(asker: &Client, arguments: &[&'a [u8]]) -> Result<Self, Reply> {
+        let positive = |word, name| {
+            let number = integer(word).filter(|number| *number > 0).map(i64::cast_unsigned);
+            number.ok_or_else(|| Reply::error(format!("ERR {name} should be greater than 0")))
+        };
+        let mut filter = Filter { spared_id: Some(asker.id), ..Filter::default() };
+        for pair in arguments.chunks(2) {
+            let &[option, value] = pair else { return Err(SYNTAX_ERROR) };
+            match &option.to_ascii_lowercase()[..] {
+                b"id" => filter.ids = Some([positive(value, "client-id")?].into()),
+                b"type" => filter.kind = Some(Kind::named(value)?),
+                b"addr" => filter.address = Some(value),
+                b"laddr" => filter.local_address = Some(value),
+                b"user" => filter.user = Some(value),
+                b"maxage" => filter.least_age_s = positive(value, "maxage")?,
+                b"skipme" if value.eq_ignore_ascii_case(b"no") => filter.spared_id = None,
+                b"skipme" if value.eq_ignore_ascii_case(b"yes") => {
+                    filter.spared_id = Some(asker.id);
+                }
+                _ => return Err(SYNTAX_ERROR),
+            }
+        }
+        Ok(filter)
+    }
+
+    /// Checks all but `ids`.
+    fn admits(&self, client: &Client) -> bool {
+        let details = client.details();
+        let kind = if details.state.is_subscribed() { Kind::Subscriber } else { Kind::Normal };
+        self.spared_id != Some(client.id)
+            && self.kind.is_none_or(|wanted| wanted == kind)
+            && self.address.is_none_or(|wanted| wanted == client.address.as_bytes())
+            && self.local_address.is_none_or(|wanted| wanted == client.local_address.as_bytes())
+            && self.user.is_none_or(|wanted| wanted == details.user.name())
+            && client.age().as_secs() >= self.least_age_s
+    }
+}

@@ -1,0 +1,170 @@
+//! The clients that have sent `MONITOR`, each with the lines that it has not taken yet.
+//!
+//! A line is made once, and shared. Nobody waits for a monitor: one that falls behind is closed.
+
+use std::collections::BTreeMap;
+use std::io::Write as _;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime};
+
+use base::os::sync::locked;
+use base::telemetry::audit;
+use bytes::Bytes;
+use model::limits::MAX_UNREAD_MESSAGE_BYTES;
+use model::transaction::Reply;
+
+use super::client::{Client, User};
+use crate::access::ClientAddress;
+
+/// Each monitor adds work to every command.
+const MAX_MONITORS: usize = 16;
+
+/// A longer word is cut, and no word is added to a longer line.
+const MAX_WORD_BYTES: usize = 4 * 1024;
+const MAX_LINE_BYTES: usize = 32 * 1024;
+
+/// The memory of a waiting line, besides its text.
+const LINE_OVERHEAD_BYTES: usize = 96;
+
+/// The monitors of a port.
+#[derive(Default, Debug)]
+pub(super) struct Monitors {
+    /// Whether there is any. It is all that a command reads while there is none.
+    pub(super) exist: Arc<AtomicBool>,
+    by_id: Mutex<BTreeMap<u64, Monitor>>,
+}
+
+#[derive(Debug)]
+struct Monitor {
+    client: Arc<Client>,
+    /// The rights by which its lines are chosen.
+    user: User,
+    lines: Vec<Bytes>,
+    bytes: usize,
+}
+
+impl Monitors {
+    pub(super) fn add(&self, client: &Arc<Client>) -> Result<(), Reply> {
+        let user = client.user();
+        let mut all = locked(&self.by_id);
+        if all.len() >= MAX_MONITORS {
+            return Err(Reply::error(format!(
+                "STORELIMIT this node has {MAX_MONITORS} monitors already: close one. CLIENT LIST \
+                 shows them with the flag O"
+            )));
+        }
+        audit::note(&String::from_utf8_lossy(user.name()), client.origin(), "monitor");
+        all.insert(
+            client.id,
+            Monitor { client: client.clone(), user, lines: Vec::new(), bytes: 0 },
+        );
+        self.exist.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    pub(super) fn remove(&self, client: &Client) {
+        let mut all = locked(&self.by_id);
+        if all.remove(&client.id).is_some() {
+            self.exist.store(!all.is_empty(), Ordering::Relaxed);
+        }
+    }
+
+    /// Gives a command to the monitors that may see its sender.
+    pub(super) fn show(
+        &self,
+        sender: &Client,
+        db: u8,
+        words: &mut dyn ExactSizeIterator<Item = &[u8]>,
+    ) {
+        let user = sender.user();
+        let source = match sender.origin() {
+            ClientAddress::Tcp(_) => format!("{db} {}", sender.address),
+            ClientAddress::Unix { .. } => {
+                format!("{db} unix:{}", sender.address.trim_end_matches(":0"))
+            }
+        };
+        let line = line(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(), &source, words);
+        for monitor in locked(&self.by_id).values_mut().filter(|it| it.user.sees(&user)) {
+            monitor.push(&line);
+        }
+    }
+
+    /// The waiting lines of a monitor. `None` if they were chosen by other rights than it has now.
+    pub(super) fn take(&self, client: &Client) -> Option<Vec<Bytes>> {
+        let user = client.user();
+        let mut all = locked(&self.by_id);
+        let monitor = all.get_mut(&client.id).filter(|monitor| monitor.user == user)?;
+        monitor.bytes = 0;
+        Some(std::mem::take(&mut monitor.lines))
+    }
+}
+
+impl Monitor {
+    fn push(&mut self, line: &Bytes) {
+        if self.client.is_killed() {
+            return;
+        }
+        self.lines.push(line.clone());
+        self.bytes += line.len() + LINE_OVERHEAD_BYTES;
+        if self.bytes > MAX_UNREAD_MESSAGE_BYTES {
+            self.lines = Vec::new();
+            self.client.kill();
+            let client = self.client.origin();
+            tracing::warn!(%client, "closed a monitor that reads too slowly: let it write to a file");
+        } else if self.lines.len() == 1 {
+            self.client.wake();
+        }
+    }
+}
+
+/// Like `+1767225600.000042 [0 10.0.0.7:51234] "get" "color"`.
+fn line(time: Duration, source: &str, words: &mut dyn ExactSizeIterator<Item = &[u8]>) -> Bytes {
+    let mut line =
+        format!("+{}.{:06} [{source}]", time.as_secs(), time.subsec_micros()).into_bytes();
+    while line.len() < MAX_LINE_BYTES
+        && let Some(word) = words.next()
+    {
+        let (shown, rest) = word.split_at(word.len().min(MAX_WORD_BYTES));
+        line.extend(b" \"");
+        for byte in shown {
+            match byte {
+                b'\'' => line.push(*byte),
+                7 => line.extend(b"\\a"),
+                8 => line.extend(b"\\b"),
+                _ => line.extend(byte.escape_ascii()),
+            }
+        }
+        if !rest.is_empty() {
+            _ = write!(line, "... ({} more bytes)", rest.len());
+        }
+        line.push(b'"');
+    }
+    if let left @ 1.. = words.len() {
+        _ = write!(line, " \"... ({left} more arguments)\"");
+    }
+    line.extend(b"\r\n");
+    line.into_boxed_slice().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line_of(words: &[&[u8]]) -> Bytes {
+        line(Duration::from_micros(7_000_042), "3 host:1", &mut words.iter().copied())
+    }
+
+    #[test]
+    fn words_are_quoted_as_by_redis() {
+        let expected = r#"+7.000042 [3 host:1] "set" "" "a b'\"\\\r\n\t\a\b\x00\xff""#;
+        let line = line_of(&[b"set", b"", b"a b'\"\\\r\n\t\x07\x08\0\xff"]);
+        assert_eq!(line, format!("{expected}\r\n"));
+    }
+
+    #[test]
+    fn a_line_says_what_it_leaves_out() {
+        let line = line_of(&[&[0; MAX_WORD_BYTES + 5][..]; 10]);
+        assert!(line.ends_with(b"\\x00... (5 more bytes)\" \"... (8 more arguments)\"\r\n"));
+    }
+}

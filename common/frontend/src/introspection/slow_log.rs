@@ -1,0 +1,235 @@
+//! Logs requests that took long, with the places where they waited.
+//!
+//! ```text
+//! INFO slow request command="set" key="user:7" bytes=1024 requests=1 client=10.0.0.7:51234 took_ms=214
+//!      disk_ms=3 majority_ms=211 trace=9f3c00000000a1b20000000000000011
+//! ```
+//!
+//! A fast request costs one comparison. While many are slow, only the first ones of each second are
+//! logged, and the next line says how many were left out.
+
+use std::net::SocketAddr;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use base::os::sync::locked;
+use model::operation::{Description, packed_keys};
+use model::request::Request;
+use model::request::poll::PollKind;
+
+use crate::access::ClientAddress;
+use crate::batch::Waits;
+
+/// Most lines in a second.
+const LINES: u32 = 10;
+
+/// Most bytes of a key that are shown.
+const KEY_BYTES: usize = 64;
+
+/// Who has sent a batch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Sender {
+    /// A client.
+    Client(ClientAddress),
+    /// The load balancer or server that has passed the batch on.
+    Node(SocketAddr),
+}
+
+/// Logs slow requests.
+#[derive(Debug, Default)]
+pub struct SlowLog {
+    /// Requests that take at least so many nanoseconds are slow; 0: none is.
+    from_ns: AtomicU64,
+    lines: Mutex<Lines>,
+}
+
+/// The lines of this second.
+#[derive(Debug, Default)]
+struct Lines {
+    began: Option<Instant>,
+    written: u32,
+    left_out: u64,
+}
+
+impl Lines {
+    /// Whether a line may be written now: then, how many were left out before it.
+    fn admit(&mut self, now: Instant) -> Option<u64> {
+        let is_over = |began| now.saturating_duration_since(began) >= Duration::from_secs(1);
+        if self.began.is_none_or(is_over) {
+            (self.began, self.written) = (Some(now), 0);
+        }
+        if self.written >= LINES {
+            self.left_out += 1;
+            return None;
+        }
+        self.written += 1;
+        Some(std::mem::take(&mut self.left_out))
+    }
+}
+
+impl SlowLog {
+    /// Sets the time from which on requests are logged. `None`: they never are.
+    pub(crate) fn set(&self, from: Option<Duration>) {
+        self.from_ns.store(from.map_or(0, |from| from.as_nanos() as u64), Ordering::Relaxed);
+    }
+
+    /// Whether requests that took so long are logged.
+    pub fn is_slow(&self, took: Duration) -> bool {
+        let from_ns = self.from_ns.load(Ordering::Relaxed);
+        from_ns > 0 && took.as_nanos() as u64 >= from_ns
+    }
+
+    /// Logs a batch that [is slow](Self::is_slow).
+    pub fn batch(&self, sender: Sender, requests: &[Request], waits: &Waits, took: Duration) {
+        // A poll waits on purpose.
+        if matches!(requests, [Request::Transaction(only)] if PollKind::of(only).is_some()) {
+            return;
+        }
+        // Writes take the longest, and the rest of the batch waits for them.
+        let shown = requests.iter().find(|request| request.is_write()).or(requests.first());
+        let (Some(shown), Some(left_out)) = (shown, self.admit()) else { return };
+        let (command, key, bytes) = describe(shown);
+        let ([turn, leader, answer, majority], disk) = waits.millis(took);
+        let some = |ms: u64| (ms > 0).then_some(ms);
+        let (client, node) = match sender {
+            Sender::Client(client) => (Some(client), None),
+            Sender::Node(node) => (None, Some(node)),
+        };
+        tracing::info!(
+            command,
+            key = key.map(shortened),
+            bytes,
+            requests = requests.len(),
+            client = client.map(tracing::field::display),
+            node = node.map(tracing::field::display),
+            took_ms = took.as_millis() as u64,
+            turn_ms = some(turn),
+            leader_ms = some(leader),
+            answer_ms = some(answer),
+            disk_ms = some(disk),
+            majority_ms = some(majority),
+            trace = waits.trace.map(tracing::field::display),
+            left_out = some(left_out),
+            "slow request"
+        );
+    }
+
+    /// Logs that a client took long to read its replies.
+    pub(crate) fn reader(&self, client: ClientAddress, bytes: usize, took: Duration) {
+        if let Some(left_out) = self.admit() {
+            let client = tracing::field::display(client);
+            let took_ms = took.as_millis() as u64;
+            let left_out = (left_out > 0).then_some(left_out);
+            tracing::info!(
+                client,
+                bytes,
+                took_ms,
+                left_out,
+                "slow client: it read its replies late"
+            );
+        }
+    }
+
+    fn admit(&self) -> Option<u64> {
+        locked(&self.lines).admit(Instant::now())
+    }
+}
+
+/// The beginning of a key, on one line.
+fn shortened(key: &[u8]) -> String {
+    let end = if key.len() > KEY_BYTES { "..." } else { "" };
+    format!("{}{end}", key[..key.len().min(KEY_BYTES)].escape_ascii())
+}
+
+/// The name of a request, its first key, and the size of its value.
+pub(super) fn describe(request: &Request) -> (&'static str, Option<&[u8]>, Option<usize>) {
+    match request {
+        Request::Get { keys, .. } => ("get", keys.iter().next(), None),
+        Request::MetaGet { key, debug, .. } => (if *debug { "me" } else { "mg" }, Some(key), None),
+        Request::List(list) => ("list", Some(&list.prefix), None),
+        Request::Write { operation, .. } => {
+            let Description { name, key, keys, value, .. } = operation.describe();
+            (name, key.or_else(|| packed_keys(keys).next()), value.map(<[u8]>::len))
+        }
+        Request::Version => ("version", None, None),
+        Request::Stats { .. } => ("stats", None, None),
+        Request::Verbosity { .. } => ("verbosity", None, None),
+        Request::Discover { .. } => ("get-servers", None, None),
+        Request::Quit => ("quit", None, None),
+        Request::Transaction(transaction) => {
+            let key = transaction.keys().next().map(|(_, key)| key);
+            (transaction.name(), key, Some(transaction.body().len()))
+        }
+        Request::Answered { .. } | Request::Replied(_) => ("other", None, None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::{Bytes, BytesMut};
+    use protocol::Parsed;
+    use protocol::memcached::Parser;
+
+    use super::*;
+    use crate::batch::Wait;
+
+    const MS: fn(u64) -> Duration = Duration::from_millis;
+
+    #[test]
+    fn each_wait_has_its_time_and_the_last_one_the_rest() {
+        let mut waits = Waits::default();
+        waits.begin(Wait::Leader, MS(1000));
+        waits.begin(Wait::Majority, MS(1300));
+        waits.synced(MS(1302));
+        // The service has not said when it was done.
+        assert_eq!(waits.millis(MS(350)), ([0, 300, 0, 48], 2));
+        assert_eq!(Waits::default().millis(MS(7)), ([7, 0, 0, 0], 0));
+        // The disk is a part of that wait.
+        waits.synced(MS(9000));
+        assert_eq!(waits.millis(MS(350)), ([0, 300, 0, 0], 50));
+    }
+
+    #[test]
+    fn lines_are_bounded_and_those_left_out_are_counted() {
+        let (mut lines, start) = (Lines::default(), Instant::now());
+        let admitted = (0..100).filter(|_| lines.admit(start).is_some()).count();
+        assert_eq!(admitted, LINES as usize);
+        assert_eq!(lines.admit(start + Duration::from_secs(1)), Some(90));
+        assert_eq!(lines.admit(start + Duration::from_secs(1)), Some(0));
+    }
+
+    #[test]
+    fn nothing_is_slow_unless_that_is_asked_for() {
+        let log = SlowLog::default();
+        assert!(!log.is_slow(MS(60_000)));
+        log.set(Some(MS(100)));
+        assert!(log.is_slow(MS(100)) && !log.is_slow(MS(99)));
+        log.set(None);
+        assert!(!log.is_slow(MS(60_000)));
+    }
+
+    #[test]
+    fn requests_are_described_as_in_the_log_file() {
+        let described = |line: &str| {
+            let mut input = BytesMut::from(format!("{line}\r\n").as_bytes());
+            let Parsed::Request(request) = Parser::new(1024).next(&mut input) else {
+                panic!("{line}")
+            };
+            let (command, key, bytes) = describe(&request);
+            (command, key.map(Bytes::copy_from_slice).unwrap_or_default(), bytes)
+        };
+        for (line, command, key, bytes) in [
+            ("set a 0 0 3\r\nxyz", "set", "a", Some(3)),
+            ("get b c", "get", "b", None),
+            ("incr n 1", "incr", "n", None),
+            ("gat 10 b", "touch", "b", None),
+            ("mg k v", "mg", "k", None),
+            ("flush_all", "flush", "", None),
+        ] {
+            assert_eq!(described(line), (command, Bytes::from(key), bytes));
+        }
+        assert_eq!(shortened(b"a\r\n"), "a\\r\\n");
+        assert_eq!(shortened(&[b'k'; 250]), format!("{}...", "k".repeat(KEY_BYTES)));
+    }
+}

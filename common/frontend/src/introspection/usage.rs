@@ -1,0 +1,43 @@
+//! Keeps the usage of this process in the port's counters.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use base::os::sync::locked;
+use base::os::usage::{
+    cgroup, disk_bytes, free_bytes, processor_times, resident_bytes, usable_bytes,
+};
+
+use super::counters::Counters;
+
+/// The time between two measurements.
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// Records in `counters` how much memory and time this process uses, and how much space the files at
+/// `paths`. It ends when nothing else uses the counters. It runs on its own thread, so a hanging
+/// disk delays nothing else.
+pub fn watch(paths: Vec<PathBuf>, counters: &Arc<Counters>) {
+    let counters = Arc::downgrade(counters);
+    let measure = move || {
+        let mut requests = 0;
+        while let Some(counters) = counters.upgrade() {
+            counters.usable_bytes.set(usable_bytes().unwrap_or(0));
+            *locked(&counters.disk_free_bytes) = paths.iter().filter_map(|it| free_bytes(it)).min();
+            counters.disk_bytes.set(paths.iter().map(|path| disk_bytes(path)).sum());
+            counters.resident_bytes.set(resident_bytes());
+            *locked(&counters.cgroup) = cgroup::memory().map(|it| (it.used_bytes, it.limit_bytes));
+            let (user, system) = processor_times();
+            counters.user_us.set(user.as_micros() as u64);
+            counters.system_us.set(system.as_micros() as u64);
+            let before = std::mem::replace(&mut requests, counters.requests());
+            let rate = requests.saturating_sub(before) as f64 / INTERVAL.as_secs_f64();
+            counters.requests_per_second.set(rate.round() as u64);
+            drop(counters);
+            thread::sleep(INTERVAL);
+        }
+    };
+    // If no thread can be started, nothing is measured, and everything else works.
+    let _ = thread::Builder::new().name("usage".to_owned()).spawn(measure);
+}

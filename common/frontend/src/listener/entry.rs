@@ -1,0 +1,203 @@
+//! The way of a client from its accepted socket to its connection: proxy, TLS and protocol.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::auth::unauthenticated::PendingAuth;
+use base::telemetry::audit;
+use bytes::BytesMut;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use protocol::memcached::Memcached;
+use protocol::resp::Resp;
+use protocol::{Codec, CodecState, Protocol};
+use tokio::net::TcpStream;
+use tokio::net::tcp::OwnedWriteHalf;
+use tokio_util::sync::CancellationToken;
+
+use crate::access::{ClientAddress, Gate, TlsSession};
+use crate::batch::Service;
+use crate::config::{INITIAL_BYTES, PortConfig};
+use crate::connection::{Connection, Resumed};
+use crate::introspection::{Counters, Registration};
+use crate::task::{Arrival, LargeRequests, Reader, ReplySide, RequestSide, Task};
+
+/// After this time without a packet, the system asks whether the client's machine is still there. With
+/// its usual settings, it closes the connection eleven minutes later. Otherwise, clients that vanished
+/// would use up the connections in the course of months.
+const KEEPALIVE_AFTER: Duration = Duration::from_secs(300);
+
+/// A client whose protocol is known.
+struct Entered {
+    protocol: Protocol,
+    registration: Arc<Registration>,
+    read: RequestSide,
+    write: OwnedWriteHalf,
+    session: Option<Arc<TlsSession>>,
+    gate: Gate,
+    input: BytesMut,
+    resumed: Option<Box<Resumed>>,
+}
+
+impl Entered {
+    fn serve<C: Codec>(
+        self,
+        reader: Option<Reader>,
+        config: PortConfig,
+        large: Arc<LargeRequests>,
+        service: Arc<dyn Service>,
+        shutdown: CancellationToken,
+    ) -> impl Future<Output = bool> {
+        let Entered { protocol, registration, read, write, session, gate, input, resumed } = self;
+        let client = registration.client.origin();
+        let link = ReplySide::<C>::new(
+            write,
+            registration.client.clone(),
+            session,
+            config.counters.clone(),
+        );
+        let mut connection = Connection::admitted(protocol, client, gate, input, config);
+        connection.register(registration);
+        if let Some(resumed) = resumed {
+            connection.resume(*resumed);
+        }
+        Box::new(Task::new((read, reader), link, connection, large, service)).serve(shutdown)
+    }
+}
+
+/// Serves one client, until its connection ends.
+pub(super) async fn serve_one(
+    (mut socket, mut arrival, mut reader): (TcpStream, Arrival, Reader),
+    pending_auth: PendingAuth,
+    mut config: PortConfig,
+    large: Arc<LargeRequests>,
+    service: Arc<dyn Service>,
+    shutdown: CancellationToken,
+) {
+    /// Counts the connection as closed, however its task ends.
+    struct Open(Arc<Counters>, ClientAddress);
+
+    impl Drop for Open {
+        fn drop(&mut self) {
+            self.0.closed(self.1);
+        }
+    }
+
+    // Otherwise small replies would wait for the client's delayed acknowledgement. If this fails,
+    // the socket is a Unix socket, or it is broken and the next read will show it.
+    let _ = socket.set_nodelay(true);
+    let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE_AFTER);
+    let _ = socket2::SockRef::from(&socket).set_tcp_keepalive(&keepalive);
+    // Otherwise Linux keeps up to 4 MiB for each client that does not read, and nobody counts them.
+    // Bytes that are under way are not limited, so a distant client reads as fast as before.
+    #[cfg(target_os = "linux")]
+    let _ =
+        socket2::SockRef::from(&socket).set_tcp_notsent_lowat(crate::config::QUANTUM_BYTES as u32);
+    let client = arrival.client;
+    config.counters.opened(client);
+    let mut open = Open(config.counters.clone(), client);
+    arrival.input.reserve(INITIAL_BYTES);
+    // Nobody waits for a client that has yet to prove who it is.
+    let is_trusted = !config.access.is_guarded();
+    if arrival.id.is_none() {
+        let named = config.proxies.client(client, &mut socket, &mut arrival.input);
+        match reader.during(is_trusted, shutdown.run_until_cancelled(named)).await {
+            Some(Some(client)) => arrival.client = client,
+            None if config.drains => return arrival.pass_on(socket),
+            None | Some(None) => return,
+        }
+    }
+    let client = arrival.client;
+    config.counters.renamed(std::mem::replace(&mut open.1, client), client);
+    let entering = enter((socket, arrival), pending_auth, &mut config, &shutdown);
+    let Some(entered) = reader.during(is_trusted, entering).await else { return };
+    let reader = Some(reader).filter(|_| entered.protocol == Protocol::Resp);
+    let ends_process = match entered.protocol {
+        Protocol::Memcached => {
+            entered.serve::<Memcached>(reader, config, large, service, shutdown).await
+        }
+        Protocol::Resp => entered.serve::<Resp>(reader, config, large, service, shutdown).await,
+    };
+    if ends_process {
+        audit::note("client", client, "shutdown");
+        // The program ends as with any other SIGTERM. The call cannot fail.
+        let _ = kill(Pid::this(), Signal::SIGTERM);
+    }
+}
+
+/// Ends after `timeout`, or never.
+async fn idle(timeout: Option<Duration>) {
+    match timeout {
+        Some(timeout) => tokio::time::sleep(timeout).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Admits a client, with a TLS handshake if the port requires it, and finds its protocol.
+async fn enter(
+    (socket, arrival): (TcpStream, Arrival),
+    pending_auth: PendingAuth,
+    config: &mut PortConfig,
+    shutdown: &CancellationToken,
+) -> Option<Entered> {
+    let Arrival { client, id, resumed, mut input } = arrival;
+    let access = &config.access;
+    let registration = Registration::new(
+        &socket,
+        (client, id),
+        shutdown.clone(),
+        config.counters.clone(),
+        access.clone(),
+        config.shard_source.clone(),
+    );
+    // Where everybody gets in, a client may be silent for as long as it likes.
+    let pending_auth = Some(pending_auth).filter(|_| access.is_guarded()).unwrap_or_default();
+    let mut is_idle = pin!(idle(config.idle_timeout.filter(|_| !access.is_guarded())));
+    if resumed.is_none() && input.is_empty() {
+        tokio::select! {
+            biased;
+            () = shutdown.cancelled() => {
+                if config.drains && !registration.client.is_killed() {
+                    Arrival { client, id: Some(registration.client.id), resumed, input }.pass_on(socket);
+                }
+                return None;
+            }
+            () = &mut is_idle => return None,
+            _ = socket.readable() => {}
+        }
+    }
+    let (mut read, mut write) = socket.into_split();
+    let (session, gate) = match resumed {
+        Some(_) => (None, access.readmit(pending_auth)?),
+        None => tokio::select! {
+            biased;
+            admitted = access.admit(pending_auth, client, &mut read, &mut write, &mut input) => {
+                admitted.inspect_err(|error| tracing::debug!(%error, "a client was not admitted")).ok()?
+            }
+            () = shutdown.cancelled() => return None,
+            () = is_idle => return None,
+        },
+    };
+    config.counters.bytes_read.add(input.len() as u64);
+    let session = session.map(Arc::new);
+    let mut read = RequestSide::new(read, session.clone(), config.counters.clone());
+    let protocol = match resumed.as_ref().map(|resumed| &resumed.codec) {
+        Some(CodecState::Memcached) => Some(Protocol::Memcached),
+        Some(CodecState::Resp(_)) => Some(Protocol::Resp),
+        None => tokio::select! {
+            biased;
+            protocol = read.protocol(&mut input, gate.is_open()) => protocol,
+            () = shutdown.cancelled() => None,
+            () = idle(config.idle_timeout) => None,
+        },
+    };
+    if protocol.is_none() {
+        // The client has sent no request. Its connection only closes cleanly.
+        input.clear();
+        config.drains = false;
+        shutdown.cancel();
+    }
+    let protocol = protocol.unwrap_or_default();
+    Some(Entered { protocol, registration, read, write, session, gate, input, resumed })
+}

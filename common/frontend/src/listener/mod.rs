@@ -1,0 +1,217 @@
+//! Accepts clients, and starts a task for each.
+
+mod entry;
+mod over_limit;
+mod sentinel;
+
+use std::io;
+use std::os::fd::AsRawFd;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use base::auth::unauthenticated::UnauthenticatedTasks;
+use base::os::sync::locked;
+use base::os::{handover, reload};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use crate::access::{Access, BACKLOG, UnixSocket, accept};
+use crate::batch::Service;
+use crate::config::{DRAIN_WITHIN, PortConfig};
+use crate::polls::{leave_acks, run_hub, send_acks, unsent_acks};
+use crate::task::{Arrival, LargeRequests, Reader, Workers};
+use entry::serve_one;
+use over_limit::OverLimit;
+
+pub use over_limit::{OVER_LIMIT, WATCHING};
+pub use sentinel::serve_sentinel;
+
+/// After a shutdown, the service has this long to return the batches that it still has.
+const RETURN_WITHIN: Duration = Duration::from_secs(1);
+
+/// A port that stops has this long to tell the cluster that its subscribers are gone, and what has
+/// become of its last pops.
+const LEAVE_WITHIN: Duration = Duration::from_millis(200);
+
+/// A client must complete its TLS handshake and log in within this time, if the port requires it.
+const ENTER_WITHIN: Duration = Duration::from_secs(10);
+
+/// The pause after a failed accept. The most likely reason is a lack of file descriptors, and
+/// without a pause the loop would spin until some are free.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// The interval for repeating the warning while accepting fails.
+const ACCEPT_WARNING: Duration = Duration::from_secs(60);
+
+/// Accepts connections and serves them.
+#[derive(Debug)]
+pub struct Listener;
+
+impl Listener {
+    /// Serves the clients of `listener` until `shutdown` is cancelled. Then it accepts and reads no
+    /// more, waits up to a second for batches that the service still has, and closes all
+    /// connections. If it [drains](PortConfig::drains), that comes first.
+    ///
+    /// Connections are tasks of the runtime that runs this future, or of workers. That runtime must
+    /// have IO and time enabled. Dropping the future closes everything at once.
+    pub fn serve(
+        listener: TcpListener,
+        config: PortConfig,
+        service: Arc<dyn Service>,
+        shutdown: CancellationToken,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        // Boxed, it is compiled once, and not in each crate that calls it.
+        Box::pin(Listener::accept(listener, config, service, shutdown))
+    }
+
+    async fn accept(
+        listener: TcpListener,
+        mut config: PortConfig,
+        service: Arc<dyn Service>,
+        shutdown: CancellationToken,
+    ) {
+        config.publish_limits();
+        config.counters.tcp_port.set(listener.local_addr().map_or(0, |at| at.port().into()));
+        let is_reachable = listener.local_addr().is_ok_and(|at| !at.ip().is_loopback());
+        let mut changes = config.access.changes();
+        publish_rules(&config, is_reachable);
+        // If this fails, the backlog stays shorter, and clients beyond it retry.
+        let _ = socket2::SockRef::from(&listener).listen(BACKLOG);
+        let listening = handover::listening(&listener);
+        let unix = config.unix_socket.take();
+        let large = Arc::new(LargeRequests::new(config.max_buffer_bytes));
+        let closed = CancellationToken::new();
+        let mut inherited = Arrival::inherited(&config.channels);
+        let own_requests = spawn_own_requests(&config, &service, &closed);
+        let workers = Workers::start(config.threads);
+        let (mut connections, mut over_limit) = (JoinSet::new(), OverLimit::default());
+        let mut unauthenticated = UnauthenticatedTasks::default();
+        let mut warned = None;
+        if config.drains && handover::has_inherited() {
+            // Clients that have waited through a restart are not refused for a lack of settings.
+            let confirmed = tokio::time::timeout(config.answer_within, config.access.confirmed());
+            shutdown.run_until_cancelled(confirmed).await;
+        }
+        let sockets = [Some(listener.as_raw_fd()), unix.as_deref().map(UnixSocket::descriptor)];
+        let mut reader = Reader::of_listeners(sockets.into_iter().flatten().collect());
+        let rereading = reread(Arc::clone(&config.access));
+        tokio::pin!(rereading);
+        loop {
+            tokio::select! {
+                // The shutdown comes first, so a flood of connections cannot delay it.
+                biased;
+                () = shutdown.cancelled() => break,
+                Some(_) = connections.join_next() => {}
+                () = &mut rereading => {}
+                _ = changes.changed() => publish_rules(&config, is_reachable),
+                () = unauthenticated.end_late(ENTER_WITHIN) => {}
+                accepted = next_client(&mut inherited, &mut reader, &listener, unix.as_deref()) => match accepted {
+                    Ok((socket, client)) => {
+                        let is_full = connections.len() >= config.max_connections;
+                        // Where everybody gets in, a client whose task has not begun yet may stay.
+                        if is_full && !(config.access.is_guarded() && unauthenticated.end_oldest()) {
+                            over_limit.add(socket, &config.counters);
+                            continue;
+                        }
+                        let (config, large) = (config.clone(), large.clone());
+                        let (service, shutdown) = (service.clone(), shutdown.child_token());
+                        let reader = reader.accepted(socket.as_raw_fd());
+                        unauthenticated.add(|pending_auth| {
+                            workers.spawn(&mut connections, socket, move |socket| {
+                                let client = (socket, client, reader);
+                                serve_one(client, pending_auth, config, large, service, shutdown)
+                            })
+                        });
+                    }
+                    Err(error) => pause(&error, &mut warned).await,
+                },
+            }
+        }
+        drop((reader, listener, listening, unix));
+        inherited.into_iter().for_each(|(socket, arrival)| arrival.pass_on(socket));
+        let within = RETURN_WITHIN + if config.drains { DRAIN_WITHIN } else { Duration::ZERO };
+        let drained = async { while connections.join_next().await.is_some() {} };
+        if tokio::time::timeout(within, drained).await.is_err() {
+            tracing::warn!("closed connections whose requests were not answered in time");
+            connections.shutdown().await;
+        }
+        closed.cancel();
+        let _ = tokio::time::timeout(LEAVE_WITHIN, own_requests.join_all()).await;
+        if let Some(dir) = &config.dir {
+            leave_acks(dir, &config.acks.unsent());
+        }
+    }
+}
+
+/// Starts the tasks that send the port's own requests. They end once it is `closed`, and they are done.
+fn spawn_own_requests(
+    config: &PortConfig,
+    service: &Arc<dyn Service>,
+    closed: &CancellationToken,
+) -> JoinSet<()> {
+    let PortConfig { acks, channels, answer_within, dir, .. } = config;
+    dir.iter().for_each(|dir| acks.inherit(unsent_acks(dir)));
+    let mut tasks = JoinSet::new();
+    tasks.spawn(run_hub(channels.clone(), service.clone(), *answer_within, closed.clone()));
+    tasks.spawn(config.tracker.clone().run(service.clone(), *answer_within, closed.clone()));
+    tasks.spawn(send_acks(acks.clone(), service.clone(), *answer_within, closed.clone()));
+    tasks
+}
+
+/// The next client: one of the process before this one, or else a new one.
+async fn next_client(
+    inherited: &mut Vec<(TcpStream, Arrival)>,
+    reader: &mut Reader,
+    tcp: &TcpListener,
+    unix: Option<&UnixSocket>,
+) -> io::Result<(TcpStream, Arrival)> {
+    if let Some(client) = inherited.pop() {
+        return Ok(client);
+    }
+    let accepted = reader.during(true, accept(tcp, unix)).await;
+    let (socket, client) = accepted.inspect_err(|_| reader.release())?;
+    Ok((socket, Arrival::new(client)))
+}
+
+/// Makes the counters show the rules in force. `is_reachable`: other hosts can reach the port.
+fn publish_rules(config: &PortConfig, is_reachable: bool) {
+    let is_open = is_reachable && config.access.is_open();
+    if is_open && !config.counters.open_to_all() {
+        tracing::warn!(
+            "unless the cluster has users, anyone who reaches the client port can read and write \
+             everything: add one by `store user add NAME`, set --auth-file, or use a firewall"
+        );
+    }
+    config.counters.open_to_all.set(is_open.into());
+    config.counters.needs_login.set(config.access.needs_login().into());
+    config.counters.max_value_bytes.set(config.item_size() as u64);
+    *locked(&config.counters.closed_because) = config.access.closed();
+}
+
+/// Reloads the files that decide about access when they change. Never returns.
+async fn reread(access: Arc<Access>) {
+    if !access.has_files() {
+        return std::future::pending().await;
+    }
+    let read = move || {
+        if access.reload()? {
+            tracing::info!("users or certificates have changed");
+        }
+        Ok(())
+    };
+    reload::regularly(read, "users and certificates stay as they were").await;
+}
+
+async fn pause(error: &io::Error, warned: &mut Option<Instant>) {
+    if warned.is_none_or(|at| at.elapsed() >= ACCEPT_WARNING) {
+        *warned = Some(Instant::now());
+        tracing::warn!(
+            %error,
+            "could not accept a client connection; trying again. If files are the problem, \
+             raise the limit (ulimit -n) or lower the number of connections"
+        );
+    }
+    tokio::time::sleep(ACCEPT_PAUSE).await;
+}

@@ -1,0 +1,214 @@
+//! The port for Sentinel's protocol. It has the TLS and the users of the client port.
+
+use std::future::poll_fn;
+use std::io;
+use std::sync::Arc;
+
+use base::auth::unauthenticated::{PendingAuth, UnauthenticatedTasks};
+use base::os::handover;
+use bytes::BytesMut;
+use protocol::resp::{Sentinel, SentinelStep, SentinelView};
+use protocol::{Login, Notice};
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::tcp::OwnedWriteHalf;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::over_limit::OverLimit;
+use super::{ENTER_WITHIN, pause};
+use crate::access::{BACKLOG, ClientAddress, Gate, Review, TlsSession};
+use crate::config::PortConfig;
+use crate::connection::{FAILED_LOGIN_PAUSE, LAST_CALL};
+use crate::task::{QUIET, RequestSide};
+
+/// What a sentinel says. Its clients wait while that is `None`.
+type Views = watch::Receiver<Option<SentinelView>>;
+
+/// Serves Sentinel's clients until the sender of `views` is gone. They still get its last view.
+pub async fn serve_sentinel(listener: TcpListener, mut config: PortConfig, mut views: Views) {
+    let _ = socket2::SockRef::from(&listener).listen(BACKLOG);
+    let listening = handover::listening(&listener);
+    let port = listener.local_addr().map_or(0, |at| at.port());
+    // Its clients are not those of the client port.
+    config.counters = Arc::default();
+    config.unix_socket = None;
+    let mut connections = JoinSet::new();
+    let mut over_limit = OverLimit::default();
+    let mut unauthenticated = UnauthenticatedTasks::default();
+    let mut warned = None;
+    for id in 1.. {
+        let is_for_successor = views.borrow().is_none() && handover::stays_open(port);
+        tokio::select! {
+            biased;
+            changed = views.changed() => if changed.is_err() { break },
+            Some(_) = connections.join_next() => {}
+            () = unauthenticated.end_late(ENTER_WITHIN) => {}
+            accepted = listener.accept(), if !is_for_successor => match accepted {
+                Ok((socket, from)) => {
+                    let is_full = connections.len() >= config.max_connections;
+                    if is_full && !(config.access.is_guarded() && unauthenticated.end_oldest()) {
+                        over_limit.add(socket, &config.counters);
+                        continue;
+                    }
+                    let client = (socket, from.into(), id);
+                    unauthenticated.add(|pending| {
+                        connections.spawn(serve_one(client, pending, config.clone(), views.clone()))
+                    });
+                }
+                Err(error) => pause(&error, &mut warned).await,
+            },
+        }
+    }
+    drop((listener, listening));
+    let _ = timeout(QUIET, async { while connections.join_next().await.is_some() {} }).await;
+}
+
+async fn serve_one(
+    (mut socket, from, id): (TcpStream, ClientAddress, u64),
+    pending_auth: PendingAuth,
+    config: PortConfig,
+    views: Views,
+) -> io::Result<()> {
+    let _ = socket.set_nodelay(true);
+    let mut input = BytesMut::new();
+    let Some(from) = config.proxies.client(from, &mut socket, &mut input).await else {
+        return Ok(());
+    };
+    // Neither the users nor the name are known before. Every client asks the next sentinel after a
+    // close, but not after an error.
+    timeout(config.answer_within, config.access.confirmed()).await?;
+    let (mut read, mut write) = socket.into_split();
+    let (tls, gate) =
+        config.access.admit(pending_auth, from, &mut read, &mut write, &mut input).await?;
+    let tls = tls.map(Arc::new);
+    let read = RequestSide::new(read, tls.clone(), config.counters.clone());
+    read.shorten_keepalive();
+    let mut client = Client { read, write, tls, gate, input, sentinel: Sentinel::new(id) };
+    client.serve(views, config.access.changes()).await?;
+    if let Some(tls) = &client.tls {
+        client.write.write_all(&tls.close_notify()).await?;
+    }
+    if !client.input.is_empty() {
+        client.read.linger(QUIET).await;
+    }
+    Ok(())
+}
+
+struct Client {
+    read: RequestSide,
+    write: OwnedWriteHalf,
+    tls: Option<Arc<TlsSession>>,
+    gate: Gate,
+    input: BytesMut,
+    sentinel: Sentinel,
+}
+
+impl Client {
+    async fn serve(&mut self, mut views: Views, mut rules: watch::Receiver<()>) -> io::Result<()> {
+        let mut told = None;
+        loop {
+            let view = views.wait_for(Option::is_some).await.ok().and_then(|view| view.clone());
+            let Some(view) = view else { return Ok(()) };
+            if !self.is_admitted(&view).await {
+                return Ok(());
+            }
+            if let Some(old) = told.replace(view.clone()) {
+                self.sentinel.handle_change(&old, &view);
+            }
+            if view.turns_away && !self.sentinel.is_subscribed() {
+                self.deny_master(&view).await;
+                return self.flush().await;
+            }
+            let step = self.sentinel.next(&mut self.input, &view);
+            self.flush().await?;
+            match step {
+                SentinelStep::Login(login) => self.log_in(&login).await,
+                SentinelStep::Answered => {}
+                SentinelStep::Close => return Ok(()),
+                SentinelStep::Read => tokio::select! {
+                    biased;
+                    read = poll_fn(|cx| self.read.poll_read(cx, &mut self.input, false, false)) => {
+                        if read? == 0 {
+                            return Ok(());
+                        }
+                    }
+                    changed = views.changed() => if changed.is_err() { return Ok(()) },
+                    _ = rules.changed() => {}
+                },
+            }
+            if self.gate.must_close_after_login() {
+                return self.flush().await;
+            }
+        }
+    }
+
+    /// Applies the rules in force. Returns whether the client may stay.
+    async fn is_admitted(&mut self, view: &SentinelView) -> bool {
+        while self.gate.is_outdated() {
+            let is_logging_in = self.gate.is_open_no_longer() && self.sends_login(view).await;
+            match self.gate.review(is_logging_in) {
+                Review::Admitted => {}
+                Review::NeedsHash => self.hash(None).await,
+                Review::Revoked => return false,
+            }
+        }
+        if self.gate.is_open() || self.gate.user().is_some() {
+            self.sentinel.admit(!self.gate.is_open());
+        }
+        true
+    }
+
+    /// Whether the next command is a login. It may still be in the socket.
+    async fn sends_login(&mut self, view: &SentinelView) -> bool {
+        self.read_last_call().await;
+        let step = Sentinel::new(0).next(&mut self.input.clone(), view);
+        matches!(step, SentinelStep::Login(_))
+    }
+
+    /// Tells a client that is turned away that there is no master, if it asks. After a close without a
+    /// reply, phpredis connects again, and waits a minute for the reply without asking again.
+    async fn deny_master(&mut self, view: &SentinelView) {
+        if view.is_down {
+            self.read_last_call().await;
+            let input = self.input.to_ascii_lowercase();
+            if memchr::memmem::find(&input, b"get-master-addr-by-name").is_some() {
+                self.sentinel.next(&mut self.input, view);
+            }
+        }
+    }
+
+    /// Waits a moment for a command that may be on its way.
+    async fn read_last_call(&mut self) {
+        if self.input.is_empty() {
+            let read = poll_fn(|cx| self.read.poll_read(cx, &mut self.input, false, false));
+            // If the socket has failed, there is no command.
+            let _ = timeout(LAST_CALL, read).await;
+        }
+    }
+
+    async fn hash(&self, login: Option<&Login>) {
+        while let Some(check) = self.gate.password_check(login) {
+            check.run_in_turn().await;
+        }
+    }
+
+    async fn log_in(&mut self, login: &Login) {
+        let began = Instant::now();
+        self.hash(Some(login)).await;
+        let outcome = self.gate.log_in(login, false);
+        if outcome == Notice::LoginFailed {
+            sleep_until(began + FAILED_LOGIN_PAUSE).await;
+        }
+        self.sentinel.handle_login(outcome);
+    }
+
+    async fn flush(&mut self) -> io::Result<()> {
+        let mut out = self.sentinel.out.split();
+        if let Some(tls) = &self.tls {
+            out = tls.seal(&mut out, usize::MAX)?;
+        }
+        timeout(ENTER_WITHIN, self.write.write_all(&out)).await?
+    }
+}

@@ -1,0 +1,262 @@
+//! Tells the cluster what has become of the replies to a port's blocking pops.
+//! `model::request::verdicts` has the message.
+//!
+//! Each attempt of a pop has an [`Unacked`], which travels with its reply as far as the socket. If it
+//! is dropped on the way, for whatever reason, the elements go back into their queue.
+
+use std::future::poll_fn;
+use std::hash::{BuildHasher, RandomState};
+use std::io::ErrorKind;
+use std::path::Path;
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+use std::task::{Poll, Waker};
+use std::time::Duration;
+
+use base::os::files::{Disk, FileSystem as _};
+use base::os::sync::locked;
+use model::request::verdicts::Verdicts;
+use model::response::refusal::Refusal;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::poller::{Call, Outcome, Poller};
+use crate::batch::{Finished, Service};
+
+/// Verdicts gather for this long, so that many share one entry of the log. If the node dies meanwhile,
+/// their pops are in doubt.
+///
+/// They leave earlier beside a pop, to share its sync, if none have left for this long. Otherwise the
+/// next pop of a busy worker would wait for a sync that only its last ack needs.
+const GATHER: Duration = Duration::from_millis(2);
+
+/// Most tags of each kind in one request.
+const MOST_TAGS: usize = 1024;
+
+/// The file in a node's folder with the verdicts that its last process could not send.
+const UNSENT_FILE: &str = "unsent-acks";
+
+/// The verdicts of a port, without a socket or a clock. Clones share them.
+#[derive(Clone, Debug)]
+pub struct Acks(Arc<Mutex<Queue>>);
+
+#[derive(Debug)]
+struct Queue {
+    last_tag: u64,
+    waiting: Verdicts,
+    sent: Verdicts,
+    /// `None` while there is nothing to send.
+    poller: Option<Poller>,
+    /// From then on, verdicts may leave beside a pop.
+    joins_pops_from: Duration,
+    /// Whether a pop has begun since the last poll, while verdicts gathered.
+    has_pop: bool,
+    waker: Waker,
+}
+
+/// One attempt of a blocking pop, whose elements no client has got yet. Dropping it requeues them.
+#[derive(Debug)]
+pub struct Unacked {
+    tag: u64,
+    acks: Option<Acks>,
+}
+
+impl Unacked {
+    /// The client has got the reply.
+    pub fn ack(mut self) {
+        if let Some(acks) = self.acks.take() {
+            acks.add(|verdicts| verdicts.acked.push(self.tag));
+        }
+    }
+
+    /// Gives no verdict: the attempt has taken nothing, or nobody knows whether the reply has arrived.
+    pub fn forget(mut self) {
+        self.acks = None;
+    }
+}
+
+impl Drop for Unacked {
+    fn drop(&mut self) {
+        if let Some(acks) = self.acks.take() {
+            acks.add(|verdicts| verdicts.requeued.push(self.tag));
+        }
+    }
+}
+
+impl Default for Acks {
+    fn default() -> Self {
+        Acks::new(RandomState::new().hash_one(0) >> 1)
+    }
+}
+
+impl Acks {
+    /// Its tags follow `last_tag`, which must be far from those of all other ports.
+    pub fn new(last_tag: u64) -> Self {
+        let (waiting, sent) = Default::default();
+        let waker = Waker::noop().clone();
+        Acks(Arc::new(Mutex::new(Queue {
+            last_tag,
+            waiting,
+            sent,
+            poller: None,
+            joins_pops_from: Duration::ZERO,
+            has_pop: false,
+            waker,
+        })))
+    }
+
+    /// `waker` is woken when there is a reason to [poll](Acks::poll).
+    pub fn set_waker(&self, waker: Waker) {
+        locked(&self.0).waker = waker;
+    }
+
+    /// The next request for the service. Call it after each answer, and at the [timeout](Acks::timeout).
+    pub fn poll(&self, now: Duration) -> Option<Call> {
+        let Queue { waiting, sent, poller, joins_pops_from, has_pop, .. } = &mut *locked(&self.0);
+        if waiting.is_empty() {
+            return None;
+        }
+        let poller = poller.get_or_insert_with(|| Poller::new(now + GATHER, None));
+        let joins_pop = std::mem::take(has_pop) && now >= *joins_pops_from;
+        (joins_pop || poller.is_due(now)).then(|| {
+            *joins_pops_from = now + GATHER;
+            let some = |tags: &mut Vec<u64>| tags.split_off(tags.len().saturating_sub(MOST_TAGS));
+            sent.acked = some(&mut waiting.acked);
+            sent.requeued = some(&mut waiting.requeued);
+            poller.send(sent.transaction())
+        })
+    }
+
+    /// Takes the answer to that request.
+    pub fn handle_answer(&self, now: Duration, finished: Finished) {
+        let Queue { waiting, sent, poller, .. } = &mut *locked(&self.0);
+        let sent = std::mem::take(sent);
+        match poller.as_mut().map(|poller| poller.handle_answer(now, finished)) {
+            // A cluster of an earlier release answers with an error. It has kept nothing.
+            Some(Outcome::Refused(why)) if why != Refusal::NotUpgraded => waiting.extend(sent),
+            Some(Outcome::Refused(_) | Outcome::Answered(_) | Outcome::Replied(_)) | None => {
+                *poller = None;
+            }
+        }
+    }
+
+    /// When to poll again at the latest.
+    pub fn timeout(&self) -> Option<Duration> {
+        locked(&self.0).poller.as_ref()?.due_at()
+    }
+
+    /// The verdicts that the cluster may not have yet.
+    pub fn unsent(&self) -> Verdicts {
+        let queue = locked(&self.0);
+        let mut all = queue.sent.clone();
+        all.extend(queue.waiting.clone());
+        all
+    }
+
+    /// Takes over those of the node's last process.
+    pub fn inherit(&self, unsent: Verdicts) {
+        self.add(|verdicts| verdicts.extend(unsent));
+    }
+
+    /// A tag for one attempt.
+    pub(super) fn next_tag(&self) -> u64 {
+        let mut queue = locked(&self.0);
+        queue.last_tag += 1;
+        queue.last_tag
+    }
+
+    /// Begins that attempt.
+    pub(super) fn begin(&self, tag: u64) -> Unacked {
+        let mut queue = locked(&self.0);
+        if queue.sent.is_empty() && !queue.waiting.is_empty() {
+            queue.has_pop = true;
+            queue.waker.wake_by_ref();
+        }
+        Unacked { tag, acks: Some(self.clone()) }
+    }
+
+    fn add(&self, add: impl FnOnce(&mut Verdicts)) {
+        let mut queue = locked(&self.0);
+        if queue.waiting.is_empty() {
+            queue.waker.wake_by_ref();
+        }
+        add(&mut queue.waiting);
+    }
+}
+
+/// Takes the verdicts to the service, until `stop` is cancelled and none is left.
+pub(crate) async fn send_acks(
+    acks: Acks,
+    service: Arc<dyn Service>,
+    answer_within: Duration,
+    stop: CancellationToken,
+) {
+    let began = Instant::now();
+    let mut timer = pin!(tokio::time::sleep_until(began));
+    let mut stopped = pin!(stop.cancelled());
+    acks.set_waker(poll_fn(|cx| Poll::Ready(cx.waker().clone())).await);
+    loop {
+        let next = poll_fn(|cx| {
+            if let Some(call) = acks.poll(began.elapsed()) {
+                return Poll::Ready(Some(call));
+            }
+            let Some(at) = acks.timeout() else { return stopped.as_mut().poll(cx).map(|()| None) };
+            timer.as_mut().reset(began + at);
+            if timer.as_mut().poll(cx).is_ready() {
+                cx.waker().wake_by_ref();
+            }
+            Poll::Pending
+        });
+        let Some(call) = next.await else { return };
+        let finished = call.submit(&*service, answer_within).await;
+        acks.handle_answer(began.elapsed(), finished);
+    }
+}
+
+/// The verdicts that the last process on this folder has left to the next one. Without them, their pops
+/// are in doubt. So a file that cannot be read loses nothing.
+pub fn unsent_acks(dir: &Path) -> Verdicts {
+    let text = std::fs::read(dir.join(UNSENT_FILE)).unwrap_or_default();
+    serde_json::from_slice(&text).unwrap_or_default()
+}
+
+/// Leaves verdicts to the next process on this folder, in place of any others.
+pub(crate) fn leave_acks(dir: &Path, unsent: &Verdicts) {
+    let path = dir.join(UNSENT_FILE);
+    let result = match unsent.is_empty() {
+        true => std::fs::remove_file(&path),
+        false => Disk::replace(&path, &serde_json::to_vec(unsent).expect("these are numbers")),
+    };
+    if let Some(error) = result.err().filter(|it| it.kind() != ErrorKind::NotFound) {
+        let pops = unsent.len();
+        tracing::warn!(%error, pops, "could not write {}: see `INDOUBT LIST`", path.display());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::transaction::Reply;
+
+    use super::*;
+    use crate::tests::calls::finish;
+
+    #[test]
+    fn verdicts_leave_beside_the_next_pop_but_not_beside_each() {
+        let acks = Acks::new(0);
+        let pop = || acks.begin(acks.next_tag());
+        pop().ack();
+        assert!(acks.poll(Duration::ZERO).is_none());
+        pop().forget();
+        let call = acks.poll(Duration::ZERO).expect("it shares the sync");
+        acks.handle_answer(GATHER / 4, finish(call, Ok(Reply::OK)));
+
+        (0..2).for_each(|_| pop().ack());
+        assert!(acks.poll(GATHER / 2).is_none(), "the last ones have just left");
+        assert!(acks.poll(GATHER).is_none());
+        let _under_way = acks.poll(GATHER / 2 + GATHER).expect("they wait for no pop");
+
+        (0..2).for_each(|_| pop().ack());
+        assert!(acks.poll(10 * GATHER).is_none(), "one request at a time");
+        assert_eq!(acks.unsent().acked, [3, 4, 5, 6]);
+    }
+}

@@ -1,0 +1,275 @@
+//! Follows the ring, and keeps the cluster's counts up to date. At most one poll and one registration
+//! are under way. Both are repeated for as long as it takes.
+
+use std::task::Waker;
+use std::time::Duration;
+
+use bytes::Bytes;
+use model::operation::{Audience, EventId, Messages};
+use model::request::channels::Registration;
+use model::request::poll::{Answer, MessagesPoll, PollKind};
+use model::response::refusal::Refusal;
+use model::transaction::{Reply, Transaction};
+
+use super::departure::Departure;
+use super::fan_out::STEP_BYTES;
+use super::subscribers::{Dismissal, Mail, Subscribers};
+use crate::batch::Finished;
+use crate::polls::poller::{Call, Outcome, Poller};
+
+/// The process before this one has sent fewer further registrations after a subscriber has left it.
+const REGISTRATIONS_IN_A_DRAIN: u64 = 1 << 24;
+
+/// The two requests of a hub.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum HubRequest {
+    /// It tells the cluster the counts of subscribers.
+    Registration,
+    /// It asks for messages.
+    Poll,
+}
+
+/// A registration whose receipt has not come yet.
+struct Registering {
+    transaction: Transaction,
+    poller: Poller,
+    /// Whether it has the last counts of the admitted changes.
+    is_last: bool,
+    replaces: bool,
+}
+
+struct Cursor {
+    /// The last message that was received.
+    after: EventId,
+    /// The received messages that are not delivered yet.
+    undelivered: Bytes,
+    /// The pattern at which the delivery of the first of them resumes.
+    next_pattern: Option<Bytes>,
+    cluster: Option<Bytes>,
+    poller: Poller,
+}
+
+impl Cursor {
+    fn new(now: Duration, after: EventId) -> Self {
+        let poller = Poller::new(now, Some(PollKind::Messages));
+        Cursor { after, undelivered: Bytes::new(), next_pattern: None, cluster: None, poller }
+    }
+
+    /// The place up to which all subscribers have their messages, unless one is half delivered.
+    fn delivered(&self) -> Option<EventId> {
+        let before = |EventId { revision, number }| match number {
+            0 => EventId::end_of(revision - 1),
+            _ => EventId { revision, number: number - 1 },
+        };
+        let next = Messages(&self.undelivered).next();
+        self.next_pattern.is_none().then(|| next.map_or(self.after, |it| before(it.id)))
+    }
+}
+
+pub(super) struct Hub {
+    pub(super) subscribers: Subscribers,
+    /// Wakes its owner.
+    pub(super) waker: Waker,
+    port: Bytes,
+    /// The number of the last registration.
+    number: u64,
+    /// Whether the cluster has the earlier counts, so that the next one carries only changes.
+    is_registered: bool,
+    /// Whether the registry may lack subscriptions at the place of the cursor. The ring may then omit
+    /// their messages.
+    is_unlisted: bool,
+    registering: Option<Registering>,
+    cursor: Option<Cursor>,
+}
+
+impl Hub {
+    pub(super) fn new(port: Bytes) -> Hub {
+        Hub {
+            subscribers: Subscribers::default(),
+            waker: Waker::noop().clone(),
+            port,
+            number: 0,
+            is_registered: false,
+            is_unlisted: false,
+            registering: None,
+            cursor: None,
+        }
+    }
+
+    /// Whether it has no subscribers, and the cluster knows that.
+    fn is_idle(&self) -> bool {
+        self.is_done() && !self.subscribers.has_departed()
+    }
+
+    /// The same, except for the subscribers that the next process takes over.
+    pub(super) fn is_done(&self) -> bool {
+        self.registering.is_none() && self.subscribers.is_empty()
+    }
+
+    pub(super) fn depart(&mut self, id: usize) -> Option<(Mail, Departure)> {
+        let cursor = self.cursor.as_ref()?;
+        let delivered = cursor.delivered()?;
+        let mail = self.subscribers.take_last(id)?;
+        let client = &self.subscribers.clients[id];
+        let after = delivered.max(client.after);
+        let mut departure = Departure {
+            port: self.port.to_vec(),
+            number: self.number,
+            cluster: cursor.cluster.as_deref().map(<[u8]>::to_vec),
+            is_unlisted: self.is_unlisted,
+            after: (after.revision, after.number),
+            prefix: client.prefix.to_vec(),
+            is_resp3: client.is_resp3,
+            names: Default::default(),
+        };
+        for topic in self.subscribers.depart(id) {
+            departure.names[topic.kind as usize].push(topic.name.into());
+        }
+        Some((mail, departure))
+    }
+
+    pub(super) fn adopt(&mut self, departure: &mut Departure) -> usize {
+        departure.number += REGISTRATIONS_IN_A_DRAIN;
+        self.number = self.number.max(departure.number);
+        self.port = Bytes::copy_from_slice(&departure.port);
+        self.is_unlisted |= departure.is_unlisted;
+        let cursor = self.cursor.get_or_insert(Cursor::new(Duration::ZERO, departure.after()));
+        cursor.after = cursor.after.min(departure.after());
+        cursor.cluster = cursor.cluster.take().or(departure.cluster.clone().map(Bytes::from));
+        self.subscribers.adopt(departure)
+    }
+
+    pub(super) fn poll(&mut self, now: Duration) -> Option<(HubRequest, Call)> {
+        self.deliver();
+        if self.is_idle() {
+            self.stop();
+        }
+        if self.registering.is_none() {
+            self.registering = self.next_registration(now);
+        }
+        if let Some(it) = self.registering.as_mut().filter(|it| it.poller.is_due(now)) {
+            return Some((HubRequest::Registration, it.poller.send(it.transaction.clone())));
+        }
+        let cursor =
+            self.cursor.as_mut().filter(|it| it.undelivered.is_empty() && it.poller.is_due(now))?;
+        let poll = MessagesPoll { port: self.port.clone(), after: cursor.after };
+        Some((HubRequest::Poll, cursor.poller.send(poll.transaction())))
+    }
+
+    pub(super) fn timeout(&self) -> Option<Duration> {
+        let registering = self.registering.iter().map(|it| &it.poller);
+        registering.chain(self.cursor.iter().map(|it| &it.poller)).filter_map(Poller::due_at).min()
+    }
+
+    pub(super) fn handle_polled(&mut self, now: Duration, finished: Finished) {
+        let Some(cursor) = self.cursor.as_mut().filter(|it| it.poller.is_sent()) else { return };
+        let Outcome::Answered(answer) = cursor.poller.handle_answer(now, finished) else { return };
+        match answer {
+            Answer::Messages(next) if cursor.cluster.iter().all(|it| *it == next.cluster) => {
+                cursor.after = Messages(&next.encoded).last().map_or(cursor.after, |it| it.id);
+                cursor.undelivered = next.encoded;
+                cursor.cluster = Some(next.cluster);
+            }
+            // No subscription has begun, so nobody has missed a message.
+            Answer::Missed if cursor.cluster.is_none() => {
+                self.cursor = None;
+                self.register_anew();
+            }
+            _ => self.fail(Dismissal::PortBehind),
+        }
+    }
+
+    pub(super) fn handle_registered(&mut self, now: Duration, finished: Finished) {
+        let Some(it) = self.registering.as_mut().filter(|it| it.poller.is_sent()) else { return };
+        match it.poller.handle_answer(now, finished) {
+            Outcome::Replied(Reply::Integer(index)) => {
+                it.poller.stop();
+                self.cursor.get_or_insert(Cursor::new(now, EventId::end_of(index.unsigned_abs())));
+            }
+            Outcome::Replied(Reply::Nil) => self.register_anew(),
+            Outcome::Replied(_) | Outcome::Refused(Refusal::NotUpgraded)
+                if self.cursor.is_none() =>
+            {
+                self.fail(Dismissal::NotUpgraded);
+            }
+            // The poller repeats it.
+            Outcome::Answered(_) | Outcome::Replied(_) | Outcome::Refused(_) => {}
+        }
+    }
+
+    fn next_registration(&mut self, now: Duration) -> Option<Registering> {
+        let counts = self.subscribers.next_counts()?;
+        self.number += 1;
+        let replaces = !std::mem::replace(&mut self.is_registered, true);
+        let registration =
+            Registration { port: self.port.clone(), number: self.number, replaces, counts };
+        Some(Registering {
+            transaction: registration.transaction(),
+            poller: Poller::new(now, None),
+            is_last: self.subscribers.is_clean(),
+            replaces,
+        })
+    }
+
+    fn deliver(&mut self) {
+        let Some(cursor) = &mut self.cursor else { return };
+        let encoded = cursor.undelivered.clone();
+        let mut next_pattern = cursor.next_pattern.take();
+        let mut messages = Messages(&encoded);
+        let mut work_bytes = 0;
+        while work_bytes < STEP_BYTES
+            && let before = messages
+            && let Some(message) = messages.next()
+        {
+            if message.audience != Audience::Port {
+                work_bytes +=
+                    self.subscribers.fan_out(&encoded, message, &mut messages, &mut next_pattern);
+                if next_pattern.is_some() {
+                    messages = before;
+                }
+            } else if message.channel == self.port {
+                self.take_receipt(message.payload);
+            } else if let Some(omission) = message.omission() {
+                self.subscribers.handle_omission(message.id, omission, self.is_unlisted);
+            }
+        }
+        if let Some(cursor) = &mut self.cursor {
+            cursor.undelivered = encoded.slice_ref(messages.0);
+            cursor.next_pattern = next_pattern;
+        }
+    }
+
+    fn take_receipt(&mut self, number: &[u8]) {
+        if number.is_empty() {
+            self.is_unlisted = true;
+            self.register_anew();
+        } else if number == self.number.to_string().as_bytes()
+            && let Some(Registering { is_last, replaces, .. }) = self.registering.take()
+        {
+            self.is_unlisted = !is_last && (self.is_unlisted || replaces);
+            if is_last {
+                self.subscribers.confirm();
+            }
+        }
+    }
+
+    /// The leader has taken this port for dead.
+    fn register_anew(&mut self) {
+        self.is_registered = false;
+        self.registering = None;
+        self.subscribers.mark_all_dirty();
+    }
+
+    fn fail(&mut self, why: Dismissal) {
+        self.subscribers.dismiss_all(why);
+        self.stop();
+    }
+
+    /// Without polls, the leader soon drops what is left of this port.
+    fn stop(&mut self) {
+        self.is_registered = false;
+        self.is_unlisted = false;
+        self.registering = None;
+        self.cursor = None;
+    }
+}

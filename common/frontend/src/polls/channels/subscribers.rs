@@ -1,0 +1,305 @@
+//! The subscribers of a hub. Their changes go in rounds, so that many share one entry of the log:
+//!
+//! ```text
+//! waiting --> admitted: it is counted --> confirmed: messages follow it, and its replies leave
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::task::Waker;
+
+use bytes::Bytes;
+use model::collections::packing::take_bytes;
+use model::limits::{MAX_ITEM_BYTES, MAX_PORT_SUBSCRIBED_BYTES, MAX_UNREAD_MESSAGE_BYTES};
+use model::operation::{EventId, Omission, TopicKind};
+use protocol::{Change, Topic};
+
+use super::departure::Departure;
+
+/// Most counts of one registration. With usual names, the leader runs it within one turn.
+const MOST_COUNTS: usize = 256;
+
+/// Why a subscriber was dropped.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Dismissal {
+    /// Its mail has reached a bound.
+    #[error("it has too many unread messages: read faster, or publish less")]
+    Behind,
+    /// The ring no longer has the next message for its port.
+    #[error(
+        "the cluster no longer has the next messages for this node: check the link between them"
+    )]
+    PortBehind,
+    /// The ring has omitted messages for it.
+    #[error("one transaction has published too much for it: publish less at once")]
+    Flooded,
+    /// The subscriptions of its port have reached their bound.
+    #[error("this node has too many subscriptions: use patterns, or more load balancers")]
+    PortFull,
+    /// The prefixes of `CLIENT TRACKING` at its port have reached their bound.
+    #[error("this node tracks too many prefixes: use fewer, or more load balancers")]
+    TooManyPrefixes,
+    /// A server has an earlier release.
+    #[error("channels need the new release on all servers, not executed: finish the upgrade")]
+    NotUpgraded,
+}
+
+/// The pending output of a subscriber.
+#[derive(Default, Debug)]
+pub struct Mail {
+    /// Encoded messages and replies, which other clients may share.
+    pub pieces: Vec<Bytes>,
+    /// This client's share of their memory.
+    pub share_bytes: usize,
+    /// Whether a change has not taken effect yet.
+    pub is_changing: bool,
+    /// Whether it has any subscription, unless it is changing.
+    pub is_subscribed: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Client {
+    pub(super) prefix: Bytes,
+    pub(super) is_resp3: bool,
+    /// Its subscriptions, including those that are admitted and not confirmed yet.
+    topics: BTreeSet<Topic>,
+    mail: Mail,
+    unread_bytes: usize,
+    pub(super) dismissal: Option<Dismissal>,
+    pub(super) waker: Option<Waker>,
+    /// The process before this one has given it the messages up to this place.
+    pub(super) after: EventId,
+}
+
+impl Client {
+    #[inline]
+    pub(super) fn post(&mut self, piece: Bytes, share_bytes: usize) {
+        if self.unread_bytes > MAX_UNREAD_MESSAGE_BYTES {
+            self.dismiss(Dismissal::Behind);
+        }
+        if self.dismissal.is_none() {
+            if self.mail.pieces.is_empty() {
+                self.wake();
+            }
+            self.unread_bytes += piece.len().min(MAX_ITEM_BYTES);
+            self.mail.share_bytes += share_bytes;
+            self.mail.pieces.push(piece);
+        }
+    }
+
+    fn dismiss(&mut self, why: Dismissal) {
+        self.dismissal.get_or_insert(why);
+        self.mail = Mail::default();
+        self.wake();
+    }
+
+    fn wake(&self) {
+        self.waker.iter().for_each(Waker::wake_by_ref);
+    }
+}
+
+/// The subscribers of each field in the registry.
+#[derive(Default)]
+struct Counts {
+    all: BTreeMap<(TopicKind, Bytes), usize>,
+    /// The counts that have changed since they were registered.
+    dirty: BTreeSet<(TopicKind, Bytes)>,
+    /// The size of all subscriptions.
+    bytes: usize,
+}
+
+impl Counts {
+    fn add(&mut self, prefix: &[u8], topic: &Topic, more: isize) {
+        let key = (topic.kind, Bytes::from(topic.kind.field(prefix, &topic.name)));
+        let count = self.all.remove(&key).unwrap_or(0).saturating_add_signed(more);
+        if count > 0 {
+            self.all.insert(key.clone(), count);
+        }
+        self.dirty.insert(key);
+        self.bytes = self.bytes.saturating_add_signed(more * topic.bytes().cast_signed());
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Subscribers {
+    /// By their ids.
+    pub(super) clients: Vec<Client>,
+    free_ids: Vec<usize>,
+    /// For each kind of topic, who gets the messages of each name.
+    pub(super) routes: [BTreeMap<Bytes, BTreeSet<usize>>; 3],
+    counts: Counts,
+    waiting: BTreeMap<usize, Change>,
+    admitted: BTreeMap<usize, Change>,
+    /// The latest place of a client from the process before this one.
+    pub(super) latest_arrival: EventId,
+    /// The size of the subscriptions that the next process takes over. They still count.
+    departed_bytes: usize,
+}
+
+impl Subscribers {
+    pub(super) fn join(&mut self, prefix: Bytes, waker: Waker) -> usize {
+        let id = self.free_ids.pop().unwrap_or_else(|| {
+            self.clients.push(Client::default());
+            self.clients.len() - 1
+        });
+        self.clients[id] = Client { prefix, waker: Some(waker), ..Client::default() };
+        id
+    }
+
+    pub(super) fn change(&mut self, id: usize, change: Change) {
+        if self.clients[id].dismissal.is_none() {
+            self.waiting.insert(id, change);
+        }
+    }
+
+    pub(super) fn take(&mut self, id: usize) -> Result<Mail, Dismissal> {
+        let client = &mut self.clients[id];
+        client.dismissal.map_or(Ok(()), Err)?;
+        client.unread_bytes = 0;
+        Ok(Mail {
+            is_changing: self.waiting.contains_key(&id) || self.admitted.contains_key(&id),
+            is_subscribed: !client.topics.is_empty(),
+            ..std::mem::take(&mut client.mail)
+        })
+    }
+
+    pub(super) fn leave(&mut self, id: usize) {
+        let Client { prefix, topics, .. } = std::mem::take(&mut self.clients[id]);
+        topics.iter().for_each(|topic| self.counts.add(&prefix, topic, -1));
+        let changed = self.admitted.remove(&id).unwrap_or_default().topics.into_keys();
+        topics.into_iter().chain(changed).for_each(|topic| self.route(id, topic, false));
+        self.waiting.remove(&id);
+        self.free_ids.push(id);
+    }
+
+    /// The mail of a client whose subscriptions are all in force.
+    pub(super) fn take_last(&mut self, id: usize) -> Option<Mail> {
+        let is_changing = self.waiting.contains_key(&id) || self.admitted.contains_key(&id);
+        if is_changing { None } else { self.take(id).ok() }
+    }
+
+    /// Ends the messages for a client, and returns its subscriptions.
+    pub(super) fn depart(&mut self, id: usize) -> BTreeSet<Topic> {
+        let topics = std::mem::take(&mut self.clients[id].topics);
+        for topic in &topics {
+            self.departed_bytes += topic.bytes();
+            self.route(id, topic.clone(), false);
+        }
+        topics
+    }
+
+    pub(super) fn adopt(&mut self, departure: &Departure) -> usize {
+        let id = self.join(departure.prefix(), Waker::noop().clone());
+        for topic in departure.topics() {
+            self.counts.add(&departure.prefix, &topic, 1);
+            self.route(id, topic.clone(), true);
+            self.clients[id].topics.insert(topic);
+        }
+        self.clients[id].is_resp3 = departure.is_resp3;
+        self.clients[id].after = departure.after();
+        self.latest_arrival = self.latest_arrival.max(departure.after());
+        id
+    }
+
+    /// Dismisses those who miss messages at this place. If the port `is_unlisted`, anybody may.
+    pub(super) fn handle_omission(&mut self, at: EventId, it: Omission<'_>, is_unlisted: bool) {
+        let Subscribers { clients, routes, .. } = self;
+        let mut dismiss = |ids: &BTreeSet<usize>, prefix: Option<&[u8]>, why| {
+            for id in ids {
+                let client = &mut clients[*id];
+                if at > client.after && prefix.is_none_or(|it| client.prefix == it) {
+                    client.dismiss(why);
+                }
+            }
+        };
+        for ids in routes.iter().filter(|_| is_unlisted).flat_map(BTreeMap::values) {
+            dismiss(ids, None, Dismissal::PortBehind);
+        }
+        for (kind, mut name) in it.topics() {
+            let prefix = if kind == TopicKind::Pattern { take_bytes(&mut name) } else { None };
+            if let Some(ids) = routes[kind as usize].get(name) {
+                dismiss(ids, prefix, Dismissal::Flooded);
+            }
+        }
+    }
+
+    pub(super) fn dismiss_all(&mut self, why: Dismissal) {
+        let Subscribers { mut clients, free_ids, .. } = std::mem::take(self);
+        for client in &mut clients {
+            client.topics.clear();
+            client.dismiss(why);
+        }
+        *self = Subscribers { clients, free_ids, ..Subscribers::default() };
+    }
+
+    pub(super) fn has_departed(&self) -> bool {
+        self.departed_bytes > 0
+    }
+
+    /// Whether no client here has a subscription, and there is nothing to register.
+    pub(super) fn is_empty(&self) -> bool {
+        let has_changes = !self.waiting.is_empty() || !self.admitted.is_empty();
+        self.counts.bytes == self.departed_bytes && self.is_clean() && !has_changes
+    }
+
+    pub(super) fn is_clean(&self) -> bool {
+        self.counts.dirty.is_empty()
+    }
+
+    /// The cluster has forgotten all counts.
+    pub(super) fn mark_all_dirty(&mut self) {
+        self.counts.dirty = self.counts.all.keys().cloned().collect();
+    }
+
+    /// The counts for the next registration, if one is needed.
+    pub(super) fn next_counts(&mut self) -> Option<Vec<(TopicKind, Bytes, usize)>> {
+        if self.admitted.is_empty() && self.counts.dirty.len() <= MOST_COUNTS {
+            std::mem::take(&mut self.waiting).into_iter().for_each(|(id, it)| self.admit(id, it));
+        }
+        if self.admitted.is_empty() && self.is_clean() {
+            return None;
+        }
+        let Counts { all, dirty, .. } = &mut self.counts;
+        let counts = std::iter::from_fn(|| dirty.pop_first()).map(|key| {
+            let count = all.get(&key).copied().unwrap_or(0);
+            (key.0, key.1, count)
+        });
+        Some(counts.take(MOST_COUNTS).collect())
+    }
+
+    /// The admitted changes take effect.
+    pub(super) fn confirm(&mut self) {
+        for (id, Change { topics, is_resp3, replies, .. }) in std::mem::take(&mut self.admitted) {
+            topics.into_iter().for_each(|(topic, is_wanted)| self.route(id, topic, is_wanted));
+            let bytes = replies.len();
+            self.clients[id].is_resp3 = is_resp3;
+            self.clients[id].post(replies.freeze(), bytes);
+        }
+    }
+
+    fn admit(&mut self, id: usize, change: Change) {
+        let client = &mut self.clients[id];
+        let added = change.topics.iter().filter(|(_, is_wanted)| **is_wanted);
+        let added_bytes: usize = added.map(|(topic, _)| topic.bytes()).sum();
+        if self.counts.bytes + added_bytes > MAX_PORT_SUBSCRIBED_BYTES {
+            return client.dismiss(Dismissal::PortFull);
+        }
+        for (topic, is_wanted) in &change.topics {
+            let more = match is_wanted {
+                true if client.topics.insert(topic.clone()) => 1,
+                false if client.topics.remove(topic) => -1,
+                true | false => continue,
+            };
+            self.counts.add(&client.prefix, topic, more);
+        }
+        self.admitted.insert(id, change);
+    }
+
+    fn route(&mut self, id: usize, Topic { kind, name }: Topic, is_wanted: bool) {
+        let routes = &mut self.routes[kind as usize];
+        if is_wanted {
+            routes.entry(name).or_default().insert(id);
+        } else if routes.get_mut(&name).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
+            routes.remove(&name);
+        }
+    }
+}

@@ -1,0 +1,19 @@
+//! The port's side of [long polls](model::request::poll). Watches, waiters, the hub of channels and
+//! the tracker each decide what to ask next. A `Poller` sends it, and decodes its outcome.
+
+mod acks;
+mod asked;
+pub mod channels;
+mod poller;
+pub mod tracking;
+mod waiter;
+pub(crate) mod watch;
+
+pub use acks::{Acks, Unacked, unsent_acks};
+pub(crate) use acks::{leave_acks, send_acks};
+pub(crate) use asked::Asked;
+pub(crate) use channels::runner::run_hub;
+pub use poller::Call;
+pub(crate) use waiter::unblocked;
+pub use waiter::{Waiter, WaiterStep};
+pub(crate) use watch::{LastRead, Watcher};

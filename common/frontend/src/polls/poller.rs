@@ -1,0 +1,146 @@
+//! Sends a request of the port's own, decodes its outcome, and says when to repeat it.
+//!
+//! ```text
+//! due -- send --> sent -- answered --------> due at once
+//!                   +---- anything else ---> due after a pause
+//! ```
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use model::request::Request;
+use model::request::poll::{Answer, PollKind};
+use model::response::refusal::Refusal;
+use model::transaction::{Reply, Transaction};
+
+use crate::batch::{Batch, Finish, Finished, Returning, Service, return_channel};
+
+/// The pause before a request that has failed is sent again.
+const RETRY_AFTER: Duration = Duration::from_millis(50);
+
+/// While the cluster is busy, that pause doubles up to this time. Otherwise, repeats would keep it busy.
+const LONGEST_PAUSE: Duration = Duration::from_millis(800);
+
+/// A request that the port makes on behalf of its clients.
+#[derive(Debug)]
+pub struct Call {
+    pub(super) transaction: Transaction,
+    /// Set by a waiter that wants the answer. Forwarders repeat the call while this lives.
+    pub(super) interest: Option<Weak<()>>,
+    /// See [`Batch::lapses_at`].
+    pub(super) lapses_after: Option<Duration>,
+}
+
+impl Call {
+    pub(super) fn new(transaction: Transaction) -> Self {
+        Call { transaction, interest: None, lapses_after: None }
+    }
+    /// Whether a waiter wants its answer, and no longer those to its earlier calls.
+    pub fn wants_answer(&self) -> bool {
+        self.interest.is_some()
+    }
+
+    /// Its batch, which has the default time limit and returns to `origin`.
+    pub fn into_batch(self, origin: Arc<dyn Finish>) -> Batch {
+        // A pop shares the bytes that its connection holds. If they counted, the large batches of
+        // other clients could leave it no room to wait for the next leader.
+        let is_pop = self.interest.is_some() && self.transaction.needs().entry;
+        let bytes = if is_pop { 0 } else { self.transaction.body().len() };
+        let requests = vec![Request::Transaction(self.transaction)];
+        let mut batch = Batch::new(requests, BytesMut::new(), bytes, origin);
+        batch.interest = self.interest;
+        batch.lapses_after = self.lapses_after;
+        batch
+    }
+
+    pub(crate) fn submit(self, service: &dyn Service, answer_within: Duration) -> Returning {
+        let (origin, returning) = return_channel();
+        service.call(self.into_batch(origin).within(answer_within));
+        returning
+    }
+}
+
+/// How a call has ended.
+#[derive(PartialEq, Debug)]
+pub(super) enum Outcome {
+    Answered(Answer),
+    /// An error, or a reply that was not to be decoded.
+    Replied(Reply),
+    Refused(Refusal),
+}
+
+impl Outcome {
+    pub(super) fn is_outage(&self) -> bool {
+        matches!(self, Outcome::Refused(why) if why.is_outage())
+    }
+
+    /// The outcome as a client gets it.
+    pub(super) fn into_result(self) -> Result<Reply, Refusal> {
+        match self {
+            Outcome::Answered(answer) => Ok(answer.into_reply()),
+            Outcome::Replied(reply) => Ok(reply),
+            Outcome::Refused(why) => Err(why),
+        }
+    }
+}
+
+/// A repeated request. Only the answer to its latest call may be handed to it.
+#[derive(Debug)]
+pub(super) struct Poller {
+    /// The kind of answers to decode. `None` leaves the replies as they are.
+    kind: Option<PollKind>,
+    /// When to send next. `None` while a call is under way, or if no more is needed.
+    due_at: Option<Duration>,
+    pause: Duration,
+}
+
+impl Poller {
+    pub(super) fn new(now: Duration, kind: Option<PollKind>) -> Self {
+        Poller { kind, due_at: Some(now), pause: RETRY_AFTER }
+    }
+
+    pub(super) fn due_at(&self) -> Option<Duration> {
+        self.due_at
+    }
+
+    pub(super) fn is_due(&self, now: Duration) -> bool {
+        self.due_at.is_some_and(|at| at <= now)
+    }
+
+    pub(super) fn is_sent(&self) -> bool {
+        self.due_at.is_none()
+    }
+
+    pub(super) fn send(&mut self, transaction: Transaction) -> Call {
+        self.due_at = None;
+        Call::new(transaction)
+    }
+
+    /// Decodes the outcome of the call under way, and schedules the next.
+    pub(super) fn handle_answer(&mut self, now: Duration, finished: Finished) -> Outcome {
+        let outcome = finished.result_of_transaction().map_or_else(Outcome::Refused, |reply| {
+            let answer = self.kind.and_then(|kind| Answer::of(kind, &reply));
+            answer.map_or(Outcome::Replied(reply), Outcome::Answered)
+        });
+        let is_busy = matches!(outcome, Outcome::Refused(Refusal::Busy));
+        self.pause = if is_busy { (2 * self.pause).min(LONGEST_PAUSE) } else { RETRY_AFTER };
+        match outcome {
+            Outcome::Answered(_) => self.repeat(now),
+            Outcome::Replied(_) | Outcome::Refused(_) => self.back_off(now),
+        }
+        outcome
+    }
+
+    pub(super) fn repeat(&mut self, now: Duration) {
+        self.due_at = Some(now);
+    }
+
+    pub(super) fn back_off(&mut self, now: Duration) {
+        self.due_at = Some(now + self.pause);
+    }
+
+    pub(super) fn stop(&mut self) {
+        self.due_at = None;
+    }
+}

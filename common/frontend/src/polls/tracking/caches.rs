@@ -1,0 +1,211 @@
+//! Turns footprints and changes into invalidations.
+//!
+//! The change of a tracking client arrives twice: in its footprint, and by the cursor. The first one
+//! counts. A footprint names the earliest entry that can be its own. If that was another's after all, the
+//! cursor brings its own change later. So a wrong guess adds an invalidation, and never loses one.
+
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use model::request::poll::Changed;
+use model::transaction::Footprint;
+use protocol::{TrackingMode, TrackingOptions};
+
+use super::mailboxes::Mailboxes;
+use super::table::{Reader, Table};
+
+/// The length of [`Caches::latest`]. Keys that share a slot may get a needless invalidation, if one
+/// changes while the other is being read.
+const SLOTS: usize = 64 * 1024;
+
+/// Most changes in [`Caches::announced`]. Further ones are told twice.
+const MOST_ANNOUNCED: usize = 256 * 1024;
+
+/// If a deleted prefix has so many tracked keys, everything is invalidated instead.
+const MANY_KEYS: usize = 16 * 1024;
+
+#[derive(Default)]
+pub(super) struct Caches {
+    pub(super) table: Table,
+    pub(super) mailboxes: Mailboxes,
+    /// The number of logs so far. The indexes below are those of the last one.
+    logs: u64,
+    /// The index of the last change, by the hash of its key. Empty while there is no log.
+    latest: Vec<u64>,
+    /// Any key may have changed up to this index.
+    floor: u64,
+    /// Everything was invalidated after the entry at this index.
+    flushed: u64,
+    /// The cursor has passed all changes up to this index.
+    passed: u64,
+    /// The later changes that footprints have told, each with the hash of its key.
+    announced: BTreeSet<(u64, u64)>,
+}
+
+impl Caches {
+    pub(super) fn epoch(&self) -> Option<u64> {
+        (!self.latest.is_empty()).then_some(self.logs)
+    }
+
+    /// From now on, it learns of all changes after `index`.
+    pub(super) fn enter_log(&mut self, index: u64) {
+        self.logs += 1;
+        self.latest = vec![0; SLOTS];
+        self.floor = index;
+        self.flushed = index;
+        self.passed = index;
+    }
+
+    pub(super) fn leave_log(&mut self) {
+        self.latest = Vec::new();
+        self.announced.clear();
+        self.invalidate_everything();
+    }
+
+    pub(super) fn invalidate_everything(&mut self) {
+        self.table.forget_reads();
+        self.mailboxes.post_everything_if(|_| true);
+    }
+
+    pub(super) fn configure(
+        &mut self,
+        id: u64,
+        options: &Arc<TrackingOptions>,
+        scope: Bytes,
+    ) -> bool {
+        let mailbox = self.mailboxes.of(id);
+        mailbox.scope = scope;
+        self.table.remove_prefixes(id, &mailbox.options);
+        let has_room = self.table.add_prefixes(id, options);
+        mailbox.options = if has_room { Arc::clone(options) } else { Arc::default() };
+        has_room
+    }
+
+    pub(super) fn leave(&mut self, id: u64) {
+        self.table.remove_prefixes(id, &self.mailboxes.of(id).options);
+        self.mailboxes.close(id);
+    }
+
+    /// Takes a change from the cursor. Returns the number of invalidations.
+    pub(super) fn handle_change(
+        &mut self,
+        Changed { index, key, is_prefix }: Changed<'_>,
+    ) -> usize {
+        if index <= self.flushed {
+            return 0;
+        }
+        if !is_prefix {
+            let is_told = self.announced.contains(&(index, hash(key)));
+            return if is_told { 0 } else { self.invalidate(index, key, None) };
+        }
+        self.floor = self.floor.max(index);
+        let keys = self.table.keys_with(key, MANY_KEYS);
+        if key.is_empty() || keys.len() == MANY_KEYS {
+            self.flushed = index;
+            self.invalidate_everything();
+            return keys.len();
+        }
+        // Nobody knows all of its keys.
+        self.mailboxes.post_everything_if(|it| it.follows_any(key));
+        keys.iter().map(|key| self.invalidate(index, key, None)).sum()
+    }
+
+    /// The cursor has passed all changes up to this index.
+    pub(super) fn pass(&mut self, index: u64) {
+        self.passed = self.passed.max(index);
+        while self.announced.first().is_some_and(|first| first.0 <= index) {
+            self.announced.pop_first();
+        }
+    }
+
+    /// Whether all changes up to this index are posted. Without a log, caches keep nothing.
+    pub(super) fn has_passed(&self, index: u64) -> bool {
+        index <= self.passed || self.epoch().is_none()
+    }
+
+    pub(super) fn handle_footprints(&mut self, id: u64, footprints: &[Footprint]) {
+        let options = Arc::clone(&self.mailboxes.of(id).options);
+        let spared = options.skips_own.then_some(id);
+        let mut skipped = BTreeSet::new();
+        for footprint in footprints {
+            let own = footprint.index.saturating_add(1);
+            if footprint.flushes {
+                self.handle_change(Changed::everything(own));
+            }
+            if footprint.is_partial {
+                self.mailboxes.post_everything(id);
+            }
+            for key in footprint.changed() {
+                self.announce(own, key, spared);
+                skipped.extend(spared.map(|_| (own, key)));
+            }
+            for key in footprint.read() {
+                let since = if skipped.contains(&(own, key)) { own } else { footprint.index };
+                self.add_read(Reader { id, since }, &options, key);
+            }
+        }
+        // The cursor may have come first.
+        if !skipped.is_empty() {
+            self.mailboxes
+                .of(id)
+                .keys
+                .retain(|(index, key)| !skipped.contains(&(*index, &key[..])));
+        }
+    }
+
+    pub(super) fn handle_write(&mut self, id: u64, key: &[u8]) {
+        let options = &self.mailboxes.of(id).options;
+        if !options.skips_own
+            && (options.prefix_of(key).is_some()
+                || !self.table.take_readers(key, |it| it.id == id).is_empty())
+        {
+            self.mailboxes.post(&[id], 0, key);
+        }
+    }
+
+    fn add_read(&mut self, reader: Reader, options: &TrackingOptions, key: &[u8]) {
+        let broadcasts = options.mode == TrackingMode::Broadcast;
+        let is_overtaken = reader.since < self.floor.max(self.latest[slot(key)]);
+        if is_overtaken && (!broadcasts || options.prefix_of(key).is_some()) {
+            self.mailboxes.post(&[reader.id], 0, key);
+        } else if !broadcasts {
+            self.table.add_read(key, reader);
+        }
+        while let Some(victim) = self.table.next_victim() {
+            self.mailboxes.post(&self.table.take_readers(&victim, |_| true), 0, &victim);
+        }
+    }
+
+    /// Takes a change from a footprint.
+    fn announce(&mut self, index: u64, key: &[u8], spared: Option<u64>) {
+        if index > self.passed {
+            self.invalidate(index, key, spared);
+            if self.announced.len() < MOST_ANNOUNCED {
+                self.announced.insert((index, hash(key)));
+            }
+        } else {
+            // Readers are left only if the guess was wrong.
+            let is_older = |it: &Reader| it.since < index && Some(it.id) != spared;
+            self.mailboxes.post(&self.table.take_readers(key, is_older), index, key);
+        }
+    }
+
+    fn invalidate(&mut self, index: u64, key: &[u8], spared: Option<u64>) -> usize {
+        let latest = &mut self.latest[slot(key)];
+        *latest = index.max(*latest);
+        let mut ids = self.table.take_readers(key, |it| it.since < index && Some(it.id) != spared);
+        ids.extend(self.table.followers(key).filter(|id| Some(*id) != spared));
+        self.mailboxes.post(&ids, index, key);
+        ids.len()
+    }
+}
+
+fn hash(key: &[u8]) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(key)
+}
+
+fn slot(key: &[u8]) -> usize {
+    hash(key) as usize % SLOTS
+}

@@ -1,0 +1,147 @@
+//! The invalidations that wait for each client. Beyond a bound, one for everything replaces them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::task::Waker;
+
+use bytes::Bytes;
+use protocol::{Invalidation, TrackingOptions};
+
+/// The bound for all clients of a port.
+const MOST_BYTES: usize = 64 * 1024 * 1024;
+
+pub(super) struct Mailbox {
+    pub(super) options: Arc<TrackingOptions>,
+    /// The prefix of its user.
+    pub(super) scope: Bytes,
+    /// Each key with the index of its change, or 0.
+    pub(super) keys: Vec<(u64, Bytes)>,
+    has_everything: bool,
+    bytes: usize,
+    waker: Waker,
+}
+
+impl Mailbox {
+    /// Whether it follows keys with this prefix that its user may read.
+    pub(super) fn follows_any(&self, prefix: &[u8]) -> bool {
+        let overlaps = self.scope.starts_with(prefix) || prefix.starts_with(&self.scope);
+        overlaps && self.options.overlap(prefix).is_some()
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Mailboxes {
+    all: BTreeMap<u64, Mailbox>,
+    /// No id is used twice.
+    last_id: u64,
+    bytes: usize,
+}
+
+impl Mailboxes {
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    pub(super) fn open(&mut self, waker: Waker) -> u64 {
+        self.last_id += 1;
+        let mailbox = Mailbox {
+            options: Arc::default(),
+            scope: Bytes::new(),
+            keys: Vec::new(),
+            has_everything: false,
+            bytes: 0,
+            waker,
+        };
+        self.all.insert(self.last_id, mailbox);
+        self.last_id
+    }
+
+    pub(super) fn close(&mut self, id: u64) {
+        self.bytes -= self.all.remove(&id).map_or(0, |mailbox| mailbox.bytes);
+    }
+
+    pub(super) fn of(&mut self, id: u64) -> &mut Mailbox {
+        self.all.get_mut(&id).expect("it is open while its client lives")
+    }
+
+    pub(super) fn wake_all(&self) {
+        self.all.values().for_each(|mailbox| mailbox.waker.wake_by_ref());
+    }
+
+    /// Tells these clients of a key. Some may have left.
+    pub(super) fn post(&mut self, ids: &[u64], index: u64, key: &[u8]) {
+        let bytes = key.len() + Invalidation::KEY_BYTES;
+        let mut shared = None;
+        for id in ids {
+            let Some(mailbox) = self.all.get_mut(id) else { continue };
+            if mailbox.has_everything || !key.starts_with(&mailbox.scope) {
+                continue;
+            }
+            // Those who do not read must not empty the caches of those who do.
+            let is_crowded = self.bytes > MOST_BYTES && mailbox.bytes > 1024;
+            if is_crowded || mailbox.bytes > Invalidation::MOST_UNREAD_BYTES {
+                self.post_everything(*id);
+                continue;
+            }
+            if mailbox.keys.is_empty() {
+                mailbox.waker.wake_by_ref();
+            }
+            mailbox
+                .keys
+                .push((index, shared.get_or_insert_with(|| Bytes::copy_from_slice(key)).clone()));
+            mailbox.bytes += bytes;
+            self.bytes += bytes;
+        }
+    }
+
+    pub(super) fn post_everything(&mut self, id: u64) {
+        self.take_keys(id);
+        let mailbox = self.of(id);
+        mailbox.has_everything = true;
+        mailbox.waker.wake_by_ref();
+    }
+
+    pub(super) fn post_everything_if(&mut self, matches: impl Fn(&Mailbox) -> bool) {
+        let ids = Vec::from_iter(self.all.iter().filter(|(_, it)| matches(it)).map(|(id, _)| *id));
+        ids.into_iter().for_each(|id| self.post_everything(id));
+    }
+
+    /// Takes the invalidations of the clients that redirect to this connection.
+    pub(super) fn take_redirected(&mut self, target: u64) -> Vec<Invalidation> {
+        let sources = self.all.iter().filter(|(_, it)| it.options.redirect == Some(target));
+        let ids = Vec::from_iter(sources.map(|(id, _)| *id));
+        ids.into_iter().flat_map(|id| self.take(id)).collect()
+    }
+
+    /// Takes the invalidations of a client, and leaves the changes that `stays` chooses.
+    pub(super) fn take_except(
+        &mut self,
+        id: u64,
+        stays: impl Fn(u64, &[u8]) -> bool,
+    ) -> Vec<Invalidation> {
+        let left =
+            Vec::from_iter(self.of(id).keys.extract_if(.., |(index, key)| stays(*index, key)));
+        let taken = self.take(id);
+        left.into_iter().for_each(|(index, key)| self.post(&[id], index, &key));
+        taken
+    }
+
+    /// As in Redis, each key that was read has a message of its own, and those of a prefix share one.
+    fn take(&mut self, id: u64) -> Vec<Invalidation> {
+        let mut keys = self.take_keys(id);
+        let Mailbox { options, has_everything, .. } = self.of(id);
+        if std::mem::take(has_everything) {
+            return vec![Invalidation::Everything];
+        }
+        keys.sort_unstable();
+        keys.dedup();
+        let groups = keys.chunk_by(|a, b| options.prefix_of(a).is_some_and(|it| b.starts_with(it)));
+        groups.map(|keys| Invalidation::Keys(keys.to_vec())).collect()
+    }
+
+    fn take_keys(&mut self, id: u64) -> Vec<Bytes> {
+        let bytes = std::mem::take(&mut self.of(id).bytes);
+        self.bytes -= bytes;
+        std::mem::take(&mut self.of(id).keys).into_iter().map(|(_, key)| key).collect()
+    }
+}

@@ -1,0 +1,263 @@
+//! The clients of a port that keep caches. They share one *tracker*, a state machine without a socket or
+//! a clock. Servers keep nothing for them.
+//!
+//! ```text
+//! GET a       <-- "1", and the footprint: a was read at entry 41      the tracker notes a since 41
+//! its poll    <-- a has changed at 40                                 nothing: the read has seen that
+//! its poll    <-- a has changed at 43                                 the client gets "invalidate a"
+//! ```
+//!
+//! Replies and polls overtake each other. If the change at 43 comes first, the footprint shows that the
+//! reply is older, and the invalidation follows the reply at once.
+//!
+//! **Invariants.**
+//!
+//! - If a key changes after a tracked read, its client gets an invalidation behind that reply.
+//! - The invalidations for a client's own changes leave together with their replies.
+//! - What the tracker cannot know or keep, it invalidates. So no cache is stale for much longer than
+//!   [`SILENCE`].
+//! - Without such clients, it sends nothing and holds no memory.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `table` | who has read which key, and who follows which prefix |
+//! | `mailboxes` | the invalidations that wait for each client |
+//! | `caches` | turns footprints and changes into invalidations |
+//! | `cursor` | follows the changes at the leader |
+//! | `fences` | tells when the changes before a reply or a message are posted |
+
+mod caches;
+mod cursor;
+mod fences;
+mod mailboxes;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Mutex};
+use std::task::{Poll, Waker};
+use std::time::Duration;
+
+use base::os::sync::locked;
+use bytes::Bytes;
+use model::transaction::Footprint;
+use protocol::{Invalidation, TrackingOptions};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::poller::Call;
+use crate::batch::{Finished, Returning, Service};
+use crate::introspection::Counters;
+use caches::Caches;
+use cursor::Cursor;
+use fences::Fences;
+
+pub use cursor::SILENCE;
+pub(crate) use fences::Fence;
+
+/// The tracker of a port. Clones share it. Its times count from any fixed moment.
+#[derive(Clone, Default)]
+pub struct Tracker(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    caches: Caches,
+    /// `None` while nobody tracks.
+    cursor: Option<Cursor>,
+    fences: Fences,
+    /// Wakes its owner.
+    waker: Option<Waker>,
+    counters: Option<Arc<Counters>>,
+}
+
+impl Tracker {
+    /// Adds a client. `waker` is woken when it has invalidations, and when the tracker has started.
+    pub(crate) fn join(&self, waker: Waker, counters: &Arc<Counters>) -> Cache {
+        let mut state = locked(&self.0);
+        state.counters.get_or_insert_with(|| Arc::clone(counters));
+        state.waker.iter().for_each(Waker::wake_by_ref);
+        Cache { id: state.caches.mailboxes.open(waker), tracker: self.clone() }
+    }
+
+    /// Does a step of work, and returns the next poll for the service, if one is due. Call it after
+    /// each answer and each new client, and at the [timeout](Tracker::timeout).
+    pub fn poll(&self, now: Duration) -> Option<Call> {
+        self.change(|State { caches, cursor, fences, .. }| {
+            caches.table.free_some();
+            if !caches.mailboxes.is_empty() {
+                return cursor.get_or_insert_with(|| Cursor::new(now)).poll(now, caches, fences);
+            }
+            // A client that comes before the last poll returns need not wait for a start.
+            if cursor.take_if(|cursor| !cursor.is_awaited(now)).is_some() {
+                caches.leave_log();
+            }
+            None
+        })
+    }
+
+    /// Takes the answer to the latest poll. Drop the answers to earlier ones.
+    pub fn handle_answer(&self, now: Duration, finished: Finished) {
+        self.change(|State { caches, cursor, .. }| {
+            if let Some(cursor) = cursor {
+                cursor.handle_answer(now, finished, caches);
+            }
+        });
+    }
+
+    /// The next probe for the service, if a fence needs one. Call it after each [`Tracker::poll`].
+    pub fn poll_probe(&self) -> Option<Call> {
+        self.change(|state| state.fences.poll(&mut state.caches))
+    }
+
+    /// Takes the answer to the latest probe. Drop the answers to earlier ones.
+    pub fn handle_probed(&self, finished: Finished) {
+        self.change(|State { caches, cursor, fences, .. }| {
+            fences.handle_answer(finished, cursor.as_ref().map_or(&[], Cursor::log), caches);
+        });
+    }
+
+    /// A fence behind the entry at `index`, or else behind all writes that were acknowledged by now.
+    pub(crate) fn fence(&self, index: Option<u64>, waker: &Waker) -> Fence {
+        let State { caches, fences, waker: owner, .. } = &mut *locked(&self.0);
+        let fence = fences.add(index, waker, caches);
+        owner.iter().filter(|_| !fences.has_passed(fence, caches)).for_each(Waker::wake_by_ref);
+        fence
+    }
+
+    /// Whether the invalidations for all changes before the fence are posted.
+    pub(crate) fn has_passed(&self, fence: Fence) -> bool {
+        let state = locked(&self.0);
+        state.fences.has_passed(fence, &state.caches)
+    }
+
+    /// Takes the invalidations of the clients that redirect to the connection with this id.
+    pub(crate) fn take_redirected(&self, target: u64) -> Vec<Invalidation> {
+        locked(&self.0).caches.mailboxes.take_redirected(target)
+    }
+
+    /// When to poll again at the latest. It may be in the past.
+    pub fn timeout(&self) -> Option<Duration> {
+        let state = locked(&self.0);
+        let frees = state.caches.table.has_garbage().then_some(Duration::ZERO);
+        frees.or(state.cursor.as_ref().map(Cursor::timeout))
+    }
+
+    /// Takes the polls to the service, and keeps the time, until `stop` is cancelled.
+    pub(crate) async fn run(
+        self,
+        service: Arc<dyn Service>,
+        answer_within: Duration,
+        stop: CancellationToken,
+    ) {
+        let began = Instant::now();
+        let mut sent: Option<Returning> = None;
+        let mut probe: Option<Returning> = None;
+        let mut timer = pin!(tokio::time::sleep_until(began));
+        let mut stopped = pin!(stop.cancelled());
+        let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+        locked(&self.0).waker = Some(waker);
+        poll_fn(|cx| {
+            let now = began.elapsed();
+            if let Some(Poll::Ready(finished)) = sent.as_mut().map(|back| Pin::new(back).poll(cx)) {
+                sent = None;
+                self.handle_answer(now, finished);
+            }
+            if let Some(call) = self.poll(now) {
+                sent = Some(call.submit(&*service, answer_within));
+                cx.waker().wake_by_ref();
+            }
+            if let Some(Poll::Ready(finished)) = probe.as_mut().map(|back| Pin::new(back).poll(cx))
+            {
+                probe = None;
+                self.handle_probed(finished);
+            }
+            if let Some(call) = self.poll_probe() {
+                probe = Some(call.submit(&*service, answer_within));
+                cx.waker().wake_by_ref();
+            }
+            if let Some(at) = self.timeout() {
+                timer.as_mut().reset(began + at);
+                if at <= now || timer.as_mut().poll(cx).is_ready() {
+                    cx.waker().wake_by_ref();
+                }
+            }
+            stopped.as_mut().poll(cx)
+        })
+        .await;
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let mut state = locked(&self.0);
+        let result = change(&mut state);
+        state.counters.iter().for_each(|counters| state.caches.table.show(counters));
+        result
+    }
+}
+
+impl std::fmt::Debug for Tracker {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Tracker").finish_non_exhaustive()
+    }
+}
+
+/// A client of a tracker. It is tracked until this is dropped.
+pub(crate) struct Cache {
+    tracker: Tracker,
+    id: u64,
+}
+
+impl Cache {
+    /// Takes its options, and the prefix of its user. Returns false if the port has no room for them.
+    pub(crate) fn configure(&self, options: &Arc<TrackingOptions>, scope: Bytes) -> bool {
+        self.tracker.change(|state| state.caches.configure(self.id, options, scope))
+    }
+
+    /// Whether its requests should wait, because the tracker will soon know its place in the log.
+    pub(crate) fn must_wait(&self) -> bool {
+        locked(&self.tracker.0).cursor.as_ref().is_none_or(|cursor| cursor.is_starting)
+    }
+
+    /// The number of the log that the tracker follows. Without one, servers may not know footprints.
+    pub(crate) fn epoch(&self) -> Option<u64> {
+        locked(&self.tracker.0).caches.epoch()
+    }
+
+    /// Takes the footprints of a batch that was sent in this epoch. Its replies must be in the output.
+    pub(crate) fn handle_replies(&self, epoch: Option<u64>, footprints: &[Footprint]) {
+        self.tracker.change(|State { caches, .. }| {
+            match epoch.is_some() && epoch == caches.epoch() {
+                true => caches.handle_footprints(self.id, footprints),
+                false => caches.mailboxes.post_everything(self.id),
+            }
+        });
+    }
+
+    /// It may have changed this key, by a command without a footprint.
+    pub(crate) fn handle_write(&self, key: &[u8]) {
+        self.tracker.change(|state| state.caches.handle_write(self.id, key));
+    }
+
+    /// It may have keys of which it would not hear.
+    pub(crate) fn invalidate_everything(&self) {
+        locked(&self.tracker.0).caches.mailboxes.post_everything(self.id);
+    }
+
+    /// Gives the invalidations that wait to `deliver`, except the changes that `stays` chooses. The tracker
+    /// is locked meanwhile, so a target finds them either here or in its own queue.
+    pub(crate) fn take_except<T>(
+        &self,
+        stays: impl Fn(u64, &[u8]) -> bool,
+        deliver: impl FnOnce(Vec<Invalidation>) -> T,
+    ) -> T {
+        let mut state = locked(&self.tracker.0);
+        deliver(state.caches.mailboxes.take_except(self.id, stays))
+    }
+}
+
+impl Drop for Cache {
+    fn drop(&mut self) {
+        self.tracker.change(|state| state.caches.leave(self.id));
+    }
+}

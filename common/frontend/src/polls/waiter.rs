@@ -1,0 +1,443 @@
+//! One blocking command, from its arrival to its reply, without a socket or a clock.
+//! [`model::request::waiter`] has the messages.
+//!
+//! ```text
+//!            +-- not yet --+       +------- nil: another client was faster ----+
+//!            v             |       v                                           |
+//! begins --> poll ---------+---> poll -- ready --> attempt: the command runs --+--> its reply
+//!                                  +-- the time is up --> nil
+//! ```
+//!
+//! Invariants, which the simulator checks:
+//!
+//! - Only its reply ends an attempt. A timeout could drop an element that is already popped.
+//! - No attempt begins after [`Waiter::handle_close`], and none is sent again.
+//! - If the outcome of an attempt is unknown, its elements are requeued, and the waiter goes on.
+//! - A failover is no error: the waiter asks again.
+//! - If its timeout passes in an outage, it *lapses*, and takes no element. Some clients have dropped
+//!   the call by then, but keep their connection.
+//! - A waiter keeps the ticket of its receipt, whoever repeats its poll.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::limits::LONGEST_FAILOVER;
+use model::request::poll::{Answer, KeysAnswer, KeysPoll, PollKind, QueueTicket};
+use model::request::waiter::Blocking;
+use model::response::refusal::Refusal;
+use model::transaction::Reply;
+use protocol::Replies;
+use protocol::resp::Popped;
+
+use super::acks::{Acks, Unacked};
+use super::poller::{Call, Outcome, Poller};
+use super::watch::encode;
+use crate::batch::Finished;
+
+/// The leader answers at the timeout. If its answer is this late, the waiter times out by itself.
+const OVERDUE_AFTER: Duration = Duration::from_millis(50);
+
+/// A client still takes a reply so long after its command's timeout. Valkey GLIDE waits twice as long.
+const GRACE: Duration = Duration::from_millis(250);
+
+/// A waiter that has to end waits so long after its first poll for its ticket. Without that it cannot
+/// leave, and its poll would hold up the next element.
+const TICKET_WITHIN: Duration = Duration::from_millis(500);
+
+/// The refusals that a failover may cause, or that lead to one. Nothing was executed.
+const TRANSIENT: [Refusal; 6] = [
+    Refusal::NoLeader,
+    Refusal::Busy,
+    Refusal::ShuttingDown,
+    Refusal::DiskFull,
+    Refusal::NotLogged,
+    Refusal::DataDiffer,
+];
+
+const UNBLOCKED: Reply = Reply::fixed_error("UNBLOCKED client unblocked via CLIENT UNBLOCK");
+
+/// For a lapsed command behind others. After `LOADING` or a close, its client might repeat those.
+const LAPSED: Reply = Reply::fixed_error("ERR the timeout has passed while there was no leader");
+
+/// The reply to a command that `CLIENT UNBLOCK` ends.
+pub(crate) fn unblocked(as_error: bool) -> Reply {
+    if as_error { UNBLOCKED } else { Reply::NilArray }
+}
+
+/// What a [`Waiter`] needs next.
+#[derive(Debug)]
+pub enum WaiterStep {
+    /// Give this to the service, and poll again.
+    Call(Call),
+    /// Poll again after an answer, and at this time at the latest.
+    Wait(Option<Duration>),
+    /// It has ended, with this reply. After a close, there may be none.
+    Done(Option<Replies>),
+}
+
+#[derive(Debug)]
+enum State {
+    Polling,
+    /// It makes an attempt next.
+    Ready,
+    Attempting,
+    Done(Option<Replies>),
+}
+
+/// The state machine of one blocking command. Times count from any fixed moment.
+#[derive(Debug)]
+pub struct Waiter {
+    command: Blocking,
+    state: State,
+    poller: Poller,
+    ticket: Option<QueueTicket>,
+    /// The leader may keep a poll or an element for this ticket.
+    must_leave: bool,
+    /// The leader ends its claim when its pop arrives.
+    pop_leaves: bool,
+    /// Set while a first poll has neither a receipt nor an answer: see [`TICKET_WITHIN`].
+    ticket_due_at: Option<Duration>,
+    /// Its keys were empty at some moment, so nil is a linearizable reply.
+    was_empty: bool,
+    has_waited: bool,
+    began: Duration,
+    answer_within: Duration,
+    /// When it last heard of a leader, or else when it began.
+    heard_at: Duration,
+    /// The leader is known to be away for longer than a failover takes.
+    is_in_outage: bool,
+    /// Set if it had lapsed before it began: its reply, unless its keys are empty.
+    lapsed: Option<Replies>,
+    /// How long it waits for a leader, if it may not answer nil for lack of one.
+    max_pause: Option<Duration>,
+    /// While this lives, forwarders repeat the current call.
+    interest: Option<Arc<()>>,
+    /// It ends with this reply, or with none, unless the current attempt gets an element.
+    interrupted: Option<Option<Replies>>,
+    /// Set if its attempts get delivery tags.
+    acks: Option<Acks>,
+    /// The tag of its next attempt, once a poll has announced it.
+    next_tag: Option<u64>,
+    /// That of the current attempt, or of its reply.
+    unacked: Option<Unacked>,
+}
+
+impl Waiter {
+    /// A waiter for this command. One that `is_eager` begins with an attempt, which saves a round
+    /// trip if there is an element, and costs one if not.
+    pub fn new(now: Duration, command: Blocking, is_eager: bool, answer_within: Duration) -> Self {
+        Waiter {
+            command,
+            state: if is_eager { State::Ready } else { State::Polling },
+            poller: Poller::new(now, Some(PollKind::Keys)),
+            ticket: None,
+            must_leave: false,
+            pop_leaves: false,
+            ticket_due_at: None,
+            was_empty: false,
+            has_waited: false,
+            began: now,
+            heard_at: now,
+            is_in_outage: false,
+            lapsed: None,
+            answer_within,
+            max_pause: None,
+            interest: None,
+            interrupted: None,
+            acks: None,
+            next_tag: None,
+            unacked: None,
+        }
+    }
+
+    /// The same for a client that waits through an outage of up to `max_pause`.
+    #[must_use]
+    pub fn pausing(self, max_pause: Option<Duration>) -> Self {
+        Waiter { max_pause, ..self }
+    }
+
+    /// The same waiter at a port with these `acks`. The cluster keeps what it pops until they say more.
+    #[must_use]
+    pub fn acked_by(self, acks: &Acks) -> Self {
+        Waiter { acks: self.command.transaction.needs().entry.then(|| acks.clone()), ..self }
+    }
+
+    /// The same at a port that may know of an outage. It then need not wait through a failover.
+    pub(crate) fn in_outage(self, is_in_outage: bool) -> Self {
+        Waiter { is_in_outage, ..self }
+    }
+
+    /// The same for a command that an outage has held up for so long. It `is_first` of its pipeline, or not.
+    pub(crate) fn delayed(mut self, delay: Duration, is_first: bool) -> Self {
+        if self.command.transaction.needs().entry
+            && delay >= self.command.timeout.saturating_add(GRACE)
+        {
+            self.lapsed =
+                Some(self.encode(&if is_first { Err(Refusal::NoLeader) } else { Ok(LAPSED) }));
+            self.state = State::Polling;
+        }
+        self.command.timeout = self.command.timeout.saturating_sub(delay);
+        self
+    }
+
+    /// What must travel with its reply, once it is [done](WaiterStep::Done).
+    pub fn take_unacked(&mut self) -> Option<Unacked> {
+        self.unacked.take()
+    }
+
+    /// Whether its attempts can be undone.
+    pub(crate) fn can_requeue(&self) -> bool {
+        self.acks.is_some() && self.command.needs_ack()
+    }
+
+    /// Whether it has begun in an outage and heard no leader since, or has lapsed in one.
+    pub(crate) fn is_in_outage(&self) -> bool {
+        self.is_in_outage
+    }
+
+    /// When its command began.
+    pub(crate) fn began(&self) -> Duration {
+        self.began
+    }
+
+    /// Its command, with the time that is left.
+    pub(crate) fn rest(&self, now: Duration) -> Blocking {
+        let mut rest = self.command.clone();
+        rest.timeout = self.deadline().saturating_sub(now);
+        rest
+    }
+
+    /// Whether there was no element for it at first.
+    pub fn has_waited(&self) -> bool {
+        self.has_waited
+    }
+
+    /// Whether it has a place in the queues of its keys, and has to wait there.
+    pub fn is_queued(&self) -> bool {
+        self.has_waited && self.ticket.is_some()
+    }
+
+    /// Whether it will wait for no further element.
+    pub fn is_ending(&self) -> bool {
+        self.interrupted.is_some() || matches!(self.state, State::Done(_))
+    }
+
+    /// Whether its command runs, or has run, so that it may have a reply that must not be lost.
+    pub fn has_run(&self) -> bool {
+        matches!(self.state, State::Attempting | State::Done(Some(_)))
+    }
+
+    /// Goes on as far as possible. It returns each call, and its reply, only once.
+    pub fn poll(&mut self, now: Duration) -> WaiterStep {
+        if self.interrupted.is_some() && self.ticket_due_at.is_some_and(|at| now < at) {
+            return WaiterStep::Wait(self.ticket_due_at);
+        }
+        if !self.has_run() {
+            if let Some(reply) = self.interrupted.take() {
+                self.state = State::Done(reply);
+            } else if self.times_out_at().is_some_and(|at| now >= at) {
+                self.state = if self.was_empty { self.timed_out() } else { State::Ready };
+            }
+        }
+        if matches!(self.state, State::Ready) && self.lapsed.is_some() {
+            self.state =
+                if self.was_empty { self.timed_out() } else { State::Done(self.lapsed.take()) };
+        }
+        let leaves = match self.state {
+            // Behind an attempt, this reaches the leader when the element is taken.
+            State::Attempting => !self.pop_leaves,
+            State::Done(_) => true,
+            State::Polling | State::Ready => false,
+        };
+        if let Some(ticket) = self.ticket.filter(|_| leaves)
+            && std::mem::take(&mut self.must_leave)
+        {
+            let transaction = KeysPoll::leaving(&self.command, ticket);
+            return WaiterStep::Call(Call::new(transaction));
+        }
+        let mut call = match &mut self.state {
+            State::Polling if self.poller.is_due(now) => {
+                self.must_leave = self.ticket.is_some();
+                self.pop_leaves = false;
+                self.ticket_due_at = self.ticket.is_none().then(|| now + TICKET_WITHIN);
+                let wait = self.deadline().saturating_sub(now);
+                let mut poll = KeysPoll::waiting(&self.command, self.ticket, wait);
+                poll.delivery_tag = self.take_tag();
+                self.next_tag = Some(poll.delivery_tag);
+                self.poller.send(poll)
+            }
+            State::Polling => {
+                return WaiterStep::Wait(self.poller.due_at().or(self.times_out_at()));
+            }
+            State::Ready => {
+                self.state = State::Attempting;
+                let mut pop = self.command.transaction.clone();
+                pop.delivery_tag = self.take_tag();
+                let acks = self.acks.as_ref().filter(|_| self.can_requeue());
+                self.unacked = acks.map(|acks| acks.begin(pop.delivery_tag));
+                self.poller.send(pop)
+            }
+            State::Attempting => return WaiterStep::Wait(None),
+            State::Done(reply) => return WaiterStep::Done(reply.take()),
+        };
+        call.interest = Some(Arc::downgrade(self.interest.insert(Arc::new(()))));
+        call.lapses_after = self.lapses_at().map(|at| at.saturating_sub(now));
+        WaiterStep::Call(call)
+    }
+
+    /// Takes the answer to the last call that [wants one](Call::wants_answer).
+    pub fn handle_answer(&mut self, now: Duration, finished: Finished) {
+        self.ticket_due_at = None;
+        self.state = match self.state {
+            State::Attempting if finished.complete => self.attempted(now, finished.out),
+            State::Attempting if self.command.transaction.needs().entry => {
+                self.unknown(now, self.encode(&Err(Refusal::OutcomeUnknown)))
+            }
+            State::Attempting => self.refused(now, Refusal::NoLeader),
+            State::Polling => self.polled(now, finished),
+            State::Ready | State::Done(_) => return,
+        };
+    }
+
+    /// Takes the receipt for that call, which stays at the leader.
+    pub fn handle_receipt(&mut self, receipt: &KeysAnswer) {
+        self.ticket_due_at = None;
+        self.must_leave = true;
+        self.learn(receipt);
+    }
+
+    /// The client has left, or may not go on. It still gets the reply of an attempt that was sent.
+    pub fn handle_close(&mut self) {
+        self.interest = None;
+        self.interrupted = Some(None);
+    }
+
+    /// `CLIENT UNBLOCK`: it ends as if its time were up, or with an error.
+    pub fn unblock(&mut self, as_error: bool) {
+        self.interrupt(Some(&Ok(unblocked(as_error))));
+    }
+
+    /// It ends with this answer, or with none, unless an attempt under way gets an element.
+    pub(crate) fn interrupt(&mut self, answer: Option<&Result<Reply, Refusal>>) {
+        if self.interrupted.is_none() {
+            self.interrupted = Some(answer.map(|answer| self.encode(answer)));
+        }
+    }
+
+    fn polled(&mut self, now: Duration, finished: Finished) -> State {
+        let answer = match self.poller.handle_answer(now, finished) {
+            Outcome::Answered(Answer::Keys(answer)) => answer,
+            Outcome::Refused(why) if TRANSIENT.contains(&why) => return self.refused(now, why),
+            // The command itself gets a clearer error, as from a server of an earlier release.
+            _ if !self.was_empty => return State::Ready,
+            error @ (Outcome::Answered(_) | Outcome::Replied(_) | Outcome::Refused(_)) => {
+                return State::Done(Some(self.encode(&error.into_result())));
+            }
+        };
+        self.heard_at = now;
+        self.learn(&answer);
+        self.must_leave = answer.is_ready && self.command.transaction.needs().entry;
+        self.pop_leaves = answer.is_ready && answer.knows_pop;
+        if answer.is_ready { State::Ready } else { State::Polling }
+    }
+
+    fn learn(&mut self, answer: &KeysAnswer) {
+        self.is_in_outage = false;
+        self.command.set_ids(&answer.ids);
+        self.ticket = Some(answer.ticket);
+        self.was_empty |= answer.was_empty;
+        self.has_waited |= !answer.is_ready;
+    }
+
+    fn take_tag(&mut self) -> u64 {
+        self.next_tag.take().unwrap_or_else(|| self.acks.as_ref().map_or(0, Acks::next_tag))
+    }
+
+    fn attempted(&mut self, now: Duration, out: Replies) -> State {
+        let popped = Popped::of(out);
+        let is_empty = matches!(popped, Popped::Nothing | Popped::Refused(_));
+        self.unacked.take_if(|_| is_empty).into_iter().for_each(Unacked::forget);
+        // Any other pop may not have reached the leader.
+        if matches!(popped, Popped::Nothing | Popped::Replied(_)) {
+            self.must_leave = false;
+            self.is_in_outage = false;
+        }
+        match popped {
+            Popped::Nothing => {
+                self.was_empty = true;
+                self.has_waited = true;
+                self.poller.repeat(now);
+                State::Polling
+            }
+            Popped::Refused(why) if TRANSIENT.contains(&why) => self.refused(now, why),
+            Popped::Refused(why) => State::Done(Some(self.encode(&Err(why)))),
+            Popped::Unknown(error) => self.unknown(now, error),
+            Popped::Replied(reply) => State::Done(Some(reply)),
+        }
+    }
+
+    /// The attempt may have been executed. It is undone if possible. Otherwise the client gets `error`.
+    fn unknown(&mut self, now: Duration, error: Replies) -> State {
+        match self.unacked.take() {
+            Some(_requeued) => self.refused(now, Refusal::NoLeader),
+            None => State::Done(Some(error)),
+        }
+    }
+
+    /// However short its timeout is, it waits through a failover. One that pauses answers nil only if it
+    /// has found its keys empty.
+    fn refused(&mut self, now: Duration, why: Refusal) -> State {
+        self.has_waited = true;
+        self.poller.back_off(now);
+        let max_pause = self.max_pause.filter(|_| !self.was_empty);
+        let patience = max_pause.filter(|_| why.is_outage()).unwrap_or(self.answer_within);
+        let lapses_at = self.lapses_at().filter(|_| why.is_outage() && why != Refusal::Busy);
+        match max_pause {
+            _ if now < lapses_at.unwrap_or(self.deadline().max(self.began + patience)) => {
+                State::Polling
+            }
+            Some(_) => {
+                // The call of a client that has left gets the same refusal, also beside a leader.
+                self.is_in_outage |= lapses_at.is_some() && self.interest.is_some();
+                State::Done(Some(self.encode(&Err(why))))
+            }
+            None => self.timed_out(),
+        }
+    }
+
+    /// From when on the lack of a leader ends a command that takes elements.
+    fn lapses_at(&self) -> Option<Duration> {
+        let patience = match self.max_pause {
+            _ if !self.command.transaction.needs().entry => return None,
+            _ if self.was_empty && self.can_requeue() => Duration::ZERO,
+            Some(_) if self.is_in_outage => Duration::ZERO,
+            Some(_) => LONGEST_FAILOVER,
+            None if self.can_requeue() => self.answer_within,
+            None => return None,
+        };
+        Some(self.deadline().checked_add(GRACE)?.max(self.heard_at + patience))
+    }
+
+    /// When its timeout ends.
+    fn deadline(&self) -> Duration {
+        self.began.saturating_add(self.command.timeout)
+    }
+
+    /// When it stops polling. It never does so before it has looked at its keys.
+    fn times_out_at(&self) -> Option<Duration> {
+        match (&self.state, self.poller.due_at()) {
+            _ if !self.was_empty && self.ticket.is_none() => None,
+            (State::Polling, Some(until)) => Some(self.deadline().max(until)),
+            (State::Polling, None) => self.deadline().checked_add(OVERDUE_AFTER),
+            (State::Ready | State::Attempting | State::Done(_), _) => None,
+        }
+    }
+
+    fn timed_out(&self) -> State {
+        State::Done(Some(self.encode(&Ok(Reply::NilArray))))
+    }
+
+    fn encode(&self, answer: &Result<Reply, Refusal>) -> Replies {
+        encode(&self.command.transaction, answer)
+    }
+}

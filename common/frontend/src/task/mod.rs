@@ -1,0 +1,469 @@
+//! The task that runs a [`Connection`] on a socket. It decides nothing about the client: it does the
+//! IO, keeps the time, and waits for the connection's turn among the others.
+
+mod arrival;
+mod large_requests;
+mod publish_order;
+mod reply_side;
+mod request_side;
+mod unread;
+mod workers;
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use base::os::handover;
+use model::limits::SMALL_BYTES;
+use model::transaction::Transaction;
+use protocol::{Codec, Replies};
+use tokio::time::Sleep;
+use tokio_util::sync::CancellationToken;
+
+use crate::access::LINGER;
+use crate::batch::Service;
+use crate::config::KEEP_BYTES;
+use crate::connection::{Connection, Ending, Step};
+use crate::introspection::Load;
+use crate::polls::{Asked, LastRead, Watcher};
+use large_requests::Permit;
+use publish_order::PublishOrder;
+
+pub(crate) use arrival::Arrival;
+pub(crate) use large_requests::LargeRequests;
+pub(crate) use reply_side::ReplySide;
+pub(crate) use request_side::{QUIET, RequestSide};
+pub(crate) use unread::Reader;
+pub(crate) use workers::Workers;
+
+/// Other tasks get their turn after so many reads, writes and batches of one connection.
+const STEPS_PER_TURN: usize = 16;
+
+/// A future that a task rarely needs. It is allocated only while it is pending.
+struct Awaited<T>(Option<Pin<Box<dyn Future<Output = T> + Send>>>);
+
+impl<T> Awaited<T> {
+    /// Polls the future, which `start` makes if there is none.
+    fn poll<F>(&mut self, cx: &mut Context<'_>, start: impl FnOnce() -> F) -> Poll<T>
+    where
+        F: Future<Output = T> + Send + 'static,
+    {
+        self.0.get_or_insert_with(|| Box::pin(start()));
+        self.resume(cx)
+    }
+
+    #[inline]
+    fn resume(&mut self, cx: &mut Context<'_>) -> Poll<T> {
+        let Some(future) = &mut self.0 else { return Poll::Pending };
+        let result = ready!(future.as_mut().poll(cx));
+        self.0 = None;
+        Poll::Ready(result)
+    }
+}
+
+/// Why a turn of the task has ended.
+enum Break {
+    /// Other tasks run first. The permit to write is held until they have.
+    Yield(Option<Permit>),
+    Decode,
+    Close(Ending),
+}
+
+/// A connection with its devices.
+pub(crate) struct Task<C: Codec> {
+    connection: Connection<C>,
+    client: RequestSide,
+    /// `None` in a protocol without channels.
+    order: Option<PublishOrder>,
+    link: Arc<ReplySide<C>>,
+    service: Arc<dyn Service>,
+    large: Arc<LargeRequests>,
+    is_on_worker: bool,
+    /// The permits of a large request: from its first bytes, and from its call, to its answer.
+    read_permit: Option<Permit>,
+    call_permit: Option<Permit>,
+    to_read: Awaited<Option<Permit>>,
+    to_call: Awaited<Option<Permit>>,
+    to_write: Awaited<Option<Permit>>,
+    /// The batch of a connection on a worker.
+    batch: Awaited<()>,
+    hash: Awaited<()>,
+    watch: Awaited<(Replies, LastRead)>,
+    /// Its request. The connection may have refused that meanwhile, or given it other rights.
+    watched: Option<Transaction>,
+    last_read: LastRead,
+    /// The answer to the last call of a waiter.
+    answer: Option<Asked>,
+    has_short_keepalive: bool,
+    /// What the list of clients shows, unless that is the default.
+    load: Option<Load>,
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl<C: Codec> Task<C> {
+    pub(crate) fn new(
+        (client, reader): (RequestSide, Option<Reader>),
+        link: ReplySide<C>,
+        connection: Connection<C>,
+        large: Arc<LargeRequests>,
+        service: Arc<dyn Service>,
+    ) -> Self {
+        Task {
+            connection,
+            client,
+            order: reader.map(PublishOrder::new),
+            link: Arc::new(link),
+            service,
+            large,
+            is_on_worker: workers::is_worker(),
+            read_permit: None,
+            call_permit: None,
+            to_read: Awaited(None),
+            to_call: Awaited(None),
+            to_write: Awaited(None),
+            batch: Awaited(None),
+            hash: Awaited(None),
+            watch: Awaited(None),
+            watched: None,
+            last_read: None,
+            answer: None,
+            has_short_keepalive: false,
+            load: None,
+            timer: None,
+        }
+    }
+
+    /// Serves until the connection ends. Returns whether this process must end, because the client
+    /// wants it.
+    pub(crate) async fn serve(mut self: Box<Self>, shutdown: CancellationToken) -> bool {
+        let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+        self.connection.set_waker(waker.clone());
+        self.order.iter().for_each(|order| order.reader.set_waker(&waker));
+        self.link.client().set_task(Arc::<ReplySide<C>>::downgrade(&self.link), waker.clone());
+        let _subscription = self.connection.config.access.subscribe(waker);
+        let mut stopped = pin!(shutdown.cancelled());
+        let ending = loop {
+            let turn = poll_fn(|cx| {
+                let now = self.link.now();
+                self.order.iter_mut().for_each(|order| order.reader.begin());
+                if stopped.as_mut().poll(cx).is_ready() {
+                    match self.link.client().is_killed() {
+                        true => self.connection.handle_kill(now),
+                        false if self.connection.config.drains => self.drain(cx, now),
+                        false => self.connection.handle_stop(now),
+                    }
+                }
+                let turn = self.turn(cx, now);
+                self.order.iter().filter(|_| turn.is_pending()).for_each(|it| it.reader.end());
+                turn
+            });
+            match turn.await {
+                Break::Yield(_permit) => tokio::task::yield_now().await,
+                Break::Decode => {
+                    let decoded = tokio::task::spawn_blocking(move || {
+                        self.connection.decode();
+                        self
+                    });
+                    let Ok(back) = decoded.await else { return false };
+                    self = back;
+                }
+                Break::Close(ending) => break ending,
+            }
+        };
+        self.log(ending);
+        let ends_process = self.connection.ends_process();
+        let moved = self.connection.take_moved();
+        let was_busy = self.connection.was_busy_in_drain();
+        let (mut client, link) = self.into_socket();
+        if let Some((resumed, input)) = moved {
+            let known =
+                Arrival { id: Some(link.client().id), ..Arrival::new(link.client().origin()) };
+            if let Ok(socket) = client.into_socket().reunite(link.into_socket().await) {
+                Arrival { resumed: Some(Box::new(resumed)), input, ..known }.pass_on(socket);
+            }
+            return false;
+        }
+        link.send_close_notify().await;
+        if ending == Ending::Lingering {
+            client.linger(LINGER).await;
+        } else if was_busy {
+            client.linger(QUIET).await;
+        }
+        ends_process
+    }
+
+    #[cold]
+    fn drain(&mut self, cx: &mut Context<'_>, now: Duration) {
+        self.connection.handle_drain(now, handover::has_successor() && !self.client.has_tls());
+        // Read before checking for silence: bytes may be waiting in the socket.
+        let _ = self.read(cx, now);
+    }
+
+    /// Drops the connection and all permits.
+    fn into_socket(self) -> (RequestSide, Arc<ReplySide<C>>) {
+        (self.client, self.link)
+    }
+
+    fn turn(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<Break> {
+        for _ in 0..STEPS_PER_TURN {
+            if self.connection.is_batch_out() {
+                self.take_back(cx, now);
+            }
+            if self.read_permit.is_some() {
+                self.connection.handle_permit(self.large.has_waiting_readers());
+            }
+            let step = self.connection.poll(now);
+            if (self.connection.has_load() || self.load.is_some()) && self.show_load(now) {
+                continue;
+            }
+            if self.order.as_ref().is_some_and(PublishOrder::is_awaited) && self.read_now(cx, now) {
+                continue;
+            }
+            self.cancel_all_but(step);
+            if (step == Step::Ask || self.connection.is_subscribed()) && !self.has_short_keepalive {
+                self.has_short_keepalive = true;
+                self.client.shorten_keepalive();
+            }
+            let done = match step {
+                Step::Wait => Poll::Pending,
+                Step::Call(bytes) => self.call(cx, now, bytes),
+                Step::Watch => self.watch(cx, now),
+                Step::Ask => self.ask(now),
+                Step::Hash => self.hash(cx),
+                Step::Decode => return Poll::Ready(Break::Decode),
+                Step::Close(ending) => return Poll::Ready(Break::Close(ending)),
+            };
+            match self.write(cx, now) {
+                Poll::Ready(None) => continue,
+                Poll::Ready(permit) => return Poll::Ready(Break::Yield(permit)),
+                Poll::Pending if done.is_ready() => continue,
+                Poll::Pending => {}
+            }
+            // In this order, so that no pop begins for a client whose close has arrived.
+            if self.read(cx, now).is_pending() && self.receive_answer(cx, now).is_pending() {
+                let Some(at) = self.connection.timeout() else { return Poll::Pending };
+                ready!(self.sleep_until(cx, at));
+                break;
+            }
+        }
+        Poll::Ready(Break::Yield(None))
+    }
+
+    /// Updates the list of clients. Returns true if another client has unblocked this one.
+    #[inline(never)]
+    fn show_load(&mut self, now: Duration) -> bool {
+        let load = self.connection.load();
+        if load != self.load.unwrap_or_default() {
+            self.link.client().set_load(load);
+            self.load = Some(load).filter(|load| *load != Load::default());
+        }
+        let order = if load.is_blocked { self.link.client().take_unblock() } else { None };
+        let Some(as_error) = order else { return false };
+        self.watch.0 = None;
+        self.load = Some(Load { is_blocked: false, ..load });
+        self.connection.handle_unblock(now, as_error);
+        true
+    }
+
+    /// Reads for the sake of publishers that wait for this client. Returns whether there was something.
+    #[cold]
+    fn read_now(&mut self, cx: &mut Context<'_>, now: Duration) -> bool {
+        let reads_soon = self.connection.reads_soon();
+        let has_read = reads_soon && self.read(cx, now).is_ready();
+        if has_read {
+            self.connection.poll(now);
+        }
+        self.order.iter_mut().for_each(|order| order.release(reads_soon && !has_read));
+        has_read
+    }
+
+    /// Drops the waits of other steps. They would stay in their queues, and block other clients.
+    #[inline]
+    fn cancel_all_but(&mut self, step: Step) {
+        self.to_call.0.take_if(|_| !matches!(step, Step::Call(bytes) if bytes > SMALL_BYTES));
+        self.hash.0.take_if(|_| step != Step::Hash);
+    }
+
+    #[inline]
+    fn call(&mut self, cx: &mut Context<'_>, now: Duration, bytes: usize) -> Poll<()> {
+        if let Some(order) = self.order.as_mut().filter(|it| it.holds(&self.connection)) {
+            return order.await_others(cx, &mut self.connection);
+        }
+        if bytes > SMALL_BYTES {
+            self.call_permit = ready!(self.to_call.poll(cx, || self.large.to_call(bytes)));
+        }
+        self.watch.0 = None;
+        self.order.iter_mut().for_each(PublishOrder::handle_sent);
+        let is_counted = self.connection.is_repeating();
+        let batch = self.connection.take_batch(now, self.link.clone());
+        let requests =
+            if is_counted { 0 } else { batch.requests.len() + batch.rest.requests.len() };
+        let may_write = self.connection.may_write_at_once();
+        self.link.begins(requests, self.connection.tally(), now, may_write);
+        if self.is_on_worker {
+            let service = Arc::clone(&self.service);
+            self.batch.0 = Some(Box::pin(batch.finish_here(move |batch| service.call(batch))));
+        } else {
+            self.service.call(batch);
+        }
+        Poll::Ready(())
+    }
+
+    /// Takes the batch if it is finished. It rarely has to wake this task: the next request does.
+    #[inline]
+    fn take_back(&mut self, cx: &mut Context<'_>, now: Duration) {
+        let _ = self.batch.resume(cx);
+        let Task { connection, link, client, call_permit, read_permit, .. } = self;
+        let back = link.poll_back(cx, |cx| {
+            if client.poll_ready(cx).is_ready() {
+                connection.handle_readable();
+            }
+            connection.awaits_batch() || call_permit.is_some() || read_permit.is_some()
+        });
+        if let Poll::Ready((finished, delivery)) = back {
+            // However slowly the client reads the answer, others may go on.
+            self.call_permit = None;
+            self.read_permit = None;
+            self.connection.handle_finished(now, finished, delivery);
+            // The batch may have been a `CLIENT KILL` of its own client.
+            if self.link.client().is_killed() {
+                self.connection.handle_kill(now);
+            }
+        }
+    }
+
+    #[cold]
+    fn watch(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<()> {
+        self.link.begins_waiting(self.connection.tally(), now);
+        let transaction = self.connection.watch().expect("the step says so");
+        if let Some(last) = self.watched.replace(transaction.clone()) {
+            let has_other_keys = last.scope.prefix != transaction.scope.prefix;
+            self.last_read.take_if(|_| has_other_keys);
+            self.watch.0.take_if(|_| has_other_keys || last.body() != transaction.body());
+        }
+        self.read_permit = None;
+        let (out, last_read) = ready!(self.watch.poll(cx, || {
+            Watcher::new(
+                self.service.clone(),
+                (self.connection.config.answer_within, self.connection.max_pause()),
+                self.last_read.take(),
+            )
+            .answer(transaction.clone())
+        }));
+        self.last_read = last_read;
+        self.connection.handle_watched(now, out);
+        Poll::Ready(())
+    }
+
+    fn ask(&mut self, now: Duration) -> Poll<()> {
+        self.link.begins_waiting(self.connection.tally(), now);
+        self.read_permit = None;
+        let call = self.connection.take_call().expect("the step says so");
+        let wants_answer = call.wants_answer();
+        let answer = Asked::submit(call, &*self.service, self.connection.config.answer_within);
+        if wants_answer {
+            self.answer = Some(answer);
+        }
+        Poll::Ready(())
+    }
+
+    #[inline]
+    fn receive_answer(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<()> {
+        let Some(asked) = &mut self.answer else { return Poll::Pending };
+        if let Some(receipt) = asked.poll_receipt(cx) {
+            self.connection.handle_receipt(&receipt);
+            return Poll::Ready(());
+        }
+        let finished = ready!(Pin::new(&mut asked.answer).poll(cx));
+        self.answer = None;
+        self.connection.handle_answer(now, finished);
+        Poll::Ready(())
+    }
+
+    #[cold]
+    fn hash(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let Some(check) = self.connection.password_check() else { return Poll::Ready(()) };
+        self.hash.poll(cx, || check.run_in_turn())
+    }
+
+    /// Writes one quantum. Returns the permit that a large one has needed.
+    #[inline]
+    fn write(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<Option<Permit>> {
+        let is_blocked = self.connection.is_blocked();
+        let Some(out) = self.connection.output() else {
+            self.to_write.0 = None;
+            return Poll::Pending;
+        };
+        if is_blocked {
+            // If the socket has failed, the write below reports it.
+            let _ = ready!(self.link.poll_writable(cx));
+        }
+        // For a small rest, the client's next request must not wait for a turn.
+        let permit = match out.len() + self.link.sealed_bytes() {
+            0..=SMALL_BYTES => None,
+            _ => ready!(self.to_write.poll(cx, || self.large.to_write())),
+        };
+        match self.link.write_quantum(out) {
+            Ok(how) => self.connection.handle_written(now, how),
+            Err(_) => self.connection.handle_broken(),
+        }
+        Poll::Ready(permit)
+    }
+
+    /// Reads once, if the connection wants that. A large value first waits for its permit.
+    #[inline]
+    fn read(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<()> {
+        if !self.connection.wants_input() {
+            self.to_read.0 = None;
+            return Poll::Pending;
+        }
+        let missing = self.connection.missing_bytes();
+        let is_trusted = !self.connection.awaits_login();
+        let buffer = self.connection.input_buffer();
+        if let Some(missing) = missing.filter(|it| *it > KEEP_BYTES && self.read_permit.is_none()) {
+            let bytes = buffer.len() + missing;
+            self.read_permit = ready!(self.to_read.poll(cx, || self.large.to_read(bytes)));
+            return Poll::Ready(());
+        }
+        match ready!(self.client.poll_read(cx, buffer, missing != Some(0), is_trusted)) {
+            Ok(bytes) => self.connection.handle_input(now, bytes),
+            Err(_) => self.connection.handle_broken(),
+        }
+        Poll::Ready(())
+    }
+
+    fn sleep_until(&mut self, cx: &mut Context<'_>, at: Duration) -> Poll<()> {
+        let Some(at) = self.link.opened().checked_add(at) else { return Poll::Pending };
+        let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(at)));
+        timer.as_mut().reset(at);
+        timer.as_mut().poll(cx)
+    }
+
+    fn log(&self, ending: Ending) {
+        let client = self.link.client().origin();
+        match ending {
+            Ending::Orderly | Ending::Lingering => {}
+            Ending::Revoked => {
+                tracing::info!(%client, "closed a connection that is no longer admitted");
+            }
+            Ending::Dismissed(why) => {
+                tracing::warn!(%client, "closed the connection of a subscriber, because {why}");
+            }
+            Ending::OverItsBound => tracing::warn!(
+                %client,
+                "closed a connection whose client does not read: its waiting requests and replies \
+                 exceed {} MiB. Send shorter pipelines, or read while sending",
+                self.connection.config.max_pipeline_bytes >> 20
+            ),
+            Ending::OverPortsBound => tracing::warn!(
+                %client,
+                held_bytes = self.connection.held_bytes(),
+                "closed the connection of a slow client: unread replies and waiting requests of all \
+                 clients exceed {} MiB. Raise --client-buffers if there is memory for more",
+                self.connection.config.max_buffer_bytes >> 20
+            ),
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! The half of a socket to which a connection and its finished batches write.
+
+use std::io::{self, IoSlice};
+use std::marker::PhantomData;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use base::os::sync::locked;
+use base::telemetry::commands::Tally;
+use bytes::{Buf, BytesMut};
+use model::request::Request;
+use protocol::{Codec, Replies};
+use tokio::net::tcp::OwnedWriteHalf;
+use tokio::time::Instant;
+
+use crate::access::{LINGER, TlsSession};
+use crate::batch::{Finish, Finished};
+use crate::config::{INITIAL_BYTES, KEEP_BYTES, QUANTUM_BYTES};
+use crate::connection::{Delivery, Written};
+use crate::introspection::{Active, Client, Counters, Sender};
+
+/// The most pieces in one write.
+const PIECES: usize = 32;
+
+/// The half of a connection that its batches know. There is one for each connection, used again for
+/// each batch.
+///
+/// A finished batch writes its replies to the socket at once. Usually the connection's task need
+/// not run for that. It sleeps until its client sends something, and then finds the buffers here.
+/// So a request costs one turn of the task, not two.
+///
+/// Two writers never meet. The service has at most one batch of a connection, and that writes only if
+/// the task had nothing left to write when it began.
+pub(crate) struct ReplySide<C> {
+    socket: OwnedWriteHalf,
+    client: Arc<Client>,
+    /// Encrypts the replies, if the port speaks TLS.
+    tls: Option<Tls>,
+    counters: Arc<Counters>,
+    opened: Instant,
+    slot: Mutex<Slot>,
+    codec: PhantomData<C>,
+}
+
+struct Tls {
+    session: Arc<TlsSession>,
+    /// Encrypted bytes that the socket has not taken yet.
+    sealed: Mutex<BytesMut>,
+}
+
+#[derive(Default)]
+struct Slot {
+    back: Option<(Finished, Delivery)>,
+    /// Whether the batch may write its replies itself.
+    may_write: bool,
+    /// Whether the task sleeps and has not seen `back`.
+    asleep: bool,
+    /// Whether the task waits for the batch itself, and not only for more bytes.
+    wanted: bool,
+    waker: Option<Waker>,
+    /// The number of requests in the current batch.
+    requests: usize,
+    /// Its commands.
+    tally: Tally,
+    /// When the last request began.
+    began: Duration,
+}
+
+impl<C> ReplySide<C> {
+    pub(crate) fn new(
+        socket: OwnedWriteHalf,
+        client: Arc<Client>,
+        tls: Option<Arc<TlsSession>>,
+        counters: Arc<Counters>,
+    ) -> Self {
+        let tls = tls.map(|session| Tls { session, sealed: Mutex::default() });
+        ReplySide {
+            socket,
+            client,
+            tls,
+            counters,
+            opened: Instant::now(),
+            slot: Mutex::default(),
+            codec: PhantomData,
+        }
+    }
+
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Waits for the thread that has finished the last batch, which may still hold this for a moment.
+    pub(super) async fn into_socket(mut self: Arc<Self>) -> OwnedWriteHalf {
+        loop {
+            match Arc::try_unwrap(self) {
+                Ok(own) => return own.socket,
+                Err(shared) => self = shared,
+            }
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    /// Tells a TLS client that the connection ends on purpose. If it does not read for a while, or
+    /// has got only a part of a reply, it only sees the end.
+    pub(super) async fn send_close_notify(&self) {
+        let Some(tls) = self.tls.as_ref().filter(|_| self.sealed_bytes() == 0) else { return };
+        let goodbye = tls.session.close_notify();
+        let mut left = &goodbye[..];
+        let write = async {
+            while !left.is_empty() {
+                match self.socket.try_write(left) {
+                    Ok(bytes) => left.advance(bytes),
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                        self.socket.writable().await?;
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+            Ok(())
+        };
+        let _ = tokio::time::timeout(LINGER, write).await;
+    }
+
+    /// The moment from which the connection's times count.
+    pub(crate) fn opened(&self) -> Instant {
+        self.opened
+    }
+
+    /// The connection's time.
+    #[inline]
+    pub(crate) fn now(&self) -> Duration {
+        self.opened.elapsed()
+    }
+
+    /// Starts timing a batch that the service is given now. `may_write`: no other replies wait.
+    #[inline]
+    pub(super) fn begins(
+        &self,
+        requests: usize,
+        tally: Option<&mut Tally>,
+        now: Duration,
+        may_write: bool,
+    ) {
+        let mut slot = locked(&self.slot);
+        slot.requests = requests;
+        slot.began = now;
+        slot.may_write = may_write;
+        if let Some(tally) = tally {
+            tally.move_to(&mut slot.tally);
+        }
+    }
+
+    /// Counts a command that waits on purpose, and so has no duration.
+    pub(super) fn begins_waiting(&self, tally: Option<&mut Tally>, now: Duration) {
+        let Some(tally) = tally.filter(|tally| !tally.is_empty()) else { return };
+        self.counters.commands.add(tally, Duration::ZERO);
+        self.begins(0, Some(tally), now, false);
+    }
+
+    /// Returns the batch once it is back, with the replies that could not be written yet.
+    ///
+    /// `is_wanted` is asked unless the client has its replies. If it says yes, the batch wakes the
+    /// task when it returns. Otherwise, it does so only if there is something left to do.
+    #[inline]
+    pub(super) fn poll_back(
+        &self,
+        cx: &mut Context<'_>,
+        is_wanted: impl FnOnce(&mut Context<'_>) -> bool,
+    ) -> Poll<(Finished, Delivery)> {
+        let mut slot = locked(&self.slot);
+        slot.wanted = !matches!(slot.back, Some((_, Delivery::Written))) && is_wanted(cx);
+        if let Some(back) = slot.back.take() {
+            slot.asleep = false;
+            return Poll::Ready(back);
+        }
+        slot.asleep = true;
+        // A task's waker is always the same, so this usually avoids counting a reference.
+        if !slot.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
+            slot.waker = Some(cx.waker().clone());
+        }
+        Poll::Pending
+    }
+
+    /// Whether the socket has room, or has failed.
+    pub(super) fn poll_writable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.socket.as_ref().poll_write_ready(cx)
+    }
+
+    /// Encrypted bytes that the socket has not taken yet.
+    pub(super) fn sealed_bytes(&self) -> usize {
+        let sealed = self.tls.as_ref().map(|tls| &tls.sealed);
+        sealed.map_or(0, |sealed| locked(sealed).len())
+    }
+
+    /// Writes as much as the socket accepts, and no more than the bytes of one quantum.
+    pub(super) fn write_quantum(&self, out: &mut Replies) -> io::Result<Written> {
+        let mut left = QUANTUM_BYTES;
+        while left > 0 {
+            let written = match &self.tls {
+                None if out.is_empty() => return Ok(Written::All),
+                None => self.write_plain(out, left),
+                Some(tls) => {
+                    let mut sealed = locked(&tls.sealed);
+                    if sealed.is_empty() {
+                        *sealed = tls.session.seal(out, left)?;
+                    }
+                    if sealed.is_empty() {
+                        return Ok(Written::All);
+                    }
+                    let written = self.socket.try_write(&sealed);
+                    written.inspect(|bytes| sealed.advance(*bytes))
+                }
+            };
+            match written {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(bytes) => {
+                    self.counters.bytes_written.add(bytes as u64);
+                    left = left.saturating_sub(bytes);
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    return Ok(Written::Blocked);
+                }
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(if out.is_empty() && self.sealed_bytes() == 0 { Written::All } else { Written::Part })
+    }
+
+    fn write_plain(&self, out: &mut Replies, most: usize) -> io::Result<usize> {
+        let mut pieces = [IoSlice::new(b""); PIECES];
+        let written = match out.pieces(most, &mut pieces) {
+            1 => self.socket.try_write(&pieces[0]),
+            count => self.socket.try_write_vectored(&pieces[..count]),
+        };
+        written.inspect(|bytes| out.advance(*bytes))
+    }
+
+    #[cold]
+    fn log_slow(&self, finished: &Finished, took: Duration) {
+        self.counters.slow_requests.add(&self.client, &finished.requests, took);
+        let client = Sender::Client(self.client.origin());
+        self.counters.slow().batch(client, &finished.requests, &finished.waits, took);
+    }
+}
+
+impl<C: Codec> Active for ReplySide<C> {
+    fn activity(&self) -> (Duration, Option<&'static str>) {
+        let slot = locked(&self.slot);
+        (self.now().saturating_sub(slot.began), slot.tally.last())
+    }
+}
+
+impl<C: Codec> Finish for ReplySide<C> {
+    fn finish(&self, mut finished: Finished) {
+        // A service answers one page of a dump at a time. The next one is asked for once the client
+        // has read this one, so no dump takes more memory than a page.
+        if let [Request::List(list)] = &finished.requests[..]
+            && list.is_dump()
+            && finished.complete
+        {
+            finished.rest.requests.extend(C::next_page(list, &mut finished.out).map(Request::List));
+        }
+        let refusals =
+            C::inspect(&finished.out, finished.requests.len(), &self.counters.error_stats);
+        let mut slot = locked(&self.slot);
+        // The task writes large replies, because it can wait for its turn. It also reports write errors.
+        let writes = slot.may_write && finished.complete && finished.out.len() <= QUANTUM_BYTES;
+        let delivery = if refusals > 0 {
+            Delivery::HasRefusals
+        } else if writes && matches!(self.write_quantum(&mut finished.out), Ok(Written::All)) {
+            Delivery::Written
+        } else {
+            Delivery::Pending
+        };
+        if finished.out.is_empty() && finished.out.text.capacity() > KEEP_BYTES {
+            finished.out = BytesMut::with_capacity(INITIAL_BYTES).into();
+        }
+        let unanswered = finished.rest.requests.len();
+        let left = delivery != Delivery::Written || unanswered > 0;
+        let took = self.now().saturating_sub(slot.began);
+        let answered = slot.requests.saturating_sub(unanswered);
+        self.counters.answered(answered, took);
+        match slot.tally.last() {
+            Some(_) => self.counters.commands.add(&mut slot.tally, took),
+            None => self.counters.memcached_requests.add(answered as u64),
+        }
+        if self.counters.slow().is_slow(took) {
+            self.log_slow(&finished, took);
+        }
+        // The requests are slices of the read buffer, which can only be used again without them.
+        if refusals == 0 {
+            finished.requests.clear();
+        }
+        slot.back = Some((finished, delivery));
+        if slot.asleep && (slot.wanted || left) {
+            slot.asleep = false;
+            if let Some(waker) = &slot.waker {
+                waker.wake_by_ref();
+            }
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! The half of a socket from which a connection reads.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use protocol::Protocol;
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
+use tokio::net::tcp::OwnedReadHalf;
+
+use crate::access::{LINGER, TlsSession};
+use crate::config::{INITIAL_BYTES, KEEP_BYTES};
+use crate::introspection::Counters;
+
+/// Redis skips an empty line, and memcached answers it. A client that sends nothing more within this
+/// time waits for that answer.
+const NEXT_LINE_WITHIN: Duration = Duration::from_millis(250);
+
+/// When a port stops, lingering ends early if the client sends nothing for this time.
+pub(crate) const QUIET: Duration = Duration::from_millis(250);
+
+/// Reads and decrypts what a client sends.
+pub(crate) struct RequestSide {
+    socket: OwnedReadHalf,
+    tls: Option<Tls>,
+    /// The room for the next read. It grows while reads fill it, so bulk data take few reads, and
+    /// an idle connection takes little memory.
+    read_bytes: usize,
+    counters: Arc<Counters>,
+}
+
+/// The TLS state for reading.
+struct Tls {
+    session: Arc<TlsSession>,
+    /// Bytes from the socket that are not yet decrypted.
+    sealed: BytesMut,
+    /// The client has said that it will send no more. Its socket may never show that.
+    has_ended: bool,
+}
+
+impl RequestSide {
+    pub(crate) fn new(
+        socket: OwnedReadHalf,
+        session: Option<Arc<TlsSession>>,
+        counters: Arc<Counters>,
+    ) -> Self {
+        let tls = session.map(|session| Tls {
+            has_ended: session.has_ended(),
+            session,
+            sealed: BytesMut::new(),
+        });
+        RequestSide { socket, tls, read_bytes: INITIAL_BYTES, counters }
+    }
+
+    pub(super) fn has_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    pub(super) fn into_socket(self) -> OwnedReadHalf {
+        self.socket
+    }
+
+    /// Reads until `input` tells the protocol. `None` if the connection ends before.
+    pub(crate) async fn protocol(
+        &mut self,
+        input: &mut BytesMut,
+        is_trusted: bool,
+    ) -> Option<Protocol> {
+        if is_trusted && self.tls.is_none() {
+            poll_fn(|cx| Poll::Ready(self.read_more(cx, input))).await;
+        }
+        loop {
+            if let Some(protocol) = Protocol::of_client(input) {
+                return Some(protocol);
+            }
+            let is_empty_line = input.contains(&b'\n') && input.trim_ascii().is_empty();
+            let read = poll_fn(|cx| self.poll_read(cx, input, false, false));
+            if is_empty_line {
+                if !matches!(tokio::time::timeout(NEXT_LINE_WITHIN, read).await, Ok(Ok(1..))) {
+                    return Some(Protocol::Memcached);
+                }
+            } else if let Ok(0) | Err(_) = read.await {
+                return None;
+            }
+        }
+    }
+
+    /// Lets the system notice within 50 seconds that the client's host has vanished. Until then, a
+    /// waiter may take an element that nobody gets.
+    pub(crate) fn shorten_keepalive(&self) {
+        let probes = socket2::TcpKeepalive::new()
+            .with_time(Duration::from_secs(20))
+            .with_interval(Duration::from_secs(5))
+            .with_retries(6);
+        // It fails for a Unix socket, which needs none.
+        let _ = socket2::SockRef::from(self.socket.as_ref()).set_tcp_keepalive(&probes);
+    }
+
+    /// Whether there is something to read, or the client has left.
+    #[inline]
+    pub(super) fn poll_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.tls.as_ref().is_some_and(|tls| tls.has_ended) {
+            return Poll::Ready(Ok(()));
+        }
+        self.socket.as_ref().poll_read_ready(cx)
+    }
+
+    /// Appends the available bytes to `input`, which grows unless it `has_room`. Returns 0 if the
+    /// client will send no more. Only a client that `is_trusted` gets large reads.
+    #[inline]
+    pub(crate) fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        input: &mut BytesMut,
+        has_room: bool,
+        is_trusted: bool,
+    ) -> Poll<io::Result<usize>> {
+        if !has_room && input.capacity() - input.len() < self.read_bytes / 2 {
+            input.reserve(self.read_bytes);
+        }
+        let spare = input.capacity() - input.len();
+        let mut bytes = ready!(self.poll_once(cx, input))?;
+        self.counters.bytes_read.add(bytes as u64);
+        if !is_trusted {
+            // The buffer of an unauthenticated client does not grow.
+        } else if self.tls.is_some() {
+            self.read_bytes = if 2 * bytes >= self.read_bytes { KEEP_BYTES } else { INITIAL_BYTES };
+        } else if bytes == spare {
+            self.read_bytes = (self.read_bytes * 2).min(KEEP_BYTES);
+            bytes += self.read_more(cx, input);
+        } else if bytes < self.read_bytes / 4 {
+            self.read_bytes = (self.read_bytes / 2).max(INITIAL_BYTES);
+        }
+        Poll::Ready(Ok(bytes))
+    }
+
+    #[inline]
+    fn poll_once(&mut self, cx: &mut Context<'_>, input: &mut BytesMut) -> Poll<io::Result<usize>> {
+        let Some(Tls { session, sealed, has_ended }) = &mut self.tls else {
+            // Each poll starts a new read, which keeps no state in between.
+            return pin!(self.socket.read_buf(input)).poll(cx);
+        };
+        while !*has_ended {
+            sealed.reserve(self.read_bytes);
+            if ready!(pin!(self.socket.read_buf(sealed)).poll(cx))? == 0 {
+                break;
+            }
+            let bytes = session.open(sealed, input)?;
+            *has_ended = session.has_ended();
+            // The socket may have had only a part of a record.
+            if bytes > 0 {
+                return Poll::Ready(Ok(bytes));
+            }
+        }
+        Poll::Ready(Ok(0))
+    }
+
+    /// Reads on if there was more than there was room for. Bytes that came together are read
+    /// together, within bounds. If some stayed in the socket while batches wait for a leader, they
+    /// would look like later ones.
+    fn read_more(&mut self, cx: &mut Context<'_>, input: &mut BytesMut) -> usize {
+        let mut more = 0;
+        while input.len() == input.capacity() && input.len() < KEEP_BYTES {
+            input.reserve(self.read_bytes.min(KEEP_BYTES - input.len()));
+            // The next read reports the end or the error.
+            let Poll::Ready(Ok(bytes @ 1..)) = self.poll_once(cx, input) else { break };
+            more += bytes;
+            self.read_bytes = (self.read_bytes * 2).min(KEEP_BYTES);
+        }
+        self.counters.bytes_read.add(more as u64);
+        more
+    }
+
+    /// Announces the end and discards what the client still sends. Closing with unread bytes would
+    /// reset the connection, and the reply could be lost. It waits for up to `pause` for more bytes.
+    pub(crate) async fn linger(&mut self, pause: Duration) {
+        let socket: &TcpStream = self.socket.as_ref();
+        if socket2::SockRef::from(socket).shutdown(std::net::Shutdown::Write).is_err() {
+            return;
+        }
+        let mut discarded = BytesMut::with_capacity(KEEP_BYTES);
+        let drain = async {
+            while let Ok(Ok(bytes @ 1..)) =
+                tokio::time::timeout(pause, self.socket.read_buf(&mut discarded)).await
+            {
+                self.counters.bytes_read.add(bytes as u64);
+                discarded.clear();
+            }
+        };
+        // Either the client has closed, or the time is up. The connection closes now.
+        let _ = tokio::time::timeout(LINGER, drain).await;
+    }
+}

@@ -1,0 +1,112 @@
+//! The threads that serve connections beside a node's loop.
+//!
+//! A worker reads, decrypts and parses the requests of a connection. It gets the batch back with the
+//! replies, and frames, encrypts and writes them. So the loop makes no system call for that client.
+//!
+//! Each way between two threads costs a request a wake-up. So the first few connections stay on the
+//! loop's thread, and a single caller is as fast as without workers.
+
+use std::io;
+use std::sync::Arc;
+
+use tokio::net::TcpStream;
+use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
+use tokio::task::{AbortHandle, JoinSet};
+
+/// So many open connections stay on the loop's thread.
+const ON_THE_LOOP: usize = 4;
+
+/// Whether the calling task runs on a worker.
+pub(super) fn is_worker() -> bool {
+    Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread
+}
+
+/// The workers of a port. They end when this is dropped.
+pub(crate) struct Workers {
+    runtime: Option<Runtime>,
+    /// Each connection on the loop's thread holds a clone.
+    on_the_loop: Arc<()>,
+}
+
+impl Workers {
+    /// Starts all but one of `threads`. If that fails, the loop's thread serves all connections.
+    pub(crate) fn start(threads: usize) -> Self {
+        let start = || {
+            let mut builder = Builder::new_multi_thread();
+            let started = builder.worker_threads(threads - 1).thread_name("worker").enable_all();
+            let warn = |error: &io::Error| tracing::warn!(%error, "one thread serves all clients");
+            started.build().inspect_err(warn).ok()
+        };
+        Workers { runtime: (threads > 1).then(start).flatten(), on_the_loop: Arc::default() }
+    }
+
+    /// Starts the task of a connection, where there is room for it.
+    pub(crate) fn spawn<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        tasks: &mut JoinSet<()>,
+        socket: TcpStream,
+        serve: impl FnOnce(TcpStream) -> F + Send + 'static,
+    ) -> AbortHandle {
+        let is_full = Arc::strong_count(&self.on_the_loop) > ON_THE_LOOP;
+        let workers = self.runtime.as_ref().filter(|_| is_full).map(Runtime::handle);
+        let (place, socket) = match workers {
+            None => (Some(Arc::clone(&self.on_the_loop)), Ok(socket)),
+            Some(workers) => {
+                // The runtime that is entered watches the socket.
+                let (socket, _entered) = (socket.into_std(), workers.enter());
+                (None, socket.and_then(TcpStream::from_std))
+            }
+        };
+        let task = async move {
+            let _place = place;
+            match socket {
+                Ok(socket) => serve(socket).await,
+                Err(error) => tracing::warn!(%error, "a client connection was closed"),
+            }
+        };
+        tasks.spawn_on(task, workers.unwrap_or(&Handle::current()))
+    }
+}
+
+impl Drop for Workers {
+    fn drop(&mut self) {
+        // The loop must not wait for other threads.
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_first_connections_stay_on_the_loop_and_leave_their_places_to_later_ones() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (workers, mut tasks) = (Workers::start(2), JoinSet::new());
+        let connect = async |tasks: &mut JoinSet<()>| {
+            let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            let (tell, told) = oneshot::channel();
+            workers.spawn(tasks, listener.accept().await.unwrap().0, async |socket| {
+                tell.send(is_worker()).unwrap();
+                socket.peek(&mut [0]).await.unwrap();
+            });
+            (told.await.unwrap(), client)
+        };
+        let mut clients = Vec::new();
+        for number in 0..ON_THE_LOOP + 2 {
+            clients.push(connect(&mut tasks).await);
+            assert_eq!(clients[number].0, number >= ON_THE_LOOP);
+        }
+        for (leaves, next_is_on_worker) in [(ON_THE_LOOP, true), (0, false)] {
+            clients.remove(leaves);
+            tasks.join_next().await.unwrap().unwrap();
+            clients.push(connect(&mut tasks).await);
+            assert_eq!(clients.last().unwrap().0, next_is_on_worker);
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Calls without a service, and what a waiter makes of the reply to its pop.
+
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+
+use model::request::waiter::Blocking;
+use model::response::refusal::Refusal;
+use model::transaction::{Builder, Reply, ReplyForm, Shape, Transaction};
+
+use super::*;
+
+/// The batch of a [`return_channel`], which must be finished.
+pub(super) fn returned(back: Returning) -> Finished {
+    match pin!(back).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(finished) => finished,
+        Poll::Pending => panic!("the batch is not finished"),
+    }
+}
+
+/// Answers a call as a service would.
+pub(crate) fn finish(call: Call, answer: Result<Reply, Refusal>) -> Finished {
+    let (origin, back) = return_channel();
+    let mut batch = call.into_batch(origin);
+    match answer {
+        Ok(reply) => batch.responder(0).send(Response::Replied(&reply)),
+        Err(why) => batch.responder(0).send(Response::Refused(why)),
+    }
+    batch.finish();
+    returned(back)
+}
+
+fn after_pop(form: ReplyForm, answer: Result<Reply, Refusal>) -> String {
+    let mut builder = Builder::default();
+    builder.then(&["brpoplpush", "a", "b", "0"]);
+    let pop = Transaction::new(builder.body(Shape::Single, 0), form, 100).unwrap();
+    let now = Duration::ZERO;
+    let mut waiter = Waiter::new(now, Blocking::of(&pop).unwrap().unwrap(), true, Duration::MAX);
+    let WaiterStep::Call(call) = waiter.poll(now) else { panic!("it is eager") };
+    waiter.handle_answer(now, finish(call, answer));
+    match waiter.poll(now) {
+        WaiterStep::Call(_) => "polls".to_owned(),
+        WaiterStep::Wait(until) => format!("pauses {:?}", until.unwrap()),
+        WaiterStep::Done(reply) => String::from_utf8(reply.unwrap().into_text().into()).unwrap(),
+    }
+}
+
+#[test]
+fn only_nil_and_transient_refusals_are_kept_from_the_client() {
+    for form in [ReplyForm::Resp2, ReplyForm::Resp3] {
+        for (answer, expected) in [
+            (Ok(Reply::Nil), "polls"),
+            (Ok(Reply::NilArray), "polls"),
+            (Err(Refusal::NoLeader), "pauses 50ms"),
+            (Err(Refusal::DataDiffer), "pauses 50ms"),
+            (Ok(Reply::Bulk("$-1".into())), "$3\r\n$-1\r\n"),
+            (Err(Refusal::OutcomeUnknown), "-UNKNOWN timeout, outcome unknown\r\n"),
+            (Err(Refusal::TooManySessions), "-TRYAGAIN too many sessions, not executed\r\n"),
+            (Ok(Reply::error("TRYAGAIN new, not executed")), "-TRYAGAIN new, not executed\r\n"),
+        ] {
+            assert_eq!(after_pop(form, answer), expected);
+        }
+    }
+}

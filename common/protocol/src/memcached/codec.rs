@@ -1,0 +1,193 @@
+//! memcached's protocols as a [`Codec`].
+
+use bytes::{Buf, Bytes, BytesMut};
+use model::operation::{Operation, StoreVerb};
+use model::request::{Form, Kind, List, Request, WriteIds};
+use model::response::Response;
+
+use super::binary::{Asked, write_replies};
+use super::parse::Parser;
+use super::refusals::{SERVER_ERROR, TOO_LARGE, line_of};
+use super::texts::{
+    BAD_LOGIN, BAD_LOGIN_END, BAD_SHUTDOWN, END_LINE, ERROR, LOGIN_FAILED, LOGIN_TOO_LONG,
+    NO_SHUTDOWN, NOT_PERMITTED, SASL_MECHANISMS, STORED, UNAUTHENTICATED,
+};
+use super::{encode, failed, list};
+use crate::codec::{Codec, CodecState, Login, Notice, Parsed, Unauthenticated};
+use crate::replies::Replies;
+
+/// The codec of a connection that speaks one of memcached's protocols. Its first byte says which.
+#[derive(Debug)]
+pub struct Memcached(Parser);
+
+impl Codec for Memcached {
+    /// The heads of the frames, in the binary protocol.
+    type Framing = Vec<Asked>;
+
+    const FAILED_LOGIN_LOGS_OUT: bool = true;
+
+    fn before_login() -> Self {
+        Memcached(Parser::before_login())
+    }
+
+    #[inline]
+    fn admit(&mut self, max_value_bytes: usize) {
+        self.0.logged_in(max_value_bytes);
+    }
+
+    fn needs_limit(&self, mut undecoded: BytesMut) -> bool {
+        // With this limit, the head of a write is enough to decode it.
+        let mut parser = Parser::new(0);
+        while let Parsed::Request(request) = parser.next(&mut undecoded)
+            && !matches!(request, Request::Answered { close: true, .. })
+        {
+            let is_too_large = matches!(request, Request::Answered { reply: TOO_LARGE, .. });
+            if is_too_large || request.kind() == Kind::Write {
+                return true;
+            }
+        }
+        false
+    }
+
+    #[inline]
+    fn awaits_login(&self) -> bool {
+        self.0.awaits_login()
+    }
+
+    #[inline]
+    fn decode(&mut self, input: &mut BytesMut) -> Parsed {
+        self.0.next(input)
+    }
+
+    #[inline]
+    fn ids(&self) -> Option<WriteIds> {
+        self.0.ids()
+    }
+
+    #[inline]
+    fn missing_bytes(&self, input: &BytesMut) -> usize {
+        self.0.missing_bytes(input)
+    }
+
+    fn save(&mut self) -> Option<CodecState> {
+        (!self.0.is_skipping()).then_some(CodecState::Memcached)
+    }
+
+    /// As with memcached, the value of the first `set` is `name password`. What ends the connection
+    /// stays as it is.
+    fn as_login(request: Request) -> Unauthenticated {
+        if let Request::Quit
+        | Request::Answered { close: true, .. }
+        | Request::Answered { reply: BAD_LOGIN_END | LOGIN_TOO_LONG, .. } = request
+        {
+            return Unauthenticated::Other(request);
+        }
+        if let Request::Write { operation: Operation::Store(store), .. } = request
+            && store.verb == StoreVerb::Set
+        {
+            // The password is everything after the first blank.
+            let Some(blank) = memchr::memchr(b' ', &store.value) else {
+                return Unauthenticated::Other(Request::answered(BAD_LOGIN, false));
+            };
+            let (name, password) = (store.value.slice(..blank), store.value.slice(blank + 1..));
+            return Unauthenticated::Login(Login::Password { name, password });
+        }
+        Unauthenticated::Other(Request::answered(UNAUTHENTICATED, false))
+    }
+
+    fn answer(&mut self, notice: Notice, silent: bool) -> Request {
+        let reply = match notice {
+            Notice::LoginMethods => SASL_MECHANISMS,
+            Notice::LoggedIn => STORED,
+            Notice::LoginFailed => LOGIN_FAILED,
+            Notice::NoLogins | Notice::LoggedOut => ERROR,
+            Notice::NotPermitted => NOT_PERMITTED,
+            Notice::NoShutdown => NO_SHUTDOWN,
+            Notice::BadShutdown => BAD_SHUTDOWN,
+            Notice::Refused(why) => line_of(why),
+        };
+        Request::answered(reply, silent)
+    }
+
+    #[inline(always)]
+    fn encode(request: &Request, response: Response<'_>, out: &mut Replies) {
+        encode::encode(request, response, out);
+    }
+
+    fn listed_bytes(list: &List, key: &[u8]) -> usize {
+        list::line_bytes(list, key)
+    }
+
+    #[inline]
+    fn take_framing(&mut self) -> Option<Vec<Asked>> {
+        self.0.take_asked()
+    }
+
+    fn frame(asked: &Vec<Asked>, earlier: usize, later: usize, out: &mut Replies) {
+        let answered = asked.get(earlier..asked.len().saturating_sub(later));
+        *out = write_replies(answered.unwrap_or_default(), out);
+    }
+
+    /// libmemcached takes an error after a `get` for a miss, and PHP and Python with it.
+    /// docs/memcached.md has the others.
+    #[inline]
+    fn hides_errors(asked: Option<&Vec<Asked>>, earlier: usize, left: &[Request]) -> bool {
+        let is_text_get = |request: &Request| {
+            matches!(request, Request::Get { form: Form::Lines | Form::LinesWithCas, .. })
+        };
+        match asked {
+            Some(asked) => asked.iter().skip(earlier).all(Asked::hides_errors),
+            None => left.iter().all(|request| is_text_get(request) || request.noreply()),
+        }
+    }
+
+    fn next_page(list: &List, page: &mut Replies) -> Option<List> {
+        // A page from another server is one large piece.
+        let mut text = std::mem::take(page).into_text();
+        let next = list::next_page(list, &mut text);
+        *page = text.into();
+        next
+    }
+
+    #[inline]
+    fn count_refusals(replies: &Replies) -> u64 {
+        failed::count_errors(replies)
+    }
+
+    #[inline]
+    fn begins_with_refusal(replies: &Replies) -> bool {
+        replies.chunk().starts_with(SERVER_ERROR)
+    }
+
+    fn without_end(relayed: &Bytes) -> Option<Bytes> {
+        relayed.strip_suffix(END_LINE).map(|items| relayed.slice(..items.len()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Replies from another server of this size are not copied.
+    const LARGE: usize = 64 * 1024;
+
+    #[test]
+    fn an_error_is_seen_wherever_it_is() {
+        for more in ["", &"v".repeat(LARGE)] {
+            for (first, is_error) in [("SERVER_ERROR busy\r\n", true), ("VALUE k 0 1\r\n", false)] {
+                let mut replies = Replies::default();
+                replies.append(Bytes::from([first, more].concat()));
+                assert_eq!(Memcached::begins_with_refusal(&replies), is_error, "{first}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_end_is_taken_from_wherever_it_is() {
+        for value in ["v", &"v".repeat(LARGE)] {
+            let half = Memcached::without_end(&[value, "\r\nEND\r\n"].concat().into()).unwrap();
+            assert!(half == [value, "\r\n"].concat());
+            assert_eq!(Memcached::without_end(&half), None);
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! Listings of keys in byte order.
+//!
+//! ```text
+//! ml <prefix> <flags>*       lists items with this prefix, or all with *. The flags b c f h l s t
+//!                            are those of mg; x is the expiry as a Unix time; N<count> limits the
+//!                            page, C<cursor> continues, e lets the page end early, even empty
+//! KY <key> <flags>*          an item; a key with special bytes is in base64, with the flag b
+//! EN [C<cursor>]             the end of the page; a cursor means that there are more keys
+//!
+//! lru_crawler metadump all   as memcached has it: a line of names and values for each item
+//! lru_crawler mgdump all     an mg line for each
+//! stats cachedump 1 <count>  a page with ITEM <key> [<bytes> b; <expiry> s]
+//! ```
+//!
+//! A page is one snapshot. The cursor is the key up to which all are listed. So any server can answer
+//! the next page, and a key that exists all the time is listed exactly once.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::{BufMut, Bytes, BytesMut};
+use model::request::{List, ListForm};
+use model::response::Found;
+
+use super::meta;
+use super::words::put_number;
+
+/// The beginning of the last line if there is a cursor.
+const MORE: &[u8] = b"EN C";
+
+/// The request for a page.
+pub fn list(prefix: Bytes, after: Bytes, count: u32, form: ListForm) -> List {
+    let may_end_early = match &form {
+        ListForm::Keys(flags) => meta::has(flags, b'e'),
+        ListForm::Metadump | ListForm::Mgdump => true,
+        ListForm::Cachedump => false,
+    };
+    List { prefix, after, count, may_end_early, form }
+}
+
+/// The request for all items.
+pub(super) fn all(form: ListForm) -> List {
+    list(Bytes::new(), Bytes::new(), u32::MAX, form)
+}
+
+/// The longest line for an item with this key, in bytes.
+pub(super) fn line_bytes(list: &List, key: &[u8]) -> usize {
+    let encoded = key.len() * 4 / 3 + 8;
+    match list.form {
+        // Room for the digits of all numbers.
+        ListForm::Keys(_) | ListForm::Cachedump => 96 + encoded,
+        ListForm::Mgdump => 6 + encoded,
+        ListForm::Metadump => {
+            128 + key.len() + 2 * key.iter().filter(|byte| !is_plain(**byte)).count()
+        }
+    }
+}
+
+/// Writes the line for an item. `now_ms` is the Unix time in milliseconds.
+pub(super) fn write_item(list: &List, found: &Found<'_>, now_ms: u64, out: &mut BytesMut) {
+    let item = &found.item;
+    match &list.form {
+        ListForm::Keys(flags) => {
+            out.put_slice(b"KY ");
+            put_word(item.key, meta::has(flags, b'b'), out);
+            meta::put_item_flags(flags, found, out);
+            if meta::has(flags, b'x') {
+                out.put_slice(b" x");
+                put_expiry(found, out);
+            }
+            out.put_slice(b"\r\n");
+        }
+        ListForm::Metadump => {
+            out.put_slice(b"key=");
+            put_escaped(item.key, out);
+            out.put_slice(b" exp=");
+            put_expiry(found, out);
+            out.put_slice(b" la=");
+            put_number(out, (now_ms / 1000).saturating_sub(found.idle_s));
+            meta::put_rest(found, out);
+            out.put_slice(b"\n");
+        }
+        ListForm::Mgdump => {
+            out.put_slice(b"mg ");
+            put_word(item.key, false, out);
+            out.put_slice(b"\r\n");
+        }
+        ListForm::Cachedump => {
+            out.put_slice(b"ITEM ");
+            put_word(item.key, false, out);
+            out.put_slice(b" [");
+            put_number(out, item.string().len());
+            out.put_slice(b" b; ");
+            put_number(out, item.deadline_ms / 1000);
+            out.put_slice(b" s]\r\n");
+        }
+    }
+}
+
+/// Ends the page. `more` is the key after which the next one begins, if there is one.
+pub(super) fn write_end(list: &List, more: Option<&[u8]>, out: &mut BytesMut) {
+    match (more, &list.form) {
+        (_, ListForm::Cachedump) | (None, ListForm::Metadump) => out.put_slice(b"END\r\n"),
+        (Some(last), _) => {
+            out.put_slice(MORE);
+            out.put_slice(STANDARD.encode(last).as_bytes());
+            out.put_slice(b"\r\n");
+        }
+        (None, ListForm::Keys(_) | ListForm::Mgdump) => out.put_slice(b"EN\r\n"),
+    }
+}
+
+/// Removes the end of a page unless it is the last one, and returns the next page of a dump.
+pub(super) fn next_page(list: &List, page: &mut BytesMut) -> Option<List> {
+    let line = page.strip_suffix(b"\r\n")?;
+    let start = memchr::memrchr(b'\n', line).map_or(0, |end| end + 1);
+    let after = cursor(line[start..].strip_prefix(MORE)?)?;
+    page.truncate(start);
+    Some(List { after, ..list.clone() })
+}
+
+/// Decodes the key in a cursor.
+pub(super) fn cursor(text: &[u8]) -> Option<Bytes> {
+    STANDARD.decode(text).ok().map(Bytes::from)
+}
+
+/// Writes when an item expires, in seconds since 1970; -1 for never.
+fn put_expiry(found: &Found<'_>, out: &mut BytesMut) {
+    match found.item.deadline_ms {
+        0 => out.put_slice(b"-1"),
+        at => put_number(out, at / 1000),
+    }
+}
+
+/// Writes a key as one word, in base64 if necessary.
+fn put_word(key: &[u8], encode: bool, out: &mut BytesMut) {
+    if encode || key.iter().any(|byte| matches!(byte, 0 | b' ' | b'\r' | b'\n')) {
+        out.put_slice(STANDARD.encode(key).as_bytes());
+        out.put_slice(b" b");
+    } else {
+        out.put_slice(key);
+    }
+}
+
+fn is_plain(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)
+}
+
+/// Writes a key with the escapes of a URL.
+fn put_escaped(key: &[u8], out: &mut BytesMut) {
+    for &byte in key {
+        if is_plain(byte) {
+            out.put_u8(byte);
+        } else {
+            const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
+            let digit = |half: u8| DIGITS[usize::from(half)];
+            out.put_slice(&[b'%', digit(byte >> 4), digit(byte & 15)]);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::operation::{ItemView, Marks};
+
+    fn item(key: &[u8]) -> Found<'_> {
+        let marks = Marks::default();
+        let item = ItemView {
+            key,
+            flags: 7,
+            cas: 9,
+            deadline_ms: 50_000,
+            marks,
+            value: b"value",
+            ..ItemView::default()
+        };
+        Found { item, was_read: true, idle_s: 3, ttl_s: Some(40) }
+    }
+
+    fn written(form: ListForm, keys: &[&[u8]], more: bool) -> String {
+        let (list, mut out) = (all(form), BytesMut::new());
+        for key in keys {
+            let before = out.len();
+            write_item(&list, &item(key), 10_000, &mut out);
+            assert!(out.len() - before <= line_bytes(&list, key));
+        }
+        write_end(&list, keys.last().copied().filter(|_| more), &mut out);
+        String::from_utf8(out.to_vec()).unwrap()
+    }
+
+    #[test]
+    fn items_are_written_in_each_form() {
+        let keys: [&[u8]; 2] = [b"a/%c", b"\0\x01 "];
+        let flags = |flags: &'static str| ListForm::Keys(Bytes::from_static(flags.as_bytes()));
+        for (form, expected) in [
+            (flags(""), "KY a/%c\r\nKY AAEg b\r\nEN\r\n"),
+            (flags(" s N5 t c"), "KY a/%c s5 t40 c9\r\nKY AAEg b s5 t40 c9\r\nEN\r\n"),
+            (flags(" b f"), "KY YS8lYw== b f7\r\nKY AAEg b f7\r\nEN\r\n"),
+            (flags(" x e s"), "KY a/%c s5 x50\r\nKY AAEg b s5 x50\r\nEN\r\n"),
+            (ListForm::Mgdump, "mg a/%c\r\nmg AAEg b\r\nEN\r\n"),
+            (ListForm::Cachedump, "ITEM a/%c [5 b; 50 s]\r\nITEM AAEg b [5 b; 50 s]\r\nEND\r\n"),
+            (
+                ListForm::Metadump,
+                "key=a%2F%25c exp=50 la=7 cas=9 fetch=yes cls=1 size=9\n\
+                 key=%00%01%20 exp=50 la=7 cas=9 fetch=yes cls=1 size=8\nEND\r\n",
+            ),
+        ] {
+            assert_eq!(written(form, &keys, false), expected);
+        }
+    }
+
+    #[test]
+    fn a_dump_goes_on_after_an_empty_page() {
+        for after in [&b""[..], b"a"] {
+            let list = List { after: after.into(), ..all(ListForm::Metadump) };
+            let mut page = BytesMut::new();
+            write_end(&list, Some(after), &mut page);
+            assert_eq!(next_page(&list, &mut page).as_ref(), Some(&list));
+            assert!(page.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_page_tells_where_the_next_one_begins() {
+        for form in [ListForm::Metadump, ListForm::Mgdump] {
+            let list = all(form.clone());
+            for keys in [&[&b"a"[..], b"b\r\nEN"][..], &[b"EN"]] {
+                let mut page = BytesMut::from(&written(form.clone(), keys, true)[..]);
+                let next = next_page(&list, &mut page).unwrap();
+                assert_eq!(next.after, keys[keys.len() - 1]);
+                write_end(&list, None, &mut page);
+                assert_eq!(page, written(form.clone(), keys, false).as_bytes());
+                assert_eq!(next_page(&list, &mut page), None);
+            }
+        }
+    }
+}

@@ -1,0 +1,252 @@
+//! Answers to meta commands.
+//!
+//! ```text
+//! VA <bytes> <flags>*     followed by the value, if the request asks for it
+//! HD <flags>*             done, or found
+//! EN|NF|NS|EX <flags>*    no item, not found, not stored, changed since
+//! ```
+//!
+//! The flags are those of the request that ask for data, in the same order. After the flags of an
+//! item, `X` says that the value is stale, `W` that this client is to make a new one, and `Z` that
+//! another client already does.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::{BufMut, Bytes, BytesMut};
+use model::operation::{Operation, Outcome, Target};
+use model::request::Request;
+use model::response::Found;
+
+use super::wording::{META_DONE, Wording, put_outcome_line};
+use super::words::{put_number, unsigned};
+
+/// The request for an `mg` that writes nothing, or for `me` if `debug` is true.
+#[inline]
+pub fn meta_get(key: Bytes, flags: Bytes, debug: bool, claims: bool) -> Request {
+    let peeks = debug || has(&flags, b'u');
+    Request::MetaGet { key, flags, debug, claims, peeks }
+}
+
+/// The value that a flag has in an answer.
+enum Told {
+    Number(u64),
+    /// A time that never comes, written as -1.
+    Never,
+}
+
+fn words(flags: &[u8]) -> impl Iterator<Item = &[u8]> {
+    flags.split(|byte| *byte == b' ').filter(|word| !word.is_empty())
+}
+
+/// Whether `flags` contain this letter. There is a blank before each flag.
+pub(super) fn has(flags: &[u8], letter: u8) -> bool {
+    flags.windows(2).any(|pair| pair == [b' ', letter])
+}
+
+/// Whether an `mg` with these flags asks for the value of its item.
+pub fn asks_for_value(flags: &[u8]) -> bool {
+    has(flags, b'v')
+}
+
+/// Whether the client has the value already, by the token in its flag `C`.
+fn is_known(flags: &[u8], cas: u64) -> bool {
+    let token = || words(flags).find_map(|word| word.strip_prefix(b"C"));
+    has(flags, b'C') && token().is_some_and(|token| unsigned(token) == Some(cas))
+}
+
+/// Writes the flags that ask for data: the opaque one unchanged, the key, and the values from
+/// `told`.
+fn put_flags(flags: &[u8], key: &[u8], told: impl Fn(u8) -> Option<Told>, out: &mut BytesMut) {
+    for word in words(flags) {
+        match word[0] {
+            b'O' => {
+                out.put_u8(b' ');
+                out.put_slice(word);
+            }
+            b'k' if has(flags, b'b') => {
+                out.put_slice(b" k");
+                out.put_slice(STANDARD.encode(key).as_bytes());
+                out.put_slice(b" b");
+            }
+            b'k' => {
+                out.put_slice(b" k");
+                out.put_slice(key);
+            }
+            letter => {
+                let Some(told) = told(letter) else { continue };
+                out.put_slice(&[b' ', letter]);
+                match told {
+                    Told::Number(number) => put_number(out, number),
+                    Told::Never => out.put_slice(b"-1"),
+                }
+            }
+        }
+    }
+}
+
+fn ttl(found: &Found<'_>) -> Told {
+    found.ttl_s.map_or(Told::Never, Told::Number)
+}
+
+/// The value of a flag for an item.
+fn tell(found: &Found<'_>, letter: u8) -> Option<Told> {
+    Some(match letter {
+        b's' => Told::Number(found.item.string().len() as u64),
+        b't' => ttl(found),
+        b'c' => Told::Number(found.item.cas),
+        b'f' => Told::Number(found.item.flags.into()),
+        b'h' => Told::Number(found.was_read.into()),
+        b'l' => Told::Number(found.idle_s),
+        _ => return None,
+    })
+}
+
+/// Writes the flags for an item.
+pub(super) fn put_item_flags(flags: &[u8], found: &Found<'_>, out: &mut BytesMut) {
+    put_flags(flags, found.item.key, |letter| tell(found, letter), out);
+}
+
+/// Begins an answer that may have a value: `VA <bytes>` or `HD`.
+fn put_status(value: Option<usize>, out: &mut BytesMut) {
+    match value {
+        Some(bytes) => {
+            out.put_slice(b"VA ");
+            put_number(out, bytes);
+        }
+        None => out.put_slice(META_DONE.as_bytes()),
+    }
+}
+
+/// Answers `mg` if there is an item. `wins` says whether this client is to make a new value.
+/// Returns whether the value must follow.
+pub(super) fn write_item(
+    flags: &[u8],
+    key: &[u8],
+    found: &Found<'_>,
+    wins: bool,
+    out: &mut BytesMut,
+) -> bool {
+    let item = &found.item;
+    let with_value = asks_for_value(flags) && !is_known(flags, item.cas);
+    out.reserve(64 + flags.len() + key.len());
+    put_status(with_value.then_some(item.string().len()), out);
+    put_flags(flags, key, |letter| tell(found, letter), out);
+    for (is_so, flag) in
+        [(item.marks.claimed && !wins, b" Z"), (item.marks.stale, b" X"), (wins, b" W")]
+    {
+        if is_so {
+            out.put_slice(flag);
+        }
+    }
+    out.put_slice(b"\r\n");
+    with_value
+}
+
+/// Answers `mg` if there is no item.
+pub(super) fn write_miss(flags: &[u8], key: &[u8], out: &mut BytesMut) {
+    if !has(flags, b'q') {
+        write_line("EN", flags, key, |_| None, out);
+    }
+}
+
+fn write_line(
+    status: &str,
+    flags: &[u8],
+    key: &[u8],
+    told: impl Fn(u8) -> Option<Told>,
+    out: &mut BytesMut,
+) {
+    out.put_slice(status.as_bytes());
+    put_flags(flags, key, told, out);
+    out.put_slice(b"\r\n");
+}
+
+/// Answers `me`. There are no slabs here, so all items are in class 1.
+pub(super) fn write_all(flags: &[u8], key: &[u8], found: &Found<'_>, out: &mut BytesMut) {
+    out.put_slice(b"ME ");
+    // Load balancers of earlier releases do not pass the flag on.
+    match has(flags, b'b') || key.iter().any(|byte| matches!(byte, b' ' | b'\n')) {
+        true => out.put_slice(STANDARD.encode(key).as_bytes()),
+        false => out.put_slice(key),
+    }
+    out.put_slice(b" exp=");
+    match found.ttl_s {
+        Some(seconds) => put_number(out, seconds),
+        None => out.put_slice(b"-1"),
+    }
+    out.put_slice(b" la=");
+    put_number(out, found.idle_s);
+    put_rest(found, out);
+    out.put_slice(b"\r\n");
+}
+
+/// The common end of the answers to `me` and `lru_crawler metadump`.
+pub(super) fn put_rest(found: &Found<'_>, out: &mut BytesMut) {
+    out.put_slice(b" cas=");
+    put_number(out, found.item.cas);
+    out.put_slice(if found.was_read { b" fetch=yes" } else { b" fetch=no" });
+    out.put_slice(b" cls=1 size=");
+    put_number(out, found.item.key.len() + found.item.string().len());
+}
+
+/// Answers a write, unless the answer is an item: see [`write_item`]. `is_new` says whether `found`
+/// was stored now.
+pub(super) fn write_outcome<B: AsRef<[u8]>>(
+    operation: &Operation<B>,
+    flags: &[u8],
+    outcome: Outcome,
+    is_new: bool,
+    found: Option<Found<'_>>,
+    out: &mut BytesMut,
+) {
+    let key = match operation.target() {
+        Target::Item(key) | Target::Prefix(key) => key,
+        Target::Items(_) | Target::All(_) | Target::Session(_) => b"",
+    };
+    if let Operation::Refresh(_) = operation {
+        // There is no item, or no longer.
+        return write_miss(flags, key, out);
+    }
+    let Some(status) = Wording::of(outcome).meta else { return put_outcome_line(outcome, out) };
+    if status == META_DONE && has(flags, b'q') {
+        return;
+    }
+    if let Outcome::Number(number) = outcome {
+        return write_number(flags, key, number, found, out);
+    }
+    let (Some(store), found) = (operation.store(), found.filter(|_| is_new)) else {
+        return write_line(status, flags, key, |_| None, out);
+    };
+    let told = |letter| match letter {
+        b'c' => Some(Told::Number(found.map_or(0, |found| found.item.cas))),
+        b's' => {
+            let bytes = found.map_or(store.value.as_ref().len(), |found| found.item.string().len());
+            Some(Told::Number(bytes as u64))
+        }
+        _ => None,
+    };
+    write_line(status, flags, key, told, out);
+}
+
+fn write_number(
+    flags: &[u8],
+    key: &[u8],
+    number: u64,
+    found: Option<Found<'_>>,
+    out: &mut BytesMut,
+) {
+    let mut digits = itoa::Buffer::new();
+    let value = has(flags, b'v').then(|| digits.format(number).as_bytes());
+    put_status(value.map(<[u8]>::len), out);
+    let told = |letter| match (letter, &found) {
+        (b't', Some(found)) => Some(ttl(found)),
+        (b'c', Some(found)) => Some(Told::Number(found.item.cas)),
+        _ => None,
+    };
+    put_flags(flags, key, told, out);
+    out.put_slice(b"\r\n");
+    if let Some(value) = value {
+        out.put_slice(value);
+        out.put_slice(b"\r\n");
+    }
+}

@@ -1,0 +1,86 @@
+//! The lines that announce a value, and what else a line can turn out to be.
+
+use std::ops::{Range, RangeInclusive};
+
+use bytes::{Buf, Bytes, BytesMut};
+use model::operation::{Operation, Store, StoreVerb};
+use model::request::{Confirm, Request};
+
+use super::meta_flags::MetaSet;
+use super::rest::keep;
+use super::transaction::TransactionLine;
+use crate::memcached::texts::{BAD_CHUNK, BAD_LOGIN_END};
+
+/// Valid lengths of values.
+pub(super) const LENGTHS: RangeInclusive<i64> = 0..=i32::MAX as i64 - 2;
+
+/// A valid line of a storage command. Positions count from its first byte.
+#[derive(Debug)]
+pub(super) struct Header {
+    pub(super) command: Announced,
+    pub(super) line_bytes: usize,
+    pub(super) value_bytes: usize,
+}
+
+/// The kind of command that a data block belongs to.
+#[derive(Debug)]
+pub(super) enum Announced {
+    Store { verb: StoreVerb, key: Range<usize>, flags: u32, exptime: i64, noreply: bool },
+    Meta(MetaSet),
+    Transaction(TransactionLine),
+    Login,
+}
+
+impl Header {
+    /// The length of the line, the value and the CRLF.
+    pub(super) fn request_bytes(&self) -> usize {
+        self.line_bytes + self.value_bytes + 2
+    }
+
+    /// Takes the complete request from the front of `input`.
+    pub(super) fn take(&self, input: &mut BytesMut) -> Request {
+        let value = self.line_bytes..self.line_bytes + self.value_bytes;
+        let end = self.request_bytes();
+        if &input[value.end..end] != b"\r\n" {
+            // As in memcached, exactly these bytes are skipped, and the rest is parsed as the next
+            // command.
+            input.advance(end);
+            let silent = matches!(self.command, Announced::Store { noreply: true, .. });
+            let is_login = matches!(self.command, Announced::Login);
+            return Request::answered(if is_login { BAD_LOGIN_END } else { BAD_CHUNK }, silent);
+        }
+        let whole = input.split_to(end).freeze();
+        match &self.command {
+            Announced::Store { verb, key, flags, exptime, noreply } => {
+                let (verb, flags, exptime) = (*verb, *flags, *exptime);
+                let (key, value) = (whole.slice(key.clone()), keep(whole, value));
+                let operation = Operation::Store(Store { verb, key, flags, exptime, value });
+                Request::Write { operation, confirm: Confirm::unless(*noreply) }
+            }
+            Announced::Meta(set) => set.take(whole, value),
+            Announced::Transaction(line) => line.take(keep(whole, value)),
+            Announced::Login => {
+                let (verb, key, value) = (StoreVerb::Set, Bytes::new(), keep(whole, value));
+                let operation = Operation::Store(Store { verb, key, flags: 0, exptime: 0, value });
+                Request::Write { operation, confirm: Confirm::Outcome }
+            }
+        }
+    }
+}
+
+/// The result of parsing a line.
+pub(super) enum Line {
+    /// A complete request.
+    Request(Request),
+    /// As [`Parsed::Shutdown`](crate::Parsed::Shutdown).
+    Shutdown { understood: bool },
+    /// The data block is still to come. The line remains in the input.
+    Block(Header),
+    /// The line is refused, and its data block must be skipped.
+    Refused {
+        /// The request with the error.
+        request: Request,
+        /// Number of bytes to skip, including the CRLF.
+        block_bytes: u64,
+    },
+}

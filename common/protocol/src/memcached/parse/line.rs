@@ -1,0 +1,337 @@
+//! Parses one command line.
+
+use bytes::{Buf, Bytes, BytesMut};
+use model::limits::Sizes;
+use model::operation::{
+    Arithmetic, Delete, Delta, Fetch, Flush, OpenSession, Operation, StoreVerb, Touch, pack_key,
+};
+use model::request::{Confirm, Form, Keys, Request, WriteIds};
+
+use super::block::{Announced, Header, LENGTHS, Line};
+use super::rest::{Rest, too_large};
+use super::transaction::{self, TransactionLine};
+use crate::memcached::ids;
+use crate::memcached::refusals::TOO_LARGE;
+use crate::memcached::texts::{
+    BAD_DELTA, BAD_EXPTIME, BAD_FORMAT, BAD_WRITE_ID, DELETE_USAGE, END, ERROR, NO_OP,
+};
+use crate::memcached::words::{Arguments, Words, expiry, is_valid_key, signed, unsigned};
+
+/// A storage command before its cas token is parsed.
+#[derive(Clone, Copy)]
+enum Storage {
+    Plain(StoreVerb),
+    Cas,
+}
+
+/// Parses the line in the first `line_bytes` of `input`. Removes it, unless a data block follows.
+/// Stores the ids of a write in `ids`.
+pub(super) fn parse_line(
+    line_bytes: usize,
+    (sizes, awaits_login): (&Sizes, bool),
+    input: &mut BytesMut,
+    ids: &mut Option<WriteIds>,
+) -> Line {
+    use StoreVerb::{Add, Replace, Set};
+
+    let line = &input[..line_bytes - 1];
+    let line = line.strip_suffix(b"\r").unwrap_or(line);
+    let (end, command) = (line.len(), Words::new(line, 0).next().unwrap_or(0..0));
+    let mut rest = Rest { at: command.end, end, line_bytes, input, ids };
+    let storage = match &rest.input[command] {
+        b"get" => return Line::Request(rest.get(Form::Lines)),
+        b"gets" => return Line::Request(rest.get(Form::LinesWithCas)),
+        b"set" if awaits_login => return rest.login(),
+        b"set" => Storage::Plain(Set),
+        b"cas" => Storage::Cas,
+        b"add" => Storage::Plain(Add),
+        b"replace" => Storage::Plain(Replace),
+        b"append" => Storage::Plain(StoreVerb::APPEND),
+        b"prepend" => Storage::Plain(StoreVerb::PREPEND),
+        b"delete" => return Line::Request(rest.delete()),
+        b"incr" => return Line::Request(rest.arithmetic(Delta::Incr)),
+        b"decr" => return Line::Request(rest.arithmetic(Delta::Decr)),
+        b"touch" => return Line::Request(rest.touch()),
+        b"gat" => return Line::Request(rest.get_and_touch(Fetch::Items)),
+        b"gats" => return Line::Request(rest.get_and_touch(Fetch::ItemsWithCas)),
+        b"mg" => return Line::Request(rest.meta_get()),
+        b"ms" => return rest.meta_set(sizes.item),
+        b"md" => return Line::Request(rest.meta_delete()),
+        b"ma" => return Line::Request(rest.meta_arithmetic()),
+        b"mx" => return Line::Request(rest.meta_delete_prefix()),
+        b"ml" => return Line::Request(rest.meta_list()),
+        b"me" => return Line::Request(rest.meta_debug()),
+        b"mn" => return Line::Request(rest.done(Request::answered(NO_OP, false))),
+        b"txn" => return rest.transaction(sizes, awaits_login),
+        b"flush_all" => return Line::Request(rest.flush()),
+        b"session" => return Line::Request(rest.session()),
+        b"verbosity" => return Line::Request(rest.verbosity()),
+        b"stats" => return Line::Request(rest.stats()),
+        b"config" => return Line::Request(rest.config()),
+        b"version" => return Line::Request(rest.done(Request::Version)),
+        b"quit" => return Line::Request(rest.done(Request::Quit)),
+        b"get-servers" => return Line::Request(rest.get_servers()),
+        b"cache_memlimit" => return Line::Request(rest.tuning(b"cache_memlimit")),
+        b"lru_crawler" => return Line::Request(rest.lru_crawler()),
+        b"lru" => return Line::Request(rest.tuning(b"lru")),
+        b"slabs" => return Line::Request(rest.tuning(b"slabs")),
+        b"shutdown" => return rest.shutdown(),
+        b"watch" => return Line::Request(rest.tuning(b"watch")),
+        // This is a browser, perhaps sent here by a malicious page. The next lines may look like
+        // commands.
+        _ if rest.is_http() => return Line::Request(rest.hang_up()),
+        _ => return Line::Request(rest.refuse(ERROR, false)),
+    };
+    rest.storage(storage, sizes.item)
+}
+
+impl Rest<'_> {
+    /// `POST / HTTP/1.1`
+    fn is_http(&self) -> bool {
+        let line = self.line();
+        Words::new(line, self.at).last().is_some_and(|word| line[word].starts_with(b"HTTP/"))
+    }
+
+    /// Closes the connection without an answer.
+    fn hang_up(&mut self) -> Request {
+        self.input.clear();
+        Request::Answered { reply: ERROR, silent: true, close: true }
+    }
+
+    /// Stores the ids if the last word is a token, which comes after the `wanted` words of the
+    /// command. Returns false if it begins like a token, but is malformed.
+    fn note_ids<const N: usize>(&mut self, arguments: &Arguments<N>, wanted: usize) -> bool {
+        let word = &self.line()[arguments.last.clone()];
+        if arguments.count <= wanted || word[0] != b'@' {
+            return true;
+        }
+        let ids = ids::token(word);
+        *self.ids = ids;
+        ids.is_some()
+    }
+
+    /// `get <key>+`
+    fn get(&mut self, form: Form) -> Request {
+        let line = self.line();
+        let mut words = Words::new(line, self.at);
+        let Some(first) = words.next() else { return self.refuse(ERROR, false) };
+        let second = words.next();
+        // One invalid key makes the whole line invalid.
+        let is_valid = |word| is_valid_key(&line[word]);
+        if !(is_valid(first.clone()) && second.clone().is_none_or(is_valid) && words.all(is_valid))
+        {
+            return self.refuse(BAD_FORMAT, false);
+        }
+        let keys = match second {
+            None => Keys::One(self.keep(first)),
+            Some(_) => Keys::Many(self.pack(first.start, usize::MAX)),
+        };
+        Request::Get { keys, form }
+    }
+
+    /// Removes the line, and packs up to `count` keys, beginning with the one at `from`.
+    fn pack(&mut self, from: usize, count: usize) -> Bytes {
+        let line = self.line();
+        let mut packed = BytesMut::with_capacity(line.len() - from + 1);
+        for key in Words::new(line, from).take(count) {
+            pack_key(&line[key], &mut packed);
+        }
+        self.input.advance(self.line_bytes);
+        packed.freeze()
+    }
+
+    /// `delete <key> [0] [noreply]`, `delete <key> <token>`. Old PHP clients send the zero.
+    fn delete(&mut self) -> Request {
+        let arguments: Arguments<2> = self.arguments();
+        if !(1..=3).contains(&arguments.count) {
+            return self.refuse(ERROR, false);
+        }
+        let key = arguments.word(0);
+        let zero = &self.line()[arguments.word(1)] == b"0";
+        let noreply = arguments.noreply && arguments.count > 1;
+        if arguments.count == 2 && !self.note_ids(&arguments, 1) {
+            return self.refuse(BAD_WRITE_ID, false);
+        }
+        let understood = match arguments.count {
+            1 => true,
+            2 => zero || noreply || self.ids.is_some(),
+            _ => zero && noreply,
+        };
+        if !understood {
+            return self.refuse(DELETE_USAGE, noreply);
+        }
+        if !is_valid_key(&self.line()[key.clone()]) {
+            return self.refuse(BAD_FORMAT, noreply);
+        }
+        let operation = Operation::Delete(Delete { key: self.keep(key) });
+        Request::Write { operation, confirm: Confirm::unless(noreply) }
+    }
+
+    /// `incr|decr <key> <delta> [noreply|token]`
+    fn arithmetic(&mut self, by: fn(u64) -> Delta) -> Request {
+        let arguments: Arguments<2> = self.arguments();
+        if !(2..=3).contains(&arguments.count) {
+            return self.refuse(ERROR, false);
+        }
+        let noreply = arguments.noreply;
+        let key = arguments.word(0);
+        if !is_valid_key(&self.line()[key.clone()]) {
+            return self.refuse(BAD_FORMAT, noreply);
+        }
+        let Some(delta) = unsigned(&self.line()[arguments.word(1)]) else {
+            return self.refuse(BAD_DELTA, noreply);
+        };
+        if !self.note_ids(&arguments, 2) {
+            return self.refuse(BAD_WRITE_ID, false);
+        }
+        let arithmetic = Arithmetic { key: self.keep(key), delta: by(delta), initial: None };
+        Request::Write {
+            operation: Operation::Arithmetic(arithmetic),
+            confirm: Confirm::unless(noreply),
+        }
+    }
+
+    /// `touch <key> <exptime> [noreply|token]`
+    fn touch(&mut self) -> Request {
+        let arguments: Arguments<2> = self.arguments();
+        if !(2..=3).contains(&arguments.count) {
+            return self.refuse(ERROR, false);
+        }
+        let noreply = arguments.noreply;
+        let key = arguments.word(0);
+        if !is_valid_key(&self.line()[key.clone()]) {
+            return self.refuse(BAD_FORMAT, noreply);
+        }
+        let Some(exptime) = expiry(&self.line()[arguments.word(1)]) else {
+            return self.refuse(BAD_EXPTIME, noreply);
+        };
+        if !self.note_ids(&arguments, 2) {
+            return self.refuse(BAD_WRITE_ID, false);
+        }
+        self.touched(Fetch::Outcome, exptime, key.start, noreply)
+    }
+
+    /// `gat|gats <exptime> <key>*`
+    fn get_and_touch(&mut self, fetch: Fetch) -> Request {
+        let line = self.line();
+        let mut words = Words::new(line, self.at);
+        let Some(exptime) = words.next() else { return self.refuse(ERROR, false) };
+        let Some(exptime) = expiry(&line[exptime]) else {
+            return self.refuse(BAD_EXPTIME, false);
+        };
+        let Some(keys) = words.next() else { return self.refuse(END, false) };
+        if !is_valid_key(&line[keys.clone()]) || !words.all(|word| is_valid_key(&line[word])) {
+            return self.refuse(BAD_FORMAT, false);
+        }
+        self.touched(fetch, exptime, keys.start, false)
+    }
+
+    /// Touches the key at `from`, and for `gat` and `gats` all keys after it.
+    fn touched(&mut self, fetch: Fetch, exptime: i64, from: usize, noreply: bool) -> Request {
+        let count = if fetch == Fetch::Outcome { 1 } else { usize::MAX };
+        let operation = Operation::Touch(Touch { fetch, exptime, keys: self.pack(from, count) });
+        Request::Write { operation, confirm: Confirm::unless(noreply) }
+    }
+
+    /// `flush_all [exptime] [noreply]`
+    fn flush(&mut self) -> Request {
+        let arguments: Arguments<2> = self.arguments();
+        let noreply = arguments.noreply;
+        let exptime = match arguments.count {
+            0 => Some(0),
+            1 if noreply => Some(0),
+            1 | 2 => signed(&self.line()[arguments.word(0)]),
+            _ => return self.refuse(ERROR, false),
+        };
+        if !self.note_ids(&arguments, 1) {
+            return self.refuse(BAD_WRITE_ID, false);
+        }
+        match exptime {
+            Some(exptime) => {
+                let operation = Operation::Flush(Flush { exptime });
+                self.done(Request::Write { operation, confirm: Confirm::unless(noreply) })
+            }
+            None => self.refuse(BAD_EXPTIME, noreply),
+        }
+    }
+
+    /// `session <id>`
+    fn session(&mut self) -> Request {
+        let arguments: Arguments<1> = self.arguments();
+        if arguments.count != 1 {
+            return self.refuse(ERROR, false);
+        }
+        match ids::session_id(&self.line()[arguments.word(0)]) {
+            Some(session) => {
+                let operation = Operation::OpenSession(OpenSession { session });
+                self.done(Request::Write { operation, confirm: Confirm::Outcome })
+            }
+            None => self.refuse(BAD_FORMAT, false),
+        }
+    }
+
+    /// `txn <bytes> [token]`
+    fn transaction(&mut self, sizes: &Sizes, awaits_login: bool) -> Line {
+        let arguments: Arguments<1> = self.arguments();
+        let length = signed(&self.line()[arguments.word(0)]);
+        let Some(length) = length.filter(|length| LENGTHS.contains(length)) else {
+            return Line::Request(self.refuse(BAD_FORMAT, false));
+        };
+        let value_bytes = length as usize;
+        let error = if !self.note_ids(&arguments, 1) {
+            BAD_WRITE_ID
+        } else if arguments.count != 1 + usize::from(self.ids.is_some()) {
+            BAD_FORMAT
+        } else if value_bytes > transaction::most_bytes(sizes, awaits_login) {
+            TOO_LARGE
+        } else {
+            let line =
+                TransactionLine { max_value_bytes: sizes.string, has_token: self.ids.is_some() };
+            let command = Announced::Transaction(line);
+            return Line::Block(Header { command, line_bytes: self.line_bytes, value_bytes });
+        };
+        Line::Refused { request: self.refuse(error, false), block_bytes: length as u64 + 2 }
+    }
+
+    /// `<command> <key> <flags> <exptime> <bytes> [<cas>] [noreply|token]`
+    ///
+    /// The data block of an invalid line is skipped if its length can be read. Otherwise, whoever
+    /// chooses a key and a value could send commands.
+    fn storage(&mut self, storage: Storage, max_value_bytes: usize) -> Line {
+        let line = self.line();
+        let arguments: Arguments<5> = self.arguments();
+        let wanted = if matches!(storage, Storage::Cas) { 5 } else { 4 };
+        let (key, noreply) = (arguments.word(0), arguments.noreply);
+        let word = |index| &line[arguments.word(index)];
+        let Some(length) = signed(word(3)).filter(|length| LENGTHS.contains(length)) else {
+            return Line::Request(self.refuse(BAD_FORMAT, false));
+        };
+        let (value_bytes, block_bytes) = (length as usize, length as u64 + 2);
+        let read = || {
+            let verb = match storage {
+                Storage::Plain(verb) => verb,
+                Storage::Cas => StoreVerb::Cas(unsigned(word(4))?),
+            };
+            // memcached also takes the lower 32 bits of a larger number.
+            let flags = unsigned(word(1))? as u32;
+            is_valid_key(word(0)).then_some((verb, flags, expiry(word(2))?))
+        };
+        let Some((verb, flags, exptime)) = read() else {
+            return Line::Refused { request: self.refuse(BAD_FORMAT, noreply), block_bytes };
+        };
+        if !self.note_ids(&arguments, wanted) {
+            return Line::Refused { request: self.refuse(BAD_WRITE_ID, false), block_bytes };
+        }
+        if value_bytes <= max_value_bytes {
+            let line_bytes = self.line_bytes;
+            let verb = verb.within(max_value_bytes);
+            let command = Announced::Store { verb, key, flags, exptime, noreply };
+            return Line::Block(Header { command, line_bytes, value_bytes });
+        }
+        let request = match verb {
+            StoreVerb::Set => too_large(self.keep(key), noreply),
+            _ => self.refuse(TOO_LARGE, noreply),
+        };
+        Line::Refused { request, block_bytes }
+    }
+}

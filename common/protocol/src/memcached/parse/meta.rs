@@ -1,0 +1,256 @@
+//! Parses the lines of meta commands.
+//!
+//! ```text
+//! mg|md|ma <key> <flags>*
+//! mx|ml <prefix> <flags>*
+//! ms <key> <bytes> <flags>*
+//! ```
+//!
+//! Each flag is a letter, some with a value right after it. Flags that only ask for data stay
+//! unparsed ([`Confirm::Meta`]). The order of the flags has no effect on the operation, except that
+//! a missing item is made with the last of `T` and `N`. The flag `P` has the
+//! [token](crate::memcached::write_token) of a write; memcached ignores it.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use model::operation::{
+    Arithmetic, Delete, DeletePrefix, Delta, Initial, Operation, Plain, Refresh, StoreVerb, Terms,
+};
+use model::request::{Confirm, ListForm, Request};
+
+use super::block::{Announced, Header, LENGTHS, Line};
+use super::meta_flags::{Flags, Key, MetaSet};
+use super::rest::{Rest, too_large};
+use crate::memcached::list::{cursor, list};
+use crate::memcached::meta::meta_get;
+use crate::memcached::refusals::TOO_LARGE;
+use crate::memcached::texts::{
+    BAD_FLAG, BAD_FORMAT, BAD_META_MODE, BAD_TOKEN, BAD_WRITE_ID, DUPLICATE_FLAG, ERROR,
+    INVALID_FLAG, LONG_OPAQUE, TOO_MANY_FLAGS,
+};
+use crate::memcached::words::{Words, is_valid_key, signed, unsigned};
+
+/// Most words after the command (memcached's `MFLAG_MAX_OPT_LENGTH`, which also counts the command
+/// and the end).
+const MAX_WORDS: usize = 18;
+/// In a listing, this word stands for the empty prefix.
+const ALL: &[u8] = b"*";
+
+impl Rest<'_> {
+    /// The key in the line, and the start of the words after it.
+    fn meta_key(&self) -> Result<(Range<usize>, usize), &'static str> {
+        let line = self.line();
+        let mut words = Words::new(line, self.at);
+        let key = words.next().ok_or(ERROR)?;
+        let end = key.end;
+        match () {
+            () if !is_valid_key(&line[key.clone()]) => Err(BAD_FORMAT),
+            // Shorter lines cannot have so many.
+            () if line.len() - end >= 2 * MAX_WORDS && words.count() >= MAX_WORDS => {
+                Err(TOO_MANY_FLAGS)
+            }
+            () => Ok((key, end)),
+        }
+    }
+
+    /// Removes the line. Returns its key, the words after the key, and the parsed flags.
+    fn meta(&mut self) -> Result<(Bytes, Bytes, Flags), &'static str> {
+        let (at, end) = self.meta_key()?;
+        let line = self.line();
+        let flags = Flags::read(line, end)?;
+        let (key, words) = (Key::read(line, at, &flags)?, end..line.len());
+        let whole = self.input.split_to(self.line_bytes).freeze();
+        let words = whole.slice(words);
+        Ok((key.take(whole), words, flags))
+    }
+
+    /// `mg <key> <flags>*`
+    pub(super) fn meta_get(&mut self) -> Request {
+        let (key, words, flags) = match self.meta() {
+            Ok(read) => read,
+            Err(text) => return self.refuse(text, false),
+        };
+        let vivify = flags.made_exptime();
+        let Flags { exptime, recache, ids, .. } = flags;
+        if (exptime, vivify, recache) == (None, None, None) {
+            return meta_get(key, words, false, true);
+        }
+        *self.ids = ids;
+        let cas = flags.cas.filter(|_| vivify.is_some());
+        let refresh = Refresh { key, exptime, vivify, recache, cas };
+        let operation = Operation::Refresh(refresh);
+        Request::Write { operation, confirm: Confirm::Meta(words) }
+    }
+
+    /// `me <key> [b]`
+    pub(super) fn meta_debug(&mut self) -> Request {
+        let is_base64 =
+            |line: &[u8], end| Words::new(line, end).next().is_some_and(|word| &line[word] == b"b");
+        let read = self.meta_key().and_then(|(at, end)| {
+            let line = self.line();
+            let flags = Flags { is_base64: is_base64(line, end), ..Flags::default() };
+            Key::read(line, at, &flags)
+        });
+        match read {
+            Ok(key) => {
+                let whole = self.input.split_to(self.line_bytes).freeze();
+                let flags = Bytes::from(if matches!(key, Key::Decoded(_)) { " b" } else { "" });
+                let key = key.take(whole);
+                meta_get(key, flags, true, false)
+            }
+            Err(_) => self.refuse(BAD_FORMAT, false),
+        }
+    }
+
+    /// `md <key> <flags>*`
+    pub(super) fn meta_delete(&mut self) -> Request {
+        let (key, words, flags) = match self.meta() {
+            Ok(read) => read,
+            Err(text) => return self.refuse(of_write(text), false),
+        };
+        let keeps = flags.invalidates || flags.empties;
+        let terms = Terms {
+            compare: flags.compare,
+            cas: flags.cas.filter(|_| keeps),
+            exptime: flags.exptime.filter(|_| keeps),
+            stale: flags.invalidates,
+            empty: flags.empties,
+        };
+        *self.ids = flags.ids;
+        let operation = Plain::Delete(Delete { key }).on(terms);
+        Request::Write { operation, confirm: Confirm::Meta(words) }
+    }
+
+    /// `mx <prefix> <flags>*`. As memcached does not have it, unknown flags are errors.
+    pub(super) fn meta_delete_prefix(&mut self) -> Request {
+        let (prefix, words, flags) = match self.meta() {
+            Ok(read) => read,
+            Err(text) => return self.refuse(text, false),
+        };
+        if Words::new(&words, 0).any(|word| !b"bkqOPL".contains(&words[word.start])) {
+            return Request::answered(INVALID_FLAG, false);
+        }
+        *self.ids = flags.ids;
+        let operation = Operation::DeletePrefix(DeletePrefix { prefix });
+        Request::Write { operation, confirm: Confirm::Meta(words) }
+    }
+
+    /// `ml <prefix> <flags>*`. `C` and `N` have their own meaning here.
+    pub(super) fn meta_list(&mut self) -> Request {
+        let read = self.meta_key().and_then(|(at, end)| {
+            let (line, mut flags, mut seen) = (self.line(), Flags::default(), 0_u128);
+            let (mut after, mut count) = (Bytes::new(), u32::MAX);
+            for word in Words::new(line, end) {
+                let [letter, value @ ..] = &line[word] else { continue };
+                if *letter >= 127 || seen & 1 << letter != 0 {
+                    return Err(DUPLICATE_FLAG);
+                }
+                seen |= 1 << letter;
+                match letter {
+                    b'b' => flags.is_base64 = true,
+                    b'C' => after = cursor(value).ok_or(BAD_TOKEN)?,
+                    b'N' => {
+                        let number = unsigned(value).filter(|count| *count > 0).ok_or(BAD_TOKEN)?;
+                        count = u32::try_from(number).unwrap_or(u32::MAX);
+                    }
+                    b'c' | b'e' | b'f' | b'h' | b'l' | b's' | b't' | b'x' => {}
+                    _ => return Err(INVALID_FLAG),
+                }
+            }
+            let key = match &line[at.clone()] {
+                ALL => Key::Decoded(Bytes::new()),
+                _ => Key::read(line, at, &flags)?,
+            };
+            Ok((key, end..line.len(), after, count))
+        });
+        match read {
+            Ok((key, words, after, count)) => {
+                let whole = self.input.split_to(self.line_bytes).freeze();
+                let form = ListForm::Keys(whole.slice(words));
+                Request::List(list(key.take(whole), after, count, form))
+            }
+            Err(text) => self.refuse(text, false),
+        }
+    }
+
+    /// `ma <key> <flags>*`
+    pub(super) fn meta_arithmetic(&mut self) -> Request {
+        let (key, words, flags) = match self.meta() {
+            Ok(read) => read,
+            Err(text) => return self.refuse(of_write(text), false),
+        };
+        let delta = flags.delta.unwrap_or(1);
+        let delta = match flags.mode {
+            None | Some(b'I' | b'+') => Delta::Incr(delta),
+            Some(b'D' | b'-') => Delta::Decr(delta),
+            Some(_) => {
+                return Request::answered(BAD_META_MODE, false);
+            }
+        };
+        let (number, compare) = (flags.initial, flags.compare.filter(|token| *token != 0));
+        let initial = flags.made_exptime().map(|exptime| Initial { number, exptime });
+        let (cas, exptime) = (flags.cas, flags.exptime);
+        let terms = Terms { compare, cas, exptime, ..Terms::default() };
+        *self.ids = flags.ids;
+        let operation = Plain::Arithmetic(Arithmetic { key, delta, initial }).on(terms);
+        Request::Write { operation, confirm: Confirm::Meta(words) }
+    }
+
+    /// `ms <key> <bytes> <flags>*`
+    pub(super) fn meta_set(&mut self, max_value_bytes: usize) -> Line {
+        let line = self.line();
+        let length = |(at, end): (Range<usize>, usize)| {
+            let length = Words::new(line, end).next().ok_or(BAD_FORMAT)?;
+            let value_bytes = signed(&line[length.clone()]).filter(|bytes| LENGTHS.contains(bytes));
+            Ok((at, length.end, value_bytes.ok_or(BAD_FORMAT)? as usize))
+        };
+        let (at, end, value_bytes) = match self.meta_key().and_then(length) {
+            Ok(read) => read,
+            Err(text) => {
+                // Even then, the value must not be read as commands.
+                let length = Words::new(line, self.at).nth(1).and_then(|word| signed(&line[word]));
+                let request = self.refuse(text, false);
+                return match length.filter(|bytes| LENGTHS.contains(bytes)) {
+                    Some(bytes) => Line::Refused { request, block_bytes: bytes as u64 + 2 },
+                    None => Line::Request(request),
+                };
+            }
+        };
+        let (block_bytes, words) = (value_bytes as u64 + 2, end..line.len());
+        let set = Flags::read(line, end).and_then(|flags| {
+            let set = MetaSet::new(Key::read(line, at, &flags)?, words, &flags)?;
+            Ok((set, flags.ids))
+        });
+        let (mut set, ids) = match set {
+            Ok(read) => read,
+            Err(text) => {
+                return Line::Refused { request: self.refuse(text, false), block_bytes };
+            }
+        };
+        *self.ids = ids;
+        let line_bytes = self.line_bytes;
+        if value_bytes <= max_value_bytes {
+            set.verb = set.verb.within(max_value_bytes);
+            let command = Announced::Meta(set);
+            return Line::Block(Header { command, line_bytes, value_bytes });
+        }
+        let request = match set.verb {
+            StoreVerb::Set => {
+                let whole = self.input.split_to(line_bytes).freeze();
+                too_large(set.key.take(whole), false)
+            }
+            // These may not replace the item, so they do not remove it either.
+            _ => self.refuse(TOO_LARGE, false),
+        };
+        Line::Refused { request, block_bytes }
+    }
+}
+
+/// `md` and `ma` have the same text for most errors in flags.
+fn of_write(text: &'static str) -> &'static str {
+    match text {
+        ERROR | BAD_FORMAT | TOO_MANY_FLAGS | LONG_OPAQUE | BAD_WRITE_ID => text,
+        _ => BAD_FLAG,
+    }
+}

@@ -1,0 +1,198 @@
+//! The keys and flags of meta commands.
+
+use std::ops::Range;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use model::operation::{Plain, Store, StoreVerb, Terms};
+use model::request::{Confirm, Request, WriteIds};
+
+use super::rest::keep;
+use crate::memcached::ids;
+use crate::memcached::texts::{
+    BAD_FORMAT, BAD_KEY, BAD_META_DELTA, BAD_META_INITIAL, BAD_MODE_LENGTH, BAD_SET_MODE,
+    BAD_TOKEN, BAD_WRITE_ID, DUPLICATE_FLAG, INVALID_FLAG, LONG_OPAQUE,
+};
+use crate::memcached::words::{Words, expiry, unsigned};
+
+/// Longest opaque flag, including its letter.
+pub(super) const MAX_OPAQUE_BYTES: usize = 32;
+
+/// The flags that change what is done.
+#[derive(Default, Debug)]
+pub(super) struct Flags {
+    /// `b`: the key is in base64.
+    pub(super) is_base64: bool,
+    /// `T`
+    pub(super) exptime: Option<i64>,
+    /// `N`
+    pub(super) vivify: Option<i64>,
+    /// The last of `T` and `N`.
+    pub(super) last_exptime: Option<i64>,
+    /// `R`
+    pub(super) recache: Option<i64>,
+    /// `F`
+    pub(super) client_flags: u32,
+    /// `C`
+    pub(super) compare: Option<u64>,
+    /// `E`
+    pub(super) cas: Option<u64>,
+    /// `M`
+    pub(super) mode: Option<u8>,
+    /// `J`
+    pub(super) initial: u64,
+    /// `D`
+    pub(super) delta: Option<u64>,
+    /// `I`
+    pub(super) invalidates: bool,
+    /// `x`
+    pub(super) empties: bool,
+    /// `P`
+    pub(super) ids: Option<WriteIds>,
+}
+
+impl Flags {
+    /// Reads the words from `at` on. As in memcached, the last error counts.
+    pub(super) fn read(line: &[u8], at: usize) -> Result<Self, &'static str> {
+        let (mut flags, mut seen, mut errors) = (Flags::default(), 0_u128, Errors::default());
+        for word in Words::new(line, at) {
+            let [letter, value @ ..] = &line[word] else { continue };
+            if *letter >= 127 || seen & 1 << letter != 0 {
+                return Err(DUPLICATE_FLAG);
+            }
+            seen |= 1 << letter;
+            match letter {
+                b'T' => {
+                    flags.exptime = errors.unless(expiry(value), BAD_TOKEN);
+                    flags.last_exptime = flags.exptime;
+                }
+                b'N' => {
+                    flags.vivify = errors.unless(expiry(value), BAD_TOKEN);
+                    flags.last_exptime = flags.vivify;
+                }
+                b'R' => flags.recache = errors.unless(expiry(value), BAD_TOKEN),
+                b'C' => flags.compare = errors.unless(unsigned(value), BAD_TOKEN),
+                b'E' => flags.cas = errors.unless(unsigned(value), BAD_TOKEN),
+                b'F' => match unsigned(value) {
+                    // memcached also takes the lower 32 bits of a larger number.
+                    Some(number) => flags.client_flags = number as u32,
+                    None => drop(errors.0.get_or_insert(BAD_FORMAT)),
+                },
+                b'J' => {
+                    flags.initial = errors.unless(unsigned(value), BAD_META_INITIAL).unwrap_or(0);
+                }
+                b'D' => flags.delta = errors.unless(unsigned(value), BAD_META_DELTA),
+                b'M' => {
+                    let mode = value.first().copied().filter(|_| value.len() == 1);
+                    flags.mode = errors.unless(mode, BAD_MODE_LENGTH);
+                }
+                b'P' if value.first() == Some(&b'@') => {
+                    flags.ids = errors.unless(ids::token(value), BAD_WRITE_ID);
+                }
+                b'O' if value.len() >= MAX_OPAQUE_BYTES => errors.0 = Some(LONG_OPAQUE),
+                b'b' => flags.is_base64 = true,
+                b'I' => flags.invalidates = true,
+                b'x' => flags.empties = true,
+                b'O' | b'P' | b'L' | b'k' | b's' | b't' | b'c' | b'f' | b'v' | b'h' | b'l'
+                | b'u' | b'q' => {}
+                _ => return Err(INVALID_FLAG),
+            }
+        }
+        errors.0.map_or(Ok(flags), Err)
+    }
+
+    /// The expiry of the item that `mg` or `ma` makes if there is none.
+    pub(super) fn made_exptime(&self) -> Option<i64> {
+        self.vivify.and(self.last_exptime)
+    }
+}
+
+/// The error found so far.
+#[derive(Default)]
+struct Errors(Option<&'static str>);
+
+impl Errors {
+    fn unless<T>(&mut self, value: Option<T>, text: &'static str) -> Option<T> {
+        if value.is_none() {
+            self.0 = Some(text);
+        }
+        value
+    }
+}
+
+/// The key of a meta command.
+#[derive(Debug)]
+pub(super) enum Key {
+    /// At this place in the line.
+    At(Range<usize>),
+    /// Decoded from base64.
+    Decoded(Bytes),
+}
+
+impl Key {
+    pub(super) fn read(line: &[u8], at: Range<usize>, flags: &Flags) -> Result<Self, &'static str> {
+        if !flags.is_base64 {
+            return Ok(Key::At(at));
+        }
+        match STANDARD.decode(&line[at]) {
+            Ok(key) if !key.is_empty() => Ok(Key::Decoded(key.into())),
+            _ => Err(BAD_KEY),
+        }
+    }
+
+    /// Returns the key. `whole` begins with the line.
+    pub(super) fn take(&self, whole: Bytes) -> Bytes {
+        match self {
+            Key::At(range) => keep(whole, range.clone()),
+            Key::Decoded(key) => key.clone(),
+        }
+    }
+}
+
+/// An `ms` whose value is still to come.
+#[derive(Debug)]
+pub(super) struct MetaSet {
+    pub(super) key: Key,
+    words: Range<usize>,
+    pub(super) verb: StoreVerb,
+    client_flags: u32,
+    exptime: i64,
+    terms: Terms,
+}
+
+impl MetaSet {
+    pub(super) fn new(key: Key, words: Range<usize>, flags: &Flags) -> Result<Self, &'static str> {
+        use StoreVerb::{Add, Cas, Replace, Set};
+
+        let verb = match (flags.mode, flags.compare) {
+            (None | Some(b'S' | b'R'), Some(token)) => Cas(token),
+            (None | Some(b'S'), None) => Set,
+            (Some(b'R'), None) => Replace,
+            (Some(b'E'), _) => Add,
+            (Some(b'A'), _) => StoreVerb::APPEND,
+            (Some(b'P'), _) => StoreVerb::PREPEND,
+            (Some(_), _) => return Err(BAD_SET_MODE),
+        };
+        let concatenates = matches!(verb, StoreVerb::Append(_) | StoreVerb::Prepend(_));
+        let terms = Terms {
+            compare: flags.compare.filter(|token| concatenates && *token != 0),
+            cas: flags.cas,
+            exptime: flags.vivify.filter(|_| concatenates),
+            // 0 is no token, not even an old one.
+            stale: flags.invalidates && matches!(verb, Cas(1..)),
+            empty: false,
+        };
+        let (client_flags, exptime) = (flags.client_flags, flags.exptime.unwrap_or(0));
+        Ok(MetaSet { key, words, verb, client_flags, exptime, terms })
+    }
+
+    /// Returns the complete request. `whole` begins with the line, and has the value at `value`.
+    pub(super) fn take(&self, whole: Bytes, value: Range<usize>) -> Request {
+        let MetaSet { verb, client_flags: flags, exptime, terms, .. } = *self;
+        let confirm = Confirm::Meta(whole.slice(self.words.clone()));
+        let value = whole.slice(value);
+        let store = Store { verb, key: self.key.take(whole), flags, exptime, value };
+        Request::Write { operation: Plain::Store(store).on(terms), confirm }
+    }
+}

@@ -1,0 +1,248 @@
+//! Converts bytes to requests.
+//!
+//! Keys and values are slices of the received bytes: each request splits the read buffer once,
+//! without a copy. To keep a key or value for long, copy it, because a slice keeps the whole buffer
+//! alive.
+//!
+//! The requests do not depend on how the bytes are split into reads, and each byte is examined a
+//! bounded number of times.
+
+mod admin;
+mod block;
+mod line;
+mod login;
+mod meta;
+mod meta_flags;
+mod rest;
+#[cfg(test)]
+mod tests;
+mod transaction;
+
+use bytes::{Buf, BytesMut};
+use model::limits::{MAX_GET_LINE_BYTES, MAX_LINE_BYTES, MAX_LOGIN_BYTES, Sizes};
+use model::request::{Request, WriteIds};
+use model::version::NEWEST;
+
+use self::block::{Header, Line};
+use self::line::parse_line;
+use super::binary::{Asked, Frames, REQUEST};
+use super::texts::LINE_TOO_LONG;
+use crate::codec::{Parsed, make_room};
+
+/// The first byte of a client that speaks TLS, which begins with a handshake record.
+pub const TLS_HANDSHAKE: u8 = 22;
+
+/// The first byte of a command that proves by TLS that it has the cluster key. The handshake follows.
+pub const PROVES_KEY: u8 = 1;
+
+/// Converts a stream of bytes into requests. Each connection has its own parser.
+#[derive(Debug)]
+pub struct Parser {
+    sizes: Sizes,
+    /// Whether the client still has to log in.
+    awaits_login: bool,
+    state: State,
+    /// Nothing has been parsed yet. The first byte tells which protocol it is.
+    fresh: bool,
+    /// The state of the binary protocol, if the connection uses it.
+    binary: Option<Frames>,
+    /// The ids of the last write, if it has any.
+    ids: Option<WriteIds>,
+    /// Set after the answer to a `get-servers` without a line end. If the line end arrives later,
+    /// it is not another request.
+    answered_early: bool,
+}
+
+#[derive(Debug)]
+enum State {
+    /// At the start of a line. The first `scanned` bytes contain no line end.
+    Line { scanned: usize },
+    /// The line of a storage command is at the front of the input, and its data block is
+    /// incomplete.
+    Block(Header),
+    /// The next bytes are a data block to skip.
+    Swallow { left: u64 },
+}
+
+impl Parser {
+    /// Creates a parser with this limit for values: see [`Sizes::of`].
+    pub fn new(max_value_bytes: usize) -> Self {
+        Parser {
+            // The protocol does not allow greater lengths.
+            sizes: Sizes::of(max_value_bytes.min(u32::MAX as usize), NEWEST),
+            awaits_login: false,
+            state: State::Line { scanned: 0 },
+            fresh: true,
+            binary: None,
+            ids: None,
+            answered_early: false,
+        }
+    }
+
+    /// Creates a parser for a client that has to log in first. Until then, it accepts only short
+    /// lines and values, as memcached does, and a `set` is a login: it has a value, but no key.
+    pub fn before_login() -> Self {
+        Parser { awaits_login: true, ..Parser::new(MAX_LOGIN_BYTES) }
+    }
+
+    /// Whether the client still has to log in.
+    pub fn awaits_login(&self) -> bool {
+        self.awaits_login
+    }
+
+    /// Whether the next bytes may belong to a request that is answered already.
+    pub(super) fn is_skipping(&self) -> bool {
+        self.answered_early
+            || matches!(self.state, State::Swallow { .. })
+            || self.binary.as_ref().is_some_and(|frames| frames.swallow > 0)
+    }
+
+    /// The client has logged in. From now on, it may send values of up to `max_value_bytes`.
+    pub fn logged_in(&mut self, max_value_bytes: usize) {
+        self.awaits_login = false;
+        self.sizes = Sizes::of(max_value_bytes.min(u32::MAX as usize), NEWEST);
+    }
+
+    /// Takes the next request from the front of `input`.
+    ///
+    /// Call it with the same `input`, with new bytes appended to the rest. The input never needs
+    /// more room than one request: a line of at most [`MAX_GET_LINE_BYTES`], or [`MAX_LINE_BYTES`]
+    /// and a value. Do not call it again after a request that closes the connection.
+    pub fn next(&mut self, input: &mut BytesMut) -> Parsed {
+        if self.fresh {
+            match input.first() {
+                None => return Parsed::Incomplete,
+                Some(&REQUEST) => self.binary = Some(Frames::default()),
+                // A malicious web page may have put commands into it.
+                Some(&(TLS_HANDSHAKE | PROVES_KEY)) => return Parsed::Broken,
+                Some(_) => {}
+            }
+            self.fresh = false;
+        }
+        if let Some(frames) = &mut self.binary {
+            return frames.next(self.sizes.item, input);
+        }
+        loop {
+            match &mut self.state {
+                State::Swallow { left } => {
+                    let now = (*left).min(input.len() as u64);
+                    input.advance(now as usize);
+                    *left -= now;
+                    if *left > 0 {
+                        return Parsed::Incomplete;
+                    }
+                    self.state = State::Line { scanned: 0 };
+                }
+                State::Block(header) => {
+                    if input.len() < header.request_bytes() {
+                        make_room(header.request_bytes(), input);
+                        return Parsed::Incomplete;
+                    }
+                    let request = header.take(input);
+                    self.state = State::Line { scanned: 0 };
+                    return Parsed::Request(request);
+                }
+                State::Line { scanned } => {
+                    let Some(found) = memchr::memchr(b'\n', &input[*scanned..]) else {
+                        *scanned = input.len();
+                        return self.without_line_end(input);
+                    };
+                    let line_bytes = *scanned + found + 1;
+                    *scanned = 0;
+                    if self.is_too_long(&input[..line_bytes - 1]) {
+                        return self.line_too_long(input);
+                    }
+                    if std::mem::take(&mut self.answered_early)
+                        && input[..line_bytes].iter().all(|byte| b" \r\n".contains(byte))
+                    {
+                        input.advance(line_bytes);
+                        continue;
+                    }
+                    self.ids = None;
+                    let limits = (&self.sizes, self.awaits_login);
+                    match parse_line(line_bytes, limits, input, &mut self.ids) {
+                        Line::Request(request) => return Parsed::Request(request),
+                        Line::Shutdown { understood } => return Parsed::Shutdown { understood },
+                        Line::Refused { request, block_bytes } => {
+                            self.state = State::Swallow { left: block_bytes };
+                            return Parsed::Request(request);
+                        }
+                        Line::Block(header) => self.state = State::Block(header),
+                    }
+                }
+            }
+        }
+    }
+
+    /// The ids of the last request from [`Parser::next`], if it is a write with a token: see
+    /// [`write_token`](super::write_token).
+    pub fn ids(&self) -> Option<WriteIds> {
+        self.ids
+    }
+
+    /// In the binary protocol: the requests since the last call, for their answers.
+    pub fn take_asked(&mut self) -> Option<Vec<Asked>> {
+        self.binary.as_mut().map(Frames::take_asked)
+    }
+
+    /// How many bytes of the current data block are still missing. `input` already has room for
+    /// them.
+    pub fn missing_bytes(&self, input: &BytesMut) -> usize {
+        if let Some(frames) = &self.binary {
+            return frames.missing_bytes(input);
+        }
+        match &self.state {
+            State::Block(header) => header.request_bytes().saturating_sub(input.len()),
+            State::Line { .. } | State::Swallow { .. } => 0,
+        }
+    }
+
+    /// After [`Parsed::Incomplete`]: whether the bytes taken so far end with a request. They do not
+    /// while the data of a refused request is being skipped.
+    pub fn is_between_requests(&self) -> bool {
+        match &self.binary {
+            Some(frames) => frames.is_between_requests(),
+            None => !matches!(self.state, State::Swallow { .. }),
+        }
+    }
+
+    /// Handles an `input` without a line end.
+    fn without_line_end(&mut self, input: &mut BytesMut) -> Parsed {
+        // Some clients send this command without a line end.
+        if &input[..] == b"get-servers" {
+            input.advance(input.len());
+            self.state = State::Line { scanned: 0 };
+            self.answered_early = true;
+            return Parsed::Request(Request::Discover { elasticache: false });
+        }
+        if self.is_too_long(input) {
+            return self.line_too_long(input);
+        }
+        Parsed::Incomplete
+    }
+
+    /// Whether the first bytes of a line are already longer than a line may be.
+    fn is_too_long(&self, line: &[u8]) -> bool {
+        if self.awaits_login {
+            return line.len() > MAX_LOGIN_BYTES;
+        }
+        line.len() > MAX_LINE_BYTES && !(is_get(line) && line.len() <= MAX_GET_LINE_BYTES)
+    }
+
+    /// After a line that is too long, the start of the next command is unknown. The client of a
+    /// `get` is not told why: some libraries take an error for a miss. Most of them report the end
+    /// of the connection.
+    fn line_too_long(&mut self, input: &mut BytesMut) -> Parsed {
+        let silent = is_get(input);
+        input.clear();
+        self.state = State::Line { scanned: 0 };
+        Parsed::Request(Request::Answered { reply: LINE_TOO_LONG, silent, close: true })
+    }
+}
+
+/// Whether this is the beginning of a `get` or `gets` line.
+fn is_get(line: &[u8]) -> bool {
+    let blanks = line.iter().take_while(|&&byte| byte == b' ').count();
+    // memcached skips up to 100 blanks.
+    blanks <= 100 && (line[blanks..].starts_with(b"get ") || line[blanks..].starts_with(b"gets "))
+}

@@ -1,0 +1,22 @@
+//! A connection's first line decides about its protocol, and some names are in both.
+
+use model::commands::Spec;
+
+use super::*;
+use crate::Protocol;
+
+#[test]
+fn no_command_of_redis_takes_a_line_of_memcached_away() {
+    const ARGUMENTS: &[&str] =
+        &["", " k", " 1", " k 1", " k 1 noreply", " k 0 0 1", " k 0 0 1 1", " get cluster"];
+    for spec in Spec::all() {
+        for arguments in ARGUMENTS {
+            let line = format!("{}{arguments}\r\n", spec.name);
+            let requests = run([line.as_bytes(), b"x\r\n"]);
+            if !matches!(requests[..], [] | [Request::Answered { .. }, ..]) {
+                let protocol = Protocol::of_client(line.as_bytes());
+                assert_eq!(protocol, Some(Protocol::Memcached), "{line}");
+            }
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Converts replies to bytes, in RESP2 or RESP3.
+
+use std::sync::OnceLock;
+
+use bytes::{Bytes, BytesMut};
+use model::commands::describe;
+use model::request::Request;
+use model::response::Response;
+use model::response::refusal::Refusal;
+use model::transaction::{OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, ReplyForm};
+
+use super::scan;
+use crate::memcached;
+use crate::replies::Replies;
+
+pub(super) const OK: &[u8] = b"+OK\r\n";
+
+/// See [`Codec::encode`](crate::Codec::encode).
+#[inline]
+pub(super) fn encode(request: &Request, response: Response<'_>, out: &mut Replies) {
+    let form = request.transaction().map_or(ReplyForm::Resp2, |transaction| transaction.form);
+    match response {
+        // A connection would take it for a refusal, and run the script again.
+        Response::Replied(Reply::Error(line)) if scan::own_refusal(line).is_some() => {
+            put_line(b'-', &[line, &b" (from a script)"[..]].concat(), &mut out.text);
+        }
+        Response::Replied(reply) => put_reply(reply, form, out),
+        Response::Refused(why) => put_reply(&refusal(why), form, out),
+        Response::Done => {
+            if let Request::Replied(reply) = request {
+                out.text.extend_from_slice(reply);
+            }
+        }
+        Response::Item(hit) => {
+            put_number(b'$', hit.found.item.string().len(), &mut out.text);
+            out.put_value(hit);
+            out.text.extend_from_slice(b"\r\n");
+        }
+        // Only memcached's requests get these.
+        Response::Miss
+        | Response::End
+        | Response::Written { .. }
+        | Response::Listed { .. }
+        | Response::PageEnd(_)
+        | Response::Statistics(_)
+        | Response::CountersReset
+        | Response::Servers(_)
+        | Response::Voters { .. }
+        | Response::Unsupported
+        | Response::BadArguments => debug_assert!(false, "no response to {request:?}"),
+    }
+}
+
+/// A request that the connection answers with `reply`.
+pub(super) fn replied(reply: &Reply, form: ReplyForm) -> Request {
+    if *reply == Reply::OK {
+        return Request::Replied(Bytes::from_static(OK));
+    }
+    let mut out = Replies::default();
+    put_reply(reply, form, &mut out);
+    Request::Replied(out.into_text().freeze())
+}
+
+/// The answered request for `COMMAND` alone. Some libraries send it at each new connection.
+pub(super) fn all_commands(form: ReplyForm) -> Request {
+    static ENCODED: [OnceLock<Request>; 2] = [const { OnceLock::new() }; 2];
+    let encoded = &ENCODED[usize::from(form == ReplyForm::Resp3)];
+    encoded.get_or_init(|| replied(&describe(&[]), form)).clone()
+}
+
+/// The error for a refusal. Its code says whether the command may have been executed.
+pub(super) fn refusal(why: Refusal) -> Reply {
+    let code = match why {
+        Refusal::NoLeader
+        | Refusal::ShuttingDown
+        | Refusal::DiskFull
+        | Refusal::NotLogged
+        | Refusal::DataDiffer
+        | Refusal::Busy
+        | Refusal::SessionUnknown
+        | Refusal::TooManySessions => "TRYAGAIN",
+        Refusal::OutcomeUnknown | Refusal::SessionOver => "UNKNOWN",
+        Refusal::TooLarge | Refusal::NotUpgraded => "STORELIMIT",
+        Refusal::OutOfMemory => return OUT_OF_MEMORY,
+        Refusal::ReplyTooLarge => return REPLY_TOO_LARGE,
+    };
+    Reply::error(memcached::line_of(why).replacen("SERVER_ERROR", code, 1))
+}
+
+pub(super) fn put_reply(reply: &Reply, form: ReplyForm, out: &mut Replies) {
+    let text = &mut out.text;
+    match (reply, form == ReplyForm::Resp3) {
+        (Reply::Status(line), _) if **line == *b"OK" => text.extend_from_slice(OK),
+        (Reply::Status(line), _) => put_line(b'+', line, text),
+        (Reply::Error(line), _) => put_line(b'-', line, text),
+        (Reply::Integer(number), _) => put_number(b':', *number, text),
+        (Reply::Bulk(bytes), _) | (Reply::Double(bytes) | Reply::Text(bytes), false) => {
+            put_number(b'$', bytes.len(), text);
+            out.put_bulk(bytes);
+            out.text.extend_from_slice(b"\r\n");
+        }
+        (Reply::Nil | Reply::NilArray, true) => text.extend_from_slice(b"_\r\n"),
+        (Reply::Nil, false) => text.extend_from_slice(b"$-1\r\n"),
+        (Reply::NilArray, false) => text.extend_from_slice(b"*-1\r\n"),
+        (Reply::Boolean(is_true), true) => put_line(b'#', if *is_true { b"t" } else { b"f" }, text),
+        (Reply::Boolean(is_true), false) => put_number(b':', u8::from(*is_true), text),
+        (Reply::Double(digits), true) => put_line(b',', digits, text),
+        (Reply::Text(lines), true) => {
+            put_number(b'=', "txt:".len() + lines.len(), text);
+            [b"txt:", &lines[..], b"\r\n"].iter().for_each(|part| text.extend_from_slice(part));
+        }
+        (Reply::Array(parts), _) | (Reply::Set(parts), false) => put_parts(b'*', parts, form, out),
+        (Reply::Set(parts), true) => put_parts(b'~', parts, form, out),
+        (Reply::Map(pairs), has_maps) => {
+            match has_maps {
+                true => put_number(b'%', pairs.len(), text),
+                false => put_number(b'*', 2 * pairs.len(), text),
+            }
+            for (name, value) in pairs {
+                put_reply(name, form, out);
+                put_reply(value, form, out);
+            }
+        }
+    }
+}
+
+fn put_parts(kind: u8, parts: &[Reply], form: ReplyForm, out: &mut Replies) {
+    put_number(kind, parts.len(), &mut out.text);
+    parts.iter().for_each(|part| put_reply(part, form, out));
+}
+
+/// A line end within `line` becomes a blank. The client would take the rest for the next reply.
+#[inline]
+fn put_line(kind: u8, line: &[u8], out: &mut BytesMut) {
+    out.extend_from_slice(&[kind]);
+    let start = out.len();
+    out.extend_from_slice(line);
+    out[start..].iter_mut().filter(|it| matches!(it, b'\r' | b'\n')).for_each(|it| *it = b' ');
+    out.extend_from_slice(b"\r\n");
+}
+
+#[inline]
+pub(super) fn put_number(kind: u8, number: impl itoa::Integer, out: &mut BytesMut) {
+    out.extend_from_slice(&[kind]);
+    out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
+    out.extend_from_slice(b"\r\n");
+}

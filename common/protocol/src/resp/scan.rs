@@ -1,0 +1,235 @@
+//! Finds the replies among encoded bytes, which may come from another node.
+
+use base::telemetry::errors::ErrorStats;
+use bytes::{Buf, BufMut, BytesMut};
+use model::commands::integer;
+use model::request::Request;
+use model::response::refusal::Refusal;
+
+use crate::memcached;
+use crate::replies::Replies;
+
+const TRY_AGAIN: &[u8] = b"-TRYAGAIN ";
+const UNKNOWN: &[u8] = b"-UNKNOWN ";
+
+/// The starts of the errors for a transaction that a limit has dropped.
+pub(super) const LIMITS: [&[u8]; 2] = [b"-OOM ", b"-STORELIMIT "];
+
+/// The starts of the errors which say that the store has failed.
+const REFUSALS: [&[u8]; 4] = [TRY_AGAIN, UNKNOWN, LIMITS[0], LIMITS[1]];
+
+/// Whether `reply` begins with a refusal.
+pub(super) fn is_refusal(reply: &[u8]) -> bool {
+    REFUSALS.iter().any(|start| reply.starts_with(start))
+}
+
+/// The errors among some replies. A value or a part of an array is none.
+#[derive(Default)]
+pub(super) struct Errors {
+    pub(super) all: u64,
+    pub(super) refusals: u64,
+}
+
+/// Counts the errors among the first `most` replies.
+pub(super) fn count_errors(replies: &Replies, most: usize) -> Errors {
+    // Many small replies are searched faster than they are read. Large values are skipped.
+    let (text, is_whole) = (&replies.text[..], replies.len() == replies.text.len());
+    let may_be_error = |at: usize| (at == 0 || text[at - 1] == b'\n') && is_error(&text[at..]);
+    let mut errors = Errors::default();
+    if !is_whole || memchr::memchr_iter(b'-', text).any(may_be_error) {
+        visit_first(replies, most, |_, line| {
+            if is_error(line) {
+                errors.all += 1;
+                errors.refusals += u64::from(is_refusal(line));
+            }
+        });
+    }
+    errors
+}
+
+/// No code begins with a digit, so values that are negative numbers need no closer look.
+fn is_error(line: &[u8]) -> bool {
+    line.starts_with(b"-") && !line.get(1).is_some_and(u8::is_ascii_digit)
+}
+
+/// Adds the errors among these replies to `stats`.
+#[cold]
+pub(super) fn record_errors(replies: &Replies, stats: &ErrorStats) {
+    visit_replies(replies, |_, line| {
+        if is_error(line) {
+            stats.add(&line[1..]);
+        }
+    });
+}
+
+/// Whether this is our own `TRYAGAIN`. A script may return another.
+fn is_try_again(line: &[u8]) -> bool {
+    line.starts_with(TRY_AGAIN) && line.ends_with(b"not executed")
+}
+
+/// The refusal that has exactly this text as an error.
+pub(super) fn own_refusal(error: &[u8]) -> Option<Refusal> {
+    let text = error.strip_prefix(&TRY_AGAIN[1..]).or_else(|| error.strip_prefix(&UNKNOWN[1..]))?;
+    memcached::known_refusal(text)
+}
+
+/// Whether one of the replies says that the cluster could not answer.
+pub fn has_failure(replies: &Replies) -> bool {
+    let mut has_failure = false;
+    visit_replies(replies, |_, line| {
+        has_failure |= is_try_again(line) || line.starts_with(UNKNOWN);
+    });
+    has_failure
+}
+
+/// Whether the reply to each write among these requests is `TRYAGAIN`.
+pub fn are_writes_refused(requests: &[Request], replies: &Replies) -> bool {
+    let mut requests = requests.iter();
+    let mut are_refused = true;
+    visit_replies(replies, |_, line| {
+        are_refused &= requests.next().is_some_and(|it| !it.is_write()) || is_try_again(line);
+    });
+    are_refused
+}
+
+/// The same replies with the code `ERR` in place of `TRYAGAIN`.
+pub fn without_try_again(mut replies: Replies) -> Replies {
+    let mut places = Vec::new();
+    visit_replies(&replies, |at, line| places.extend(is_try_again(line).then_some(at)));
+    let length = replies.len();
+    let mut changed = replies.successor();
+    for at in places {
+        pass_on(at - (length - replies.len()), &mut replies, &mut changed);
+        replies.advance(TRY_AGAIN.len());
+        changed.text.put_slice(b"-ERR ");
+    }
+    pass_on(replies.len(), &mut replies, &mut changed);
+    changed
+}
+
+/// The position of the last reply, if that is an array.
+pub(super) fn last_array(replies: &Replies) -> Option<usize> {
+    let mut last = None;
+    visit_replies(replies, |at, line| {
+        last = (line.starts_with(b"*") && line != b"*-1").then_some(at);
+    });
+    last
+}
+
+/// The first line of an array, and its parts.
+pub(super) fn parts_of(array: &[u8]) -> (&[u8], Vec<&[u8]>) {
+    let (head, body) = array.split_at(memchr::memchr(b'\n', array).map_or(0, |at| at + 1));
+    let mut starts = Vec::new();
+    visit_replies(&BytesMut::from(body).into(), |at, _| starts.push(at));
+    starts.push(body.len());
+    (head, starts.windows(2).map(|ends| &body[ends[0]..ends[1]]).collect())
+}
+
+/// Removes and returns the bytes from position `at` on. Large values before it are not copied.
+pub(super) fn split_off(replies: &mut Replies, at: usize) -> BytesMut {
+    let mut before = replies.successor();
+    pass_on(at, replies, &mut before);
+    std::mem::replace(replies, before).into_text()
+}
+
+/// If `reply` is an array, passes on its first line, so that its parts are left.
+pub(super) fn pass_on_array_head(reply: &mut Replies, to: &mut Replies) -> bool {
+    let mut head = None;
+    visit_first(reply, 1, |_, line| {
+        head = (line.starts_with(b"*") && line != b"*-1").then_some(line.len() + 2);
+    });
+    head.map(|bytes| pass_on(bytes, reply, to)).is_some()
+}
+
+/// The length of each reply.
+pub(super) fn lengths(replies: &Replies) -> Vec<usize> {
+    let mut starts = Vec::new();
+    visit_replies(replies, |at, _| starts.push(at));
+    starts.push(replies.len());
+    starts.windows(2).map(|ends| ends[1] - ends[0]).collect()
+}
+
+pub(super) fn pass_on(mut bytes: usize, from: &mut Replies, to: &mut Replies) {
+    while bytes > 0 {
+        let piece = from.chunk().len().min(bytes);
+        from.pass_on(piece, to);
+        bytes -= piece;
+    }
+}
+
+/// Visits the position and the first line of each reply, without its line end.
+pub(super) fn visit_replies(replies: &Replies, visit: impl FnMut(usize, &[u8])) {
+    visit_first(replies, usize::MAX, visit);
+}
+
+/// The same for the first `most` replies. Their pieces may be cut anywhere.
+fn visit_first(replies: &Replies, mut most: usize, mut visit: impl FnMut(usize, &[u8])) {
+    let (mut start, mut at, mut parts_left) = (0, 0, 0_usize);
+    // The start of the line at `at`, from earlier pieces.
+    let mut cut = Vec::new();
+    for piece in replies.parts() {
+        while let Some(rest) = piece.get(at + cut.len() - start..) {
+            let Some(end) = memchr::memchr(b'\r', rest) else {
+                cut.extend_from_slice(rest);
+                break;
+            };
+            let mut line = &rest[..end];
+            if !cut.is_empty() {
+                cut.extend_from_slice(line);
+                line = &cut;
+            }
+            match parts_left {
+                0 if most <= 1 => return visit(at, line),
+                0 => {
+                    visit(at, line);
+                    most -= 1;
+                }
+                _ => parts_left -= 1,
+            }
+            let number = line.get(1..).and_then(integer).and_then(|it| u32::try_from(it).ok());
+            at += line.len() + 2;
+            match (line.first(), number.map(|number| number as usize)) {
+                (Some(b'$' | b'='), Some(length)) => at += length + 2,
+                (Some(b'*' | b'~'), Some(count)) => parts_left += count,
+                (Some(b'%'), Some(pairs)) => parts_left += 2 * pairs,
+                _ => {}
+            }
+            cut.clear();
+        }
+        start += piece.len();
+    }
+}
+
+/// What the encoded reply to a blocking command says.
+pub enum Popped {
+    /// Nil: its keys were empty.
+    Nothing,
+    /// It was not executed.
+    Refused(Refusal),
+    /// It may have been executed.
+    Unknown(Replies),
+    /// An element, or any other error.
+    Replied(Replies),
+}
+
+impl Popped {
+    /// Neither nil nor a refusal is longer, so longer replies are not read.
+    const SHORT_BYTES: usize = 64;
+
+    /// Classifies the reply.
+    pub fn of(reply: Replies) -> Popped {
+        if reply.len() > Self::SHORT_BYTES {
+            return Popped::Replied(reply);
+        }
+        let text = reply.into_text();
+        let line = text.trim_ascii_end();
+        if let b"*-1" | b"$-1" | b"_" = line {
+            return Popped::Nothing;
+        }
+        if line.starts_with(UNKNOWN) {
+            return Popped::Unknown(text.into());
+        }
+        let why = line.strip_prefix(TRY_AGAIN).and_then(memcached::known_refusal);
+        why.map_or_else(|| Popped::Replied(text.into()), Popped::Refused)
+    }
+}

@@ -1,5 +1,0 @@
-//! How clients and nodes prove who they are, as far as ports and links share it.
-
-pub mod cluster_key;
-pub mod pki;
-pub(crate) mod unauthenticated;

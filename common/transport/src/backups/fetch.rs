@@ -1,0 +1,255 @@
+//! The operator's side of a backup.
+
+use std::io::{self, Write};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::time::{Duration, Instant};
+
+use base::auth::cluster_key::ClusterKey;
+use bytes::Bytes;
+use cluster::control::Party;
+use model::version::RDB_FILES;
+use serde::de::DeserializeOwned;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+
+use super::link::{AboutRdb, DATA, MESSAGE, ToMember, ToOperator, WINDOW_BYTES, Wanted};
+use crate::endpoint::Endpoint;
+use crate::lanes::Lane;
+use crate::link::Link;
+use crate::read::Receive;
+
+/// A backup ends with an error after this time without data from the server.
+const SILENCE: Duration = Duration::from_secs(60);
+
+/// Longest time to wait while the server has no leader.
+const LEADERLESS: Duration = Duration::from_secs(10);
+
+/// The command asks for more data in steps of this size.
+const ROOM_STEP_BYTES: u64 = (WINDOW_BYTES / 4) as u64;
+
+/// The reason why there is no backup.
+#[derive(Debug, thiserror::Error)]
+pub enum FetchError {
+    /// The server cannot be reached, or the connection was lost.
+    #[error("{peer}: {why}")]
+    Lost {
+        /// The server.
+        peer: SocketAddr,
+        /// The reason.
+        why: String,
+    },
+    /// The server refuses.
+    #[error("{peer} gives no backup: {why}")]
+    Refused {
+        /// The server.
+        peer: SocketAddr,
+        /// Its reason.
+        why: String,
+    },
+    /// The received data is incomplete or damaged.
+    #[error("what {peer} sent is not complete: {why}; try again")]
+    Incomplete {
+        /// The server.
+        peer: SocketAddr,
+        /// The kind of damage.
+        why: String,
+    },
+    /// The output cannot be written.
+    #[error("cannot write the backup: {0}")]
+    Output(#[from] io::Error),
+}
+
+/// A backup, as far as it was written.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Fetched<About> {
+    /// The origin of the backup.
+    pub about: About,
+    /// Set if it is an RDB file.
+    pub rdb: Option<AboutRdb>,
+    /// Its length.
+    pub bytes: u64,
+}
+
+enum FromServer {
+    Frame(Bytes),
+    Closed(String),
+}
+
+/// Asks the server at `peer` for a backup and writes it to `out`. Calls `progress` before the first
+/// write, and after each. The backup has everything that was acknowledged before this call. Blocks
+/// until it is complete.
+///
+/// # Errors
+/// [`FetchError`]. The bytes written so far cannot be used then.
+pub fn fetch<About: DeserializeOwned>(
+    peer: SocketAddr,
+    key: &ClusterKey,
+    wanted: Wanted,
+    out: &mut dyn Write,
+    mut progress: impl FnMut(&Fetched<About>),
+) -> Result<Fetched<About>, FetchError> {
+    let lost = |why: String| FetchError::Lost { peer, why };
+    let (events_in, events) = channel();
+    let (asks, asks_out) = unbounded_channel();
+    let key = key.clone();
+    // This runs on its own thread, so that a slow disk does not look like a dead operator.
+    let thread = std::thread::spawn(move || converse(peer, &key, wanted, &events_in, asks_out));
+    let until = Instant::now() + LEADERLESS;
+    let mut room = WINDOW_BYTES as u64;
+    let result = loop {
+        let room = std::mem::take(&mut room);
+        // If the link is gone, the next event says so.
+        let _ = asks.send(match wanted {
+            Wanted::Backup => ToMember::Backup { room },
+            Wanted::Rdb(format) => ToMember::Rdb { room, format: format.map(|it| it.to_string()) },
+        });
+        match receive(peer, &events, &asks, out, &mut progress) {
+            Ok(Answer::Whole(fetched)) => break Ok(fetched),
+            Ok(Answer::NotNow(why)) if Instant::now() > until => {
+                break Err(FetchError::Refused { peer, why });
+            }
+            Ok(Answer::NotNow(_)) => std::thread::sleep(Duration::from_millis(100)),
+            Err(error) => break Err(error),
+        }
+    };
+    drop(asks);
+    drop(events);
+    match thread.join() {
+        Ok(Err(why)) if !matches!(result, Ok(_) | Err(FetchError::Output(_))) => Err(lost(why)),
+        _ => result,
+    }
+}
+
+enum Answer<About> {
+    Whole(Fetched<About>),
+    /// A refusal that may be temporary.
+    NotNow(String),
+}
+
+fn receive<About: DeserializeOwned>(
+    peer: SocketAddr,
+    events: &Receiver<FromServer>,
+    asks: &UnboundedSender<ToMember>,
+    out: &mut dyn Write,
+    progress: &mut impl FnMut(&Fetched<About>),
+) -> Result<Answer<About>, FetchError> {
+    let incomplete = |why: &str| FetchError::Incomplete { peer, why: why.to_owned() };
+    let mut fetched: Option<Fetched<About>> = None;
+    let (mut crc, mut room) = (0, 0);
+    loop {
+        let frame = match events.recv_timeout(SILENCE) {
+            Ok(FromServer::Frame(frame)) => frame,
+            Ok(FromServer::Closed(why)) => return Err(FetchError::Lost { peer, why }),
+            Err(RecvTimeoutError::Timeout) => {
+                let why = format!("nothing was heard for {} s", SILENCE.as_secs());
+                return Err(FetchError::Lost { peer, why });
+            }
+            Err(RecvTimeoutError::Disconnected) => {
+                return Err(FetchError::Lost { peer, why: "the link ended".to_owned() });
+            }
+        };
+        match (frame.first(), &mut fetched) {
+            (Some(&DATA), Some(fetched)) => {
+                let data = &frame[1..];
+                out.write_all(data)?;
+                crc = crc32c::crc32c_append(crc, data);
+                fetched.bytes += data.len() as u64;
+                room += data.len() as u64;
+                progress(fetched);
+                if room >= ROOM_STEP_BYTES {
+                    // If the link is gone, the next event says so.
+                    let _ = asks.send(ToMember::More { bytes: std::mem::take(&mut room) });
+                }
+            }
+            (Some(&MESSAGE), _) => {
+                match serde_json::from_slice(&frame[1..]) {
+                    Ok(ToOperator::Measuring) => {}
+                    Ok(ToOperator::Begins { about, rdb }) => {
+                        progress(fetched.insert(Fetched { about, rdb, bytes: 0 }));
+                    }
+                    Ok(ToOperator::Refused { why, again: true }) => return Ok(Answer::NotNow(why)),
+                    Ok(ToOperator::Refused { why, again: false }) => {
+                        return Err(FetchError::Refused { peer, why });
+                    }
+                    Ok(ToOperator::Done { bytes: sent, crc32c }) => {
+                        let fetched = fetched.ok_or_else(|| incomplete("it has no beginning"))?;
+                        if (sent, crc32c) != (fetched.bytes, crc) {
+                            return Err(incomplete("its checksum does not match"));
+                        }
+                        return Ok(Answer::Whole(fetched));
+                    }
+                    Err(error) => return Err(incomplete(&error.to_string())),
+                };
+            }
+            _ => return Err(incomplete("a frame of unknown kind")),
+        }
+    }
+}
+
+/// The thread of the link. It passes messages from `asks` to the server, and from the server to
+/// `events`.
+fn converse(
+    peer: SocketAddr,
+    key: &ClusterKey,
+    wanted: Wanted,
+    events: &Sender<FromServer>,
+    asks: UnboundedReceiver<ToMember>,
+) -> Result<(), String> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| format!("cannot start the runtime: {error}"))?;
+    runtime.block_on(async {
+        let endpoint = Endpoint::of_operator(peer, key);
+        let endpoint = endpoint.map_err(|error| format!("no UDP socket: {error}"))?;
+        endpoint.tolerate_pauses();
+        let (link, hello) = endpoint.connect(peer).await.map_err(|error| error.to_string())?;
+        let outcome = match hello.from {
+            Party::Member { .. }
+                if wanted != Wanted::Backup && hello.versions.newest < RDB_FILES =>
+            {
+                Err("its release writes no RDB files: upgrade it".to_owned())
+            }
+            Party::Member { .. } => {
+                ask(&link, events.clone(), asks).await;
+                Ok(())
+            }
+            Party::Fresh { .. } => Err("it is no member of a cluster yet".to_owned()),
+            _ => Err("it is no server".to_owned()),
+        };
+        endpoint.close().await;
+        outcome
+    })
+}
+
+/// Sends the messages from `asks`, until there are no more or the link is gone.
+async fn ask(link: &Link, events: Sender<FromServer>, mut asks: UnboundedReceiver<ToMember>) {
+    link.start(Arc::new(Events(events)));
+    loop {
+        let message = tokio::select! {
+            message = asks.recv() => message,
+            _ = link.closed() => return,
+        };
+        let Some(message) = message else { return link.close("the operator is done") };
+        let json = serde_json::to_vec(&message).unwrap_or_default();
+        if link.send(Lane::Control, &json).is_err() {
+            return;
+        }
+    }
+}
+
+struct Events(Sender<FromServer>);
+
+impl Receive for Events {
+    fn frame(&self, lane: Lane, frame: Bytes) {
+        if lane == Lane::Bulk {
+            // The receiver may have given up.
+            let _ = self.0.send(FromServer::Frame(frame));
+        }
+    }
+
+    fn closed(&self, reason: String) {
+        let _ = self.0.send(FromServer::Closed(reason));
+    }
+}

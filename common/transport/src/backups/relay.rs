@@ -1,0 +1,170 @@
+//! Answers `SYNC`: fetches an RDB file as an operator would, and passes it on.
+//!
+//! ```text
+//! client <-- connection <-- a few pieces <-- a thread <-- its own link <-- a server's frozen keystore
+//! ```
+//!
+//! Once the first byte has left, no other server can take over, as its file would be of another
+//! moment. The reply then ends without its end, which clients take for a failure.
+
+use std::fmt;
+use std::io::{self, Write};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use base::auth::cluster_key::ClusterKey;
+use bytes::Bytes;
+use protocol::RdbFraming;
+use serde::de::IgnoredAny;
+use tokio::sync::Semaphore;
+use tokio::sync::mpsc::{Receiver, Sender, channel};
+
+use super::fetch::{FetchError, Fetched, fetch};
+use super::link::Wanted;
+use crate::endpoint::Endpoint;
+
+/// Most files that a node passes on at a time. Each keeps a keystore frozen.
+const MAX_TRANSFERS: usize = 4;
+
+/// Most pieces that wait for a connection.
+const PIECES_AHEAD: usize = 4;
+
+/// While no server can be reached, they are tried for this long, and so often.
+const PATIENCE: Duration = Duration::from_secs(10);
+const AGAIN_AFTER: Duration = Duration::from_millis(200);
+
+type Servers = dyn Fn() -> Vec<SocketAddr> + Send + Sync;
+
+/// Passes RDB files from servers to a node's clients.
+pub struct RdbRelay {
+    endpoint: Endpoint,
+    servers: Arc<Servers>,
+    places: Arc<Semaphore>,
+}
+
+impl RdbRelay {
+    /// Fetches with the key of `endpoint`, from the first of the `servers` that answers.
+    pub fn new(
+        endpoint: Endpoint,
+        servers: impl Fn() -> Vec<SocketAddr> + Send + Sync + 'static,
+    ) -> Self {
+        let places = Arc::new(Semaphore::new(MAX_TRANSFERS));
+        RdbRelay { endpoint, servers: Arc::new(servers), places }
+    }
+
+    /// Fetches from the server that has `endpoint`. That may not reach the address it gives others.
+    ///
+    /// # Errors
+    /// The system's error about the socket.
+    pub fn of_server(endpoint: Endpoint) -> io::Result<Self> {
+        let mut own = endpoint.local_addr()?;
+        match &mut own {
+            SocketAddr::V4(own) if own.ip().is_unspecified() => own.set_ip(Ipv4Addr::LOCALHOST),
+            SocketAddr::V6(own) if own.ip().is_unspecified() => own.set_ip(Ipv6Addr::LOCALHOST),
+            _ => {}
+        }
+        Ok(RdbRelay::new(endpoint, move || vec![own]))
+    }
+
+    fn start(&self, framing: RdbFraming, to: Sender<Bytes>) -> Result<(), String> {
+        let place = Arc::clone(&self.places).try_acquire_owned().map_err(|_| {
+            format!("this node is sending {MAX_TRANSFERS} others: wait, or end one by CLIENT KILL")
+        })?;
+        let mark = if framing == RdbFraming::Mark { Some(random_mark()?) } else { None };
+        let key = self.endpoint.key();
+        let servers = Arc::clone(&self.servers);
+        let thread = std::thread::Builder::new().name("rdb".to_owned()).spawn(move || {
+            let _place = place;
+            if let Err(why) = relay(&*servers, &key, mark.as_deref(), &to) {
+                refuse(&to, &why);
+            }
+        });
+        thread.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
+    }
+    /// The reply in pieces: a framed file, or an error. This does not block.
+    pub fn reply(&self, framing: RdbFraming) -> Receiver<Bytes> {
+        let (to, pieces) = channel(PIECES_AHEAD);
+        if let Err(why) = self.start(framing, to.clone()) {
+            refuse(&to, &why);
+        }
+        pieces
+    }
+}
+
+/// Forty digits that no value can be made to contain.
+fn random_mark() -> Result<String, &'static str> {
+    let random = ring::rand::generate(&ring::rand::SystemRandom::new());
+    let random = random.map_err(|_| "the system gives no random numbers")?;
+    Ok(format!("{:040}", u128::from_le_bytes(random.expose())))
+}
+
+fn refuse(to: &Sender<Bytes>, why: &str) {
+    let why = why.replace(char::is_control, " ");
+    // It is the first piece, so this fails only if the client has left.
+    let _ = to.try_send(format!("-ERR no RDB file: {why}\r\n").into());
+}
+
+/// # Errors
+/// The reason, if nothing was sent.
+fn relay(
+    servers: &Servers,
+    key: &ClusterKey,
+    mark: Option<&str>,
+    to: &Sender<Bytes>,
+) -> Result<(), String> {
+    let until = Instant::now() + PATIENCE;
+    let mut why = "no server is live: see `store status`".to_owned();
+    let mut is_refused = false;
+    while !is_refused && !to.is_closed() && Instant::now() < until {
+        for server in servers() {
+            let Err(error) = relay_from(server, key, mark, to) else { return Ok(()) };
+            if !is_refused {
+                why = error.to_string();
+                is_refused = matches!(error, FetchError::Refused { .. });
+            }
+        }
+        std::thread::sleep(AGAIN_AFTER);
+    }
+    Err(why)
+}
+
+/// # Errors
+/// The reason, if nothing was sent.
+fn relay_from(
+    server: SocketAddr,
+    key: &ClusterKey,
+    mark: Option<&str>,
+    to: &Sender<Bytes>,
+) -> Result<(), FetchError> {
+    // Fails only if the client has left.
+    let send = |text: String| drop(to.blocking_send(text.into()));
+    let mut has_begun = false;
+    let begin = |so_far: &Fetched<IgnoredAny>| {
+        if let Some(rdb) = so_far.rdb.as_ref().filter(|_| !has_begun) {
+            has_begun = true;
+            tracing::info!(%server, rdb.keys, rdb.bytes, rdb.readers, "an RDB file begins");
+            send(mark.map_or_else(|| format!("${}\r\n", rdb.bytes), |it| format!("$EOF:{it}\r\n")));
+        }
+    };
+    match fetch(server, key, Wanted::Rdb(None), &mut Pieces(to), begin) {
+        Ok(_) => mark.into_iter().map(str::to_owned).for_each(send),
+        Err(error) if has_begun => tracing::warn!(%error, "an RDB file has ended early"),
+        Err(error) => return Err(error),
+    }
+    Ok(())
+}
+
+/// Waits while the connection takes nothing.
+struct Pieces<'a>(&'a Sender<Bytes>);
+
+impl Write for Pieces<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let sent = self.0.blocking_send(Bytes::copy_from_slice(bytes));
+        sent.map(|()| bytes.len()).map_err(|_| io::Error::other("the connection is closed"))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,406 @@
+//! Datagrams beside QUIC, for small frames that may be lost.
+//!
+//! A single request waits for one message and its answer. QUIC would number both, keep them until they
+//! are acknowledged, set timers for them, and pass them through three tasks. That is a quarter of the
+//! time of a read. A datagram goes from the caller to the socket, and from the socket to the receiver.
+//!
+//! ```text
+//! id:8  number:u64  encrypted: the frame, kind:u8  tag:16
+//! ```
+//!
+//! Each direction of a link has its own id and key, which both sides export from the link's TLS
+//! session (RFC 8446, section 7.5). The cipher is ChaCha20-Poly1305, with the number as its nonce.
+//! Numbers only grow, so a datagram that is repeated or overtaken is dropped.
+//!
+//! Datagrams only continue what a lane has just carried. So QUIC still measures the path and notices
+//! a restarted peer, and regular heartbeats are never lost. There is no congestion control: answers
+//! or a timer must limit how many of them a caller sends. QUIC repairs a loss sooner than
+//! the caller would, so a path that loses packets gets no datagrams.
+//!
+//! A path may carry QUIC and still drop datagrams, for example because they have no ECN mark. So a
+//! link that wants to use them sends *probes*, which the peer answers. Frames go as datagrams only
+//! while these answers come.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::{Duration, Instant};
+
+use base::os::sync::locked;
+use bytes::{BufMut as _, Bytes, BytesMut};
+use quinn::udp::Transmit;
+use quinn::{AsyncUdpSocket, Connection, Side};
+use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
+
+use super::lanes::Lane;
+use super::read::Receive;
+
+/// Frames go as datagrams for this long after one has gone by its lane.
+const AFTER_LANE: Duration = Duration::from_millis(20);
+
+/// No frame goes as a datagram for this long after QUIC has lost a packet, or a probe was lost.
+const AFTER_LOSS: Duration = Duration::from_secs(10);
+
+/// The pause between two probes, while frames want to go as datagrams.
+const PROBE_EVERY: Duration = Duration::from_millis(50);
+
+/// A probe without an answer counts as lost after this, until the answer comes.
+const PROBE_LOST_AFTER: Duration = Duration::from_millis(50);
+
+/// The pause between two probes on a path that is not known to work.
+const PROBE_AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+/// Most datagrams that may fail authentication under one key (RFC 9001, section 6.6).
+const INTEGRITY_LIMIT: u64 = 1 << 36;
+
+/// The kinds of datagrams.
+const FRAME: u8 = 0;
+const PROBE: u8 = 1;
+const ANSWER: u8 = 2;
+
+const ID_BYTES: usize = 8;
+const HEADER_BYTES: usize = ID_BYTES + 8;
+
+type Id = [u8; ID_BYTES];
+
+/// Seals or opens the datagrams of one direction.
+pub(crate) struct Cipher {
+    id: Id,
+    key: LessSafeKey,
+    /// The number of the last datagram.
+    last: u64,
+    /// How many datagrams have failed authentication.
+    failures: u64,
+}
+
+impl Cipher {
+    /// The cipher for what `sender` sends over this connection.
+    pub(crate) fn of(connection: &Connection, sender: Side) -> Option<Cipher> {
+        let (mut secret, side) = ([0; ID_BYTES + 32], [u8::from(sender.is_server())]);
+        connection.export_keying_material(&mut secret, b"EXPORTER-store-datagrams", &side).ok()?;
+        Cipher::new(&secret)
+    }
+
+    fn new(secret: &[u8]) -> Option<Cipher> {
+        let (&(mut id), key) = secret.split_first_chunk::<ID_BYTES>()?;
+        // If QUIC gets the datagram, it drops it like any packet of an unknown connection.
+        id[0] &= 0x7f;
+        let key = LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, key).ok()?);
+        Some(Cipher { id, key, last: 0, failures: 0 })
+    }
+
+    fn seal(&mut self, encode: impl FnOnce(&mut BytesMut), out: &mut BytesMut) -> Option<()> {
+        self.last += 1;
+        out.put_slice(&self.id);
+        out.put_u64_le(self.last);
+        encode(out);
+        let frame = &mut out[HEADER_BYTES..];
+        let tag =
+            self.key.seal_in_place_separate_tag(nonce(self.last), Aad::empty(), frame).ok()?;
+        out.put_slice(tag.as_ref());
+        Some(())
+    }
+
+    fn open(&mut self, datagram: &[u8]) -> Option<Bytes> {
+        if self.is_used_up() {
+            return None;
+        }
+        let (number, sealed) = datagram.get(ID_BYTES..)?.split_first_chunk()?;
+        let number = Some(u64::from_le_bytes(*number)).filter(|number| *number > self.last)?;
+        let mut frame = sealed.to_vec();
+        let opened = self.key.open_in_place(nonce(number), Aad::empty(), &mut frame);
+        let length = opened.inspect_err(|_| self.failures += 1).ok()?.len();
+        frame.truncate(length);
+        self.last = number;
+        Some(frame.into())
+    }
+
+    fn is_used_up(&self) -> bool {
+        self.failures >= INTEGRITY_LIMIT
+    }
+}
+
+fn nonce(number: u64) -> Nonce {
+    let mut nonce = [0; 12];
+    nonce[4..].copy_from_slice(&number.to_le_bytes());
+    Nonce::assume_unique_for_key(nonce)
+}
+
+/// Decides whether a frame goes as a datagram.
+#[derive(Default)]
+struct Choice {
+    /// When a frame has last gone by its lane.
+    by_lane_at: Option<Instant>,
+    /// The packets that QUIC had lost by then, and when that number was last seen to grow.
+    lost: u64,
+    lost_at: Option<Instant>,
+}
+
+impl Choice {
+    fn is_datagram(&mut self, now: Instant, lost: impl FnOnce() -> u64) -> bool {
+        if self.by_lane_at.is_some_and(|at| now - at < AFTER_LANE) {
+            return self.lost_at.is_none_or(|at| now - at >= AFTER_LOSS);
+        }
+        let lost = lost();
+        if lost > self.lost {
+            (self.lost, self.lost_at) = (lost, Some(now));
+        }
+        self.by_lane_at = Some(now);
+        false
+    }
+}
+
+/// Knows whether datagrams reach the peer.
+#[derive(Default)]
+struct Probes {
+    /// When the last probe has left.
+    sent_at: Option<Instant>,
+    /// Whether it has an answer, and whether the one before it had.
+    is_answered: bool,
+    was_answered: bool,
+}
+
+impl Probes {
+    /// Whether a probe must leave now.
+    fn take_due(&mut self, now: Instant) -> bool {
+        let pause = match (self.is_answered, self.was_answered) {
+            (true, _) => PROBE_EVERY,
+            (false, true) => AFTER_LOSS,
+            (false, false) => PROBE_AGAIN_AFTER,
+        };
+        let is_due = self.sent_at.is_none_or(|at| now - at >= pause);
+        if is_due {
+            self.sent_at = Some(now);
+            self.was_answered = std::mem::take(&mut self.is_answered);
+        }
+        is_due
+    }
+
+    fn path_works(&self, now: Instant) -> bool {
+        let is_young = |at| now - at < PROBE_LOST_AFTER;
+        self.is_answered || (self.was_answered && self.sent_at.is_some_and(is_young))
+    }
+}
+
+/// Sends the datagrams of one link. A second one for the same connection would repeat nonces.
+pub(crate) struct Sender {
+    cipher: Cipher,
+    /// A packet to the peer, without its contents.
+    route: Transmit<'static>,
+    buffer: BytesMut,
+    choice: Choice,
+    probes: Probes,
+    /// A handle of a closed link must not keep the port bound.
+    socket: Weak<dyn AsyncUdpSocket>,
+}
+
+impl Sender {
+    pub(crate) fn new(connection: &Connection, socket: Weak<dyn AsyncUdpSocket>) -> Option<Sender> {
+        let (destination, src_ip) = (connection.remote_address(), connection.local_ip());
+        let route = Transmit { destination, src_ip, ecn: None, contents: &[], segment_size: None };
+        let cipher = Cipher::of(connection, connection.side())?;
+        Some(Sender {
+            cipher,
+            route,
+            buffer: BytesMut::new(),
+            choice: Choice::default(),
+            probes: Probes::default(),
+            socket,
+        })
+    }
+
+    /// Sends a frame. `false`: it must go by its lane.
+    pub(crate) fn send(
+        &mut self,
+        connection: &Connection,
+        encode: impl FnOnce(&mut BytesMut),
+    ) -> bool {
+        // The runtime's clock, which QUIC also uses.
+        let now = tokio::time::Instant::now().into_std();
+        if !self.choice.is_datagram(now, || connection.stats().path.lost_packets) {
+            return false;
+        }
+        if self.probes.take_due(now) {
+            self.transmit(PROBE, |_| {});
+        }
+        self.probes.path_works(now) && self.transmit(FRAME, encode).is_some()
+    }
+
+    fn transmit(&mut self, kind: u8, encode: impl FnOnce(&mut BytesMut)) -> Option<()> {
+        let with_kind = |out: &mut BytesMut| {
+            encode(out);
+            out.put_u8(kind);
+        };
+        self.buffer.clear();
+        self.cipher.seal(with_kind, &mut self.buffer)?;
+        let packet = Transmit { contents: &self.buffer, ..self.route.clone() };
+        self.socket.upgrade()?.try_send(&packet).ok()
+    }
+
+    /// Handles a datagram of the peer that has no frame.
+    fn handle(&mut self, kind: u8) {
+        match kind {
+            PROBE => _ = self.transmit(ANSWER, |_| {}),
+            ANSWER => self.probes.is_answered = true,
+            _ => {}
+        }
+    }
+}
+
+/// The link that datagrams belong to.
+pub(crate) trait Owner: Send + Sync {
+    fn sender(&self) -> &Mutex<Option<Sender>>;
+
+    /// Closes the link.
+    fn end(&self, reason: &str);
+}
+
+/// The started links of a socket, by the ids of their incoming datagrams.
+#[derive(Default)]
+pub(crate) struct Receivers(Mutex<BTreeMap<Id, Receiver>>);
+
+type Receiver = (Cipher, Arc<dyn Owner>, Arc<dyn Receive>);
+
+/// A link receives datagrams until this is dropped.
+pub(crate) struct Receiving<'a>(&'a Receivers, Id);
+
+impl Receivers {
+    pub(crate) fn add(
+        &self,
+        cipher: Cipher,
+        link: Arc<dyn Owner>,
+        receive: Arc<dyn Receive>,
+    ) -> Receiving<'_> {
+        let id = cipher.id;
+        locked(&self.0).insert(id, (cipher, link, receive));
+        Receiving(self, id)
+    }
+
+    /// Delivers a packet as a frame of [`Lane::Urgent`], if it is genuine and new. Returns whether
+    /// it has the id of a link's datagrams.
+    pub(crate) fn deliver(&self, packet: &[u8]) -> bool {
+        let mut links = locked(&self.0);
+        let link = packet.first_chunk().and_then(|id| links.get_mut(id));
+        let Some((cipher, link, receive)) = link else { return false };
+        let mut contents = cipher.open(packet).unwrap_or_default();
+        match contents.last() {
+            Some(&FRAME) => {
+                contents.truncate(contents.len() - 1);
+                receive.frame(Lane::Urgent, contents);
+            }
+            Some(&kind) => {
+                if let Some(sender) = &mut *locked(link.sender()) {
+                    sender.handle(kind);
+                }
+            }
+            // The next link has new keys.
+            None if cipher.is_used_up() => link.end("too many forged datagrams have arrived"),
+            None => {}
+        }
+        true
+    }
+}
+
+impl Drop for Receiving<'_> {
+    fn drop(&mut self) {
+        locked(&self.0.0).remove(&self.1);
+    }
+}
+
+impl std::fmt::Debug for Receivers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Receivers").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cipher(secret: u8) -> Cipher {
+        Cipher::new(&[secret; 40]).unwrap()
+    }
+
+    fn sealed(sender: &mut Cipher, frame: &str) -> BytesMut {
+        let mut out = BytesMut::new();
+        sender.seal(|out| out.put_slice(frame.as_bytes()), &mut out).unwrap();
+        out
+    }
+
+    #[test]
+    fn datagrams_only_follow_a_lane_that_loses_nothing() {
+        let (start, mut choice) = (Instant::now(), Choice::default());
+        for (ms, lost, is_datagram) in [
+            (0, 0, false),
+            (19, 0, true),
+            (20, 0, false),
+            (21, 0, true),
+            (40, 1, false),
+            (41, 1, false),
+            (10_030, 1, false),
+            (10_039, 1, false),
+            (10_040, 1, true),
+        ] {
+            let now = start + Duration::from_millis(ms);
+            assert_eq!(choice.is_datagram(now, || lost), is_datagram, "at {ms} ms");
+        }
+    }
+
+    #[test]
+    fn frames_go_as_datagrams_only_while_probes_are_answered() {
+        let start = Instant::now();
+        let mut probes = Probes::default();
+        // The time, whether an answer has come, whether a probe leaves, whether a frame may.
+        for (ms, is_answered, is_due, works) in [
+            (0, false, true, false),
+            (999, false, false, false),
+            (1000, false, true, false),
+            (1001, true, false, true),
+            (1050, false, true, true),
+            (1100, false, false, false),
+            // That answer was only late. The next one is lost.
+            (1200, true, true, true),
+            (1249, false, false, true),
+            (1250, false, false, false),
+            (11_199, false, false, false),
+            (11_200, false, true, false),
+            (11_201, true, false, true),
+        ] {
+            let now = start + Duration::from_millis(ms);
+            probes.is_answered |= is_answered;
+            assert_eq!((probes.take_due(now), probes.path_works(now)), (is_due, works), "{ms} ms");
+        }
+    }
+
+    #[test]
+    fn a_key_opens_nothing_after_too_many_failures() {
+        let mut sender = cipher(1);
+        let mut receiver = Cipher { failures: INTEGRITY_LIMIT - 2, ..cipher(1) };
+        for expected in [Some("frame".into()), None] {
+            let genuine = sealed(&mut sender, "frame");
+            assert_eq!(receiver.open(&genuine[..genuine.len() - 1]), None);
+            assert_eq!(receiver.open(&genuine), expected);
+        }
+        assert!(receiver.is_used_up());
+    }
+
+    #[test]
+    fn a_datagram_that_is_repeated_or_overtaken_is_dropped() {
+        let (mut sender, mut receiver) = (cipher(1), cipher(1));
+        let [one, two, three] = ["one", "two", "three"].map(|frame| sealed(&mut sender, frame));
+        assert!(!three.windows(5).any(|part| part == b"three"));
+        let opened = [&two, &two, &one, &three].map(|datagram| receiver.open(datagram));
+        assert_eq!(opened, [Some("two".into()), None, None, Some("three".into())]);
+    }
+
+    #[test]
+    fn a_datagram_that_is_changed_cut_or_foreign_has_no_effect() {
+        let (genuine, mut receiver) = (sealed(&mut cipher(1), "frame"), cipher(1));
+        for at in ID_BYTES..genuine.len() {
+            let mut changed = genuine.clone();
+            changed[at] ^= 0x80;
+            assert_eq!([&changed[..], &genuine[..at]].map(|it| receiver.open(it)), [None, None]);
+        }
+        assert_eq!(receiver.open(&sealed(&mut cipher(2), "frame")), None);
+        assert_eq!(receiver.open(&genuine), Some("frame".into()));
+    }
+}

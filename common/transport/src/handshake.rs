@@ -1,0 +1,141 @@
+//! Turns an authenticated QUIC connection into a link, by an exchange of hellos.
+
+use std::pin::pin;
+
+use cluster::control::Hello;
+use model::version::Versions;
+use quinn::{Connection, ConnectionError, RecvStream};
+use serde::{Deserialize, Serialize};
+
+use super::lanes::Lane;
+use super::link::{CODE_RULES, CODE_VERSION, Link};
+use super::read::{self, Fault};
+use super::shared::Shared;
+
+/// Longest hello in bytes.
+const MAX_HELLO_BYTES: usize = 16 * 1024;
+
+/// The reason why two authenticated peers have no link.
+pub(crate) enum Setback {
+    /// The connection ended before the exchange was complete.
+    Lost(ConnectionError),
+    /// This side closed the connection, for this reason.
+    Refused(String),
+}
+
+/// The reason for refusing the first release. Both sides log it.
+const FORMAT_0: &str = "one side is of the release b67f1a9, which cannot run in one cluster with \
+    later ones: stop all nodes, then start all with the newer program; their data is kept \
+    (docs/upgrades.md)";
+
+/// The common part of the hellos of all versions.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum AnyHello {
+    Range {
+        versions: Versions,
+    },
+    Format0 {
+        #[serde(rename = "version")]
+        _version: u32,
+    },
+}
+
+/// A hello, with what only concerns the link.
+#[derive(Serialize, Deserialize)]
+struct Greeting {
+    #[serde(flatten)]
+    hello: Hello,
+    /// Whether its sender takes datagrams, and answers probes. Release 1da5ec53 has no probes, and
+    /// says `datagrams`. So links to it have no datagrams in either direction.
+    #[serde(default)]
+    probes: bool,
+}
+
+/// Sends a hello and waits for the peer's. Neither side waits for the other before it sends.
+pub(crate) async fn exchange(
+    connection: Connection,
+    shared: &Shared,
+) -> Result<(Link, Hello), Setback> {
+    let ours = &*shared.hello().await;
+    let open = || async { connection.open_uni().await.map_err(Setback::Lost) };
+    // The order is that of `Lane::ALL`, because the peer uses the first stream for control.
+    let mut opening = pin!(async {
+        let streams = [
+            open().await?,
+            open().await?,
+            open().await?,
+            open().await?,
+            open().await?,
+            open().await?,
+        ];
+        let text = serde_json::to_vec(&Greeting { hello: ours.clone(), probes: true })
+            .expect("a hello is plain data");
+        Ok(Link::new(connection.clone(), shared.socket.clone(), streams, &text))
+    });
+    let mut listening = pin!(listen(&connection, ours));
+    // A peer of another version may allow fewer streams. Its hello says why.
+    let (link, heard) = tokio::select! {
+        biased;
+        link = &mut opening => (Some(link?), listening.await),
+        heard = &mut listening => (None, heard),
+    };
+    let (code, reason) = match heard {
+        Ok((theirs, control)) => {
+            let link = match link {
+                Some(link) => link,
+                None => opening.await?,
+            };
+            link.inner().keep_control(control);
+            if !theirs.probes {
+                link.inner().forbid_datagrams();
+            }
+            return Ok((link, theirs.hello));
+        }
+        Err(BadHello::Version(reason)) => (CODE_VERSION, reason),
+        Err(BadHello::Fault(Fault::Rules(reason))) => (CODE_RULES, reason),
+        Err(BadHello::Fault(Fault::Lost)) => {
+            return Err(Setback::Lost(connection.closed().await));
+        }
+    };
+    match link {
+        Some(link) => link.inner().close(code, &reason),
+        None => connection.close(code, reason.as_bytes()),
+    }
+    Err(Setback::Refused(reason))
+}
+
+enum BadHello {
+    Version(String),
+    Fault(Fault),
+}
+
+impl From<Fault> for BadHello {
+    fn from(fault: Fault) -> Self {
+        Self::Fault(fault)
+    }
+}
+
+/// Reads the peer's hello. Returns it with the stream that it came on.
+async fn listen(connection: &Connection, ours: &Hello) -> Result<(Greeting, RecvStream), BadHello> {
+    let mut control = connection.accept_uni().await.map_err(|_| Fault::Lost)?;
+    let lane = read::lane(&mut control).await?;
+    if lane != Lane::Control {
+        return Err(Fault::Rules(format!("the first stream is lane {lane:?}, not Control")).into());
+    }
+    let text = read::frame(&mut control, MAX_HELLO_BYTES).await?;
+    let unreadable = |error: serde_json::Error| {
+        BadHello::Fault(Fault::Rules(format!("the hello is unreadable: {error}")))
+    };
+    // The versions are checked first, because another version's hello may have another form.
+    let AnyHello::Range { versions } = serde_json::from_slice(&text).map_err(unreadable)? else {
+        return Err(BadHello::Version(FORMAT_0.to_owned()));
+    };
+    if versions.shared(ours.versions).is_none() {
+        return Err(BadHello::Version(format!(
+            "one side speaks protocol {versions}, the other {}: update the older one",
+            ours.versions
+        )));
+    }
+    Ok((serde_json::from_slice(&text).map_err(unreadable)?, control))
+}

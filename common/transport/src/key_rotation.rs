@@ -1,0 +1,45 @@
+//! Takes over a new cluster key while a process runs. `docs/security.md` has the steps.
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use base::auth::cluster_key::ClusterKey;
+use base::os::reload;
+use base::os::sync::locked;
+use base::telemetry::audit;
+
+use super::Endpoint;
+
+/// Uses the keys in `file` for new links as they change. `key` are those that are in use
+/// now. If the file cannot be read or understood, nothing changes. Never returns.
+pub async fn follow(
+    file: PathBuf,
+    key: ClusterKey,
+    endpoint: Endpoint,
+    on_change: impl Fn(&ClusterKey) + Send + Sync + 'static,
+) {
+    let (key, has_warned) = (Mutex::new(key), AtomicBool::new(false));
+    let read = move || {
+        let new = ClusterKey::read(&file)?;
+        let expires_soon = new.expires_soon();
+        if !has_warned.swap(expires_soon, Ordering::Relaxed) && expires_soon {
+            let file = file.display();
+            tracing::warn!(%file, "this host's certificate expires within two weeks: replace it");
+        }
+        let mut key = locked(&key);
+        if new != *key {
+            on_change(&new);
+            endpoint.set_key(&new);
+            let accepts = match new.is_certificate() {
+                true => "certificates".to_owned(),
+                false => new.each().map(|key| key.fingerprint()).collect::<Vec<_>>().join(" "),
+            };
+            let uses = new.fingerprint();
+            tracing::info!(target: audit::TARGET, uses, accepts, "the cluster key has changed");
+            *key = new;
+        }
+        Ok(())
+    };
+    reload::regularly(read, "the cluster key stays as it was").await;
+}

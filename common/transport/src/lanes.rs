@@ -1,0 +1,241 @@
+//! The six lanes of a link, and the queue of each.
+
+use std::collections::VecDeque;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
+
+use bytes::{Buf, BufMut as _, Bytes, BytesMut};
+use model::limits::{MAX_FRAME_BYTES, MAX_LANE_QUEUE_BYTES, SHARED_FROM_BYTES};
+use quinn::{SendStream, WriteError};
+
+use super::error::SendError;
+use super::long_frames;
+
+/// The number of lanes.
+pub(crate) const LANES: usize = 6;
+
+/// The kind of a frame. Each lane is its own QUIC stream in each direction, so urgent frames never
+/// queue behind large ones.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Lane {
+    /// The hello, and the JSON messages between servers and load balancers.
+    Control,
+    /// Votes, heartbeats, acknowledgements and read indexes.
+    Urgent,
+    /// Log entries.
+    Bulk,
+    /// Forwarded requests of clients, and their replies.
+    Request,
+    /// Large replies. They take turns with [`Lane::Request`], packet by packet. From a load balancer:
+    /// reads whose datagrams may be lost.
+    Large,
+    /// Chunks of snapshots, and pieces of long frames. All other lanes go first.
+    Snapshot,
+}
+
+impl Lane {
+    /// All lanes, in the order in which their streams are opened. Control is the first, because the
+    /// hello is the first frame.
+    pub const ALL: [Self; LANES] =
+        [Self::Control, Self::Urgent, Self::Bulk, Self::Request, Self::Large, Self::Snapshot];
+
+    /// The position in [`Lane::ALL`].
+    pub(crate) fn index(self) -> usize {
+        self as usize
+    }
+
+    /// The first byte of the lane's stream.
+    pub(crate) fn tag(self) -> u8 {
+        match self {
+            Self::Control => b'C',
+            Self::Urgent => b'U',
+            Self::Bulk => b'B',
+            Self::Request => b'R',
+            Self::Large => b'L',
+            Self::Snapshot => b'S',
+        }
+    }
+
+    /// The lane whose stream starts with this byte.
+    pub(crate) fn from_tag(tag: u8) -> Option<Self> {
+        Self::ALL.into_iter().find(|lane| lane.tag() == tag)
+    }
+
+    /// The lane's priority. Of several waiting lanes, the one with the highest value goes first.
+    pub(crate) fn priority(self) -> i32 {
+        match self {
+            Self::Urgent => 3,
+            Self::Control => 2,
+            Self::Request | Self::Large => 1,
+            Self::Bulk => 0,
+            Self::Snapshot => -1,
+        }
+    }
+}
+
+/// The length of a frame's header, which contains the length of the frame.
+pub(crate) const HEADER_BYTES: usize = 4;
+
+/// A queue that has grown beyond this size frees its memory once it is empty.
+const KEPT_CAPACITY_BYTES: usize = 256 * 1024;
+
+/// The same, while frames are large. Getting memory from the system takes longer than filling it.
+const KEPT_FOR_LARGE_BYTES: usize = 8 * 1024 * 1024;
+
+/// The queue of one lane's stream. It has the frames of this turn of the runtime and, if the peer
+/// is slow, those that QUIC has not accepted yet.
+#[derive(Debug)]
+pub(crate) struct Outgoing {
+    stream: SendStream,
+    /// The front of the queue, if it has shared parts, and their size.
+    parts: VecDeque<Bytes>,
+    part_bytes: usize,
+    /// The rest of the queue.
+    queue: BytesMut,
+    long: long_frames::Queue,
+    closed: bool,
+}
+
+impl Outgoing {
+    pub(crate) fn new(lane: Lane, stream: SendStream) -> Self {
+        // Fails only if the stream is finished, which a new one is not.
+        let _ = stream.set_priority(lane.priority());
+        let queue = BytesMut::from(&[lane.tag()][..]);
+        Self {
+            stream,
+            parts: VecDeque::new(),
+            part_bytes: 0,
+            queue,
+            long: long_frames::Queue::default(),
+            closed: false,
+        }
+    }
+
+    fn len(&self) -> usize {
+        self.part_bytes + self.queue.len()
+    }
+
+    /// Appends a frame. Returns whether the queue was empty before. If so, the caller must wake the
+    /// writer.
+    pub(crate) fn append(&mut self, encode: impl FnOnce(&mut BytesMut)) -> Result<bool, SendError> {
+        if self.closed {
+            return Err(SendError::Closed);
+        }
+        let start = self.queue.len();
+        if self.len() >= MAX_LANE_QUEUE_BYTES {
+            return Err(SendError::Full);
+        }
+        self.queue.extend_from_slice(&[0; HEADER_BYTES]);
+        let body = start + HEADER_BYTES;
+        encode(&mut self.queue);
+        assert!(self.queue.len() >= body, "an encoder may only append");
+        let bytes = self.queue.len() - body;
+        if bytes > MAX_FRAME_BYTES {
+            self.queue.truncate(start);
+            return Err(SendError::TooLong { bytes });
+        }
+        // An empty queue accepts any frame, because this bound is above the longest frame.
+        if self.len() > MAX_LANE_QUEUE_BYTES {
+            self.queue.truncate(start);
+            return Err(SendError::Full);
+        }
+        let length = u32::try_from(bytes).expect("the longest frame fits");
+        self.queue[start..body].copy_from_slice(&length.to_le_bytes());
+        Ok(start == 0 && self.parts.is_empty())
+    }
+
+    /// As [`Outgoing::append`], for a frame whose large parts need not be copied.
+    pub(crate) fn share(&mut self, mut frame: impl Buf) -> Result<bool, SendError> {
+        let (before, bytes) = (self.len(), frame.remaining());
+        if self.closed {
+            return Err(SendError::Closed);
+        } else if bytes > MAX_FRAME_BYTES {
+            return Err(SendError::TooLong { bytes });
+        } else if before + HEADER_BYTES + bytes > MAX_LANE_QUEUE_BYTES {
+            return Err(SendError::Full);
+        }
+        self.queue.put_u32_le(u32::try_from(bytes).expect("the longest frame fits"));
+        while let length @ 1.. = frame.chunk().len() {
+            let is_shared = length >= SHARED_FROM_BYTES;
+            // A long queue in one piece would be copied whenever it grows.
+            if is_shared || self.queue.len() >= KEPT_CAPACITY_BYTES {
+                let copied = self.queue.split().freeze();
+                self.add_part(copied);
+            }
+            match is_shared {
+                true => self.add_part(frame.copy_to_bytes(length)),
+                false => self.queue.put((&mut frame).take(length)),
+            }
+        }
+        Ok(before == 0)
+    }
+
+    /// Queues a frame that travels in pieces. The caller must wake the writer.
+    pub(crate) fn push_long(&mut self, frame: Box<dyn Buf + Send>) -> Result<(), SendError> {
+        if self.closed { Err(SendError::Closed) } else { self.long.push(frame) }
+    }
+
+    fn add_part(&mut self, part: Bytes) {
+        if !part.is_empty() {
+            self.part_bytes += part.len();
+            self.parts.push_back(part);
+        }
+    }
+
+    /// Gives QUIC as much as it accepts. If something remains, QUIC calls the waker in `cx` once it
+    /// accepts more. An error means the end of the link, which also ends the writer.
+    pub(crate) fn flush(&mut self, cx: &mut Context<'_>) {
+        self.write(cx);
+        if !self.long.is_empty() && self.len() == 0 {
+            self.long.cut(&mut self.queue);
+            // Other tasks run between two pieces.
+            cx.waker().wake_by_ref();
+        }
+    }
+
+    #[inline]
+    fn write(&mut self, cx: &mut Context<'_>) {
+        while !self.parts.is_empty() {
+            let written = pin!(self.stream.write_chunks(self.parts.as_mut_slices().0)).poll(cx);
+            match written {
+                Poll::Pending => return,
+                Poll::Ready(Ok(taken)) => {
+                    self.parts.drain(..taken.chunks);
+                    self.part_bytes -= taken.bytes;
+                }
+                Poll::Ready(Err(error)) => return self.fail(&error),
+            }
+        }
+        let kept = match self.queue.len() {
+            0 => return,
+            1..KEPT_CAPACITY_BYTES => KEPT_CAPACITY_BYTES,
+            _ => KEPT_FOR_LARGE_BYTES,
+        };
+        while !self.queue.is_empty() {
+            match Pin::new(&mut self.stream).poll_write(cx, &self.queue) {
+                Poll::Pending => return,
+                Poll::Ready(Ok(taken)) if taken == self.queue.len() => self.queue.clear(),
+                Poll::Ready(Ok(taken)) => self.queue.advance(taken),
+                Poll::Ready(Err(error)) => return self.fail(&error),
+            }
+        }
+        if self.queue.capacity() > kept {
+            self.queue = BytesMut::new();
+        }
+    }
+
+    fn fail(&mut self, error: &WriteError) {
+        // Between peers of one version, only `ConnectionLost` happens. A stopped stream is as useless
+        // as a lost link.
+        if !matches!(error, WriteError::ConnectionLost(_)) {
+            tracing::debug!(%error, "a lane was stopped by the peer");
+        }
+        self.shut();
+    }
+
+    /// Refuses all further frames, and drops the waiting ones.
+    pub(crate) fn shut(&mut self) {
+        self.closed = true;
+        (self.parts, self.part_bytes, self.queue, self.long) = Default::default();
+    }
+}

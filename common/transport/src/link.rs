@@ -1,0 +1,411 @@
+//! A link: an authenticated connection to one peer, which carries frames in lanes.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use base::os::sync::locked;
+use bytes::{Buf, BytesMut};
+use model::limits::MAX_FRAME_BYTES;
+use quinn::{Connection, ConnectionError, RecvStream, SendStream, VarInt};
+
+use super::datagrams::{self, Cipher};
+use super::error::SendError;
+use super::lanes::{LANES, Lane, Outgoing};
+use super::read::{self, Fault, Receive};
+use super::settings::SILENCE_LIMIT;
+use super::socket::Socket;
+
+/// A normal close. These codes are for the peer's program; the text of the reason is for people.
+pub(crate) const CODE_CLOSED: VarInt = VarInt::from_u32(0);
+/// The peers have different versions.
+pub(crate) const CODE_VERSION: VarInt = VarInt::from_u32(1);
+/// The peer violated the protocol.
+pub(crate) const CODE_RULES: VarInt = VarInt::from_u32(2);
+/// Another handshake of the same dialling was faster.
+pub(crate) const CODE_SUPERSEDED: VarInt = VarInt::from_u32(3);
+/// The peer must not take part under its claimed identity.
+pub(crate) const CODE_TURNED_AWAY: VarInt = VarInt::from_u32(4);
+
+/// The longest frame for [`Link::send_unreliably`].
+pub const MAX_DATAGRAM_BYTES: usize = 1024;
+
+/// Measurements of a link. They start anew with each link.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct PathStats {
+    /// The smoothed time from a packet to its acknowledgement.
+    pub round_trip: Duration,
+    /// The shortest such time so far.
+    pub best_round_trip: Duration,
+    /// Packets that were sent.
+    pub sent: u64,
+    /// Those of them that were lost.
+    pub lost: u64,
+}
+
+/// One authenticated connection to a peer. Cheap to clone.
+///
+/// A started link lives until either side closes it. A link that was never started is closed when
+/// its last clone is dropped.
+#[derive(Clone)]
+pub struct Link(Arc<Handle>);
+
+struct Handle(Arc<Inner>);
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.0.close(CODE_CLOSED, "dropped");
+    }
+}
+
+/// The state that the link's own tasks share with its handles.
+pub(crate) struct Inner {
+    connection: Connection,
+    remote: SocketAddr,
+    /// A handle of a closed link must not keep the port bound.
+    socket: Weak<Socket>,
+    /// Made only with the link. Dropped when that closes, or if the peer takes no datagrams.
+    datagrams: Mutex<Option<datagrams::Sender>>,
+    lanes: [Mutex<Outgoing>; LANES],
+    /// Wakes the writer's task. Set once that task has run.
+    writer: OnceLock<Waker>,
+    /// The peer's control stream after its hello, until the link is started.
+    control: Mutex<Option<RecvStream>>,
+    /// The lanes that the peer has opened, one bit each.
+    opened: AtomicU8,
+    /// The reason why this side closed the link.
+    reason: OnceLock<String>,
+}
+
+impl Link {
+    /// Creates the link and sends the hello. Must be called within the runtime.
+    pub(crate) fn new(
+        connection: Connection,
+        socket: Weak<Socket>,
+        streams: [SendStream; LANES],
+        hello: &[u8],
+    ) -> Self {
+        let mut lanes = Lane::ALL.into_iter();
+        let lanes = streams.map(|stream| {
+            Mutex::new(Outgoing::new(lanes.next().expect("as many lanes as streams"), stream))
+        });
+        let inner = Arc::new(Inner {
+            remote: connection.remote_address(),
+            datagrams: Mutex::new(datagrams::Sender::new(&connection, socket.clone())),
+            connection,
+            socket,
+            lanes,
+            writer: OnceLock::new(),
+            control: Mutex::new(None),
+            opened: AtomicU8::new(1 << Lane::Control.index()),
+            reason: OnceLock::new(),
+        });
+        let link = Self(Arc::new(Handle(inner.clone())));
+        // A new link accepts any frame. If the link is closed, the reader will notice.
+        let _ = link.send(Lane::Control, hello);
+        tokio::spawn(write(inner));
+        link
+    }
+
+    /// Starts to deliver frames to `receive`. Frames that arrived earlier were held back, not lost.
+    /// Only the first call has an effect. Must be called within the runtime.
+    pub fn start(&self, receive: Arc<dyn Receive>) {
+        let Some(control) = locked(&self.0.0.control).take() else {
+            return;
+        };
+        tokio::spawn(deliver(self.clone(), control, receive));
+    }
+
+    /// Queues a frame. Never blocks.
+    ///
+    /// # Errors
+    /// [`SendError`]; no part of the frame is then sent.
+    pub fn send(&self, lane: Lane, frame: &[u8]) -> Result<(), SendError> {
+        self.send_with(lane, |out| out.extend_from_slice(frame))
+    }
+
+    /// Queues a frame that is encoded directly into the lane's buffer. Never blocks. `encode` may
+    /// only append, because the buffer may already contain other frames.
+    ///
+    /// The frame leaves at the end of this turn of the runtime, together with all others of the
+    /// same turn.
+    ///
+    /// # Errors
+    /// [`SendError`]; no part of the frame is then sent.
+    pub fn send_with(
+        &self,
+        lane: Lane,
+        encode: impl FnOnce(&mut BytesMut),
+    ) -> Result<(), SendError> {
+        let was_idle = locked(&self.0.0.lanes[lane.index()]).append(encode)?;
+        self.queued(was_idle);
+        Ok(())
+    }
+
+    /// Queues a frame. Its large chunks are not copied, if [`Buf::copy_to_bytes`] shares them. Never
+    /// blocks.
+    ///
+    /// # Errors
+    /// [`SendError`]; no part of the frame is then sent.
+    pub fn send_shared(&self, lane: Lane, frame: impl Buf) -> Result<(), SendError> {
+        let was_idle = locked(&self.0.0.lanes[lane.index()]).share(frame)?;
+        self.queued(was_idle);
+        Ok(())
+    }
+
+    /// As [`Link::send_shared`], for a frame that may exceed [`MAX_FRAME_BYTES`] if the peer speaks
+    /// version 4. It then travels behind all other traffic, and arrives on [`Lane::Request`].
+    ///
+    /// # Errors
+    /// [`SendError`]; no part of the frame is then sent.
+    pub fn send_long(&self, lane: Lane, frame: impl Buf + Send + 'static) -> Result<(), SendError> {
+        if frame.remaining() <= MAX_FRAME_BYTES {
+            return self.send_shared(lane, frame);
+        }
+        locked(&self.0.0.lanes[Lane::Snapshot.index()]).push_long(Box::new(frame))?;
+        self.queued(true);
+        Ok(())
+    }
+
+    /// Sends a frame of at most [`MAX_DATAGRAM_BYTES`] that may be lost, and may overtake others.
+    ///
+    /// If such frames follow each other closely, they take much less time than in `lane`, and
+    /// arrive as frames of [`Lane::Urgent`]. Answers or a timer must limit how many of them the
+    /// caller sends. Never blocks.
+    ///
+    /// # Errors
+    /// [`SendError`]; no part of the frame is then sent.
+    pub fn send_unreliably(
+        &self,
+        lane: Lane,
+        encode: impl Fn(&mut BytesMut),
+    ) -> Result<(), SendError> {
+        let Inner { connection, datagrams, .. } = self.inner();
+        if locked(datagrams).as_mut().is_some_and(|sender| sender.send(connection, &encode)) {
+            return Ok(());
+        }
+        self.send_with(lane, encode)
+    }
+
+    fn queued(&self, was_idle: bool) {
+        // If the queue was not empty, the writer is already awake, or QUIC will wake it. If the
+        // writer has never run, it will look at all lanes when it does.
+        if was_idle && let Some(writer) = self.0.0.writer.get() {
+            writer.wake_by_ref();
+        }
+    }
+
+    /// The peer's address.
+    #[must_use]
+    pub fn remote(&self) -> SocketAddr {
+        self.0.0.remote
+    }
+
+    /// Closes the link at once. Queued frames and those under way may be lost. Both sides get the
+    /// reason in [`Receive::closed`].
+    pub fn close(&self, reason: &str) {
+        self.0.0.close(CODE_CLOSED, reason);
+    }
+
+    /// Closes the link for good. The peer must stop with this reason; see [`Link::is_turned_away`].
+    pub fn turn_away(&self, reason: &str) {
+        self.0.0.close(CODE_TURNED_AWAY, reason);
+    }
+
+    /// Whether the peer has closed the link by [`Link::turn_away`].
+    #[must_use]
+    pub fn is_turned_away(&self) -> bool {
+        let reason = self.0.0.connection.close_reason();
+        matches!(reason, Some(ConnectionError::ApplicationClosed(close))
+            if close.error_code == CODE_TURNED_AWAY)
+    }
+
+    /// Waits until the link is closed. Returns the reason.
+    pub async fn closed(&self) -> String {
+        let inner = &*self.0.0;
+        let error = inner.connection.closed().await;
+        inner.reason_of(&error)
+    }
+
+    /// Whether the link is closed.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.0.0.connection.close_reason().is_some()
+    }
+
+    /// How many bytes this link has sent, including QUIC's overhead, without those that are known
+    /// to be lost.
+    #[must_use]
+    pub fn bytes_sent(&self) -> u64 {
+        let stats = self.0.0.connection.stats();
+        stats.udp_tx.bytes.saturating_sub(stats.path.lost_bytes)
+    }
+
+    /// What this link has measured on its way to the peer and back.
+    #[must_use]
+    pub fn path(&self) -> PathStats {
+        let path = self.0.0.connection.stats().path;
+        PathStats {
+            round_trip: path.rtt,
+            best_round_trip: path.min_rtt,
+            sent: path.sent_packets,
+            lost: path.lost_packets,
+        }
+    }
+
+    pub(crate) fn inner(&self) -> &Inner {
+        &self.0.0
+    }
+}
+
+impl fmt::Debug for Link {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Link({}, {})", self.remote(), if self.is_closed() { "closed" } else { "open" })
+    }
+}
+
+impl Inner {
+    pub(crate) fn connection(&self) -> &Connection {
+        &self.connection
+    }
+
+    /// Keeps the peer's control stream for [`Link::start`].
+    pub(crate) fn keep_control(&self, stream: RecvStream) {
+        *locked(&self.control) = Some(stream);
+    }
+
+    /// Ends the sending of datagrams for good.
+    pub(crate) fn forbid_datagrams(&self) {
+        locked(&self.datagrams).take();
+    }
+
+    /// Whether this is the lane's first stream.
+    fn first_of(&self, lane: Lane) -> bool {
+        let bit = 1 << lane.index();
+        self.opened.fetch_or(bit, Ordering::Relaxed) & bit == 0
+    }
+
+    /// Closes the connection. Only the first close counts, as in QUIC.
+    pub(crate) fn close(&self, code: VarInt, reason: &str) {
+        if self.connection.close_reason().is_none() {
+            let reason = self.reason.get_or_init(|| reason.to_owned());
+            self.connection.close(code, reason.as_bytes());
+            self.shut();
+        }
+    }
+
+    fn shut(&self) {
+        self.forbid_datagrams();
+        for lane in &self.lanes {
+            locked(lane).shut();
+        }
+    }
+
+    fn reason_of(&self, error: &ConnectionError) -> String {
+        match error {
+            ConnectionError::LocallyClosed => {
+                self.reason.get().cloned().unwrap_or_else(|| "this process ends".to_owned())
+            }
+            other => describe(other),
+        }
+    }
+
+    /// Writes the waiting frames of all lanes, most urgent first.
+    fn flush(&self, cx: &mut Context<'_>) {
+        use Lane::{Bulk, Control, Large, Request, Snapshot, Urgent};
+        for lane in [Urgent, Control, Request, Large, Bulk, Snapshot] {
+            locked(&self.lanes[lane.index()]).flush(cx);
+        }
+    }
+}
+
+impl datagrams::Owner for Inner {
+    fn sender(&self) -> &Mutex<Option<datagrams::Sender>> {
+        &self.datagrams
+    }
+
+    fn end(&self, reason: &str) {
+        self.close(CODE_CLOSED, reason);
+    }
+}
+
+/// The reason for the end of a link, in words.
+pub(crate) fn describe(error: &ConnectionError) -> String {
+    match error {
+        ConnectionError::ApplicationClosed(close) => {
+            String::from_utf8_lossy(&close.reason).into_owned()
+        }
+        ConnectionError::TimedOut => {
+            format!("nothing heard for {} ms or more", SILENCE_LIMIT.as_millis())
+        }
+        // A reset carries no more than this. QUIC never sends a close if the window is full, and
+        // then the peer gets a reset instead.
+        ConnectionError::Reset => "the peer no longer knows the link: it was restarted".to_owned(),
+        other => other.to_string(),
+    }
+}
+
+/// The task that gives the queues to QUIC.
+///
+/// The alternative is to write within `send`. Measurements show that this task is as fast for one
+/// frame, because QUIC's own task has to run in both cases. It takes a tenth less CPU time if a
+/// turn sends several frames, which become one write.
+async fn write(inner: Arc<Inner>) {
+    let closed = inner.connection.clone();
+    let mut closed = std::pin::pin!(closed.closed());
+    poll_fn(|cx| {
+        // The waker stays the same for the task's whole life.
+        inner.writer.get_or_init(|| cx.waker().clone());
+        if closed.as_mut().poll(cx).is_ready() {
+            return Poll::Ready(());
+        }
+        inner.flush(cx);
+        Poll::Pending
+    })
+    .await;
+    inner.shut();
+}
+
+/// The task that delivers incoming frames. One task reads all lanes, so `closed` is called after
+/// the last frame of each.
+async fn deliver(link: Link, mut control: RecvStream, receive: Arc<dyn Receive>) {
+    let inner = link.inner();
+    let checked = |end: Result<(), Fault>| {
+        if let Err(Fault::Rules(reason)) = end {
+            tracing::warn!(remote = %inner.remote, reason, "link closed: the peer broke the rules");
+            inner.close(CODE_RULES, &reason);
+        }
+    };
+    let receivers = inner.socket.upgrade().map(|socket| Arc::clone(&socket.receivers));
+    let cipher = Cipher::of(&inner.connection, !inner.connection.side());
+    let receiving = receivers
+        .as_ref()
+        .zip(cipher)
+        .map(|(all, it)| all.add(it, link.0.0.clone(), receive.clone()));
+    tokio::join!(
+        async { checked(read::frames(Lane::Control, &mut control, &*receive).await) },
+        async { checked(next_lane(inner, &*receive).await) },
+        async { checked(next_lane(inner, &*receive).await) },
+        async { checked(next_lane(inner, &*receive).await) },
+        async { checked(next_lane(inner, &*receive).await) },
+        async { checked(next_lane(inner, &*receive).await) },
+    );
+    drop(receiving);
+    receive.closed(link.closed().await);
+}
+
+/// Delivers the frames of the next lane that the peer opens.
+async fn next_lane(inner: &Inner, receive: &dyn Receive) -> Result<(), Fault> {
+    let Ok(mut stream) = inner.connection().accept_uni().await else {
+        return Err(Fault::Lost);
+    };
+    let lane = read::lane(&mut stream).await?;
+    if !inner.first_of(lane) {
+        return Err(Fault::Rules(format!("a second stream for lane {lane:?}")));
+    }
+    read::frames(lane, &mut stream, receive).await
+}

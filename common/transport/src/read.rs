@@ -1,0 +1,188 @@
+//! Reads frames from the stream of a lane.
+
+use std::collections::VecDeque;
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use model::limits::MAX_FRAME_BYTES;
+use quinn::{ReadError, ReadExactError, RecvStream};
+
+use super::lanes::{HEADER_BYTES, Lane};
+use super::long_frames::{Collector, PIECE};
+
+/// Receives the frames of a link. The frames of a lane arrive in the order in which they were sent.
+/// The calls come from the endpoint's tasks, so they must not block.
+pub trait Receive: Send + Sync {
+    /// Handles a frame. It may be a slice of the datagrams that it arrived in, which can hold up to
+    /// 64 KiB of memory. So copy what must be kept for long.
+    fn frame(&self, lane: Lane, frame: Bytes);
+
+    /// Hears that another piece of a long frame has arrived.
+    fn piece(&self) {}
+
+    /// Handles the end of the link. This is the last call, and happens once.
+    fn closed(&self, reason: String);
+}
+
+/// The error that ended a lane.
+pub(crate) enum Fault {
+    /// The link is closed, and has its own reason.
+    Lost,
+    /// The peer violated the protocol. The link must be closed with this reason.
+    Rules(String),
+}
+
+impl From<ReadError> for Fault {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::ConnectionLost(_) => Self::Lost,
+            other => Self::Rules(format!("a lane ended within its stream: {other}")),
+        }
+    }
+}
+
+impl From<ReadExactError> for Fault {
+    fn from(error: ReadExactError) -> Self {
+        match error {
+            ReadExactError::ReadError(error) => error.into(),
+            ReadExactError::FinishedEarly(_) => Self::Rules("a lane ended within a frame".into()),
+        }
+    }
+}
+
+/// Reads the byte that names the lane of a stream.
+pub(crate) async fn lane(stream: &mut RecvStream) -> Result<Lane, Fault> {
+    let mut tag = [0];
+    stream.read_exact(&mut tag).await?;
+    Lane::from_tag(tag[0]).ok_or_else(|| {
+        Fault::Rules(format!("a stream starts with {:#04x}, which is no lane", tag[0]))
+    })
+}
+
+/// Reads one frame of at most `limit` bytes, and nothing after it.
+pub(crate) async fn frame(stream: &mut RecvStream, limit: usize) -> Result<Vec<u8>, Fault> {
+    let mut header = [0; HEADER_BYTES];
+    stream.read_exact(&mut header).await?;
+    let length = u32::from_le_bytes(header) as usize;
+    check_length(length, limit)?;
+    let mut frame = vec![0; length];
+    stream.read_exact(&mut frame).await?;
+    Ok(frame)
+}
+
+/// Delivers the frames of one lane until the lane ends.
+pub(crate) async fn frames(
+    lane: Lane,
+    stream: &mut RecvStream,
+    receive: &dyn Receive,
+) -> Result<(), Fault> {
+    let mut frames = Frames::default();
+    let mut long = Collector::default();
+    // Ordered reading: QUIC delivers the chunks in the order of sending, at the sizes in which they
+    // arrived.
+    while let Some(chunk) = stream.read_chunk(usize::MAX, true).await? {
+        frames.push(chunk.bytes, |frame| receive.frame(lane, frame))?;
+        while let Some(piece) = frames.pieces.pop_front() {
+            if lane != Lane::Snapshot {
+                return Err(Fault::Rules(format!("a piece of a long frame on lane {lane:?}")));
+            }
+            match long.push(&piece).map_err(Fault::Rules)? {
+                Some(frame) => receive.frame(Lane::Request, frame),
+                None => receive.piece(),
+            }
+        }
+    }
+    if frames.is_within_frame() {
+        return Err(Fault::Rules("a lane ended within a frame".into()));
+    }
+    Ok(())
+}
+
+fn check_length(length: usize, limit: usize) -> Result<(), Fault> {
+    if length > limit {
+        return Err(Fault::Rules(format!(
+            "a frame of {length} bytes, where {limit} are the limit"
+        )));
+    }
+    Ok(())
+}
+
+/// Cuts the chunks of a stream into frames. A frame within one chunk is a slice of it. A frame that
+/// spans several chunks is copied once, into a buffer of its own size.
+#[derive(Default)]
+pub(crate) struct Frames {
+    /// The collected start of a frame: first its header, then its body.
+    partial: BytesMut,
+    /// The length of the body that is being collected, once known.
+    length: Option<usize>,
+    /// Whether that body is a piece of a long frame. Those are not delivered, but wait in `pieces`.
+    is_piece: bool,
+    pieces: VecDeque<Bytes>,
+}
+
+impl Frames {
+    /// Whether a frame has begun but not ended.
+    pub(crate) fn is_within_frame(&self) -> bool {
+        self.length.is_some() || !self.partial.is_empty()
+    }
+
+    /// Adds the next chunk, and delivers the frames that are complete with it.
+    pub(crate) fn push(
+        &mut self,
+        mut chunk: Bytes,
+        mut deliver: impl FnMut(Bytes),
+    ) -> Result<(), Fault> {
+        loop {
+            let length = match self.length {
+                Some(length) => length,
+                None => match self.header(&mut chunk)? {
+                    Some(length) => length,
+                    None => return Ok(()),
+                },
+            };
+            let frame = if self.partial.is_empty() && chunk.len() >= length {
+                chunk.split_to(length)
+            } else {
+                if self.partial.is_empty() {
+                    self.partial.reserve(length);
+                }
+                let missing = (length - self.partial.len()).min(chunk.len());
+                self.partial.extend_from_slice(&chunk[..missing]);
+                chunk.advance(missing);
+                if self.partial.len() < length {
+                    self.length = Some(length);
+                    return Ok(());
+                }
+                std::mem::take(&mut self.partial).freeze()
+            };
+            if self.is_piece {
+                self.pieces.push_back(frame);
+            } else {
+                deliver(frame);
+            }
+            self.length = None;
+        }
+    }
+
+    /// Returns the length of the next frame, or `None` if the chunk ends within the header.
+    fn header(&mut self, chunk: &mut Bytes) -> Result<Option<usize>, Fault> {
+        if self.partial.is_empty() && chunk.len() >= HEADER_BYTES {
+            return self.begin(chunk.get_u32_le() as usize);
+        }
+        let missing = (HEADER_BYTES - self.partial.len()).min(chunk.len());
+        self.partial.extend_from_slice(&chunk[..missing]);
+        chunk.advance(missing);
+        if self.partial.len() < HEADER_BYTES {
+            return Ok(None);
+        }
+        let length = self.partial.get_u32_le() as usize;
+        self.partial = BytesMut::new();
+        self.begin(length)
+    }
+
+    fn begin(&mut self, header: usize) -> Result<Option<usize>, Fault> {
+        self.is_piece = (PIECE..=PIECE + MAX_FRAME_BYTES).contains(&header);
+        let length = if self.is_piece { header - PIECE } else { header };
+        check_length(length, MAX_FRAME_BYTES)?;
+        Ok(Some(length))
+    }
+}

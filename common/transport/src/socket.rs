@@ -1,0 +1,250 @@
+//! The UDP socket below QUIC. It takes the place of quinn's own, to save system calls and memory.
+//!
+//! | a packet that is answered | quinn's socket | this one |
+//! | --- | --- | --- |
+//! | wait for it, and read it | 2 calls | 2 |
+//! | read again, and find nothing | 1 | the first read has shown that |
+//! | send the answer | 1 | 1 |
+//! | wake up, as there is room to send again | 1 | only after the socket was full |
+
+use std::future::Future;
+use std::io::{self, IoSliceMut};
+use std::net::{SocketAddr, UdpSocket};
+use std::os::fd::{AsFd, OwnedFd};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use quinn::udp::{BATCH_SIZE, RecvMeta, Transmit, UdpSocketState};
+use quinn::{AsyncUdpSocket, UdpPoller};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+
+use super::datagrams::Receivers;
+use super::settings::MAX_PAYLOAD_BYTES;
+
+/// The kernel joins packets of one sender for a read, up to the size of one UDP datagram. quinn
+/// would make room for 64 of the largest packets instead, which takes 11 MiB more in each process.
+const JOINED_BYTES: usize = u16::MAX as usize;
+
+/// The pause before another attempt to send, if the runtime cannot watch a full socket.
+const RETRY_AFTER: Duration = Duration::from_millis(1);
+
+/// A UDP socket that the runtime watches only for packets.
+#[derive(Debug)]
+pub(crate) struct Socket {
+    readable: AsyncFd<OwnedFd>,
+    state: UdpSocketState,
+    address: SocketAddr,
+    /// A packet has found no room, and its sender does not wait yet.
+    is_full: AtomicBool,
+    pub(crate) receivers: Arc<Receivers>,
+}
+
+impl Socket {
+    /// Takes over a bound socket. Must be called within the runtime.
+    pub(crate) fn new(socket: UdpSocket) -> io::Result<Self> {
+        Ok(Socket {
+            // This also makes the socket non-blocking.
+            state: UdpSocketState::new((&socket).into())?,
+            address: socket.local_addr()?,
+            readable: watch(socket.into(), Interest::READABLE)?,
+            is_full: AtomicBool::new(false),
+            receivers: Arc::default(),
+        })
+    }
+
+    /// Delivers the datagrams in a buffer. QUIC gets it only if it has other packets, too.
+    fn take_datagrams(&self, buffer: &[u8], meta: &mut RecvMeta) {
+        let packets = buffer[..meta.len].chunks(meta.stride.max(1));
+        if packets.filter(|packet| !self.receivers.deliver(packet)).count() == 0 {
+            meta.len = 0;
+        }
+    }
+}
+
+impl AsyncUdpSocket for Socket {
+    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
+        Box::pin(Sender { socket: self, writable: None })
+    }
+
+    fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        self.state.send((&self.readable).into(), transmit).inspect_err(|error| {
+            if error.kind() == io::ErrorKind::WouldBlock {
+                self.is_full.store(true, Ordering::Relaxed);
+            }
+        })
+    }
+
+    fn poll_recv(
+        &self,
+        cx: &mut Context<'_>,
+        buffers: &mut [IoSliceMut<'_>],
+        meta: &mut [RecvMeta],
+    ) -> Poll<io::Result<usize>> {
+        loop {
+            let mut readiness = ready!(self.readable.poll_read_ready(cx))?;
+            match self.state.recv((&self.readable).into(), buffers, meta) {
+                Ok(count) => {
+                    // A read that leaves a buffer empty has taken all packets. A later one wakes
+                    // this task again.
+                    if count < buffers.len().min(BATCH_SIZE) {
+                        readiness.clear_ready();
+                    }
+                    for (buffer, meta) in buffers.iter().zip(meta).take(count) {
+                        self.take_datagrams(buffer, meta);
+                    }
+                    return Poll::Ready(Ok(count));
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => readiness.clear_ready(),
+                // The error concerns one packet. quinn would close all links for it.
+                Err(error) => tracing::trace!(%error, "a packet cannot be read"),
+            }
+        }
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        Ok(self.address)
+    }
+
+    fn may_fragment(&self) -> bool {
+        self.state.may_fragment()
+    }
+
+    fn max_transmit_segments(&self) -> usize {
+        self.state.max_gso_segments()
+    }
+
+    fn max_receive_segments(&self) -> usize {
+        self.state.gro_segments().min(JOINED_BYTES.div_ceil(MAX_PAYLOAD_BYTES.into()))
+    }
+}
+
+/// Tells one link when it may send.
+struct Sender {
+    socket: Arc<Socket>,
+    /// Ends when the full socket has room again.
+    writable: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
+}
+
+impl UdpPoller for Sender {
+    fn poll_writable(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // A link asks right after its packet has found no room.
+        if self.writable.is_none() && self.socket.is_full.swap(false, Ordering::Relaxed) {
+            let copy = self.socket.readable.as_fd().try_clone_to_owned();
+            self.writable = Some(Box::pin(until_writable(copy)));
+        }
+        if let Some(writable) = &mut self.writable {
+            ready!(writable.as_mut().poll(cx));
+            self.writable = None;
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl std::fmt::Debug for Sender {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Sender").field("waits", &self.writable.is_some()).finish_non_exhaustive()
+    }
+}
+
+/// Waits until a socket has room. `copy` is a second descriptor of it, because the runtime watches
+/// each descriptor only once. A process that has run out of descriptors waits a moment instead.
+async fn until_writable(copy: io::Result<OwnedFd>) {
+    match copy.and_then(|copy| watch(copy, Interest::WRITABLE)) {
+        Ok(copy) if copy.writable().await.is_ok() => {}
+        _ => tokio::time::sleep(RETRY_AFTER).await,
+    }
+}
+
+fn watch(socket: OwnedFd, interest: Interest) -> io::Result<AsyncFd<OwnedFd>> {
+    // tokio warns of descriptors that are closed or replaced while it watches them. An owned one
+    // that is only lent out cannot be. The newer call is `unsafe`, which this project forbids.
+    #[allow(deprecated)]
+    AsyncFd::with_interest(socket, interest)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::os::unix::net::UnixDatagram;
+
+    use super::*;
+
+    fn bound() -> Arc<Socket> {
+        Arc::new(Socket::new(UdpSocket::bind("127.0.0.1:0").unwrap()).unwrap())
+    }
+
+    fn packet<'a>(to: &Socket, contents: &'a [u8]) -> Transmit<'a> {
+        Transmit { destination: to.address, ecn: None, contents, segment_size: None, src_ip: None }
+    }
+
+    /// Reads once, into buffers of the size that quinn makes.
+    async fn read(socket: &Socket) -> Vec<u8> {
+        let each = socket.max_receive_segments() * usize::from(MAX_PAYLOAD_BYTES);
+        let mut memory = vec![0; each * BATCH_SIZE];
+        let mut buffers: Vec<_> = memory.chunks_mut(each).map(IoSliceMut::new).collect();
+        let mut meta = [RecvMeta::default(); BATCH_SIZE];
+        let count = poll_fn(|cx| socket.poll_recv(cx, &mut buffers, &mut meta)).await.unwrap();
+        let filled = buffers.iter().zip(&meta).take(count);
+        filled.flat_map(|(buffer, meta)| buffer[..meta.len].to_vec()).collect()
+    }
+
+    async fn expect(socket: &Socket, sent: &[u8]) {
+        let mut received = Vec::new();
+        while received.len() < sent.len() {
+            let more = tokio::time::timeout(Duration::from_secs(30), read(socket)).await;
+            received.extend(more.expect("no packet stays in the socket"));
+        }
+        assert!(received == sent);
+    }
+
+    #[tokio::test]
+    async fn all_packets_are_read_whether_they_fill_the_buffers_or_not() {
+        let (from, to) = (bound(), bound());
+        for count in [1, BATCH_SIZE - 1, BATCH_SIZE, BATCH_SIZE + 1, 2 * BATCH_SIZE, 1] {
+            let sent: Vec<u8> = (0..count as u8).collect();
+            sent.chunks(1).for_each(|byte| from.try_send(&packet(&to, byte)).unwrap());
+            expect(&to, &sent).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn packets_that_the_kernel_joins_are_not_cut() {
+        let (from, to) = (bound(), bound());
+        let size = 1300;
+        let count = from.max_transmit_segments().min(65_507 / size);
+        let sent: Vec<u8> = (0..count * size).map(|at| (at / size) as u8).collect();
+        let segment_size = (count > 1).then_some(size);
+        from.try_send(&Transmit { segment_size, ..packet(&to, &sent) }).unwrap();
+        expect(&to, &sent).await;
+    }
+
+    /// UDP over loopback always has room, so a Unix socket stands in for one that has none.
+    #[tokio::test]
+    async fn a_link_waits_while_the_socket_is_full_and_only_then() {
+        let (ours, peer) = UnixDatagram::pair().unwrap();
+        ours.set_nonblocking(true).unwrap();
+        let sent =
+            std::iter::repeat_with(|| ours.send(&[0; 1200])).take_while(Result::is_ok).count();
+        let readable = watch(ours.into(), Interest::READABLE).unwrap();
+        let socket = Arc::new(Socket { readable, ..Arc::into_inner(bound()).unwrap() });
+        let mut link = Arc::clone(&socket).create_io_poller();
+        let mut may_send = async || poll_fn(|cx| link.as_mut().poll_writable(cx)).await.unwrap();
+        may_send().await;
+
+        socket.is_full.store(true, Ordering::Relaxed);
+        assert!(tokio::time::timeout(10 * RETRY_AFTER, may_send()).await.is_err());
+        (0..sent).for_each(|_| assert_eq!(peer.recv(&mut [0; 1200]).unwrap(), 1200));
+        may_send().await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn without_a_free_descriptor_a_link_tries_again_after_a_pause() {
+        let began = tokio::time::Instant::now();
+        until_writable(Err(io::Error::other("too many open files"))).await;
+        assert!(began.elapsed() >= RETRY_AFTER);
+    }
+}

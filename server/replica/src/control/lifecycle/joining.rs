@@ -1,0 +1,176 @@
+//! Progress reports of a new server to the command that started it: it is a member, it catches up,
+//! it votes.
+//!
+//! Nothing else depends on these reports. They end when the server votes.
+
+use std::time::Duration;
+
+use cluster::control::{MemberRecord, Role};
+use cluster::ids::ServerId;
+use raft::{Body, Index, Message, NodeId, Time};
+use state::command::Payload;
+
+use crate::control::progress::Progress;
+use crate::control::{Monitor, SnapshotStore, elapsed};
+use crate::requests::{Driver, Now, records};
+
+/// The shortest pause between two progress reports.
+const OFTEN: Duration = Duration::from_millis(100);
+
+/// The pause is also at least this part of the time so far. So there are at most some hundreds of
+/// reports. A pipe can hold them all even if nobody reads it, and the server never waits for the
+/// reader.
+const PART: u32 = 64;
+
+/// How far this server is on the way to its vote.
+#[derive(Debug)]
+pub(crate) struct Joining {
+    began: Time,
+    /// The time of a leader's first message, and the highest commit index that a leader has told.
+    heard: Option<(Time, Index)>,
+    told_member: bool,
+    told_progress: Option<(Time, Progress)>,
+    replaces: Vec<ServerId>,
+    is_over: bool,
+}
+
+impl Joining {
+    pub(crate) fn new(now: Now) -> Self {
+        Joining {
+            began: now.mono_us,
+            heard: None,
+            told_member: false,
+            told_progress: None,
+            replaces: Vec::new(),
+            is_over: false,
+        }
+    }
+
+    /// Takes the leader's commit index from a peer's message, and the members that this server
+    /// replaces: the same message may already remove them.
+    pub(crate) fn hear(&mut self, now: Now, own: NodeId, message: &Message<Payload>) {
+        if self.is_over {
+            return;
+        }
+        if let Message::Append { entries, .. } = message {
+            for entry in entries {
+                if let Body::Membership(membership) = &entry.body {
+                    self.note_replaced(ServerId(own.0), &records(membership));
+                }
+            }
+        }
+        let (Message::Append { commit, .. } | Message::Heartbeat { commit, .. }) = message else {
+            return;
+        };
+        let heard = self.heard.get_or_insert((now.mono_us, 0));
+        heard.1 = heard.1.max(*commit);
+    }
+
+    /// Reports the next step, if there is one. Called several times a second.
+    pub(crate) fn look(
+        &mut self,
+        now: Now,
+        driver: &Driver,
+        devices: &mut (impl Monitor + SnapshotStore),
+    ) {
+        if self.is_over {
+            return;
+        }
+        let (role, id) = (driver.roster().own_role(), ServerId(driver.node().id().0));
+        let node = driver.node();
+        if node.leader().is_none() || role == Role::Candidate {
+            return;
+        }
+        if !std::mem::replace(&mut self.told_member, true) {
+            devices.tell(Progress::Member { cluster: driver.process().cluster, id, role });
+        }
+        let members = driver.roster().committed();
+        let own = members.iter().find(|member| member.id == id);
+        self.note_replaced(id, &members);
+        let applied = driver.keystore().applied();
+        let heard = if role == Role::Leader {
+            Some(node.commit())
+        } else {
+            // The first heartbeats may carry a lower commit index than the leader's: it sends no
+            // more than this server is known to have, until this server has answered.
+            let settled = Duration::from_micros(2 * node.config().heartbeat_us);
+            let heard = self.heard.filter(|(since, _)| elapsed(now, *since) >= settled);
+            heard.map(|(_, commit)| commit)
+        };
+        let Some(commit) = heard else { return };
+        if own.is_some_and(|own| own.voter) && applied >= commit {
+            self.is_over = true;
+            let replaces = std::mem::take(&mut self.replaces);
+            return devices.tell(Progress::Voter { id, role, replaces });
+        }
+        self.tell_progress(now, applied, commit, devices);
+    }
+
+    /// Notes members with this server's address and a lower id. Each of them was a server here
+    /// whose data are lost.
+    fn note_replaced(&mut self, own: ServerId, members: &[MemberRecord]) {
+        let Some(own) = members.iter().find(|member| member.id == own) else { return };
+        let gone = members.iter().filter(|member| member.id < own.id);
+        let gone = gone.filter(|member| member.info.peer == own.info.peer).map(|member| member.id);
+        for id in gone {
+            if !self.replaces.contains(&id) {
+                self.replaces.push(id);
+            }
+        }
+    }
+
+    fn tell_progress(
+        &mut self,
+        now: Now,
+        applied: Index,
+        commit: Index,
+        devices: &mut (impl Monitor + SnapshotStore),
+    ) {
+        let pause = OFTEN.max(elapsed(now, self.began) / PART);
+        if self.told_progress.as_ref().is_some_and(|(at, _)| elapsed(now, *at) < pause) {
+            return;
+        }
+        let commit = commit.max(applied);
+        let progress = Progress::Syncing { applied, commit, snapshot: devices.arriving() };
+        if self.told_progress.as_ref().is_none_or(|(_, told)| *told != progress) {
+            devices.tell(progress.clone());
+            self.told_progress = Some((now.mono_us, progress));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster::control::MemberInfo;
+    use cluster::ids::FolderId;
+    use raft::{Entry, Membership};
+
+    use super::*;
+    use crate::requests::info_bytes;
+
+    /// An entry with these members, each an id and the port of its address.
+    fn membership(index: Index, members: &[(u64, u16)]) -> Entry<Payload> {
+        let voters = members.iter().map(|&(id, port)| {
+            let (folder, name, peer) = (FolderId(id.into()), "srv".into(), ([0; 4], port).into());
+            let info = MemberInfo { folder, name, peer, client: peer, incarnation: None };
+            (NodeId(id), info_bytes(&info))
+        });
+        Entry { index, term: 1, body: Body::Membership(Membership::of_voters(voters)) }
+    }
+
+    #[test]
+    fn a_former_self_is_noticed_though_the_same_message_removes_it() {
+        let entries = vec![
+            membership(1, &[(1, 10), (2, 20)]),
+            membership(2, &[(2, 20), (3, 10)]),
+            membership(3, &[(2, 20), (3, 10), (4, 10)]),
+            membership(4, &[(2, 20), (4, 10)]),
+        ];
+        let append =
+            Message::Append { prev_index: 0, prev_term: 0, commit: 4, read_round: 0, entries };
+        let now = Now { mono_us: 0, wall_ms: 0 };
+        let mut joining = Joining::new(now);
+        joining.hear(now, NodeId(4), &append);
+        assert_eq!(joining.replaces, [ServerId(3)]);
+    }
+}

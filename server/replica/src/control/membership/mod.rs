@@ -1,0 +1,298 @@
+//! Decisions about membership: those of the leader, and a server's reactions to its load balancers.
+//! Like the driver, this code is pure. The runtime carries the decisions out on sockets and files,
+//! the simulator on virtual ones.
+//!
+//! A leader promotes learners that have caught up, removes voters that are gone, and carries out
+//! the orders of operators if that is safe. Each change is an entry of the log. Only one can be
+//! under way, and the core refuses others.
+//!
+//! Almost nothing is remembered here. If a change fails, this leader or the next one finds the
+//! reason for it again when it next looks.
+
+pub(super) mod balancers;
+pub mod gate;
+mod incarnations;
+mod operator;
+mod orders;
+mod replaced;
+#[cfg(test)]
+mod tests;
+pub(super) mod tracker;
+
+use std::time::Duration;
+
+use cluster::control::{Incarnation, MemberInfo, MemberRecord};
+use cluster::ids::{ClusterId, ServerId};
+use cluster::incarnations::stale;
+use raft::{Change, NodeId, PeerStatus, Suffrage, Time};
+
+use crate::requests::{Driver, Now};
+use incarnations::HeardIncarnations;
+use replaced::{follows_a_voter, replaced};
+
+pub use crate::requests::{info_bytes, info_of};
+pub use incarnations::{reached, stale_here};
+pub use orders::not_handed_on;
+
+/// A server counts as present if it was heard within this time.
+const HEARD_LATELY: Duration = Duration::from_millis(1000);
+
+/// After the removal of a silent voter, the cluster relies on voters that were alive within this
+/// time. That is enough for several heartbeats and for a slow round trip. If `dead_after` is short,
+/// half of it counts: whoever died when the silent one was last heard must not pass for alive.
+const ALIVE_JUST_NOW: Duration = Duration::from_millis(500);
+
+/// A silent learner stays for at least this time. It may have been admitted only now, and not know
+/// it yet.
+const LEARNER_GONE_AFTER: Duration = Duration::from_secs(5);
+
+/// A learner that this leader has never heard stays for at least this time. It may be reading many
+/// gigabytes under its new id. If it were removed, it would only be admitted again and read them
+/// again. Meanwhile it costs one probe per heartbeat.
+const LEARNER_NEVER_HEARD_FOR: Duration = Duration::from_secs(600);
+
+/// Longer than any process runs.
+const NEVER: Duration = Duration::from_secs(u32::MAX as u64);
+
+/// The fewest voters that remain after a removal, unless an operator uses force.
+const MIN_VOTERS: usize = 2;
+
+/// Takes care of a cluster's members while this server leads it.
+#[derive(Debug)]
+pub struct Members {
+    dead_after: Duration,
+    /// No member is ever removed. An address may pass from one to another while both are away.
+    are_fixed: bool,
+    incarnations: HeardIncarnations,
+}
+
+impl Members {
+    /// `dead_after` is the silence after which a member is removed. Zero: never.
+    pub fn new(dead_after: Duration) -> Self {
+        Members { dead_after, are_fixed: false, incarnations: HeardIncarnations::default() }
+    }
+
+    /// Changes that silence, unless the members are fixed.
+    pub fn set_dead_after(&mut self, dead_after: Duration) {
+        self.dead_after = if self.are_fixed { Duration::ZERO } else { dead_after };
+    }
+
+    /// The members of a fixed cluster.
+    pub fn fixed() -> Self {
+        Members { are_fixed: true, ..Members::new(Duration::ZERO) }
+    }
+
+    /// Promotes learners and removes members that are gone. Call it several times a second.
+    pub fn tick(&mut self, driver: &mut Driver, now: Now) {
+        if !driver.node().is_leader() {
+            return;
+        }
+        let mut status = driver.node().status();
+        self.incarnations.remember_acknowledged(driver.node(), &status);
+        // The core still supplies removed members for a while.
+        status.peers.retain(|peer| status.membership.members.contains_key(&peer.id));
+        let voters = status.membership.voters().count();
+        // Removals come before promotions, because fewer voters then have to agree to the next
+        // change. The core refuses a change while another one is under way, and the promotion of a
+        // learner that is too far behind. Both are tried again at the next call.
+        let replaced = match self.are_fixed {
+            true => Vec::new(),
+            false => {
+                replaced(driver.node().id(), now, &status.peers, || driver.roster().in_force())
+            }
+        };
+        let gone = gone(now, voters, &status.peers, &replaced, self.dead_after);
+        if let Some((id, name)) = gone.map(|id| (id, name_of(driver, id)))
+            && driver.node_mut().change(now.mono_us, Change::Remove(id)).is_ok()
+        {
+            let server = id.0;
+            return match replaced.contains(&id) {
+                true => {
+                    tracing::warn!(server, name, "another server has its address: it is removed");
+                }
+                false => tracing::warn!(server, name, "was silent for too long and is removed"),
+            };
+        }
+        if self.incarnations.note_newer(driver, &status, now) {
+            return;
+        }
+        let learners = status
+            .peers
+            .iter()
+            .filter(|peer| peer.suffrage == Suffrage::Learner && is_there(now, peer, HEARD_LATELY));
+        for id in learners.map(|peer| peer.id) {
+            if voters > MIN_VOTERS && follows_a_voter(id, &driver.roster().in_force()) {
+                continue;
+            }
+            if driver.node_mut().change(now.mono_us, Change::Promote(id)).is_ok() {
+                let name = name_of(driver, id);
+                return tracing::info!(server = id.0, name, "has caught up: it becomes a voter");
+            }
+        }
+    }
+
+    /// Admits a server as a learner, if it is new or was removed. `info` names its folder, which
+    /// claims these `incarnations`. Repeated calls for a folder admit it once.
+    ///
+    /// Returns the server's id, or the reason why it has none. `None`: its admission is under way,
+    /// and the membership will show it.
+    pub fn admit(
+        &self,
+        driver: &mut Driver,
+        now: Now,
+        info: &MemberInfo,
+        incarnations: &[Incarnation],
+    ) -> Option<Result<ServerId, String>> {
+        let members = driver.roster().committed();
+        if let Some(known) = members.iter().find(|member| member.info.folder == info.folder) {
+            // The load balancer may not know the newest incarnation yet.
+            if let Some(stale) = stale(known.info.incarnation, incarnations) {
+                return Some(Err(stale.explain(&known.info.name, known.id)));
+            }
+            note_addresses(driver, now, info, incarnations);
+            return Some(Ok(known.id));
+        }
+        // It is only admitted again once a person has started it again.
+        if driver.roster().dismissed().iter().any(|record| record.was(info)) {
+            let why = "an operator has removed it, and it was not started since".to_owned();
+            return Some(Err(why));
+        }
+        // The id is only told once the change is committed. Before that, the change may be lost
+        // with this leader, and another server may get the id. The core may already know the commit
+        // in this turn.
+        if driver.roster().in_force().iter().any(|member| member.info.folder == info.folder) {
+            return None;
+        }
+        let change = Change::AddLearner { info: info_bytes(info) };
+        driver.node_mut().change(now.mono_us, change).err().map(|error| Err(error.to_string()))
+    }
+}
+
+/// Proposes the new addresses of a member that has returned at other ones, unless its folder has
+/// run elsewhere since. The load balancer asks again until the membership has them. The incarnation
+/// is not taken from a load balancer, but only from a link to the server itself.
+fn note_addresses(driver: &mut Driver, now: Now, info: &MemberInfo, incarnations: &[Incarnation]) {
+    let members = driver.roster().in_force();
+    let is_it = |member: &&MemberRecord| member.info.folder == info.folder;
+    let Some(member) = members.iter().find(is_it) else { return };
+    let noted = member.info.incarnation;
+    if !member.info.is_found_like(info) && stale(noted, incarnations).is_none() {
+        update_addresses(driver, now, member, info);
+    }
+}
+
+/// Proposes the addresses in `info` for `member`.
+fn update_addresses(driver: &mut Driver, now: Now, member: &MemberRecord, info: &MemberInfo) {
+    let info = MemberInfo { incarnation: member.info.incarnation, ..info.clone() };
+    let change = driver.roster().update_of(member.id, &info);
+    if driver.node_mut().change(now.mono_us, change).is_ok() {
+        let (server, name, peer) = (member.id.0, &info.name, info.peer);
+        tracing::info!(server, name, %peer, client = %info.client, "has other addresses now");
+    }
+}
+
+/// As the leader of a fixed cluster, proposes the new addresses of one member that has moved. `others`
+/// are where their names lead to. Call it again until the membership has all of them.
+pub fn note_moved(driver: &mut Driver, now: Now, others: &[MemberRecord]) {
+    if !driver.node().is_leader() {
+        return;
+    }
+    let own = driver.process().info.clone();
+    let infos = || others.iter().map(|member| &member.info).chain([&own]);
+    let members = driver.roster().in_force();
+    let moved = members.iter().find_map(|member| {
+        let info = infos().find(|info| info.folder == member.info.folder)?;
+        (!member.info.is_found_like(info)).then_some((member, info))
+    });
+    if let Some((member, info)) = moved {
+        update_addresses(driver, now, member, info);
+    }
+}
+
+/// The next member to remove: the voter that has been silent for the longest time, else such a
+/// learner.
+///
+/// - A silence counts once it lasts `dead_after`. Zero means never.
+/// - Members in `replaced` go at once, whatever `dead_after` is.
+/// - A voter only goes while a majority of the voters that would remain is alive. Otherwise the
+///   change could not be committed. It would be in force on this leader anyway, and the voter that
+///   it removes could not help when it returns. An answer counts from the time of its question, or
+///   delayed ones could make a dead voter seem alive.
+/// - A learner only goes while this leader hears a majority of the voters. A leader that was
+///   suspended for a while hears none at first, and knows nothing about learners either.
+fn gone(
+    now: Now,
+    voters: usize,
+    peers: &[PeerStatus],
+    replaced: &[NodeId],
+    dead_after: Duration,
+) -> Option<NodeId> {
+    let dead_after = match dead_after {
+        Duration::ZERO => NEVER,
+        dead_after => dead_after,
+    };
+    let lately = HEARD_LATELY.min(dead_after);
+    let votes = |peer: &&PeerStatus| peer.suffrage == Suffrage::Voter;
+    let is_left = |peer: &&PeerStatus| is_there(now, peer, ALIVE_JUST_NOW.min(dead_after / 2));
+    // The leader counts, too.
+    let there = 1 + peers.iter().filter(votes).filter(is_left).count();
+    let longest = |voter: bool| {
+        let within = |peer: &PeerStatus| match voter {
+            _ if replaced.contains(&peer.id) => lately,
+            true => dead_after,
+            false if peer.matched == 0 => dead_after.max(LEARNER_NEVER_HEARD_FOR),
+            false => dead_after.max(LEARNER_GONE_AFTER),
+        };
+        let silent =
+            |peer: &&PeerStatus| votes(peer) == voter && !is_heard(now, peer, within(peer));
+        peers.iter().filter(silent).min_by_key(|peer| peer.last_contact).map(|peer| peer.id)
+    };
+    let voter = longest(true).filter(|_| voters > MIN_VOTERS && there > (voters - 1) / 2);
+    voter.or_else(|| longest(false).filter(|_| there > voters / 2))
+}
+
+/// The cluster and the id that a load balancer assigns to a server.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Assignment {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// The server's id in it.
+    pub id: ServerId,
+    /// The first membership. Empty for a server that joins later.
+    pub voters: Vec<MemberRecord>,
+    /// Whether the server should campaign at once.
+    pub campaign: bool,
+}
+
+/// Whether a member of cluster `own` ends after a refusal by a load balancer.
+///
+/// A load balancer of this cluster decides that. One of another cluster does not know this
+/// cluster's members. It only counts if there is no leader, and no other load balancer to ask.
+pub fn stops_after_refusal(
+    driver: &Driver,
+    own: ClusterId,
+    by: Option<ClusterId>,
+    lbs: usize,
+) -> bool {
+    by.is_none_or(|by| by == own) || (driver.node().leader().is_none() && lbs <= 1)
+}
+
+fn name_of(driver: &Driver, id: NodeId) -> String {
+    driver.roster().info_of(id).map_or_else(String::new, |info| info.name)
+}
+
+/// How many voters this leader knows to be alive, itself included.
+pub(crate) fn live_voters(driver: &Driver, now: Now) -> usize {
+    let status = driver.node().status();
+    let voters = status.peers.iter().filter(|peer| status.membership.is_voter(peer.id));
+    1 + voters.filter(|peer| is_there(now, peer, HEARD_LATELY)).count()
+}
+
+fn is_heard(now: Now, peer: &PeerStatus, within: Duration) -> bool {
+    now.mono_us.saturating_sub(peer.last_contact) <= within.as_micros() as Time
+}
+
+/// Whether the peer was certainly alive within this time.
+fn is_there(now: Now, peer: &PeerStatus, within: Duration) -> bool {
+    peer.alive_at.is_some_and(|at| now.mono_us.saturating_sub(at) <= within.as_micros() as Time)
+}

@@ -1,0 +1,137 @@
+//! Members that operators have removed.
+
+use cluster::control::{Order, OrderOutcome};
+
+use super::*;
+
+fn removal(server: &str) -> Order {
+    Order::Remove { server: server.to_owned(), force: false, only_look: false }
+}
+
+/// Server 2 is admitted, and removed by an operator. The membership knows the incarnation
+/// `recorded`, the load balancer `heard`.
+fn dismissed(
+    recorded: Option<Incarnation>,
+    heard: Option<Incarnation>,
+) -> (Driver, Members, MemberInfo) {
+    let (mut driver, mut actions) = leader();
+    let members = Members::new(DEAD_AFTER);
+    let info =
+        MemberInfo { folder: FolderId(2), incarnation: recorded, ..driver.process().info.clone() };
+    let _ = members.admit(&mut driver, NOW, &info, &[]);
+    settle(&mut driver, &mut actions);
+    let incarnations: Vec<_> =
+        heard.into_iter().map(|incarnation| (info.folder, incarnation)).collect();
+    let outcome = members.operate(&mut driver, NOW, &removal("2"), &incarnations);
+    assert!(matches!(outcome, OrderOutcome::Removes { .. }), "{outcome:?}");
+    settle(&mut driver, &mut actions);
+    let again = members.operate(&mut driver, NOW, &removal("#2"), &incarnations);
+    assert!(matches!(again, OrderOutcome::Unknown(_)), "{again:?}");
+    (driver, members, info)
+}
+
+#[test]
+fn whom_an_operator_removed_is_admitted_once_it_was_started_again() {
+    let cases = [
+        // The incarnations known to the membership and to the load balancer, and the one that asks.
+        (incarnation(3), None, incarnation(3), false),
+        (incarnation(3), None, incarnation(2), false),
+        (incarnation(3), None, incarnation(4), true),
+        (incarnation(3), incarnation(5), incarnation(5), false),
+        (incarnation(3), incarnation(5), incarnation(6), true),
+        (incarnation(3), incarnation(2), incarnation(3), false),
+        (None, incarnation(3), incarnation(3), false),
+        (None, incarnation(3), incarnation(4), true),
+        (None, None, incarnation(1), true),
+    ];
+    for (recorded, heard, asks, admitted) in cases {
+        let (mut driver, members, info) = dismissed(recorded, heard);
+        let info = MemberInfo { incarnation: asks, ..info };
+        let far = Now { mono_us: NOW.mono_us + 3_600_000_000, ..NOW };
+        match members.admit(&mut driver, far, &info, &[]) {
+            None => assert!(admitted, "{recorded:?} {heard:?} {asks:?}"),
+            Some(Err(why)) => {
+                assert!(!admitted && why.contains("an operator has removed it"), "{why} {asks:?}");
+            }
+            Some(Ok(id)) => panic!("still a member as {id}"),
+        }
+    }
+}
+
+#[test]
+fn load_balancers_hear_of_the_dismissed_and_others_are_admitted() {
+    let (mut driver, members, info) = dismissed(incarnation(3), None);
+    let report = driver.report(0);
+    let [record] = &report.dismissed[..] else { panic!("{:?}", report.dismissed) };
+    assert_eq!((record.id, &record.info), (ServerId(2), &info));
+    let other = MemberInfo { folder: FolderId(9), incarnation: incarnation(1), ..info };
+    assert_eq!(members.admit(&mut driver, NOW, &other, &[]), None);
+}
+
+/// A load balancer may only be connected to followers.
+#[test]
+fn those_who_follow_report_the_dismissed_too() {
+    let own = MemberInfo { folder: FolderId(1), ..info(1) };
+    let mut membership = raft::Membership::of_voters([(NodeId(1), info_bytes(&own))]);
+    membership.dismissed.insert(NodeId(2), info_bytes(&info(2)));
+    let driver = driver_of(own, membership);
+    assert!(!driver.node().is_leader());
+    let report = driver.report(0);
+    let record = MemberRecord { id: ServerId(2), voter: false, info: info(2) };
+    assert_eq!(report.dismissed, [record]);
+}
+
+/// The answer to the removal was lost, and the command asks again.
+#[test]
+fn a_removal_that_is_done_is_found_by_name_and_ended_by_id() {
+    let (mut driver, members, info) = dismissed(incarnation(3), None);
+    let removed = OrderOutcome::Removes { id: ServerId(2), folder: info.folder, name: info.name };
+    // If two members are called srv-1, the live one is meant.
+    let own = members.operate(&mut driver, NOW, &removal("srv-1"), &[]);
+    assert!(matches!(own, OrderOutcome::Refused(_)), "{own:?}");
+    assert_eq!(members.operate(&mut driver, NOW, &removal("2"), &[]), removed);
+    let gone = members.operate(&mut driver, NOW, &removal("#2"), &[]);
+    assert!(matches!(gone, OrderOutcome::Unknown(_)), "{gone:?}");
+    let stranger = members.operate(&mut driver, NOW, &removal("srv-9"), &[]);
+    assert!(matches!(stranger, OrderOutcome::Unknown(_)), "{stranger:?}");
+}
+
+/// The server was started again meanwhile, with the same name and another id.
+#[test]
+fn a_look_says_who_is_meant_and_a_removal_by_id_means_no_other() {
+    let (mut driver, mut actions) = leader();
+    let members = Members::new(DEAD_AFTER);
+    let before = MemberInfo { incarnation: incarnation(3), ..info(2) };
+    let look =
+        |server: &str| Order::Remove { server: server.to_owned(), force: false, only_look: true };
+    let means = |id| OrderOutcome::Removes {
+        id: ServerId(id),
+        folder: before.folder,
+        name: before.name.clone(),
+    };
+    let _ = members.admit(&mut driver, NOW, &before, &[]);
+    settle(&mut driver, &mut actions);
+    for _ in 0..2 {
+        assert_eq!(members.operate(&mut driver, NOW, &look("srv-2"), &[]), means(2));
+        settle(&mut driver, &mut actions);
+        assert_eq!(driver.roster().in_force().len(), 2, "nothing was changed");
+    }
+    assert_eq!(members.operate(&mut driver, NOW, &removal("#2"), &[]), means(2));
+    settle(&mut driver, &mut actions);
+    assert_eq!(members.operate(&mut driver, NOW, &look("srv-2"), &[]), means(2));
+    assert_eq!(members.operate(&mut driver, NOW, &look("#2"), &[]), means(2));
+    assert_eq!(
+        members.admit(
+            &mut driver,
+            NOW,
+            &MemberInfo { incarnation: incarnation(4), ..before.clone() },
+            &[]
+        ),
+        None
+    );
+    settle(&mut driver, &mut actions);
+    let again = members.operate(&mut driver, NOW, &removal("#2"), &[]);
+    assert!(matches!(again, OrderOutcome::Unknown(_)), "{again:?}");
+    assert_eq!(driver.roster().in_force().len(), 2, "the one that came since stays");
+    assert_eq!(members.operate(&mut driver, NOW, &look("srv-2"), &[]), means(3));
+}

@@ -1,0 +1,443 @@
+//! The leader's decisions about silent members, and a fresh server's decisions about orders. The
+//! simulator tests whole clusters.
+
+mod dismissed;
+
+use cluster::control::{Incarnation, Reached};
+use cluster::ids::FolderId;
+use raft::PeerState;
+
+use super::operator::{FewVoters, few_voters};
+use super::*;
+
+const NOW: Now = Now { mono_us: 100_000_000, wall_ms: 0 };
+const DEAD_AFTER: Duration = Duration::from_secs(5);
+
+fn info(number: u16) -> MemberInfo {
+    MemberInfo {
+        folder: FolderId(u128::from(number)),
+        name: format!("srv-{number}"),
+        peer: ([127, 0, 0, 1], 6000 + number).into(),
+        client: ([127, 0, 0, 1], 7000 + number).into(),
+        incarnation: None,
+    }
+}
+
+/// Peers 2, 3, ... of the leader 1, by how long they have been silent.
+fn peers(silent_ms: &[u64]) -> Vec<PeerStatus> {
+    let peer = |(id, silent_ms): (u64, &u64)| PeerStatus {
+        id: NodeId(id),
+        suffrage: Suffrage::Voter,
+        matched: 1,
+        next: 2,
+        state: PeerState::Probe,
+        inflight_bytes: 0,
+        last_contact: NOW.mono_us - silent_ms * 1000,
+        alive_at: Some(NOW.mono_us - silent_ms * 1000),
+    };
+    (2..).zip(silent_ms).map(peer).collect()
+}
+
+fn gone_after(dead_after: Duration, silent_ms: &[u64]) -> Option<u64> {
+    let voters = silent_ms.len() + 1;
+    gone(NOW, voters, &peers(silent_ms), &[], dead_after).map(|id| id.0)
+}
+
+#[test]
+fn one_whose_place_is_taken_leaves_at_once_if_the_others_can_do_without() {
+    let gone = |silent_ms: &[u64], replaced: &[u64]| {
+        let replaced: Vec<_> = replaced.iter().map(|id| NodeId(*id)).collect();
+        let voters = silent_ms.len() + 1;
+        gone(NOW, voters, &peers(silent_ms), &replaced, DEAD_AFTER).map(|id| id.0)
+    };
+    assert_eq!(gone(&[1_100, 10], &[]), None);
+    assert_eq!(gone(&[1_100, 10], &[2]), Some(2));
+    assert_eq!(gone(&[900, 10], &[2]), None, "it is still there");
+    assert_eq!(gone(&[1_100, 1_100], &[2]), None, "no majority without it");
+    assert_eq!(gone(&[1_100], &[2]), None, "two voters stay");
+    assert_eq!(gone(&[1_100, 10, 1_200, 10], &[2, 4]), Some(4));
+    // Even if the silent members never return.
+    let peers = peers(&[60_000, 10, 60_000]);
+    assert_eq!(super::gone(NOW, 4, &peers, &[NodeId(2)], Duration::ZERO), Some(NodeId(2)));
+    assert_eq!(super::gone(NOW, 4, &peers, &[], Duration::ZERO), None);
+}
+
+#[test]
+fn the_longest_silent_voter_is_removed_first() {
+    assert_eq!(gone_after(DEAD_AFTER, &[10, 4_000]), None);
+    assert_eq!(gone_after(DEAD_AFTER, &[10, 6_000]), Some(3));
+    assert_eq!(gone_after(DEAD_AFTER, &[600, 6_000]), None, "the other one may be dead, too");
+    assert_eq!(gone_after(DEAD_AFTER, &[10, 6_000, 9_000, 10]), Some(4));
+    assert_eq!(gone_after(Duration::ZERO, &[10, 6_000]), None);
+}
+
+#[test]
+fn a_silent_learner_goes_unless_the_leader_hears_nobody() {
+    let with_learner = |silent_ms: &[u64], learner_ms: u64| {
+        let mut peers = peers(silent_ms);
+        let learner = PeerStatus {
+            id: NodeId(9),
+            suffrage: Suffrage::Learner,
+            last_contact: NOW.mono_us - learner_ms * 1000,
+            ..peers[0]
+        };
+        peers.push(learner);
+        let gone = |dead_after| gone(NOW, silent_ms.len() + 1, &peers, &[], dead_after);
+        let [usual, short] = [DEAD_AFTER, Duration::from_millis(20)].map(gone);
+        assert!(
+            usual.is_some() || silent_ms != [10] || short.is_none(),
+            "it was admitted only now"
+        );
+        usual.map(|id| id.0)
+    };
+    assert_eq!(with_learner(&[10], 4_000), None);
+    assert_eq!(with_learner(&[10], 6_000), Some(9), "though two vote");
+    assert_eq!(with_learner(&[6_000], 6_000), None);
+    assert_eq!(with_learner(&[10, 6_000], 9_000), Some(3), "the voter first");
+}
+
+#[test]
+fn a_learner_that_was_never_heard_has_time_to_read_its_disk() {
+    let mut peers = peers(&[10, 59_000]);
+    peers[1].suffrage = Suffrage::Learner;
+    let gone = |peers: &[PeerStatus]| gone(NOW, 2, peers, &[], DEAD_AFTER);
+    assert_eq!(gone(&peers), Some(NodeId(3)));
+    peers[1].matched = 0;
+    assert_eq!(gone(&peers), None);
+}
+
+#[test]
+fn a_later_server_at_the_address_of_a_silent_one_replaces_it() {
+    const NOBODY: [u64; 0] = [];
+    // The replaced members, given by the numbers of the addresses.
+    let replaced = |own: u64, silent_ms: &[u64], addresses: &[u16]| -> Vec<u64> {
+        let record = |(id, number): (u64, &u16)| MemberRecord {
+            id: ServerId(id),
+            voter: true,
+            info: info(*number),
+        };
+        let members = (1..).zip(addresses).map(record).collect();
+        let found = replaced(NodeId(own), NOW, &peers(silent_ms), || members);
+        found.into_iter().map(|id| id.0).collect()
+    };
+    assert_eq!(replaced(1, &[1_100, 10, 10], &[1, 2, 3, 4]), NOBODY);
+    assert_eq!(replaced(1, &[1_100, 10, 10], &[1, 2, 3, 2]), [2]);
+    assert_eq!(replaced(1, &[10, 10, 10], &[1, 2, 3, 2]), NOBODY, "it is there");
+    assert_eq!(replaced(1, &[1_100, 10, 1_100], &[1, 2, 3, 2]), NOBODY, "both are silent");
+    assert_eq!(replaced(1, &[10, 10, 1_100], &[1, 2, 3, 2]), NOBODY, "the earlier one is there");
+    // The server that replaced 2 leads.
+    assert_eq!(replaced(4, &[1_100, 10], &[1, 2, 3, 2]), [2]);
+}
+
+#[test]
+fn a_learner_waits_for_its_former_self_to_leave() {
+    let record = |id, voter, number| MemberRecord { id: ServerId(id), voter, info: info(number) };
+    let members =
+        [record(1, true, 1), record(2, true, 2), record(4, false, 2), record(5, false, 5)];
+    assert!(follows_a_voter(NodeId(4), &members));
+    assert!(!follows_a_voter(NodeId(5), &members), "nobody was there before");
+    assert!(!follows_a_voter(NodeId(4), &members[2..]), "it has left");
+    assert!(!follows_a_voter(NodeId(9), &members));
+}
+
+#[test]
+fn two_voters_stay() {
+    assert_eq!(gone_after(DEAD_AFTER, &[6_000]), None);
+    assert_eq!(gone_after(DEAD_AFTER, &[]), None);
+}
+
+/// A leader that stood still for a while hears no other server at first. Removals would not be
+/// committed then, but be in force on this leader.
+#[test]
+fn nobody_is_removed_unless_those_who_stay_are_there() {
+    assert_eq!(gone_after(DEAD_AFTER, &[6_000, 6_000]), None);
+    assert_eq!(gone_after(DEAD_AFTER, &[6_000, 4_000]), None);
+    assert_eq!(gone_after(DEAD_AFTER, &[6_000, 6_000, 10]), Some(2));
+    assert_eq!(gone_after(DEAD_AFTER, &[6_000, 6_000, 6_000, 10]), None);
+    // Shorter than the time after which a server counts as silent.
+    let short = Duration::from_millis(300);
+    assert_eq!(gone_after(short, &[900, 600]), None);
+    assert_eq!(gone_after(short, &[900, 200]), None);
+    assert_eq!(gone_after(short, &[900, 100]), Some(2));
+}
+
+/// The answer of a voter that has died since can arrive late.
+#[test]
+fn an_answer_counts_from_the_time_of_its_question() {
+    let mut peers = peers(&[10, 6_000]);
+    assert_eq!(gone(NOW, 3, &peers, &[], DEAD_AFTER), Some(NodeId(3)));
+    peers[0].alive_at = Some(NOW.mono_us - 900_000);
+    assert_eq!(gone(NOW, 3, &peers, &[], DEAD_AFTER), None);
+}
+
+/// A new leader first counts all peers as heard, even dead ones.
+#[test]
+fn an_operator_removes_nobody_from_a_majority_that_is_not_there() {
+    let few = |leaving, peers: &[PeerStatus]| few_voters(NOW, NodeId(leaving), peers.len(), peers);
+    assert_eq!(few(2, &peers(&[10, 10])), None);
+    assert_eq!(few(3, &peers(&[10, 6_000])), None, "the dead one may go");
+    assert!(matches!(few(2, &peers(&[10, 6_000])), Some(FewVoters::For(_))));
+    assert!(matches!(few(2, &peers(&[10])), Some(FewVoters::For(_))));
+    let mut unheard = peers(&[10, 10]);
+    unheard[1].alive_at = None;
+    assert_eq!(few(2, &unheard), Some(FewVoters::Perhaps));
+    assert_eq!(few(3, &unheard), None);
+    unheard[0] = peers(&[6_000])[0];
+    assert_eq!(gone(NOW, 3, &unheard, &[], DEAD_AFTER), None);
+}
+
+/// The leader of a cluster of one. The test decides when its disk is done.
+fn leader() -> (Driver, crate::requests::Actions) {
+    leader_of(None)
+}
+
+fn leader_of(incarnation: Option<Incarnation>) -> (Driver, crate::requests::Actions) {
+    let info = MemberInfo {
+        folder: FolderId(1),
+        name: "srv-1".to_owned(),
+        peer: ([127, 0, 0, 1], 6001).into(),
+        client: ([127, 0, 0, 1], 7001).into(),
+        incarnation: None,
+    };
+    let membership = raft::Membership::of_voters([(NodeId(1), info_bytes(&info))]);
+    let mut driver = driver_of(MemberInfo { incarnation, ..info }, membership);
+    let mut actions = crate::requests::Actions::default();
+    driver.node_mut().campaign(NOW.mono_us);
+    settle(&mut driver, &mut actions);
+    assert!(driver.node().is_leader());
+    (driver, actions)
+}
+
+/// Server 1 of this membership, from a snapshot.
+fn driver_of(info: MemberInfo, membership: raft::Membership) -> Driver {
+    driver_below(None, info, membership)
+}
+
+fn driver_below(
+    floor: Option<raft::Position>,
+    info: MemberInfo,
+    membership: raft::Membership,
+) -> Driver {
+    let restored = raft::Restored {
+        hard_state: raft::HardState::default(),
+        snapshot: raft::SnapshotMeta { membership, ..raft::SnapshotMeta::default() },
+        spans: Vec::new(),
+        memberships: Vec::new(),
+        entries: Vec::new(),
+        floor,
+        commit: 0,
+    };
+    let facts = crate::requests::ProcessInfo {
+        info,
+        cluster: ClusterId(1),
+        pid: 1,
+        counters: Default::default(),
+        started_ms: 0,
+        session_seed: 1,
+        newest: model::version::OLDEST,
+    };
+    let node = crate::requests::Node::new(NOW.mono_us, raft::Config::new(NodeId(1), 1), restored);
+    let keystore = state::keystore::Keystore::new(state::keystore::KeystoreLimits::default());
+    Driver::new(node, keystore, facts)
+}
+
+fn settle(driver: &mut Driver, actions: &mut crate::requests::Actions) {
+    for _ in 0..10 {
+        driver.poll_actions(NOW, actions, |_, _| {});
+        if let Some(persist) = actions.persist.take() {
+            driver.handle_synced(NOW, persist.mark);
+        }
+        driver.apply(NOW);
+    }
+}
+
+/// The core has just committed the admission, but not returned it yet, when the next load balancer
+/// asks.
+#[test]
+fn a_folder_is_admitted_once() {
+    let (mut driver, mut actions) = leader();
+    let members = Members::new(DEAD_AFTER);
+    let info = MemberInfo { folder: FolderId(2), ..driver.process().info.clone() };
+    assert_eq!(members.admit(&mut driver, NOW, &info, &[]), None);
+    driver.poll_actions(NOW, &mut actions, |_, _| {});
+    let persist = actions.persist.take().expect("the admission goes to the disk");
+    driver.handle_synced(NOW, persist.mark);
+    assert_eq!(members.admit(&mut driver, NOW, &info, &[]), Some(Ok(ServerId(2))));
+    settle(&mut driver, &mut actions);
+    assert_eq!(members.admit(&mut driver, NOW, &info, &[]), Some(Ok(ServerId(2))));
+    assert_eq!(driver.roster().in_force().len(), 2);
+}
+
+fn incarnation(count: u64) -> Option<Incarnation> {
+    Some(Incarnation { count, nonce: count })
+}
+
+/// The server was removed because it was silent, not by an operator.
+#[test]
+fn whoever_was_removed_for_being_silent_comes_back_by_itself() {
+    let (mut driver, mut actions) = leader();
+    let mut members = Members::new(DEAD_AFTER);
+    let info = MemberInfo {
+        folder: FolderId(2),
+        incarnation: incarnation(3),
+        ..driver.process().info.clone()
+    };
+    let _ = members.admit(&mut driver, NOW, &info, &[]);
+    settle(&mut driver, &mut actions);
+    let silent = Now { mono_us: NOW.mono_us + 700_000_000, ..NOW };
+    members.tick(&mut driver, silent);
+    let ids = |members: Vec<MemberRecord>| members.iter().map(|one| one.id.0).collect::<Vec<_>>();
+    assert_eq!(ids(driver.roster().in_force()), [1]);
+    assert_eq!(ids(driver.roster().linked()), [1, 2], "another leader may undo the removal");
+    settle(&mut driver, &mut actions);
+    assert_eq!(driver.roster().in_force().len(), 1);
+    assert_eq!(driver.roster().linked().len(), 1);
+    assert_eq!(members.admit(&mut driver, silent, &info, &[]), None);
+    settle(&mut driver, &mut actions);
+    let incarnations = info.incarnation.as_slice();
+    assert_eq!(members.admit(&mut driver, silent, &info, incarnations), Some(Ok(ServerId(3))));
+}
+
+#[test]
+fn the_leader_notes_its_own_run_and_newer_ones_of_its_peers_once() {
+    let incarnation = |count| Some(Incarnation { count, nonce: count + 70 });
+    let (mut driver, mut actions) = leader_of(incarnation(4));
+    let mut members = Members::new(DEAD_AFTER);
+    let info = MemberInfo {
+        folder: FolderId(2),
+        incarnation: incarnation(2),
+        ..driver.process().info.clone()
+    };
+    let _ = members.admit(&mut driver, NOW, &info, &[]);
+    settle(&mut driver, &mut actions);
+    let noted = |driver: &Driver| {
+        driver.roster().in_force().iter().map(|member| member.info.incarnation).collect::<Vec<_>>()
+    };
+    assert_eq!(noted(&driver), [None, incarnation(2)], "an admission brings the incarnation along");
+    let mut tick = |driver: &mut Driver, members: &mut Members| {
+        let before = driver.node().status().last_index;
+        for _ in 0..5 {
+            members.tick(driver, NOW);
+            settle(driver, &mut actions);
+        }
+        driver.node().status().last_index - before
+    };
+    assert_eq!(tick(&mut driver, &mut members), 1);
+    assert_eq!(noted(&driver), [incarnation(4), incarnation(2)]);
+    members.heard_incarnation(NodeId(2), incarnation(3));
+    members.heard_incarnation(NodeId(9), incarnation(3));
+    assert_eq!(tick(&mut driver, &mut members), 1, "the stranger is no member");
+    assert_eq!(noted(&driver), [incarnation(4), incarnation(3)]);
+    for late in [incarnation(3), incarnation(2), None] {
+        members.heard_incarnation(NodeId(2), late);
+        let moved = MemberInfo { incarnation: late, ..info.clone() };
+        let _ = members.admit(&mut driver, NOW, &moved, &[]);
+        assert_eq!(tick(&mut driver, &mut members), 0);
+    }
+    assert_eq!(noted(&driver), [incarnation(4), incarnation(3)]);
+}
+
+/// A load balancer may know the new addresses, but not the newest incarnation in the membership.
+#[test]
+fn a_member_that_has_moved_is_found_there_unless_its_folder_is_a_copy() {
+    let (mut driver, mut actions) = leader();
+    let members = Members::new(DEAD_AFTER);
+    let incarnation = |count, nonce| Incarnation { count, nonce };
+    let (noted, info) = (incarnation(5, 1), driver.process().info.clone());
+    let info = MemberInfo { folder: FolderId(2), incarnation: Some(noted), ..info };
+    let _ = members.admit(&mut driver, NOW, &info, &[noted]);
+    settle(&mut driver, &mut actions);
+    let mut moved = |port: u16, incarnations: &[Incarnation]| {
+        let peer = ([127, 0, 0, 1], port).into();
+        let info = MemberInfo { peer, incarnation: incarnations.last().copied(), ..info.clone() };
+        let answer = members.admit(&mut driver, NOW, &info, incarnations).expect("it is known");
+        settle(&mut driver, &mut actions);
+        let found = &driver.roster().in_force()[1].info;
+        assert_eq!(found.incarnation, Some(noted), "only a link brings another incarnation");
+        (answer.is_ok(), found.peer == peer)
+    };
+    let chains: [(&[Incarnation], bool); 6] = [
+        (&[incarnation(4, 1), noted], true),
+        (&[incarnation(4, 1), noted, incarnation(6, 1)], true),
+        (&[incarnation(3, 1), incarnation(4, 1)], false),
+        (&[incarnation(4, 1), incarnation(5, 2)], false),
+        // Its second start since then.
+        (&[incarnation(4, 1), incarnation(5, 2), incarnation(6, 2)], false),
+        (&[incarnation(4, 1), noted], true),
+    ];
+    for (port, (incarnations, taken)) in (1..).zip(chains) {
+        assert_eq!(moved(port, incarnations), (taken, taken), "{incarnations:?}");
+    }
+}
+
+#[test]
+fn a_server_whose_log_knows_another_run_of_its_folder_is_stale() {
+    let incarnation = |count, nonce| Incarnation { count, nonce };
+    let (mut driver, mut actions) = leader_of(Some(incarnation(2, 5)));
+    assert_eq!(stale_here(&driver, &[]), None);
+    Members::new(DEAD_AFTER).tick(&mut driver, NOW);
+    assert_eq!(driver.roster().in_force()[0].info.incarnation, Some(incarnation(2, 5)));
+    assert_eq!(stale_here(&driver, &[incarnation(1, 4)]), None, "that may be taken back");
+    settle(&mut driver, &mut actions);
+    assert_eq!(
+        stale_here(&driver, &[incarnation(1, 4), incarnation(2, 5), incarnation(3, 9)]),
+        None
+    );
+    let why = stale_here(&driver, &[incarnation(1, 4), incarnation(2, 6)]).unwrap();
+    assert!(why.contains("a copy") && why.contains("server 1 (srv-1)"), "{why}");
+    let why = stale_here(&driver, &[incarnation(1, 4)]).unwrap();
+    assert!(why.contains("an older state"), "{why}");
+}
+
+/// The disk of a peer must have everything that the peer has acknowledged to this leader.
+#[test]
+fn the_leader_knows_how_far_a_disk_must_have_come() {
+    let (mut driver, mut actions) = leader();
+    let info = MemberInfo { folder: FolderId(2), ..driver.process().info.clone() };
+    let mut members = Members::new(DEAD_AFTER);
+    let _ = members.admit(&mut driver, NOW, &info, &[]);
+    settle(&mut driver, &mut actions);
+    let (peer, status) = (NodeId(2), driver.node().status());
+    let at = |index| Reached { term: status.term, log_term: status.term, index };
+    assert_eq!(reached(&driver), at(status.last_index));
+    assert_eq!(members.acknowledged(&driver, peer), None, "it has said nothing in this leadership");
+    let message = raft::Message::AppendReply { match_index: 2, read_round: 0 };
+    let term = status.term;
+    driver.handle_message(NOW, raft::Envelope { from: peer, to: status.id, term, message });
+    assert_eq!(members.acknowledged(&driver, peer), Some(at(2)));
+    assert_eq!(members.acknowledged(&driver, NodeId(3)), None);
+    // The leader's own log no longer has the last entry that the peer acknowledges.
+    for count in 1..=3 {
+        members.heard_incarnation(peer, incarnation(count));
+        members.tick(&mut driver, NOW);
+        settle(&mut driver, &mut actions);
+    }
+    let last = driver.node().status().last_index;
+    driver.node_mut().checkpointed(last);
+    driver.node_mut().compact(last + 1);
+    assert_eq!(driver.node().term_at(3), None);
+    let message = raft::Message::AppendReply { match_index: 3, read_round: 0 };
+    driver.handle_message(NOW, raft::Envelope { from: peer, to: status.id, term, message });
+    assert_eq!(members.acknowledged(&driver, peer), Some(at(3)));
+    // Another server leads.
+    members.tick(&mut driver, NOW);
+    let message = raft::Message::Heartbeat { commit: 0, read_round: 0, lease: false };
+    driver
+        .handle_message(NOW, raft::Envelope { from: peer, to: status.id, term: term + 1, message });
+    assert!(!driver.node().is_leader());
+    assert_eq!(members.acknowledged(&driver, peer), Some(at(3)));
+    // A later leader may have replaced these entries.
+    assert!(Reached { term: term + 1, log_term: 0, index: 1 } > at(2));
+    // It has heard of this leader, but not replaced its own longer log yet.
+    assert!(Reached { log_term: term - 1, ..at(9) } < at(2));
+    assert!(at(1) < at(2) && Reached { term: term - 1, ..at(9) } < at(2));
+}
+
+/// A server that knows that its disk has lost something votes as if it had not. It must have had
+/// everything that it has acknowledged.
+#[test]
+fn below_its_floor_a_disk_has_come_as_far_as_the_floor() {
+    let floor = raft::Position { index: 9, term: 3 };
+    let driver = driver_below(Some(floor), info(1), raft::Membership::default());
+    assert_eq!(reached(&driver), Reached { term: 3, log_term: 3, index: 9 });
+}

@@ -1,0 +1,485 @@
+//! The loop of a server that is a member of a cluster.
+//!
+//! A [`Replica`] owns the [driver](crate::requests) and makes the decisions around it: when to write
+//! a checkpoint, how much of the log to keep, how snapshots travel, how to live with a full disk,
+//! when to hand leadership over, how to stop. It has no socket, file, thread or clock of its own.
+//! It asks its [`Devices`], and their results return as an [`Input`].
+//!
+//! The product implements [`Devices`] with QUIC, files and threads, the simulator with a virtual
+//! network, virtual disks and virtual clocks. So the simulator runs the product's own loop.
+//!
+//! # A turn
+//!
+//! Inputs go in by the methods `handle_*`, and what the caller must do comes out of `poll_*`:
+//!
+//! ```text
+//! take everything that has arrived    Replica::handle_input, once for each
+//! then the timer, if it is due        Replica::handle_timeout
+//! send what may leave at once   \
+//! hand a batch to the log        |    Replica::poll_turn, until it rests or ends
+//! apply committed entries        |
+//! repeat, if that led to more   /
+//! wait for the next input             at most until Replica::poll_timeout
+//! ```
+//!
+//! The timer comes after everything that has arrived. So a pause of this process does not look like
+//! silence of the others.
+//!
+//! A leader's batches go to a thread beside the loop, and [`Input::Synced`] reports when they are
+//! durable. A follower waits for its disk instead: it gets the batch as [`Turn::Sync`], and passes
+//! the result to [`Replica::handle_wrote`]. Before much is applied, [`Turn::Send`] lets the links
+//! send what they were given. So the other servers work meanwhile.
+//!
+//! # The parts
+//!
+//! Each part owns the state of its subject, and borrows the other parts and the devices that it
+//! needs. The replica itself only calls them in order, here and in `network/messages.rs` and
+//! `orders.rs`.
+//!
+//! | room | decides |
+//! | --- | --- |
+//! | `disk/` | who writes a batch; checkpoints; snapshots; what to do while the disk takes no writes |
+//! | `network/` | who dials; the frames between servers; whether the leader's process has ended |
+//! | `membership/` | who is admitted, promoted and removed; this server's own place; the load balancers' master |
+//! | `lifecycle/` | the wait for a cluster; progress until the server votes; hand-over and stop |
+//! | `health/` | whether this server is slow, or its data differ from the others' |
+//! | `backups/` | who writes the next scheduled backup; when the log beside them is continued |
+//! | `settings.rs` | which of the cluster's settings are in force, and which options it adopts |
+//! | `orders.rs` | who carries out an order of a load balancer or an operator |
+//! | `reporter.rs` | when load balancers get a report, and which trouble it names |
+
+mod backups;
+mod devices;
+mod disk;
+mod health;
+mod input;
+pub mod lifecycle;
+pub mod membership;
+pub mod network;
+mod orders;
+pub mod progress;
+mod reporter;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::control::Reached;
+use model::settings::ClusterSettings;
+use raft::{DurableMark, Index, NodeId, Persist, Restored, SnapshotMeta, Time};
+use state::command::Payload;
+use state::keystore::Frozen;
+use storage::replay::streaming::entry_bytes;
+use transport::Lane;
+
+use crate::requests::{Actions, Driver, Forwarder, Now};
+use backups::Backups;
+use backups::log_shipping::tail_bytes;
+use disk::Files;
+use health::Health;
+use health::divergence::Divergence;
+use lifecycle::joining::Joining;
+use lifecycle::shutdown::Shutdown;
+use membership::Members;
+use membership::balancers::Balancers;
+use membership::tracker::{self, Tracker};
+use network::forwarders::Forwarders;
+use network::leader_watch::leader_gone;
+use reporter::Reporter;
+use settings::{InForce, SettingsHandler};
+
+pub use devices::{
+    BackupStore, CheckpointStore, ClientPort, Devices, Leader, Links, LoadBalancers, LogStore,
+    Monitor, Peers, ProcessorUse, ServerFolder, SnapshotStore, Threads,
+};
+pub use disk::snapshots::{Arrived, CHUNK_BYTES, Chunk, Unread};
+pub use disk::write_errors::RETRY_LOG_AFTER;
+pub use input::{Input, Wrote};
+pub use lifecycle::shutdown::{Ending, NeedsRestart};
+pub use network::leader_watch::{DIAL_WITHIN, Dialled, Watch};
+
+/// The longest time between two checks of request deadlines, while requests wait.
+const LONGEST_SLEEP: Duration = Duration::from_millis(50);
+
+/// Settings of a replica.
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    /// This server, as leader, removes a member after a silence of this length. Zero: never.
+    pub dead_after: Duration,
+    /// A checkpoint is due when the log has grown by this many bytes, or by the size of the data if
+    /// that is more. This many bytes of the log are also kept for slow servers.
+    pub checkpoint_after_bytes: u64,
+    /// The number of load balancers that it registers with: see [`Input::LbCount`].
+    pub lbs: usize,
+    /// The cluster comes from a configuration: no server can join it, or return to it.
+    pub is_fixed: bool,
+}
+
+/// The contents of the disk at the start.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Found {
+    /// The last index in the newest checkpoint.
+    pub checkpoint: Index,
+    /// Size of the data in it.
+    pub data_bytes: u64,
+    /// The checkpoint is lost, and the state was rebuilt from the log.
+    pub checkpoint_lost: bool,
+    /// Bytes of the log after the checkpoint.
+    pub replayed_bytes: u64,
+    /// Bytes of the whole log, roughly.
+    pub log_bytes: u64,
+}
+
+impl Found {
+    /// Describes the data that the node was restored from. `data_bytes` is the size of the data in
+    /// the checkpoint.
+    pub fn new(restored: &Restored<Payload>, data_bytes: u64, checkpoint_lost: bool) -> Self {
+        let replayed_bytes = restored.entries.iter().map(entry_bytes).sum();
+        Found {
+            checkpoint: restored.snapshot.index,
+            data_bytes,
+            checkpoint_lost,
+            replayed_bytes,
+            log_bytes: replayed_bytes,
+        }
+    }
+}
+
+/// What the caller must do for a turn.
+#[derive(Debug)]
+pub enum Turn {
+    /// Nothing, until an input arrives or [`Replica::poll_timeout`] is reached.
+    Rest,
+    /// The caller must first write and sync this batch, with this commit index, call
+    /// [`Replica::handle_wrote`], and poll again.
+    Sync(Persist<Payload>, Index),
+    /// The caller must first let the links send, and then poll again.
+    Send,
+    /// The replica has ended.
+    Ended(Ending),
+}
+
+/// A server in its cluster; see the module's page.
+pub struct Replica {
+    config: Settings,
+    driver: Driver,
+    actions: Actions,
+    files: Files,
+    members: Members,
+    tracker: Tracker,
+    balancers: Balancers,
+    in_force: InForce,
+    health: Health,
+    divergence: Divergence,
+    backups: Backups,
+    reporter: Reporter,
+    forwarders: Forwarders,
+    joining: Joining,
+    shutdown: Shutdown,
+    /// The next time of the regular work.
+    rings_at: Time,
+    /// The turn has paused with [`Turn::Send`], and continues by applying entries.
+    applies_next: bool,
+}
+
+impl Replica {
+    /// A replica around `driver`. `found` describes the disk's contents at the start.
+    pub fn new(now: Now, driver: Driver, config: Settings, found: Found) -> Self {
+        let after_bytes = config.checkpoint_after_bytes;
+        Replica {
+            config,
+            actions: Actions::default(),
+            files: Files::new(&driver, &found, after_bytes, tail_bytes(&driver, after_bytes)),
+            members: match config.is_fixed {
+                true => Members::fixed(),
+                false => Members::new(config.dead_after),
+            },
+            tracker: Tracker::default(),
+            balancers: Balancers::default(),
+            in_force: InForce::new(&driver),
+            health: Health::new(now),
+            divergence: Divergence::default(),
+            backups: Backups::default(),
+            reporter: Reporter::new(now),
+            forwarders: Forwarders::default(),
+            joining: Joining::new(now),
+            shutdown: Shutdown::default(),
+            rings_at: 0,
+            applies_next: false,
+            driver,
+        }
+    }
+
+    /// The driver, for reading its state.
+    pub fn driver(&self) -> &Driver {
+        &self.driver
+    }
+
+    /// The driver, for orders that do not come as messages.
+    pub fn driver_mut(&mut self) -> &mut Driver {
+        &mut self.driver
+    }
+
+    /// The log position up to which a member has acknowledged entries to this server. Its disk has
+    /// at least these.
+    pub fn acknowledged(&self, peer: NodeId) -> Option<Reached> {
+        self.members.acknowledged(&self.driver, peer)
+    }
+
+    /// The settings in force, and whether a leader has confirmed them.
+    pub fn cluster_settings(&self) -> (&Arc<ClusterSettings>, bool) {
+        (self.in_force.settings(), self.in_force.is_confirmed())
+    }
+
+    fn settings(&mut self) -> SettingsHandler<'_> {
+        let Replica { in_force, config, driver, members, reporter, .. } = self;
+        SettingsHandler { in_force, config, driver, members, reporter }
+    }
+
+    /// Takes an input. The next turn does the resulting work.
+    pub fn handle_input<D: Devices>(&mut self, now: Now, input: Input, devices: &mut D) {
+        let Replica { driver, files, reporter, shutdown, .. } = self;
+        let Files { checkpoints, snapshots, write_errors, .. } = files;
+        match input {
+            Input::Client(batch) => driver.handle_client(now, batch),
+            Input::Frame { from, lane, frame } => {
+                if let Err(why) = self.frame(now, from, lane, &frame, devices) {
+                    self.refuse_frame(now, Forwarder::Peer(from), &why, devices);
+                }
+            }
+            Input::Routed { link, newest, frame } => {
+                if let Err(why) = self.routed(now, link, newest, &frame, devices) {
+                    self.refuse_frame(now, Forwarder::LoadBalancer(link), &why, devices);
+                }
+            }
+            Input::FromLb { lb, message } => self.lb_message(now, lb, message, devices),
+            Input::LbCount(count) => self.config.lbs = count,
+            Input::Options(options) => self.settings().set_options(now, options, devices),
+            Input::LookedUp(members) => tracker::looked_up(now, &members, driver, devices),
+            Input::LinkUp { peer, incarnation, newest, replaces } => {
+                if replaces {
+                    driver.handle_link_lost(now, peer);
+                }
+                driver.handle_link_up(peer, newest);
+                self.members.heard_incarnation(peer, incarnation);
+            }
+            Input::LinkLost(peer) => driver.handle_link_lost(now, peer),
+            Input::TurnedAway(why) => shutdown.refuse(why),
+            Input::LeaderGone { leader, term } => leader_gone(now, leader, term, driver, devices),
+            Input::Synced { mark, took } => self.synced(now, mark, took, devices),
+            Input::NotLogged { trouble, error } => {
+                self.health.not_synced();
+                write_errors.not_logged(now, trouble, &error, driver, reporter, devices);
+            }
+            Input::LogFailed(error) => shutdown.end(NeedsRestart::disk_failed(error).into()),
+            Input::LogDamaged => checkpoints.replace_log(),
+            Input::Fetched { peer, entries } => {
+                driver.node_mut().fetched(now.mono_us, peer, entries);
+            }
+            Input::Checkpointed(result) => {
+                files.checkpointed(now, result, driver, reporter, shutdown, devices);
+            }
+            Input::ChunkRead { peer, chunk } => {
+                snapshots.chunk_read(now, peer, chunk, driver, checkpoints);
+            }
+            Input::ChunkWritten { index, next_offset } => {
+                snapshots.chunk_written(now, index, next_offset, driver, shutdown);
+            }
+            Input::ReleaseState(to) => snapshots.release_state(now, to, driver, checkpoints),
+            Input::Arrived(arrived) => snapshots.arrived(now, *arrived, driver),
+            Input::Placed => files.placed(now, driver, reporter, devices),
+            Input::BackedUp(result) => self.backups.backed_up(result, driver),
+            Input::Shipped(shipped) => self.backups.shipped(shipped, driver),
+            Input::Ran(ran) => driver.handle_ran(now, *ran),
+            Input::Stop => shutdown.begin(now, driver, devices),
+        }
+    }
+
+    /// Begins a turn with the work that is due by now, if there is any.
+    pub fn handle_timeout<D: Devices>(&mut self, now: Now, devices: &mut D) {
+        if now.mono_us >= self.rings_at {
+            self.health.woke(now.mono_us, self.rings_at, devices.processor());
+            self.timer(now, devices);
+            self.rings_at = now.mono_us + self.health.rings_after();
+        } else {
+            self.driver.handle_timeout(now);
+        }
+        self.driver.work_in_background(now);
+    }
+
+    /// Takes the result of a [`Turn::Sync`].
+    pub fn handle_wrote<D: Devices>(&mut self, now: Now, wrote: Wrote, devices: &mut D) {
+        self.health.waited(now.mono_us);
+        match wrote {
+            Wrote::Synced { mark, took } => self.synced(now, mark, took, devices),
+            Wrote::Waits => {}
+            Wrote::Failed(error) => self.shutdown.end(NeedsRestart::disk_failed(error).into()),
+        }
+    }
+
+    /// The latest time for the next turn, as [`Now::mono_us`]. Until then, inputs can only make it
+    /// earlier.
+    pub fn poll_timeout(&self) -> Time {
+        self.rings_at.min(self.driver.poll_timeout())
+    }
+
+    /// Does the work that results from the inputs, until the turn ends or needs the caller.
+    pub fn poll_turn<D: Devices>(&mut self, now: Now, devices: &mut D) -> Turn {
+        if self.applies_next {
+            self.applies_next = false;
+            if !self.apply(now) {
+                return self.end_turn(now, devices);
+            }
+        }
+        loop {
+            self.actions.log_is_busy = self.files.log.is_busy();
+            let observe = |node: &_, output: &_| devices.observe(node, output);
+            self.driver.poll_actions(now, &mut self.actions, observe);
+            let sends = !self.actions.send.is_empty();
+            self.send(now, devices);
+            let log = &mut self.files.log;
+            if !log.is_busy()
+                && let Some(persist) = self.actions.persist.take()
+            {
+                let commit = log.begin(&persist);
+                self.health.began_sync(now.mono_us + log.allowance().as_micros() as Time);
+                if !log.prefers_thread(self.driver.node().is_leader()) {
+                    return Turn::Sync(persist, commit);
+                }
+                devices.write(persist, commit);
+            }
+            if sends && self.driver.has_much_to_apply() {
+                self.applies_next = true;
+                return Turn::Send;
+            }
+            if !self.apply(now) {
+                return self.end_turn(now, devices);
+            }
+        }
+    }
+
+    /// Applies committed entries. Returns whether that has led to more work for this turn.
+    fn apply(&mut self, now: Now) -> bool {
+        self.driver.apply(now);
+        self.driver.wants_poll(&self.actions)
+    }
+
+    fn end_turn<D: Devices>(&mut self, now: Now, devices: &mut D) -> Turn {
+        let Replica { driver, actions, reporter, shutdown, .. } = self;
+        driver.end_turn();
+        if let Some(why) = driver.local.committed.unreadable() {
+            shutdown.refuse(why.to_owned());
+        }
+        let Files { log, checkpoints, snapshots, .. } = &mut self.files;
+        snapshots.consider_install(actions.persist.is_some(), log, checkpoints, devices);
+        let has_changed = std::mem::take(&mut actions.changed);
+        self.tracker.follow(now, has_changed, driver, reporter, shutdown, devices);
+        if self.in_force.is_due(driver) {
+            self.settings().tick(now, devices);
+        }
+        self.shutdown.stop_if_handed_over(now, &mut self.driver, devices);
+        match self.shutdown.ended(now, &self.driver, &self.files.log) {
+            Some(ending) => Turn::Ended(ending),
+            None => Turn::Rest,
+        }
+    }
+
+    /// Carries out the actions of the driver, except the log's batch.
+    fn send<D: Devices>(&mut self, now: Now, devices: &mut D) {
+        for envelope in self.actions.send.drain(..) {
+            devices.send(&envelope);
+        }
+        while let Some(question) = self.actions.confirm.pop() {
+            network::messages::send_confirmation(question, &self.driver, devices);
+        }
+        for forward in self.actions.forward.drain(..) {
+            network::messages::send_forward(now, forward, &mut self.driver, devices);
+        }
+        for refused in self.actions.refuse.drain(..) {
+            devices.say(refused.id.from, Lane::Request, |out| refused.encode(out));
+        }
+        for (leader, report) in self.actions.digests.drain(..) {
+            devices.say(Forwarder::Peer(leader), Lane::Request, |out| {
+                cluster::forward::encode_digest(report.index, report.digest, out);
+            });
+        }
+        for (peer, message) in self.actions.tell.drain(..) {
+            network::tell_peer(peer, &message, devices);
+        }
+        while let Some(task) = self.actions.tasks.pop() {
+            devices.run(task);
+        }
+        for fetch in self.actions.fetch.drain(..) {
+            devices.fetch(fetch);
+        }
+        for task in self.actions.snapshots.drain(..) {
+            self.files.snapshots.task(now, task, &self.driver, devices);
+        }
+        let Replica { driver, reporter, shutdown, .. } = self;
+        if let Some(failure) = self.actions.integrity_failure.take() {
+            self.divergence.data_differ(now, failure, driver, reporter, devices);
+        }
+        if let Some(leader) = self.actions.contradicted_by.take() {
+            self.divergence.log_differs(now, leader, driver, reporter, shutdown, devices);
+        }
+    }
+
+    /// A batch is durable.
+    fn synced<D: Devices>(&mut self, now: Now, mark: DurableMark, took: Duration, devices: &mut D) {
+        self.files.log.done(took);
+        self.health.synced(now.mono_us, self.files.log.latency());
+        self.driver.process().counters.synced(took);
+        self.files.write_errors.logged(now, &mut self.driver, &mut self.reporter, devices);
+        self.driver.handle_synced(now, mark);
+    }
+
+    /// Regular work, several times a second.
+    fn timer<D: Devices>(&mut self, now: Now, devices: &mut D) {
+        let Replica { driver, files, reporter, .. } = self;
+        driver.handle_tick(now);
+        self.forwarders.tell(driver, devices);
+        if !self.shutdown.takes_nothing() {
+            self.members.tick(driver, now);
+        }
+        self.balancers.tick(now, driver, devices);
+        devices.prune_links(driver);
+        files.note_commit(driver, devices);
+        files.write_errors.tick(now, driver, devices);
+        self.health.tick(now, driver, &files.log, reporter, devices);
+        self.settings().tick(now, devices);
+        let Replica { config, driver, files, in_force, reporter, shutdown, .. } = self;
+        self.backups.follow_plan(driver, in_force, &mut files.log, config, devices);
+        self.backups.tick(now, driver, shutdown, devices);
+        self.divergence.end_if_data_differ(now, driver, shutdown, devices);
+        self.joining.look(now, driver, devices);
+        if reporter.is_due(now) {
+            reporter.report(now, driver, devices);
+        }
+        files.tick_checkpoints(now, driver, devices);
+    }
+
+    /// Answers all forwarded batches, because this server starts anew. That may take long, and the
+    /// links to load balancers stay open meanwhile.
+    pub fn abandon(&mut self, now: Now, devices: &mut impl Links) {
+        for refused in self.driver.abandon_forwarded(now) {
+            devices.say(refused.id.from, Lane::Request, |out| refused.encode(out));
+        }
+    }
+
+    /// The last step of a replica that has ended.
+    ///
+    /// It notes the commit index in the log, so that readers of the files see everything that was
+    /// acknowledged. It returns a last checkpoint to write, if there is anything new. Without it,
+    /// the next start replays the log.
+    pub fn close(&mut self, devices: &mut impl LogStore) -> Option<(Frozen, SnapshotMeta)> {
+        self.files.note_commit(&self.driver, devices);
+        self.files.last_checkpoint(&self.driver)
+    }
+}
+
+/// The time since `then`, which is a time of [`Now::mono_us`].
+fn elapsed(now: Now, then: Time) -> Duration {
+    Duration::from_micros(now.mono_us.saturating_sub(then))
+}

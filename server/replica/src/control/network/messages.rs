@@ -1,0 +1,274 @@
+//! Decodes what peers and load balancers send, and passes each message to the part that it concerns.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use cluster::control::{ToLb, ToPeer, ToServer};
+use cluster::forward::{self, Confirmation, ForwardFrame};
+use cluster::ids::ServerId;
+use frontend::Batch;
+use model::limits::{MAX_LARGE_BYTES, MAX_PLAIN_TRANSACTION_BYTES};
+use model::settings::ClusterSettings;
+use model::version::LONG_WORK;
+use raft::NodeId;
+use transport::Lane;
+
+use super::{tell_peer, wire};
+use crate::control::membership::tracker::handle_assignment;
+use crate::control::membership::{Assignment, stops_after_refusal};
+use crate::control::progress::Progress;
+use crate::control::{Devices, Ending, Links, Replica};
+use crate::requests::{DigestReport, Driver, Forward, ForwardId, Forwarder, Now};
+
+/// Sends a batch to the leader, or gives it back to the driver.
+pub(crate) fn send_forward(
+    now: Now,
+    forward: Forward,
+    driver: &mut Driver,
+    links: &mut impl Links,
+) {
+    let Forward { to, number, .. } = forward;
+    let is_sent = match forward.requests.len() > MAX_LARGE_BYTES {
+        true => links.say_long(Forwarder::Peer(to), forward.into_frame()),
+        false => links.say(Forwarder::Peer(to), Lane::Request, |out| forward.encode(out)),
+    };
+    if !is_sent {
+        driver.handle_forward_failed(now, to, number);
+    }
+}
+
+/// Answers a load balancer's question. If the answer is lost, it asks again.
+pub(crate) fn send_confirmation(question: ForwardId, driver: &Driver, links: &mut impl Links) {
+    let confirmation = Confirmation { number: question.number, by: ServerId(driver.node().id().0) };
+    links.say_unreliably(question.from, |out| forward::encode_confirmation(confirmation, out));
+}
+
+impl Replica {
+    /// Takes a frame from a member. The error says why it is refused.
+    pub(crate) fn frame<D: Devices>(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        lane: Lane,
+        frame: &Bytes,
+        devices: &mut D,
+    ) -> Result<(), String> {
+        match lane {
+            Lane::Urgent | Lane::Bulk | Lane::Snapshot => {
+                let envelope = wire::decode(frame).map_err(|error| error.to_string())?;
+                if (envelope.from, envelope.to) != (from, self.driver.node().id()) {
+                    return Err(format!("a message from {} to {}", envelope.from, envelope.to));
+                }
+                self.joining.hear(now, envelope.to, &envelope.message);
+                self.driver.handle_message(now, envelope);
+            }
+            Lane::Request | Lane::Large => {
+                match forward::decode_forward(frame).map_err(|error| error.to_string())? {
+                    ForwardFrame::Reply { number, reply } => {
+                        self.driver.handle_forward_reply(now, from, number, &reply);
+                    }
+                    ForwardFrame::Digest { index, digest } => {
+                        let report = DigestReport { index, digest };
+                        self.driver.local.handle_digest(now, from, report);
+                    }
+                    ForwardFrame::Pace(pace) => self.health.reported(now, from, pace),
+                    ForwardFrame::Progress => self.driver.handle_progress(now, from),
+                    request => {
+                        let is_older = !self.driver.local.shares_long_work(from);
+                        self.execute(now, Forwarder::Peer(from), is_older, request, devices)?;
+                    }
+                }
+            }
+            Lane::Control => self.peer_message(now, from, frame, devices),
+        }
+        Ok(())
+    }
+
+    /// Takes a frame from a load balancer on the request lane. The error says why it is refused.
+    pub(crate) fn routed<D: Devices>(
+        &mut self,
+        now: Now,
+        link: u64,
+        newest: u32,
+        frame: &Bytes,
+        devices: &mut D,
+    ) -> Result<(), String> {
+        let is_older = newest < LONG_WORK;
+        if !is_older {
+            self.forwarders.add_lb(link);
+        }
+        match forward::decode_forward(frame).map_err(|error| error.to_string())? {
+            ForwardFrame::Question { number, mandate } => {
+                let id = ForwardId { from: Forwarder::LoadBalancer(link), number };
+                self.driver.handle_question(now, id, mandate);
+                Ok(())
+            }
+            ForwardFrame::Confirmation(_)
+            | ForwardFrame::Reply { .. }
+            | ForwardFrame::Digest { .. }
+            | ForwardFrame::Pace(_) => Err("nothing was asked".to_owned()),
+            ForwardFrame::Progress => {
+                self.driver.local.note_progress(now);
+                Ok(())
+            }
+            request => self.execute(now, Forwarder::LoadBalancer(link), is_older, request, devices),
+        }
+    }
+
+    fn execute<D: Devices>(
+        &mut self,
+        now: Now,
+        from: Forwarder,
+        needs_one_frame: bool,
+        request: ForwardFrame,
+        devices: &mut D,
+    ) -> Result<(), String> {
+        let (number, ids, mandate, requests) = match request {
+            ForwardFrame::Requests { number, ids, requests } => (number, ids, None, requests),
+            ForwardFrame::Reads { number, ids, mandate, requests } => {
+                (number, ids, Some(mandate), requests)
+            }
+            _ => return Ok(()),
+        };
+        let bytes = requests.len().min(MAX_PLAIN_TRANSACTION_BYTES);
+        let (requests, encoded) =
+            forward::decode_batch(requests).map_err(|error| error.to_string())?;
+        let id = ForwardId { from, number };
+        if let Some(way_back) = devices.way_back(id) {
+            let mut batch = Batch::new(requests, BytesMut::new(), bytes, way_back);
+            batch.encoded = encoded;
+            batch.needs_one_frame = needs_one_frame;
+            match mandate {
+                Some(mandate) => self.driver.handle_mandated(now, id, ids, mandate, batch),
+                None => self.driver.handle_forwarded(now, id, ids, batch),
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes a message from the load balancer at `lb`.
+    pub(crate) fn lb_message<D: Devices>(
+        &mut self,
+        now: Now,
+        lb: SocketAddr,
+        message: ToServer,
+        devices: &mut D,
+    ) {
+        match message {
+            ToServer::Registered { lb: name, waiting_for, .. } => {
+                tracing::info!(%lb, name, "registered");
+                devices.tell(Progress::Registered { lb, waiting_for });
+            }
+            ToServer::Refused { why, cluster, dismissed } => {
+                let refused = format!("load balancer {lb} refused this server: {why}");
+                let own = self.driver.process().cluster;
+                if dismissed && cluster == Some(own) {
+                    self.shutdown.end(Ending::Removed(refused));
+                } else if stops_after_refusal(&self.driver, own, cluster, self.config.lbs) {
+                    self.shutdown.refuse(refused);
+                } else {
+                    tracing::warn!(%lb, why, "a load balancer of another cluster, not listened to");
+                }
+            }
+            ToServer::Whereabouts { members } => devices.set_whereabouts(&members),
+            ToServer::Adopt { cluster, id, voters, campaign } => {
+                let assignment = Assignment { cluster, id, voters, campaign };
+                let is_fixed = self.config.is_fixed;
+                handle_assignment(
+                    now,
+                    lb,
+                    &assignment,
+                    is_fixed,
+                    &mut self.driver,
+                    &mut self.shutdown,
+                );
+            }
+            order @ (ToServer::Operate { .. } | ToServer::Admit { .. }) => {
+                self.order(now, lb, order, devices);
+            }
+            ToServer::AskSettings => {
+                let settings = Box::new(ClusterSettings::clone(self.in_force.settings()));
+                devices.tell_lb(lb, ToLb::Settings { settings });
+            }
+            ToServer::LbReport { report } => {
+                self.balancers.handle_report(now, *report, &mut self.driver, devices);
+            }
+            // Neither is for a replica.
+            ToServer::Operated(_) | ToServer::RegisterWith { .. } => {}
+            // The load balancer sees that the leader of `term` is gone, and that this server has the
+            // longest log.
+            ToServer::Campaign { term } => {
+                let node = self.driver.node_mut();
+                if node.term() == term && node.leader().is_none() {
+                    node.campaign(now.mono_us);
+                }
+            }
+        }
+    }
+
+    /// Takes another server's message about orders, settings, backups or the time.
+    fn peer_message<D: Devices>(&mut self, now: Now, from: NodeId, frame: &[u8], devices: &mut D) {
+        let message = match serde_json::from_slice(frame) {
+            Ok(message) => message,
+            // The message may be from a newer version. The link stays, since it has other uses.
+            Err(error) => {
+                return tracing::warn!(from = from.0, %error, "message of a server refused");
+            }
+        };
+        match message {
+            // This server carries the order out or refuses it. An order that was passed on again
+            // might never arrive.
+            ToPeer::Order { lb, order } => {
+                if let Some(answer) = self.carry_out(now, &order, devices) {
+                    tell_peer(from, &ToPeer::Answer { lb, answer: Box::new(answer) }, devices);
+                }
+            }
+            ToPeer::Options { confirmed, differing } => {
+                self.settings().told_options(now, from, (confirmed, differing), devices);
+            }
+            ToPeer::Settings { settings } => {
+                self.settings().take_settings(now, Arc::from(settings), true, devices);
+            }
+            ToPeer::Backups(backups) => self.backups.told_of_backups(now, from, backups),
+            ToPeer::BackUp => self.backups.begin_backup(&mut self.driver, &self.shutdown, devices),
+            ToPeer::LogTrouble { trouble } => self.files.write_errors.reported(now, from, trouble),
+            ToPeer::LbReport { report } => {
+                self.balancers.handle_report(now, *report, &mut self.driver, devices);
+            }
+            ToPeer::LbList { list } => self.balancers.handle_list(&list, &mut self.driver, devices),
+            ToPeer::Ping { sent_us, to_majority } => {
+                self.health.pinged(now, from, sent_us, to_majority, &self.driver, devices);
+            }
+            ToPeer::Pong { sent_us, majority_us } => {
+                self.health.ponged(now, from, sent_us, majority_us, &self.driver, devices);
+            }
+            ToPeer::AskTime { .. } | ToPeer::Time { .. } => {
+                let (clock, context) = self.driver.local.clock();
+                if let Some(answer) = clock.message(now, context, from, &message) {
+                    tell_peer(from, &answer, devices);
+                }
+            }
+            ToPeer::Answer { lb, answer } => {
+                if matches!(*answer, ToLb::Operated { .. } | ToLb::Admitted { .. }) {
+                    devices.tell_lb(lb, *answer);
+                }
+            }
+        }
+    }
+
+    pub(crate) fn refuse_frame<D: Devices>(
+        &mut self,
+        now: Now,
+        from: Forwarder,
+        why: &str,
+        devices: &mut D,
+    ) {
+        tracing::warn!(?from, why, "frame refused, link closed");
+        if devices.close_link(from, &format!("frame refused: {why}"))
+            && let Forwarder::Peer(peer) = from
+        {
+            self.driver.handle_link_lost(now, peer);
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Orders of load balancers and operators.
+//!
+//! The leader carries out an order, and the other servers pass it on to the leader. They keep no
+//! record of it, because the answer names the load balancer that it is for. If an order gets lost,
+//! the load balancer repeats it.
+
+use std::net::SocketAddr;
+
+use cluster::control::{Order, OrderOutcome, ToLb, ToPeer, ToServer};
+
+use super::membership::not_handed_on;
+use super::network::tell_peer;
+use super::{Devices, Replica};
+use crate::requests::Now;
+
+impl Replica {
+    /// Carries out an order of the load balancer at `lb`, or passes it to the leader.
+    pub(super) fn order<D: Devices>(
+        &mut self,
+        now: Now,
+        lb: SocketAddr,
+        order: ToServer,
+        devices: &mut D,
+    ) {
+        let answer = match self.driver.local.other_leader() {
+            Some(leader) => {
+                let refusal = not_handed_on(&self.driver, &order);
+                let order = ToPeer::Order { lb, order: Box::new(order) };
+                if tell_peer(leader, &order, devices) { None } else { refusal }
+            }
+            None => self.carry_out(now, &order, devices),
+        };
+        if let Some(answer) = answer {
+            devices.tell_lb(lb, answer);
+        }
+    }
+
+    /// Carries out an order, or refuses it. Returns the answer, if there is one already.
+    pub(super) fn carry_out<D: Devices>(
+        &mut self,
+        now: Now,
+        order: &ToServer,
+        devices: &mut D,
+    ) -> Option<ToLb> {
+        if let ToServer::Operate { number, wanted, .. } = order
+            && let Some(outcome) = self.handle_order(now, wanted, devices)
+        {
+            return Some(ToLb::Operated { number: *number, outcome });
+        }
+        let voters = |replica: &Self| replica.driver.node().membership().voters().count();
+        let before = voters(self);
+        let answer = self.members.order(&mut self.driver, now, order);
+        if matches!(order, ToServer::Operate { .. }) && voters(self) < before {
+            self.settings().want_fewer_voters(now);
+        }
+        answer
+    }
+
+    /// Carries out an operator's order, unless it concerns the members. A cluster without a load
+    /// balancer takes these orders, too.
+    pub fn handle_order<D: Devices>(
+        &mut self,
+        now: Now,
+        order: &Order,
+        devices: &mut D,
+    ) -> Option<OrderOutcome> {
+        match order {
+            Order::BackUp => {
+                Some(self.backups.back_up_now(now, &mut self.driver, &self.shutdown, devices))
+            }
+            Order::RemoveLb { name } => {
+                Some(self.balancers.remove(name, &mut self.driver, devices))
+            }
+            Order::ResetTime => Some(self.driver.local.reset_time(now)),
+            Order::Configure { change } => Some(self.settings().configure(now, change)),
+            Order::ReadSettings => Some(self.settings().read_settings()),
+            Order::Remove { .. } | Order::Transfer { .. } | Order::Introduce { .. } => None,
+        }
+    }
+}

@@ -1,0 +1,381 @@
+//! Keeps this server at its cluster's [settings](model::settings), and lets the cluster adopt the
+//! options of its servers.
+//!
+//! ```text
+//! follower   "I have version 7, and my options differ from it: memory-limit 64m"   each second
+//! leader     a majority of the voters says so: proposes that change
+//! leader     "these are the settings"      to a server that has just started, or is behind
+//! ```
+//!
+//! **A server serves no data until a leader has confirmed its settings.** Its own state may be empty
+//! or old, while it could already pass requests on. The leader confirms them once it has applied
+//! all that earlier leaders committed, and has decided on the options of a majority. So a cluster
+//! that is restarted with other options has them from its first answer on.
+//!
+//! The settings in force are the newest that this server has applied or was told. Both are committed,
+//! so they never go back.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::control::{OrderOutcome, ToPeer};
+use model::settings::{
+    Change, ClusterSettings, DEAD_AFTER, EVICT, MEMORY_LIMIT, Options, READS, SINCE_VERSION,
+    SettingsReport, Source, VOTERS,
+};
+use raft::{Index, NodeId, Term, Time};
+use state::keystore::KeystoreLimits;
+
+use super::membership::{Members, live_voters};
+use super::network::tell_peer;
+use super::reporter::Reporter;
+use super::{ClientPort, Links, LoadBalancers, Settings, elapsed};
+use crate::requests::{Driver, Now};
+
+/// A follower tells its options as often as this.
+const TELL_EVERY: Duration = Duration::from_secs(1);
+
+/// The same while its settings are not confirmed.
+const ASK_EVERY: Duration = Duration::from_millis(200);
+
+/// The options of a server count for this long after it has told them.
+const COUNT_FOR: Duration = Duration::from_secs(3);
+
+/// A leader waits at most this long for the options of a majority, or for the commit of a change,
+/// before it confirms the settings that there are.
+const UNDECIDED: Duration = Duration::from_secs(1);
+
+/// The settings in force at this server, and how they come about.
+pub(super) struct InForce {
+    settings: Arc<ClusterSettings>,
+    is_confirmed: bool,
+    options: Options,
+    /// What counts where the cluster has no value.
+    own_limits: KeystoreLimits,
+    own_lease_reads: bool,
+    /// Whom this follower has told its options last, and when.
+    told: Option<(NodeId, Time)>,
+    leading: Leading,
+    /// They were put in force since the last [`InForce::take_change`].
+    has_changed: bool,
+}
+
+/// What a leader remembers during its term.
+#[derive(Default)]
+struct Leading {
+    term: Term,
+    since: Time,
+    heard: BTreeMap<NodeId, Heard>,
+    /// The last change that it has proposed, and when.
+    proposed: Option<(Index, Time)>,
+    /// The last order among these changes.
+    order: Option<Source>,
+}
+
+struct Heard {
+    at: Time,
+    options: Options,
+    /// The version that the follower has, if that is confirmed.
+    confirmed: Option<u64>,
+    is_answered: bool,
+}
+
+impl InForce {
+    pub(super) fn new(driver: &Driver) -> Self {
+        InForce {
+            settings: Arc::default(),
+            is_confirmed: false,
+            options: Options::new(),
+            own_limits: driver.keystore().limits(),
+            own_lease_reads: driver.node().config().lease_reads,
+            told: None,
+            leading: Leading::default(),
+            has_changed: false,
+        }
+    }
+
+    pub(super) fn settings(&self) -> &Arc<ClusterSettings> {
+        &self.settings
+    }
+
+    /// Whether a leader has confirmed the settings.
+    pub(super) fn is_confirmed(&self) -> bool {
+        self.is_confirmed
+    }
+
+    /// Whether the settings or the options may have changed since the last call.
+    pub(super) fn take_change(&mut self) -> bool {
+        std::mem::take(&mut self.has_changed)
+    }
+
+    /// Whether [`SettingsHandler::tick`] has something to do that must not wait for the timer.
+    #[inline]
+    pub(super) fn is_due(&self, driver: &Driver) -> bool {
+        !self.is_confirmed || driver.keystore().settings().version() > self.settings.version()
+    }
+}
+
+/// The settings in force, with the parts of the loop that obey them.
+pub(super) struct SettingsHandler<'a> {
+    pub(super) in_force: &'a mut InForce,
+    pub(super) config: &'a Settings,
+    pub(super) driver: &'a mut Driver,
+    pub(super) members: &'a mut Members,
+    pub(super) reporter: &'a mut Reporter,
+}
+
+impl SettingsHandler<'_> {
+    /// Takes this server's options, at its start and whenever its file of users changes.
+    pub(super) fn set_options(
+        &mut self,
+        now: Now,
+        options: Options,
+        devices: &mut (impl ClientPort + LoadBalancers),
+    ) {
+        (self.in_force.options, self.in_force.told) = (options, None);
+        let applied = Arc::clone(self.driver.keystore().settings());
+        if applied.version() > self.in_force.settings.version() {
+            self.in_force.settings = applied;
+        }
+        self.obey(now, devices);
+    }
+
+    /// Follows the applied settings, and talks about them as a leader or as a follower.
+    pub(super) fn tick(
+        &mut self,
+        now: Now,
+        devices: &mut (impl Links + ClientPort + LoadBalancers),
+    ) {
+        let applied = Arc::clone(self.driver.keystore().settings());
+        self.take_settings(now, applied, false, devices);
+        match self.driver.node().leader() {
+            Some(_) if self.driver.node().is_leader() => self.lead(now, devices),
+            // No entry with settings is written while such a server is a member.
+            Some(leader) if self.driver.local.lacks_settings(leader) => {
+                self.take_settings(now, Arc::default(), true, devices);
+            }
+            Some(leader) => self.tell_options(now, leader, devices),
+            None => self.in_force.told = None,
+        }
+    }
+
+    /// Puts committed settings in force if they are newer. `confirms`: they come from a leader.
+    pub(super) fn take_settings(
+        &mut self,
+        now: Now,
+        settings: Arc<ClusterSettings>,
+        confirms: bool,
+        devices: &mut (impl ClientPort + LoadBalancers),
+    ) {
+        let own = &mut self.in_force;
+        let is_newer = settings.version() > own.settings.version();
+        if is_newer {
+            tracing::info!(version = settings.version(), "the cluster's settings have changed");
+            let change = settings.set_by_clients_since(&own.settings);
+            if own.is_confirmed && !change.values.is_empty() {
+                audit(&change);
+            }
+            own.settings = settings;
+        }
+        if is_newer || (confirms && !own.is_confirmed) {
+            own.is_confirmed |= confirms;
+            self.obey(now, devices);
+        }
+    }
+
+    /// Gives the settings in force to the parts of this server that they concern.
+    fn obey(&mut self, now: Now, devices: &mut (impl ClientPort + LoadBalancers)) {
+        let InForce { settings, is_confirmed, options, own_limits, own_lease_reads, .. } =
+            &self.in_force;
+        let is = |name, word: &str| settings.get::<String>(name).map(|value| value == word);
+        let limit = settings.get::<u64>(MEMORY_LIMIT);
+        let memory_bytes = limit.or(own_limits.memory_bytes).filter(|bytes| *bytes > 0);
+        let policy = settings.get(EVICT).unwrap_or(own_limits.policy);
+        let lease_reads = is(READS, "lease").unwrap_or(*own_lease_reads);
+        self.driver.local.set_rules(KeystoreLimits { memory_bytes, policy }, lease_reads);
+        let dead_after = settings.get(DEAD_AFTER).map(Duration::from_millis);
+        self.members.set_dead_after(dead_after.unwrap_or(self.config.dead_after));
+        let report =
+            SettingsReport::new(settings, !is_confirmed, &self.driver.process().info.name, options);
+        self.driver.published_mut().settings = report;
+        devices.set_client_rules(settings, *is_confirmed);
+        self.in_force.has_changed = true;
+        self.reporter.report(now, self.driver, devices);
+    }
+
+    fn tell_options(&mut self, now: Now, leader: NodeId, devices: &mut impl Links) {
+        let InForce { settings, is_confirmed, options, told, .. } = &mut self.in_force;
+        let every = if *is_confirmed { TELL_EVERY } else { ASK_EVERY };
+        if told.is_none_or(|(whom, at)| whom != leader || elapsed(now, at) >= every) {
+            let confirmed = is_confirmed.then_some(settings.version());
+            let message = ToPeer::Options { confirmed, differing: settings.adoptable(options) };
+            if tell_peer(leader, &message, devices) {
+                *told = Some((leader, now.mono_us));
+            }
+        }
+    }
+
+    /// Takes a follower's options.
+    pub(super) fn told_options(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        (confirmed, options): (Option<u64>, Options),
+        devices: &mut (impl Links + ClientPort + LoadBalancers),
+    ) {
+        if self.driver.node().is_leader() {
+            let heard = Heard { at: now.mono_us, options, confirmed, is_answered: false };
+            self.leading(now).heard.insert(from, heard);
+            self.tick(now, devices);
+        }
+    }
+
+    fn leading(&mut self, now: Now) -> &mut Leading {
+        let (term, leading) = (self.driver.node().term(), &mut self.in_force.leading);
+        if leading.term != term {
+            *leading = Leading { term, since: now.mono_us, ..Leading::default() };
+        }
+        leading
+    }
+
+    fn lead(&mut self, now: Now, devices: &mut (impl Links + ClientPort + LoadBalancers)) {
+        let applied = self.driver.keystore().applied();
+        let leading = self.leading(now);
+        leading.heard.retain(|_, heard| elapsed(now, heard.at) < COUNT_FOR);
+        leading.proposed.take_if(|(index, _)| *index <= applied);
+        let (since, is_free) = (leading.since, leading.proposed.is_none());
+        if !leads_with_all_applied(self.driver) {
+            return;
+        }
+        let mut is_decided = self.has_heard_a_majority();
+        if is_free && self.driver.local.version() >= SINCE_VERSION {
+            is_decided &= self.adoption().is_none_or(|change| self.propose(now, &change).is_ok());
+            if let Some(change) = self.more_voters(now) {
+                // Otherwise the next call tries again.
+                let _ = self.propose(now, &change);
+            }
+        }
+        let waits_since = match self.in_force.leading.proposed {
+            Some((_, at)) => Some(at),
+            None => (!is_decided).then_some(since),
+        };
+        if waits_since.is_some_and(|since| elapsed(now, since) < UNDECIDED) {
+            return;
+        }
+        self.take_settings(now, Arc::default(), true, devices);
+        let InForce { settings, leading, .. } = &mut self.in_force;
+        for (peer, heard) in &mut leading.heard {
+            if !heard.is_answered && heard.confirmed.is_none_or(|has| has < settings.version()) {
+                let settings = Box::new(ClusterSettings::clone(settings));
+                tell_peer(*peer, &ToPeer::Settings { settings }, devices);
+            }
+            heard.is_answered = true;
+        }
+    }
+
+    fn has_heard_a_majority(&self) -> bool {
+        let (own, voters) = (self.driver.node().id(), || self.driver.node().membership().voters());
+        let is_heard = |id: &NodeId| {
+            *id == own
+                || self.in_force.leading.heard.contains_key(id)
+                || self.driver.local.lacks_settings(*id)
+        };
+        2 * voters().filter(is_heard).count() > voters().count()
+    }
+
+    /// The options that a majority of the voters have, and that the cluster does not have yet.
+    fn adoption(&self) -> Option<Change> {
+        let InForce { settings, options, leading, .. } = &self.in_force;
+        let membership = self.driver.node().membership();
+        let others = leading.heard.iter().map(|(id, heard)| (*id, &heard.options));
+        let mut votes = BTreeMap::<_, usize>::new();
+        for (_, options) in others
+            .chain([(self.driver.node().id(), options)])
+            .filter(|(id, _)| membership.is_voter(*id))
+        {
+            for option in settings.adoptable(options) {
+                *votes.entry(option).or_default() += 1;
+            }
+        }
+        let won = votes.into_iter().filter(|(_, votes)| 2 * votes > membership.voters().count());
+        let values: BTreeMap<_, _> = won.map(|((name, value), _)| (name, Some(value))).collect();
+        (!values.is_empty()).then_some(Change { source: Source::Options, values })
+    }
+
+    /// A cluster wants as many voters as it has had alive at the same time.
+    fn more_voters(&self, now: Now) -> Option<Change> {
+        let wanted = self.in_force.settings.get(VOTERS).unwrap_or(0);
+        if self.config.is_fixed || self.driver.node().membership().voters().count() <= wanted {
+            return None;
+        }
+        let live = live_voters(self.driver, now);
+        (live > wanted).then(|| Change::of(Source::Membership, VOTERS, Some(live.to_string())))
+    }
+
+    /// An operator has just removed a voter, and so accepts one less.
+    pub(super) fn want_fewer_voters(&mut self, now: Now) {
+        let left = self.driver.node().membership().voters().count();
+        if let Some(wanted) = self.in_force.settings.get::<usize>(VOTERS).filter(|it| *it > left) {
+            let change = Change::of(Source::Membership, VOTERS, Some((wanted - 1).to_string()));
+            // If this fails, `store status` says how to accept it.
+            let _ = self.propose(now, &change);
+        }
+    }
+
+    fn propose(&mut self, now: Now, change: &Change) -> Result<(), OrderOutcome> {
+        self.driver.local.configure(now, change)?;
+        audit(change);
+        self.leading(now).proposed = Some((self.driver.node().last_index(), now.mono_us));
+        Ok(())
+    }
+
+    /// Carries out an operator's change. The command repeats it until it is done.
+    pub(super) fn configure(&mut self, now: Now, change: &Change) -> OrderOutcome {
+        if self.driver.keystore().settings().has_applied(change) {
+            return OrderOutcome::Done(change.in_words());
+        }
+        if let Err(outcome) = self.must_lead() {
+            return outcome;
+        }
+        let (wanted, live) = (change.values.get(VOTERS), live_voters(self.driver, now));
+        if wanted.and_then(|it| it.as_ref()?.parse().ok()).is_some_and(|it: usize| it < live) {
+            return OrderOutcome::Refused(format!(
+                "the cluster has {live} voters that are alive: `store removesrv NAME` removes one"
+            ));
+        }
+        if self.leading(now).order.as_ref() != Some(&change.source) {
+            if let Err(outcome) = self.propose(now, change) {
+                return outcome;
+            }
+            self.leading(now).order = Some(change.source.clone());
+        }
+        OrderOutcome::Pending("the change is being committed".to_owned())
+    }
+
+    /// Tells an operator the settings as JSON, with the format that the cluster writes.
+    pub(super) fn read_settings(&self) -> OrderOutcome {
+        self.must_lead().err().unwrap_or_else(|| {
+            let mut json = serde_json::json!(**self.driver.keystore().settings());
+            json["format"] = self.driver.local.version().into();
+            OrderOutcome::Done(json.to_string())
+        })
+    }
+
+    fn must_lead(&self) -> Result<(), OrderOutcome> {
+        let pending =
+            || OrderOutcome::Pending(format!("{} does not lead", self.driver.process().info.name));
+        leads_with_all_applied(self.driver).then_some(()).ok_or_else(pending)
+    }
+}
+
+fn audit(change: &Change) {
+    let by = change.source.in_words();
+    tracing::info!(target: base::telemetry::audit::TARGET, by, "{}", change.in_words());
+}
+
+/// Whether this server leads, and has applied everything that earlier leaders have committed.
+fn leads_with_all_applied(driver: &Driver) -> bool {
+    let node = driver.node();
+    node.is_leader() && node.least_term_at(driver.keystore().applied()) == node.term()
+}

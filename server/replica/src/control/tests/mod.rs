@@ -1,0 +1,483 @@
+//! A replica that is alone in its cluster, on devices that only note what they are asked for. How
+//! several of them get on is played by the simulator.
+
+mod backups;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::mpsc;
+
+use bytes::BytesMut;
+use cluster::control::{
+    self, Incarnation, MemberInfo, OrderOutcome, ToLb, ToServer, Trouble, WrittenBackup,
+};
+use cluster::ids::{ClusterId, FolderId, ServerId};
+use frontend::{Batch, Finish, Finished};
+use model::version::OLDEST;
+use protocol::Parsed;
+use protocol::memcached::Parser;
+use raft::{Config, Envelope, Fetch, Membership, Message, Restored};
+use state::keystore::{Keystore, KeystoreLimits};
+use storage::keystore_file::WriteError;
+use transport::PathStats;
+
+use super::disk::log::Log;
+use super::membership::info_bytes;
+use super::network::wire;
+use super::*;
+use crate::control::progress::{Arriving, Progress};
+use crate::requests::{ForwardId, Node, ProcessInfo};
+
+const CLUSTER: ClusterId = ClusterId(7);
+const SECOND: Time = 1_000_000;
+
+/// What the devices were asked for.
+#[derive(Default)]
+struct Notes {
+    written: Vec<raft::DurableMark>,
+    checkpoints: Vec<Index>,
+    hurries: bool,
+    placed: Vec<Index>,
+    leftovers: usize,
+    compacted: Vec<Index>,
+    backups: usize,
+    is_closed: bool,
+    steps: Vec<Progress>,
+}
+
+impl Links for Notes {
+    fn send(&mut self, _: &Envelope<Payload>) {}
+
+    fn say(&mut self, _: Forwarder, _: Lane, _: impl FnOnce(&mut BytesMut)) -> bool {
+        false
+    }
+
+    fn way_back(&mut self, _: ForwardId) -> Option<Arc<dyn Finish>> {
+        None
+    }
+
+    fn close_link(&mut self, _: Forwarder, _: &str) -> bool {
+        false
+    }
+
+    fn path(&self, _: NodeId) -> Option<PathStats> {
+        None
+    }
+}
+
+impl Peers for Notes {
+    fn set_members(&mut self, _: &Driver) -> Vec<NodeId> {
+        Vec::new()
+    }
+
+    fn prune_links(&mut self, _: &Driver) {}
+
+    fn set_whereabouts(&mut self, _: &[(ServerId, SocketAddr)]) {}
+
+    fn watch(&mut self, _: Option<Leader>) {}
+}
+
+impl LoadBalancers for Notes {
+    fn tell_lb(&mut self, _: SocketAddr, _: ToLb) {}
+
+    fn report(&mut self, _: &Driver) {}
+}
+
+impl ClientPort for Notes {
+    fn close_to_clients(&mut self) {
+        self.is_closed = true;
+    }
+}
+
+impl Monitor for Notes {
+    fn processor(&self) -> ProcessorUse {
+        ProcessorUse::default()
+    }
+
+    fn tell(&mut self, step: Progress) {
+        self.steps.push(step);
+    }
+}
+
+impl LogStore for Notes {
+    fn write(&mut self, persist: Persist<Payload>, _: Index) {
+        self.written.push(persist.mark);
+    }
+
+    fn note_commit(&mut self, _: Index) -> bool {
+        true
+    }
+
+    fn fetch(&mut self, _: Fetch) {}
+
+    fn compact(&mut self, first: Index) {
+        self.compacted.push(first);
+    }
+}
+
+impl CheckpointStore for Notes {
+    fn write_checkpoint(&mut self, _: Frozen, meta: SnapshotMeta) {
+        self.checkpoints.push(meta.index);
+    }
+
+    fn hurry_checkpoint(&mut self) {
+        self.hurries = true;
+    }
+}
+
+impl SnapshotStore for Notes {
+    fn read_chunk(&mut self, _: NodeId, _: Index, _: u64) {}
+
+    fn forget_snapshot(&mut self, _: NodeId) {}
+
+    fn write_chunk(&mut self, _: SnapshotMeta, _: u64, _: Vec<u8>, _: bool) {}
+
+    fn arriving(&self) -> Option<Arriving> {
+        None
+    }
+
+    fn place_snapshot(&mut self, meta: &SnapshotMeta) {
+        self.placed.push(meta.index);
+    }
+
+    fn remove_leftover(&mut self) {
+        self.leftovers += 1;
+    }
+
+    fn let_go(&mut self, _: Keystore) {}
+}
+
+impl crate::control::Threads for Notes {
+    fn run(&mut self, task: crate::requests::Task) {
+        unreachable!("{task:?}: no transaction is long here");
+    }
+}
+
+impl BackupStore for Notes {
+    fn back_up(&mut self) {
+        self.backups += 1;
+    }
+}
+
+impl ServerFolder for Notes {
+    fn incarnations(&self) -> Vec<Incarnation> {
+        Vec::new()
+    }
+
+    fn confirm_incarnation(&mut self, _: Incarnation) {}
+
+    fn want_refetch(&mut self, _: &str) -> bool {
+        true
+    }
+}
+
+struct Alone {
+    replica: Replica,
+    notes: Notes,
+    now: Now,
+}
+
+impl Alone {
+    fn start(found: Found) -> Alone {
+        Alone::start_as(NodeId(1), found)
+    }
+
+    fn start_as(id: NodeId, found: Found) -> Alone {
+        let info = MemberInfo {
+            folder: FolderId(1),
+            name: "srv-1".to_owned(),
+            peer: ([127, 0, 0, 1], 6001).into(),
+            client: ([127, 0, 0, 1], 7001).into(),
+            incarnation: None,
+        };
+        let now = Now { mono_us: SECOND, wall_ms: 1_700_000_000_000 };
+        let membership = Membership::of_voters([(id, info_bytes(&info))]);
+        let snapshot = SnapshotMeta { index: 0, term: 0, membership };
+        let (hard_state, spans, memberships) = Default::default();
+        let (entries, commit, floor) = Default::default();
+        let restored =
+            Restored { hard_state, snapshot, spans, memberships, entries, commit, floor };
+        let node = Node::new(now.mono_us, Config::new(id, 1), restored);
+        let facts = ProcessInfo {
+            info,
+            cluster: CLUSTER,
+            pid: 1,
+            counters: Arc::default(),
+            started_ms: now.wall_ms,
+            session_seed: 1,
+            newest: OLDEST,
+        };
+        let driver = Driver::new(node, Keystore::new(KeystoreLimits::default()), facts);
+        let settings = Settings {
+            dead_after: Duration::ZERO,
+            checkpoint_after_bytes: 1 << 20,
+            lbs: 1,
+            is_fixed: false,
+        };
+        let replica = Replica::new(now, driver, settings, found);
+        Alone { replica, notes: Notes::default(), now }
+    }
+
+    /// One that leads, and has applied its first entry.
+    fn leading(found: Found) -> Alone {
+        Alone::start(found).elected()
+    }
+
+    fn elected(mut self) -> Alone {
+        while self.replica.driver().keystore().applied() == 0 {
+            assert!(self.now.mono_us < 5 * SECOND, "it elects itself");
+            self.pass(SECOND / 20);
+        }
+        self
+    }
+
+    fn input(&mut self, input: Input) {
+        self.replica.handle_input(self.now, input, &mut self.notes);
+    }
+
+    fn snapshot_at(&self, index: Index) -> SnapshotMeta {
+        let membership = self.replica.driver().node().membership().clone();
+        SnapshotMeta { index, term: 1, membership }
+    }
+
+    /// Receives the only chunk of a snapshot from a new leader. Returns what follows once it is read.
+    fn receive_snapshot(&mut self, index: Index) -> Input {
+        let (from, to, term) = (NodeId(2), NodeId(1), 99);
+        let meta = self.snapshot_at(index);
+        let (data, done) = (vec![1], true);
+        let message = Message::SnapshotChunk { meta: meta.clone(), offset: 0, data, done };
+        let mut frame = BytesMut::new();
+        wire::encode(&Envelope { from, to, term, message }, &mut frame);
+        self.input(Input::Frame { from, lane: Lane::Snapshot, frame: frame.freeze() });
+        self.pass(0);
+        whole_snapshot(meta)
+    }
+
+    /// A turn after so much time, on a disk that is done at once.
+    fn pass(&mut self, time: Time) -> Option<Ending> {
+        self.now.mono_us += time;
+        let took = Duration::ZERO;
+        self.replica.handle_timeout(self.now, &mut self.notes);
+        let mut turn = self.replica.poll_turn(self.now, &mut self.notes);
+        loop {
+            turn = match turn {
+                Turn::Ended(ending) => return Some(ending),
+                Turn::Sync(persist, _) => {
+                    let wrote = Wrote::Synced { mark: persist.mark, took };
+                    self.replica.handle_wrote(self.now, wrote, &mut self.notes);
+                    self.replica.poll_turn(self.now, &mut self.notes)
+                }
+                Turn::Send => self.replica.poll_turn(self.now, &mut self.notes),
+                Turn::Rest => {
+                    let mark = self.notes.written.pop()?;
+                    self.input(Input::Synced { mark, took });
+                    self.replica.handle_timeout(self.now, &mut self.notes);
+                    self.replica.poll_turn(self.now, &mut self.notes)
+                }
+            }
+        }
+    }
+}
+
+fn whole_snapshot(meta: SnapshotMeta) -> Input {
+    let keystore = Keystore::new(KeystoreLimits::default());
+    Input::Arrived(Box::new(Arrived { meta, next_offset: 100, keystore }))
+}
+
+fn lost_checkpoint() -> Found {
+    Found { checkpoint_lost: true, ..Found::default() }
+}
+
+#[test]
+fn a_snapshot_that_is_read_for_long_is_not_taken_for_a_leftover() {
+    let mut alone = Alone::leading(lost_checkpoint());
+    alone.pass(SECOND);
+    assert_eq!(alone.notes.checkpoints, [1]);
+    let arrived = alone.receive_snapshot(50);
+    alone.pass(60 * SECOND);
+    alone.input(Input::Checkpointed(Ok(1)));
+    assert_eq!(alone.notes.leftovers, 0);
+    alone.input(arrived);
+    alone.pass(SECOND);
+    assert_eq!(alone.notes.placed, [50]);
+}
+
+#[test]
+fn the_old_state_makes_room_for_a_snapshot() {
+    let mut alone = Alone::leading(Found::default());
+    let arrived = alone.receive_snapshot(50);
+    let (sender, old) = mpsc::channel();
+    alone.input(Input::ReleaseState(sender));
+    assert_eq!(old.recv().unwrap().applied(), 1);
+    assert!(alone.pass(SECOND).is_none() && alone.replica.driver().local.awaits_state);
+    alone.input(arrived);
+    alone.pass(SECOND);
+    alone.input(Input::Placed);
+    assert!(alone.pass(SECOND).is_none() && !alone.replica.driver().local.awaits_state);
+    assert!(alone.replica.driver().keystore().applied() > 50, "and it goes on");
+}
+
+/// The checkpoint needs the old state until it is written. So there would be memory for two.
+#[test]
+fn the_old_state_stays_until_its_checkpoint_is_written() {
+    let mut alone = Alone::leading(lost_checkpoint());
+    alone.pass(SECOND);
+    assert_eq!(alone.notes.checkpoints, [1]);
+    alone.receive_snapshot(50);
+    let (sender, old) = mpsc::channel();
+    alone.input(Input::ReleaseState(sender));
+    alone.pass(SECOND);
+    assert!(alone.notes.hurries && !alone.replica.driver().local.awaits_state);
+    alone.input(Input::Checkpointed(Ok(1)));
+    assert_eq!(old.recv().unwrap().applied(), 1);
+}
+
+/// Nothing may be applied to the empty state that is left.
+#[test]
+fn a_server_begins_again_if_the_snapshot_cannot_be_read_after_all() {
+    let mut alone = Alone::leading(Found::default());
+    alone.receive_snapshot(50);
+    alone.input(Input::ReleaseState(mpsc::channel().0));
+    alone.input(Input::ChunkWritten { index: 50, next_offset: 0 });
+    assert!(matches!(alone.pass(SECOND), Some(Ending::Restart(_))));
+}
+
+#[test]
+fn a_snapshot_that_nobody_waits_for_replaces_nothing() {
+    let mut alone = Alone::leading(Found::default());
+    let (sender, old) = mpsc::channel();
+    alone.input(Input::ReleaseState(sender));
+    assert!(old.recv().is_err(), "the state stays");
+    alone.input(whole_snapshot(alone.snapshot_at(50)));
+    alone.pass(SECOND);
+    assert!(alone.notes.placed.is_empty());
+}
+
+#[test]
+fn a_snapshot_that_waits_for_a_checkpoint_is_not_taken_for_a_leftover() {
+    let mut alone = Alone::leading(lost_checkpoint());
+    alone.pass(SECOND);
+    assert_eq!(alone.notes.checkpoints, [1]);
+    let arrived = alone.receive_snapshot(50);
+    alone.input(arrived);
+    alone.pass(60 * SECOND);
+    assert!(alone.notes.placed.is_empty(), "the checkpoint would take its name");
+    alone.input(Input::Checkpointed(Ok(1)));
+    alone.pass(SECOND);
+    assert_eq!((&alone.notes.placed[..], alone.notes.leftovers), (&[50][..], 0));
+}
+
+#[test]
+fn a_checkpoint_hurries_if_the_log_grows_or_a_snapshot_waits_for_it() {
+    let mut alone = Alone::leading(lost_checkpoint());
+    alone.pass(SECOND);
+    assert_eq!(alone.notes.checkpoints, [1]);
+    assert!(!alone.notes.hurries);
+    let grown = Found { replayed_bytes: 1 << 19, ..Found::default() };
+    alone.replica.files.log = Log::new(1..=1, &grown, 1);
+    alone.pass(SECOND);
+    assert!(std::mem::take(&mut alone.notes.hurries), "half of what makes the next one due");
+
+    alone.replica.files.log = Log::new(1..=1, &Found::default(), 1);
+    alone.pass(SECOND);
+    assert!(!alone.notes.hurries);
+    let arrived = alone.receive_snapshot(50);
+    alone.input(arrived);
+    alone.pass(SECOND);
+    assert!(alone.notes.hurries);
+}
+
+#[test]
+fn servers_take_turns_with_their_checkpoints() {
+    let begins = |id, sixths: u64| {
+        let grown = Found { replayed_bytes: (sixths << 20) / 6, ..Found::default() };
+        let mut alone = Alone::start_as(NodeId(id), grown).elected();
+        alone.pass(SECOND);
+        !alone.notes.checkpoints.is_empty()
+    };
+    let first = |id| [5, 7, 9, 11].into_iter().find(|sixths| begins(id, *sixths));
+    assert_eq!([1, 2, 3, 4].map(first), [7, 9, 11, 7].map(Some));
+}
+
+#[test]
+fn a_checkpoint_that_fails_is_tried_again_after_a_while() {
+    let mut alone = Alone::leading(lost_checkpoint());
+    alone.pass(SECOND);
+    let error = io::Error::from(io::ErrorKind::StorageFull);
+    alone.input(Input::Checkpointed(Err(WriteError::Io(error))));
+    assert_eq!(alone.replica.driver().report(0).trouble, Some(Trouble::NoCheckpoint));
+    alone.pass(9 * SECOND);
+    assert_eq!(alone.notes.checkpoints.len(), 1);
+    alone.pass(SECOND);
+    assert_eq!(alone.notes.checkpoints.len(), 2);
+    assert!(alone.notes.compacted.is_empty(), "the log keeps everything");
+    alone.input(Input::Checkpointed(Ok(1)));
+    assert_eq!(alone.replica.driver().report(0).trouble, None);
+}
+
+#[test]
+fn a_leader_writes_beside_the_loop_and_stops_when_all_is_answered() {
+    let mut alone = Alone::leading(Found::default());
+    alone.pass(SECOND);
+    assert!(matches!(alone.notes.steps[0], Progress::Member { .. }));
+    alone.input(Input::Stop);
+    assert!(alone.notes.is_closed, "nobody else could lead");
+    assert!(matches!(alone.pass(0), Some(Ending::Stopped)));
+    let (_, meta) = alone.replica.close(&mut alone.notes).expect("the first entry is new");
+    assert_eq!(meta.index, 1);
+}
+
+struct Nobody;
+
+impl Finish for Nobody {
+    fn finish(&self, _: Finished) {}
+}
+
+#[test]
+fn a_stop_does_not_wait_until_many_data_are_written() {
+    const BYTES: usize = 1 << 20;
+    let mut alone = Alone::leading(Found::default());
+    for number in 0..20 {
+        let value = "x".repeat(if number < 19 { BYTES } else { 1 });
+        let set = format!("set {number} 0 0 {}\r\n{value}\r\n", value.len());
+        let parsed = Parser::new(BYTES).next(&mut BytesMut::from(set.as_bytes()));
+        let Parsed::Request(request) = parsed else { panic!("a whole request") };
+        let batch = Batch::new(vec![request], BytesMut::new(), BYTES, Arc::new(Nobody));
+        alone.input(Input::Client(batch));
+        alone.pass(SECOND);
+        if let Some(index) = alone.notes.checkpoints.pop() {
+            alone.input(Input::Checkpointed(Ok(index)));
+        }
+    }
+    assert_eq!(alone.replica.driver().keystore().len(), 20);
+    assert!(!alone.replica.files.checkpoints.is_writing());
+    alone.input(Input::Stop);
+    assert!(matches!(alone.pass(0), Some(Ending::Stopped)));
+    assert!(
+        alone.replica.close(&mut alone.notes).is_none(),
+        "the next start reads it from the log"
+    );
+}
+
+#[test]
+fn whoever_is_to_stop_does_not_come_back_under_another_id() {
+    let place = || ToServer::Adopt {
+        cluster: CLUSTER,
+        id: ServerId(5),
+        voters: Vec::new(),
+        campaign: false,
+    };
+    let lb = SocketAddr::from(([127, 0, 0, 1], 5001));
+    let mut alone = Alone::start(Found::default());
+    alone.input(Input::FromLb { lb, message: place() });
+    assert!(matches!(alone.pass(0), Some(Ending::Rejoins(ServerId(5)))));
+    let mut alone = Alone::start(Found::default());
+    alone.input(Input::FromLb { lb, message: place() });
+    alone.input(Input::Stop);
+    alone.input(Input::FromLb { lb, message: place() });
+    assert!(matches!(alone.pass(0), Some(Ending::Stopped)));
+    let mut alone = Alone::start(Found::default());
+    alone.input(Input::LogFailed("input/output error".to_owned()));
+    alone.input(Input::FromLb { lb, message: place() });
+    assert!(matches!(alone.pass(0), Some(Ending::Restart(_))), "its disk counts more");
+}

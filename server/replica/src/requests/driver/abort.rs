@@ -1,0 +1,166 @@
+//! Events that end waiting batches: a deadline, a lost link, a new leader, a stop, a snapshot.
+//!
+//! Each takes the batches out of their parts, and says what is known about their outcome.
+//! `forwarding` then decides between another attempt and an error.
+
+use cluster::control::HandOver;
+use cluster::forward::Ended;
+use model::response::refusal::Refusal;
+use raft::{NodeId, SnapshotMeta};
+use state::keystore::Keystore;
+
+use super::Driver;
+use crate::requests::forwarding::messages::Refused;
+use crate::requests::job::{Job, Jobs, take_matching};
+use crate::requests::local::Now;
+
+impl Driver {
+    fn abort(&mut self, now: Now, jobs: Jobs, how: Ended) {
+        self.forwarding.all_ended(now, &self.local, jobs, how);
+    }
+
+    /// Ends the batches that have waited too long, or that this server can no longer decide.
+    pub(super) fn expire(&mut self, now: Now) {
+        let Driver { local, forwarding, reads, writes, deferred, .. } = self;
+        local.progress.tick(now, &local.node);
+        reads.recalled.tick(now.mono());
+        let progress = local.progress;
+        let is_late = |job: &Job| progress.deadline_of(job) <= now.mono();
+        let lacks_leader = local.node.leader().is_none();
+        let has_lapsed = |job: &Job| job.lapses_at <= now.mono() && (lacks_leader || is_late(job));
+        let is_overdue =
+            |job: &Job| has_lapsed(job) || (is_late(job) && !job.awaits_outcome(now.mono()));
+        let late_pops = forwarding.take_sent(|_, job| is_late(job) && !is_overdue(job));
+        forwarding.all_ended(now, local, late_pops, Ended::Lost);
+
+        let mut overdue = writes.proposals.take_if(|_, job| is_overdue(job));
+        overdue.extend(forwarding.take_sent(|_, job| is_overdue(job)));
+        take_matching(deferred, is_overdue, &mut overdue);
+        overdue.extend(reads.take_if(is_overdue));
+        forwarding.all_ended(now, local, overdue, Ended::Overdue);
+        forwarding.all_ended(now, local, writes.unlogged.take_if(is_overdue), Ended::NotExecuted);
+
+        let mut long = writes.long.take_if(local, is_overdue);
+        reads.long.take_if(is_overdue, &mut long);
+        long.into_iter().for_each(|job| forwarding.refuse_busy(now, local, job));
+        forwarding.expire_parked(now, local);
+        for job in forwarding.parked.take_if(|job| has_lapsed(job)) {
+            job.give_up(Refusal::NoLeader);
+        }
+
+        // The leader answers the reads for which this follower is too far behind.
+        if local.other_leader().is_some() {
+            for job in reads.take_behind(now.mono(), local.keystore.applied()) {
+                forwarding.forward(now, local, job);
+            }
+        }
+        if local.obstacles.cut_off.is_certain(now, &local.node) {
+            let parked = forwarding.parked.take_all();
+            forwarding.give_up(now, local, parked, Refusal::NoLeader);
+            let proposed = writes.proposals.take_if(|_, job| !job.awaits_outcome(now.mono()));
+            forwarding.all_ended(now, local, proposed, Ended::Unanswered);
+        }
+    }
+
+    /// The link to `peer` is gone, and with it all answers that it would have brought.
+    pub fn handle_link_lost(&mut self, now: Now, peer: NodeId) {
+        self.forwarding.session.link_lost(peer);
+        let sent = self.forwarding.take_sent(|to, _| to == peer);
+        self.abort(now, sent, Ended::Unanswered);
+    }
+
+    /// A new leader is known. Forwarded batches no longer wait for another server. Proposals from
+    /// this server's own time as leader may stay undecided for long. So all batches with ids go to
+    /// the new leader, where they take effect once.
+    pub(super) fn follow_leader(&mut self, now: Now, leader: NodeId) {
+        self.forwarding.session.ask_only(leader);
+        let mut jobs = self.forwarding.take_sent(|to, _| to != leader);
+        if leader != self.local.node.id() {
+            let commit = self.local.node.commit();
+            let has_ids = |job: &Job| job.forwarded.is_some() || job.attempt.is_named();
+            jobs.extend(self.writes.proposals.take_if(|last, job| last > commit && has_ids(job)));
+        }
+        self.abort(now, jobs, Ended::Unanswered);
+    }
+
+    /// Stops taking requests. A leader that has not handed over yet does so now.
+    pub fn handle_stop(&mut self, now: Now) {
+        self.local.obstacles.stopping = true;
+        if self.local.node.is_leader() {
+            // Without a candidate this fails, and the others elect after their timeout.
+            let _ = self.local.transfer(now, None, HandOver::Stop);
+        }
+        self.polls.give_back(now, &self.local, &mut self.forwarding);
+        for job in self.forwarding.parked.take_all() {
+            job.give_up(Refusal::ShuttingDown);
+        }
+    }
+
+    /// This server starts anew but keeps its links. Forwarders learn that their batches will get no
+    /// answer.
+    pub fn abandon_forwarded(&mut self, now: Now) -> Vec<Refused> {
+        let is_forwarded = |job: &Job| job.forwarded.is_some();
+        let mut undecided = self.forwarding.take_sent(|_, job| is_forwarded(job));
+        undecided.extend(self.writes.proposals.take_if(|_, job| is_forwarded(job)));
+        self.abort(now, undecided, Ended::Unanswered);
+        let mut waiting = Jobs::new();
+        take_matching(&mut self.deferred, is_forwarded, &mut waiting);
+        waiting.extend(self.reads.take_if(is_forwarded));
+        waiting.extend(self.writes.unlogged.take_if(is_forwarded));
+        waiting.extend(self.reads.lists.take_all());
+        waiting.extend(self.writes.long.take_if(&mut self.local, is_forwarded));
+        self.reads.long.take_if(is_forwarded, &mut waiting);
+        self.abandon_unfinished(now);
+        self.abort(now, waiting, Ended::NotExecuted);
+        self.polls.give_back(now, &self.local, &mut self.forwarding);
+        std::mem::take(&mut self.forwarding.refused)
+    }
+
+    /// Lets go of the state, to make room for that of a whole snapshot, which will replace it. Until
+    /// [`Driver::handle_snapshot`], the keystore is empty. No read is answered from it, because it has
+    /// applied nothing, and the core returns no entry to be applied.
+    ///
+    /// `None`: no snapshot replaces the state.
+    pub fn release_state(&mut self, now: Now) -> Option<Keystore> {
+        if self.local.awaits_state || !self.local.node.is_installing() {
+            return None;
+        }
+        // A listing under way keeps the old state.
+        let listings = self.reads.lists.take_all();
+        self.abort(now, listings, Ended::NotExecuted);
+        self.abandon_unfinished(now);
+        let polls = self.polls.take_readers();
+        self.abort(now, polls, Ended::NotExecuted);
+        self.local.release()
+    }
+
+    /// Continues with the state of a received snapshot. By now, its last chunk is written, the
+    /// keystore-file is replaced and the log-file begins after it, all durably.
+    ///
+    /// Returns the state that is no longer needed. Freeing a large one takes long, so the caller
+    /// should do that on another thread.
+    pub fn handle_snapshot(
+        &mut self,
+        now: Now,
+        next_offset: u64,
+        meta: SnapshotMeta,
+        mut state: Keystore,
+    ) -> Keystore {
+        if meta.index > self.local.keystore.applied() {
+            // The snapshot may contain entries of these batches. Only its sessions can tell.
+            let proposed = self.writes.proposals.take_up_to(meta.index);
+            self.abort(now, proposed, Ended::Unanswered);
+            self.abandon_unfinished(now);
+            self.local.install(meta.index, &mut state);
+        }
+        self.local.node.snapshot_written(now.mono_us, meta.index, next_offset, Some(meta));
+        state
+    }
+
+    /// Ends the batch of a half-applied entry without its answer.
+    fn abandon_unfinished(&mut self, now: Now) {
+        if let Some((_, Some(job))) = self.unfinished.take() {
+            self.forwarding.ended(now, &self.local, job, Ended::Unanswered);
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! Passes a batch from part to part, until one answers it or keeps it.
+
+use std::time::Duration;
+
+use cluster::forward::{ForwardReply, Mandate, Rejection, WriteIds};
+use frontend::{Batch, Wait};
+use model::request::poll::{PollKind, WaiterStage};
+use model::request::{Kind, Request};
+use model::response::refusal::Refusal;
+use model::transaction::Transaction;
+use raft::NodeId;
+
+use super::Driver;
+use crate::requests::job::{ForwardId, Job, Jobs, Step, prefetch};
+use crate::requests::local::Now;
+use crate::requests::local::status::answer_stats;
+use crate::requests::polls::waiters::waiter_stage;
+use crate::requests::reads::answer::{answer_each, claim_stale};
+use crate::requests::reads::expiry::check_expiry;
+use crate::requests::reads::saves::{await_checkpoint, is_save};
+use crate::requests::transactions::task::Ran;
+use crate::requests::writes::expiry::SWEPT_SLOTS;
+use crate::requests::writes::transactions::{LAST_MOMENT, Proposer};
+
+impl Driver {
+    /// Takes requests from a client of this server, which may have given ids to its writes.
+    ///
+    /// An empty batch is a barrier. It is finished once this server has applied everything that was
+    /// acknowledged before, and dropped if that cannot be confirmed.
+    pub fn handle_client(&mut self, now: Now, batch: Batch) {
+        let deadline = self.deadline(now, &batch);
+        let ids = batch.ids;
+        self.local.telemetry.hot_keys.count(&batch.requests);
+        let mut job = Job::new(batch, ids, deadline, None);
+        job.lapses_at = job.batch.lapses_at(now.mono());
+        self.route(now, job);
+    }
+
+    /// Takes requests from a load balancer, or from a peer that takes this server for the leader.
+    /// `ids` name the writes.
+    pub fn handle_forwarded(&mut self, now: Now, from: ForwardId, ids: WriteIds, batch: Batch) {
+        let deadline = self.deadline(now, &batch);
+        self.local.telemetry.hot_keys.count(&batch.requests);
+        self.route(now, Job::new(batch, ids, deadline, Some(from)));
+    }
+
+    /// Takes reads from a load balancer that confirms `mandate` itself.
+    pub fn handle_mandated(
+        &mut self,
+        now: Now,
+        from: ForwardId,
+        ids: WriteIds,
+        mandate: Mandate,
+        batch: Batch,
+    ) {
+        let deadline = self.deadline(now, &batch);
+        self.local.telemetry.hot_keys.count(&batch.requests);
+        let mut job = Job::new(batch, ids, deadline, Some(from));
+        job.mandate = Some(mandate);
+        self.route(now, job);
+    }
+
+    /// Takes a load balancer's question whether `mandate` still holds.
+    pub fn handle_question(&mut self, now: Now, from: ForwardId, mandate: Mandate) {
+        self.reads.take_question(now, &mut self.local.node, from, mandate);
+    }
+
+    /// The time by which a batch is answered. A batch that waited long behind others still gets a
+    /// short chance, unless there is no leader to try.
+    fn deadline(&self, now: Now, batch: &Batch) -> Duration {
+        let left = match self.local.node.leader() {
+            Some(_) => batch.time_left().max(batch.late_chance()),
+            None => batch.time_left(),
+        };
+        now.mono() + left
+    }
+
+    /// Takes the leader's answer to a forwarded batch.
+    pub fn handle_forward_reply(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        number: u64,
+        reply: &ForwardReply,
+    ) {
+        self.forwarding.handle_reply(now, &self.local, from, number, reply);
+    }
+
+    /// A batch could not be sent to `to`, so it was not executed there.
+    pub fn handle_forward_failed(&mut self, now: Now, to: NodeId, number: u64) {
+        self.handle_forward_reply(now, to, number, &ForwardReply::Refused(Rejection::NotLeader));
+    }
+
+    /// Takes the result of a long transaction from its thread.
+    pub fn handle_ran(&mut self, now: Now, ran: Ran) {
+        self.local.telemetry.counts.add_get(ran.keys_read, ran.hits);
+        self.executor.running = self.executor.running.saturating_sub(1);
+        if !self.reads.long.awaits(&ran) {
+            return self.writes.handle_ran(now, &mut self.local, ran);
+        }
+        let step = self.reads.long.finish(ran.reply, &mut self.deferred);
+        self.dispatch(now, step);
+    }
+
+    /// Passes a batch to the part that its remaining requests need.
+    pub(super) fn route(&mut self, now: Now, mut job: Box<Job>) {
+        let Some(need) = job.need() else {
+            self.answer_reads(&mut job, false);
+            return job.finish();
+        };
+        let step = match self.local.obstacles.to_all() {
+            // Its sender may know a better server.
+            Some(_) if job.forwarded.is_some() => Step::Retry(job),
+            Some(why) => return job.give_up(why),
+            None if job.batch.is_abandoned() => return job.give_up(Refusal::NoLeader),
+            None if job.mandate.is_some() => self.route_mandated(now, need, job),
+            None if need == Kind::Read => self.route_read(now, job),
+            None if self.local.node.is_leader() => self.propose(now, job),
+            None => Step::Forward(job),
+        };
+        self.dispatch(now, step);
+    }
+
+    /// Takes the step that a part has returned.
+    #[inline(always)]
+    pub(super) fn dispatch(&mut self, now: Now, step: Step) {
+        match step {
+            Step::Done => {}
+            Step::Route(job) => self.route(now, job),
+            Step::Forward(job) => self.forwarding.forward(now, &self.local, job),
+            Step::Retry(job) => self.forwarding.retry(now, &self.local, job),
+            Step::AwaitTime(job) => self.deferred.push_back(job),
+            Step::Throttle(job) => self.throttle(now, job),
+        }
+    }
+
+    fn throttle(&mut self, now: Now, job: Box<Job>) {
+        let last_moment = LAST_MOMENT.min(job.batch.time_limit() / 4);
+        match now.mono() + last_moment < self.local.progress.deadline_of(&job) {
+            true => self.deferred.push_back(job),
+            false => self.forwarding.refuse_busy(now, &self.local, job),
+        }
+    }
+
+    fn route_mandated(&mut self, now: Now, need: Kind, mut job: Box<Job>) -> Step {
+        // The claim of a stale item is a write, whose reply must not be dropped.
+        if need != Kind::Read {
+            return Step::Retry(job);
+        }
+        job.split_by_reply_size(&self.local.keystore);
+        self.reads.push_mandated(now, &self.local.node, job)
+    }
+
+    fn route_read(&mut self, now: Now, mut job: Box<Job>) -> Step {
+        let Driver { local, forwarding, polls, reads, .. } = self;
+        let needs_leader = |it: &Transaction| {
+            it.needs_leader() || PollKind::of(it).is_some_and(PollKind::needs_leader)
+        };
+        match waiter_stage(&job) {
+            // It must not overtake the waiter's pop, which may be parked.
+            Some(WaiterStage::Leaves)
+                if job.forwarded.is_none() && !forwarding.parked.is_empty() =>
+            {
+                return Step::Retry(job);
+            }
+            Some(_) if !local.node.is_leader() => return Step::Forward(job),
+            // Only a waiter's first poll needs a read index.
+            Some(WaiterStage::Joins) => {}
+            Some(_) => return polls.take(now, local, job).map_or_else(|step| step, Step::Retry),
+            None if local.other_leader().is_some()
+                && (!local.can_read() || job.transactions().any(needs_leader))
+                && !job.is_about_this_server() =>
+            {
+                return Step::Forward(job);
+            }
+            None => {
+                job.split_by_reply_size(&local.keystore);
+                job.waits.begin(Wait::Majority, now.mono());
+            }
+        }
+        reads.push(job);
+        Step::Done
+    }
+
+    fn propose(&mut self, now: Now, job: Box<Job>) -> Step {
+        let Driver { local, forwarding, executor, polls, writes, .. } = self;
+        polls.waiters.note_write(&job);
+        let (stamp, mut job) = match writes.prepare(now, local, job) {
+            Ok(prepared) => prepared,
+            Err(step) => return step,
+        };
+        if !job.proposes_transactions() {
+            return writes.propose(now, local, stamp, job);
+        }
+        if !job.batch.needs_outcome() {
+            job.forget_own_ids();
+        } else if !forwarding.name_own_pop(now, local, &mut job) {
+            return Step::Retry(job);
+        }
+        Proposer { local, executor, writes, waiters: &mut polls.waiters }.propose(now, stamp, job)
+    }
+
+    /// Answers batches of reads whose read index is applied.
+    pub(super) fn answer_confirmed(&mut self, now: Now, mut jobs: Jobs) {
+        let mut prefetched = 0;
+        loop {
+            if prefetched == 0 {
+                prefetched = prefetch::of_reads(&self.local.keystore, &jobs);
+            }
+            let Some(job) = jobs.pop_front() else { return };
+            prefetched = prefetched.saturating_sub(job.keys_to_read().count());
+            if let Err(step) = self.read(now, job) {
+                self.dispatch(now, step);
+            }
+        }
+    }
+
+    /// Answers one of them, unless a part sends it elsewhere.
+    #[inline(always)]
+    fn read(&mut self, now: Now, job: Box<Job>) -> Result<(), Step> {
+        let Driver { local, executor, reads, polls, .. } = self;
+        let job = check_expiry(now, local, job)?;
+        let job = polls.take(now, local, job)?;
+        let Some(mut job) = reads.lists.take(job) else { return Ok(()) };
+        if job.has_transactions {
+            if is_save(&job) {
+                return Err(await_checkpoint(now, local, job));
+            }
+            if !executor.pacing.allows(now.mono_us, false) {
+                local.note_progress(now);
+                return Err(Step::Throttle(job));
+            }
+            reads.refresh_time(now, local);
+        }
+        if claim_stale(local, &mut job) {
+            return Err(Step::Route(job));
+        }
+        job.split_by_key_count();
+        self.answer_reads(&mut job, false);
+        match job.is_at_long_read() {
+            true => self.reads.long.begin(&self.local, &mut self.executor, job),
+            false => job.finish(),
+        }
+        Ok(())
+    }
+
+    /// Answers requests from the cursor up to the next one that needs an entry. With `is_past`, that
+    /// write took effect earlier.
+    #[inline]
+    pub(super) fn answer_reads(&mut self, job: &mut Job, is_past: bool) {
+        let Some(next) = job.left().first() else { return };
+        let needs_entry = next.transaction().is_some_and(|it| it.needs().entry);
+        if is_past || !needs_entry || job.refusal().is_some() {
+            self.answer_reads_and_stats(job, is_past);
+        }
+    }
+
+    fn answer_reads_and_stats(&mut self, job: &mut Job, is_past: bool) {
+        let past = is_past.then_some(&self.reads.recalled);
+        while answer_each(&mut self.local, &mut self.executor, job, past)
+            && let mut to = job.batch.responder(job.cursor)
+            && let Request::Stats { what } = to.request
+        {
+            // So a few items that `mx` has just deleted are not counted.
+            self.local.keystore.sweep(SWEPT_SLOTS);
+            let backlog = self.backlog();
+            answer_stats(&mut self.local, backlog, what, &mut to);
+            job.pass();
+        }
+    }
+}

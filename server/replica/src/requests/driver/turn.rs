@@ -1,0 +1,246 @@
+//! The timers and the output of a turn.
+
+use cluster::control::{HandOver, Trouble};
+use cluster::forward::Ended;
+use raft::{Event, Output, Time};
+use state::command::{Action, Payload};
+
+use super::Driver;
+use super::actions::Actions;
+use crate::requests::local::{LocalState, Node, Now};
+
+impl Driver {
+    /// The latest time for the next turn, which begins with [`Driver::handle_timeout`] and
+    /// [`Driver::work_in_background`].
+    pub fn poll_timeout(&self) -> Time {
+        let Driver { local, polls, writes, expiry, .. } = self;
+        if local.has_more_to_apply() {
+            return 0;
+        }
+        let core = polls.waiters.held_until().unwrap_or_else(|| local.node.next_deadline());
+        let next = core.min(polls.next(local, &self.forwarding));
+        let timers = [self.executor.pacing.next(), self.pruning.next(), expiry.next_report()];
+        let next = timers.into_iter().flatten().fold(next, Time::min);
+        if local.awaits_state {
+            return next;
+        }
+        let background = [
+            expiry.next_sweep(&local.keystore),
+            self.reads.lists.next(),
+            writes.admission.evictions.next().filter(|_| !local.blocks_writes()),
+            writes.long.is_due(&local.node).then_some(0),
+        ];
+        background.into_iter().flatten().fold(next, Time::min)
+    }
+
+    /// Does the core's work that is due by now. On a leader, that is so whenever it has something new
+    /// for its peers.
+    pub fn handle_timeout(&mut self, now: Now) {
+        if now.mono_us >= self.local.node.next_deadline() {
+            self.local.node.tick(now.mono_us);
+        }
+    }
+
+    /// Does a piece of the long work, if it is time: sweeping the keystore, and listings.
+    pub fn work_in_background(&mut self, now: Now) {
+        self.advance_long_transactions(now);
+        let local = &mut self.local;
+        if local.awaits_state || local.keystore.is_half_applied() {
+            return;
+        }
+        self.expiry.sweep(now, &mut local.keystore);
+        let reclaimed = local.keystore.take_reclaimed();
+        // All servers free the memory of dead items, each at its own time. The leader alone counts.
+        if local.node.is_leader() {
+            local.telemetry.count_reclaimed(reclaimed);
+        }
+        self.reads.lists.tick(now, &mut local.keystore);
+        if let Some(verdict) = local.integrity.note(&local.node, &mut local.keystore) {
+            local.propose_own(now, verdict);
+        }
+    }
+
+    /// Does all work that is due by now. This looks at everything that waits, so it is for several
+    /// times a second.
+    pub fn handle_tick(&mut self, now: Now) {
+        self.handle_timeout(now);
+        self.expire(now);
+        if let Some(batch) = self.in_doubt.long.take() {
+            self.handle_client(now, batch);
+        }
+        let local = &mut self.local;
+        let (clock, context) = local.clock();
+        let time_ms = clock.tick(now, context);
+        local.keystore.see_time(time_ms);
+        local.follow_clocks(now);
+        if self.expiry.tick(now, &local.node, &local.keystore) {
+            local.propose_own(now, Action::Clock);
+        }
+        if let Some(check) = local.integrity.tick(now, &local.node) {
+            local.propose_own(now, check);
+        }
+        self.work_in_background(now);
+        let LocalState { node, keystore, telemetry, .. } = &mut self.local;
+        keystore.survey_longest();
+        self.executor.tick(keystore);
+        self.forwarding.unpark |= !self.forwarding.parked.is_empty();
+        telemetry.peak_memory_bytes = telemetry.peak_memory_bytes.max(keystore.memory_bytes());
+        if let Some(dump) = &mut *telemetry.saves.dump() {
+            dump.writes = telemetry.counts.writes();
+            dump.follows = node.leader().is_some_and(|leader| leader != node.id());
+        }
+        telemetry.hot_keys.tick(now.mono().as_secs());
+        telemetry.recent.tick(now.mono_us, node.commit(), keystore);
+        let waits = node.is_leader() && node.last_index() > node.commit();
+        telemetry.recent.waits_after(waits.then(|| node.commit()));
+    }
+
+    #[inline]
+    pub(crate) fn advance_long_transactions(&mut self, now: Now) {
+        if self.reads.long.is_running() {
+            self.local.note_progress(now);
+        } else if self.writes.long.is_idle() {
+            return;
+        }
+        let step = self.writes.long.advance(now, &mut self.local, &mut self.writes.proposals);
+        self.dispatch(now, step);
+        if !self.local.blocks_writes() {
+            // These come first, or one long write after the other would starve them.
+            self.writes.evict(now, &mut self.local);
+            self.propose_own_transactions(now);
+            for job in std::mem::take(&mut self.writes.long.blocked) {
+                self.route(now, job);
+            }
+        }
+    }
+
+    /// Removes expired fields, drops dead ports, and settles pops in doubt. What is due during a long
+    /// write stays due.
+    #[inline]
+    pub(super) fn propose_own_transactions(&mut self, now: Now) {
+        let Driver { local, executor, polls, pruning, in_doubt, .. } = self;
+        pruning.prune(now, local, executor);
+        if !local.blocks_writes() {
+            polls.channels.tick(now, local, executor);
+            in_doubt.tick(now, local, executor);
+        }
+    }
+
+    /// Collects the results of this turn's inputs. `watch` sees the core and its output, for example
+    /// to check invariants.
+    pub fn poll_actions(
+        &mut self,
+        now: Now,
+        actions: &mut Actions,
+        watch: impl FnOnce(&Node, &Output<Payload>),
+    ) {
+        if self.local.integrity.has_failed() && self.local.node.is_leader() {
+            // Without a candidate this fails, but the loop stops serving anyway.
+            let _ = self.local.transfer(now, None, HandOver::Trouble(Trouble::DataDiffer));
+        }
+        if std::mem::take(&mut self.forwarding.unpark) && self.local.node.leader().is_some() {
+            for job in self.forwarding.parked.take_all() {
+                self.route(now, job);
+            }
+        }
+        if !self.polls.waiters.is_empty() {
+            self.polls.waiters.serve(now, &self.local, &mut self.executor, &mut self.forwarding);
+        }
+        self.writes.evict(now, &mut self.local);
+        self.reads.ask(now, &mut self.local.node);
+        // While the disk cannot take a batch, the core holds back what must not overtake it.
+        self.output.persist = actions.persist.take();
+        self.output.holds_batch = actions.log_is_busy;
+        if !self.polls.waiters.hold_output(now, &self.local.node) {
+            self.local.node.take_output(now.mono_us, &mut self.output);
+            watch(&self.local.node, &self.output);
+        }
+        if self.local.clock.wants_to_ask(now, &self.local.node) {
+            let (clock, context) = self.local.clock();
+            clock.ask(now, context, &mut actions.tell);
+        }
+        let output = &mut self.output;
+        actions.send.append(&mut output.send);
+        actions.persist = output.persist.take();
+        actions.fetch.append(&mut output.fetch);
+        actions.snapshots.append(&mut output.snapshots);
+        self.local.committed.append(&mut output.committed);
+        for ready in output.reads.drain(..) {
+            self.writes.unlogged.confirmed(ready.request);
+            self.reads.confirmed(ready.request, ready.index);
+        }
+        actions.confirm.append(&mut self.reads.mandates.confirmed);
+        self.note_events(now, actions);
+        for request in std::mem::take(&mut self.output.reads_failed) {
+            let jobs = self.reads.failed(request);
+            self.forwarding.all_ended(now, &self.local, jobs, Ended::NotExecuted);
+        }
+        self.forwarding.flush(&mut actions.forward, &mut actions.refuse);
+        if let Some(failure) = self.local.integrity.flush(&mut actions.digests) {
+            actions.integrity_failure.get_or_insert(failure);
+        }
+        actions.tasks.append(&mut self.executor.tasks);
+    }
+
+    /// Takes the events of this turn.
+    fn note_events(&mut self, now: Now, actions: &mut Actions) {
+        let local = &mut self.local;
+        actions.changed |= std::mem::take(&mut local.telemetry.succession.is_news);
+        let mut leads = None;
+        for event in self.output.events.drain(..) {
+            match event {
+                Event::Role { role, term, leader } => {
+                    local.telemetry.roles.note(now, role, term, leader);
+                    local.telemetry.succession.note(now, &local.node, role, leader);
+                    actions.changed = true;
+                    self.forwarding.unpark |= leader.is_some();
+                    leads = leader.or(leads);
+                    local.keystore.forget_victims();
+                    local.obstacles.cut_off.note_role(now, &local.node, (role, term, leader));
+                }
+                Event::Membership { index, membership } => {
+                    tracing::info!(
+                        index,
+                        voters = ?membership.voters().map(|id| id.0).collect::<Vec<_>>(),
+                        members = membership.members.len(),
+                        "membership"
+                    );
+                    actions.changed = true;
+                }
+                Event::Truncated { from } => tracing::info!(from, "log suffix replaced"),
+                Event::FloorReached { last } => {
+                    tracing::info!(index = last.index, term = last.term, "lost entries are back");
+                    actions.changed = true;
+                }
+                Event::Rejected { from, why: raft::COMMITTED_DIFFERS } => {
+                    actions.contradicted_by = Some(from);
+                }
+                Event::Rejected { from, why } => {
+                    tracing::warn!(from = from.0, why, "message of a peer refused");
+                }
+            }
+        }
+        if let Some(leader) = leads {
+            self.writes.admission.activity.note_leading(now, &local.node, &local.keystore);
+            self.follow_leader(now, leader);
+        }
+    }
+
+    /// Whether this turn goes on with [`Driver::poll_actions`]. It does not if entries are left to
+    /// apply: the next turn follows at once, and takes new inputs first. Output that waits for the
+    /// disk to take the current batch does not count.
+    pub fn wants_poll(&self, actions: &Actions) -> bool {
+        let core = match actions.persist.is_some() || actions.log_is_busy {
+            _ if self.polls.waiters.held_until().is_some() => false,
+            true => self.local.node.has_output_beside_batch(),
+            false => self.local.node.has_output(),
+        };
+        let parts = || self.forwarding.has_output() || self.local.integrity.has_output();
+        !self.local.has_more_to_apply() && (core || parts() || !self.executor.tasks.is_empty())
+    }
+
+    /// Ends a turn.
+    pub fn end_turn(&mut self) {
+        self.last_work = self.local.keystore.end_turn();
+    }
+}

@@ -1,0 +1,126 @@
+//! Looks up the items that a request asks for, and responds with them.
+
+use frontend::Responder;
+use model::limits::MAX_ITEM_BYTES;
+use model::operation::{Fetch, Operation, Outcome};
+use model::request::{Confirm, Keys, Request};
+use model::response::refusal::Refusal;
+use model::response::{Found, Hit, Items, Lookups, Prefetcher, Response};
+use protocol::memcached::asks_for_value;
+
+/// Most bytes that an answer has in addition to an item's key and value.
+const OVERHEAD_BYTES: usize = 64;
+
+/// The approximate length of an item in an answer.
+pub(crate) fn bytes_of(found: &Found<'_>) -> usize {
+    OVERHEAD_BYTES + found.item.key.len() + found.item.string().len()
+}
+
+/// Whether memcached's clients can get its value. Copying a longer one would hold up the loop.
+#[inline]
+fn is_readable(found: &Found<'_>) -> bool {
+    found.item.tree.is_none() || found.item.string().len() <= MAX_ITEM_BYTES
+}
+
+/// Whether the answer to a meta command with these flags can have this item.
+fn fits(found: &Found<'_>, flags: &[u8], limit: usize, to: &Responder<'_>) -> bool {
+    match is_readable(found) {
+        true => to.has_room(found.item.string().len(), limit),
+        false => !asks_for_value(flags),
+    }
+}
+
+/// Answers a read of items by their keys. The replies of the batch may grow to `limit` bytes. A
+/// larger answer becomes a refusal, without any values before it.
+pub(crate) fn answer_read(items: &impl Items, limit: usize, to: &mut Responder<'_>) -> Lookups {
+    let request = to.request;
+    if let Request::MetaGet { key, peeks, .. } = request {
+        return answer_one(items, key, !peeks, limit, to);
+    }
+    if let Request::Get { keys: Keys::One(key), .. } = request {
+        return answer_keys(items, std::iter::once(&key[..]), limit, to);
+    }
+    let mut prefetcher = Prefetcher::new(request.keys_to_read());
+    answer_keys(items, request.keys_to_read().inspect(|_| prefetcher.step(items)), limit, to)
+}
+
+/// Answers a write that was applied. `cas` is the token of the stored item, unless the write is a
+/// repeat that was applied before. Returns the lookups for the answer, if it needs any.
+pub(crate) fn answer_write(
+    outcome: Outcome,
+    cas: Option<u64>,
+    items: &impl Items,
+    limit: usize,
+    to: &mut Responder<'_>,
+) -> Lookups {
+    let mut lookups = Lookups::default();
+    let Request::Write { operation, confirm } = to.request else { return lookups };
+    if let Operation::Touch(touch) = operation
+        && touch.fetch != Fetch::Outcome
+    {
+        return answer_keys(items, touch.keys(), limit, to);
+    }
+    if !confirm.needs_item() {
+        to.send(Response::Written { outcome, cas, item: None });
+        return lookups;
+    }
+    let key = operation.key().unwrap_or_default();
+    let found = lookups.note(items.look(key, matches!(operation, Operation::Refresh(_))));
+    let returned = found.filter(|_| outcome.returns_item());
+    if let Confirm::Meta(flags) = confirm
+        && returned.is_some_and(|found| !fits(&found, flags, limit, to))
+    {
+        to.send(Response::Refused(Refusal::ReplyTooLarge));
+    } else {
+        let share = &|| items.share(key);
+        let item = found.as_ref().map(|found| Hit { found, share });
+        to.send(Response::Written { outcome, cas, item });
+    }
+    lookups
+}
+
+/// Answers a read of one item with its data. `uses` says whether that counts as a use of the item.
+fn answer_one(
+    items: &impl Items,
+    key: &[u8],
+    uses: bool,
+    limit: usize,
+    to: &mut Responder<'_>,
+) -> Lookups {
+    let mut lookups = Lookups::default();
+    let Request::MetaGet { flags, debug, .. } = to.request else { return lookups };
+    match &lookups.note(items.look(key, uses)) {
+        Some(found) if *debug || fits(found, flags, limit, to) => {
+            to.send(Response::Item(Hit { found, share: &|| items.share(key) }));
+        }
+        Some(_) => to.send(Response::Refused(Refusal::ReplyTooLarge)),
+        None => to.send(Response::Miss),
+    }
+    lookups
+}
+
+fn answer_keys<'k>(
+    items: &impl Items,
+    keys: impl Iterator<Item = &'k [u8]>,
+    limit: usize,
+    to: &mut Responder<'_>,
+) -> Lookups {
+    let (before, mut lookups, mut is_whole) = (to.mark(), Lookups::default(), true);
+    for key in keys {
+        match &lookups.note(items.look(key, true)) {
+            _ if !is_whole => {}
+            Some(found) if is_readable(found) && to.has_room(bytes_of(found), limit) => {
+                to.send(Response::Item(Hit { found, share: &|| items.share(key) }));
+            }
+            Some(_) => is_whole = false,
+            None => to.send(Response::Miss),
+        }
+    }
+    if is_whole {
+        to.send(Response::End);
+    } else {
+        to.take_back(before);
+        to.send(Response::Refused(Refusal::ReplyTooLarge));
+    }
+    lookups
+}

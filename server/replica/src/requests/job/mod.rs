@@ -1,0 +1,472 @@
+//! A batch with its progress: how many requests are answered, and how the batch ends.
+
+pub(super) mod early_reads;
+pub(super) mod items;
+pub(super) mod prefetch;
+mod split;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use cluster::forward::{Attempt, Failure, Mandate, Pending, WriteIds};
+use cluster::status::CURRENT;
+use frontend::{Batch, Waits};
+use model::limits::{MAX_FORWARDED_REPLY_BYTES, MAX_READ_REPLY_BYTES, REPLY_PART_BYTES};
+use model::operation::Operation;
+use model::request::{Keys, Kind, Left, Request};
+use model::response::refusal::Refusal;
+use model::response::{Items, Response};
+use model::transaction::{Reply, Transaction};
+use protocol::Replies;
+use raft::NodeId;
+use state::command::RequestId;
+
+use split::{NoItems, split_point};
+
+/// Batches in their order.
+pub(super) type Jobs = VecDeque<Box<Job>>;
+
+/// A batch of requests that the driver works on. It is boxed, because it has several owners one after
+/// another, and each move would copy half a kilobyte.
+#[derive(Debug)]
+pub(super) struct Job {
+    pub(super) batch: Batch,
+    /// Requests before this one are answered.
+    pub(super) cursor: usize,
+    /// On the monotonic clock. Long work puts it off: see `local/health/progress.rs`.
+    pub(super) deadline: Duration,
+    /// Until then its client waits through an outage.
+    paused_until: Duration,
+    /// See [`Batch::lapses_at`].
+    pub(super) lapses_at: Duration,
+    /// The sender and its number, if the batch was forwarded to this server.
+    pub(super) forwarded: Option<ForwardId>,
+    /// Set if its sender confirms the leader. It then drops the replies unless this mandate holds.
+    pub(super) mandate: Option<Mandate>,
+    /// The ids of the requests from the cursor on, and whether these were sent before.
+    pub(super) attempt: Attempt,
+    /// What it waits for, for the log of slow requests.
+    pub(super) waits: Waits,
+    /// The cluster's time when this leader first tried to answer its reads.
+    pub(super) read_at_ms: Option<u64>,
+    /// The number of the checkpoint that its `SAVE` waits for.
+    pub(super) checkpoint: Option<u64>,
+    /// Whether any of its requests is a transaction.
+    pub(super) has_transactions: bool,
+    /// Whether even its transactions without effects need entries: see `writes/unlogged.rs`.
+    pub(super) needs_entries: bool,
+    /// The position of a read that needs more than a turn.
+    pub(super) long_read: Option<usize>,
+    /// The reply to the long transaction that was proposed last, unless its entry has that.
+    pub(super) encoded_reply: Option<Box<Replies>>,
+    /// Whether it was forwarded, and each request gets one key. Such a batch is cut while it is
+    /// answered, which spares each key a second lookup.
+    is_cut_late: bool,
+    /// Writes that are not executed here: their positions, and the reasons.
+    refused: BTreeMap<usize, Refusal>,
+    /// Number of writes that were not applied because their session is unknown. `applied` counts
+    /// all other answered writes.
+    no_session: usize,
+    applied: usize,
+}
+
+impl Pending for Box<Job> {
+    fn deadline(&self) -> Duration {
+        self.deadline
+    }
+
+    fn bytes(&self) -> usize {
+        self.batch.bytes
+    }
+}
+
+impl Job {
+    /// A batch. `ids` are those of its writes, if the sender has named them.
+    pub(super) fn new(
+        batch: Batch,
+        ids: WriteIds,
+        deadline: Duration,
+        forwarded: Option<ForwardId>,
+    ) -> Box<Self> {
+        let waits = Waits::of(&ids);
+        let attempt = Attempt::named(ids);
+        let refused = BTreeMap::new();
+        let gets_one = |it: &Request| matches!(it, Request::Get { keys: Keys::One(_), .. });
+        Box::new(Job {
+            is_cut_late: forwarded.is_some() && batch.requests.iter().all(gets_one),
+            has_transactions: batch.requests.iter().any(|request| request.transaction().is_some()),
+            paused_until: batch.overtime().map_or(Duration::ZERO, |more| deadline + more),
+            lapses_at: Duration::MAX,
+            batch,
+            cursor: 0,
+            deadline,
+            forwarded,
+            attempt,
+            waits,
+            mandate: None,
+            read_at_ms: None,
+            checkpoint: None,
+            needs_entries: false,
+            long_read: None,
+            encoded_reply: None,
+            refused,
+            no_session: 0,
+            applied: 0,
+        })
+    }
+
+    /// The id of the request at `position`.
+    pub(super) fn id_of(&self, position: usize) -> Option<RequestId> {
+        let ids = self.attempt.id_of(position - self.cursor)?;
+        let WriteIds { session, first_sequence: sequence, done_below, .. } = ids;
+        Some(RequestId { session, sequence, done_below })
+    }
+
+    /// Whether the batch comes from a client of this server that has named its writes.
+    pub(super) fn is_named_by_client(&self) -> bool {
+        self.forwarded.is_none() && self.attempt.is_named() && !self.attempt.is_named_here()
+    }
+
+    /// This server wanted to forward the batch, but leads now. Unless another server may have executed
+    /// it, it is treated as new and waits for its own entries.
+    pub(super) fn forget_own_ids(&mut self) {
+        if self.attempt.is_named_here() && !self.attempt.is_exposed() {
+            self.attempt = Attempt::default();
+        }
+    }
+
+    /// Whether no write of the batch was applied, in each case because the session is unknown.
+    pub(super) fn has_no_session(&self) -> bool {
+        self.no_session > 0 && self.applied == 0
+    }
+
+    /// Whether a forwarder's batch that meets an unknown session has had earlier writes applied, and
+    /// can give back the others.
+    pub(super) fn has_outlived_its_session(&self) -> bool {
+        self.forwarded.is_some() && self.applied > 0 && self.is_done_in_part()
+    }
+
+    /// Whether the batch is empty: then it only asks to confirm that this server's data are
+    /// current.
+    fn is_barrier(&self) -> bool {
+        self.batch.requests.is_empty()
+    }
+
+    /// Whether the batch needs the current data of this server, and no other one can answer it: a
+    /// barrier, or requests for [`CURRENT`].
+    pub(super) fn is_about_this_server(&self) -> bool {
+        let is_report =
+            |request: &Request| matches!(request, Request::Stats { what } if what == CURRENT);
+        self.batch.requests.iter().all(is_report)
+    }
+
+    /// The requests without an answer so far.
+    pub(super) fn left(&self) -> &[Request] {
+        &self.batch.requests[self.cursor..]
+    }
+
+    /// The highest need of the remaining requests: a write that is not refused, else a read.
+    /// `None`: nothing.
+    pub(super) fn need(&self) -> Option<Kind> {
+        if self.entries().next().is_some() {
+            return Some(Kind::Write);
+        }
+        if self.is_about_this_server() {
+            return Some(Kind::Read);
+        }
+        let is_read = |request: &Request| match request.kind() {
+            Kind::Read => true,
+            Kind::Write | Kind::Cluster | Kind::Local => false,
+        };
+        self.left().iter().any(is_read).then_some(Kind::Read)
+    }
+
+    /// The remaining requests that need an entry and are not refused, with their positions.
+    pub(super) fn entries(&self) -> impl Iterator<Item = (usize, &Request)> {
+        let left = self.batch.requests.iter().enumerate().skip(self.cursor);
+        left.filter(|(position, request)| {
+            request.is_write() && !self.refused.contains_key(position)
+        })
+    }
+
+    /// The operations of these, up to the first transaction.
+    pub(super) fn writes(&self) -> impl Iterator<Item = (usize, &Operation<Bytes>)> {
+        self.entries().map_while(|(position, request)| {
+            let Request::Write { operation, .. } = request else { return None };
+            Some((position, operation))
+        })
+    }
+
+    /// The remaining transactions.
+    pub(super) fn transactions(&self) -> impl Iterator<Item = &Transaction> {
+        let left = if self.has_transactions { self.left() } else { &[] };
+        left.iter().filter_map(Request::transaction)
+    }
+
+    /// Those of them before `end` that are not refused, with their positions.
+    pub(super) fn to_propose(&self, end: usize) -> impl Iterator<Item = (usize, &Transaction)> {
+        let left = self.batch.requests[..end].iter().enumerate().skip(self.cursor);
+        left.filter(|(position, _)| !self.refused.contains_key(position))
+            .filter_map(|(position, request)| Some((position, request.transaction()?)))
+    }
+
+    /// Refuses the writes at these positions, for this reason.
+    pub(super) fn refuse(&mut self, positions: Vec<usize>, why: Refusal) {
+        self.refused.extend(positions.into_iter().map(|position| (position, why)));
+    }
+
+    /// Refuses all remaining writes.
+    pub(super) fn refuse_writes(&mut self, why: Refusal) {
+        let positions = self.entries().map(|(position, _)| position).collect();
+        self.refuse(positions, why);
+    }
+
+    /// Forgets the refusals, since another server may have room for these writes.
+    pub(super) fn clear_refusals(&mut self) {
+        self.refused.clear();
+    }
+
+    /// Why the request at the cursor is refused, if it is.
+    pub(super) fn refusal(&self) -> Option<Refusal> {
+        self.refused.get(&self.cursor).copied()
+    }
+
+    /// Whether there is a write to execute among the remaining requests.
+    pub(super) fn has_writes(&self) -> bool {
+        self.need() == Some(Kind::Write)
+    }
+
+    /// Leaves requests for later whose replies would be too large for a frame. The replies to a
+    /// forwarded batch should fit into one. Clients of this server have no such limit.
+    ///
+    /// What is left gets new ids. So a write stays that an earlier sending may have executed, when
+    /// values were smaller. Then values without room are answered by errors.
+    pub(super) fn split_by_reply_size(&mut self, items: &impl Items) {
+        // The replies to transactions are measured as they are made.
+        let is_measured_later = self.has_transactions || self.is_cut_late;
+        if self.forwarded.is_some() && !self.batch.has_rest() && !is_measured_later {
+            let may_be_done = |left: &Left| {
+                let at = self.batch.requests.len() - left.requests;
+                self.attempt.is_exposed() && self.batch.requests[at..].iter().any(Request::is_write)
+            };
+            let cut = |part| split_point(self.left(), items, (part, MAX_FORWARDED_REPLY_BYTES));
+            // The second cut is further behind, perhaps behind the last write.
+            let mut cuts = [REPLY_PART_BYTES, MAX_FORWARDED_REPLY_BYTES].into_iter().map_while(cut);
+            if let Some(left) = cuts.find(|left| !may_be_done(left)) {
+                self.batch.leave(left);
+            }
+        }
+    }
+
+    /// Leaves the remaining requests for later if the batch is cut late, and its answer is large
+    /// enough. Returns whether it did.
+    #[inline]
+    pub(super) fn split_if_full(&mut self) -> bool {
+        let has_enough = self.is_cut_late && self.has_many_replies() && !self.batch.has_rest();
+        if has_enough {
+            self.split_at_cursor();
+        }
+        has_enough
+    }
+
+    /// Leaves reads for later that would take too long at once. Nothing may stop the answer now: as
+    /// long as a batch can go to another server, it must be whole.
+    pub(super) fn split_by_key_count(&mut self) {
+        if !self.is_cut_late
+            && !self.batch.has_rest()
+            && let Some(left) = split_point(self.left(), &NoItems, (usize::MAX, usize::MAX))
+        {
+            self.batch.leave(left);
+        }
+    }
+
+    /// Once the replies reach this size, no more values are written. Values may have grown since
+    /// [`Job::split_by_reply_size`].
+    pub(super) fn reply_limit(&self) -> usize {
+        match self.forwarded {
+            Some(_) if self.batch.needs_one_frame => MAX_FORWARDED_REPLY_BYTES,
+            Some(_) => MAX_READ_REPLY_BYTES + REPLY_PART_BYTES,
+            None => usize::MAX,
+        }
+    }
+
+    /// The most bytes of the next reply to a transaction.
+    pub(super) fn reply_room(&self) -> usize {
+        self.reply_limit()
+            .min(MAX_READ_REPLY_BYTES + REPLY_PART_BYTES)
+            .saturating_sub(self.batch.out.len())
+    }
+
+    /// Whether the replies so far should leave before there are more.
+    pub(super) fn has_many_replies(&self) -> bool {
+        let out = &self.batch.out;
+        let counts_shared = self.forwarded.is_some() || self.has_transactions;
+        (if counts_shared { out.len() } else { out.own_bytes() }) > REPLY_PART_BYTES
+    }
+
+    /// Whether some requests are answered, and the others can go back to the forwarder as new ones.
+    /// They cannot if an earlier sending may have executed them.
+    pub(super) fn is_done_in_part(&self) -> bool {
+        self.cursor > 0 && !self.attempt.is_exposed() && !self.batch.is_halved()
+    }
+
+    /// Whether a batch of transactions can end at the cursor, and leave the others for later.
+    pub(super) fn can_end_here(&self) -> bool {
+        self.cursor > 0
+            && !self.batch.is_halved()
+            && !(self.attempt.is_exposed() && self.has_writes())
+    }
+
+    /// Sends the replies so far. The remaining requests were not executed, and their sender sends
+    /// them again.
+    pub(super) fn finish_in_part(mut self: Box<Self>) {
+        self.split_at_cursor();
+        self.finish();
+    }
+
+    /// Sends the replies to the client, or to the forwarder.
+    pub(super) fn finish(self: Box<Self>) {
+        self.batch.finish_after(self.waits);
+    }
+
+    /// Its request, if that is a single transaction.
+    #[inline]
+    pub(super) fn only_transaction(&self) -> Option<&Transaction> {
+        let [Request::Transaction(only)] = &self.batch.requests[..] else { return None };
+        Some(only)
+    }
+
+    /// Leaves the remaining requests for their sender to send again.
+    pub(super) fn split_at_cursor(&mut self) {
+        self.batch.leave(Left { requests: self.left().len(), keys: 0 });
+    }
+
+    /// Answers its only request.
+    pub(super) fn finish_with(mut self: Box<Self>, reply: &Reply) {
+        self.batch.responder(0).send(Response::Replied(reply));
+        self.finish();
+    }
+
+    /// Whether the outcome of its writes is worth waiting for after its deadline: see
+    /// [`Batch::needs_outcome`] and [`Batch::overtime`].
+    pub(super) fn awaits_outcome(&self, now: Duration) -> bool {
+        self.batch.needs_outcome()
+            || (now < self.paused_until && self.has_writes() && !self.batch.is_abandoned())
+    }
+
+    /// Whether it waits for a leader beyond its deadline.
+    pub(super) fn persists(&self, now: Duration) -> bool {
+        self.attempt.is_exposed() && self.awaits_outcome(now)
+    }
+
+    /// Refuses the request at the cursor and moves on to the next one.
+    pub(super) fn answer_refused(&mut self, why: Refusal) {
+        self.batch.responder(self.cursor).send(Response::Refused(why));
+        self.pass();
+    }
+
+    /// Moves on to the next request, after the one at the cursor was answered.
+    pub(super) fn pass(&mut self) {
+        self.cursor += 1;
+        self.attempt.pass(1);
+    }
+
+    /// Answers the write at the cursor, which was not applied because its session is unknown.
+    pub(super) fn answer_without_session(&mut self) {
+        self.no_session += 1;
+        self.answer_refused(match self.attempt.is_exposed() {
+            _ if !self.is_named_by_client() => Refusal::OutcomeUnknown,
+            true => Refusal::SessionOver,
+            false => Refusal::SessionUnknown,
+        });
+    }
+
+    /// Counts a write that was applied and answered.
+    pub(super) fn applied(&mut self) {
+        self.applied += 1;
+    }
+
+    /// Ends the batch without executing the remaining requests. If they were sent before, their
+    /// outcome is unknown.
+    pub(super) fn give_up(self: Box<Self>, why: Refusal) {
+        let failure = self.attempt.give_up(why);
+        self.fail(failure);
+    }
+
+    /// Ends the batch with an error for all remaining requests. A barrier is dropped instead:
+    /// finishing it would mean that it was reached.
+    pub(super) fn fail(mut self: Box<Self>, failure: Failure) {
+        if self.is_barrier() {
+            return;
+        }
+        self.batch.fail(self.cursor..self.batch.requests.len(), failure);
+        self.finish();
+    }
+
+    /// Whether its next entry is that of a transaction.
+    pub(super) fn proposes_transactions(&self) -> bool {
+        self.has_transactions
+            && self.entries().next().is_some_and(|(_, it)| it.transaction().is_some())
+    }
+
+    /// Whether the request at the cursor has turned out to need more than a turn.
+    #[inline]
+    pub(super) fn is_at_long_read(&self) -> bool {
+        self.long_read == Some(self.cursor)
+    }
+
+    /// Answers the transaction at the cursor with the reply that its task has encoded.
+    pub(super) fn answer_encoded(&mut self, mut reply: Replies) {
+        if self.batch.out.is_empty() {
+            self.batch.out = reply;
+        } else {
+            while reply.has_remaining() {
+                self.batch.out.append(reply.copy_to_bytes(reply.chunk().len()));
+            }
+        }
+        self.pass();
+    }
+}
+
+/// The sender of a forwarded batch.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Forwarder {
+    /// Another server.
+    Peer(NodeId),
+    /// A load balancer, by the runtime's number for its link.
+    LoadBalancer(u64),
+}
+
+/// The sender's name for a batch that it forwarded to this server.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct ForwardId {
+    /// The sender.
+    pub from: Forwarder,
+    /// The sender's number for the batch.
+    pub number: u64,
+}
+
+/// Where a batch goes after a part of the driver has worked on it.
+#[must_use]
+pub(super) enum Step {
+    /// Nowhere: the part has answered it, or keeps it.
+    Done,
+    /// Its remaining requests are routed like new ones.
+    Route(Box<Job>),
+    /// To the leader.
+    Forward(Box<Job>),
+    /// Back to its forwarder, or among the parked batches: this attempt has not executed it.
+    Retry(Box<Job>),
+    /// It waits for the cluster's time, for an entry that carries it, or for a checkpoint.
+    AwaitTime(Box<Job>),
+    /// It waits for a later turn, or is refused as busy if its deadline is near.
+    Throttle(Box<Job>),
+}
+
+/// Moves the matching batches to the end of `taken`, in their order.
+pub(super) fn take_matching(jobs: &mut Jobs, matches: impl Fn(&Job) -> bool, taken: &mut Jobs) {
+    for job in std::mem::take(jobs) {
+        if matches(&job) { taken.push_back(job) } else { jobs.push_back(job) }
+    }
+}

@@ -1,0 +1,112 @@
+//! Entries that change the settings, or the offset between the cluster's time and Unix time.
+
+use cluster::control::OrderOutcome;
+use model::operation::Stamp;
+use model::settings::{Change, MAX_USERS, Source, USER};
+use model::version::FOLLOWED_CLOCKS;
+use state::command::Action;
+
+use super::time::VOTE_OFFSET;
+use super::{LocalState, Now};
+
+impl LocalState {
+    /// As a leader, proposes a change of the settings.
+    ///
+    /// # Errors
+    /// What an operator is told: the change must wait, or is refused.
+    pub fn configure(&mut self, now: Now, change: &Change) -> Result<(), OrderOutcome> {
+        let name = self.process.info.name.clone();
+        let pending = |why: &str| Err(OrderOutcome::Pending(format!("{name} {why}")));
+        let Some(stamp) = self.stamp(now) else { return pending("does not lead yet") };
+        let needed = change.least_version();
+        if stamp.version < needed {
+            if self.node.membership().members.keys().all(|id| self.versions.may_share(*id, needed))
+            {
+                return pending("has not met all servers since their upgrade");
+            }
+            let why = "a server has an older program: start all servers with the new one first";
+            return Err(OrderOutcome::Refused(why.to_owned()));
+        }
+        if self.obstacles.to_writes().is_some() {
+            return pending("cannot write its log");
+        }
+        let settings = self.keystore.settings();
+        let is_new_user = |(name, value): (&String, &Option<String>)| {
+            name.starts_with(USER) && value.is_some() && settings.entry(name).is_none()
+        };
+        if change.values.iter().any(is_new_user) && settings.user_entries().count() >= MAX_USERS {
+            return Err(OrderOutcome::Refused(format!(
+                "{MAX_USERS} users were added or removed, which is the limit: keep further ones in \
+                 a file that each node gets with --auth-file"
+            )));
+        }
+        let change = serde_json::to_vec(change).expect("a change is plain data");
+        match self.propose_stamped(now, stamp, Action::Configure { change: &change }) {
+            true => Ok(()),
+            false => pending("takes no entries now"),
+        }
+    }
+
+    /// As a leader, sets the cluster's time back to that of the voters' wall clocks. Each item keeps
+    /// the time that it has left.
+    pub fn reset_time(&mut self, now: Now) -> OrderOutcome {
+        if !self.node.is_leader() {
+            return OrderOutcome::Pending(format!("{} does not lead", self.process.info.name));
+        }
+        let pending = || OrderOutcome::Pending("the new time is being committed".to_owned());
+        if self.newest_stamp().offset_ms != self.keystore.stamp().offset_ms {
+            return pending();
+        }
+        let (clock, context) = self.clock();
+        let before_ms = context.vote_offset_ms();
+        let offset_ms = match clock.reset(now, context) {
+            Ok(Some(offset_ms)) => offset_ms,
+            Ok(None) => {
+                return OrderOutcome::Done(
+                    "The cluster has the time of its servers' clocks".into(),
+                );
+            }
+            Err(outcome) => return outcome,
+        };
+        let Some(stamp) = self.stamp(now) else { return pending() };
+        if stamp.version < 2 {
+            return OrderOutcome::Refused(
+                "a server has an older program, or was not seen since the upgrade: start all \
+                 servers with the new program first"
+                    .to_owned(),
+            );
+        }
+        if self.propose_offsets(now, Stamp { offset_ms, ..stamp }, offset_ms) {
+            let by_ms = offset_ms - before_ms;
+            tracing::warn!(by_ms, "the cluster's time is set back at an operator's request");
+        }
+        pending()
+    }
+
+    /// As a leader, lets Unix times follow the voters' wall clocks while the cluster's time is ahead.
+    pub(crate) fn follow_clocks(&mut self, now: Now) {
+        let applied = self.keystore.stamp();
+        let (clock, context) = self.clock();
+        let vote_offset_ms = context.vote_offset_ms();
+        if context.newest.offset_ms == applied.offset_ms
+            && let Some(offset_ms) = clock.offset_to_follow(now, context)
+            && let Some(stamp) = self.stamp_for_own_transaction(now)
+            && stamp.version >= FOLLOWED_CLOCKS
+        {
+            self.propose_offsets(now, Stamp { offset_ms, ..stamp }, vote_offset_ms);
+        }
+    }
+
+    /// Proposes an entry with the new offset of `stamp`. Returns whether the core has taken it.
+    fn propose_offsets(&mut self, now: Now, stamp: Stamp, vote_offset_ms: u64) -> bool {
+        let value = (vote_offset_ms != stamp.offset_ms).then_some(vote_offset_ms);
+        if value == self.keystore.settings().get(VOTE_OFFSET) {
+            return self.propose_stamped(now, stamp, Action::Clock);
+        }
+        let change = Change::of(Source::Membership, VOTE_OFFSET, value.map(|ms| ms.to_string()));
+        let change = serde_json::to_vec(&change).expect("a change is plain data");
+        // During a long write, the entry would get the stamp of that write.
+        !self.blocks_writes()
+            && self.propose_stamped(now, stamp, Action::Configure { change: &change })
+    }
+}

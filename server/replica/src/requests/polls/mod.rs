@@ -1,0 +1,86 @@
+//! Long polls that wait at this server. `model::request::poll` has the messages.
+//!
+//! `table.rs` parks them, and keeps their deadlines and bounds. Each kind has its own instance, so that
+//! it cannot crowd out the others, and adds the rule by which a poll is ready:
+//!
+//! | kind | is ready when | if the leader changes |
+//! | --- | --- | --- |
+//! | `watches` | the history has an event for one of its prefixes | it is answered |
+//! | `waiters` | it is first in the queue of a key that has an element | it is given back |
+//! | `channels` | the ring has a new message | it is answered |
+//! | `changes` | the history has any new event | it is answered |
+//!
+//! Nothing here is replicated. The sender of a poll that is given back asks again.
+
+mod changes;
+mod channels;
+mod table;
+pub(super) mod waiters;
+mod watches;
+
+use cluster::forward::Ended;
+use model::request::poll::Poll;
+use raft::Time;
+
+use super::forwarding::Forwarding;
+use super::job::{Job, Jobs, Step};
+use super::local::{LocalState, Now};
+use changes::Changes;
+use channels::Channels;
+use waiters::{Waiters, waiter_stage};
+use watches::Watches;
+
+#[derive(Default)]
+pub(super) struct Polls {
+    pub(super) watches: Watches,
+    pub(super) waiters: Waiters,
+    pub(super) channels: Channels,
+    pub(super) changes: Changes,
+}
+
+impl Polls {
+    /// Takes a poll, with its read index applied if it needs one. Returns any other batch.
+    #[inline]
+    pub(super) fn take(
+        &mut self,
+        now: Now,
+        local: &LocalState,
+        job: Box<Job>,
+    ) -> Result<Box<Job>, Step> {
+        let Some(poll) = job.only_transaction().and_then(Poll::of) else { return Ok(job) };
+        let serves_waiters = local.node.is_leader() && !local.obstacles.stopping;
+        if !serves_waiters && waiter_stage(&job).is_some() {
+            return Err(Step::Retry(job));
+        }
+        let deadline = now.mono_us + poll.as_ref().map_or(0, |it| it.wait().as_micros() as Time);
+        match poll {
+            Ok(Poll::Events(poll)) => self.watches.add(job, poll, deadline),
+            Ok(Poll::Keys(poll)) => self.waiters.add(now, local, job, poll, deadline),
+            Ok(Poll::Messages(poll)) => self.channels.add(job, &poll, deadline),
+            Ok(Poll::Changes(poll)) => self.changes.add(job, poll, deadline),
+            Err(error) => job.finish_with(&error),
+        }
+        Err(Step::Done)
+    }
+
+    /// When there is something to do, apart from new entries.
+    #[inline]
+    pub(super) fn next(&self, local: &LocalState, forwarding: &Forwarding) -> Time {
+        let waiters = self.waiters.next(local, forwarding);
+        self.watches.next().min(self.channels.next()).min(self.changes.next()).min(waiters)
+    }
+
+    /// Takes out the polls that read the keystore's history or its ring.
+    pub(super) fn take_readers(&mut self) -> Jobs {
+        let mut jobs = std::mem::take(&mut self.watches).into_jobs();
+        jobs.append(&mut self.channels.take_all());
+        jobs.append(&mut self.changes.take_all());
+        jobs
+    }
+
+    /// Gives all polls back to their senders.
+    pub(super) fn give_back(&mut self, now: Now, local: &LocalState, forwarding: &mut Forwarding) {
+        forwarding.all_ended(now, local, self.take_readers(), Ended::NotExecuted);
+        self.waiters.give_back(now, local, forwarding);
+    }
+}

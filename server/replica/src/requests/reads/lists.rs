@@ -1,0 +1,285 @@
+//! Listings that clients wait for: one at a time, a piece in each turn, so that they hold up nobody.
+//!
+//! A listing also makes the keystore build an index of its keys, which serves the next pages. Until
+//! that is complete, the pages of watches and those that may end early wait for it, and any other page
+//! scans all items. The index is freed when nobody lists any more.
+
+use std::collections::VecDeque;
+
+use frontend::Batch;
+use model::request::watch::ListItems;
+use model::request::{List, Request};
+use model::response::Response;
+use model::response::refusal::Refusal;
+use model::transaction::Reply;
+use raft::Time;
+use state::keystore::{ItemListing, Keystore, Listing, Page, Share, common_prefix, index_key};
+
+use crate::requests::job::{Job, Jobs};
+use crate::requests::local::Now;
+
+/// What is done at a time, for pages and for the index: a fraction of a millisecond of work.
+const SLOTS: usize = 4 * 1024;
+
+/// From one piece to the next one, in microseconds.
+const INTERVAL_US: Time = 1000;
+
+/// Those who wait for the index get an empty page after this time, at the latest. It tells them that
+/// this server is alive, however long the index takes.
+const EMPTY_PAGE_AFTER_US: Time = 500_000;
+
+/// The index is freed unless the listings in such a period have needed all of it.
+const PERIOD_US: Time = 30_000_000;
+
+/// Batches that ask for a listing and nothing else.
+#[derive(Default)]
+pub(crate) struct Lists {
+    waiting: VecDeque<Waiting>,
+    under_way: Option<(Waiting, Scan)>,
+    advanced_at: Time,
+    /// Whether the index is being built or freed.
+    is_indexing: bool,
+    /// When those who wait for the index get an empty page.
+    empty_page_at: Option<Time>,
+    /// The end of the current period, while there is an index.
+    period_ends_at: Option<Time>,
+    /// The common prefix of the listings in this period.
+    needed: Option<Vec<u8>>,
+}
+
+/// A batch, with what it lists.
+struct Waiting {
+    job: Box<Job>,
+    /// As the index has it.
+    prefix: Vec<u8>,
+    /// Its request, if that is for a watch.
+    items: Option<ListItems>,
+}
+
+impl Waiting {
+    fn waits_for_index(&self, keystore: &Keystore) -> bool {
+        list_of(&self.job).is_none_or(|list| list.may_end_early)
+            && !keystore.is_indexed(&self.prefix)
+    }
+}
+
+/// The progress of a listing, or of the items for a watch.
+enum Scan {
+    Page(Box<Listing>),
+    Items(Box<ItemListing>),
+}
+
+impl Scan {
+    fn new(waiting: &Waiting, keystore: &Keystore) -> Option<Self> {
+        Some(match &waiting.items {
+            Some(items) => Scan::Items(Box::new(ItemListing::new(keystore, items.clone()))),
+            None => Scan::Page(Box::new(Listing::new(keystore, list_of(&waiting.job)?.clone()))),
+        })
+    }
+
+    /// Does a piece. Returns whether the batch is answered.
+    fn advance(&mut self, batch: &mut Batch, keystore: &mut Keystore, slots: usize) -> bool {
+        match self {
+            Scan::Page(listing) => listing.go_on(keystore, slots, &mut PageOf(batch)),
+            Scan::Items(listing) => {
+                let Some(page) = listing.go_on(keystore, slots) else { return false };
+                batch.responder(0).send(Response::Replied(&page.into_reply()));
+                true
+            }
+        }
+    }
+}
+
+#[inline]
+fn items_of(job: &Job) -> Option<Result<ListItems, Reply>> {
+    ListItems::of(job.only_transaction()?)
+}
+
+fn list_of(job: &Job) -> Option<&List> {
+    let [Request::List(list)] = &job.batch.requests[..] else { return None };
+    Some(list)
+}
+
+/// The answer to a batch that asks for a listing and nothing else.
+struct PageOf<'a>(&'a mut Batch);
+
+impl Page for PageOf<'_> {
+    fn bytes_for(&self, key: &[u8]) -> usize {
+        let [Request::List(list)] = &self.0.requests[..] else { return 0 };
+        self.0.protocol.listed_bytes(list, key)
+    }
+
+    fn send(&mut self, response: Response<'_>) {
+        self.0.responder(0).send(response);
+    }
+
+    fn clear(&mut self) {
+        self.0.out.clear();
+    }
+}
+
+impl Lists {
+    /// Takes a batch whose turn it is, if it asks for a listing.
+    pub(crate) fn take(&mut self, job: Box<Job>) -> Option<Box<Job>> {
+        let (prefix, items) = match (list_of(&job), items_of(&job)) {
+            (None, None) => return Some(job),
+            (Some(list), _) => (index_key(0, &list.prefix), None),
+            (None, Some(Ok(items))) => (index_key(items.db, &items.prefix), Some(items)),
+            (None, Some(Err(error))) => {
+                job.finish_with(&error);
+                return None;
+            }
+        };
+        self.waiting.push_back(Waiting { job, prefix, items });
+        None
+    }
+
+    /// Takes out all batches. What is listed so far is dropped.
+    pub(crate) fn take_all(&mut self) -> Jobs {
+        let mut jobs: Jobs = self.waiting.drain(..).map(|waiting| waiting.job).collect();
+        if let Some((Waiting { mut job, .. }, _)) = self.under_way.take() {
+            job.batch.out.clear();
+            jobs.push_front(job);
+        }
+        jobs
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.under_way.is_none() && self.waiting.is_empty()
+    }
+
+    /// When the next piece is to be done, if there is anything to do.
+    pub(crate) fn next(&self) -> Option<Time> {
+        match self.is_idle() && !self.is_indexing {
+            true => self.period_ends_at,
+            false => Some(self.advanced_at + INTERVAL_US),
+        }
+    }
+
+    /// Does a piece if it is time, and answers whose listing is done.
+    pub(crate) fn tick(&mut self, now: Now, keystore: &mut Keystore) {
+        if self.next().is_none_or(|at| at > now.mono_us) {
+            return;
+        }
+        self.advanced_at = now.mono_us;
+        self.end_late(now);
+        // A snapshot or a swap has ended the index.
+        let is_lost =
+            |scan: &Scan| matches!(scan, Scan::Items(_)) && keystore.index_prefix().is_none();
+        if let Some((waiting, _)) = self.under_way.take_if(|(_, scan)| is_lost(scan)) {
+            self.waiting.push_front(waiting);
+        }
+        if self.under_way.is_none() {
+            self.choose_index(now, keystore);
+        }
+        self.is_indexing = keystore.work_on_index(SLOTS);
+        self.send_empty_pages(now, keystore);
+        // A page that was under way has kept the index from changing, so the next one waits.
+        let is_last = self.under_way.is_some();
+        let end = keystore.slots_left(Share::Background).saturating_sub(SLOTS);
+        while let slots @ 1.. = keystore.slots_left(Share::Background).saturating_sub(end)
+            && let Some((mut waiting, mut scan)) =
+                self.under_way.take().or_else(|| self.begin(keystore))
+        {
+            if !scan.advance(&mut waiting.job.batch, keystore, slots) {
+                self.under_way = Some((waiting, scan));
+                return;
+            }
+            waiting.job.batch.finish();
+            if is_last {
+                return;
+            }
+        }
+    }
+
+    /// Begins the first page that need not wait.
+    fn begin(&mut self, keystore: &Keystore) -> Option<(Waiting, Scan)> {
+        let at = self.waiting.iter().position(|waiting| !waiting.waits_for_index(keystore))?;
+        let waiting = self.waiting.remove(at)?;
+        Scan::new(&waiting, keystore).map(|scan| (waiting, scan))
+    }
+
+    /// Ends late listings, which would only pile up: a forwarder no longer waits for them, and a watcher
+    /// asks again.
+    fn end_late(&mut self, now: Now) {
+        let is_late = |Waiting { job, items, .. }: &Waiting| {
+            job.deadline <= now.mono() && (job.forwarded.is_some() || items.is_some())
+        };
+        while let Some(at) = self.waiting.iter().position(is_late) {
+            self.waiting.remove(at).into_iter().for_each(|late| late.job.give_up(Refusal::Busy));
+        }
+    }
+
+    /// Asks for the index that the waiting listings need, and gives up one that is not needed.
+    fn choose_index(&mut self, now: Now, keystore: &mut Keystore) {
+        for Waiting { prefix, .. } in &self.waiting {
+            let needed = self.needed.get_or_insert_with(|| prefix.clone());
+            needed.truncate(common_prefix(prefix, needed).len());
+        }
+        if self.period_ends_at.take_if(|at| *at <= now.mono_us).is_some()
+            && self.needed.take().as_deref() != keystore.index_prefix()
+        {
+            keystore.discard_index();
+        }
+        self.waiting.iter().for_each(|waiting| keystore.index_keys(&waiting.prefix));
+        if keystore.index_prefix().is_some() {
+            self.period_ends_at.get_or_insert(now.mono_us + PERIOD_US);
+        }
+    }
+
+    /// Answers those who have long waited for the index with a page that ends where it begins.
+    fn send_empty_pages(&mut self, now: Now, keystore: &Keystore) {
+        if !self.waiting.iter().any(|waiting| waiting.waits_for_index(keystore)) {
+            self.empty_page_at = None;
+            return;
+        }
+        if now.mono_us < *self.empty_page_at.get_or_insert(now.mono_us + EMPTY_PAGE_AFTER_US) {
+            return;
+        }
+        self.empty_page_at = None;
+        for mut waiting in std::mem::take(&mut self.waiting) {
+            match list_of(&waiting.job).filter(|_| waiting.waits_for_index(keystore)).cloned() {
+                Some(list) => {
+                    waiting.job.batch.responder(0).send(Response::PageEnd(Some(&list.after)));
+                    waiting.job.batch.finish();
+                }
+                None => self.waiting.push_back(waiting),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use bytes::BytesMut;
+    use cluster::forward::WriteIds;
+    use frontend::{Batch, Finish, Finished};
+    use state::keystore::KeystoreLimits;
+
+    use super::*;
+    use crate::requests::tests::requests;
+    use crate::requests::{ForwardId, Forwarder};
+
+    struct Nobody;
+
+    impl Finish for Nobody {
+        fn finish(&self, _: Finished) {}
+    }
+
+    #[test]
+    fn nothing_is_listed_for_those_who_gave_up() {
+        let mut lists = Lists::default();
+        let lb = ForwardId { from: Forwarder::LoadBalancer(1), number: 1 };
+        for forwarded in [Some(lb), None] {
+            let batch = Batch::new(requests("ml a/\r\n"), BytesMut::new(), 7, Arc::new(Nobody));
+            let job = Job::new(batch, WriteIds::default(), Duration::from_secs(1), forwarded);
+            assert!(lists.take(job).is_none());
+        }
+        let now = Now { mono_us: 2_000_000, wall_ms: 0 };
+        lists.tick(now, &mut Keystore::new(KeystoreLimits::default()));
+        assert!(lists.waiting.is_empty(), "the client still waits, and it is its turn");
+    }
+}

@@ -1,0 +1,114 @@
+//! Leaders that are cut off from the other servers, and not from their clients.
+
+use super::*;
+
+/// The longest election timeout, looked at once in a heartbeat; two more of them; two
+/// steps of the clock.
+const CERTAIN_MS: u64 = 400 + 50 + 100 + 20;
+
+#[test]
+fn a_leader_that_is_cut_off_answers_what_waits_and_refuses_what_comes() {
+    let mut cluster = Cluster::led(3);
+    cluster.play(1, &set("n", "0")).expect("STORED\r\n");
+    cluster.isolate(1);
+    let [write, read] = ["incr n 1\r\n", "get n\r\n"].map(|text| cluster.play(1, text));
+    cluster.elect(2);
+    cluster.advance_ms(350);
+    write.expect_none();
+    read.expect_none();
+    cluster.advance_ms(CERTAIN_MS - 350);
+    write.expect(UNKNOWN);
+    read.expect(NO_LEADER);
+    for text in ["incr n 1\r\n", "get n\r\n"] {
+        cluster.play(1, text).expect(NO_LEADER);
+    }
+    cluster.heal();
+    cluster.advance_ms(200);
+    cluster.play(1, "incr n 10\r\n").expect("10\r\n");
+    cluster.play(2, "get n\r\n").expect(&hit("n", "10"));
+}
+
+#[test]
+fn what_was_proposed_may_yet_be_executed_and_is_never_called_not_executed() {
+    let mut cluster = Cluster::led(3);
+    cluster.play(1, &set("n", "0")).expect("STORED\r\n");
+    let answer = cluster.ask(1, "incr n 1\r\nget n\r\n");
+    cluster.turn(1);
+    // The others have the entry, and its leader does not hear of it.
+    cluster.isolate(1);
+    cluster.run();
+    cluster.elect(2);
+    cluster.advance_ms(CERTAIN_MS);
+    answer.expect(&[UNKNOWN, NO_LEADER].concat());
+    cluster.play(2, "get n\r\n").expect(&hit("n", "1"));
+}
+
+#[test]
+fn the_write_of_a_patient_client_stays_until_it_is_decided() {
+    // The first server is asked as the leader, or as its follower.
+    for (asked, is_replaced) in [(1, false), (1, true), (2, false)] {
+        let mut cluster = Cluster::led(3);
+        cluster.play(asked, &set("n", "0")).expect("STORED\r\n");
+        cluster.isolate(1);
+        cluster.isolate(2);
+        let presence = Arc::new(());
+        let answer = cluster.hand_over(asked, requests("incr n 1\r\n"), |batch| {
+            batch.set_patience(&presence, frontend::MAX_PAUSE);
+        });
+        cluster.advance_ms(10_000);
+        answer.expect_none();
+        cluster.heal();
+        if is_replaced {
+            cluster.isolate(1);
+            cluster.elect(2);
+            cluster.heal();
+        }
+        cluster.advance_ms(3000);
+        // Otherwise its connection sends it again.
+        let count = if answer.text().as_deref() == Some(NO_LEADER) { "0" } else { "1" };
+        answer.expect(if count == "0" { NO_LEADER } else { "1\r\n" });
+        cluster.play(3, "get n\r\n").expect(&hit("n", count));
+    }
+}
+
+#[test]
+fn a_short_silence_costs_no_request() {
+    let mut cluster = Cluster::led(3);
+    cluster.play(1, &set("n", "0")).expect("STORED\r\n");
+    cluster.isolate(1);
+    let [write, read] = ["incr n 1\r\n", "get k\r\n"].map(|text| cluster.play(1, text));
+    cluster.advance_ms(200);
+    cluster.heal();
+    cluster.advance_ms(200);
+    write.expect("1\r\n");
+    read.expect("END\r\n");
+}
+
+#[test]
+fn a_deposed_leader_that_hears_of_the_next_one_hands_on_what_waits() {
+    let mut cluster = Cluster::led(3);
+    cluster.play(1, &set("n", "0")).expect("STORED\r\n");
+    cluster.isolate(1);
+    cluster.elect(2);
+    while cluster.driver(1).node().is_leader() {
+        cluster.advance_ms(10);
+    }
+    let answer = cluster.play(1, "incr n 1\r\n");
+    answer.expect_none();
+    cluster.heal();
+    cluster.advance_ms(200);
+    answer.expect("1\r\n");
+}
+
+#[test]
+fn who_only_followed_waits_for_the_next_leader() {
+    let mut cluster = Cluster::led(3);
+    cluster.isolate(3);
+    cluster.advance_ms(1000);
+    let answer = cluster.play(3, &set("k", "v"));
+    cluster.advance_ms(400);
+    answer.expect_none();
+    cluster.heal();
+    cluster.advance_ms(400);
+    answer.expect("STORED\r\n");
+}

@@ -1,0 +1,33 @@
+//! Sends the replies of a forwarded batch back, as the runtime does.
+
+use frontend::{Finish, Finished};
+use model::request::poll::KeysAnswer;
+
+use super::*;
+
+pub(super) struct ForwardOrigin {
+    pub(super) from: ForwardId,
+    pub(super) replies: Arc<Mutex<Vec<(u64, Bytes)>>>,
+}
+
+impl ForwardOrigin {
+    fn send(&self, encode: impl FnOnce(&mut BytesMut)) {
+        let mut frame = BytesMut::new();
+        encode(&mut frame);
+        self.replies.lock().unwrap().push((peer(self.from), frame.freeze()));
+    }
+}
+
+impl Finish for ForwardOrigin {
+    fn finish(&self, finished: Finished) {
+        if finished.complete {
+            let left = finished.left();
+            self.send(|out| forward::encode_done(self.from.number, left, finished.out, out));
+        }
+    }
+
+    fn take_receipt(&self, receipt: &KeysAnswer) -> bool {
+        self.send(|out| forward::encode_receipt(self.from.number, receipt, out));
+        true
+    }
+}

@@ -1,0 +1,187 @@
+//! A server's memory limit.
+
+use base::telemetry::counts::Counted;
+use model::settings::EvictionPolicy;
+use state::keystore::{ITEM_OVERHEAD_BYTES, KeystoreLimits};
+
+use super::*;
+
+const FULL: &str = "SERVER_ERROR out of memory storing object\r\n";
+
+/// One server that leads, with room for `items` items of a key of one byte
+/// and a value of ten.
+fn with_room_for(items: u64) -> Cluster {
+    let mut cluster = Cluster::led(1);
+    limit(&mut cluster, 1, Some(items * (ITEM_OVERHEAD_BYTES + 11)));
+    cluster
+}
+
+fn limit(cluster: &mut Cluster, id: u64, memory_bytes: Option<u64>) {
+    cluster
+        .driver(id)
+        .keystore_mut()
+        .set_limits(KeystoreLimits { memory_bytes, ..KeystoreLimits::default() });
+}
+
+fn ten(key: &str) -> String {
+    set(key, "0123456789")
+}
+
+#[test]
+fn a_store_beyond_the_limit_is_refused_and_not_proposed() {
+    let mut cluster = with_room_for(2);
+    cluster.play(1, &[ten("a"), ten("b")].concat()).expect("STORED\r\nSTORED\r\n");
+    let before = cluster.last_index(1);
+    cluster.play(1, &ten("c")).expect(FULL);
+    cluster.play(1, "set c 0 0 1 noreply\r\nx\r\nget c\r\n").expect("END\r\n");
+    assert_eq!(cluster.last_index(1), before);
+    assert_eq!(cluster.driver(1).local.telemetry.counts.of(Counted::StoreNoMemory), 2);
+}
+
+#[test]
+fn what_does_not_grow_goes_on_while_memory_is_full() {
+    let mut cluster = with_room_for(2);
+    cluster.play(1, &[ten("a"), ten("b")].concat());
+    let batch = [
+        &set("a", "987654321"),
+        "get a\r\n",
+        "incr a 1\r\n",
+        &ten("c"),
+        "append b 0 0 2\r\nxy\r\n",
+    ];
+    let replies = ["STORED\r\n", &hit("a", "987654321"), "987654322\r\n", FULL, FULL];
+    cluster.play(1, &batch.concat()).expect(&replies.concat());
+    cluster.play(1, "delete a\r\n").expect("DELETED\r\n");
+    cluster.play(1, &ten("c")).expect("STORED\r\n");
+}
+
+#[test]
+fn a_deleted_prefix_leaves_its_room_at_once() {
+    let mut cluster = with_room_for(2);
+    cluster.play(1, &[ten("a"), ten("b")].concat()).expect("STORED\r\nSTORED\r\n");
+    cluster.play(1, "mx a\r\n").expect("HD\r\n");
+    cluster.play(1, &[ten("c"), ten("d")].concat()).expect(&["STORED\r\n", FULL].concat());
+}
+
+#[test]
+fn what_is_proposed_and_not_applied_yet_takes_room_too() {
+    let mut cluster = with_room_for(3);
+    cluster.slow_disk(1);
+    let answer = cluster.play(1, &ten("a"));
+    let same = cluster.play(1, &[ten("b"), ten("c"), ten("d")].concat());
+    cluster.play(1, &ten("e")).expect(FULL);
+    cluster.sync(1);
+    cluster.sync(1);
+    answer.expect("STORED\r\n");
+    same.expect(&["STORED\r\nSTORED\r\n", FULL].concat());
+}
+
+#[test]
+fn room_that_a_lost_batch_had_taken_comes_back() {
+    let mut cluster = Cluster::led(3);
+    limit(&mut cluster, 1, Some(ITEM_OVERHEAD_BYTES + 11));
+    cluster.isolate(1);
+    let lost = cluster.play(1, &ten("a"));
+    cluster.play(1, &ten("b")).expect(FULL);
+    cluster.elect(2);
+    cluster.advance_ms(PAST_THE_DEADLINE_MS);
+    lost.expect(UNKNOWN);
+    cluster.heal();
+    cluster.advance_ms(200);
+    cluster.elect(1);
+    cluster.play(1, &ten("b")).expect("STORED\r\n");
+}
+
+#[test]
+fn a_follower_stores_whatever_the_leader_has_room_for() {
+    let mut cluster = Cluster::led(3);
+    limit(&mut cluster, 2, Some(1));
+    cluster.play(2, &ten("a")).expect("STORED\r\n");
+    cluster.play(2, "get a\r\n").expect(&hit("a", "0123456789"));
+    limit(&mut cluster, 1, Some(1));
+    cluster.play(3, &ten("b")).expect(FULL);
+}
+
+/// A cluster whose leader, server 1, evicts beyond `items` items like those of [`ten`].
+fn evicting(servers: u64, items: u64) -> Cluster {
+    let mut cluster = Cluster::led(servers);
+    let memory_bytes = Some(items * (ITEM_OVERHEAD_BYTES + 11));
+    cluster
+        .driver(1)
+        .keystore_mut()
+        .set_limits(KeystoreLimits { memory_bytes, policy: EvictionPolicy::Lru });
+    cluster
+}
+
+#[test]
+fn the_item_without_use_for_the_longest_time_is_evicted_everywhere() {
+    let mut cluster = evicting(3, 3);
+    for key in ["a", "b", "c"] {
+        cluster.play(1, &ten(key)).expect("STORED\r\n");
+        cluster.advance_ms(1000);
+    }
+    cluster.play(1, "get a\r\n").expect(&hit("a", "0123456789"));
+    cluster.play(1, &ten("d")).expect("STORED\r\n");
+    cluster.advance_ms(200);
+    let left = ["a", "c", "d"].map(|key| hit(key, "0123456789")).concat();
+    for server in 1..=3 {
+        let gets = "get a\r\nget c\r\nget d\r\nget b\r\n";
+        cluster.play(server, gets).expect(&[&left, "END\r\n"].concat());
+    }
+    let stats = cluster.play(1, "stats\r\n").text().unwrap();
+    assert!(stats.contains("STAT evictions 1\r\nSTAT reclaimed"), "{stats}");
+    assert!(stats.contains("STAT evicted_unfetched 1\r\n"), "{stats}");
+    let stats = cluster.play(2, "stats\r\n").text().unwrap();
+    assert!(stats.contains("STAT evictions 0\r\n"), "only the leader counts: {stats}");
+}
+
+#[test]
+fn eviction_leaves_what_a_store_needs() {
+    let mut cluster = evicting(1, 2);
+    cluster.play(1, &[ten("a"), ten("b")].concat()).expect("STORED\r\nSTORED\r\n");
+    cluster.advance_ms(1000);
+    // `a` is the oldest, but this command changes it.
+    cluster.play(1, "append a 0 0 1\r\nx\r\n").expect("STORED\r\n");
+    cluster.play(1, "get a\r\nget b\r\n").expect(&[&hit("a", "0123456789x"), "END\r\n"].concat());
+}
+
+#[test]
+fn evicted_room_is_given_away_once() {
+    let mut cluster = evicting(1, 4);
+    cluster.play(1, &["a", "b", "c", "d"].map(ten).concat());
+    cluster.slow_disk(1);
+    let stored = ["e", "f", "g"].map(|key| cluster.play(1, &ten(key)));
+    (0..8).for_each(|_| cluster.play_slowly(1));
+    stored.iter().for_each(|answer| answer.expect("STORED\r\n"));
+    assert_eq!(cluster.driver(1).local.keystore.len(), 4);
+}
+
+#[test]
+fn what_no_eviction_makes_room_for_is_refused() {
+    let mut cluster = evicting(1, 2);
+    cluster.play(1, &[ten("a"), ten("b")].concat());
+    cluster.play(1, &set("c", &"x".repeat(400))).expect(FULL);
+    cluster.play(1, "get a\r\n").expect(&hit("a", "0123456789"));
+    // Locks stay, however old they are.
+    let mut cluster = evicting(1, 2);
+    cluster.play(1, "add a.lock 0 3600 20\r\nme #0123456789abcdef\r\n").expect("STORED\r\n");
+    cluster.advance_ms(60_000);
+    cluster.play(1, &ten("c")).expect(FULL);
+    // A user's key with the same end does not.
+    cluster.play(1, &set("a.lock", "# yarn lockfile v1  ")).expect("STORED\r\n");
+    cluster.play(1, &ten("c")).expect("STORED\r\n");
+}
+
+#[test]
+fn a_refusal_leaves_before_a_later_write_that_could_be_sent_again() {
+    let mut cluster = with_room_for(1);
+    cluster.play(1, &["session 5\r\n", &ten("a")].concat()).expect("OK\r\nSTORED\r\n");
+    let answer = cluster.play(1, "set b 0 0 1 @5.1.1\r\nx\r\ndelete a @5.2.1\r\n");
+    answer.expect(FULL);
+    assert_eq!(answer.0.lock().unwrap()[0].left().requests, 1);
+    cluster.play(1, "get a\r\n").expect(&hit("a", "0123456789"));
+    // The client has heard none of this, and sends both again.
+    cluster.play(1, "delete a @5.2.1\r\n").expect("DELETED\r\n");
+    let repeated = cluster.play(1, "set b 0 0 1 @5.1.1!\r\nx\r\ndelete a @5.2.1!\r\n");
+    repeated.expect(&[FULL, "DELETED\r\n"].concat());
+}

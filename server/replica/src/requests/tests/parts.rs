@@ -1,0 +1,83 @@
+//! Parts of the driver by themselves.
+
+use frontend::Batch;
+use raft::{Body, Entry};
+use state::command::Payload;
+
+use super::*;
+use crate::requests::job::Job;
+use crate::requests::reads::Reads;
+use crate::requests::writes::proposals::{Admitted, Cost, Proposals};
+
+fn job(text: &str) -> Box<Job> {
+    let origin = Arc::new(Answer::default());
+    let batch = Batch::new(requests(text), BytesMut::new(), text.len(), origin);
+    Job::new(batch, WriteIds::default(), REQUEST_DEADLINE, None)
+}
+
+/// What is committed at an index, in some term.
+fn committed(index: u64, term: u64) -> Entry<Payload> {
+    Entry { index, term, body: Body::Noop }
+}
+
+#[test]
+fn a_proposed_batch_is_taken_for_its_own_entries_and_lost_to_others() {
+    let mut cluster = Cluster::led(1);
+    let now = cluster.now();
+    let node = &mut cluster.driver(1).local.node;
+    let (first, term) = (node.status().last_index + 1, node.term());
+    let mut proposals = Proposals::default();
+    for text in ["get k\r\ndelete a\r\ndelete b\r\n", "delete c\r\n", "delete d\r\n"] {
+        let cost = Cost { growth: 10, opens: 1 };
+        assert!(proposals.propose(now, node, 0.into(), job(text), &Admitted::all(cost)).is_none());
+    }
+    let take = |proposals: &mut Proposals, index: u64, term: u64| {
+        let entry = committed(index, term);
+        (proposals.take_lost(&entry).is_some(), proposals.take(&entry))
+    };
+    assert!(matches!(take(&mut proposals, first - 1, term), (false, None)));
+
+    let (_, batch) = take(&mut proposals, first, term);
+    let batch = batch.expect("the first batch");
+    assert!(proposals.applied(first, batch).is_none(), "it has another entry");
+    let (_, batch) = take(&mut proposals, first + 1, term);
+    assert!(proposals.applied(first + 1, batch.expect("the same")).is_some());
+    assert_eq!((proposals.cost().growth, proposals.cost().opens), (20, 2), "until it is decided");
+
+    // Its client is not there any more, and its entry is committed all the same.
+    assert_eq!(proposals.take_if(|last, _| last == first + 2).len(), 1);
+    assert!(!proposals.is_idle());
+    assert!(matches!(take(&mut proposals, first + 2, term), (false, None)));
+    let is_lost = matches!(take(&mut proposals, first + 3, term + 1), (true, None));
+    assert!(is_lost, "another entry has its place");
+    assert_eq!((proposals.len(), proposals.cost().growth), (0, 0));
+
+    for (text, growth) in [("delete e\r\n", 1), ("delete f\r\n", 2)] {
+        let cost = Cost { growth, opens: 0 };
+        assert!(proposals.propose(now, node, 0.into(), job(text), &Admitted::all(cost)).is_none());
+    }
+    assert_eq!(proposals.take_up_to(first + 4).len(), 1);
+    assert_eq!(proposals.cost().growth, 2, "the other one still waits");
+}
+
+#[test]
+fn reads_of_a_turn_share_an_index_and_are_answered_in_order() {
+    let mut cluster = Cluster::led(1);
+    let now = cluster.now();
+    let node = &mut cluster.driver(1).local.node;
+    let mut reads = Reads::default();
+    reads.ask(now, node);
+    assert_eq!(reads.len(), 0, "nobody asks");
+    for count in [2, 1, 1] {
+        (0..count).for_each(|_| reads.push(job("get k\r\n")));
+        reads.ask(now, node);
+    }
+    reads.confirmed(2, 5);
+    assert!(reads.take_confirmed(9).is_none(), "the first group comes first");
+    reads.confirmed(1, 5);
+    assert!(reads.take_confirmed(4).is_none());
+    assert_eq!(reads.take_confirmed(5).map(|jobs| jobs.len()), Some(2));
+    assert_eq!(reads.take_confirmed(5).map(|jobs| jobs.len()), Some(1));
+    assert_eq!((reads.failed(3).len(), reads.failed(3).len()), (1, 0));
+    assert_eq!(reads.len(), 0);
+}

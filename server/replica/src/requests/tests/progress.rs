@@ -1,0 +1,72 @@
+//! Deadlines count only time without progress. Older peers get nothing that they cannot take.
+
+use raft::NodeId;
+
+use super::once::{counting, fail_over};
+use super::*;
+
+impl Cluster {
+    /// The server is busy with long work for this time.
+    fn work_ms(&mut self, id: u64, time_ms: u64) {
+        for _ in 0..time_ms.div_ceil(100) {
+            let now = self.now();
+            self.driver(id).local.note_progress(now);
+            self.advance_ms(100);
+        }
+    }
+}
+
+#[test]
+fn a_repeated_pipeline_may_take_longer_than_a_deadline() {
+    const COUNT: usize = 250;
+    let mut cluster = counting();
+    cluster.command(1, &format!("set k {}x", "\0".repeat(999_999))).is("+OK");
+    cluster.hold(Kind::Reply);
+    let slow = "bitpos k 1; bitpos k 1; incr n";
+    let answer = cluster.hand_over(3, transactions::batch(&[slow; COUNT].join(", ")), |batch| {
+        let whole = std::mem::replace(batch, frontend::Batch::unheard(Vec::new()));
+        *batch = whole.within(std::time::Duration::from_millis(100));
+    });
+    cluster.run();
+    fail_over(&mut cluster);
+    cluster.advance_ms(150);
+    answer.expect_none();
+    cluster.advance_ms(20_000);
+    let replies: Vec<_> = (1..=COUNT).map(|n| format!("*3 :7999993 :7999993 :{n}")).collect();
+    answer.is(&replies.join(" "));
+}
+
+#[test]
+fn work_without_a_leader_keeps_nobody_waiting() {
+    let mut cluster = counting();
+    cluster.isolate(3);
+    cluster.advance_ms(PAST_THE_DEADLINE_MS);
+    let answer = cluster.play(3, &set("k", "v"));
+    cluster.work_ms(3, PAST_THE_DEADLINE_MS);
+    answer.expect(NO_LEADER);
+}
+
+#[test]
+fn work_beside_a_stuck_log_does_not_keep_a_write_for_ever() {
+    let mut cluster = Cluster::led(1);
+    cluster.slow_disk(1);
+    let answer = cluster.play(1, &set("k", "v"));
+    cluster.work_ms(1, PAST_THE_DEADLINE_MS);
+    answer.expect_none();
+    cluster.work_ms(1, 1000);
+    answer.expect(UNKNOWN);
+}
+
+#[test]
+fn an_older_peer_gets_no_progress_and_nothing_too_large() {
+    let mut cluster = counting();
+    cluster.driver(1).handle_link_up(NodeId(3), 3);
+    cluster.driver(3).handle_link_up(NodeId(1), 3);
+    assert!(cluster.driver(1).local.followers_to_tell().eq([NodeId(2)]));
+    let many = cluster.command(3, &vec!["del k"; 10_001].join("; "));
+    assert!(many.text().unwrap().contains("finish the upgrade"));
+    cluster.command(1, "setrange k 999999 x").is(":1000000");
+    let large = cluster.command(3, &format!("mget{}; scan 0", " k".repeat(17)));
+    cluster.advance_ms(1000);
+    assert!(large.text().unwrap().starts_with("-STORELIMIT the reply is too large"));
+}

@@ -1,0 +1,88 @@
+//! A reply with the old string of its changed key does not take that string into the log.
+
+use cluster::forward::WriteIds;
+use raft::NodeId;
+use state::keystore::sessions::Sessions;
+
+use super::transactions::batch;
+use super::*;
+
+/// The replies to these commands, and the bytes of their entries.
+fn run(cluster: &mut Cluster, id: u64, text: &str) -> (String, usize) {
+    let before = cluster.last_index(1);
+    let replies = cluster.command(id, text).text().unwrap();
+    (replies, cluster.driver(1).local.node.commands_after(before).map(|it| it.0.len()).sum())
+}
+
+#[test]
+fn the_old_string_stays_out_of_the_log_in_each_of_its_forms() {
+    let mut cluster = Cluster::led(3);
+    for (id, length) in [(1, 600), (3, 600), (1, 100_000), (3, 100_000)] {
+        let value = "0123456789".repeat(length / 10);
+        let bulk = format!("${length}\r\n{value}\r\n");
+        for making in ["get none", "expire k 999", "setrange k 1 1"] {
+            for (text, expected) in [
+                ("getdel k", bulk.clone()),
+                ("getset k new", bulk.clone()),
+                ("getex k ex 9, set k new get", bulk.repeat(2)),
+                ("exists k; get k; del k", format!("*3\r\n:1\r\n{bulk}:1\r\n")),
+                ("get k; setrange k 0 x", format!("*2\r\n{bulk}:{length}\r\n")),
+            ] {
+                run(&mut cluster, id, &format!("set k {value}, {making}"));
+                let (replies, logged) = run(&mut cluster, id, text);
+                assert!(replies == expected && logged < 500, "{making}, {text}: {logged}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_reply_has_the_string_that_its_command_has_seen() {
+    let mut cluster = Cluster::led(3);
+    let [a, b] = ["a", "b"].map(|letter| letter.repeat(600));
+    for (text, expected) in [
+        (format!("getset k {b}, getset k {a}, getdel k"), format!("$600 {a} $600 {b} $600 {a}")),
+        (format!("set k {b}; getdel k"), format!("*2 +OK $600 {b}")),
+        ("get k; getdel k".to_owned(), format!("*2 $600 {a} $600 {a}")),
+        ("get k; flushdb; set k 1".to_owned(), format!("*3 $600 {a} +OK +OK")),
+    ] {
+        cluster.command(2, &format!("set k {a}")).is("+OK");
+        cluster.command(2, &text).is(&expected);
+    }
+}
+
+#[test]
+fn a_repeat_gets_the_deleted_string_also_after_a_checkpoint() {
+    let mut cluster = Cluster::led(3);
+    let value = "v".repeat(600);
+    cluster.command(1, &format!("set k {value}")).is("+OK");
+    cluster.play(1, "session a\r\n").expect("OK\r\n");
+    for again in [false, true] {
+        let ids = WriteIds { session: 0xa, first_sequence: 1, done_below: 1, again };
+        let answer = cluster.hand_over(1, batch("getdel k"), |batch| batch.ids = ids);
+        cluster.advance_ms(200);
+        answer.is(&format!("$600 {value}"));
+    }
+    let mut saved = Vec::new();
+    cluster.driver(2).keystore().sessions().encode(&mut saved);
+    assert_eq!(Sessions::decode(&saved).as_ref(), Some(cluster.driver(1).keystore().sessions()));
+}
+
+#[test]
+fn a_reference_keeps_its_bytes() {
+    let mut cluster = Cluster::led(3);
+    cluster.command(1, "setrange k 999 x").is(":1000");
+    let before = cluster.last_index(1);
+    cluster.command(1, "getdel k");
+    let entry = cluster.driver(1).local.node.commands_after(before).last().unwrap().0.clone();
+    assert!(entry.ends_with(b"\x08\xff\x03\0\0\0\x06\xe8\x07\0\0\x01k"), "{entry:?}");
+}
+
+#[test]
+fn an_older_member_gets_the_whole_reply() {
+    let mut cluster = Cluster::new(3);
+    cluster.driver(1).handle_link_up(NodeId(2), 4);
+    cluster.elect(1);
+    cluster.command(1, "setrange k 999 x").is(":1000");
+    assert!(run(&mut cluster, 1, "getdel k").1 > 1000);
+}

@@ -1,0 +1,179 @@
+//! A poll waits for an event of its prefix, at any server, and misses none.
+
+use std::time::Duration;
+
+use model::operation::EventId;
+use model::request::poll::{EventsAnswer, EventsPoll, TooOld};
+use model::transaction::Reply;
+use protocol::memcached::result_of_transaction;
+
+use super::expiry::lives;
+use super::*;
+
+const WAIT_MS: u64 = 5000;
+
+impl Cluster {
+    pub(super) fn poll(&mut self, id: u64, prefixes: &[&'static str], after: EventId) -> Answer {
+        let prefixes = prefixes.iter().map(|prefix| (*prefix).into()).collect();
+        let poll = EventsPoll {
+            prefixes,
+            after,
+            wait: Duration::from_millis(WAIT_MS),
+            ..EventsPoll::default()
+        };
+        self.play_requests(id, vec![Request::Transaction(poll.transaction().unwrap())])
+    }
+
+    pub(super) fn place(&mut self) -> EventId {
+        self.poll(1, &[], EventId::default()).polled().through
+    }
+}
+
+impl Answer {
+    #[track_caller]
+    pub(super) fn reply(&self) -> Reply {
+        let out = self.0.lock().unwrap().first().expect("it is answered").out.clone();
+        result_of_transaction(out).unwrap()
+    }
+
+    #[track_caller]
+    pub(super) fn polled(&self) -> EventsAnswer {
+        EventsAnswer::of(&self.reply()).unwrap()
+    }
+
+    #[track_caller]
+    pub(super) fn tells(&self, expected: &[&str]) {
+        let polled = self.polled();
+        let told =
+            polled.events().map(|it| format!("{} {}", it.kind.name(), it.key.escape_ascii()));
+        assert_eq!(told.collect::<Vec<_>>(), expected);
+    }
+}
+
+#[test]
+fn an_event_wakes_the_polls_that_it_concerns_at_all_servers() {
+    let mut cluster = Cluster::led(3);
+    let place = cluster.place();
+    for id in 1..=3 {
+        let [all, near, exact, longer, other, two] =
+            [&[""][..], &["a/"], &["a/b"], &["a/bc"], &["a/a"], &["z", "a"]].map(|prefixes| {
+                cluster.poll(id, prefixes, EventId::end_of(place.revision + 2 * id - 2))
+            });
+        all.expect_none();
+        cluster.play(1, &set("a/b", "1"));
+        cluster.pass_ms(1);
+        [all, near, exact, two].iter().for_each(|answer| answer.tells(&["set a/b"]));
+        [&longer, &other].iter().for_each(|answer| answer.expect_none());
+        cluster.play(1, "mx a/\r\n");
+        cluster.pass_ms(1);
+        [longer, other].iter().for_each(|answer| answer.tells(&["delete-prefix a/"]));
+        assert_eq!(cluster.driver(id).polls.watches.len(), 0);
+    }
+}
+
+#[test]
+fn a_poll_that_has_long_waited_at_a_follower_needs_no_heartbeat() {
+    let mut cluster = Cluster::led(3);
+    let place = cluster.place();
+    let answer = cluster.poll(2, &["k"], place);
+    cluster.advance_ms(1000);
+    cluster.play(1, &set("k", "1"));
+    answer.tells(&["set k"]);
+}
+
+#[test]
+fn a_poll_without_events_ends_with_a_bookmark_of_the_present() {
+    let mut cluster = Cluster::led(3);
+    let place = cluster.place();
+    let answer = cluster.poll(2, &["quiet/"], place);
+    cluster.play(1, &set("other", "1"));
+    cluster.advance_ms(WAIT_MS - 100);
+    answer.expect_none();
+    cluster.advance_ms(200);
+    answer.tells(&[]);
+    assert!(answer.polled().is_current && answer.polled().through > place);
+}
+
+#[test]
+fn an_expiry_is_an_event_in_time_though_nobody_reads() {
+    let mut cluster = Cluster::led(3);
+    cluster.play(1, &lives("k", 1));
+    let place = cluster.place();
+    let answers = [1, 2, 3].map(|id| cluster.poll(id, &["k"], place));
+    cluster.advance_ms(990);
+    answers.iter().for_each(Answer::expect_none);
+    cluster.pass_ms(12);
+    for answer in &answers {
+        answer.tells(&["expire k"]);
+        assert_eq!(answer.polled().encoded, answers[0].polled().encoded);
+    }
+}
+
+#[test]
+fn a_quiet_watch_gets_a_new_place_while_other_servers_still_have_its_old_one() {
+    let mut cluster = Cluster::led(3);
+    (1..=3).for_each(|id| cluster.driver(id).keystore_mut().limit_history(4096));
+    let first = cluster.place();
+    let (mut place, mut answer) = (first, cluster.poll(1, &["quiet/"], first));
+    for _ in 0..200 {
+        cluster.play(1, &set("other", "1"));
+        assert!(cluster.driver(2).local.keystore.history().oldest() <= place);
+        if !answer.0.lock().unwrap().is_empty() {
+            answer.tells(&[]);
+            place = answer.polled().through;
+            answer = cluster.poll(1, &["quiet/"], place);
+        }
+    }
+    let oldest = cluster.driver(1).local.keystore.history().oldest();
+    assert_eq!(TooOld::of(&cluster.poll(1, &["quiet/"], first).reply()), Some(TooOld { oldest }));
+    cluster.poll(1, &["other"], oldest).polled();
+}
+
+#[test]
+fn a_server_that_loses_its_leader_keeps_no_poll() {
+    let mut cluster = Cluster::led(3);
+    let place = cluster.place();
+    let answers = [1, 3].map(|id| cluster.poll(id, &[""], place));
+    cluster.isolate(1);
+    cluster.elect(2);
+    cluster.advance_ms(2000);
+    answers.iter().for_each(|answer| answer.tells(&[]));
+    let refused = cluster.poll(1, &[""], place);
+    cluster.advance_ms(WAIT_MS + PAST_THE_DEADLINE_MS);
+    refused.expect(NO_LEADER);
+}
+
+#[test]
+fn a_server_that_stops_gives_its_polls_back() {
+    let mut cluster = Cluster::led(3);
+    let place = cluster.place();
+    let (answer, now) = (cluster.poll(2, &[""], place), cluster.now());
+    cluster.driver(2).handle_stop(now);
+    answer.expect(SHUTTING_DOWN);
+}
+
+#[test]
+fn without_a_history_a_poll_is_told_so() {
+    let mut cluster = Cluster::led(1);
+    cluster.driver(1).keystore_mut().limit_history(0);
+    let Reply::Error(text) = cluster.poll(1, &[""], EventId::default()).reply() else { panic!() };
+    assert!(text.ends_with(b"raise the setting history-size"));
+}
+
+#[test]
+fn a_crowd_of_quiet_watches_gets_its_bookmarks_in_time() {
+    let mut cluster = Cluster::led(1);
+    cluster.driver(1).keystore_mut().limit_history(16 * 1024);
+    let first = cluster.place();
+    let mut crowd: Vec<_> = (0..500).map(|_| cluster.poll(1, &["quiet/"], first)).collect();
+    let mut bookmarks = 0;
+    for _ in 0..1000 {
+        cluster.play(1, &set("other", "1"));
+        for answer in crowd.iter_mut().filter(|it| !it.0.lock().unwrap().is_empty()) {
+            answer.tells(&[]);
+            *answer = cluster.poll(1, &["quiet/"], answer.polled().through);
+            bookmarks += 1;
+        }
+    }
+    assert!((1000..=2000).contains(&bookmarks), "{bookmarks}");
+}

@@ -1,0 +1,127 @@
+//! Looks once a second at the pops that no node has acknowledged. Each server counts those in doubt.
+//! The leader puts back those that the setting `return-in-doubt` covers, and keeps the others within
+//! their bounds.
+//!
+//! For that, only the seconds count in which this leader could take writes. So no outage, and no long
+//! script, makes it return an element whose node has had no chance to acknowledge it.
+
+use std::collections::VecDeque;
+
+use frontend::Batch;
+use model::collections::types::{Hash, Type};
+use model::commands::{IN_DOUBT_AFTER, UNACKED, UnackedPop};
+use model::limits::{MAX_IN_DOUBT_BYTES, MAX_IN_DOUBT_POPS};
+use model::operation::CHANNELS_DB;
+use model::request::Request;
+use model::request::verdicts::Verdicts;
+use model::settings::{Prefixes, RETURN_IN_DOUBT};
+use raft::{Index, Term, Time};
+use state::keystore::Keystore;
+
+use super::Executor;
+use crate::requests::local::{LocalState, Now};
+
+const CHECK_EVERY_US: Time = 1_000_000;
+
+/// One check settles at most so many pops, and puts back about so many bytes.
+const MOST_POPS: usize = 2000;
+const MOST_BYTES: usize = 2 * 1024 * 1024;
+
+#[derive(Default)]
+pub(crate) struct InDoubt {
+    next_check: Time,
+    /// The term of `applied`.
+    term: Term,
+    /// The applied index at each of the last checks at which this leader could take writes.
+    applied: VecDeque<Index>,
+    /// Verdicts whose elements are too large for a turn. They take the way of a client's write.
+    pub(crate) long: Option<Batch>,
+}
+
+impl InDoubt {
+    /// Checks if that is due. Heartbeats bring the turns for it.
+    #[inline]
+    pub(crate) fn tick(&mut self, now: Now, local: &mut LocalState, executor: &mut Executor) {
+        if now.mono_us >= self.next_check {
+            self.check(now, local, executor);
+        }
+    }
+
+    #[cold]
+    fn check(&mut self, now: Now, local: &mut LocalState, executor: &mut Executor) {
+        self.next_check = now.mono_us + CHECK_EVERY_US;
+        let Some(item) = local.keystore.get_in(CHANNELS_DB, &UNACKED) else {
+            local.telemetry.pops_in_doubt = 0;
+            return self.applied.clear();
+        };
+        let unacked = Hash::of(item.collection());
+        let now_ms = local.clock.cluster_ms();
+        let in_doubt = UnackedPop::all(&unacked).filter(|pop| pop.is_in_doubt(now_ms));
+        local.telemetry.pops_in_doubt = in_doubt.count() as u64;
+        if !local.node.is_leader() {
+            return;
+        }
+        let Some(stamp) = local.stamp_for_own_transaction(now) else { return };
+        let Some(before) = self.overdue_before(local) else { return };
+        let overdue = UnackedPop::all(&unacked).filter(|pop| pop.revision < before);
+        let (verdicts, bytes) = decide(overdue.collect(), &local.keystore);
+        if bytes > 2 * MOST_BYTES {
+            self.long = Some(Batch::unheard(vec![Request::Transaction(verdicts.transaction())]));
+        } else if verdicts.is_empty()
+            || !executor.propose_own(now, local, stamp, &verdicts.transaction())
+        {
+            return;
+        }
+        if let pops @ 1.. = verdicts.requeued.len() {
+            tracing::info!(pops, "returned elements in doubt to their queues");
+        }
+        if let pops @ 1.. = verdicts.acked.len() {
+            tracing::warn!(
+                pops,
+                "dropped the oldest elements in doubt, as there are too many: `INDOUBT RETURN` or \
+                 `INDOUBT DROP` settles the others"
+            );
+        }
+    }
+
+    /// Counts this check. Returns the index below which pops are overdue.
+    fn overdue_before(&mut self, local: &LocalState) -> Option<Index> {
+        if std::mem::replace(&mut self.term, local.node.term()) != local.node.term() {
+            self.applied.clear();
+        }
+        self.applied.push_back(local.keystore.applied());
+        let is_full = self.applied.len() as u64 > IN_DOUBT_AFTER.as_secs();
+        is_full.then(|| self.applied.pop_front())?
+    }
+}
+
+/// The verdicts on pops whose nodes are silent, and the bytes that they put back.
+fn decide(mut overdue: Vec<UnackedPop<'_>>, keystore: &Keystore) -> (Verdicts, usize) {
+    let prefixes: Prefixes = keystore.settings().get(RETURN_IN_DOUBT).unwrap_or_default();
+    let returns = |pop: &UnackedPop<'_>| {
+        let has_its_type = || {
+            let item = keystore.get_in(pop.db, pop.key);
+            item.is_none_or(|item| item.item_type == pop.origin.item_type())
+        };
+        prefixes.cover(pop.key) && has_its_type()
+    };
+    overdue.sort_unstable_by_key(|pop| std::cmp::Reverse(pop.revision));
+    let mut verdicts = Verdicts::default();
+    let (mut returned_bytes, mut kept_pops, mut kept_bytes) = (0, 0, 0);
+    for pop in &overdue {
+        if verdicts.len() == MOST_POPS || returned_bytes > MOST_BYTES {
+            break;
+        }
+        if returns(pop) {
+            returned_bytes += pop.bytes();
+            verdicts.requeued.push(pop.tag);
+            continue;
+        }
+        kept_pops += 1;
+        kept_bytes += pop.bytes();
+        if kept_pops > MAX_IN_DOUBT_POPS || kept_bytes > MAX_IN_DOUBT_BYTES {
+            verdicts.acked.push(pop.tag);
+        }
+    }
+    (verdicts, returned_bytes)
+}

@@ -1,0 +1,244 @@
+//! Runs transactions: those that write at the leader, those that only read at any server.
+//! `model::transaction` has the idea.
+//!
+//! A transaction first runs on the loop, within a turn's budget. If it needs more, it is *long*: that
+//! run is dropped, and it runs again as a [`Task`] on a thread, on a copy of the state.
+
+pub(super) mod in_doubt;
+mod pacing;
+pub(super) mod prune;
+pub(super) mod task;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use base::telemetry::counts::Counted;
+use cluster::control::Trouble;
+use model::limits::{DEFAULT_SCRIPT_TIME, MAX_SCRIPT_TIME};
+use model::operation::Stamp;
+use model::settings::SCRIPT_TIME;
+use model::transaction::{Budget, Done, Facts, Reply, Transaction};
+use model::version::TRANSACTIONS;
+use raft::{Index, Term};
+use script::Scripts;
+use state::command::Action;
+use state::keystore::{Keystore, Lookahead, View};
+
+use super::job::Job;
+use super::job::prefetch::decode;
+use super::local::{LocalState, Node, Now};
+use pacing::Pacing;
+use task::Task;
+
+/// Transactions wait while the lookahead has more memory.
+const MOST_LOOKAHEAD_BYTES: u64 = 64 * 1024 * 1024;
+
+/// Numbers the tasks. A server may start anew within its process, and then get an earlier result.
+static TASKS: AtomicU64 = AtomicU64::new(0);
+
+/// The sizes from which on a transaction is long, and its effects are a series.
+#[derive(Clone, Copy, Debug)]
+pub struct Thresholds {
+    /// The budget of a run on the loop.
+    pub turn: Budget,
+    /// The size of a part.
+    pub part_bytes: usize,
+}
+
+impl Default for Thresholds {
+    fn default() -> Self {
+        Thresholds { turn: Budget::TURN, part_bytes: 256 * 1024 }
+    }
+}
+
+/// The interpreter, and the state on which a leader runs writes.
+#[derive(Default)]
+pub(super) struct Executor {
+    /// The effects of the entries that are proposed and not applied yet.
+    pub(super) lookahead: Lookahead,
+    /// The term of the entries in the lookahead.
+    term: Term,
+    /// The end of the log when the lookahead last turned out to be wrong.
+    mispredicted: Index,
+    pub(super) scripts: Scripts,
+    pub(super) pacing: Pacing,
+    pub(super) thresholds: Thresholds,
+    /// Tasks for the loop to start.
+    pub(super) tasks: Vec<Task>,
+    /// The tasks whose result has not come yet, also the abandoned ones.
+    pub(super) running: usize,
+}
+
+impl Executor {
+    /// Runs a transaction at the time `now`, within a turn's budget.
+    /// With `looks_ahead`, it sees the proposed entries.
+    pub(super) fn run(
+        &mut self,
+        local: &LocalState,
+        transaction: &Transaction,
+        now: Stamp,
+        looks_ahead: bool,
+    ) -> Done {
+        let Executor { lookahead, scripts, pacing, thresholds, .. } = self;
+        let keystore = &local.keystore;
+        let facts = &|| facts(local);
+        let view = View { keystore, lookahead: looks_ahead.then_some(lookahead), now, facts };
+        let done = transaction.run(&view, scripts, thresholds.turn);
+        let script_time = transaction.needs().interpreter.then(|| scripts.take_time());
+        // A run ends before the work that would take it far beyond its budget.
+        pacing.charge(done.work_bytes.min(2 * Budget::TURN.work_bytes), script_time);
+        done
+    }
+
+    /// Runs a transaction without a client, which limits its own work.
+    /// Returns whether its effects are proposed.
+    pub(super) fn propose_own(
+        &mut self,
+        now: Now,
+        local: &mut LocalState,
+        stamp: Stamp,
+        transaction: &Transaction,
+    ) -> bool {
+        if !self.look_ahead(local) {
+            return false;
+        }
+        let Executor { lookahead, scripts, .. } = self;
+        let guard = Some(lookahead.guard());
+        let view = view_of(local, Some(lookahead), stamp);
+        // A turn's budget would refuse a field with a huge name.
+        let done =
+            transaction.run(&view, scripts, Budget::whole(stamp.version, DEFAULT_SCRIPT_TIME));
+        local.propose_stamped(now, stamp, Action::Effects(done.effects(guard, Reply::ENCODED_OK)))
+    }
+
+    /// Brings the lookahead to the end of the log. Returns false if that has to wait until more is
+    /// applied.
+    pub(super) fn look_ahead(&mut self, local: &LocalState) -> bool {
+        let LocalState { node, keystore, committed, .. } = local;
+        let lookahead = &mut self.lookahead;
+        if std::mem::replace(&mut self.term, node.term()) != node.term() {
+            lookahead.clear();
+        }
+        lookahead.follow(keystore, MOST_LOOKAHEAD_BYTES);
+        while lookahead.through() < node.last_index() && lookahead.bytes() <= MOST_LOOKAHEAD_BYTES {
+            let index = lookahead.through() + 1;
+            let Some(entry) = node.entry(index).or_else(|| committed.get(index)) else { break };
+            let Ok(command) = decode(entry).transpose() else { break };
+            // No guard notices if a write of an older format is skipped.
+            if command.is_some_and(|command| command.version < TRANSACTIONS) {
+                break;
+            }
+            // A series is too large to be held twice, and a swap changes what all keys mean.
+            let ends_series =
+                |action: &Action<'_>| matches!(action, Action::Part(it) if it.is_last);
+            if command.as_ref().is_some_and(|it| ends_series(&it.action) || it.swaps()) {
+                break;
+            }
+            lookahead.push(keystore, command.as_ref());
+        }
+        lookahead.through() == node.last_index()
+    }
+
+    /// Drops the lookahead, because the entry at `index` was computed from another state than it met.
+    pub(super) fn note_outdated(&mut self, index: Index, node: &Node) {
+        // Those that were proposed with the same prediction say nothing about a new one.
+        if index > self.mispredicted {
+            self.mispredicted = node.last_index();
+            self.lookahead.clear();
+        }
+    }
+
+    /// Frees the lookahead once all its entries are applied.
+    pub(super) fn tick(&mut self, keystore: &Keystore) {
+        if self.lookahead.through() <= keystore.applied() {
+            self.lookahead.clear();
+        }
+    }
+
+    /// The task that runs the transaction at `position` on the applied state.
+    pub(super) fn task(
+        &self,
+        local: &LocalState,
+        job: &Job,
+        position: usize,
+        stamp: Stamp,
+    ) -> Task {
+        let transaction = job.batch.requests[position].transaction().expect("it has run before");
+        let whole = Budget::whole(stamp.version, script_time(local));
+        Task {
+            number: TASKS.fetch_add(1, Ordering::Relaxed),
+            is_exposed: job.attempt.is_exposed(),
+            transaction: transaction.clone(),
+            protocol: job.batch.protocol,
+            keystore: local.keystore.fork(),
+            lookahead: None,
+            stamp,
+            id: job.id_of(position),
+            facts: facts(local),
+            scripts: Scripts::default(),
+            budget: Budget { reply_bytes: whole.reply_bytes.min(job.reply_room()), ..whole },
+            part_bytes: self.thresholds.part_bytes,
+        }
+    }
+
+    /// Has the loop start a task.
+    pub(super) fn spawn(&mut self, task: Task) {
+        self.running += 1;
+        self.tasks.push(task);
+    }
+}
+
+/// The state at the time `now`, for work that asks nothing about the server itself.
+pub(super) fn view_of<'a>(
+    local: &'a LocalState,
+    lookahead: Option<&'a Lookahead>,
+    now: Stamp,
+) -> View<'a> {
+    View { keystore: &local.keystore, lookahead, now, facts: &Facts::default }
+}
+
+/// The time limit of a script.
+pub(super) fn script_time(local: &LocalState) -> Duration {
+    let set = local.keystore.settings().get(SCRIPT_TIME).map(Duration::from_millis);
+    set.unwrap_or(DEFAULT_SCRIPT_TIME).min(MAX_SCRIPT_TIME)
+}
+
+fn facts(local: &LocalState) -> Facts {
+    let LocalState { node, keystore, telemetry, obstacles, clock, process, .. } = local;
+    let counts = &telemetry.counts;
+    Facts {
+        server_name: process.info.name.clone(),
+        cluster: process.cluster.to_string(),
+        pid: process.pid,
+        port: process.info.client.port(),
+        uptime_s: clock.wall_ms().saturating_sub(process.started_ms) / 1000,
+        voters: node.membership().voters().count(),
+        connections: process.counters.current_connections(),
+        waiters: process.counters.waiters(),
+        memory_bytes: keystore.memory_bytes(),
+        peak_memory_bytes: telemetry.peak_memory_bytes.max(keystore.memory_bytes()),
+        usable_bytes: process.counters.usable_bytes(),
+        resident_bytes: process.counters.resident_bytes(),
+        memory_limit_bytes: keystore.limits().memory_bytes.unwrap_or(0),
+        policy: keystore.limits().policy,
+        cached_script_bytes: keystore.cached_script_bytes(),
+        hits: counts.of(Counted::GetHits),
+        misses: counts.of(Counted::GetMisses),
+        writes: counts.writes(),
+        evictions: counts.of(Counted::Evictions),
+        expirations: keystore.expired(),
+        baseline: telemetry.baseline.clone(),
+        mean_deadlines_ms: std::array::from_fn(|db| keystore.mean_deadline_ms(db)),
+        is_log_failing: obstacles.to_commits().is_some(),
+        is_checkpoint_failing: obstacles.trouble == Some(Trouble::NoCheckpoint),
+        is_checkpointing: process.counters.is_checkpointing(),
+        log_bytes: process.counters.log_bytes(),
+        saves: telemetry.saves.clone(),
+        saved_at_s: match &*telemetry.saves.dump() {
+            Some(dump) => dump.saved_at_s,
+            None => process.counters.checkpoint_at_ms().max(process.started_ms) / 1000,
+        },
+        hot_keys: telemetry.hot_keys.keys.clone(),
+        running_script: local.running_script.clone(),
+    }
+}

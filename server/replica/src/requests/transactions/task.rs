@@ -1,0 +1,158 @@
+//! The part of a long transaction that runs on a thread: all that takes time by its size.
+
+use std::collections::VecDeque;
+
+use model::operation::Stamp;
+use model::request::Request;
+use model::response::Response;
+use model::transaction::{Budget, Done, Edit, Effects, Facts, Reply, Spliced, Transaction};
+use model::version::LONG_WORK;
+use protocol::{Protocol, Replies};
+use script::Scripts;
+use state::command::{Action, Command, Part, Payload, Piece, RequestId};
+use state::keystore::{Keystore, Lookahead, View};
+
+use crate::requests::job::early_reads::MOST_LOGGED_BYTES;
+
+pub(crate) const NO_THREAD: Reply = Reply::fixed_error(
+    "STORELIMIT no thread is free for a long transaction, not executed: see the server's log",
+);
+
+/// A transaction with a copy of the state that it runs on.
+pub struct Task {
+    pub(crate) number: u64,
+    pub(crate) transaction: Transaction,
+    pub(super) protocol: Protocol,
+    pub(super) keystore: Keystore,
+    /// `None` if the transaction only reads.
+    pub(crate) lookahead: Option<Lookahead>,
+    pub(crate) stamp: Stamp,
+    pub(crate) id: Option<RequestId>,
+    /// Whether an earlier sending may have executed it.
+    pub(super) is_exposed: bool,
+    pub(super) facts: Facts,
+    pub(crate) scripts: Scripts,
+    pub(super) budget: Budget,
+    pub(super) part_bytes: usize,
+}
+
+/// The result of a [`Task`].
+#[derive(Default)]
+pub struct Ran {
+    pub(crate) number: u64,
+    pub(crate) scripts: Scripts,
+    /// The reply in its client's protocol.
+    pub(crate) reply: Replies,
+    pub(crate) keys_read: u64,
+    pub(crate) hits: u64,
+    /// The entries with the effects of a write: one, or a series. None if it has not run.
+    pub(crate) entries: VecDeque<Payload>,
+    /// See [`is_large_read`].
+    pub(crate) is_reply_unlogged: bool,
+    /// See [`Done::leaves_no_trace`].
+    pub(crate) leaves_no_trace: bool,
+    /// By how many bytes they make the keystore grow.
+    pub(crate) growth: i64,
+    /// See [`Done::needs_room`].
+    pub(crate) needs_room: bool,
+    /// The number of items that they store.
+    pub(crate) stored: usize,
+}
+
+impl Task {
+    /// Does the work, which may take seconds. Its result goes to
+    /// [`Driver::handle_ran`](crate::requests::Driver::handle_ran).
+    pub fn run(mut self) -> Box<Ran> {
+        let facts = &|| self.facts.clone();
+        let lookahead = self.lookahead.as_ref();
+        let view = View { keystore: &self.keystore, lookahead, now: self.stamp, facts };
+        let done = self.transaction.run(&view, &mut self.scripts, self.budget);
+        self.scripts.take_time();
+        let Done { keys_read, hits, needs_room, .. } = done;
+        let mut ran = Ran { number: self.number, keys_read, hits, needs_room, ..Ran::default() };
+        ran.leaves_no_trace = done.leaves_no_trace();
+        if let Some(lookahead) = lookahead
+            && !self.is_exposed
+            && is_large_read(&done)
+        {
+            let effects = done.effects(Some(lookahead.guard()), Reply::ENCODED_OK);
+            ran.entries =
+                [payload(&Command::new(self.stamp, None, Action::Effects(effects)))].into();
+            ran.is_reply_unlogged = true;
+        } else if let Some(lookahead) = lookahead {
+            let mut reply = Vec::new();
+            done.reply.encode(&mut reply);
+            let effects = done.effects(Some(lookahead.guard()), &reply);
+            ran.growth = view.growth_by(&effects);
+            ran.stored = stored_by(&effects);
+            ran.entries = self.entries(&view, effects);
+        }
+        let request = Request::Transaction(self.transaction);
+        self.protocol.encode(&request, Response::Replied(&done.reply), &mut ran.reply);
+        Box::new(Ran { scripts: self.scripts, ..ran })
+    }
+
+    /// The result if there is no thread for it.
+    pub fn not_run(&self) -> Box<Ran> {
+        let mut ran = Ran { number: self.number, ..Ran::default() };
+        let request = Request::Transaction(self.transaction.clone());
+        self.protocol.encode(&request, Response::Replied(&NO_THREAD), &mut ran.reply);
+        Box::new(ran)
+    }
+
+    fn entries(&self, view: &View<'_>, effects: Effects<'_>) -> VecDeque<Payload> {
+        let parts = view.cut(&effects, self.part_bytes);
+        if parts.len() == 1 || self.stamp.version < LONG_WORK {
+            return [payload(&Command::new(self.stamp, self.id, Action::Effects(effects)))].into();
+        }
+        let mut encoded = Vec::new();
+        let entry = |(number, piece): (u32, &Piece<'_>)| {
+            encoded.clear();
+            match piece {
+                Piece::Effects(effects) => effects.encode(&mut encoded),
+                Piece::Fragment(fragment) => fragment.encode(&mut encoded),
+            }
+            let is_last = number as usize + 1 == parts.len();
+            let part = Part::new(number, is_last, &encoded).expect("these are effects");
+            payload(&Command::new(self.stamp, self.id.filter(|_| is_last), Action::Part(part)))
+        };
+        (0..).zip(&parts).map(entry).collect()
+    }
+}
+
+/// Whether a script or write has only read, and has a reply that should stay out of the log. Its entry
+/// then only proves that its state was current. It has no id, so a repeat runs again.
+#[inline]
+pub(crate) fn is_large_read(done: &Done) -> bool {
+    !done.has_effects() && done.reply.bytes() > MOST_LOGGED_BYTES
+}
+
+/// The number of items that effects store.
+#[inline]
+pub(crate) fn stored_by(effects: &Effects<'_>) -> usize {
+    effects
+        .iter()
+        .filter(|effect| effect.db < model::operation::DATABASES)
+        .filter(|effect| {
+            matches!(effect.edit, Edit::Put(_) | Edit::Splice(Spliced { is_last: true, .. }))
+        })
+        .count()
+}
+
+pub(crate) fn payload(command: &Command<'_>) -> Payload {
+    let mut bytes = Vec::new();
+    command.encode(&mut bytes);
+    Payload(bytes.into())
+}
+
+impl std::fmt::Debug for Task {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Task").field("number", &self.number).finish_non_exhaustive()
+    }
+}
+
+impl std::fmt::Debug for Ran {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Ran").field("number", &self.number).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,245 @@
+//! A long transaction that needs the log: it runs, and then its entries are proposed a few at a
+//! time. Until the last of them, it is known not to be executed.
+//!
+//! ```text
+//! loop    first run | reads, heartbeats ... | part 0 | part 1 | last part | the writes that waited
+//! thread            | second run            |
+//! ```
+//!
+//! **Invariant.** From the copy of the state until its last entry, it holds the [`WriteLock`]. So its
+//! effects meet the state that they were computed from.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use base::telemetry::counts::Counted;
+use model::operation::Stamp;
+use model::transaction::{Effects, KillSwitch, OUT_OF_MEMORY, Reply};
+use raft::{Index, Term};
+use script::Scripts;
+use script::limits::Limits;
+use state::command::{Action, Command, Payload, RequestId};
+use state::keystore::Keystore;
+
+use super::proposals::{Cost, Proposals, Span};
+use super::unlogged::{Results, Seen, Unlogged, may_go_unlogged};
+use crate::requests::job::{Job, Jobs, Step, take_matching};
+use crate::requests::local::state::WriteLock;
+use crate::requests::local::{LocalState, Node, Now};
+use crate::requests::transactions::task::{NO_THREAD, Ran, Task, payload};
+use crate::requests::transactions::{Executor, script_time};
+
+/// Most parts that are not committed yet. A turn may have to write all of them to the disk.
+const WINDOW: Index = 8;
+
+/// A script is abandoned after so many times its limit, and [`GRACE`]. The limit counts processor
+/// time, of which a crowded machine gives only a share.
+const STALLED_FACTOR: u32 = 4;
+const GRACE: Duration = Duration::from_secs(10);
+
+/// No further script gets a thread while so many tasks run, most of which are then abandoned.
+const MOST_RUNNING: usize = 4;
+
+struct Write {
+    job: Box<Job>,
+    term: Term,
+    stamp: Stamp,
+    id: Option<RequestId>,
+    guard: u64,
+    stage: Stage,
+    script: Option<KillSwitch>,
+}
+
+enum Stage {
+    Running { number: u64, stalled_at: Duration },
+    Proposing { entries: VecDeque<Payload>, growth: u64, was_refused: bool },
+}
+
+impl Write {
+    fn is_current(&self, node: &Node) -> bool {
+        node.is_leader() && self.term == node.term()
+    }
+
+    /// Gives it an entry with this error, and without effects. So a repeat gets the same reply.
+    fn abort(&mut self, error: &Reply) {
+        let mut reply = Vec::new();
+        error.encode(&mut reply);
+        let effects = Effects { guard: Some(self.guard), reply: &reply, ..Effects::default() };
+        let entries =
+            [payload(&Command::new(self.stamp, self.id, Action::Effects(effects)))].into();
+        self.stage = Stage::Proposing { entries, growth: 0, was_refused: false };
+    }
+}
+
+fn has_room(node: &Node) -> bool {
+    node.last_index() < node.commit() + WINDOW
+}
+
+/// The one long write that is under way, and the writes behind it.
+#[derive(Default)]
+pub(crate) struct LongWrites {
+    write: Option<Box<Write>>,
+    /// Batches that wait while the replica [blocks writes](LocalState::blocks_writes).
+    pub(crate) blocked: Jobs,
+    /// The interpreter for the next write, with the scripts that it has compiled.
+    scripts: Option<Scripts>,
+    pub(crate) ignores_the_clock: bool,
+}
+
+impl LongWrites {
+    #[inline]
+    pub(crate) fn is_idle(&self) -> bool {
+        self.write.is_none() && self.blocked.is_empty()
+    }
+
+    /// Whether there is something to do without any input.
+    #[inline]
+    pub(crate) fn is_due(&self, node: &Node) -> bool {
+        let Some(write) = &self.write else { return !self.blocked.is_empty() };
+        matches!(write.stage, Stage::Proposing { was_refused: false, .. }) && has_room(node)
+    }
+
+    /// Keeps the write, which locks the log.
+    fn lock(&mut self, local: &mut LocalState, write: Box<Write>) {
+        let is_running = matches!(write.stage, Stage::Running { .. });
+        local.write_lock = Some(WriteLock { term: write.term, stamp: write.stamp, is_running });
+        local.running_script = write.script.clone().filter(|_| is_running);
+        self.write = Some(write);
+    }
+
+    /// Takes the write out, which unlocks the log.
+    fn unlock(&mut self, local: &mut LocalState) -> Option<Box<Write>> {
+        local.write_lock = None;
+        local.running_script = None;
+        self.write.take()
+    }
+
+    /// Takes out the matching batches. Their remaining requests were not executed.
+    pub(crate) fn take_if(
+        &mut self,
+        local: &mut LocalState,
+        matches: impl Fn(&Job) -> bool,
+    ) -> Jobs {
+        let mut taken = Jobs::new();
+        if self.write.as_ref().is_some_and(|write| matches(&write.job)) {
+            taken.extend(self.unlock(local).map(|write| write.job));
+        }
+        take_matching(&mut self.blocked, matches, &mut taken);
+        taken
+    }
+
+    /// Starts the task of a batch. The lookahead must reach to the end of the log.
+    pub(crate) fn begin(
+        &mut self,
+        now: Now,
+        local: &mut LocalState,
+        executor: &mut Executor,
+        mut task: Task,
+        job: Box<Job>,
+    ) {
+        let Task { number, stamp, id, .. } = task;
+        let limits = Limits::whole(script_time(local));
+        let lookahead = std::mem::take(&mut executor.lookahead);
+        let has_script = task.transaction.needs().interpreter;
+        let time_limit = limits.time * STALLED_FACTOR + GRACE;
+        let stalled_at = if has_script { now.mono() + time_limit } else { Duration::MAX };
+        let stage = Stage::Running { number, stalled_at };
+        let term = local.node.term();
+        let mut write =
+            Write { job, term, stamp, id, guard: lookahead.guard(), stage, script: None };
+        if has_script && executor.running >= MOST_RUNNING {
+            write.abort(&NO_THREAD);
+        } else {
+            let kept = self.scripts.take().filter(|scripts| scripts.limits() == limits);
+            task.lookahead = Some(lookahead);
+            task.scripts = kept.unwrap_or_else(|| Scripts::new(limits));
+            write.script = has_script.then(|| task.scripts.kill_switch());
+            if self.ignores_the_clock {
+                task.scripts.ignore_the_clock();
+            }
+            executor.spawn(task);
+        }
+        self.lock(local, Box::new(write));
+    }
+
+    /// Takes the result of a task. `admit` makes room for the growth of the keystore, if it can.
+    pub(crate) fn handle_ran(
+        &mut self,
+        now: Now,
+        local: &mut LocalState,
+        ran: Ran,
+        unlogged: &mut Unlogged,
+        admit: impl FnOnce(&mut Keystore, i64) -> bool,
+    ) {
+        self.scripts = Some(ran.scripts);
+        let is_meant = |write: &mut Box<Write>| {
+            matches!(write.stage, Stage::Running { number, .. } if number == ran.number)
+                && write.is_current(&local.node)
+        };
+        let Some(mut write) = self.write.take_if(is_meant) else { return };
+        if ran.entries.is_empty() {
+            write.abort(&NO_THREAD);
+        } else if let Some(error) = write.script.as_ref().and_then(KillSwitch::error).cloned() {
+            write.abort(&error);
+        } else if ran.leaves_no_trace && may_go_unlogged(local, &write.job, write.stamp) {
+            self.unlock(local);
+            write.job.encoded_reply = Some(Box::new(ran.reply));
+            let seen = Seen::at_end(&local.node, write.stamp, Some(write.guard));
+            return unlogged.wait(now, &mut local.node, write.job, Results::Long, seen);
+        } else if admit(&mut local.keystore, ran.growth) || !ran.needs_room {
+            if ran.entries.len() > 1 || ran.is_reply_unlogged {
+                write.job.encoded_reply = Some(Box::new(ran.reply));
+                local.telemetry.counts.add(Counted::TotalItems, ran.stored as u64);
+            }
+            let growth = ran.growth.max(0).unsigned_abs();
+            write.stage = Stage::Proposing { entries: ran.entries, growth, was_refused: false };
+        } else {
+            local.telemetry.count_out_of_memory(now, 1, &local.keystore);
+            write.abort(&OUT_OF_MEMORY);
+        }
+        self.lock(local, write);
+    }
+
+    /// Checks on the running task, or proposes its next entries. The last one unlocks the log.
+    pub(crate) fn advance(
+        &mut self,
+        now: Now,
+        local: &mut LocalState,
+        proposals: &mut Proposals,
+    ) -> Step {
+        let Some(mut write) = self.unlock(local) else { return Step::Done };
+        if !write.is_current(&local.node) {
+            return Step::Retry(write.job);
+        }
+        match &mut write.stage {
+            Stage::Running { stalled_at, .. } if now.mono() < *stalled_at => {
+                local.note_progress(now);
+            }
+            Stage::Running { .. } => {
+                tracing::warn!(
+                    "a script has stalled: it has no effect, and its thread is abandoned"
+                );
+                write.abort(&Limits::whole(script_time(local)).too_slow());
+            }
+            Stage::Proposing { entries, growth, was_refused } => {
+                while has_room(&local.node)
+                    && let Some(entry) = entries.front()
+                {
+                    let proposed = local.node.propose(now.mono_us, entry.clone());
+                    *was_refused = proposed.is_err();
+                    let Ok((index, term)) = proposed else { break };
+                    entries.pop_front();
+                    local.note_progress(now);
+                    if entries.is_empty() {
+                        let cost = Cost { growth: *growth, ..Cost::default() };
+                        let span = Span { first: index, last: index, term };
+                        proposals.wait(now, span, write.job, cost);
+                        return Step::Done;
+                    }
+                }
+            }
+        }
+        self.lock(local, write);
+        Step::Done
+    }
+}

@@ -1,0 +1,256 @@
+//! Batches whose writes are in this server's log and wait to be applied.
+//!
+//! An entry is known not to be executed only when another entry was *committed* at its index, or
+//! one of a later term before it.
+//! Truncation in this server's log proves nothing: another replica may still have the entry, win an
+//! election and commit it.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use frontend::Wait;
+use model::operation::Stamp;
+use model::version::LONG_WORK;
+use raft::{Entry, Index, Term};
+use state::command::{Command, Payload, STAMP_BYTES};
+
+use crate::requests::job::{Job, Jobs};
+use crate::requests::local::{Node, Now};
+
+/// Entries are encoded into buffers of this size, and their payloads share them.
+const ENCODE_CHUNK_BYTES: usize = 64 * 1024;
+
+/// So many syncs are remembered. Entries are mostly applied right after the next one.
+const SYNCS: usize = 16;
+
+/// An upper bound of the memory and sessions that the writes of a batch take.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Cost {
+    /// Growth of the keystore in bytes.
+    pub(crate) growth: u64,
+    /// New sessions.
+    pub(crate) opens: usize,
+}
+
+/// The writes of a batch that are proposed now.
+pub(crate) struct Admitted {
+    pub(crate) cost: Cost,
+    /// The writes from this position on wait until the others are applied.
+    pub(crate) end: usize,
+}
+
+impl Admitted {
+    /// All writes of a batch, at this cost.
+    pub(crate) fn all(cost: Cost) -> Self {
+        Admitted { cost, end: usize::MAX }
+    }
+}
+
+/// Waiting batches, ascending by index. The entries of a batch are consecutive, because all are
+/// proposed together.
+#[derive(Default)]
+pub(crate) struct Proposals {
+    waiting: VecDeque<Proposed>,
+    /// No batch of an earlier term waits.
+    least_term: Term,
+    /// The sum of the costs of all waiting batches.
+    cost: Cost,
+    /// The last syncs of the log-file: up to which index, and when.
+    synced: VecDeque<(Index, Duration)>,
+    /// The buffer for encoding. Payloads are slices of it.
+    buffer: BytesMut,
+}
+
+/// The entries of a batch.
+#[derive(Clone, Copy)]
+pub(crate) struct Span {
+    pub(crate) first: Index,
+    pub(crate) last: Index,
+    pub(crate) term: Term,
+}
+
+struct Proposed {
+    span: Span,
+    cost: Cost,
+    /// `None` once the batch was answered in another way.
+    job: Option<Box<Job>>,
+}
+
+impl Proposals {
+    /// Proposes the admitted writes of the batch. If the core takes none, this returns the batch.
+    /// If it takes only some, the rest is proposed again after the last of these is applied.
+    pub(crate) fn propose(
+        &mut self,
+        now: Now,
+        node: &mut Node,
+        stamp: Stamp,
+        job: Box<Job>,
+        admitted: &Admitted,
+    ) -> Option<Box<Job>> {
+        let mut span = None;
+        let mut reads = Vec::new();
+        let mut next = job.after_last_write();
+        for (position, operation) in job.writes().take_while(|(at, _)| *at < admitted.end) {
+            let mut command = Command::write(stamp, job.id_of(position), operation.borrowed());
+            if next < position && command.id.is_some() && stamp.version >= LONG_WORK {
+                reads.clear();
+                job.pack_reads(next..position, &mut reads);
+                command.reads = &reads;
+            }
+            next = position + 1;
+            let payload = match job.batch.encoded.get(position) {
+                Some(encoded) => self.payload(encoded.len(), |out| {
+                    command.encode_stamp(out);
+                    out.extend_from_slice(encoded);
+                }),
+                None => self.payload(operation.encoded_bytes(), |out| command.encode(out)),
+            };
+            let Ok((index, term)) = node.propose(now.mono_us, payload) else { break };
+            span.get_or_insert(Span { first: index, last: index, term }).last = index;
+        }
+        let Some(span) = span else { return Some(job) };
+        self.wait(now, span, job, admitted.cost);
+        None
+    }
+
+    /// Keeps a batch until the entries that were just proposed for it are applied.
+    #[inline(always)]
+    pub(crate) fn wait(&mut self, now: Now, span: Span, mut job: Box<Job>, cost: Cost) {
+        job.waits.begin(Wait::Majority, now.mono());
+        // The new batch is not always the last. There may be batches from an earlier term after it:
+        // their entries were truncated here but can still be committed.
+        let before = self.waiting.iter().rposition(|waiting| waiting.span.first < span.first);
+        let at = before.map_or(0, |before| before + 1);
+        self.waiting.insert(at, Proposed { span, cost, job: Some(job) });
+        self.cost.growth += cost.growth;
+        self.cost.opens += cost.opens;
+    }
+
+    /// The payload of an entry. `encode` appends a stamp, and an operation of this length.
+    pub(crate) fn payload(
+        &mut self,
+        operation_bytes: usize,
+        encode: impl FnOnce(&mut BytesMut),
+    ) -> Payload {
+        let bytes = STAMP_BYTES + operation_bytes;
+        if self.buffer.capacity() < bytes {
+            self.buffer = BytesMut::with_capacity(ENCODE_CHUNK_BYTES.max(bytes));
+        }
+        encode(&mut self.buffer);
+        Payload(self.buffer.split().freeze())
+    }
+
+    /// Notes that this server's log is durable up to `index`.
+    pub(crate) fn synced(&mut self, now: Now, index: Index) {
+        if self.synced.len() == SYNCS {
+            self.synced.pop_front();
+        }
+        self.synced.push_back((index, now.mono()));
+    }
+
+    /// Takes the next batch that has waited for another entry at this index, or for one of an earlier
+    /// term. The commit of `entry` proves that the batch's own were not executed.
+    pub(crate) fn take_lost(&mut self, entry: &Entry<Payload>) -> Option<Box<Job>> {
+        while self.least_term < entry.term {
+            match self.waiting.iter().position(|it| it.span.term < entry.term) {
+                Some(at) => {
+                    if let Some(job) = self.remove(at)?.job {
+                        return Some(job);
+                    }
+                }
+                None => self.least_term = entry.term,
+            }
+        }
+        loop {
+            let front = self.waiting.front()?;
+            let is_its_own = entry.index <= front.span.last && entry.term == front.span.term;
+            if entry.index < front.span.first || is_its_own {
+                return None;
+            }
+            if let Some(job) = self.pop_front()?.job {
+                return Some(job);
+            }
+        }
+    }
+
+    /// Takes the batch that waits for this committed entry, after all [lost](Proposals::take_lost)
+    /// ones.
+    pub(crate) fn take(&mut self, entry: &Entry<Payload>) -> Option<Box<Job>> {
+        let front = self.waiting.front_mut().filter(|front| entry.index >= front.span.first)?;
+        let job = front.job.take();
+        if job.is_none() && entry.index == front.span.last {
+            self.pop_front();
+        }
+        job
+    }
+
+    /// Notes that the entry at `index` is applied and answered for `job`, which was
+    /// [taken](Proposals::take) for it. Returns the batch if this was its last entry.
+    pub(crate) fn applied(&mut self, index: Index, mut job: Box<Job>) -> Option<Box<Job>> {
+        match self.waiting.front_mut() {
+            Some(front) if index < front.span.last => {
+                front.job = Some(job);
+                None
+            }
+            _ => {
+                self.pop_front();
+                let covering = self.synced.iter().rev().take_while(|(synced, _)| *synced >= index);
+                if let Some((_, time)) = covering.last() {
+                    job.waits.synced(*time);
+                }
+                Some(job)
+            }
+        }
+    }
+
+    /// Like [`Proposals::applied`], for a batch that waits for none of its later entries.
+    pub(crate) fn abandon(&mut self, index: Index) {
+        if self.waiting.front().is_some_and(|front| front.span.last == index) {
+            self.pop_front();
+        }
+    }
+
+    /// Takes out all matching batches. `matches` receives the index of a batch's last entry. The
+    /// entries may still be committed.
+    pub(crate) fn take_if(&mut self, matches: impl Fn(Index, &Job) -> bool) -> Jobs {
+        let mut taken = Jobs::new();
+        for Proposed { span, job, .. } in &mut self.waiting {
+            taken.extend(job.take_if(|job| matches(span.last, job)));
+        }
+        taken
+    }
+
+    /// Takes out all batches whose first entry is at `index` or before.
+    pub(crate) fn take_up_to(&mut self, index: Index) -> Jobs {
+        let count = self.waiting.partition_point(|waiting| waiting.span.first <= index);
+        (0..count).filter_map(|_| self.pop_front()?.job).collect()
+    }
+
+    fn pop_front(&mut self) -> Option<Proposed> {
+        self.remove(0)
+    }
+
+    #[inline]
+    fn remove(&mut self, at: usize) -> Option<Proposed> {
+        let removed = self.waiting.remove(at)?;
+        self.cost.growth -= removed.cost.growth;
+        self.cost.opens -= removed.cost.opens;
+        Some(removed)
+    }
+
+    /// The cost of all writes that are not applied yet.
+    pub(crate) fn cost(&self) -> Cost {
+        self.cost
+    }
+
+    /// The number of batches with undecided entries.
+    pub(crate) fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Whether no client waits for any of these batches.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.waiting.iter().all(|proposed| proposed.job.is_none())
+    }
+}

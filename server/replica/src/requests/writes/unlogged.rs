@@ -1,0 +1,178 @@
+//! Writes that turn out to change nothing get no entry: an empty `LPOP`, a failed `SET NX`, a script
+//! that only reads, an error.
+//!
+//! Such a transaction is a read of the lookahead. Its reply waits here until it is a linearizable one:
+//!
+//! 1. A majority has confirmed this leader since the batch came. So its log had all acknowledged
+//!    writes. A lease would make that depend on clocks, so with leases all writes are logged.
+//! 2. The entries that it has seen are applied, in the same term, and as the guard has predicted.
+//! 3. No deadline lies between the time of the last of them and its own. So it has missed no item
+//!    that a later leader could still show.
+//!
+//! If the state turns out to be another, the batch runs again, and gets entries.
+//!
+//! **Invariant.** If a client gets such a reply, no sending of its write ever takes effect. The
+//! session has no record of the write, so that takes an argument:
+//!
+//! | what could go wrong | why it does not |
+//! | --- | --- |
+//! | an earlier sending is in a log, or on its way | then this one is *exposed*, and gets entries |
+//! | a later sending takes effect | a forwarder takes only the answer to its latest sending |
+//! | this sending arrives twice | a link delivers a frame once, and a relay never repeats one |
+//! | a client repeats a write that it has numbered | only `txn` has such numbers, and it gets entries |
+//! | a repeat runs it after later writes of its batch | it gets an entry with them, or its reply leaves before they run |
+//! | the session expires although its forwarder uses it | it gets an entry now and then, and always for older forwarders |
+//!
+//! The numbers of a session have gaps anyway, because reads use some.
+
+use std::collections::VecDeque;
+
+use frontend::Wait;
+use model::limits::SESSION_REFRESHED_AFTER;
+use model::operation::Stamp;
+use model::transaction::{Done, ReplyForm, Transaction};
+use model::version::UNLOGGED_WRITES;
+use raft::{Index, Term};
+use state::keystore::Keystore;
+
+use crate::requests::job::{Job, Jobs};
+use crate::requests::local::{LocalState, Node, Now};
+
+/// The core's numbers for these reads begin here, far above those of `reads`.
+const FIRST_REQUEST: u64 = 1 << 63;
+
+/// Whether the next transactions of a batch may go without entries, if they leave no trace.
+pub(super) fn may_go_unlogged(local: &LocalState, job: &Job, stamp: Stamp) -> bool {
+    let LocalState { node, keystore, .. } = local;
+    let is_of_redis_client =
+        |it: &Transaction| it.form != ReplyForm::Packed && it.origin() >= UNLOGGED_WRITES;
+    let has_fresh_session = || {
+        let clock_ms = keystore.session_clock_ms(stamp);
+        let age_ms = keystore.sessions().age_ms(job.attempt.ids().session, clock_ms);
+        age_ms.is_some_and(|ms| u128::from(ms) < SESSION_REFRESHED_AFTER.as_millis())
+    };
+    !job.attempt.is_exposed()
+        && !job.needs_entries
+        && !node.uses_leases()
+        && job.transactions().all(is_of_redis_client)
+        && (!job.attempt.is_named() || has_fresh_session())
+        && keystore.stays_until(stamp.clock_ms)
+}
+
+/// What the transactions of a batch have returned.
+pub(crate) enum Results {
+    /// Each with its position.
+    Short(Vec<(usize, Done)>),
+    /// The batch has the encoded reply of its next write.
+    Long,
+}
+
+/// The state on which they have run.
+#[derive(Clone, Copy)]
+pub(super) struct Seen {
+    term: Term,
+    through: Index,
+    guard: Option<u64>,
+    clock_ms: u64,
+}
+
+impl Seen {
+    /// The state at the end of this leader's log.
+    pub(super) fn at_end(node: &Node, stamp: Stamp, guard: Option<u64>) -> Self {
+        Seen { term: node.term(), through: node.last_index(), guard, clock_ms: stamp.clock_ms }
+    }
+
+    fn is(&self, keystore: &Keystore) -> bool {
+        keystore.applied() == self.through
+            && self.guard.is_none_or(|guard| guard == keystore.position().skips)
+            && keystore.stays_until(self.clock_ms)
+    }
+}
+
+struct Waiting {
+    job: Box<Job>,
+    results: Results,
+    seen: Seen,
+    request: u64,
+}
+
+/// The batches that wait, in the order in which they have run.
+#[derive(Default)]
+pub(crate) struct Unlogged {
+    /// Those whose state was compared with the keystore.
+    checked: VecDeque<Waiting>,
+    /// Those whose entries are not all applied yet.
+    unchecked: VecDeque<Waiting>,
+    asked: u64,
+    /// The last request that the core has confirmed. That holds for earlier ones of its term, too.
+    confirmed: u64,
+}
+
+impl Unlogged {
+    /// Keeps a batch, and asks the core to confirm this leader.
+    pub(super) fn wait(
+        &mut self,
+        now: Now,
+        node: &mut Node,
+        mut job: Box<Job>,
+        results: Results,
+        seen: Seen,
+    ) {
+        self.asked += 1;
+        let request = FIRST_REQUEST + self.asked;
+        node.read(now.mono_us, request);
+        job.waits.begin(Wait::Majority, now.mono());
+        self.unchecked.push_back(Waiting { job, results, seen, request });
+    }
+
+    /// Takes any read that the core has confirmed.
+    #[inline]
+    pub(crate) fn confirmed(&mut self, request: u64) {
+        self.confirmed = self.confirmed.max(request);
+    }
+
+    /// Compares the keystore with what batches have seen. Call it between any two entries.
+    #[inline]
+    pub(crate) fn check(&mut self, keystore: &Keystore) {
+        while self.unchecked.front().is_some_and(|it| it.seen.through <= keystore.applied())
+            && let Some(mut waiting) = self.unchecked.pop_front()
+        {
+            waiting.job.needs_entries = !waiting.seen.is(keystore);
+            self.checked.push_back(waiting);
+        }
+    }
+
+    /// Takes the next batch whose wait is over. Without results, it was not executed.
+    pub(crate) fn take_due(&mut self, local: &LocalState) -> Option<(Box<Job>, Option<Results>)> {
+        self.check(&local.keystore);
+        let first = self.checked.front().or(self.unchecked.front())?;
+        let is_deposed = !local.node.is_leader() || local.node.term() != first.seen.term;
+        let is_void = is_deposed || first.job.needs_entries;
+        let is_confirmed = first.request <= self.confirmed;
+        let is_applied = !self.checked.is_empty();
+        if !(is_void || (is_confirmed && is_applied)) {
+            return None;
+        }
+        let first = self.checked.pop_front().or_else(|| self.unchecked.pop_front())?;
+        Some((first.job, (!is_void).then_some(first.results)))
+    }
+
+    /// Takes out the matching batches. They were not executed.
+    pub(crate) fn take_if(&mut self, matches: impl Fn(&Job) -> bool) -> Jobs {
+        let mut taken = Jobs::new();
+        for queue in [&mut self.checked, &mut self.unchecked] {
+            for waiting in std::mem::take(queue) {
+                match matches(&waiting.job) {
+                    true => taken.push_back(waiting.job),
+                    false => queue.push_back(waiting),
+                }
+            }
+        }
+        taken
+    }
+
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.checked.is_empty() && self.unchecked.is_empty()
+    }
+}

@@ -1,0 +1,96 @@
+//! Writes the clients' items and functions as an RDB file, which Redis and Valkey load.
+
+use std::io::{self, Write};
+use std::path::Path;
+
+use model::commands::{libraries_in, rdb_value};
+use model::operation::{DATABASES, ItemType};
+use model::rdb::{Format, Outline, Record, SnapshotWriter, Value};
+use state::keystore::Frozen;
+use storage::backup_file::Opened;
+use transport::backups::link::AboutRdb;
+
+use crate::inspect::print::with_own_deadline;
+
+enum Part<'a> {
+    Key(&'a Record<'a>),
+    Library(&'a [u8]),
+}
+
+type Visit<'a> = &'a mut dyn FnMut(Part<'_>) -> io::Result<()>;
+
+/// The items of one moment.
+#[derive(Clone, Copy, Debug)]
+pub enum Items<'a> {
+    /// Those of a keystore.
+    Frozen(&'a Frozen),
+    /// Those of the backup at this path. Only a few of them are in memory at a time.
+    Backup(&'a Path),
+}
+
+impl Items<'_> {
+    /// The first pass.
+    ///
+    /// # Errors
+    /// The format cannot hold an item, or the backup cannot be read.
+    pub fn outline(self, format: Format) -> io::Result<Outline> {
+        let mut outline = Outline::new(format);
+        self.each(&mut |part| match part {
+            Part::Key(record) => outline.add(record),
+            Part::Library(code) => outline.add_library(code),
+        })?;
+        Ok(outline)
+    }
+
+    /// The second pass.
+    ///
+    /// # Errors
+    /// Those of `out`, or the backup cannot be read.
+    pub fn write(self, outline: &Outline, out: &mut dyn Write) -> io::Result<()> {
+        let mut writer = SnapshotWriter::new(outline, out)?;
+        self.each(&mut |part| match part {
+            Part::Key(record) => writer.add(record),
+            Part::Library(code) => writer.add_library(code),
+        })?;
+        writer.finish()
+    }
+
+    fn each(self, visit: Visit<'_>) -> io::Result<()> {
+        let path = match self {
+            Items::Frozen(frozen) => return each_of(frozen, visit),
+            Items::Backup(path) => path,
+        };
+        let mut visited = Ok(());
+        let read = Opened::open(path).and_then(|opened| {
+            opened.read_in_parts(path, &mut |part| {
+                if visited.is_ok() {
+                    visited = each_of(&part.freeze(), visit);
+                }
+            })
+        });
+        read.map_err(io::Error::other).and(visited)
+    }
+}
+
+/// What an operator is told about the file.
+pub fn about(outline: &Outline) -> AboutRdb {
+    AboutRdb { keys: outline.keys(), bytes: outline.bytes(), readers: outline.readers().to_owned() }
+}
+
+/// Redis's time of expiry is the last millisecond of a key, which is one before its deadline.
+fn each_of(frozen: &Frozen, visit: Visit<'_>) -> io::Result<()> {
+    let stamp = frozen.position().stamp();
+    for item in frozen.items() {
+        if item.db >= DATABASES {
+            libraries_in(&item).iter().try_for_each(|code| visit(Part::Library(code)))?;
+            continue;
+        }
+        let value = match item.item_type {
+            ItemType::String => Value::String(item.string()),
+            other => rdb_value(other, item.collection(), stamp.clock_ms, stamp.offset_ms + 1),
+        };
+        let expires_ms = with_own_deadline(item, stamp).deadline_ms.checked_sub(1);
+        visit(Part::Key(&Record { db: item.db, key: item.key, expires_ms, value }))?;
+    }
+    Ok(())
+}

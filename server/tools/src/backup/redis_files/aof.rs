@@ -1,0 +1,108 @@
+//! The manifest and the commands of an append-only file.
+//!
+//! ```text
+//! manifest  a line for each file: file NAME seq NUMBER type (b: base | i: increment | h: outdated)
+//! file      [snapshot] (command in RESP | # annotation)*
+//! ```
+
+use std::ffi::OsStr;
+use std::io::{self, BufRead, Read as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail, ensure};
+use base::input::text_file;
+use base::os::files::folder_of;
+use model::commands::replication::Words;
+use model::limits::MAX_STRING_BYTES;
+use protocol::resp::split_words;
+
+/// No count or annotation has a longer line.
+const MAX_LINE_BYTES: u64 = 1024;
+
+/// A longer word gets its memory as it is read, because its length may be damaged.
+const RESERVED_BYTES: usize = 1024 * 1024;
+
+/// The files of a manifest, in the order in which they are loaded.
+pub(super) fn files_of(manifest: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let text = text_file::read_decoded(manifest).map_err(|error| anyhow::anyhow!("{error}"))?;
+    let mut base = None;
+    let mut increments = Vec::new();
+    for (number, line) in (1_u32..).zip(text.split(|byte| *byte == b'\n')) {
+        let mut line = line.trim_ascii().to_vec();
+        if line.is_empty() || line.starts_with(b"#") {
+            continue;
+        }
+        let malformed = || format!("line {number} of {} is malformed", manifest.display());
+        let mut places = Vec::new();
+        split_words(&mut line, &mut places).with_context(malformed)?;
+        let words = Vec::from_iter(places.into_iter().map(|place| &line[place]));
+        let value =
+            |name: &[u8]| words.as_chunks::<2>().0.iter().find(|it| it[0] == name).map(|it| it[1]);
+        let name = value(b"file").filter(|name| !name.contains(&b'/')).with_context(malformed)?;
+        let path = folder_of(manifest).join(OsStr::from_bytes(name));
+        match value(b"type") {
+            Some(b"b") if base.is_none() => base = Some(path),
+            Some(b"i") if !increments.contains(&path) => increments.push(path),
+            Some(b"h") => {}
+            _ => bail!(malformed()),
+        }
+    }
+    ensure!(base.is_some() || !increments.is_empty(), "{} names no file", manifest.display());
+    Ok(base.into_iter().chain(increments).collect())
+}
+
+/// The manifest of an AOF that has only this base.
+pub(super) fn manifest_of(base: &str) -> String {
+    let is_plain = base.bytes().all(|it| it.is_ascii_graphic() && !b"\"'\\".contains(&it));
+    let quote = if is_plain { "" } else { "\"" };
+    format!("file {quote}{}{quote} seq 1 type b\n", base.as_bytes().escape_ascii())
+}
+
+/// The next command, which has at least one word. `None` at the end of the file.
+///
+/// # Errors
+/// `UnexpectedEof` if the file ends within the command, and `InvalidData` if there is something else.
+pub(super) fn next_command(input: &mut impl BufRead) -> io::Result<Option<Words>> {
+    let mut line = Vec::with_capacity(16);
+    loop {
+        match input.fill_buf()?.first() {
+            None => return Ok(None),
+            Some(b'#') => read_line(input, b'#', &mut line)?,
+            Some(_) => break,
+        }
+    }
+    let mut words = Words::new();
+    for _ in 0..read_count(input, b'*', &mut line)? {
+        let length = read_count(input, b'$', &mut line)?;
+        let mut word = Vec::with_capacity(length.min(RESERVED_BYTES) + 2);
+        if input.by_ref().take(length as u64 + 2).read_to_end(&mut word)? < length + 2 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        if !word.ends_with(b"\r\n") {
+            return Err(damage());
+        }
+        word.truncate(length);
+        words.push(word);
+    }
+    if words.is_empty() { Err(damage()) } else { Ok(Some(words)) }
+}
+
+fn read_count(input: &mut impl BufRead, code: u8, line: &mut Vec<u8>) -> io::Result<usize> {
+    read_line(input, code, line)?;
+    let count = str::from_utf8(line[1..].trim_ascii_end()).ok().and_then(|it| it.parse().ok());
+    count.filter(|count| *count <= MAX_STRING_BYTES).ok_or_else(damage)
+}
+
+fn read_line(input: &mut impl BufRead, code: u8, line: &mut Vec<u8>) -> io::Result<()> {
+    line.clear();
+    let length = input.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', line)?;
+    if line.first().is_some_and(|first| *first != code) || length as u64 == MAX_LINE_BYTES {
+        return Err(damage());
+    }
+    if line.ends_with(b"\n") { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+}
+
+fn damage() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "it is damaged: redis-check-aof shows where")
+}

@@ -1,0 +1,289 @@
+//! Makes a state of Redis's files, whole or not at all.
+//!
+//! The commands of an AOF ran before their keys expired. So all expiries are held until the last one.
+
+use std::io::{self, BufRead as _, BufReader, Seek as _};
+use std::path::Path;
+use std::sync::mpsc;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use base::os::time::unix_ms;
+use bytes::BytesMut;
+use model::commands::RELEASE_EXPIRIES;
+use model::commands::replication::Translator;
+use model::limits::MAX_STRING_BYTES;
+use model::operation::{DATABASES, ItemType, Stamp};
+use model::rdb::{Format, Section, Snapshot};
+use model::transaction::{
+    Budget, Effects, Facts, Reply, ReplyForm, SnapshotPart, Transaction, put_single,
+};
+use model::version::NEWEST;
+use script::Scripts;
+use script::limits::Limits;
+use state::command::{Action, Command};
+use state::keystore::View;
+use storage::files::File;
+use storage::replay::State;
+
+use super::{Source, aof};
+
+const BUFFER_BYTES: usize = 256 * 1024;
+
+/// A part of an AOF ends with the first whole command or transaction behind so many bytes.
+const PART_BYTES: usize = 64 * 1024;
+
+/// So many parts of a file wait between the thread that reads and the one that stores.
+const WAITING_PARTS: usize = 16;
+
+/// After so many entries, garbage is freed.
+const STEP: u64 = 1024;
+
+/// The data of a Redis.
+#[derive(Debug)]
+pub struct Loaded {
+    /// Its items and functions.
+    pub state: State,
+    /// The format that this Redis reads.
+    pub format: Format,
+    /// Whether its AOF ended within a command or a transaction, which is left out.
+    pub is_truncated: bool,
+}
+
+/// Loads the files. `progress` gets the bytes that are read, and those of all files.
+///
+/// # Errors
+/// A file is missing or damaged, or has something that this store cannot hold.
+pub fn load(source: &Source, progress: &mut dyn FnMut(u64, u64)) -> anyhow::Result<Loaded> {
+    let paths = match source {
+        Source::Snapshot(path) | Source::Aof(path) => vec![path.clone()],
+        Source::Manifest(path) => aof::files_of(path)?,
+    };
+    let sizes =
+        paths.iter().map(|path| size_of_file(path)).collect::<anyhow::Result<Vec<u64>>>()?;
+    let total = sizes.iter().sum();
+    let mut loader = Loader::new(!matches!(source, Source::Snapshot(_)));
+    let mut before = 0;
+    for (path, size) in paths.iter().zip(sizes) {
+        ensure!(!loader.loaded.is_truncated, "the file before {} ends too early", path.display());
+        let read = loader.read_file(path, &mut |bytes| progress(before + bytes, total));
+        read.with_context(|| format!("cannot load {}", path.display()))?;
+        before += size;
+    }
+    if loader.is_aof {
+        loader.release_expiries()?;
+    }
+    // Even a state without items gets its time and its format.
+    loader.apply(Action::Clock);
+    loader.loaded.state.keystore.settle();
+    Ok(loader.loaded)
+}
+
+fn numbers_of(version: &[u8]) -> Vec<u32> {
+    String::from_utf8_lossy(version).split('.').flat_map(str::parse).collect()
+}
+
+fn size_of_file(path: &Path) -> anyhow::Result<u64> {
+    let found = path.metadata().with_context(|| format!("cannot read {}", path.display()))?;
+    ensure!(found.is_file(), "{} is no regular file", path.display());
+    Ok(found.len())
+}
+
+/// Lets a second thread `read` parts until one is the last, while this one takes them.
+fn read_ahead<P: Send>(
+    mut read: impl FnMut() -> anyhow::Result<Part<P>> + Send,
+    progress: &mut dyn FnMut(u64),
+    mut take: impl FnMut(P) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let (sender, parts) = mpsc::sync_channel(WAITING_PARTS);
+    let read_all = move || loop {
+        let part = read();
+        let goes_on = part.as_ref().is_ok_and(|part| !part.is_last);
+        if sender.send(part).is_err() || !goes_on {
+            return;
+        }
+    };
+    std::thread::scope(|scope| {
+        std::thread::Builder::new()
+            .spawn_scoped(scope, read_all)
+            .context("cannot start a thread")?;
+        for part in parts {
+            let part = part?;
+            take(part.content)?;
+            progress(part.end);
+        }
+        Ok(())
+    })
+}
+
+fn transaction_of(db: u8, words: &[impl AsRef<[u8]>]) -> anyhow::Result<Transaction> {
+    let mut body = BytesMut::with_capacity(words.iter().map(|word| word.as_ref().len() + 8).sum());
+    put_single(db, words.iter().map(AsRef::as_ref), &mut body);
+    Ok(Transaction::new(body.freeze(), ReplyForm::Resp2, MAX_STRING_BYTES)?)
+}
+
+struct Part<P> {
+    content: P,
+    /// Its end in the file.
+    end: u64,
+    is_last: bool,
+}
+
+struct Loader {
+    loaded: Loaded,
+    now: Stamp,
+    is_aof: bool,
+    scripts: Scripts,
+}
+
+impl Loader {
+    fn new(is_aof: bool) -> Self {
+        let mut state = State::empty();
+        state.keystore.limit_history(0);
+        state.meta.term = 1;
+        Loader {
+            loaded: Loaded { state, format: Format::default(), is_truncated: false },
+            now: Stamp { clock_ms: unix_ms(), offset_ms: 0, version: NEWEST },
+            is_aof,
+            scripts: Scripts::new(Limits::whole(Duration::from_secs(60))),
+        }
+    }
+
+    fn read_file(&mut self, path: &Path, progress: &mut dyn FnMut(u64)) -> anyhow::Result<()> {
+        let mut input = BufReader::with_capacity(BUFFER_BYTES, File::open(path)?);
+        if !self.is_aof {
+            return self.read_snapshot(Snapshot::open(&mut input)?, progress);
+        }
+        if matches!(input.fill_buf()?, [b'R' | b'V', ..]) {
+            self.read_snapshot(Snapshot::open_preamble(&mut input)?, progress)?;
+        }
+        self.read_commands(&mut input, progress)
+    }
+
+    fn read_snapshot(
+        &mut self,
+        mut snapshot: Snapshot<&mut BufReader<File>>,
+        progress: &mut dyn FnMut(u64),
+    ) -> anyhow::Result<()> {
+        let Loader { now, is_aof, .. } = *self;
+        let keystore = State::empty().keystore;
+        let read = move || {
+            let empty = View { keystore: &keystore, lookahead: None, now, facts: &Facts::default };
+            let content =
+                SnapshotPart::read(&mut snapshot, &empty, is_aof).map_err(|why| anyhow!(why))?;
+            Ok(Part { end: snapshot.position(), is_last: content.is_last, content })
+        };
+        read_ahead(read, progress, |part| {
+            self.store(part.effects());
+            part.others.iter().try_for_each(|section| self.take_section(section))
+        })
+    }
+
+    fn take_section(&mut self, section: &Section) -> anyhow::Result<()> {
+        match section {
+            Section::Library(None) => bail!("a library of functions is too large"),
+            Section::Library(Some(code)) => {
+                self.run(0, &[&b"function"[..], b"load", b"replace", code])?;
+            }
+            Section::Auxiliary(name, code) if name == b"lua" => {
+                self.run(0, &[&b"script"[..], b"load", code])?;
+            }
+            Section::Auxiliary(name, version) => match (&name[..], &version[..]) {
+                (b"valkey-ver", [b'7' | b'8', b'.', ..]) => {}
+                (b"valkey-ver", _) => self.loaded.format = Format::Valkey,
+                (b"redis-ver", [b'7', b'.', b'0', ..]) => self.loaded.format = Format::Redis70,
+                (b"redis-ver", _) if numbers_of(version)[..] >= [8, 8][..] => {
+                    self.loaded.format = Format::Redis88;
+                }
+                _ => {}
+            },
+            Section::Key(_) => {}
+        }
+        Ok(())
+    }
+
+    fn read_commands(
+        &mut self,
+        input: &mut BufReader<File>,
+        progress: &mut dyn FnMut(u64),
+    ) -> anyhow::Result<()> {
+        let mut translator = Translator::new(None);
+        let clock_ms = self.now.clock_ms;
+        let mut is_truncated = false;
+        let read = || {
+            let (mut content, mut whole, mut bytes, mut is_last) = (Vec::new(), 0, 0, false);
+            while !is_last && (bytes < PART_BYTES || translator.is_in_multi) {
+                match aof::next_command(input) {
+                    Ok(Some(words)) => {
+                        for (db, words) in
+                            translator.translate(words, clock_ms).map_err(|why| anyhow!(why))?
+                        {
+                            let transaction = transaction_of(db, &words)?;
+                            bytes += transaction.body().len();
+                            content.push(transaction);
+                        }
+                    }
+                    Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => {
+                        return Err(error.into());
+                    }
+                    end => {
+                        is_truncated = end.is_err() || translator.is_in_multi;
+                        is_last = true;
+                    }
+                }
+                if !translator.is_in_multi {
+                    whole = content.len();
+                }
+            }
+            content.truncate(whole);
+            Ok(Part { content, end: input.stream_position()?, is_last })
+        };
+        read_ahead(read, progress, |part| part.iter().try_for_each(|it| self.execute(it)))?;
+        self.loaded.is_truncated = is_truncated;
+        Ok(())
+    }
+
+    fn release_expiries(&mut self) -> anyhow::Result<()> {
+        let frozen = self.loaded.state.keystore.freeze();
+        let items = frozen.items().filter(|it| it.db < DATABASES);
+        let held = items.filter(|it| {
+            it.deadline_ms != 0 || (it.item_type == ItemType::Hash && it.tree.is_some())
+        });
+        let keys = Vec::from_iter(held.map(|it| (it.db, it.key.to_vec())));
+        // While it lives, each change would keep a copy.
+        drop(frozen);
+        keys.into_iter()
+            .try_for_each(|(db, key)| self.run(db, &[RELEASE_EXPIRIES.as_bytes(), &key]))
+    }
+
+    fn run(&mut self, db: u8, words: &[impl AsRef<[u8]>]) -> anyhow::Result<()> {
+        self.execute(&transaction_of(db, words)?)
+    }
+
+    /// Redis logs only commands that have succeeded. So an error means that the data would differ.
+    fn execute(&mut self, transaction: &Transaction) -> anyhow::Result<()> {
+        let keystore = &self.loaded.state.keystore;
+        let view = View { keystore, lookahead: None, now: self.now, facts: &Facts::default };
+        let done = transaction.run(&view, &mut self.scripts, Budget::UNLIMITED);
+        self.scripts.take_time();
+        if let Reply::Error(why) = &done.reply {
+            let name = transaction.parts().commands().flatten().next().unwrap_or_default();
+            bail!("its command {} fails: {}", name.escape_ascii(), why.escape_ascii());
+        }
+        self.store(done.effects(None, Reply::ENCODED_OK));
+        Ok(())
+    }
+
+    fn store(&mut self, effects: Effects<'_>) {
+        self.apply(Action::Effects(effects));
+    }
+
+    fn apply(&mut self, action: Action<'_>) {
+        let State { keystore, meta } = &mut self.loaded.state;
+        meta.index += 1;
+        keystore.apply(meta.index, &Command::new(self.now, None, action));
+        if meta.index.is_multiple_of(STEP) {
+            keystore.sweep(64 * STEP as usize);
+        }
+    }
+}

@@ -1,0 +1,249 @@
+//! The log beside the backups, in excerpts. With it, a restore reaches any moment since the oldest
+//! backup.
+//!
+//! The leader adds what is new, and so does each server that stops. Nothing is agreed on for that:
+//! committed entries are the same on every server, so excerpts may overlap.
+
+use std::io::{Read as _, Write as _};
+use std::ops::RangeInclusive;
+use std::path::Path;
+
+use anyhow::ensure;
+use cluster::control::Shipped;
+use cluster::ids::ClusterId;
+use raft::{Entry, Index};
+use state::command::Payload;
+use storage::files::File;
+use storage::keystore_file::KeystoreFileError;
+use storage::log_file::{LogReader, read_excerpt, write_excerpt};
+
+use super::{Generation, Names, Repository, begin_of, is_damage, name_of};
+
+pub(super) const SUFFIX: &str = ".entries";
+
+/// An excerpt ends once its entries exceed this. It is read and written as a whole.
+const EXCERPT_BYTES: usize = 16 * 1024 * 1024;
+
+/// What [`read_excerpt`] says of a later format.
+const NEWER: &str = "a newer program wrote it";
+
+type Entries = Vec<Entry<Payload>>;
+
+/// A part of a cluster's log.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Excerpt {
+    pub(super) first: Index,
+    pub(super) last: Index,
+    /// When it was written, in unix milliseconds. See also [`Repository::ship_rest`].
+    pub(super) written_ms: u64,
+    pub(super) cluster: ClusterId,
+}
+
+impl Excerpt {
+    fn of(name: &str) -> Option<Excerpt> {
+        let (written_ms, cluster, rest) = begin_of(name)?;
+        let (first, last) = rest.strip_prefix('-')?.strip_suffix(SUFFIX)?.split_once('-')?;
+        let (first, last) = (first.parse().ok()?, last.parse().ok()?);
+        let excerpt = Excerpt { first, last, written_ms, cluster };
+        (0 < first && first <= last && last < Index::MAX && excerpt.name() == name)
+            .then_some(excerpt)
+    }
+
+    pub(super) fn name(&self) -> String {
+        let Excerpt { first, last, written_ms, cluster } = *self;
+        name_of(written_ms, cluster, &format!("-{first}-{last}{SUFFIX}"))
+    }
+}
+
+/// The excerpts among files, by their first entry.
+pub(super) fn excerpts_in(names: &Names) -> Vec<Excerpt> {
+    let mut excerpts: Vec<_> = names.iter().filter_map(|(name, _)| Excerpt::of(name)).collect();
+    excerpts.sort_unstable();
+    excerpts
+}
+
+impl Repository {
+    /// Adds the entries of `log` up to `commit` that the repository lacks. `shipped` is its last
+    /// entry, if that is known. `scratch` is this server's folder.
+    ///
+    /// # Errors
+    /// When the place cannot be written, or the log cannot be read.
+    pub fn ship(
+        &self,
+        scratch: &Path,
+        cluster: ClusterId,
+        log: &LogReader,
+        shipped: Option<Index>,
+        commit: Index,
+        now_ms: u64,
+    ) -> anyhow::Result<Shipped> {
+        let shipped = match shipped {
+            Some(last) => Some(last),
+            None => {
+                let generations = self.generations_of(cluster, &self.names()?)?;
+                let own = generations.iter().rfind(|generation| generation.had_begun(now_ms));
+                own.and_then(|own| own.excerpts.iter().map(|excerpt| excerpt.last).max())
+            }
+        };
+        let (begin, end) = log.range();
+        ensure!(
+            shipped.is_none_or(|last| last <= end),
+            "the log there is longer than that of this cluster, so it is of an earlier one: choose \
+             another place with --backup-to"
+        );
+        let mut next = shipped.map_or(1, |last| last + 1);
+        let has_gap = next < begin;
+        next = next.max(begin);
+        while next <= commit.min(end) {
+            next = self.add_excerpt(scratch, cluster, log, next..=commit.min(end), now_ms)? + 1;
+        }
+        Ok(Shipped { last: next - 1, has_gap })
+    }
+
+    /// Like [`Repository::ship`], for a server that stops. Calls `progress` after each excerpt.
+    ///
+    /// Such a server may lag, and others may go on. So it dates excerpts by `clock_ms`, the time of
+    /// its last entry: a later date would tell a restore that nothing was written until then.
+    ///
+    /// # Errors
+    /// Also when it would leave a gap, which the next leader would not notice.
+    pub fn ship_rest(
+        &self,
+        scratch: &Path,
+        cluster: ClusterId,
+        log: &LogReader,
+        (commit, clock_ms): (Index, u64),
+        progress: impl Fn(),
+    ) -> anyhow::Result<()> {
+        let generations = self.generations_of(cluster, &self.names()?)?;
+        // Without a clock, there was no write.
+        let Some(own) = generations.last().filter(|_| clock_ms > 0) else { return Ok(()) };
+        let date_ms = clock_ms.max(own.proof().map_or(0, |first| first.taken_ms));
+        let (begin, end) = log.range();
+        ensure!(begin <= own.last() + 1, "the entries before {begin} are neither there nor here");
+        let mut next = own.excerpts.iter().map(|excerpt| excerpt.last + 1).fold(begin, Index::max);
+        while next <= commit.min(end) {
+            next = self.add_excerpt(scratch, cluster, log, next..=commit.min(end), date_ms)? + 1;
+            progress();
+        }
+        Ok(())
+    }
+
+    /// Adds as many of the `wanted` entries as fit into one excerpt. Returns the last of them.
+    fn add_excerpt(
+        &self,
+        scratch: &Path,
+        cluster: ClusterId,
+        log: &LogReader,
+        wanted: RangeInclusive<Index>,
+        written_ms: u64,
+    ) -> anyhow::Result<Index> {
+        let first = *wanted.start();
+        let entries = log.read(first, *wanted.end(), EXCERPT_BYTES)?;
+        let last = first + entries.len() as u64 - 1;
+        let name = Excerpt { first, last, written_ms, cluster }.name();
+        // Servers that stop together write the same excerpt.
+        let own_name = name.replace(SUFFIX, &format!("-{:08x}{SUFFIX}", rand::random::<u32>()));
+        self.put(&name, &self.files.side(&own_name, scratch), |side| {
+            let mut file = File::create(side)?;
+            file.write_all(&write_excerpt(&entries))?;
+            Ok(file.sync_all()?)
+        })?;
+        Ok(last)
+    }
+
+    pub(super) fn read_excerpt(&self, excerpt: &Excerpt) -> Result<Entries, KeystoreFileError> {
+        let name = excerpt.name();
+        let file = self.location.path(&name);
+        let mut bytes = Vec::new();
+        if let Err(source) =
+            self.files.open(&name).and_then(|(mut it, _)| it.read_to_end(&mut bytes))
+        {
+            return Err(KeystoreFileError::Io { file, source });
+        }
+        let is_named = |entries: &Entries| {
+            let index = |entry: Option<&Entry<Payload>>| entry.map(|entry| entry.index);
+            (index(entries.first()), index(entries.last()))
+                == (Some(excerpt.first), Some(excerpt.last))
+        };
+        let what = match read_excerpt(&bytes.into()) {
+            Ok(entries) if is_named(&entries) => return Ok(entries),
+            Ok(_) => "it has another name than it was given",
+            Err(NEWER) => {
+                let source = std::io::Error::other(format!("{NEWER}: use that program"));
+                return Err(KeystoreFileError::Io { file, source });
+            }
+            Err(what) => what,
+        };
+        Err(KeystoreFileError::Damaged { file, offset: 0, what, way_out: "use another copy of it" })
+    }
+
+    /// The log of a generation behind the entry `index`, up to its first gap.
+    pub fn log_behind<'a>(&'a self, generation: &'a Generation, index: Index) -> KeptLog<'a> {
+        let mut log = KeptLog {
+            repository: self,
+            excerpts: Vec::new(),
+            behind: index,
+            last: index,
+            resumes: None,
+        };
+        for excerpt in generation.excerpts.iter().filter(|excerpt| excerpt.last > index) {
+            if excerpt.first > log.last + 1 {
+                log.resumes = Some(excerpt.first);
+                break;
+            }
+            log.last = log.last.max(excerpt.last);
+            log.excerpts.push(excerpt);
+        }
+        log
+    }
+}
+
+/// Entries without a gap, in excerpts.
+pub struct KeptLog<'a> {
+    repository: &'a Repository,
+    excerpts: Vec<&'a Excerpt>,
+    behind: Index,
+    last: Index,
+    resumes: Option<Index>,
+}
+
+impl KeptLog<'_> {
+    /// The last entry.
+    pub fn last(&self) -> Index {
+        self.last
+    }
+
+    /// The first entry behind the gap, if a gap ends this part of the log.
+    pub fn resumes(&self) -> Option<Index> {
+        self.resumes
+    }
+
+    /// The entries up to `to`, in order. One excerpt is in memory at a time. A damaged one is no error
+    /// if others have its entries. An error is a [`KeystoreFileError`], and the last item.
+    pub fn entries(&self, to: Index) -> impl Iterator<Item = anyhow::Result<Entry<Payload>>> + '_ {
+        let (mut next, to) = (self.behind + 1, to.min(self.last));
+        let (mut excerpts, mut read) = (self.excerpts.iter(), Entries::new().into_iter());
+        std::iter::from_fn(move || {
+            let mut failed = None;
+            while next <= to {
+                if let Some(entry) = read.find(|entry| entry.index == next) {
+                    next += 1;
+                    return Some(Ok(entry));
+                }
+                let has_next = |excerpt: &&&Excerpt| (excerpt.first..=excerpt.last).contains(&next);
+                let Some(excerpt) = excerpts.find(has_next) else { break };
+                match self.repository.read_excerpt(excerpt) {
+                    Ok(entries) => read = entries.into_iter(),
+                    Err(error) if is_damage(&error) => failed = Some(error),
+                    Err(error) => {
+                        failed = Some(error);
+                        break;
+                    }
+                }
+            }
+            next = to + 1;
+            failed.map(|error| Err(error.into()))
+        })
+    }
+}

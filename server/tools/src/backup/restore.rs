@@ -1,0 +1,408 @@
+//! Creates new clusters from a state, or from the last server of a lost cluster.
+//!
+//! - [`found`] creates a folder with a state. Its server is the only voter of a cluster with a new
+//!   id.
+//! - [`Survivor`] does the same to the folder of a server whose cluster has lost its majority. It
+//!   keeps everything in the server's log. The other members still belong to the old cluster, so
+//!   they are refused from then on.
+
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::path::Path;
+
+use anyhow::{Context as _, bail, ensure};
+use base::os::time::unix_ms;
+use cluster::control::MemberInfo;
+use cluster::ids::{ClusterId, ServerId};
+use model::operation::Stamp;
+use raft::{
+    Body, Entry, HardState, Index, Member, Membership, NodeId, Position, Restored, Suffrage,
+};
+use state::command::{Command, Payload};
+use storage::backup_file::BackupMeta;
+use storage::identity::{Folder, Identity};
+use storage::keystore_file::{self, CheckpointMeta, KeystoreFileError};
+use storage::log_file::{LogArchive, LogFile, LogOpener, LogOptions};
+use storage::recovery::{
+    self, Damage, Decision, Found, FoundCheckpoint, FoundLog, LogRepair, Recovery,
+};
+use storage::replay::streaming::{self, Replaying};
+use storage::replay::{State, command};
+
+use super::repository::KeptLog;
+use super::revisions::first_entry;
+
+/// The end of a replay.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Until {
+    /// After this entry.
+    Index(Index),
+    /// Before the first entry whose clock is later, in unix milliseconds.
+    ClockMs(u64),
+}
+
+impl Until {
+    /// Whether a backup has nothing that is later.
+    pub fn covers(self, about: &BackupMeta) -> bool {
+        match self {
+            Until::Index(index) => about.index <= index,
+            Until::ClockMs(clock_ms) => about.clock_ms <= clock_ms,
+        }
+    }
+}
+
+/// The only server of a new cluster.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Founder {
+    /// Its name, e.g. `srv-1`.
+    pub name: String,
+    /// UDP address for servers and load balancers.
+    pub peer: SocketAddr,
+    /// TCP address for clients.
+    pub client: SocketAddr,
+    /// Whether its revisions follow those of the state, instead of beginning far beyond them.
+    pub keeps_revisions: bool,
+}
+
+/// Creates the folder `dir` for the first server of a new cluster that holds `state`. The folder
+/// must not exist. Its identity is written last, so an unfinished folder never counts as a
+/// server's.
+///
+/// # Errors
+/// When the folder exists, or the disk fails.
+pub fn found(dir: &Path, founder: &Founder, state: &State) -> anyhow::Result<ClusterId> {
+    ensure!(!dir.exists(), "{} exists already: choose another folder", dir.display());
+    fill(dir, founder, state).with_context(|| format!("cannot make the folder {}", dir.display()))
+}
+
+fn fill(dir: &Path, founder: &Founder, state: &State) -> anyhow::Result<ClusterId> {
+    let cluster = ClusterId(rand::random());
+    let id = NodeId(1);
+    let mut folder = Folder::open(dir)?;
+    let identity = Identity::new(&founder.name, founder.peer, founder.client, Vec::new());
+    let info = info_of(&identity);
+    let membership = Membership::of_voters([(id, info)]);
+    let CheckpointMeta { index, term, .. } = state.meta;
+    let meta = CheckpointMeta { index, term, membership };
+    let keystore_file = dir.join("keystore-file");
+    keystore_file::write_first(&keystore_file, &state.keystore.freeze().for_restore(), &meta)?;
+    keystore_file::write_members(&keystore_file, &meta.membership)?;
+    let (mut log, _) = LogFile::open(&dir.join("log-file"), LogOptions::default(), 0)?;
+    if index > 0 {
+        log.append(Some(HardState { term, vote: None }), &[], 0)?;
+        log.reset(Position { index, term })?;
+    }
+    if !founder.keeps_revisions {
+        let entry = first_entry(&state.keystore, &[], term + 1, unix_ms());
+        log.append(Some(HardState { term: entry.term, vote: Some(id) }), &[entry], index)?;
+    }
+    log.sync()?;
+    let server = Some(ServerId(id.0));
+    folder.save(Identity { cluster: Some(cluster), server, ..identity })?;
+    Ok(cluster)
+}
+
+/// Applies the log's entries after `state`, up to `until` or else to the last committed one.
+/// Returns their number.
+///
+/// # Errors
+/// When the log does not connect to the state, does not reach `until`, or is damaged.
+pub fn replay(state: &mut State, log_file: &Path, until: Option<Until>) -> anyhow::Result<u64> {
+    let archive = LogArchive::open(log_file)?;
+    let (first, commit) = archive.range();
+    let begin = state.meta.index;
+    ensure!(
+        first <= begin + 1,
+        "{} begins at entry {first}, but the backup ends at entry {begin}: the entries between are \
+         not there; use a later backup, or a log that was kept with --keep-log",
+        log_file.display()
+    );
+    let mut shared = archive.entries(begin..=begin);
+    if first <= begin
+        && let Some(entry) = shared.next().transpose()?
+    {
+        ensure!(
+            entry.term == state.meta.term,
+            "{} is the log of another cluster: its entry {begin} is not that of the backup",
+            log_file.display()
+        );
+    }
+    let to = last_entry(state, until, commit, &log_file.display())?;
+    let entries = archive.entries(begin + 1..=to).map(|entry| Ok(entry?));
+    apply(state, entries, until)
+}
+
+/// Like [`replay`], with the log that lies beside a scheduled backup.
+///
+/// # Errors
+/// When the log does not reach `until`, or cannot be read.
+pub fn replay_kept(
+    state: &mut State,
+    log: &KeptLog<'_>,
+    until: Option<Until>,
+) -> anyhow::Result<u64> {
+    let to = last_entry(state, until, log.last(), &"the log beside the backups")?;
+    apply(state, log.entries(to), until)
+}
+
+/// The last entry of `log` that a replay up to `until` may apply. `commit` is the last one that it
+/// has.
+fn last_entry(
+    state: &State,
+    until: Option<Until>,
+    commit: Index,
+    log: &dyn Display,
+) -> anyhow::Result<Index> {
+    let begin = state.meta.index;
+    match until {
+        Some(Until::Index(index)) => {
+            ensure!(
+                index >= begin,
+                "the backup already holds everything up to entry {begin}: use an earlier one to go \
+                 back to entry {index}"
+            );
+            ensure!(
+                index <= commit,
+                "{log} knows entries up to {commit} to be committed, not {index} (write @{index} if \
+                 this was meant as a time)"
+            );
+            Ok(index)
+        }
+        Some(Until::ClockMs(clock_ms)) => {
+            let held = state.keystore.stamp().unix_ms();
+            ensure!(
+                clock_ms >= held,
+                "the backup already holds everything up to {held} ms since 1970: use an earlier one \
+                 to go back to {clock_ms} ms"
+            );
+            Ok(commit)
+        }
+        None => Ok(commit),
+    }
+}
+
+/// Applies entries to `state` until one is later than `until`. Returns their number.
+fn apply(
+    state: &mut State,
+    entries: impl Iterator<Item = anyhow::Result<Entry<Payload>>>,
+    until: Option<Until>,
+) -> anyhow::Result<u64> {
+    let begin = state.meta.index;
+    let latest = match until {
+        Some(Until::ClockMs(clock_ms)) => clock_ms,
+        _ => u64::MAX,
+    };
+    for entry in entries {
+        let entry = entry?;
+        match &entry.body {
+            Body::Command(payload) if command(entry.index, payload)?.stamp().unix_ms() > latest => {
+                break;
+            }
+            _ => state.apply(&entry)?,
+        }
+    }
+    state.keystore.settle();
+    Ok(state.meta.index - begin)
+}
+
+fn info_of(identity: &Identity) -> std::sync::Arc<[u8]> {
+    let Identity { folder, peer, client, .. } = *identity;
+    let (name, incarnation) = (identity.name.clone(), identity.incarnations.last());
+    let info = MemberInfo { folder, name, peer, client, incarnation };
+    serde_json::to_vec(&info).unwrap_or_default().into()
+}
+
+/// The folder of a server whose cluster has lost its majority. It is locked and its files are read.
+#[derive(Debug)]
+pub struct Survivor {
+    folder: Folder,
+    identity: Identity,
+    opener: LogOpener,
+    /// `None`: the checkpoint is lost.
+    state: Option<Replaying>,
+    recovery: Box<Recovery<Payload>>,
+    clock_ms: u64,
+    items: u64,
+}
+
+impl Survivor {
+    /// Opens the folder `dir` of a stopped server and reads its files, without changing them.
+    /// Damaged parts are left out; see [`Survivor::losses`].
+    ///
+    /// # Errors
+    /// When the folder is in use, does not belong to a member, or contains nothing usable.
+    pub fn open(dir: &Path) -> anyhow::Result<Survivor> {
+        Self::open_with(dir, streaming::NEWEST_BYTES)
+    }
+
+    /// Like [`Survivor::open`]. Of the committed entries, the newest ones stay in memory.
+    pub fn open_with(dir: &Path, newest_bytes: u64) -> anyhow::Result<Survivor> {
+        let folder = Folder::open(dir)?;
+        let identity = folder.identity().cloned().with_context(|| {
+            format!("{} holds no server: give the folder of one that survived", dir.display())
+        })?;
+        ensure!(
+            identity.cluster.is_some() && identity.server.is_some(),
+            "{} was in no cluster yet: it holds nothing to recover",
+            identity.name
+        );
+        let (state, mut checkpoint) = checkpoint(&dir.join("keystore-file"))?;
+        let items = state.as_ref().map_or(0, |state| state.keystore.len());
+        let mut state = state.map(|state| Replaying::new(state, newest_bytes));
+        let log_file = dir.join("log-file");
+        let (mut scan, opener) =
+            streaming::read_log(&mut state, &mut checkpoint, &log_file, identity.log)?;
+        ensure!(
+            !opener.is_missing(),
+            "{} is missing: make a new cluster of a backup with `store restore`",
+            log_file.display()
+        );
+        // Its votes only bind it in the old cluster, which it leaves. And there is no other server
+        // that could supply what it lost.
+        scan.hard_state_certain = true;
+        if let FoundCheckpoint::Whole(meta) = &checkpoint {
+            scan.hard_state.term = scan.hard_state.term.max(meta.term);
+        }
+        let found = Found { id: NodeId(0), checkpoint, log: FoundLog::Read(scan) };
+        let recovery = match recovery::decide(found) {
+            Decision::Start(recovery) => recovery,
+            Decision::Amnesia(why) | Decision::Refuse(why) => bail!("{why}"),
+        };
+        ensure!(
+            !recovery.checkpoint_lost || !matches!(recovery.repair, LogRepair::Restart(_)),
+            "{}: the entries that are left begin too late to be of use; recover another server, or \
+             make a new cluster of a backup with `store restore`",
+            recovery.notes.join("; ")
+        );
+        let clock = recovery.restored.entries.iter().rev().find_map(|entry| match &entry.body {
+            Body::Command(payload) => Command::stamp_of(&payload.0).ok(),
+            _ => None,
+        });
+        let applied = state.as_ref().map(|state| state.keystore().stamp());
+        let newest = applied.into_iter().chain(clock).max_by_key(|stamp| stamp.clock_ms);
+        let clock_ms = newest.map_or(0, Stamp::unix_ms);
+        Ok(Survivor { folder, identity, opener, state, recovery, clock_ms, items })
+    }
+
+    /// The server's identity.
+    pub fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    /// The position of its last entry.
+    pub fn last(&self) -> Position {
+        let Restored { snapshot, entries, .. } = &self.recovery.restored;
+        let behind = Position { index: snapshot.index, term: snapshot.term };
+        entries.last().map_or(behind, |entry| Position { index: entry.index, term: entry.term })
+    }
+
+    /// The highest index that it knows to be committed.
+    pub fn commit(&self) -> Index {
+        let Restored { snapshot, commit, .. } = &self.recovery.restored;
+        snapshot.index.max(*commit)
+    }
+
+    /// The time at which its last command was proposed, in unix milliseconds. 0: never.
+    pub fn clock_ms(&self) -> u64 {
+        self.clock_ms
+    }
+
+    /// The number of items in its checkpoint.
+    pub fn items(&self) -> u64 {
+        self.items
+    }
+
+    /// The damage to its files, and the consequences.
+    pub fn losses(&self) -> Vec<String> {
+        let Recovery { restored, notes, .. } = &*self.recovery;
+        let mut losses = notes.clone();
+        if restored.floor.is_some() {
+            // The last note is about other servers that have the lost entries.
+            losses.pop();
+        }
+        if let Some(floor) = restored.floor {
+            let (from, to) = (self.last().index + 1, floor.index);
+            losses
+                .push(format!("entries {from} to {to}, or some of them, were there and are lost"));
+        }
+        losses
+    }
+
+    /// The names of the other members, or their ids if a name cannot be read.
+    pub fn others(&self) -> Vec<String> {
+        let own = self.identity.server.map(|id| NodeId(id.0));
+        let others = self.membership().members.iter().filter(|(id, _)| Some(**id) != own);
+        others
+            .map(|(id, member)| match serde_json::from_slice::<MemberInfo>(&member.info) {
+                Ok(info) => info.name,
+                Err(_) => format!("server {id}"),
+            })
+            .collect()
+    }
+
+    fn membership(&self) -> &Membership {
+        let Restored { memberships, snapshot, .. } = &self.recovery.restored;
+        memberships.last().map_or(&snapshot.membership, |(_, membership)| membership)
+    }
+
+    /// Makes the server the only voter of a new cluster. All entries in its log count from then on,
+    /// committed or not, because they may have been acknowledged.
+    ///
+    /// # Errors
+    /// Those of the disk. It can then be called again.
+    pub fn recover(self) -> anyhow::Result<ClusterId> {
+        let cluster = ClusterId(rand::random());
+        let server = self.identity.server.context("the server has no id")?;
+        let id = NodeId(server.0);
+        let (last, commit) = (self.last(), self.commit());
+        let member = Member { suffrage: Suffrage::Voter, info: info_of(&self.identity) };
+        let next_id = self.membership().next_id.max(id.0 + 1);
+        let membership =
+            Membership { members: [(id, member)].into(), next_id, ..Membership::default() };
+        let Survivor { mut folder, identity, opener, state, mut recovery, .. } = self;
+        // The identity comes first. With only the new membership, the server could continue alone
+        // in the old cluster, beside the other members.
+        folder.save(Identity { cluster: Some(cluster), ..identity })?;
+        let keystore_file = folder.dir().join("keystore-file");
+        // A term above all others also ends the floor.
+        let Restored { hard_state, floor, entries, .. } = &recovery.restored;
+        let term = hard_state.term.max(last.term).max(floor.map_or(0, |floor| floor.term)) + 1;
+        let empty = State::empty();
+        let keystore = state.as_ref().map_or(&empty.keystore, Replaying::keystore);
+        let first = first_entry(keystore, entries, term, unix_ms());
+        if let Some(mut state) = state {
+            state.prepare(&keystore_file, &mut recovery)?;
+        }
+        let Recovery { mut restored, checkpoint_lost, repair, .. } = *recovery;
+        if checkpoint_lost {
+            let meta = CheckpointMeta { membership: membership.clone(), ..empty.meta };
+            keystore_file::write(&keystore_file, &empty.keystore.freeze(), &meta)?;
+        }
+        keystore_file::write_members(&keystore_file, &membership)?;
+        let mut log = opener.repair(LogOptions::default(), repair, &mut restored)?;
+        let entry = Entry { index: first.index + 1, term, body: Body::Membership(membership) };
+        log.append(Some(HardState { term, vote: Some(id) }), &[first, entry], commit)?;
+        log.sync()?;
+        Ok(cluster)
+    }
+}
+
+/// Reads the checkpoint at `path`. Without a state in the result, it is lost.
+fn checkpoint(path: &Path) -> anyhow::Result<(Option<State>, FoundCheckpoint)> {
+    let damaged = |file, offset, what: &str| {
+        let damage = Damage { file, offset, bytes: 0, what: what.to_owned() };
+        Ok((None, FoundCheckpoint::Damaged(damage)))
+    };
+    match keystore_file::read(path) {
+        Ok(Some((keystore, meta))) => {
+            let found = FoundCheckpoint::Whole(meta.clone());
+            Ok((Some(State { keystore, meta }), found))
+        }
+        Ok(None) => Ok((None, FoundCheckpoint::Missing(path.to_owned()))),
+        Err(KeystoreFileError::Damaged { file, offset, what, .. }) => damaged(file, offset, what),
+        Err(KeystoreFileError::Truncated { file, offset, .. }) => {
+            damaged(file, offset, "it ends before its footer")
+        }
+        Err(error) => Err(error.into()),
+    }
+}

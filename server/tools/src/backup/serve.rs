@@ -1,0 +1,242 @@
+//! The server's side of a backup: sends a frozen keystore to an operator.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use base::telemetry::audit;
+use bytes::{BufMut, Bytes, BytesMut};
+use model::rdb::{Format, Outline};
+use model::settings::RDB_FORMAT;
+use state::keystore::Frozen;
+use storage::backup_file::BackupMeta;
+use storage::keystore_file::{CheckpointMeta, WriteError};
+use tokio::sync::{Semaphore, mpsc};
+use transport::backups::link::{
+    CHUNK_BYTES, DATA, MESSAGE, ToMember, ToOperator, WINDOW_BYTES, Wanted,
+};
+use transport::{Lane, Link, Receive};
+
+use super::rdb::{self, Items};
+
+/// After this time without requests for more data, the backup ends, because the frozen keystore
+/// takes memory.
+const SEND_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// While an RDB file is measured, the operator hears of that so often.
+const MEASURING_EVERY: Duration = Duration::from_secs(5);
+
+/// Most chunks that wait between the encoding thread and the link.
+const CHUNKS_AHEAD: usize = 4;
+
+/// An operator that asked for a backup.
+#[derive(Clone)]
+pub struct Asked {
+    link: Link,
+    wanted: Wanted,
+    room: Arc<Semaphore>,
+    /// Set after the first request. Each link gets one backup, unless it was refused.
+    began: Arc<AtomicBool>,
+}
+
+/// Handles the link of the operator `who`. Calls `asked` for its request of a backup. `other` gets
+/// each frame first, and returns whether it has taken it.
+pub fn listen(
+    link: &Link,
+    who: &str,
+    asked: impl Fn(Asked) + Send + Sync + 'static,
+    other: impl Fn(&[u8]) -> bool + Send + Sync + 'static,
+) {
+    let (room, began) = (Arc::new(Semaphore::new(0)), Arc::new(AtomicBool::new(false)));
+    let receiver = OperatorReceiver {
+        asked: Asked { link: link.clone(), wanted: Wanted::Backup, room, began },
+        who: who.to_owned(),
+        tell: Box::new(asked),
+        other: Box::new(other),
+    };
+    link.start(Arc::new(receiver));
+}
+
+struct OperatorReceiver {
+    asked: Asked,
+    who: String,
+    tell: Box<dyn Fn(Asked) + Send + Sync>,
+    other: Box<Other>,
+}
+
+type Other = dyn Fn(&[u8]) -> bool + Send + Sync;
+
+impl OperatorReceiver {
+    fn take(&self, lane: Lane, frame: &[u8]) -> Result<(), String> {
+        if lane != Lane::Control {
+            return Err(format!("a frame on lane {lane:?}"));
+        }
+        if (self.other)(frame) {
+            return Ok(());
+        }
+        let message = serde_json::from_slice(frame).map_err(|error| error.to_string())?;
+        let (bytes, wanted) = match message {
+            ToMember::Backup { room } => (room, Some(Wanted::Backup)),
+            ToMember::Rdb { room, format } => {
+                (room, Some(Wanted::Rdb(format.as_deref().map(str::parse::<Format>).transpose()?)))
+            }
+            ToMember::More { bytes } => (bytes, None),
+        };
+        let room = &self.asked.room;
+        if bytes > WINDOW_BYTES as u64
+            || room.available_permits() + bytes as usize > 2 * WINDOW_BYTES
+        {
+            return Err(format!("room for {bytes} bytes more than may be under way"));
+        }
+        room.add_permits(bytes as usize);
+        if let Some(wanted) = wanted
+            && !self.asked.began.swap(true, Ordering::Relaxed)
+        {
+            audit::note(&self.who, self.asked.link.remote(), "backup");
+            (self.tell)(Asked { wanted, ..self.asked.clone() });
+        }
+        Ok(())
+    }
+}
+
+impl Receive for OperatorReceiver {
+    fn frame(&self, lane: Lane, frame: Bytes) {
+        if let Err(why) = self.take(lane, &frame) {
+            tracing::warn!(operator = %self.asked.link.remote(), why, "operator's frame refused");
+            self.asked.link.close(&format!("frame refused: {why}"));
+        }
+    }
+
+    fn closed(&self, reason: String) {
+        tracing::debug!(operator = %self.asked.link.remote(), reason, "operator's link closed");
+        self.asked.room.close();
+    }
+}
+
+impl Asked {
+    /// Refuses the backup.
+    pub fn refuse(&self, why: &str, again: bool) {
+        self.began.store(false, Ordering::Relaxed);
+        self.say(&ToOperator::Refused { why: why.to_owned(), again });
+    }
+
+    fn say(&self, message: &ToOperator<BackupMeta>) {
+        let json = serde_json::to_vec(message).unwrap_or_default();
+        let sent = self.link.send_with(Lane::Bulk, |out| {
+            out.put_u8(MESSAGE);
+            out.put_slice(&json);
+        });
+        if let Err(error) = sent {
+            tracing::debug!(%error, "an operator is gone");
+        }
+    }
+
+    /// Sends a backup of `frozen`. A thread encodes it, only as fast as the operator reads it. The
+    /// store continues to work meanwhile.
+    pub async fn send(self, frozen: Frozen, meta: CheckpointMeta, about: BackupMeta) {
+        let (frozen, outline) = match self.wanted {
+            Wanted::Backup => (frozen, None),
+            Wanted::Rdb(format) => match self.measure(frozen, format).await {
+                Ok((frozen, outline)) => (frozen, Some(outline)),
+                Err(error) => return self.refuse(&error.to_string(), false),
+            },
+        };
+        self.say(&ToOperator::Begins {
+            about: about.clone(),
+            rdb: outline.as_ref().map(rdb::about),
+        });
+        let (sender, mut chunks) = mpsc::channel::<Bytes>(CHUNKS_AHEAD);
+        let encoding = tokio::task::spawn_blocking(move || {
+            let mut out = Chunks { sender, buffer: BytesMut::with_capacity(CHUNK_BYTES) };
+            match outline {
+                Some(outline) => Items::Frozen(&frozen).write(&outline, &mut out)?,
+                None => storage::backup_file::write_to(out, &frozen, &meta, &about)?.flush()?,
+            }
+            Ok::<_, WriteError>(())
+        });
+        let (mut bytes, mut crc32c) = (0u64, 0);
+        while let Some(chunk) = chunks.recv().await {
+            crc32c = crc32c::crc32c_append(crc32c, &chunk);
+            bytes += chunk.len() as u64;
+            if let Err(why) = self.send_chunk(&chunk).await {
+                tracing::warn!(operator = %self.link.remote(), why, "a backup was given up");
+                return self.link.close(why);
+            }
+        }
+        match encoding.await {
+            Ok(Ok(())) => {
+                tracing::info!(operator = %self.link.remote(), bytes, "a backup was sent");
+                self.say(&ToOperator::Done { bytes, crc32c });
+            }
+            Ok(Err(error)) => self.refuse(&format!("it cannot be encoded: {error}"), false),
+            Err(error) => self.refuse(&format!("it cannot be encoded: {error}"), false),
+        }
+    }
+
+    /// Makes the outline of an RDB file on a thread.
+    async fn measure(
+        &self,
+        frozen: Frozen,
+        format: Option<Format>,
+    ) -> io::Result<(Frozen, Outline)> {
+        let format = format.or_else(|| frozen.settings().get(RDB_FORMAT)).unwrap_or_default();
+        let mut measuring = tokio::task::spawn_blocking(move || {
+            let outline = Items::Frozen(&frozen).outline(format)?;
+            Ok((frozen.without_history(), outline))
+        });
+        loop {
+            match tokio::time::timeout(MEASURING_EVERY, &mut measuring).await {
+                Ok(measured) => return measured?,
+                Err(_) => self.say(&ToOperator::Measuring),
+            }
+        }
+    }
+
+    async fn send_chunk(&self, chunk: &Bytes) -> Result<(), &'static str> {
+        let room = self.room.acquire_many(chunk.len() as u32);
+        match tokio::time::timeout(SEND_TIMEOUT, room).await {
+            Ok(Ok(permit)) => permit.forget(),
+            Ok(Err(_)) => return Err("the operator is gone"),
+            Err(_) => return Err("the operator takes nothing"),
+        }
+        let sent = self.link.send_with(Lane::Bulk, |out| {
+            out.reserve(chunk.len() + 1);
+            out.put_u8(DATA);
+            out.put_slice(chunk);
+        });
+        sent.map_err(|_| "the operator's link is full or closed")
+    }
+}
+
+/// Splits the written data into chunks, and waits if they are not taken.
+struct Chunks {
+    sender: mpsc::Sender<Bytes>,
+    buffer: BytesMut,
+}
+
+impl Chunks {
+    fn pass_on(&mut self) -> io::Result<()> {
+        if self.buffer.is_empty() {
+            return Ok(());
+        }
+        let chunk = self.buffer.split().freeze();
+        self.sender.blocking_send(chunk).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+}
+
+impl Write for Chunks {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.buffer.len() >= CHUNK_BYTES {
+            self.pass_on()?;
+            self.buffer.reserve(CHUNK_BYTES);
+        }
+        let taken = bytes.len().min(CHUNK_BYTES - self.buffer.len());
+        self.buffer.put_slice(&bytes[..taken]);
+        Ok(taken)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.pass_on()
+    }
+}
