@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use cluster::status::NodeKind;
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use protocol::memcached::{PORT_CLOSED, SPEAK_TLS, UNAUTHENTICATED, refusal_of};
 
 /// The reason why a request failed.

@@ -23,7 +23,18 @@ const ORDER: &[(&str, &[&str])] = &[
     ("common/base/src/", &["auth", "telemetry", "input", "os"]),
     (
         "common/frontend/src/",
-        &["listener", "task", "connection", "config", "polls", "introspection", "access", "batch"],
+        &[
+            "listener",
+            "task",
+            "connection",
+            "config",
+            "polls",
+            "introspection",
+            "isolation",
+            "access",
+            "batch",
+            "rdb_source",
+        ],
     ),
     ("server/state/src/", &["keystore", "command"]),
     (
@@ -50,7 +61,7 @@ const ORDER: &[(&str, &[&str])] = &[
     ),
     (
         "src/bin/store/",
-        &["commands", "supervisor", "node", "cluster", "data_dir", "options", "output", "process"],
+        &["commands", "supervisor", "node", "operator", "data_dir", "options", "output", "process"],
     ),
     ("embed/src/", &[]),
 ];
@@ -63,7 +74,17 @@ const INNER_ORDER: &[(&str, &[&str])] = &[
     ),
     (
         "server/state/src/keystore/",
-        &["read", "machine", "checkpoint", "dataset", "feeds", "indexes", "sessions", "items"],
+        &[
+            "read",
+            "machine",
+            "checkpoint",
+            "program",
+            "dataset",
+            "feeds",
+            "indexes",
+            "sessions",
+            "items",
+        ],
     ),
 ];
 

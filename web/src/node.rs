@@ -16,7 +16,7 @@ use model::request::Request;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::auth::token::Token;
+use crate::auth::Token;
 
 /// A request is given up so long after its deadline. The node answers sooner, unless the thread
 /// that runs it is busy: a server that starts may read its disk for long.

@@ -26,10 +26,9 @@ use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::auth::origin;
 use crate::dashboard::Dashboard;
 use crate::node::Node;
-use crate::{admin, health, metrics};
+use crate::{admin, auth, health, metrics};
 
 /// Most connections at a time. A process keeps 128 files for itself when it decides how many
 /// clients it serves, and these are among them.
@@ -126,7 +125,7 @@ async fn serve(listener: &tokio::net::TcpListener, node: Node) {
 
 /// The paths that every node has.
 fn paths(node: &Arc<Node>) -> Router {
-    let own_pages = from_fn_with_state(Arc::clone(&node.hosts), origin::refuse_other_pages);
+    let own_pages = from_fn_with_state(Arc::clone(&node.hosts), auth::refuse_other_pages);
     Router::new()
         .route(
             "/health/cluster",

@@ -5,7 +5,7 @@
 //! own only after a partial read or write.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
@@ -14,15 +14,16 @@ use indicatif::ProgressBar;
 use mio::net::TcpStream;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::{TimeSpec, TimeValLike};
+use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
 
 use super::message::{Kind, Reply, Step};
 use super::options::Plan;
 use super::redis::WAITAOF;
 use super::report::Tally;
 use super::scanner::Scanner;
-use super::schedule::{Schedule, TIMER};
 use super::socket::Socket;
-use super::stopwatch::Stopwatch;
 use super::targets::{Targets, local_error};
 use super::workload::Workload;
 use crate::connection::unix_socket;
@@ -443,4 +444,120 @@ fn connect(targets: &Targets, index: usize, poll: &Poll) -> Result<Socket, Error
     opened.map_err(|error| {
         unreachable(vec![Tried { address, kind: NodeKind::Server, said: error.to_string() }])
     })
+}
+
+// The schedule for a fixed rate.
+//
+// epoll has a resolution of a millisecond, which is too coarse for many thousand requests per
+// second. So a periodic timer descriptor wakes the loop. Its next period starts when it is read.
+
+/// The token of the timer.
+pub(crate) const TIMER: Token = Token(usize::MAX);
+
+/// The shortest period. Shorter ones would cost more CPU than they add precision.
+const FINEST: Duration = Duration::from_micros(50);
+
+/// A schedule of equally spaced requests.
+#[derive(Debug)]
+pub(crate) struct Schedule {
+    started: Instant,
+    interval_ns: f64,
+    issued: u64,
+    timer: TimerFd,
+}
+
+impl Schedule {
+    pub(crate) fn new(rate: f64, poll: &Poll) -> io::Result<Self> {
+        let interval_ns = 1e9 / rate;
+        let flags = TimerFlags::TFD_NONBLOCK | TimerFlags::TFD_CLOEXEC;
+        let timer = TimerFd::new(ClockId::CLOCK_MONOTONIC, flags)?;
+        let descriptor = timer.as_fd().as_raw_fd();
+        poll.registry().register(&mut SourceFd(&descriptor), TIMER, Interest::READABLE)?;
+        let period = Duration::from_nanos(interval_ns as u64).max(FINEST);
+        let period = Expiration::Interval(TimeSpec::from_duration(period));
+        timer.set(period, TimerSetTimeFlags::empty())?;
+        Ok(Schedule { started: Instant::now(), interval_ns, issued: 0, timer })
+    }
+
+    /// Starts the schedule. The first request is due at `begin`.
+    pub(crate) fn start(&mut self, begin: Instant) {
+        self.started = begin;
+    }
+
+    /// When the next request is due.
+    pub(crate) fn next_due(&self) -> Instant {
+        self.started + Duration::from_nanos((self.issued as f64 * self.interval_ns) as u64)
+    }
+
+    /// Takes the next request if it is due. Returns the time at which it was due.
+    pub(crate) fn take(&mut self, now: Instant) -> Option<Instant> {
+        let due = self.next_due();
+        if due > now {
+            return None;
+        }
+        self.issued += 1;
+        Some(due)
+    }
+
+    /// Call this when the loop wakes up for [`TIMER`].
+    pub(crate) fn ticked(&self) {
+        // An error means that the timer has not expired again.
+        let _ = self.timer.wait();
+    }
+}
+
+/// Measures time, and the CPU time that this process uses.
+#[derive(Clone, Copy, Debug)]
+pub struct Stopwatch {
+    started: Instant,
+    cpu_us: i64,
+}
+
+impl Stopwatch {
+    /// Starts now.
+    pub fn start() -> Self {
+        Stopwatch { started: Instant::now(), cpu_us: cpu_us() }
+    }
+
+    /// The time of the start.
+    pub fn started(&self) -> Instant {
+        self.started
+    }
+
+    /// Seconds and microseconds of CPU time since the start.
+    pub fn read(&self) -> (f64, f64) {
+        (self.started.elapsed().as_secs_f64(), (cpu_us() - self.cpu_us) as f64)
+    }
+}
+
+fn cpu_us() -> i64 {
+    getrusage(UsageWho::RUSAGE_SELF).map_or(0, |usage| {
+        usage.user_time().num_microseconds() + usage.system_time().num_microseconds()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use mio::Events;
+
+    use super::*;
+
+    #[test]
+    fn the_timer_ticks_again_and_again() {
+        let mut poll = Poll::new().unwrap();
+        let begin = Instant::now();
+        let mut schedule = Schedule::new(2000.0, &poll).unwrap();
+        schedule.start(begin);
+        let mut events = Events::with_capacity(4);
+        for _ in 0..5 {
+            while let Err(error) = poll.poll(&mut events, Some(Duration::from_secs(60))) {
+                assert_eq!(error.kind(), std::io::ErrorKind::Interrupted);
+            }
+            assert!(events.iter().any(|event| event.token() == TIMER));
+            schedule.ticked();
+        }
+        // Five ticks of half a millisecond, and the request that is due at the start.
+        let now = Instant::now();
+        assert!((0..6).all(|_| schedule.take(now).is_some()));
+    }
 }

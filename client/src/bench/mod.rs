@@ -20,41 +20,39 @@
 //! That takes at most 200 ms, during which the whole load stops. Unanswered requests count as
 //! errors and are not repeated.
 //!
-//! The keys (`keys.rs`) are the measurement's own. It deletes them at the end, even after an
+//! The keys (`workload.rs`) are the measurement's own. It deletes them at the end, even after an
 //! interruption, unless they are to be kept.
 
-mod keys;
 mod load;
 mod message;
 mod options;
 mod redis;
 mod report;
 mod scanner;
-mod schedule;
 mod shape;
 mod socket;
-mod stopwatch;
 mod targets;
+#[cfg(test)]
+mod tests;
 pub(crate) mod v0;
 mod workload;
 
 use std::time::{Duration, Instant};
 
-pub use load::Ends;
+use crate::error::Error;
+use crate::transfer::bar;
+use load::Load;
+use targets::local_error;
+use workload::{Keys, Workload};
+
+pub use load::{Ends, Stopwatch};
 pub use options::{Operation, Plan, RedisPlan, RedisWorkload};
 pub use report::{Latency, Results, Tally};
 pub use shape::{Sampler, Shape, ValueKind};
-pub use stopwatch::Stopwatch;
 pub use targets::Targets;
+
 #[expect(deprecated, reason = "programs for release b67f1a9 use them")]
 pub use v0::{BenchArgs, Limit, Progress, Report};
-
-use crate::error::Error;
-use crate::transfer::bar;
-use keys::Keys;
-use load::Load;
-use targets::local_error;
-use workload::Workload;
 
 /// Requests per write while keys are set before a measurement.
 const PREFILL_PIPELINE: usize = 64;
@@ -172,6 +170,3 @@ fn measure(
     let measured = result.map_err(|error| local_error(&error))?;
     Ok(Results::new(plan, targets.first(), &measured))
 }
-
-#[cfg(test)]
-mod tests;

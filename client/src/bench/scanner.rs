@@ -1,9 +1,9 @@
 //! Counts and checks replies without storing them.
 
-use super::keys::Keys;
 use super::message::{Kind, Reply, Step};
 use super::options::RedisPlan;
 use super::redis::{Follows, Replies};
+use super::workload::Keys;
 use crate::connection::protocol::{Line, MAX_REPLY_LINE_BYTES};
 
 /// The position within the reply to a get.

@@ -18,7 +18,7 @@ use base::input::command_line::CommandLine;
 use clap::{CommandFactory, Parser};
 
 use super::args::Arguments;
-use super::shell::split::split_word;
+use super::shell::line::split_word;
 use super::values;
 use crate::bench::v0::time;
 

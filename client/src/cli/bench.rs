@@ -1,13 +1,19 @@
 //! `client bench`.
 
+use std::future::poll_fn;
+use std::io;
 use std::path::Path;
+use std::process::exit;
 use std::sync::Arc;
+use std::task::Poll;
+
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::args::{Addresses, Target};
+use super::closed_pipe;
 use super::console::Console;
-use super::exit::{DONE, Stop, UNREACHABLE};
-use super::interrupt;
-use crate::bench::{self, Plan, RedisPlan, RedisWorkload, Shape, Targets};
+use super::exit::{DONE, Stop, UNREACHABLE, by_signal};
+use crate::bench::{self, Ends, Plan, RedisPlan, RedisWorkload, Shape, Targets};
 
 /// Runs the measurement and prints the report. It also goes to `json_file`, as JSON.
 pub(super) fn run(
@@ -30,7 +36,7 @@ pub(super) fn run(
         Addresses::Servers(servers) => Targets::fixed(servers, options.access),
     };
     let ends = match console.is_process {
-        true => interrupt::listen()?,
+        true => listen_for_interrupts()?,
         false => Arc::default(),
     };
     let report = bench::run_shaped(plan, redis, shape, targets, &ends)?;
@@ -47,4 +53,56 @@ pub(super) fn run(
         None if report.ops == 0 => UNREACHABLE,
         None => DONE,
     })
+}
+
+// Events that end a measurement early: Ctrl-C, SIGTERM, a closed terminal, a closed output pipe.
+// It still deletes its keys, unless a second signal comes.
+
+/// Listens until the process ends.
+pub(super) fn listen_for_interrupts() -> io::Result<Arc<Ends>> {
+    let ends = Arc::new(Ends::new());
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    let mut signals = {
+        let _context = runtime.enter();
+        Signals::listen(&[SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()])?
+    };
+    let told = ends.clone();
+    std::thread::spawn(move || {
+        loop {
+            let code = runtime.block_on(signals.next());
+            if told.set(code).is_err() {
+                exit(code.into());
+            }
+        }
+    });
+    let told = ends.clone();
+    closed_pipe::when_nobody_reads(move || {
+        // This has no effect if a signal came before.
+        let _ = told.set(DONE);
+    });
+    Ok(ends)
+}
+
+/// Signals that no longer end this process, with their exit codes.
+struct Signals(Vec<(Signal, u8)>);
+
+impl Signals {
+    /// Starts to listen. Needs a runtime.
+    fn listen(kinds: &[SignalKind]) -> io::Result<Self> {
+        let each = kinds.iter().map(|&kind| Ok((signal(kind)?, by_signal(kind.as_raw_value()))));
+        each.collect::<io::Result<_>>().map(Signals)
+    }
+
+    /// Waits for the next signal, and returns its exit code.
+    async fn next(&mut self) -> u8 {
+        poll_fn(|context| {
+            for (signal, code) in &mut self.0 {
+                if signal.poll_recv(context).is_ready() {
+                    return Poll::Ready(*code);
+                }
+            }
+            Poll::Pending
+        })
+        .await
+    }
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use base::input::expiry::LONGEST_RELATIVE_S;
 use model::limits::MAX_ITEM_BYTES;
 use model::operation::{Delta, StoreVerb, unsigned};
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use protocol::memcached::refusal_of;
 use tokio::time::{Instant, sleep};
 

@@ -10,7 +10,6 @@ mod commands;
 mod console;
 mod database;
 mod exit;
-mod interrupt;
 mod keys;
 pub mod lbs;
 mod lock;

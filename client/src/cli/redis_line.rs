@@ -8,8 +8,8 @@ use std::ffi::OsString;
 use clap::CommandFactory;
 
 use super::args::Arguments;
+use super::shell::line::has_set_options;
 use super::shell::redis::is_command;
-use super::shell::split::has_set_options;
 
 /// The line with `redis --` before the command, if that is Redis's. The client's options move to the
 /// front. Other words with a single dash, such as `-inf`, are Redis's.

@@ -2,7 +2,6 @@
 //! memory.
 
 pub(crate) mod access;
-mod answer;
 pub(crate) mod protocol;
 #[cfg(test)]
 mod tests;
@@ -27,8 +26,8 @@ use crate::error::{is_about_access, is_text_of};
 use access::{Access, Stream};
 use protocol::{Line, ListedPage, MAX_REPLY_LINE_BYTES, UNKNOWN_COMMAND};
 
-pub use answer::Value;
-pub(crate) use answer::{Answer, Expect, Flags};
+pub use protocol::Value;
+pub(crate) use protocol::{Answer, Expect, Flags};
 
 /// Most lines in the answer to `stats`. With more, the peer counts as broken.
 const MAX_STATS_LINES: usize = 10_000;

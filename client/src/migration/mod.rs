@@ -24,7 +24,6 @@ mod backend;
 mod dirty_keys;
 mod login;
 mod proxy;
-mod requests;
 mod sentinel;
 
 use std::collections::BTreeSet;

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use cluster::forward::{Ended, Next};
 use model::limits::REQUEST_DEADLINE;
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use protocol::memcached::refusal_of;
 use tokio::time::Instant;
 

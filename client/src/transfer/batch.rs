@@ -2,7 +2,7 @@
 
 use tokio::sync::mpsc;
 
-use super::entry::Entry;
+use super::record::Entry;
 
 /// Number of parallel connections.
 pub(super) const LANES: usize = 4;

@@ -8,9 +8,8 @@ use std::sync::{Arc, Mutex};
 use base::os::sync::locked;
 
 use super::batch::Batch;
-use super::entry::now;
 use super::fetch::get_valid;
-use super::record::{Extended, exist};
+use super::record::{Extended, exist, now};
 use super::spool::{Spool, spool_failed};
 use crate::api::cluster::Cluster;
 use crate::connection::protocol::Listed;

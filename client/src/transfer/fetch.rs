@@ -1,6 +1,6 @@
 //! Reads the items of known keys, without disturbing those that clients have invalidated.
 
-use super::entry::{Entry, now};
+use super::record::{Entry, now};
 use crate::api::cluster::Cluster;
 use crate::api::meta::{self, Item, MetaDelete, MetaGet};
 use crate::connection::protocol::Listed;

@@ -4,12 +4,23 @@
 //! answer, so a failover is only a pause. A memcached lacks that command, and older servers of this
 //! store its flags `x` and `e`. These send all their keys at once: see `metadump`.
 
-use super::metadump;
-use super::spool::{Spooled, spool_failed};
+use std::collections::HashSet;
+use std::time::Duration;
+
+use model::operation::{DATABASES, ItemType};
+use protocol::memcached::refusal_of_line;
+use tokio::time::{Instant, sleep};
+
+use super::digest::fingerprint;
+use super::parts::is_staging;
+use super::record::select;
+use super::spool::{Spool, Spooled, spool_failed};
 use crate::api::cluster::Cluster;
 use crate::api::keys::{SHORT_PAGE_KEYS, is_unknown};
 use crate::api::meta::ENCODED_KEY_BYTES;
-use crate::connection::protocol::Listed;
+use crate::api::transaction::{Op, Reply, Transaction};
+use crate::connection::protocol::{Listed, parse_number};
+use crate::connection::{Connection, NoReply};
 use crate::error::Error;
 
 /// How often a listing of all keys at once may break off. It then begins anew.
@@ -70,11 +81,184 @@ impl<'a> Listing<'a> {
                 Err(error) => return Err(error),
             }
             let is_wanted = |key: &[u8]| key.starts_with(self.prefix) && *key > *self.last;
-            match metadump::receive(self.cluster, is_wanted).await? {
+            match receive_metadump(self.cluster, is_wanted).await? {
                 Ok(all) => return Ok(Received::All(all)),
                 Err(cause) if attempts == ATTEMPTS => return Err(Error::ListingBroken { cause }),
                 Err(_) => {}
             }
+        }
+    }
+}
+
+// Lists the keys of a cluster by `SCAN`. Items that are being loaded are left out.
+
+/// The number of items that one `SCAN` examines. So many of the longest keys fit into a reply.
+const SCAN_COUNT: &[u8] = b"2000";
+
+/// The keys of one database. At a new leader, they begin anew.
+pub(super) struct Keys<'a> {
+    store: &'a Cluster,
+    db: u8,
+    pub(super) pattern: Vec<u8>,
+    pub(super) item_type: Option<ItemType>,
+    /// `None` at the end.
+    cursor: Option<Vec<u8>>,
+}
+
+impl<'a> Keys<'a> {
+    pub(super) fn new(store: &'a Cluster, db: u8) -> Self {
+        Keys { store, db, pattern: b"*".into(), item_type: None, cursor: Some(b"0".into()) }
+    }
+
+    pub(super) async fn next(&mut self) -> Result<Option<Vec<Vec<u8>>>, Error> {
+        let Some(cursor) = self.cursor.take() else { return Ok(None) };
+        let mut words = vec![b"scan", &cursor[..], b"match", &self.pattern, b"count", SCAN_COUNT];
+        words.extend(self.item_type.iter().flat_map(|it| [b"type", it.name().as_bytes()]));
+        let (next, mut keys) = page(self.store.command_in_database(self.db, words).await?)
+            .ok_or_else(|| Error::ListingBroken { cause: "the reply to SCAN is no page".into() })?;
+        self.cursor = Some(next).filter(|next| next != b"0");
+        keys.retain(|key| !is_staging(key));
+        Ok(Some(keys))
+    }
+}
+
+/// The next cursor, and the keys.
+fn page(reply: Reply) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
+    let Reply::Array(parts) = reply else { return None };
+    let [Reply::Bytes(cursor), Reply::Array(keys)] = <[_; 2]>::try_from(parts).ok()? else {
+        return None;
+    };
+    let key = |key| if let Reply::Bytes(key) = key { Some(key) } else { None };
+    Some((cursor, keys.into_iter().map(key).collect::<Option<_>>()?))
+}
+
+/// The keys or names that have come so far, in 16 bytes each.
+#[derive(Default, Debug)]
+pub(super) struct Known(HashSet<u128>);
+
+impl Known {
+    /// Returns whether it is new.
+    pub(super) fn insert(&mut self, name: &[u8]) -> bool {
+        self.0.insert(fingerprint(name))
+    }
+
+    pub(super) fn contains(&self, name: &[u8]) -> bool {
+        self.0.contains(&fingerprint(name))
+    }
+}
+
+/// The databases that have items. All of them for a user who may not count the items of others.
+pub(super) async fn databases_in_use(from: &Cluster) -> Result<Vec<u8>, Error> {
+    let sizes = (0..DATABASES).flat_map(|db| [select(db), Op::command(["dbsize"])]);
+    match from.transact(&Transaction::new().then(sizes)).await.map_err(Error::from) {
+        Ok(done) => {
+            let is_empty = |db: &u8| done.results[2 * usize::from(*db) + 1].number() == Some(0);
+            Ok((0..DATABASES).filter(|db| !is_empty(db)).collect())
+        }
+        Err(error) if error.is_refusal() => Ok((0..DATABASES).collect()),
+        Err(error) => Err(error),
+    }
+}
+
+// Receives all keys of a store at once, with memcached's command:
+//
+// ```text
+// > lru_crawler metadump hash
+// < key=user%3A1 exp=1767225600 la=1767139200 cas=17 fetch=yes cls=1 size=72
+// < END
+// ```
+//
+// `exp` is -1 if the item never expires. `metadump all` would miss items that memcached is moving
+// between its lists: 14 of 200,000 that had just been stored.
+//
+// **The source never waits for us.** memcached 1.6.18 holds the lock of some items while its listing
+// is not read, so its clients would stand still, and so would we, when we ask for one of these
+// items. Therefore the whole listing goes to a `Spool` before anything else is done.
+
+/// Longest wait for a line. memcached scans all of its memory.
+const LINE_WAIT: Duration = Duration::from_secs(60);
+
+/// The pause before the next attempt, if another client lists keys or memcached's own crawler runs.
+const BUSY_AGAIN: Duration = Duration::from_millis(100);
+const BUSY_FOR: Duration = Duration::from_secs(60);
+
+fn parse(line: &[u8]) -> Option<Listed> {
+    let mut listed = Listed::default();
+    for word in line.split(|byte| *byte == b' ') {
+        let at = memchr::memchr(b'=', word)?;
+        let (name, value) = (&word[..at], &word[at + 1..]);
+        match name {
+            b"key" => listed.key = base::input::percent_decoded(value)?,
+            // `-1` does not parse as a number.
+            b"exp" => listed.expires = parse_number(value),
+            b"size" => listed.bytes = usize::try_from(parse_number(value)?).ok()?,
+            _ => {}
+        }
+    }
+    (!listed.key.is_empty()).then_some(listed)
+}
+
+/// Receives the wanted keys. The inner error says why the listing broke off; another one may succeed.
+pub(super) async fn receive_metadump(
+    cluster: &Cluster,
+    is_wanted: impl Fn(&[u8]) -> bool,
+) -> Result<Result<Spooled, String>, Error> {
+    let mut connection = cluster.open().await?;
+    let mut next = begin(&mut connection).await;
+    let (mut spool, mut is_first) = (Spool::new(), true);
+    loop {
+        let line = match next {
+            Ok(line) if line == b"END" => return spool.read().map(Ok).map_err(spool_failed),
+            Ok(line) => line,
+            Err(failure) => return Ok(Err(failure.cause)),
+        };
+        let said = line.escape_ascii();
+        match parse(&line) {
+            Some(listed) if is_wanted(&listed.key) => spool.push(&listed).map_err(spool_failed)?,
+            Some(_) => {}
+            // Such as a cluster that has no leader.
+            None if refusal_of_line(&line).is_some() => return Ok(Err(said.to_string())),
+            None if is_first => {
+                return Err(Error::ServerError(format!(
+                    "{said} (it does not list its keys; a memcached does from 1.6.9 on, unless it \
+                     was started with `-X`)"
+                )));
+            }
+            None => return Err(Error::ServerError(format!("no line of keys: {said}"))),
+        }
+        is_first = false;
+        next = connection.line(Instant::now() + LINE_WAIT).await;
+    }
+}
+
+/// Asks for the listing, and returns its first line.
+async fn begin(connection: &mut Connection) -> Result<Vec<u8>, NoReply> {
+    let until = Instant::now() + BUSY_FOR;
+    loop {
+        connection.send(b"lru_crawler metadump hash\r\n", Instant::now() + LINE_WAIT).await?;
+        let first = connection.line(Instant::now() + LINE_WAIT).await?;
+        if !first.starts_with(b"BUSY") || Instant::now() >= until {
+            return Ok(first);
+        }
+        sleep(BUSY_AGAIN).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_of_memcached() {
+        let line = b"key=a%20b%0a exp=1767225600 la=1767139200 cas=17 fetch=yes cls=1 size=72";
+        let listed = Listed { key: b"a b\n".to_vec(), expires: Some(1_767_225_600), bytes: 72 };
+        assert_eq!(parse(line), Some(listed));
+        let forever = parse(b"key=a exp=-1 la=1 cas=0 fetch=no cls=1 size=1").unwrap();
+        assert_eq!(forever.expires, None);
+        for garbage in
+            [&b""[..], b"END x", b"key=", b"key=%", b"key=%g0", b"key=a size=x", b"\xff="]
+        {
+            assert_eq!(parse(garbage), None, "{}", garbage.escape_ascii());
         }
     }
 }

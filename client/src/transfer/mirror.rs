@@ -4,10 +4,10 @@ use model::operation::StoreVerb;
 use tokio::sync::mpsc;
 
 use super::batch::WAITING;
-use super::entry::{Entry, now};
 use super::evictions::Copied;
 use super::fetch::get_valid;
 use super::read::{Which, list};
+use super::record::{Entry, now};
 use super::written::Written;
 use crate::api::cluster::Cluster;
 use crate::api::meta::{self, MetaDelete, MetaSet};

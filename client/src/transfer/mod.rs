@@ -26,15 +26,11 @@
 mod batch;
 mod digest;
 mod element;
-mod entry;
 mod evictions;
 mod fetch;
-mod keys;
 pub mod lines;
 mod listing;
-mod metadump;
 mod mirror;
-mod outlet;
 mod pages;
 mod parts;
 mod progress;
@@ -44,8 +40,9 @@ mod record;
 pub mod redis;
 mod scan;
 mod spool;
-mod staging;
 mod support;
+#[cfg(test)]
+mod tests;
 mod text;
 mod whole;
 mod write;
@@ -54,7 +51,6 @@ mod written;
 pub(crate) use batch::{Batch, WAITING};
 pub use batch::{Batches, channel};
 pub(crate) use element::Element;
-pub use entry::{Entry, now};
 pub(crate) use evictions::{Copied, MemoryStats};
 pub(crate) use mirror::mirror;
 pub(crate) use pages::Page;
@@ -63,10 +59,8 @@ pub(crate) use progress::bar;
 pub(crate) use read::read_records;
 pub use read::{Which, count, read};
 pub(crate) use record::{Contents, Record};
+pub use record::{Entry, now};
 pub(crate) use whole::PART_BYTES;
 pub(crate) use write::write_records;
 pub use write::{write, write_and_check};
 pub use written::{Refused, Written};
-
-#[cfg(test)]
-mod tests;

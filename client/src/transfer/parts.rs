@@ -1,15 +1,19 @@
 //! Stores the items that come in parts. Each counts once, and as stored only if it is whole.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use base::os::time::unix_ms;
+use model::limits::MAX_LONG_KEY_BYTES;
+use model::operation::ItemType;
 
+use super::element::{self, Element};
 use super::evictions::Copied;
-use super::record::{Extended, Part, exist};
-use super::staging::Staging;
+use super::record::{Contents, Extended, Part, exist};
+use super::text::Text;
 use super::written::Written;
 use crate::api::cluster::Cluster;
-use crate::api::transaction::{Condition, Transaction, TransactionError};
+use crate::api::transaction::{Condition, Done, Expiry, Op, Output, Transaction, TransactionError};
 use crate::error::Error;
 
 /// The items whose last parts have not come yet, by database and key.
@@ -140,4 +144,112 @@ fn missing(Part { number, parts }: Part) -> Error {
     Error::ClientError(format!(
         "part {number} of {parts} is missing or out of order, so nothing of this item is stored"
     ))
+}
+
+// Builds an item that comes in parts under a key of its own, and renames it at the end.
+//
+// So no client sees a part of it under its key, and the item before it stays until then. The
+// temporary key begins like the final one, because a user's rights depend on that. It expires, so
+// a program that is killed leaves nothing behind.
+
+/// In a temporary key, this and a random number follow the final key.
+const MARK: &str = ":store-loading-";
+const DIGITS: usize = 16;
+
+/// The longest time between two parts.
+const LIFETIME: Duration = Duration::from_secs(5 * 60);
+
+/// Why an item is not stored.
+const VANISHED: &str =
+    "its first parts were evicted or deleted, or have expired, before the last one came";
+
+/// Whether a key is that of an unfinished item.
+pub(super) fn is_staging(key: &[u8]) -> bool {
+    let number = key.split_last_chunk::<DIGITS>().filter(|(key, _)| key.ends_with(MARK.as_bytes()));
+    number.is_some_and(|(_, digits)| digits.iter().all(u8::is_ascii_hexdigit))
+}
+
+pub(super) struct Staging {
+    db: u8,
+    key: Vec<u8>,
+    /// The end of the key. A hash has it as a field, too, which keeps it while its others expire.
+    suffix: Vec<u8>,
+    has_begun: bool,
+}
+
+impl Staging {
+    pub(super) fn new(item: &Extended) -> Self {
+        let suffix = format!("{MARK}{:0DIGITS$x}", rand::random::<u64>()).into_bytes();
+        let kept = item.key.len().min(MAX_LONG_KEY_BYTES - suffix.len());
+        Staging {
+            db: item.db,
+            key: [&item.key[..kept], &suffix].concat(),
+            suffix,
+            has_begun: false,
+        }
+    }
+
+    /// Adds the next part. After a refusal, nothing is left.
+    pub(super) async fn add(
+        &mut self,
+        store: &Cluster,
+        part: &Extended,
+    ) -> Result<(), TransactionError> {
+        let key = &self.key;
+        let operations = match &part.contents {
+            contents if !self.has_begun => {
+                let mut contents = contents.clone();
+                if let Contents::Collection(ItemType::Hash, fields) = &mut contents {
+                    fields.push(Element::Field(Text(self.suffix.clone()), Text(Vec::new()), None));
+                }
+                Extended { contents, flags: part.flags, ..Extended::new(self.db, key.clone()) }
+                    .put()
+            }
+            Contents::String(bytes) => vec![Op::command([b"append", &key[..], bytes])],
+            Contents::Collection(item_type, elements) => element::add(key, *item_type, elements),
+        };
+        let renew = Op::touch(key, Expiry::In(LIFETIME));
+        self.run(store, Transaction::in_database(self.db).then(operations).then([renew])).await?;
+        self.has_begun = true;
+        Ok(())
+    }
+
+    /// Adds the last part, and gives the item its key and its expiry if `conditions` are met.
+    /// `then` runs in the same step.
+    pub(super) async fn finish(
+        &mut self,
+        store: &Cluster,
+        last: &Extended,
+        conditions: Transaction,
+        then: Option<Op>,
+    ) -> Result<Done, TransactionError> {
+        self.add(store, last).await?;
+        let is_hash = last.contents.item_type() == ItemType::Hash;
+        let finish = conditions
+            .then([Op::command([b"rename", &self.key[..], &last.key])])
+            .then([Op::touch(&last.key, last.expiry())])
+            .then(is_hash.then(|| Op::hash_delete(&last.key, &self.suffix)));
+        self.run(store, finish.then(then)).await
+    }
+
+    /// Runs a step if the earlier parts are still there. Unless it takes effect, they are deleted.
+    async fn run(&self, store: &Cluster, step: Transaction) -> Result<Done, TransactionError> {
+        let step = step.when(self.has_begun.then(|| Condition::exists(&self.key)));
+        match store.transact(&step.otherwise([Op::delete(&self.key)])).await {
+            Ok(done) if done.is_met || done.results == [Output::Existed(true)] => Ok(done),
+            Ok(_) => Err(Error::ClientError(VANISHED.into()).into()),
+            Err(TransactionError::Store(error)) if !error.is_refusal() => Err(error.into()),
+            Err(refusal) => self.discard(store).await.and(Err(refusal)),
+        }
+    }
+
+    /// Deletes what was added.
+    pub(super) async fn discard(&self, store: &Cluster) -> Result<(), TransactionError> {
+        let delete = Transaction::in_database(self.db).then([Op::delete(&self.key)]);
+        match store.transact(&delete).await {
+            Err(TransactionError::Store(error)) if !error.is_refusal() => Err(error.into()),
+            // A store that refuses this has refused the parts, too.
+            _ => Ok(()),
+        }
+    }
 }

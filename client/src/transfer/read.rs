@@ -7,12 +7,11 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 
 use super::batch::{Batch, Batches, LANES, WAITING};
-use super::entry::Entry;
 use super::fetch::fetch;
 use super::listing::Listing;
-use super::record::Record;
+use super::parts::is_staging;
+use super::record::{Entry, Record};
 use super::scan::read_extended;
-use super::staging::is_staging;
 use super::support::has_transactions;
 use super::written::Written;
 use crate::api::cluster::Cluster;

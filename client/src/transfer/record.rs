@@ -4,12 +4,13 @@
 
 use std::time::{Duration, SystemTime};
 
+use base::os::time::unix_ms;
 use model::operation::ItemType;
 
 use super::element::{self, Element};
-use super::entry::Entry;
 use crate::api::cluster::Cluster;
 use crate::api::transaction::{Condition, Expiry, Op, Transaction, TransactionError};
+use crate::connection::Value;
 use crate::error::Error;
 
 /// Most keys in one transaction. So many of the longest ones fit into it.
@@ -218,4 +219,32 @@ pub(super) async fn exist(store: &Cluster, keys: &[(u8, &[u8])]) -> Result<Vec<b
 /// The operation after which the others use this database.
 pub(super) fn select(db: u8) -> Op {
     Op::command(["select", &db.to_string()])
+}
+
+/// An item outside of a store.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Entry {
+    /// Its key, any bytes.
+    pub key: Vec<u8>,
+    /// Its value.
+    pub value: Vec<u8>,
+    /// Flags, which mean nothing to the store.
+    pub flags: u32,
+    /// Expiry in seconds since 1970; `None` for never.
+    pub expires: Option<u64>,
+    /// The line in its file; 0 if it is not from a file.
+    pub line: u64,
+}
+
+impl From<&Value> for Entry {
+    /// The expiry is unknown.
+    fn from(found: &Value) -> Self {
+        let Value { key, flags, value, .. } = found.clone();
+        Entry { key, value, flags, expires: None, line: 0 }
+    }
+}
+
+/// The current time in seconds since 1970.
+pub fn now() -> u64 {
+    unix_ms() / 1000
 }

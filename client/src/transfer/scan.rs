@@ -4,11 +4,10 @@
 use model::operation::ItemType;
 use tokio::sync::mpsc;
 
-use super::keys::{Keys, Known, databases_in_use};
-use super::outlet::{Outlet, send_parts};
+use super::listing::{Keys, Known, databases_in_use};
 use super::pages::{Items, KEEPS_CHANGING, Seen};
 use super::record::{MOST_KEYS, Record};
-use super::whole::Purpose;
+use super::whole::{Outlet, Purpose, send_parts};
 use super::written::Written;
 use crate::api::cluster::Cluster;
 use crate::api::meta::{ENCODED_KEY_BYTES, check_any_key};

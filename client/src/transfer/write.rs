@@ -10,10 +10,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::batch::LANES;
-use super::entry::Entry;
 use super::evictions::Copied;
 use super::parts::Unfinished;
-use super::record::{Extended, MOST_KEYS, Record, exist, put_all};
+use super::record::{Entry, Extended, MOST_KEYS, Record, exist, put_all};
 use super::support::has_transactions;
 use super::written::Written;
 use crate::api::cluster::{Cluster, Outcome};

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::entry::Entry;
+use super::record::Entry;
 use crate::error::Error;
 
 /// Most refused items that are reported with their reason.

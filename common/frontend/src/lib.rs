@@ -63,8 +63,10 @@ mod batch;
 mod config;
 pub mod connection;
 mod introspection;
+mod isolation;
 mod listener;
 mod polls;
+mod rdb_source;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -80,5 +82,4 @@ pub use batch::{
 pub use config::{DRAIN_WITHIN, KEEP_BYTES, MAX_PAUSE, PortConfig, PortOptions};
 pub use introspection::{Counters, Isolation, Reach, Sender, ShardSource, SlowLog, stats, usage};
 pub use listener::{Listener, OVER_LIMIT, WATCHING, serve_sentinel};
-pub use polls::{Acks, Call, Unacked, Waiter, WaiterStep, unsent_acks};
-pub use polls::{channels, tracking};
+pub use polls::{Acks, Call, Unacked, Waiter, WaiterStep, channels, tracking, unsent_acks};

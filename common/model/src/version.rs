@@ -15,7 +15,7 @@
 //! # To change a format
 //!
 //! 1. Raise `NEWEST`, and keep reading what was there before. Give the version its bits in the
-//!    stamps of entries (`server/state/src/command/mod.rs`), and a golden folder (`docs/testing.md`).
+//!    stamps of entries (`server/state/src/command.rs`), and a golden folder (`docs/testing.md`).
 //! 2. Write the new form only once the cluster's version has reached it. Then every server can read
 //!    it, also one that starts from a file or a snapshot. Messages in JSON may get new fields at
 //!    any time: old programs ignore them, and new programs need a default.

@@ -3,13 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use base::telemetry::commands::Tally;
-use base::telemetry::errors::ErrorStats;
+use base::telemetry::commands::{ErrorStats, Tally};
 use bytes::{Bytes, BytesMut};
 use model::limits::MAX_ITEM_BYTES;
 use model::request::{List, Request, WriteIds};
-use model::response::Response;
-use model::response::refusal::Refusal;
+use model::response::{Refusal, Response};
 use model::transaction::Scope;
 use serde::{Deserialize, Serialize};
 

@@ -6,17 +6,23 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use base::auth::cluster_key::ClusterKey;
+use base::auth::unauthenticated::{PendingAuth, UnauthenticatedTasks};
 use base::os::sync::locked;
 use base::telemetry::audit;
 use base::telemetry::limited_log::LimitedLog;
 use cluster::control::{Hello, Party};
+use quinn::{Connection, ConnectionError, Incoming};
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout_at};
 
 use super::error::ConnectError;
-use super::link::Link;
+use super::handshake::{self, Setback};
+use super::link::{CODE_SUPERSEDED, CODE_VERSION, Link, describe};
+use super::settings::{self, SILENCE_LIMIT};
 use super::shared::{Identity, Shared};
 use super::socket::Socket;
-use super::{accept, dial, settings};
+use super::tls::{self, SERVER_NAME};
 
 /// How long [`Endpoint::connect`] tries.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1000);
@@ -78,8 +84,8 @@ impl Endpoint {
             hello: Mutex::new(Arc::new(hello)),
             may_greet: tokio::sync::RwLock::default(),
         });
-        let (sender, accepted) = mpsc::channel(accept::BACKLOG);
-        tokio::spawn(accept::run(shared.clone(), sender));
+        let (sender, accepted) = mpsc::channel(BACKLOG);
+        tokio::spawn(accept_links(shared.clone(), sender));
         let key = Mutex::new(key.clone());
         Ok(Self(Arc::new(Owner { shared, key, accepted: tokio::sync::Mutex::new(accepted) })))
     }
@@ -159,7 +165,7 @@ impl Endpoint {
         addr: SocketAddr,
         timeout: Duration,
     ) -> Result<(Link, Hello), ConnectError> {
-        dial::connect(&self.0.shared, addr, timeout).await
+        dial(&self.0.shared, addr, timeout).await
     }
 
     /// Waits for the next peer that has dialled, proved its key and sent its hello. Returns `None`
@@ -178,5 +184,253 @@ impl Endpoint {
 impl fmt::Debug for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Endpoint({:?})", self.local_addr())
+    }
+}
+
+// Dialling peers.
+
+/// A new handshake starts at this interval until one is answered.
+///
+/// QUIC itself repeats the first packet at growing intervals, and a handshake that was under way
+/// when the peer restarted is never answered. Each handshake's first repetition falls between two
+/// starts, so the peer gets a packet at least every 60 ms.
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Most handshakes under way at the same time. This is how many start before the first one is given
+/// up.
+const MAX_ATTEMPTS: usize = (SILENCE_LIMIT.as_millis() / ATTEMPT_INTERVAL.as_millis()) as usize;
+
+/// The least time for the exchange of hellos after the handshake.
+const HELLO_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Dials until there is a link or the time is over.
+pub(crate) async fn dial(
+    shared: &Shared,
+    addr: SocketAddr,
+    timeout: Duration,
+) -> Result<(Link, Hello), ConnectError> {
+    let deadline = Instant::now() + timeout;
+    let result = match open_connection(shared, addr, deadline, timeout).await {
+        Ok(connection) => greet(shared, addr, connection, deadline, timeout).await,
+        Err(error) => Err(error),
+    };
+    if let Err(error @ (ConnectError::DifferentKey { .. } | ConnectError::Refused { .. })) = &result
+    {
+        shared.refusals.warn(addr, &error.to_string());
+    }
+    result
+}
+
+/// Makes an authenticated QUIC connection. Attempts start one after the other, and the first to
+/// succeed wins. The peer never gives the others to its caller, because they have sent no hello.
+async fn open_connection(
+    shared: &Shared,
+    addr: SocketAddr,
+    deadline: Instant,
+    timeout: Duration,
+) -> Result<Connection, ConnectError> {
+    let mut attempts = JoinSet::new();
+    let mut starts = interval(ATTEMPT_INTERVAL);
+    starts.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut last = None;
+    loop {
+        tokio::select! {
+            _ = starts.tick(), if attempts.len() < MAX_ATTEMPTS => {
+                let connecting = shared
+                    .quinn
+                    .connect_with(shared.identity().client.clone(), addr, SERVER_NAME)
+                    .map_err(|error| unusable(addr, &error))?;
+                attempts.spawn(connecting);
+            }
+            Some(done) = attempts.join_next() => match done {
+                Ok(Ok(connection)) => {
+                    supersede(attempts);
+                    return Ok(connection);
+                }
+                Ok(Err(error)) => match failure(shared, addr, &error) {
+                    Some(failure @ ConnectError::Broken { .. }) => last = Some(failure),
+                    Some(final_failure) => return Err(final_failure),
+                    None => {}
+                },
+                // Never happens: no task is cancelled or panics before this.
+                Err(_) => {}
+            },
+            () = sleep_until(deadline) => {
+                return Err(last.unwrap_or(ConnectError::Timeout { addr, after: timeout }));
+            }
+        }
+    }
+}
+
+/// Ends the slower attempts. Dropping those that are still under way also tells the peer.
+fn supersede(mut attempts: JoinSet<Result<Connection, ConnectionError>>) {
+    while let Some(done) = attempts.try_join_next() {
+        if let Ok(Ok(connection)) = done {
+            connection.close(CODE_SUPERSEDED, b"another attempt was faster");
+        }
+    }
+}
+
+async fn greet(
+    shared: &Shared,
+    addr: SocketAddr,
+    connection: Connection,
+    deadline: Instant,
+    timeout: Duration,
+) -> Result<(Link, Hello), ConnectError> {
+    let deadline = deadline.max(Instant::now() + HELLO_TIMEOUT);
+    match timeout_at(deadline, handshake::exchange(connection, shared)).await {
+        Ok(Ok(link)) => {
+            shared.close_if_revoked(&link.0);
+            Ok(link)
+        }
+        Ok(Err(Setback::Refused(why))) => Err(ConnectError::Refused { addr, why }),
+        Ok(Err(Setback::Lost(error))) => {
+            Err(failure(shared, addr, &error)
+                .unwrap_or(ConnectError::Timeout { addr, after: timeout }))
+        }
+        Err(_) => Err(ConnectError::Timeout { addr, after: timeout }),
+    }
+}
+
+/// Translates the end of a connection for the caller. `None` means that no peer answered.
+fn failure(shared: &Shared, addr: SocketAddr, error: &ConnectionError) -> Option<ConnectError> {
+    if let Some(why) = tls::certificate_refusal(error) {
+        return Some(ConnectError::Refused { addr, why: why.to_owned() });
+    }
+    match error {
+        ConnectionError::TimedOut => None,
+        ConnectionError::LocallyClosed => Some(ConnectError::Closed),
+        error if tls::is_key_refusal(error) => Some(ConnectError::DifferentKey {
+            addr,
+            fingerprint: shared.identity().fingerprint.clone(),
+        }),
+        ConnectionError::ApplicationClosed(close) if close.error_code == CODE_VERSION => {
+            Some(ConnectError::Refused { addr, why: describe(error) })
+        }
+        other => Some(ConnectError::Broken { addr, why: describe(other) }),
+    }
+}
+
+fn unusable(addr: SocketAddr, error: &quinn::ConnectError) -> ConnectError {
+    match error {
+        quinn::ConnectError::EndpointStopping => ConnectError::Closed,
+        other => ConnectError::Unusable { addr, why: other.to_string() },
+    }
+}
+
+// Accepting links from peers that dial.
+
+/// Most links that are ready but not yet taken by the caller.
+pub(crate) const BACKLOG: usize = 64;
+
+/// Most handshakes at the same time. If there is another one, the oldest ends, so handshakes that
+/// stall keep nobody out. While half as many are under way, a peer must first show that it receives
+/// packets at its source address.
+pub(crate) const MAX_HANDSHAKES: usize = 64;
+
+/// Most connections at the same time, of all kinds.
+const MAX_CONNECTIONS: usize = 1024;
+
+/// The time from the first packet until the caller has taken the link.
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1000);
+
+/// Accepts links until the endpoint is closed. Each handshake has its own task, so a peer that
+/// stops halfway delays no other.
+pub(crate) async fn accept_links(shared: Arc<Shared>, links: mpsc::Sender<(Link, Hello)>) {
+    let mut handshakes = UnauthenticatedTasks::default();
+    while let Some(incoming) = shared.quinn.accept().await {
+        if shared.quinn.open_connections() >= MAX_CONNECTIONS {
+            shared.refusals.warn(incoming.remote_address(), "too many connections");
+            incoming.refuse();
+            continue;
+        }
+        let under_way = handshakes.count();
+        if under_way >= MAX_HANDSHAKES / 2 && !incoming.remote_address_validated() {
+            if let Err(error) = incoming.retry() {
+                error.into_incoming().ignore();
+            }
+            continue;
+        }
+        if under_way >= MAX_HANDSHAKES {
+            handshakes.end_oldest();
+        }
+        let (shared, links) = (shared.clone(), links.clone());
+        handshakes.add(|pending_auth| {
+            tokio::spawn(take(pending_auth, shared, incoming, links)).abort_handle()
+        });
+    }
+}
+
+/// Performs the handshake with a peer, and gives the link to the caller.
+async fn take(
+    _pending_auth: PendingAuth,
+    shared: Arc<Shared>,
+    incoming: Incoming,
+    links: mpsc::Sender<(Link, Hello)>,
+) {
+    let remote = incoming.remote_address();
+    let done = async {
+        if let Some(link) = answer(&shared, incoming).await {
+            // Fails only if the endpoint is gone, and the link with it.
+            let _ = links.send(link).await;
+        }
+    };
+    if tokio::time::timeout(HANDSHAKE_TIMEOUT, done).await.is_err() {
+        tracing::debug!(%remote, "a peer did not finish its handshake in time");
+    }
+}
+
+async fn answer(shared: &Shared, incoming: Incoming) -> Option<(Link, Hello)> {
+    let remote = incoming.remote_address();
+    let connection = match incoming.await {
+        Ok(connection) => connection,
+        Err(error) => {
+            refused(shared, remote, &error);
+            return None;
+        }
+    };
+    match handshake::exchange(connection, shared).await {
+        Ok(link) => {
+            shared.close_if_revoked(&link.0);
+            Some(link)
+        }
+        Err(Setback::Refused(reason)) => {
+            shared.refusals.warn(remote, &reason);
+            None
+        }
+        // The peer noticed first that the versions differ.
+        Err(Setback::Lost(ConnectionError::ApplicationClosed(close)))
+            if close.error_code == CODE_VERSION =>
+        {
+            shared.refusals.warn(remote, &String::from_utf8_lossy(&close.reason));
+            None
+        }
+        Err(Setback::Lost(error)) => {
+            tracing::debug!(%remote, reason = describe(&error), "a peer left before its hello");
+            None
+        }
+    }
+}
+
+fn refused(shared: &Shared, remote: SocketAddr, error: &ConnectionError) {
+    if let Some(why) = tls::certificate_refusal(error) {
+        return shared.refusals.warn(remote, why);
+    }
+    match error {
+        error if tls::is_key_refusal(error) => {
+            let why = format!(
+                "it has a different cluster.key (ours has fingerprint {})",
+                shared.identity().fingerprint
+            );
+            shared.refusals.warn(remote, &why);
+        }
+        error if tls::alert(error).is_some() => {
+            shared
+                .refusals
+                .warn(remote, &format!("it does not prove that it has our key: {error}"));
+        }
+        // A dialling peer drops its other attempts once one has succeeded.
+        other => tracing::debug!(%remote, reason = describe(other), "a handshake came to nothing"),
     }
 }

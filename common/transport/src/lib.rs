@@ -45,10 +45,8 @@
 //! - No session resumption, because a restarted process could not resume anyway.
 //! - No migration to another address. If a peer's address changes, it is dialled again.
 
-mod accept;
 pub mod backups;
 mod datagrams;
-mod dial;
 mod endpoint;
 mod error;
 mod handshake;

@@ -22,7 +22,6 @@ mod links;
 mod master;
 mod operator;
 mod persistence;
-mod rejoin;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -41,9 +40,8 @@ use model::version::NEWEST;
 use crate::cluster::discovery::{self, View};
 use crate::cluster::events::{Events, Kind, Severity};
 use crate::cluster::leader::known_leader;
-use crate::cluster::liveness::Liveness;
 use crate::cluster::registration::{self, Verdict};
-use crate::cluster::registry::{Change, Entry, LinkId, Registry};
+use crate::cluster::registry::{Change, Entry, LinkId, Liveness, Registry};
 use crate::cluster::saved_state::SavedState;
 use crate::config::Policy;
 use crate::routing::{Quorum, Routes};

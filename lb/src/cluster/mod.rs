@@ -4,7 +4,6 @@ pub mod bootstrap;
 pub mod discovery;
 pub mod events;
 pub(crate) mod leader;
-pub(crate) mod liveness;
 pub(crate) mod registration;
 pub mod registry;
 pub mod saved_state;

@@ -28,8 +28,6 @@
 //! The servers behind them are the balancer's business.
 
 mod job;
-mod policy;
-mod questions;
 mod reads;
 mod routes;
 #[cfg(test)]
@@ -47,15 +45,15 @@ use cluster::status::Routing;
 use frontend::Wait;
 use model::limits::MAX_ROUTED_BYTES;
 use model::request::Left;
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::version::LARGE_VALUES;
 use transport::SendError;
 
 use crate::cluster::registry::LinkId;
 use crate::config::Policy;
 use job::Way;
-use policy::Chooser;
 use reads::Reads;
+use routes::Chooser;
 
 pub use job::{Job, proceed};
 pub(crate) use routes::Quorum;

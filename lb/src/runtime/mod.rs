@@ -4,8 +4,6 @@
 //! client port reads the balancer's state in between, on the tasks of its connections.
 
 mod client_port;
-mod master_watch;
-mod reach;
 mod sentinel;
 
 use std::collections::{HashMap, VecDeque};
@@ -44,8 +42,7 @@ use crate::cluster::events::{Event, Severity};
 use crate::cluster::registry::LinkId;
 use crate::cluster::saved_state;
 use crate::config::LbConfig;
-use client_port::ClientPort;
-use reach::ReachWatch;
+use client_port::{ClientPort, ReachWatch};
 use sentinel::Sentinel;
 
 /// The interval of the balancer's ticks. It is a small part of the second after which a server is

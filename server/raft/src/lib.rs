@@ -37,7 +37,7 @@
 //!   carry a conflicting term as a hint, so this takes a round trip per term, not per entry. Then
 //!   appends are pipelined within a window of bytes. Small appends wait for the answer to the one
 //!   before and travel together (`append_full_bytes`, `append_gap_us`). A busy leader sends each batch
-//!   at once to as many voters as a commit needs, and several together to the others (`replication/deferred_appends.rs`).
+//!   at once to as many voters as a commit needs, and several together to the others (`replication/replicate.rs`).
 //! - **Heartbeats** are messages of their own and never wait behind entries. If a peer acknowledges
 //!   nothing for a heartbeat, the leader asks it, behind the entries, what it has. So a lost
 //!   message holds replication up for at most two heartbeats, and a slow link carries nothing
@@ -52,7 +52,7 @@
 //!   that answered the last one first, if they are enough, and to the others only if it takes long.
 //! - **Leases.** With `lease_reads`, a majority's echo is also a *lease*: for a while, reads need no
 //!   round at all. If another leader is elected meanwhile, it commits nothing before the lease has
-//!   ended. This is the only feature whose correctness depends on clocks (`lease.rs`).
+//!   ended. This is the only feature whose correctness depends on clocks (`reads.rs`).
 //! - **Membership** changes by one server at a time (dissertation 4.1). The previous change must be
 //!   committed, and so must an entry of the leader's term. A new server is a *learner* until it
 //!   keeps up: it receives the log, but neither votes nor counts. The very first entry of a log
@@ -217,8 +217,6 @@
 //! check it after every step.
 #![no_std]
 
-extern crate alloc;
-
 mod election;
 mod interface;
 pub mod invariants;
@@ -232,12 +230,13 @@ pub use interface::config::{Config, Restored};
 pub use interface::error::{ChangeError, ProposeError, TransferError};
 pub use interface::message::{Envelope, Message};
 pub use interface::output::{
-    COMMITTED_DIFFERS, DurableMark, Event, Fetch, Output, Persist, ReadReady, RoleKind,
-    SnapshotTask,
+    COMMITTED_DIFFERS, DurableMark, Event, Fetch, Output, PeerState, PeerStatus, Persist,
+    ReadReady, RoleKind, SnapshotTask, Status,
 };
-pub use interface::status::{PeerState, PeerStatus, Status};
 pub use interface::types::{
     Body, Change, Entry, HardState, Index, MAX_DISMISSED, Member, Membership, NodeId, Payload,
     Position, SnapshotMeta, Suffrage, Term, Time,
 };
 pub use node::Node;
+
+extern crate alloc;

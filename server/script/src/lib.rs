@@ -14,14 +14,13 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `limits`, `clock`, `meter` | the limits; the time of a transaction; the checks during a run |
+//! | `limits`, `meter` | the limits; the time of a transaction; the checks during a run |
 //! | `machine`, `source` | the Lua state with its compiled scripts; what may be compiled |
 //! | `sandbox.lua` | the globals that a script sees |
 //! | `functions.lua` | how a library registers its functions, and how one is called |
 //! | `native`, `libraries/` | the functions that are written in Rust |
 //! | `replies`, `numbers` | conversions between Lua's values and those of commands |
 
-mod clock;
 mod libraries;
 pub mod limits;
 mod machine;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::limits::{MAX_ITEM_BYTES, MAX_READ_REPLY_BYTES, MAX_REPLY_DEPTH, MAX_STRING_BYTES};
 use model::transaction::{Aborted, REPLY_TOO_LARGE, Reply};
-use model::units::time::duration_text;
+use model::units::duration_text;
 
 /// The time that a step counts for when the clock is ignored. A step is about one instruction.
 pub const STEP_TIME: Duration = Duration::from_nanos(250);

@@ -4,16 +4,12 @@
 //! | module | contents |
 //! | --- | --- |
 //! | `replica` | the handle that programs use, and the thread of its server |
-//! | `program` | the state machine, as the server sees it |
-//! | `replies` | callers that wait until their command is applied |
 //! | `network` | the members, and cuts between them |
 
 mod config;
 mod error;
 mod network;
-mod program;
 mod replica;
-mod replies;
 #[deprecated(note = "use the crate `store-embed`: docs/compatibility.md maps the names")]
 pub mod v0;
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use cluster::control::ToServer;
 use cluster::ids::{ClusterId, ServerId};
 use replica::control::Input;
-use replica::control::lifecycle::pending_member::{Heard, PendingMember};
+use replica::control::pending_member::{Heard, PendingMember};
 
 use super::inbox::Arrival;
 use super::network::reply_path;

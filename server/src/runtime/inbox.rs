@@ -16,7 +16,7 @@ use replica::control::Input;
 use tools::backup::serve::Asked;
 use transport::{Lane, Link};
 
-use super::network::lone_reads::LoneRead;
+use super::network::reply_path::LoneRead;
 
 /// A link to a load balancer, with its number in this process.
 pub(crate) struct LbLink {

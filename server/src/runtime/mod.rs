@@ -22,13 +22,12 @@
 mod adoption;
 mod devices;
 mod embedded;
-mod exit;
 mod inbox;
 mod member;
 mod network;
-mod options;
 mod startup;
 
+use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -43,7 +42,8 @@ use cluster::ids::{ClusterId, ServerId};
 use cluster::status::NodeKind;
 use frontend::{Access, Counters, Listener, PortConfig, RdbSource, Service, usage};
 use model::limits::PROBE_TIMEOUT;
-use replica::control::{Ending, Input};
+use replica::control::{Ending, Input, NeedsRestart};
+use storage::files::errors::{Meaning, judge};
 use storage::identity::Folder;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -52,7 +52,7 @@ use transport::backups::RdbRelay;
 use transport::{ClusterKey, Endpoint, Link, key_rotation};
 use web::{HttpPort, Node};
 
-use crate::config::{self, BackupPlan, ProgressFn, ServerConfig};
+use crate::config::{self, BackupPlan, Progress, ProgressFn, ServerConfig};
 use devices::clock::Clock;
 use inbox::{Arrival, Inbox};
 use network::registration::{Lb, Linked};
@@ -62,7 +62,6 @@ use startup::identity::{
 };
 
 pub use embedded::{Embedded, Embedding, NO_CLIENTS};
-pub use exit::{Removed, may_heal};
 
 /// The parts of a server that exist before it is a member of a cluster.
 struct Resources {
@@ -133,7 +132,7 @@ async fn serve(
                 },
             };
             resources.hash_passwords(cluster).await;
-            match startup::open(&resources, id, storage::replay::streaming::NEWEST_BYTES)? {
+            match startup::open(&resources, id, storage::replay::NEWEST_BYTES)? {
                 Opened::Disk(disk) => break (cluster, id, *disk),
                 Opened::Amnesia(why) => resources.forget_itself(&why)?,
             }
@@ -370,4 +369,45 @@ async fn answer_probe(link: Link) {
 async fn stop_on(shutdown: CancellationToken, inbox: Arc<Inbox>) {
     shutdown.cancelled().await;
     inbox.push(Input::Stop);
+}
+
+/// An operator has removed this server from its cluster: [`run`](crate::run) ends with this.
+/// Starting the server again brings it back, so that must only happen on request.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Removed(String);
+
+/// Whether a node should start again after `error`, because its cause may pass with time.
+///
+/// | cause | starts again |
+/// | --- | --- |
+/// | [`NeedsRestart`] | yes |
+/// | an error of the operating system that may pass | yes |
+/// | one that only a person can fix | if the node `has_served`; else the person is still there |
+/// | anything else | no |
+pub fn may_heal(error: &anyhow::Error, has_served: bool) -> bool {
+    error.chain().any(|cause| match cause.downcast_ref::<io::Error>() {
+        Some(error) => has_served || judge(error).meaning != Meaning::Refuse,
+        None => cause.is::<NeedsRestart>(),
+    })
+}
+
+impl Resources {
+    /// Notes and reports that an operator has removed this incarnation, while this process still
+    /// holds the folder.
+    fn removed(&mut self, why: String) -> Removed {
+        self.folder.confirm_last();
+        (self.progress)(Progress::Removed);
+        Removed(why)
+    }
+
+    /// Turns a member's ending into the result of [`run`](crate::run).
+    fn told(&mut self, ending: Ending) -> anyhow::Result<()> {
+        match ending {
+            Ending::Stopped | Ending::Rejoins(_) => Ok(()),
+            Ending::Removed(why) => Err(self.removed(why).into()),
+            Ending::Restart(why) => Err(why.into()),
+            Ending::Refused(why) => Err(anyhow::anyhow!(why)),
+        }
+    }
 }

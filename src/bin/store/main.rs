@@ -6,7 +6,7 @@
 //! | `commands` | what each command does, in a file or folder of its name |
 //! | `supervisor` | starts nodes as background processes, follows their start, and stops them |
 //! | `node` | the process of a node: its sockets, its start and end, its restart after a failure |
-//! | `cluster` | finds a running cluster, asks it, and gives it orders |
+//! | `operator` | finds a running cluster, asks it, and gives it orders |
 //! | `data_dir` | the data folder: its nodes, their recorded settings, its lock |
 //! | `options` | the command line, variables and the configuration file |
 //! | `output` | what commands print: errors and exit codes, tables, suggested commands |
@@ -14,10 +14,10 @@
 //!
 //! Each room imports only those below it.
 
-mod cluster;
 mod commands;
 mod data_dir;
 mod node;
+mod operator;
 mod options;
 mod output;
 mod process;
@@ -63,7 +63,7 @@ fn main() -> ExitCode {
 
 fn run(cli: Cli) -> CommandResult {
     output::suggestions::init(Cli::command, cli.command.repeated_options());
-    cluster::access::init(&cli.command);
+    operator::access::init(&cli.command);
     if cli.command.only_looks() {
         client::output::end_with_reader();
     }

@@ -4,8 +4,8 @@
 use cluster::ids::{ClusterId, ServerId};
 use raft::{Membership, NodeId};
 use replica::control;
-use replica::control::lifecycle::pending_member::Heard;
 use replica::control::membership::{self, Assignment};
+use replica::control::pending_member::Heard;
 use transport::Lane;
 
 use crate::control::{address_of, is_removal};

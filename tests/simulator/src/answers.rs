@@ -1,7 +1,7 @@
 //! Parses the answers to the clients.
 
 use bytes::Bytes;
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use protocol::memcached;
 
 use crate::history::{Action, Outcome, Reply, Seen, Write};

@@ -1,6 +1,6 @@
 //! Leaders that are busy: they commit more often than eight times per heartbeat.
 //!
-//! Only such a leader spares the voters that its commits do not need (`raft/src/replication/deferred_appends.rs`). Other
+//! Only such a leader spares the voters that its commits do not need (`raft/src/replication/replicate.rs`). Other
 //! runs rarely get there, because their clients pause for long. These runs keep their faults, but
 //! are short, because every simulated second has so many events.
 //!

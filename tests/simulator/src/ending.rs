@@ -5,7 +5,7 @@
 
 use model::operation::{ItemView, StoreVerb};
 use model::request::Request;
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::version::TRANSACTIONS;
 use protocol::memcached;
 use state::keystore::{ITEM_OVERHEAD_BYTES, Keystore};

@@ -22,7 +22,7 @@
 //! | `disk` | the log-file and keystore-file as recovery finds them; a crash keeps all synced data, and perhaps a part of the rest |
 //! | `rot` | unreadable data: records of entries and votes, the log's end, bits of a checkpoint |
 //! | `lost_writes` | batches that the disk has reported as synced, but not stored |
-//! | `host`, `process`, `machine`, `life`, `storage` | a server process and its machine |
+//! | `host`, `process`, `life`, `storage` | a server process and its machine |
 //! | `logs` | the readers of the servers' logs |
 //! | `clients`, `answers`, `nameless`, `traffic` | memcached clients with pipelines, cas tokens, noreply |
 //! | `transactions` | their transactions, `WATCH` and scripts, in the forms of the library and of Redis |

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use raft::NodeId;
 use replica::control::membership::gate::TurnedAway;
-use replica::control::network::dialling::dials_after;
+use replica::control::network::dials_after;
 
 use crate::bugs::Bug;
 use crate::control::micros;

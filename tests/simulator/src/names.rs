@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::forward::WriteIds;
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use protocol::memcached;
 
 use crate::clients::Answer;

@@ -13,8 +13,7 @@ use lb::cluster::registry::LinkId;
 use lb::config::Policy;
 use lb::routing::{Job, Router};
 use model::request::Request;
-use replica::control::Input;
-use replica::control::lifecycle::pending_member;
+use replica::control::{Input, pending_member};
 
 use crate::client_port::{ClientPort, LbEnd};
 use crate::clients::Answer;

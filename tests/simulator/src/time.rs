@@ -2,7 +2,7 @@
 //!
 //! In every second run with jumping clocks, only one host's clock is ever wrong: by up to a day, and
 //! now and then right again. In the others any clock jumps, and an operator resets the time.
-//! `oracle/witness.rs` has the rules for reads at deadlines.
+//! `oracle/witness` has the rules for reads at deadlines.
 
 use crate::clock::true_ms;
 use crate::faults::Fault;

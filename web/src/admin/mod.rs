@@ -20,8 +20,7 @@
 mod calls;
 mod collections;
 mod items;
-mod queues;
-mod traffic;
+mod reports;
 mod watch;
 
 use std::net::SocketAddr;
@@ -44,7 +43,7 @@ use protocol::memcached::Parser;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::auth::{origin, token};
+use crate::auth;
 use crate::node::{Administrator, Node};
 
 /// Most bytes of a request's line. A key has up to 250.
@@ -74,8 +73,8 @@ pub(crate) fn paths(node: &Arc<Node>) -> Router {
         .layer(DefaultBodyLimit::max(items::MAX_REQUEST_BYTES));
     let paths = items
         .route("/api/login", post("The token is right.\n"))
-        .route("/api/longest", post(queues::longest))
-        .route("/api/traffic", post(traffic::traffic))
+        .route("/api/longest", post(reports::longest))
+        .route("/api/traffic", post(reports::traffic))
         .route("/api/read", post(read))
         .route("/api/write", write)
         .route("/api/log", post(log));
@@ -89,8 +88,8 @@ pub(crate) fn paths(node: &Arc<Node>) -> Router {
     paths
         .with_state(Arc::clone(node))
         .layer(DefaultBodyLimit::max(MAX_LINE_BYTES))
-        .layer(from_fn_with_state(Arc::clone(token), token::demand))
-        .layer(from_fn_with_state(Arc::clone(&node.hosts), origin::refuse_others))
+        .layer(from_fn_with_state(Arc::clone(token), auth::demand_token))
+        .layer(from_fn_with_state(Arc::clone(&node.hosts), auth::refuse_others))
 }
 
 /// Answers as a port for clients does.

@@ -1,10 +1,7 @@
 //! `/metrics`. `docs/monitoring.md` lists every name, and `tests/processes/monitoring.rs` compares the two.
 
-mod alerts;
 mod exposition;
 mod findings;
-mod queues;
-mod watches;
 
 use std::sync::{Arc, OnceLock};
 
@@ -12,9 +9,11 @@ use axum::extract::State;
 use axum::http::header::{CONTENT_TYPE, HeaderName};
 use base::os::time::unix_ms;
 use base::telemetry::counts::Counted;
-use cluster::control::{Backups, Report, Role, Trouble, WrittenToDisk};
+use base::telemetry::vitals::Vitals;
+use cluster::control::{Backups, Queue, Report, Role, Trouble, WatchCounts, WrittenToDisk};
 use cluster::status::{Balancer, NodeKind, Said, Server, Status, Vote};
 use frontend::Counters;
+use model::transaction::{Backlog, Measured};
 
 use crate::node::Node;
 use exposition::{Exposition, Type};
@@ -37,17 +36,17 @@ pub(crate) async fn scrape(
 ) -> ([(HeaderName, &'static str); 1], String) {
     let mut text = Exposition::default();
     port(&node.counters, &mut text);
-    queues::of_port(&node.counters.vitals(), &mut text);
+    waiters_of_port(&node.counters.vitals(), &mut text);
     ready(node.ready().await.is_ok(), &mut text);
     findings::add(&node, &mut text).await;
     match node.kind {
         NodeKind::Server => {
             if let Some(report) = node.report().await {
                 info("server", &report.info.name, &report.version, report.uptime_secs, &mut text);
-                alerts::cluster(report.member.map(|(cluster, _)| cluster), &mut text);
+                findings::cluster_alerts(report.member.map(|(cluster, _)| cluster), &mut text);
                 server(&report, &node.counters, &mut text);
-                queues::longest(&report.longest, &mut text);
-                watches::of_server(&report.driver.watches, &mut text);
+                longest_queues(&report.longest, &mut text);
+                watches_of_server(&report.driver.watches, &mut text);
                 backups(report.backups.as_ref(), &mut text);
             }
         }
@@ -57,11 +56,11 @@ pub(crate) async fn scrape(
                     info("load-balancer", &lb.name, &lb.version, lb.uptime_secs, &mut text);
                     balancer(lb, &mut text);
                 }
-                alerts::cluster(status.cluster, &mut text);
+                findings::cluster_alerts(status.cluster, &mut text);
                 servers(&status, &mut text);
-                alerts::speeds(&status, &mut text);
-                queues::of_servers(&status, &mut text);
-                watches::of_servers(&status, &mut text);
+                findings::speed_alerts(&status, &mut text);
+                queues_of_servers(&status, &mut text);
+                watches_of_servers(&status, &mut text);
                 backups(status.backups().as_ref(), &mut text);
             }
         }
@@ -339,4 +338,97 @@ fn disks(status: &Status, text: &mut Exposition) {
         let values = reports(status).map(|(server, said)| ([("server", server)], of(said.disk)));
         text.each(&format!("store_lb_server_{name}"), kind, help, values);
     }
+}
+
+// Metrics of watches and their history.
+
+/// In the order of [`WatchCounts::named`].
+const HELP: [&str; 5] = [
+    "Polls of watches that wait for an event.",
+    "Size of the history.",
+    "Limit of the history; 0 if there are no watches.",
+    "The oldest revision that a watch can resume after.",
+    "The revision of the newest event.",
+];
+
+/// A server's own.
+fn watches_of_server(counts: &WatchCounts, text: &mut Exposition) {
+    for ((name, value), help) in counts.named().into_iter().zip(HELP) {
+        text.gauge(&format!("store_{name}"), help, value);
+    }
+}
+
+/// Those that the servers have reported to the load balancer.
+fn watches_of_servers(status: &Status, text: &mut Exposition) {
+    for (at, (name, _)) in WatchCounts::default().named().into_iter().enumerate() {
+        let values = reports(status)
+            .map(|(server, said)| ([("server", server)], said.watches.named()[at].1));
+        text.each(&format!("store_lb_server_{name}"), Type::Gauge, HELP[at], values);
+    }
+}
+
+// Metrics of queues, and of the clients that wait for them or for messages.
+
+const WAITERS: &str = "Clients that wait in a blocking command.";
+const SUBSCRIBERS: &str = "Clients that have subscribed to a channel or a pattern.";
+
+/// The clients of this node.
+fn waiters_of_port(vitals: &Vitals, text: &mut Exposition) {
+    text.gauge("store_waiters", WAITERS, vitals.waiters);
+    text.gauge("store_subscribers", SUBSCRIBERS, vitals.subscribers);
+}
+
+/// What the servers have reported to the load balancer.
+fn queues_of_servers(status: &Status, text: &mut Exposition) {
+    let live = || reports(status).filter(|(name, _)| status.servers[*name].state.is_live());
+    let waiters = live().map(|(name, said)| ([("server", name)], said.vitals.waiters));
+    text.each("store_lb_server_waiters", Type::Gauge, WAITERS, waiters);
+    let subscribers = live().map(|(name, said)| ([("server", name)], said.vitals.subscribers));
+    text.each("store_lb_server_subscribers", Type::Gauge, SUBSCRIBERS, subscribers);
+    // Each server has watched the queues since its own start, so the choice must be steady.
+    let is_leader = |name: &str| status.leader.as_deref() == Some(name);
+    let newest = live().max_by_key(|(name, said)| (is_leader(name), said.applied_index));
+    longest_queues(newest.map_or(&[], |(_, said)| &said.longest), text);
+}
+
+/// Ranks are a fixed set of labels. Keys are labels only as far as an operator has chosen them.
+fn longest_queues(queues: &[Queue], text: &mut Exposition) {
+    let of_types = queues.chunk_by(|one, next| one.type_name == next.type_name);
+    let ranked = of_types.flat_map(|queues| queues.iter().zip(1..=Measured::RANKS));
+    let ranked: Vec<_> = ranked.map(|(it, rank)| (it, rank.to_string())).collect();
+    let by_rank =
+        ranked.iter().map(|(it, rank)| ([("type", &*it.type_name), ("rank", rank)], it.length));
+    let help = "Elements of the longest lists, streams and sorted sets.";
+    text.each("store_longest_length", Type::Gauge, help, by_rank);
+
+    let with_db: Vec<_> = queues.iter().map(|it| (it, it.db.to_string())).collect();
+    for (name, help, of) in OF_PUBLIC_QUEUES {
+        let by_key = with_db.iter().filter_map(|(it, db)| {
+            Some(([("type", &*it.type_name), ("db", db), ("key", it.key.as_deref()?)], of(it)?))
+        });
+        text.each(name, Type::Gauge, help, by_key);
+    }
+}
+
+type Figure = fn(&Queue) -> Option<u64>;
+
+const OF_PUBLIC_QUEUES: [(&str, &str, Figure); 6] = [
+    ("store_queue_length", "Elements of a public queue.", |it| Some(it.length)),
+    ("store_queue_waiting", "Elements that wait for a consumer now.", |it| {
+        Some(it.backlog.as_ref()?.waiting)
+    }),
+    ("store_queue_undrained_seconds", "Time in which elements waited and none was taken.", |it| {
+        Some(it.backlog.as_ref()?.undrained_secs)
+    }),
+    ("store_queue_groups", "Consumer groups of a stream.", |it| Some(of_stream(it)?.groups)),
+    ("store_queue_pending", "Entries that its slowest group has not acknowledged.", |it| {
+        Some(of_stream(it)?.pending)
+    }),
+    ("store_queue_lag", "Entries that its slowest group has not read.", |it| {
+        of_stream(it).map(|backlog| backlog.waiting.saturating_sub(backlog.pending))
+    }),
+];
+
+fn of_stream(queue: &Queue) -> Option<&Backlog> {
+    queue.backlog.as_ref().filter(|_| queue.type_name == "stream")
 }

@@ -18,17 +18,18 @@
 //! so only one client succeeds. It expires after the time limit, unless the holder renews it, which
 //! happens after each third of that time. The holder renews and releases the lock by `cas`, after
 //! it has read its own name there. So a client never changes the lock of another one. Servers know
-//! a lock by its form, and neither evict nor flush it: see `common/model/src/operation/lock.rs`.
+//! a lock by its form, and neither evict nor flush it: see `common/model/src/operation/item.rs`.
 //!
 //! **The token** is the cas token that `add` gave to the item. All tokens come from one counter,
 //! which never goes back, so each holder has a larger token than all earlier ones. A holder that
 //! stands still for longer than the time limit does not know that it has lost the lock. The system
 //! that receives its writes can notice it by the token. See `docs/locks.md`.
 //!
-//! **Order**: see `queue.rs`. **Waiting**: see `lookout.rs`.
+//! **Order**: see `queue.rs`. **Waiting**: see `queue.rs`.
 
-mod lookout;
 mod queue;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,8 +42,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use super::cluster::{Cluster, Outcome};
 use crate::connection::Value;
 use crate::error::Error;
-use lookout::{Lookout, Seen};
-use queue::Queue;
+use queue::{Lookout, Queue, Seen};
 
 /// The pause between attempts to renew a lock.
 const RENEW_AGAIN: Duration = Duration::from_millis(20);
@@ -361,6 +361,3 @@ fn holder_of(held: &Value) -> String {
     let printable = |letter: char| if letter.is_control() { '?' } else { letter };
     String::from_utf8_lossy(holder).chars().map(printable).collect()
 }
-
-#[cfg(test)]
-mod tests;

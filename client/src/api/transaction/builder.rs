@@ -5,9 +5,8 @@ use model::limits::{MAX_COMMANDS, MAX_STRING_BYTES, MAX_TRANSACTION_BYTES, MAX_W
 use model::operation::DATABASES;
 use model::transaction::{self, Builder, Reply, ReplyForm, Shape};
 
-use super::condition::Condition;
 use super::error::TransactionError;
-use super::operation::{Op, flaw_of_key};
+use super::operation::{Condition, Op, flaw_of_key};
 use super::output::{Done, Form, Output};
 use crate::api::cluster::misfit;
 use crate::connection::protocol::encode_transaction;

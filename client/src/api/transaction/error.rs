@@ -1,6 +1,6 @@
 //! The reasons why a transaction fails.
 
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::transaction::{OUT_OF_MEMORY, Reply};
 use protocol::memcached::refusal_of;
 

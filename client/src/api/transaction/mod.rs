@@ -36,21 +36,22 @@
 //! Keys are any bytes, up to 4 KiB. `docs/limits.md` has the other limits.
 
 mod builder;
-mod condition;
 mod error;
 mod operation;
 mod output;
-
-pub use builder::Transaction;
-pub use condition::Condition;
-pub use error::TransactionError;
-pub(crate) use error::printable;
-#[cfg(feature = "cli")]
-pub(crate) use operation::flaw_of_key;
-pub use operation::{Expiry, Op};
-pub use output::{Content, Done, Found, Output, Reply};
+#[cfg(test)]
+mod tests;
 
 use super::cluster::Cluster;
+
+pub use builder::Transaction;
+pub use error::TransactionError;
+pub(crate) use error::printable;
+pub use operation::{Condition, Expiry, Op};
+pub use output::{Content, Done, Found, Output, Reply};
+
+#[cfg(feature = "cli")]
+pub(crate) use operation::flaw_of_key;
 
 impl Cluster {
     /// Runs a transaction. Conditions that are not met are no error: see [`Done::is_met`].
@@ -103,6 +104,3 @@ impl Cluster {
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -1,7 +1,7 @@
 //! The reasons why a watch ends.
 
 use model::request::poll::TooOld;
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::transaction::Reply;
 use protocol::memcached::refusal_of;
 

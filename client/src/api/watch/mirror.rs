@@ -9,9 +9,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::error::WatchError;
 use super::event::EventId;
+use super::follower::Source;
 use super::options::WatchOptions;
 use super::snapshot::{Snapshot, apply};
-use super::source::Source;
 use super::stream::Watch;
 use super::update::Update;
 use crate::api::cluster::Cluster;

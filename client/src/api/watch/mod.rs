@@ -44,9 +44,16 @@ mod follower;
 mod mirror;
 mod options;
 mod snapshot;
-mod source;
 mod stream;
+#[cfg(test)]
+pub(crate) mod tests;
 mod update;
+
+use bytes::Bytes;
+use model::request::watch::{ListItems, Page};
+
+use super::cluster::Cluster;
+use follower::Source;
 
 pub use error::WatchError;
 pub use event::{Event, EventId, EventKind, ParseEventIdError};
@@ -55,12 +62,6 @@ pub use options::WatchOptions;
 pub use snapshot::Snapshot;
 pub use stream::Watch;
 pub use update::{Bookmark, Update};
-
-use bytes::Bytes;
-use model::request::watch::{ListItems, Page};
-
-use super::cluster::Cluster;
-use source::Source;
 
 impl Cluster {
     /// Begins to watch the keys with a prefix, which may be empty. The watch has a connection of its
@@ -109,6 +110,3 @@ impl Cluster {
         Source::new(self.clone(), db, prefix)?.list(list).await
     }
 }
-
-#[cfg(test)]
-pub(crate) mod tests;

@@ -16,9 +16,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::error::WatchError;
 use super::event::EventId;
-use super::follower::Follower;
+use super::follower::{Follower, Source};
 use super::options::{Start, WatchOptions};
-use super::source::Source;
 use super::update::Update;
 use crate::api::cluster::Cluster;
 use crate::error::Error;

@@ -8,12 +8,10 @@
 //! ```
 //!
 //! The client cannot end the command by itself, as it may be killed or stopped. So after each
-//! renewal it tells the supervisor until when the lock is held (`messages.rs`). If the supervisor is
+//! renewal it tells the supervisor until when the lock is held (`supervisor.rs`). If the supervisor is
 //! killed instead, the client ends the processes.
 
 mod args;
-mod command;
-mod messages;
 mod signals;
 mod stderr;
 mod supervisor;
@@ -39,15 +37,13 @@ use super::database::{Database, refusal};
 use super::exit::{NOT_RUN, Stop, UNREACHABLE, by_signal, code_of_command};
 use crate::api::lock::{Lock, LockOptions};
 use crate::connection::protocol::check_key;
-use command::this_program;
-use messages::{Order, Report};
 use signals::{Listener, Received};
 use stderr::{SILENT_FOR, say};
+use supervisor::{Order, Report, this_program};
 use tree::{KILL_AGAIN, Tree};
 
 pub(super) use args::{LockArgs, RunLockedArgs, SuperviseArgs};
-pub(super) use command::become_command;
-pub(super) use supervisor::supervise;
+pub(super) use supervisor::{become_command, supervise};
 
 /// The environment variable with the token.
 const TOKEN: &str = "STORE_LOCK_TOKEN";
@@ -136,7 +132,7 @@ impl Supervisor {
     /// If the supervisor is gone, the end of its reports shows that.
     fn tell(&mut self, order: &Order) {
         if let Some(orders) = &mut self.orders {
-            let _ = orders.write_all(&messages::line(order));
+            let _ = orders.write_all(&supervisor::message_line(order));
         }
     }
 

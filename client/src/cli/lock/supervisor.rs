@@ -19,24 +19,27 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, RawFd};
 use std::os::unix::fs::OpenOptionsExt;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::process::{Child, ExitStatus};
+use std::os::unix::process::{CommandExt, ExitStatusExt, parent_id};
+use std::process::{Child, Command, ExitStatus};
 use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::libc::O_NONBLOCK;
 use nix::poll::{PollFd, PollFlags, poll};
+use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
-use nix::unistd::{Pid, getpgid, getpgrp, setsid};
+use nix::time::ClockId;
+use nix::unistd::{Pid, getpgid, getpgrp, getppid, getsid, setsid};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
-use super::args::SuperviseArgs;
-use super::command::this_program;
-use super::messages::{self, Order, Report, now};
-use super::signals::{Received, Signals};
-use super::stderr::SILENT_FOR;
+use super::args::{RunLockedArgs, SuperviseArgs};
+use super::signals::{self, Received, Signals};
+use super::stderr::{SILENT_FOR, say};
 use super::tree::{self, KILL_AGAIN, Tree};
-use crate::cli::exit::{DONE, Stop};
+use crate::cli::console::Console;
+use crate::cli::exit::{DONE, NOT_RUN, NOT_THERE, Stop};
 
 /// The longest sleep. Timeouts stand still while the machine sleeps, and the deadline does not.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -276,7 +279,7 @@ impl Supervisor {
 
     /// The client may be dead.
     fn report(&mut self, report: &Report) {
-        let _ = self.reports.write_all(&messages::line(report));
+        let _ = self.reports.write_all(&message_line(report));
     }
 }
 
@@ -290,4 +293,76 @@ fn inherited(number: RawFd, options: &mut OpenOptions) -> io::Result<File> {
     let pipe = options.custom_flags(O_NONBLOCK).open(format!("/proc/self/fd/{number}"))?;
     nix::unistd::close(number)?;
     Ok(pipe)
+}
+
+/// From the client. The end of the pipe means that the lock is lost, or that the client is dead.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Order {
+    /// The lock is certainly held until this time of [`now`].
+    HeldUntil(Duration),
+    /// The client has received a signal.
+    Signal(Received),
+}
+
+impl Order {
+    pub(super) fn held_until(until: Instant) -> Self {
+        // In this order, a pause between the two readings makes the deadline earlier, not later.
+        let now = now();
+        Order::HeldUntil(now + until.saturating_duration_since(Instant::now()))
+    }
+}
+
+/// From the supervisor.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Report {
+    /// The lock is about to expire, so the processes are being ended.
+    NotRenewed,
+    /// The command has exited, and these processes still run.
+    Outlived(String),
+    /// No process needs the lock any more. The command had this wait status.
+    Ended(i32),
+}
+
+pub(super) fn message_line(message: &impl Serialize) -> Vec<u8> {
+    let mut line = serde_json::to_vec(message).expect("a message has only numbers and text");
+    line.push(b'\n');
+    line
+}
+
+/// The time of a clock that all processes share, and that also runs while the machine sleeps.
+pub(super) fn now() -> Duration {
+    ClockId::CLOCK_BOOTTIME.now().expect("Linux has this clock").into()
+}
+
+// The start of the command: a copy of this program prepares its process, and then becomes it.
+
+/// The pause between two looks at the supervisor.
+const LOOK_AGAIN: Duration = Duration::from_millis(1);
+
+/// This program, even if its file was replaced meanwhile.
+pub(super) fn this_program(subcommand: &str) -> Command {
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0("client").arg(subcommand);
+    command
+}
+
+/// Replaces this process by the command, as soon as the supervisor has a session of its own. Until
+/// then, a signal to the client's process group could end or stop the supervisor as well.
+pub(crate) fn become_command(args: &RunLockedArgs, console: &mut Console<'_>) -> Result<u8, Stop> {
+    // For the case that client and supervisor are killed together.
+    set_pdeathsig(Signal::SIGKILL).map_err(io::Error::from)?;
+    let supervisor = getppid();
+    if parent_id() != args.starter {
+        return Ok(NOT_RUN);
+    }
+    while getsid(Some(supervisor)).map_err(io::Error::from)? != supervisor {
+        std::thread::sleep(LOOK_AGAIN);
+    }
+    signals::unblock()?;
+    let name = &args.command[0];
+    let error = Command::new(name).args(&args.command[1..]).exec();
+    // The attempt has restored the default for SIGPIPE, by which the message could end this process.
+    signals::block(Signal::SIGPIPE)?;
+    say(console, &format!("Error: cannot run {}: {error}", name.display()));
+    Ok(if error.kind() == ErrorKind::NotFound { NOT_THERE } else { NOT_RUN })
 }

@@ -1,6 +1,11 @@
 //! The grammar of a line of `client shell`.
 
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+
+use base::os::terminal::escaped;
 use clap::Parser;
+use protocol::resp::quoted_byte;
 
 use crate::cli::request::Request;
 
@@ -19,4 +24,278 @@ In a script, put `redis` before it: redis SET k v EX 60";
 pub(crate) struct Line {
     #[command(subcommand)]
     pub(crate) request: Request,
+}
+
+// Splits a line of `client shell` into the words of a command line.
+//
+// Blanks separate words, but a value is the rest of its line, unchanged. Only the command's own
+// options are taken from its two ends, and after `--` not even those:
+//
+// ```text
+// store> set greeting hello "world"
+// store> set greeting hello --exptime 60
+// store> set -- usage client set k v --exptime 60
+// ```
+
+/// The options of the commands that store a value. Each takes a word.
+const VALUE_OPTIONS: [&[u8]; 3] = [b"--exptime", b"--flags", b"--file"];
+
+fn is_blank(byte: &u8) -> bool {
+    matches!(byte, b' ' | b'\t')
+}
+
+/// Splits off the first word.
+pub(crate) fn split_word(line: &[u8]) -> (&[u8], &[u8]) {
+    let at = line.iter().position(is_blank).unwrap_or(line.len());
+    (&line[..at], line[at..].trim_ascii_start())
+}
+
+/// Splits off the last word.
+fn split_last_word(line: &[u8]) -> (&[u8], &[u8]) {
+    let at = line.iter().rposition(is_blank).map_or(0, |blank| blank + 1);
+    (line[..at].trim_ascii_end(), &line[at..])
+}
+
+/// The line with its command in lower case.
+pub(crate) fn with_lower_case_command(line: &[u8]) -> Vec<u8> {
+    let (command, rest) = line.split_at(split_word(line).0.len());
+    [&command.to_ascii_lowercase(), rest].concat()
+}
+
+/// The words of a line without blanks at its ends.
+pub(crate) fn words(line: &[u8]) -> Vec<OsString> {
+    let (command, rest) = split_word(line);
+    let words = match command {
+        b"set" | b"add" | b"replace" | b"append" | b"prepend" => with_value(rest, 1),
+        b"cas" => with_value(rest, 2),
+        _ => rest.split(is_blank).filter(|word| !word.is_empty()).collect(),
+    };
+    [command].into_iter().chain(words).map(|word| OsString::from_vec(word.to_vec())).collect()
+}
+
+/// The warning for a line that `redis-cli` would read differently. `--` says that it is meant so.
+pub(crate) fn warning(line: &[u8]) -> Option<&'static str> {
+    if line.split(is_blank).any(|word| word == b"--") {
+        return None;
+    }
+    if is_set_of_redis(line) {
+        return Some(
+            "a value is the rest of its line, so Redis's options are stored as text: this SET has no \
+             condition, and does not expire. For Redis's SET, begin the line with `redis`",
+        );
+    }
+    words(line).iter().any(|word| is_quoted(word.as_encoded_bytes())).then_some(
+        "these quotes are part of the key or value. For the quotes of redis-cli, begin the line \
+         with `redis`; to keep them without this warning, write -- before the key",
+    )
+}
+
+/// Whether the line is a `set` that ends with Redis's options.
+pub(super) fn is_set_of_redis(line: &[u8]) -> bool {
+    if !split_word(line).0.eq_ignore_ascii_case(b"set") {
+        return false;
+    }
+    let plain = || line.split(is_blank).filter(|it| !it.is_empty()).map(<[u8]>::to_vec).collect();
+    let words = quoted_words(line).unwrap_or_else(|_| plain());
+    has_set_options(&words.iter().map(Vec::as_slice).collect::<Vec<_>>())
+}
+
+/// Whether the words of a `set` have an option of Redis after the value, and end with one. An expiry
+/// counts even after a value of several words.
+pub(crate) fn has_set_options(words: &[&[u8]]) -> bool {
+    let is_any = |word: &[u8], names: &str| {
+        names.split(' ').any(|name| word.eq_ignore_ascii_case(name.as_bytes()))
+    };
+    let mut rest = words.get(3..).unwrap_or_default();
+    loop {
+        rest = match rest {
+            [.., name, time]
+                if is_any(name, "ex px exat pxat") && time.iter().all(u8::is_ascii_digit) =>
+            {
+                return true;
+            }
+            [before @ .., name, _] if is_any(name, "ex px exat pxat ifeq ifne") => before,
+            [before @ .., name] if is_any(name, "nx xx get keepttl") => before,
+            _ => return rest.is_empty() && words.len() > 3,
+        };
+    }
+}
+
+/// Whether `redis-cli` would take the beginning of this text for a quote.
+pub(crate) fn is_quoted(text: &[u8]) -> bool {
+    matches!(text, [b'"' | b'\'', ..])
+}
+
+/// The words after a command that has `before_value` operands, and then a value.
+fn with_value(mut rest: &[u8], before_value: usize) -> Vec<&[u8]> {
+    let (mut options, mut operands, mut is_literal) = (Vec::new(), Vec::new(), false);
+    while !rest.is_empty() {
+        let (word, behind) = split_word(rest);
+        let is_option = is_value_option(word) || operands.is_empty() && word.starts_with(b"--");
+        if is_option && !is_literal {
+            rest = behind;
+            is_literal = word == b"--";
+            options.extend(Some(word).filter(|_| !is_literal));
+            if !is_literal && !word.contains(&b'=') && !rest.is_empty() {
+                let (value, behind) = split_word(rest);
+                options.push(value);
+                rest = behind;
+            }
+        } else if operands.len() < before_value {
+            operands.push(word);
+            rest = behind;
+        } else {
+            break;
+        }
+    }
+    if !is_literal {
+        rest = take_last_options(rest, &mut options);
+    }
+    operands.extend(Some(rest).filter(|value| !value.is_empty()));
+    // The operands are no options, even if they begin with a dash.
+    [options, vec![b"--"], operands].concat()
+}
+
+/// Moves the options at the end of `value` to `options`, and returns the rest.
+fn take_last_options<'a>(mut value: &'a [u8], options: &mut Vec<&'a [u8]>) -> &'a [u8] {
+    loop {
+        let (before, last) = split_last_word(value);
+        let (before_option, option) = split_last_word(before);
+        if is_value_option(last) {
+            options.push(last);
+            value = before;
+        } else if VALUE_OPTIONS.contains(&option) {
+            options.extend([option, last]);
+            value = before_option;
+        } else {
+            return value;
+        }
+    }
+}
+
+fn is_value_option(word: &[u8]) -> bool {
+    word.split(|byte| *byte == b'=').next().is_some_and(|name| VALUE_OPTIONS.contains(&name))
+}
+
+// Words in quotes, as `redis-cli` reads and prints them.
+//
+// | written | means |
+// | --- | --- |
+// | `"a b"` | one word, with the escapes `\n`, `\r`, `\t`, `\b`, `\a`, `\x41`, `\"` and `\\` |
+// | `'a b'` | one word. Only `\'` is an escape |
+
+/// The words of a Redis command.
+pub(in crate::cli) fn quoted_words(mut line: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
+    let mut words = Vec::new();
+    while let rest @ [_, ..] = line.trim_ascii_start() {
+        let is_end = |byte: &u8| byte.is_ascii_whitespace() || matches!(byte, b'"' | b'\'');
+        let (plain, rest) = rest.split_at(rest.iter().position(is_end).unwrap_or(rest.len()));
+        let mut word = plain.to_vec();
+        line = match rest {
+            [quote @ (b'"' | b'\''), inner @ ..] => take_quoted(inner, *quote, &mut word)?,
+            _ => rest,
+        };
+        words.push(word);
+    }
+    Ok(words)
+}
+
+/// Adds the bytes before the closing quote to `word`. Returns what follows that quote.
+fn take_quoted<'a>(
+    mut text: &'a [u8],
+    quote: u8,
+    word: &mut Vec<u8>,
+) -> Result<&'a [u8], &'static str> {
+    loop {
+        let (byte, read) = match text {
+            [] => return Err("a quote is not closed"),
+            [end, rest @ ..] if *end == quote => {
+                let ends_word = rest.first().is_none_or(u8::is_ascii_whitespace);
+                return if ends_word { Ok(rest) } else { Err("a closing quote must end its word") };
+            }
+            _ => quoted_byte(text, quote),
+        };
+        word.push(byte);
+        text = &text[read..];
+    }
+}
+
+/// The bytes as one word that a terminal can show, and that [`quoted_words`] reads back.
+pub(super) fn quoted(bytes: &[u8]) -> String {
+    let mut text = String::from('"');
+    for chunk in bytes.utf8_chunks() {
+        for character in chunk.valid().chars() {
+            let mut buffer = [0; 4];
+            let encoded = character.encode_utf8(&mut buffer).as_bytes();
+            let is_safe = match character {
+                '\'' => true,
+                '\0'..='\x7f' => false,
+                _ => escaped(encoded).as_bytes() == encoded,
+            };
+            match is_safe {
+                true => text.push(character),
+                false => text.extend(encoded.escape_ascii().map(char::from)),
+            }
+        }
+        text.extend(chunk.invalid().escape_ascii().map(char::from));
+    }
+    text + "\""
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_options_of_redis_are_told_from_prose() {
+        for rest in ["v NX", "v xx get", "v PX 9 NX", "'a b' KEEPTTL", "v IFEQ old", "a b EX 60"] {
+            assert!(is_set_of_redis(format!("SET k {rest}").as_bytes()), "{rest}");
+        }
+        for rest in ["nx", "ex 60", "what you get", "to get there", "'a NX'", "it's my ex wife"] {
+            assert!(!is_set_of_redis(format!("set k {rest}").as_bytes()), "{rest}");
+        }
+    }
+
+    #[test]
+    fn options_stand_anywhere_but_within_a_value() {
+        for (line, wanted) in [
+            ("set s v --exptime 60", "set|--exptime|60|--|s|v"),
+            ("set s --exptime 60 v", "set|--exptime|60|--|s|v"),
+            ("set --exptime 60 s v", "set|--exptime|60|--|s|v"),
+            ("set s a  b --flags=7\t--exptime -1", "set|--exptime|-1|--flags=7|--|s|a  b"),
+            ("set s --file photo.jpg", "set|--file|photo.jpg|--|s"),
+            ("set s v --exptime", "set|--exptime|--|s|v"),
+            ("cas s 7 v --flags 1", "cas|--flags|1|--|s|7|v"),
+            ("set\ts\ta\tb", "set|--|s|a\tb"),
+            ("set s ls --all # now", "set|--|s|ls --all # now"),
+            ("set s a --exptime 60 b", "set|--|s|a --exptime 60 b"),
+            ("set s -- a", "set|--|s|-- a"),
+            ("set -- s v --exptime 60", "set|--|s|v --exptime 60"),
+            ("set --flags 1 -- --s --file f", "set|--flags|1|--|--s|--file f"),
+            ("get a\t b --raw", "get|a|b|--raw"),
+        ] {
+            assert_eq!(words(line.as_bytes()), wanted.split('|').collect::<Vec<_>>(), "{line}");
+        }
+    }
+
+    #[test]
+    fn quotes_join_words_and_hold_escapes() {
+        let line = br#" a  "b c" '' 'd\'\n' e"\x41\x4\"\n" "#;
+        let wanted: [&[u8]; 5] = [b"a", b"b c", b"", br"d'\n", b"eAx4\"\n"];
+        assert_eq!(quoted_words(line).unwrap(), wanted);
+        for wrong in [r#"a "b"#, r#""a"b"#, r"'a\'", r#""a\"#] {
+            assert!(quoted_words(wrong.as_bytes()).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn what_is_printed_is_safe_and_reads_back() {
+        assert_eq!(
+            quoted("ü's \x1b\u{9b}\u{202e}".as_bytes()),
+            r#""ü's \x1b\xc2\x9b\xe2\x80\xae""#
+        );
+        let all: Vec<u8> = (0..=u8::MAX).collect();
+        assert!(!quoted(&all).contains(char::is_control));
+        assert_eq!(quoted_words(quoted(&all).as_bytes()).unwrap(), [all]);
+    }
 }

@@ -1,10 +1,8 @@
 //! `client shell`: each line is a request, a Redis command, or a comment that begins with `#`.
 
-pub(super) mod line;
+pub(crate) mod line;
 mod prompt;
-pub(super) mod quotes;
 pub(super) mod redis;
-pub(crate) mod split;
 
 use std::io::{self, BufRead, ErrorKind};
 
@@ -17,10 +15,9 @@ use super::commands::Executor;
 use super::console::Console;
 use super::database::Database;
 use super::exit::{DONE, Stop, USAGE, exit_code, explain};
-use line::Line;
+use line::{Line, with_lower_case_command, words};
 use prompt::Prompt;
 use redis::{Session, with_suggestion};
-use split::{with_lower_case_command, words};
 
 /// Longest line. It has room for a value of 1 MiB and more.
 const MAX_LINE_BYTES: usize = 2 * 1024 * 1024;
@@ -74,7 +71,7 @@ fn run_lines(
         {
             runtime.block_on(session.run(command, executor))
         } else {
-            executor.console.warn(split::warning(line).or_else(|| session.warning(typed)))?;
+            executor.console.warn(line::warning(line).or_else(|| session.warning(typed)))?;
             let reworded = aliases::shell_line(line);
             match Line::try_parse_from(words(reworded.as_deref().unwrap_or(line))) {
                 Ok(line) => runtime.block_on(executor.run(&line.request)),

@@ -13,9 +13,7 @@ use clap::error::{ContextKind, ContextValue};
 use model::commands::{Spec, database};
 use serde_json::json;
 
-use super::line::Line;
-use super::quotes::{quoted, words};
-use super::split::{is_set_of_redis, split_word};
+use super::line::{Line, is_set_of_redis, quoted, quoted_words, split_word};
 use crate::api::transaction::{Op, Output, Reply, Transaction, TransactionError};
 use crate::cli::commands::Executor;
 use crate::cli::database::Database;
@@ -123,7 +121,7 @@ impl Session {
         command: &[u8],
         executor: &mut Executor<'_, '_>,
     ) -> Result<u8, Stop> {
-        let words = words(command).and_then(|words| match words.is_empty() {
+        let words = quoted_words(command).and_then(|words| match words.is_empty() {
             true => Err("`redis` needs a command after it"),
             false => Ok(words),
         });

@@ -6,15 +6,13 @@ use std::time::Duration;
 use base::os::time::unix_ms;
 use tokio::time::Instant;
 
-use super::left::place;
 use super::libraries::Libraries;
 use super::reader::Reader;
-use super::report::CopyError;
+use super::report::{CopyError, place};
 use super::target::Limit;
 use crate::api::cluster::Cluster;
-use crate::transfer::outlet::{Outlet, Wholes};
 use crate::transfer::pages::{Items, Seen};
-use crate::transfer::whole::{Purpose, Whole};
+use crate::transfer::whole::{Outlet, Purpose, Whole, Wholes};
 
 /// Expiries count as equal within this time. Those of the Redis are read as remaining times.
 const TOLERANCE_MS: u64 = 5000;

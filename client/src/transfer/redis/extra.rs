@@ -9,12 +9,11 @@ use base::os::time::unix_ms;
 use model::operation::{LOCK_SUFFIX, lock_holder};
 
 use super::journal::Journal;
-use super::left::place;
-use super::report::{CopyError, Report};
+use super::report::{CopyError, Report, place};
 use super::target::databases;
 use crate::api::cluster::Cluster;
 use crate::api::transaction::{Op, Transaction};
-use crate::transfer::keys::{Keys, Known, databases_in_use};
+use crate::transfer::listing::{Keys, Known, databases_in_use};
 use crate::transfer::pages::{Items, Page};
 use crate::transfer::record::{Contents, Extended, MOST_KEYS};
 use crate::transfer::whole::Purpose;

@@ -5,10 +5,9 @@ use std::collections::BTreeSet;
 use model::limits::MAX_LIBRARIES_BYTES;
 use model::rdb::Payload;
 
-use super::left::{Left, shown};
 use super::link::{self, SourceError};
 use super::reader::Reader;
-use super::report::{CopyError, Report};
+use super::report::{CopyError, Left, Report, shown};
 use crate::api::cluster::Cluster;
 use crate::api::transaction::{Reply, TransactionError};
 

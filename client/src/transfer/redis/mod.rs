@@ -2,19 +2,16 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `url` | where the Redis is |
 //! | `link` | the connection to it |
 //! | `reader` | lists its keys, and reads their items |
 //! | `pages` | reads one item |
 //! | `replies` | turns its replies into elements |
 //! | `queue` | the same connection for the queue of `store up --demo` |
 //! | `libraries` | copies its functions |
-//! | `left` | counts what is not copied |
 //! | `info` | what it tells about itself |
-//! | `snapshot`, `pieces` | read an RDB file |
+//! | `snapshot` | read an RDB file |
 //! | `follow` | follows its writes as a replica |
 //! | `check`, `compare` | what would not work, and what differs afterwards |
-//! | `settings` | what would work in another way |
 //! | `extra`, `journal` | the keys that only the cluster has, and which of them earlier copies have brought |
 //! | `target` | the limits of the cluster |
 //! | `report` | how a copying has ended |
@@ -25,24 +22,21 @@ mod extra;
 mod follow;
 mod info;
 mod journal;
-mod left;
 mod libraries;
 mod link;
 mod pages;
-mod pieces;
 mod queue;
 mod reader;
 mod replies;
 mod report;
-mod settings;
 mod snapshot;
 mod target;
-mod url;
+#[cfg(test)]
+mod tests;
 
 use std::time::Instant;
 
-use super::outlet::Outlet;
-use super::whole::Purpose;
+use super::whole::{Outlet, Purpose};
 use crate::api::cluster::Cluster;
 use crate::connection::access::Access;
 use check::Survey;
@@ -57,13 +51,12 @@ pub use check::Forecast;
 pub use compare::Comparison;
 pub use extra::ExtraKeys;
 pub use follow::{Event, Follower, Lag, repair};
-pub use left::Left;
-pub use link::SourceError;
+pub use link::{SourceError, Url};
+pub use report::{CopyError, Left, Report};
+pub use snapshot::RdbFile;
+
 #[doc(hidden)]
 pub use queue::Queue;
-pub use report::{CopyError, Report};
-pub use snapshot::RdbFile;
-pub use url::Url;
 
 /// A Redis that has let us in.
 #[derive(Debug)]
@@ -150,7 +143,7 @@ impl Source {
         Libraries::of_redis(&mut self.reader).await?.check(to, &mut left).await?;
         let mut forecast = survey.forecast(left, to).await?;
         forecast.add_usage(&usage);
-        settings::compare(&mut self.reader.link, &usage, to, &mut forecast).await?;
+        check::compare_settings(&mut self.reader.link, &usage, to, &mut forecast).await?;
         Ok(forecast)
     }
 
@@ -188,6 +181,3 @@ impl Source {
         }))
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -8,13 +8,13 @@ use base::os::time::unix_ms;
 use model::collections::types::StreamId;
 use model::operation::ItemType;
 
-use super::left::Reason;
 use super::link::{Link, Reply, SourceError};
 use super::replies::{self, MAX_PAGE_BYTES, elements, values};
+use super::report::Reason;
 use crate::error::Error;
 use crate::transfer::digest::{CLOCK_SKEW_MS, Digest};
 use crate::transfer::element::Element;
-use crate::transfer::keys::Known;
+use crate::transfer::listing::Known;
 use crate::transfer::record::Contents;
 use crate::transfer::text::Text;
 use crate::transfer::whole::{Gathered, Purpose, STRING_PART_BYTES};

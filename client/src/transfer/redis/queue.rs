@@ -3,8 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::link::{Link, Reply, SourceError};
-use super::url::Url;
+use super::link::{Link, Reply, SourceError, Url};
 use crate::connection::access::Access;
 use crate::connection::protocol::MAX_REPLY_LINE_BYTES;
 

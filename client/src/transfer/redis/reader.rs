@@ -11,15 +11,14 @@ use model::limits::MAX_LONG_KEY_BYTES;
 use model::operation::{DATABASES, ItemType};
 
 use super::info::{Info, count_in};
-use super::left::{Left, Reason};
 use super::link::{Link, Reply, SourceError};
 use super::pages::{Pages, Stop, only_page};
 use super::replies::{MAX_PAGE_BYTES, page};
+use super::report::{Left, Reason};
 use super::target::Limit;
 use crate::transfer::batch::Batch;
-use crate::transfer::outlet::Outlet;
 use crate::transfer::record::Extended;
-use crate::transfer::whole::Gathered;
+use crate::transfer::whole::{Gathered, Outlet};
 
 /// The number of keys that one `SCAN` asks for.
 const SCAN_COUNT: &[u8] = b"500";

@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 use super::*;
 use crate::tests::clock::{self, Clocked};
 use crate::transfer::lines::print_record;
-use crate::transfer::outlet::send_parts;
+use crate::transfer::whole::send_parts;
 
 /// A Redis for one connection. `answer` gets each command, with blanks between its words.
 fn fake(mut answer: impl FnMut(&str) -> String + Send + 'static) -> String {

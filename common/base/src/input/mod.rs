@@ -9,16 +9,14 @@ pub mod cluster_file;
 pub mod command_line;
 pub mod expiry;
 pub mod text_file;
-mod url;
-mod user;
 
 use std::time::Duration;
 
-pub use address::{Address, list};
-pub use model::units::size::{memory_limit, memory_limit_text, size, size_text};
-pub use model::units::time::{duration, duration_text, long_duration, point_in_time};
-pub use url::{RedisUrl, percent_decoded, without_passwords};
-pub use user::user_fields;
+pub use address::{Address, RedisUrl, list, percent_decoded, without_passwords};
+pub use model::units::{
+    duration, duration_text, long_duration, memory_limit, memory_limit_text, point_in_time, size,
+    size_text,
+};
 
 /// Parses `true`, `yes`, `on`, `1`, or one of their opposites.
 ///
@@ -49,4 +47,19 @@ pub fn positive_duration(text: &str) -> Result<Duration, String> {
         Duration::ZERO => Err("it must be more than 0".to_owned()),
         duration => Ok(duration),
     }
+}
+
+/// Splits a line into its fields. `\:` is a colon within a field.
+pub fn user_fields(line: &[u8]) -> Vec<Vec<u8>> {
+    let (mut fields, mut field) = (Vec::new(), Vec::new());
+    let mut bytes = line.iter().copied().peekable();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' if bytes.peek() == Some(&b':') => field.extend(bytes.next()),
+            b':' => fields.push(std::mem::take(&mut field)),
+            other => field.push(other),
+        }
+    }
+    fields.push(field);
+    fields
 }

@@ -3,11 +3,14 @@
 //! A connection counts the commands of a batch in its own [`Tally`]. Shared counters change once for
 //! each kind of command in the batch, and the clock is not read for them.
 
-use std::sync::OnceLock;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use model::commands::Spec;
+
+use crate::os::sync::locked;
 
 /// The table has more than twice as many slots as there are commands and subcommands.
 const SLOTS: usize = 1024;
@@ -154,6 +157,43 @@ impl Calls {
     }
 }
 
+// How often Redis's clients got each kind of error.
+
+/// Scripts can invent any number of codes.
+const MAX_CODES: usize = 128;
+const MAX_CODE_BYTES: usize = 32;
+
+/// Stands for the codes above the limit, and for first words that are no codes. Those may be a user's
+/// data, and all users see the counts.
+const OTHER: &str = "OTHER";
+
+/// The number of error replies for each code, such as `WRONGTYPE`.
+#[derive(Default, Debug)]
+pub struct ErrorStats(Mutex<BTreeMap<String, u64>>);
+
+impl ErrorStats {
+    /// Counts an error with this text.
+    pub fn add(&self, text: &[u8]) {
+        let word = text.split(|byte| *byte == b' ').next().unwrap_or_default();
+        let is_code = (1..=MAX_CODE_BYTES).contains(&word.len())
+            && word.iter().all(|byte| matches!(byte, b'A'..=b'Z' | b'_'));
+        let mut counts = locked(&self.0);
+        let fits = |code: &&str| counts.len() < MAX_CODES || counts.contains_key(*code);
+        let code = str::from_utf8(word).ok().filter(|_| is_code).filter(fits).unwrap_or(OTHER);
+        *counts.entry(code.to_owned()).or_default() += 1;
+    }
+
+    /// The counts, by the codes of the errors.
+    pub fn all(&self) -> BTreeMap<String, u64> {
+        locked(&self.0).clone()
+    }
+
+    /// Forgets all counts.
+    pub fn reset(&self) {
+        locked(&self.0).clear();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -178,5 +218,17 @@ mod tests {
             assert_eq!(Vec::from_iter(calls.buckets()), [(1, 2), (128, 2), (256, 2)]);
             assert_eq!((calls.count(), calls.sum_us()), (6, 510));
         }
+    }
+
+    #[test]
+    fn invented_codes_take_bounded_memory() {
+        let stats = ErrorStats::default();
+        for first in b'A'..=b'Z' {
+            (b'A'..=b'Z').for_each(|second| stats.add(&[first, second]));
+        }
+        stats.add(b"AA again");
+        let all = stats.all();
+        assert_eq!((all.len(), all["AA"]), (MAX_CODES + 1, 2));
+        assert_eq!(all.values().sum::<u64>(), 26 * 26 + 1);
     }
 }

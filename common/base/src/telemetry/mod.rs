@@ -3,7 +3,6 @@
 pub mod audit;
 pub mod commands;
 pub mod counts;
-pub mod errors;
 pub mod histogram;
 pub mod limited_log;
 pub mod log_levels;

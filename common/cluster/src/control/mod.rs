@@ -2,10 +2,8 @@
 //! [`Lane::Control`](transport::Lane::Control). They are few and small, and easy to read in a
 //! trace.
 
-mod backups;
 mod balancers;
 mod peer;
-mod queues;
 mod report;
 
 use std::net::SocketAddr;
@@ -16,12 +14,11 @@ use serde::{Deserialize, Serialize};
 
 use super::ids::{ClusterId, FolderId, ServerId};
 
-pub use backups::{Backups, Shipped, WrittenBackup};
 pub use balancers::{LbList, LbReport, LbState, ListedLb};
 pub use peer::ToPeer;
-pub use queues::Queue;
 pub use report::{
-    Cause, DriverCounts, HandOver, Report, SentinelInfo, Waiting, WatchCounts, WrittenToDisk,
+    Backups, Cause, DriverCounts, HandOver, Queue, Report, SentinelInfo, Shipped, Waiting,
+    WatchCounts, WrittenBackup, WrittenToDisk,
 };
 
 /// The first frame on every link, in both directions.

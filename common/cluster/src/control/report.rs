@@ -5,10 +5,12 @@ use std::net::SocketAddr;
 use base::telemetry::counts::Counts;
 use base::telemetry::histogram::Durations;
 use base::telemetry::vitals::Vitals;
-use model::settings::SettingsReport;
+use model::commands::glob;
+use model::settings::{ClusterSettings, PUBLIC_QUEUES, SettingsReport};
+use model::transaction::{Backlog, Measured};
 use serde::{Deserialize, Serialize};
 
-use super::{Backups, Incarnation, LbList, MemberInfo, MemberRecord, Queue, Role, Trouble};
+use super::{Incarnation, LbList, MemberInfo, MemberRecord, Role, Trouble};
 use crate::ids::{ClusterId, ServerId};
 
 /// A server's own view of itself and its cluster.
@@ -320,5 +322,150 @@ impl Waiting {
     /// Waiting for something that happens by itself.
     pub fn for_what(what: impl Into<String>) -> Self {
         Waiting { what: what.into(), missing_servers: 0 }
+    }
+}
+
+/// A server's knowledge of the scheduled backups. It tells its leader, which decides who writes the
+/// next one, and its load balancers.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Backups {
+    /// Seconds between two backups.
+    pub every_secs: u64,
+    /// When the newest complete backup was taken, in unix milliseconds. `None`: there is none.
+    pub last_ms: Option<u64>,
+    /// The length of that backup.
+    pub last_bytes: u64,
+    /// How often this server has failed to write one since its process started.
+    pub failures: u64,
+    /// Why its last attempt failed. `None` once one succeeds.
+    pub failed: Option<String>,
+    /// Whether this server writes one, or still looks which ones there are.
+    pub is_busy: bool,
+    /// The log beside the backups has everything up to this time, in unix milliseconds. 0: nothing
+    /// yet. `None`: no log is kept there.
+    pub log_ms: Option<u64>,
+}
+
+impl Backups {
+    /// The schedule of a server that knows no backup yet.
+    pub fn every(secs: u64) -> Backups {
+        Backups {
+            every_secs: secs,
+            last_ms: None,
+            last_bytes: 0,
+            failures: 0,
+            failed: None,
+            is_busy: false,
+            log_ms: None,
+        }
+    }
+
+    /// What several servers know together. `None` if none of them has a schedule.
+    pub fn together<'a>(all: impl Iterator<Item = &'a Backups>) -> Option<Backups> {
+        all.cloned().reduce(|one, other| {
+            let failures = one.failures + other.failures;
+            let is_busy = one.is_busy || other.is_busy;
+            let every_secs = one.every_secs.min(other.every_secs);
+            let log_ms = one.log_ms.max(other.log_ms);
+            let (newer, older) =
+                if one.last_ms >= other.last_ms { (one, other) } else { (other, one) };
+            let failed = newer.failed.or(older.failed);
+            Backups { every_secs, failures, failed, is_busy, log_ms, ..newer }
+        })
+    }
+
+    /// When the next backup is due, in unix milliseconds.
+    pub fn due_ms(&self) -> u64 {
+        self.last_ms.map_or(0, |last| last + self.every_secs * 1000)
+    }
+
+    /// Whether the newest complete backup is older than two periods.
+    pub fn are_late(&self, now_ms: u64) -> bool {
+        now_ms > self.due_ms() + self.every_secs * 1000
+    }
+}
+
+/// The state of the log in a repository.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Shipped {
+    /// Its last entry.
+    pub last: u64,
+    /// Entries before were removed from the server's own log too early. Only a backup leads to what
+    /// is behind them.
+    pub has_gap: bool,
+}
+
+/// A scheduled backup that is complete.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct WrittenBackup {
+    /// When it was taken, in Unix milliseconds.
+    pub taken_ms: u64,
+    /// Its length.
+    pub bytes: u64,
+}
+
+// The long and the public queues in a server's report. All users and all who reach an HTTP port can
+// read reports, so these have only the keys that the setting `public-queues` matches.
+
+/// A longer key is not reported. That bounds reports and labels.
+const MAX_KEY_BYTES: usize = 200;
+
+/// A list, a stream or a sorted set.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Queue {
+    /// `list`, `stream` or `zset`.
+    #[serde(rename = "type")]
+    pub type_name: String,
+    /// Its database.
+    pub db: u8,
+    /// Its key, if that is public, and a short line of text.
+    pub key: Option<String>,
+    /// The number of its elements.
+    pub length: u64,
+    /// What waits in it. Servers before format 5 do not tell.
+    #[serde(default)]
+    pub backlog: Option<Backlog>,
+}
+
+impl Queue {
+    /// What everybody may know of these queues.
+    pub fn public(longest: &[Measured], settings: &ClusterSettings) -> Vec<Queue> {
+        let pattern = settings.entry(PUBLIC_QUEUES).map_or("", |entry| &entry.value);
+        let is_public = |key: &&str| {
+            (1..=MAX_KEY_BYTES).contains(&key.len())
+                && !key.contains(char::is_control)
+                && glob::matches(pattern.as_bytes(), key.as_bytes())
+        };
+        let queues = longest.iter().map(|it| {
+            let key = str::from_utf8(&it.key).ok().filter(is_public).map(str::to_owned);
+            let mut backlog = it.backlog.clone();
+            backlog.group.take_if(|_| key.is_none());
+            let type_name = it.item_type.name().to_owned();
+            Queue { type_name, db: it.db, key, length: it.length as u64, backlog: Some(backlog) }
+        });
+        queues.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_backup_of_all_servers_counts() {
+        assert_eq!(Backups::together([].iter()), None);
+        let none =
+            Backups { failed: Some("no room".to_owned()), failures: 2, ..Backups::every(60) };
+        let old = Backups { last_ms: Some(1_000), last_bytes: 5, ..Backups::every(60) };
+        let new =
+            Backups { last_ms: Some(9_000), last_bytes: 7, failures: 1, ..Backups::every(60) };
+        let all = Backups::together([none.clone(), new, old].iter()).unwrap();
+        assert_eq!((all.last_ms, all.last_bytes, all.failures), (Some(9_000), 7, 3));
+        assert_eq!(all.failed.as_deref(), Some("no room"));
+        assert_eq!(
+            (all.due_ms(), all.are_late(129_000), all.are_late(129_001)),
+            (69_000, false, true)
+        );
+        assert!(none.are_late(1_700_000_000_000));
     }
 }

@@ -21,7 +21,7 @@
 //!   the same answer.
 //! - *Unknown*: answer the writes with `outcome unknown`.
 
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 
 use super::session::Reservation;
 use super::{Rejection, WriteIds};
@@ -210,9 +210,10 @@ impl Attempt {
 mod tests {
     use std::time::Duration;
 
+    use model::response::Refusal;
+
     use super::super::Session;
     use super::*;
-    use model::response::refusal::Refusal;
 
     const ALL: [Ended; 6] = [
         Ended::NotExecuted,

@@ -42,7 +42,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use model::operation::{OpenSession, Operation};
 use model::request::poll::{Answer, KeysAnswer, PollKind};
 use model::request::{Confirm, Left, Request, WriteIds};
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::transaction::Reply;
 use model::version::OLDEST;
 use protocol::memcached::result_of_write;

@@ -14,21 +14,18 @@
 //! | `members.rs` | the leader, the voters, and each server's part in replication, load balancers |
 //! | `capacity.rs` | the memory limit, the memory of processes, connections |
 //! | `nodes.rs` | certificates, settings, open ports, versions |
-//! | `clocks.rs` | the cluster's time, and the nodes' clocks |
-//! | `backups.rs` | scheduled backups |
-//! | `queues.rs` | pops in doubt |
-//! | `moves.rs` | unfinished moves from a Redis |
+//! | `nodes.rs` | the cluster's time, and the nodes' clocks |
+//! | `data.rs` | scheduled backups |
+//! | `data.rs` | pops in doubt |
+//! | `data.rs` | unfinished moves from a Redis |
 //!
 //! A new check needs a [`Kind`], a test, and a row in `docs/health.md`.
 
-mod backups;
 mod capacity;
-mod clocks;
+mod data;
 mod finding;
 mod members;
-mod moves;
 mod nodes;
-mod queues;
 #[cfg(test)]
 mod tests;
 
@@ -45,10 +42,10 @@ pub fn findings(status: &Status) -> Vec<Finding> {
         members::check,
         capacity::check,
         nodes::check,
-        clocks::check,
-        backups::check,
-        queues::check,
-        moves::check,
+        nodes::check_clocks,
+        data::check_backups,
+        data::check_queues,
+        data::check_moves,
     ];
     let mut found: Vec<_> = checks.iter().flat_map(|check| check(status)).collect();
     found.iter_mut().for_each(|finding| name_host(status, finding));

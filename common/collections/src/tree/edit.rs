@@ -5,11 +5,11 @@ use std::ops::Range;
 use bytes::Bytes;
 use triomphe::Arc;
 
+use super::Tree;
 use super::leaf::{self, FULL_BYTES};
 use super::node::{
     Below, Body, Branch, MOST_CHILDREN, Node, child_at, first_prefix, prefetch_counts,
 };
-use super::remains::Remains;
 use crate::entry::{Entries, Totals};
 
 /// Packed entries for a tree.
@@ -216,5 +216,48 @@ fn merged(one: &Node, other: &Node) -> Node {
             Node::branch([one, other].concat().into_iter())
         }
         _ => unreachable!("all leaves have the same depth"),
+    }
+}
+
+/// Subtrees that are no longer needed. Dropping it frees them at once; iterating frees a node at a time.
+#[derive(Default)]
+pub struct Remains {
+    pub(super) nodes: Vec<Node>,
+    /// The bytes of replaced leaves that another version of the tree still has.
+    pub kept_bytes: usize,
+}
+
+impl Remains {
+    /// Takes over a whole tree.
+    pub fn add(&mut self, tree: Tree) {
+        self.nodes.extend(tree.root);
+    }
+
+    /// The bytes of the entries that are left to free.
+    pub fn bytes(&self) -> usize {
+        self.nodes.iter().map(|node| node.totals.bytes).sum()
+    }
+}
+
+impl Iterator for Remains {
+    /// The bytes that were freed.
+    type Item = usize;
+
+    fn next(&mut self) -> Option<usize> {
+        let node = self.nodes.pop()?;
+        match node.below() {
+            Below::Entries(packed) => Some(packed.len()),
+            Below::Children(_) if node.is_shared() => Some(0),
+            Below::Children(children) => {
+                self.nodes.extend_from_slice(children);
+                Some(0)
+            }
+        }
+    }
+}
+
+impl std::fmt::Debug for Remains {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Remains").field("bytes", &self.bytes()).finish_non_exhaustive()
     }
 }

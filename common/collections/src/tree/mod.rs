@@ -15,23 +15,23 @@
 mod edit;
 mod leaf;
 mod node;
-mod prefetch;
 mod range;
-mod remains;
 #[cfg(test)]
 mod tests;
+
+use std::hint::black_box;
 
 use bytes::Bytes;
 
 use crate::entry::{Entries, Totals};
 use crate::splice::Splice;
 use edit::Inserted;
-use node::{Below, Node};
+use node::{Below, Node, child_at};
 
+pub use edit::Remains;
 pub use leaf::LEAF_BYTES;
 pub(crate) use node::search_packed;
 pub use range::Range;
-pub use remains::Remains;
 
 /// See the top of this file.
 #[derive(Clone, Default)]
@@ -193,5 +193,43 @@ impl Eq for Tree {}
 impl std::fmt::Debug for Tree {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Tree").field(&self.totals()).finish()
+    }
+}
+
+// Reads the paths to many entries into the processor's cache at once.
+//
+// A change of a large tree waits for memory at each of its lower levels. Here each step reads one
+// level of all paths, so the processor waits for many of them at the same time.
+
+/// The leaves of more paths would push each other out of the cache.
+const MOST_PATHS: usize = 96;
+
+impl Tree {
+    /// Makes the next changes at these ranks faster, or at the first hundred or so.
+    pub fn prefetch<'a>(places: impl Iterator<Item = (&'a Tree, usize)>) {
+        let roots = places.filter_map(|(tree, rank)| Some((tree.root.as_ref()?, rank)));
+        descend(roots.take(MOST_PATHS).collect());
+    }
+}
+
+fn descend(mut paths: Vec<(&Node, usize)>) {
+    // A single one gains nothing.
+    while paths.len() > 1 {
+        black_box(paths.iter().fold(false, |all, (node, _)| all ^ node.is_shared()));
+        for (node, _) in &paths {
+            match node.below() {
+                Below::Entries(packed) => leaf::prefetch(packed),
+                Below::Children(children) => {
+                    black_box(children.iter().fold(0, |all, child| all ^ child.first));
+                }
+            }
+        }
+        paths.retain_mut(|(node, rank)| {
+            let Below::Children(children) = node.below() else { return false };
+            let (at, before) = child_at(children, *rank);
+            *node = &children[at];
+            *rank -= before;
+            true
+        });
     }
 }

@@ -24,8 +24,6 @@
 //! changes. Connections stay, unless the new rules would not admit them (`gate.rs`).
 
 mod client_address;
-mod copy;
-mod expiries;
 mod gate;
 mod hashing;
 mod in_force;
@@ -60,10 +58,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::watch;
 
-use copy::Copier;
-use expiries::Expiries;
 use in_force::{InForce, Published};
-use tls::Tls;
+use settings::Copier;
+use tls::{Expiries, Tls};
 use users::Users;
 
 pub use client_address::ClientAddress;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use model::request::poll::KeysAnswer;
 use model::request::waiter::Blocking;
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::transaction::Transaction;
 use protocol::{Codec, Replies};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use model::request::Request;
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::transaction::Transaction;
 use protocol::resp::Refused;
 use protocol::{Codec, Notice, Protocol, Replies};

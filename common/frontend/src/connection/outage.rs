@@ -21,7 +21,7 @@ use bytes::BytesMut;
 use cluster::forward::Failure;
 use model::limits::{LONGEST_FAILOVER, SMALL_BYTES};
 use model::request::Request;
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::transaction::Shape;
 use protocol::resp::{self, Refused};
 use protocol::{Codec, Protocol, Replies};

@@ -2,7 +2,7 @@
 //! command for data does not do.
 
 use std::os::fd::{AsRawFd, RawFd};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, Weak};
 use std::task::Waker;
 use std::time::Duration;
@@ -10,12 +10,11 @@ use std::time::Duration;
 use base::os::sync::locked;
 use bytes::Bytes;
 use model::transaction::Scope;
-use protocol::{ClientState, TrackingMode};
+use protocol::{ClientState, Invalidation, TrackingMode};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::redirected::Redirected;
 use crate::access::ClientAddress;
 
 /// Reports a connection's last activity, from state that each batch updates anyway.
@@ -231,4 +230,67 @@ impl Client {
 /// A text as the value of a field.
 fn word(text: &[u8]) -> String {
     String::from_utf8_lossy(text).replace(|it: char| it.is_whitespace() || it.is_control(), "_")
+}
+
+// The invalidations that other connections have redirected to one.
+
+#[derive(Default, Debug)]
+pub(crate) struct Redirected {
+    unread: Mutex<Vec<Invalidation>>,
+    /// Their size. Every connection reads this often, so it is outside of the lock.
+    bytes: AtomicUsize,
+    is_used: AtomicBool,
+}
+
+impl Redirected {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.bytes.load(Ordering::Acquire) == 0
+    }
+
+    /// Whether a connection has ever named this one as its target.
+    #[inline]
+    pub(crate) fn is_used(&self) -> bool {
+        self.is_used.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn add(&self, more: Vec<Invalidation>) {
+        self.is_used.store(true, Ordering::Release);
+        let mut unread = locked(&self.unread);
+        for invalidation in more {
+            if unread.first() == Some(&Invalidation::Everything) {
+                return;
+            }
+            let keys = if let Invalidation::Keys(keys) = &invalidation { &keys[..] } else { &[] };
+            let bytes = 1 + keys.iter().map(|it| it.len() + Invalidation::KEY_BYTES).sum::<usize>();
+            let before = self.bytes.fetch_add(bytes, Ordering::Release);
+            match keys.is_empty() || before + bytes > Invalidation::MOST_UNREAD_BYTES {
+                true => *unread = vec![Invalidation::Everything],
+                false => unread.push(invalidation),
+            }
+        }
+    }
+
+    pub(crate) fn take(&self) -> Vec<Invalidation> {
+        let mut unread = locked(&self.unread);
+        self.bytes.store(0, Ordering::Release);
+        std::mem::take(&mut *unread)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn too_many_keys_become_everything() {
+        let redirected = Redirected::default();
+        let one = Invalidation::Keys(vec![vec![0; 4096].into()]);
+        for (count, expected) in [(2000, Invalidation::Everything), (1, one.clone())] {
+            redirected.add(vec![one.clone(); count]);
+            assert!(!redirected.is_empty());
+            assert_eq!(redirected.take(), [expected]);
+            assert!(redirected.is_empty());
+        }
+    }
 }

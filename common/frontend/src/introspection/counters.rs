@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 
 use base::os::sync::locked;
 use base::os::time::unix_ms;
-use base::telemetry::commands::CommandStats;
-use base::telemetry::errors::ErrorStats;
+use base::telemetry::commands::{CommandStats, ErrorStats};
 use base::telemetry::histogram::Histogram;
 use base::telemetry::vitals::Vitals;
 use cluster::control::WrittenToDisk;
@@ -16,8 +15,7 @@ use model::commands::draft::Baseline;
 
 use super::clients::Clients;
 use super::monitors::Monitors;
-use super::slow_log::SlowLog;
-use super::slow_requests::SlowRequests;
+use super::slow_log::{SlowLog, SlowRequests};
 use crate::access::{Access, ClientAddress};
 
 /// A number that threads share. It orders nothing else.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base::os::sync::locked;
 use base::os::usage::{
-    cgroup, disk_bytes, free_bytes, processor_times, resident_bytes, usable_bytes,
+    self, disk_bytes, free_bytes, processor_times, resident_bytes, usable_bytes,
 };
 
 use super::counters::Counters;
@@ -27,7 +27,8 @@ pub fn watch(paths: Vec<PathBuf>, counters: &Arc<Counters>) {
             *locked(&counters.disk_free_bytes) = paths.iter().filter_map(|it| free_bytes(it)).min();
             counters.disk_bytes.set(paths.iter().map(|path| disk_bytes(path)).sum());
             counters.resident_bytes.set(resident_bytes());
-            *locked(&counters.cgroup) = cgroup::memory().map(|it| (it.used_bytes, it.limit_bytes));
+            *locked(&counters.cgroup) =
+                usage::cgroup_memory().map(|it| (it.used_bytes, it.limit_bytes));
             let (user, system) = processor_times();
             counters.user_us.set(user.as_micros() as u64);
             counters.system_us.set(system.as_micros() as u64);

@@ -16,8 +16,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::over_limit::OverLimit;
-use super::{ENTER_WITHIN, pause};
+use super::{ENTER_WITHIN, OverLimit, pause};
 use crate::access::{BACKLOG, ClientAddress, Gate, Review, TlsSession};
 use crate::config::PortConfig;
 use crate::connection::{FAILED_LOGIN_PAUSE, LAST_CALL};

@@ -16,7 +16,7 @@ use std::time::Duration;
 use base::os::files::{Disk, FileSystem as _};
 use base::os::sync::locked;
 use model::request::verdicts::Verdicts;
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 

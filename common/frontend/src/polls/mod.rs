@@ -2,7 +2,6 @@
 //! the tracker each decide what to ask next. A `Poller` sends it, and decodes its outcome.
 
 mod acks;
-mod asked;
 pub mod channels;
 mod poller;
 pub mod tracking;
@@ -11,8 +10,8 @@ pub(crate) mod watch;
 
 pub use acks::{Acks, Unacked, unsent_acks};
 pub(crate) use acks::{leave_acks, send_acks};
-pub(crate) use asked::Asked;
-pub(crate) use channels::runner::run_hub;
+pub(crate) use channels::run_hub;
+pub(crate) use poller::Asked;
 pub use poller::Call;
 pub(crate) use waiter::unblocked;
 pub use waiter::{Waiter, WaiterStep};

@@ -5,14 +5,18 @@
 //!                   +---- anything else ---> due after a pause
 //! ```
 
-use std::sync::{Arc, Weak};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, Weak};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
+use base::os::sync::locked;
 use bytes::BytesMut;
 use model::request::Request;
-use model::request::poll::{Answer, PollKind};
-use model::response::refusal::Refusal;
+use model::request::poll::{Answer, KeysAnswer, PollKind};
+use model::response::Refusal;
 use model::transaction::{Reply, Transaction};
+use tokio::sync::oneshot;
 
 use crate::batch::{Batch, Finish, Finished, Returning, Service, return_channel};
 
@@ -142,5 +146,43 @@ impl Poller {
 
     pub(super) fn stop(&mut self) {
         self.due_at = None;
+    }
+}
+
+/// A call of a waiter that is under way.
+pub(crate) struct Asked {
+    receipt: Option<oneshot::Receiver<KeysAnswer>>,
+    pub(crate) answer: Returning,
+}
+
+struct Origin {
+    receipt: Mutex<Option<oneshot::Sender<KeysAnswer>>>,
+    answer: Arc<dyn Finish>,
+}
+
+impl Finish for Origin {
+    fn finish(&self, finished: Finished) {
+        self.answer.finish(finished);
+    }
+
+    fn take_receipt(&self, receipt: &KeysAnswer) -> bool {
+        locked(&self.receipt).take().is_some_and(|to| to.send(receipt.clone()).is_ok())
+    }
+}
+
+impl Asked {
+    pub(crate) fn submit(call: Call, service: &dyn Service, within: Duration) -> Self {
+        let (back, answer) = return_channel();
+        let (sender, receipt) = oneshot::channel();
+        let origin = Origin { receipt: Some(sender).into(), answer: back };
+        service.call(call.into_batch(Arc::new(origin)).within(within));
+        Asked { receipt: Some(receipt), answer }
+    }
+
+    /// Its receipt, once that has come. Most calls get none.
+    pub(crate) fn poll_receipt(&mut self, cx: &mut Context<'_>) -> Option<KeysAnswer> {
+        let Poll::Ready(receipt) = Pin::new(self.receipt.as_mut()?).poll(cx) else { return None };
+        self.receipt = None;
+        receipt.ok()
     }
 }

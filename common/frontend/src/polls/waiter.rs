@@ -24,7 +24,7 @@ use std::time::Duration;
 use model::limits::LONGEST_FAILOVER;
 use model::request::poll::{Answer, KeysAnswer, KeysPoll, PollKind, QueueTicket};
 use model::request::waiter::Blocking;
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::transaction::Reply;
 use protocol::Replies;
 use protocol::resp::Popped;

@@ -6,7 +6,6 @@ mod large_requests;
 mod publish_order;
 mod reply_side;
 mod request_side;
-mod unread;
 mod workers;
 
 use std::future::poll_fn;
@@ -33,9 +32,9 @@ use publish_order::PublishOrder;
 
 pub(crate) use arrival::Arrival;
 pub(crate) use large_requests::LargeRequests;
+pub(crate) use publish_order::Reader;
 pub(crate) use reply_side::ReplySide;
 pub(crate) use request_side::{QUIET, RequestSide};
-pub(crate) use unread::Reader;
 pub(crate) use workers::Workers;
 
 /// Other tasks get their turn after so many reads, writes and batches of one connection.

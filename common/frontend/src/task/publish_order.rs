@@ -1,15 +1,25 @@
 //! Keeps a connection's messages, and its reads of keys that are named like channels, from overtaking
 //! subscriptions that other connections have not read yet.
 
-use std::task::{Context, Poll, ready};
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
+use std::os::fd::RawFd;
+use std::pin::pin;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
 
+use base::os::sync::locked;
+use mio::unix::SourceFd;
+use mio::{Events, Interest, Token};
 use protocol::Codec;
+use tokio::sync::oneshot;
 
 use super::Awaited;
-use super::unread::Reader;
 use crate::connection::Connection;
 
-/// A connection's part in the [sweeps](super::unread) of its port.
+/// A connection's part in the [sweeps](self) of its port.
 pub(super) struct PublishOrder {
     pub(super) reader: Reader,
     others: Awaited<()>,
@@ -62,5 +72,294 @@ impl PublishOrder {
     /// Lets them go on, unless this one `will_read` bytes that are in its socket.
     pub(super) fn release(&mut self, will_read: bool) {
         if will_read { self.reader.release_if_idle() } else { self.reader.release() }
+    }
+}
+
+// Lets a batch that publishes wait until the port has read what had arrived before it.
+//
+// A `SUBSCRIBE` may still be in its socket, or even in the queue of new connections, when another
+// thread reads the `PUBLISH` that was sent after it. So a publisher makes a *sweep*: it asks the kernel
+// which sockets have new bytes, and *marks* their readers, and those that are reading right now. A
+// reader gives its mark up once its subscriptions are pending (`polls/channels/pending.rs`).
+//
+// **Invariants.**
+//
+// - A reader says that it is reading before it reads, and a sweep asks the kernel first. So bytes are
+//   found in one of the two places.
+// - A reader keeps a mark only while it is about to read. It never waits for its client meanwhile.
+// - A sweep costs only as much as there was activity since the last. Without sweeps, a reader takes no
+//   lock.
+
+/// The states of a reader: it may have read bytes that it has not decoded; the table has it among the
+/// active ones; the table has a mark for it.
+const READING: u8 = 1;
+const ACTIVE: u8 = 2;
+const MARKED: u8 = 4;
+
+const EVENTS_PER_CALL: usize = 256;
+
+/// The sweeps that still have marks, each with those who wait for it and for all earlier ones.
+type OpenSweeps = Arc<Mutex<BTreeMap<u64, Vec<oneshot::Sender<()>>>>>;
+
+/// A mark is a share of this.
+struct Sweep {
+    number: u64,
+    open: OpenSweeps,
+}
+
+impl Drop for Sweep {
+    fn drop(&mut self) {
+        let mut open = locked(&self.open);
+        let waiting = open.remove(&self.number).unwrap_or_default();
+        if let Some((_, earlier)) = open.range_mut(..self.number).next_back() {
+            earlier.extend(waiting);
+        }
+    }
+}
+
+struct Entry {
+    state: Arc<AtomicU8>,
+    waker: Waker,
+    /// The oldest mark that the reader has not taken yet.
+    mark: Option<Arc<Sweep>>,
+}
+
+/// The readers of a port.
+#[derive(Default)]
+struct Table {
+    /// `None` if the system has refused it.
+    kernel: Option<(mio::Poll, Events)>,
+    readers: BTreeMap<Token, Entry>,
+    /// Those that have begun to read since the last sweep.
+    active: BTreeSet<Token>,
+    /// The last number of a reader or a sweep.
+    last: u64,
+    open: OpenSweeps,
+}
+
+impl Table {
+    /// Marks all but `own` that may have undecoded bytes. Returns whether `own` has new bytes.
+    fn sweep(&mut self, own: Token) -> bool {
+        let mut found = Vec::new();
+        while let Some((poll, events)) = &mut self.kernel
+            && poll.poll(events, Some(Duration::ZERO)).is_ok()
+        {
+            found.extend(events.iter().map(mio::event::Event::token));
+            if events.iter().count() < EVENTS_PER_CALL {
+                break;
+            }
+        }
+        self.active.retain(|token| {
+            let Some(other) = self.readers.get(token).filter(|_| *token != own) else {
+                return true;
+            };
+            if other.state.fetch_and(!ACTIVE, Ordering::SeqCst) & READING != 0 {
+                found.push(*token);
+            }
+            false
+        });
+        let mut sweep = None;
+        for token in found.iter().filter(|token| **token != own) {
+            let Some(other) = self.readers.get_mut(token).filter(|it| it.mark.is_none()) else {
+                continue;
+            };
+            other.mark = Some(Arc::clone(sweep.get_or_insert_with(|| {
+                self.last += 1;
+                locked(&self.open).insert(self.last, Vec::new());
+                Arc::new(Sweep { number: self.last, open: Arc::clone(&self.open) })
+            })));
+            other.state.fetch_or(MARKED, Ordering::SeqCst);
+            other.waker.wake_by_ref();
+        }
+        found.contains(&own)
+    }
+}
+
+/// The task that reads a connection, or accepts new ones. Its sockets must be open while it is used.
+pub(crate) struct Reader {
+    table: Arc<Mutex<Table>>,
+    token: Token,
+    sockets: Vec<RawFd>,
+    state: Arc<AtomicU8>,
+    mark: Option<Arc<Sweep>>,
+}
+
+impl Reader {
+    /// The first reader of a port, which accepts at these sockets.
+    pub(crate) fn of_listeners(sockets: Vec<RawFd>) -> Self {
+        let poll = mio::Poll::new().inspect_err(|error| {
+            tracing::warn!(%error, "a PUBLISH may overtake a SUBSCRIBE that was not answered yet");
+        });
+        let kernel = poll.ok().map(|poll| (poll, Events::with_capacity(EVENTS_PER_CALL)));
+        Reader::new(&Arc::new(Mutex::new(Table { kernel, ..Table::default() })), sockets, None)
+    }
+
+    /// The reader of a connection that this one has just accepted. It shares this one's mark.
+    pub(crate) fn accepted(&self, socket: RawFd) -> Self {
+        Reader::new(&self.table, vec![socket], Some(self))
+    }
+
+    fn new(shared: &Arc<Mutex<Table>>, sockets: Vec<RawFd>, parent: Option<&Reader>) -> Self {
+        let mut table = locked(shared);
+        table.last += 1;
+        let token = Token(table.last as usize);
+        let state = Arc::new(AtomicU8::new(READING | ACTIVE));
+        let entry = Entry { state: Arc::clone(&state), waker: Waker::noop().clone(), mark: None };
+        table.readers.insert(token, entry);
+        table.active.insert(token);
+        for ((poll, _), socket) in table.kernel.iter().cycle().zip(&sockets) {
+            // If the system has no room for it, sweeps find this reader only while it reads.
+            let _ = poll.registry().register(&mut SourceFd(socket), token, Interest::READABLE);
+        }
+        let mark = parent.and_then(|it| it.mark.clone().or(table.readers[&it.token].mark.clone()));
+        Reader { table: Arc::clone(shared), token, sockets, state, mark }
+    }
+
+    /// `waker` is woken when it is marked.
+    pub(super) fn set_waker(&self, waker: &Waker) {
+        if let Some(entry) = locked(&self.table).readers.get_mut(&self.token) {
+            entry.waker.clone_from(waker);
+        }
+    }
+
+    /// It may read from now on.
+    #[inline]
+    pub(super) fn begin(&mut self) {
+        if self.state.fetch_or(READING | ACTIVE, Ordering::SeqCst) & (ACTIVE | MARKED) != ACTIVE {
+            self.report();
+        }
+    }
+
+    #[cold]
+    fn report(&mut self) {
+        let mut table = locked(&self.table);
+        table.active.insert(self.token);
+        self.state.store(READING | ACTIVE, Ordering::SeqCst);
+        let new = table.readers.get_mut(&self.token).and_then(|entry| entry.mark.take());
+        self.mark = self.mark.take().or(new);
+    }
+
+    /// It has decoded what it has read, and sleeps.
+    #[inline]
+    pub(super) fn end(&self) {
+        self.state.fetch_and(!READING, Ordering::SeqCst);
+    }
+
+    /// Whether publishers may be waiting for it.
+    #[inline]
+    pub(super) fn is_marked(&self) -> bool {
+        self.mark.is_some()
+    }
+
+    /// Lets them go on.
+    pub(crate) fn release(&mut self) {
+        self.mark = None;
+    }
+
+    /// The same, unless its socket has bytes. The runtime may not know of these yet, and wakes it soon.
+    pub(super) fn release_if_idle(&mut self) {
+        let mut table = locked(&self.table);
+        for ((poll, _), socket) in table.kernel.iter().cycle().zip(&self.sockets) {
+            // The kernel then reports it once more, if it is readable.
+            let _ =
+                poll.registry().reregister(&mut SourceFd(socket), self.token, Interest::READABLE);
+        }
+        if !table.sweep(self.token) {
+            self.mark = None;
+        }
+    }
+
+    /// Runs a future that owns the sockets. Publishers wait for it only if it `reads_at_once`.
+    pub(crate) async fn during<T>(
+        &mut self,
+        reads_at_once: bool,
+        future: impl Future<Output = T>,
+    ) -> T {
+        let mut future = pin!(future);
+        poll_fn(|cx| {
+            self.set_waker(cx.waker());
+            self.begin();
+            let result = future.as_mut().poll(cx);
+            if result.is_pending() {
+                match reads_at_once && self.is_marked() {
+                    true => self.release_if_idle(),
+                    false => self.release(),
+                }
+                self.end();
+            }
+            result
+        })
+        .await
+    }
+
+    /// Makes a sweep. Unless there is nothing to wait for, the receiver ends when the other readers have
+    /// decoded what had arrived by now.
+    pub(super) fn await_others(&mut self) -> Option<oneshot::Receiver<()>> {
+        self.release();
+        let mut table = locked(&self.table);
+        table.sweep(self.token);
+        let mut open = locked(&table.open);
+        let mut last = open.last_entry()?;
+        let (sender, receiver) = oneshot::channel();
+        last.get_mut().push(sender);
+        Some(receiver)
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        let mut table = locked(&self.table);
+        table.readers.remove(&self.token);
+        table.active.remove(&self.token);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::os::fd::AsRawFd;
+    use std::os::unix::net::UnixStream;
+
+    use tokio::sync::oneshot::error::TryRecvError;
+
+    use super::*;
+
+    fn waits(receiver: &mut oneshot::Receiver<()>) -> bool {
+        receiver.try_recv() == Err(TryRecvError::Empty)
+    }
+
+    #[test]
+    fn a_sweep_finds_bytes_in_a_socket_and_in_a_reader_that_has_just_read_them() {
+        let mut publisher = Reader::of_listeners(Vec::new());
+        let (mut client, mut socket) = UnixStream::pair().unwrap();
+        let mut reader = publisher.accepted(socket.as_raw_fd());
+        reader.end();
+        publisher.end();
+        assert!(publisher.await_others().is_none());
+
+        client.write_all(b"x").unwrap();
+        let mut both = [(); 2].map(|()| publisher.await_others().unwrap());
+        reader.begin();
+        reader.release_if_idle();
+        assert!(both.iter_mut().all(waits));
+        socket.read_exact(&mut [0]).unwrap();
+        let mut later = publisher.await_others().unwrap();
+        reader.release_if_idle();
+        assert!(!both.iter_mut().any(waits) && waits(&mut later));
+        drop(reader);
+        assert!(!waits(&mut later));
+    }
+
+    #[test]
+    fn a_new_connection_takes_over_the_mark_of_its_listener() {
+        let mut listener = Reader::of_listeners(Vec::new());
+        let (first, second) = UnixStream::pair().unwrap();
+        let mut receiver = listener.accepted(first.as_raw_fd()).await_others().unwrap();
+        let mut new = listener.accepted(second.as_raw_fd());
+        listener.begin();
+        listener.release();
+        assert!(waits(&mut receiver));
+        new.release();
+        assert!(!waits(&mut receiver));
     }
 }

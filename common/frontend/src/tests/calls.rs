@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
 use model::request::waiter::Blocking;
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::transaction::{Builder, Reply, ReplyForm, Shape, Transaction};
 
 use super::*;

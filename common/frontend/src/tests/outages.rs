@@ -2,7 +2,7 @@
 
 use cluster::forward::Failure;
 use model::limits::{MAX_BATCH_REQUESTS, REQUEST_DEADLINE};
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::transaction::Reply;
 
 use super::calls::{finish, returned};

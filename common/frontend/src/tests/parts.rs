@@ -2,7 +2,7 @@
 
 use cluster::forward::Failure;
 use model::request::Left;
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! What a port does for clients that speak RESP.
 
 use model::request::Left;
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::transaction::Reply;
 
 use super::*;

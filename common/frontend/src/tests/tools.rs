@@ -1,6 +1,6 @@
 //! What a port tells Redis's tools. The tests take the part of the server.
 
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::transaction::Reply;
 
 use super::resp::answer;

@@ -6,8 +6,7 @@ use std::sync::LazyLock;
 use super::arguments::is;
 use super::draft::{Answer, Reply};
 use super::errors::SYNTAX_ERROR;
-use super::keys::Keys;
-use super::spec::{Access, Rule, Spec};
+use super::spec::{Access, Keys, Rule, Spec};
 use super::{glob, labels};
 
 /// Most names after `COMMAND INFO`. It is more than Redis has commands, and bounds the reply.

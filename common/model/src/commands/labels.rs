@@ -5,8 +5,9 @@ use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use super::arguments::is;
-use super::keys::Keys;
-use super::spec::{Access, BLOCKING, DENY_OOM, FAST, NO_AUTH, NO_SCRIPT, READ_ONLY, Rule, Spec};
+use super::spec::{
+    Access, BLOCKING, DENY_OOM, FAST, Keys, NO_AUTH, NO_SCRIPT, READ_ONLY, Rule, Spec,
+};
 
 /// The category of each title in the table of commands.
 const TITLES: &[(&str, &str)] = &[

@@ -21,13 +21,11 @@ mod errors;
 mod families;
 mod float;
 pub mod glob;
-mod keys;
 mod labels;
 mod random;
 pub mod replication;
 mod spec;
 mod table;
-mod verb;
 
 use bytes::Bytes;
 
@@ -43,21 +41,18 @@ pub use errors::{
     wrong_arity,
 };
 pub use families::changes::{entry_fields, stream_prefix};
-pub use families::channels::check_channel;
-pub use families::channels::registry::{PORTS, subscriptions_key};
+pub use families::channels::{PORTS, check_channel, subscriptions_key};
 pub use families::field_expiry::REMOVE_EXPIRED_FIELDS;
-pub use families::functions::catalog::libraries_in;
+pub use families::functions::libraries_in;
 pub use families::held_expiry::{RELEASE_EXPIRIES, held_ms};
 pub use families::info::REDIS_VERSION;
 pub use families::moves::{HELD_BY_OTHER, HOLD_LEASE, HOLDS, abandoned_holds};
-pub(crate) use families::payloads::build::load_key;
-pub use families::payloads::dump::rdb_value;
-pub use families::unacked::pop::{IN_DOUBT_AFTER, Origin, UNACKED, UnackedPop};
-pub(crate) use families::unacked::table::keep as keep_unacked;
-pub use keys::Keys;
-pub use spec::{Access, Spec};
+pub(crate) use families::payloads::load_key;
+pub use families::payloads::rdb_value;
+pub(crate) use families::unacked::keep as keep_unacked;
+pub use families::unacked::{IN_DOUBT_AFTER, Origin, UNACKED, UnackedPop};
+pub use spec::{Access, Keys, Spec, Verb};
 pub use table::longest_argument;
-pub use verb::Verb;
 
 /// The command of these words from a Redis client.
 ///

@@ -11,10 +11,9 @@
 use bytes::BufMut;
 use collections::types::StringView;
 
+use super::Description;
 use super::codec::{self, Input, OperationError};
-use super::description::Description;
-use super::expiry::{Stamp, deadline_ms};
-use super::item::{Change, ItemView, Marks, NewValue};
+use super::item::{Change, ItemView, Marks, NewValue, Stamp, deadline_ms};
 use super::outcome::Outcome;
 use crate::limits::MAX_ITEM_BYTES;
 

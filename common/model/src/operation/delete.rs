@@ -6,8 +6,8 @@
 
 use bytes::BufMut;
 
+use super::Description;
 use super::codec::{self, Input, OperationError};
-use super::description::Description;
 use super::item::{Change, ItemView};
 use super::outcome::Outcome;
 

@@ -2,7 +2,7 @@
 //! later, stay. The outcome is `Flushed`, even if there was no such item.
 //!
 //! It is one log entry for any number of items, so no client sees only a part of them gone.
-//! `server/state/src/keystore/items/tombstones.rs` explains how.
+//! `server/state/src/keystore/items/position.rs` explains how.
 //!
 //! ```text
 //! delete_prefix  code:u8 prefix, in the form of a key
@@ -10,8 +10,8 @@
 
 use bytes::BufMut;
 
+use super::Description;
 use super::codec::{self, Input, OperationError};
-use super::description::Description;
 
 pub(super) const CODE: u8 = 19;
 

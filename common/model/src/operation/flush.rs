@@ -10,9 +10,9 @@
 
 use bytes::BufMut;
 
+use super::Description;
 use super::codec::{self, Input, OperationError};
-use super::description::Description;
-use super::expiry::{Stamp, deadline_ms};
+use super::item::{Stamp, deadline_ms};
 
 pub(super) const CODE: u8 = 13;
 

@@ -19,13 +19,11 @@ use bytes::BufMut;
 
 use super::arithmetic::Arithmetic;
 use super::codec::{self, Input, OperationError};
-use super::delete::Delete;
-use super::description::Description;
-use super::expiry::{Stamp, deadline_ms};
-use super::item::{Change, ItemView, Marks, NewValue};
+use super::delete::{self, Delete};
+use super::item::{Change, ItemView, Marks, NewValue, Stamp, deadline_ms};
 use super::outcome::Outcome;
-use super::store::{Store, StoreVerb};
-use super::{Operation, delete, store};
+use super::store::{self, Store, StoreVerb};
+use super::{Description, Operation};
 
 pub(super) const CODE: u8 = 18;
 

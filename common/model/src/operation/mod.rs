@@ -42,12 +42,9 @@ mod arithmetic;
 mod codec;
 mod delete;
 mod delete_prefix;
-mod description;
 mod event;
-mod expiry;
 mod flush;
 mod item;
-mod lock;
 mod message;
 mod meta;
 mod outcome;
@@ -62,21 +59,20 @@ mod touch;
 
 use bytes::BufMut;
 
-pub use arithmetic::{Arithmetic, Delta, Initial, MAX_DIGITS};
-pub use arithmetic::{sign_and_digits, unsigned};
-pub use codec::{Input, OperationError, check_packed, pack_key, packed_keys, put_fields};
-pub use codec::{any_packed_keys, check_any_packed, pack_any_key};
+pub use arithmetic::{Arithmetic, Delta, Initial, MAX_DIGITS, sign_and_digits, unsigned};
+pub use codec::{
+    Input, OperationError, any_packed_keys, check_any_packed, check_packed, pack_any_key, pack_key,
+    packed_keys, put_fields,
+};
 pub use delete::Delete;
 pub use delete_prefix::DeletePrefix;
-pub use description::Description;
 pub use event::{Event, EventFormat, EventId, EventKind, Events, REVISION_OFFSET};
-pub use expiry::{EXPIRY_STEP_MS, Stamp, deadline_ms, step_of};
 pub use flush::Flush;
 pub use item::{
-    ALL_DATABASES, CACHED_SCRIPT, CHANNELS_DB, DATABASES, ItemType, SCRIPTS_DB, is_plain_key,
+    ALL_DATABASES, CACHED_SCRIPT, CHANNELS_DB, Change, DATABASES, EXPIRY_STEP_MS, ItemType,
+    ItemView, LOCK_SUFFIX, Marks, NewValue, SCRIPTS_DB, Stamp, deadline_ms, is_plain_key,
+    lock_holder, lock_value, migration_mark, step_of,
 };
-pub use item::{Change, ItemView, Marks, NewValue};
-pub use lock::{LOCK_SUFFIX, lock_holder, lock_value, migration_mark};
 pub use message::{Audience, Message, Messages, Omission, TopicKind};
 pub use meta::{Meta, Plain, Terms};
 pub use outcome::Outcome;
@@ -333,4 +329,29 @@ impl<B: AsRef<[u8]>> Operation<B> {
             trailing => Err(OperationError::Long(trailing)),
         }
     }
+}
+
+/// The content of a write. Fields that it does not have are empty.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Description<'a> {
+    /// The name of the command.
+    pub name: &'static str,
+    /// The key of its item, or the prefix of its items.
+    pub key: Option<&'a [u8]>,
+    /// The keys of several items, packed: see [`packed_keys`](packed_keys).
+    pub keys: &'a [u8],
+    /// The value.
+    pub value: Option<&'a [u8]>,
+    /// Whether the value is only joined to that of the item.
+    pub is_part: bool,
+    /// The flags of the item.
+    pub flags: Option<u32>,
+    /// The cas token that the item must have.
+    pub cas: Option<u64>,
+    /// The change of a number.
+    pub delta: Option<u64>,
+    /// The expiry, or the time of a flush: see [`deadline_ms`](deadline_ms).
+    pub exptime: Option<i64>,
+    /// The session that is opened.
+    pub session: Option<u64>,
 }

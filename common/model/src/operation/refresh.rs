@@ -18,10 +18,9 @@
 
 use bytes::BufMut;
 
+use super::Description;
 use super::codec::{self, Input, OperationError};
-use super::description::Description;
-use super::expiry::{Stamp, deadline_ms};
-use super::item::{Change, ItemView, Marks, NewValue};
+use super::item::{Change, ItemView, Marks, NewValue, Stamp, deadline_ms};
 use super::outcome::Outcome;
 
 pub(super) const CODE: u8 = 17;

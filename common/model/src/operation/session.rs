@@ -8,8 +8,8 @@
 
 use bytes::BufMut;
 
+use super::Description;
 use super::codec::{self, Input, OperationError};
-use super::description::Description;
 
 pub(super) const CODE: u8 = 16;
 

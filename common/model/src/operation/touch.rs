@@ -9,10 +9,9 @@
 
 use bytes::BufMut;
 
+use super::Description;
 use super::codec::{self, Input, OperationError};
-use super::description::Description;
-use super::expiry::{Stamp, deadline_ms};
-use super::item::{Change, ItemView};
+use super::item::{Change, ItemView, Stamp, deadline_ms};
 use super::outcome::Outcome;
 
 pub(super) const TOUCH: u8 = 10;

@@ -5,21 +5,18 @@
 
 pub mod channels;
 pub mod hot_keys;
-mod ids;
-mod list;
 pub mod poll;
 pub mod verdicts;
 pub mod waiter;
 pub mod watch;
+
+use std::fmt;
 
 use bytes::{Bytes, BytesMut};
 
 use crate::limits::MAX_LINE_BYTES;
 use crate::operation::{Fetch, Operation, Refresh, Touch, pack_key, packed_keys};
 use crate::transaction::{ReplyForm, Transaction};
-
-pub use ids::{TraceId, WriteIds};
-pub use list::{List, ListForm};
 
 /// One request of a client. Keys and values are slices of the received bytes.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -166,7 +163,7 @@ pub enum Confirm {
     /// Typed values for a frame of the binary protocol: the outcome, and the new cas token if there
     /// is one. A touch returns the item.
     Typed,
-    /// [`Refusal::TooLarge`](crate::response::refusal::Refusal::TooLarge). The write deletes the old
+    /// [`Refusal::TooLarge`](crate::response::Refusal::TooLarge). The write deletes the old
     /// value, so that clients do not take that for the new one.
     TooLarge,
     /// The answer to a meta command with these flags.
@@ -345,4 +342,77 @@ pub struct Left {
     pub requests: usize,
     /// How many keys are left of the first of them, if it is a `get`. 0 for all.
     pub keys: usize,
+}
+
+/// The ids of a batch's writes.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct WriteIds {
+    /// The forwarder's session; 0 for none.
+    pub session: u64,
+    /// The sequence of the batch's first request. Without a session, it is random and only names
+    /// the batch in logs.
+    pub first_sequence: u64,
+    /// All requests with lower sequences were answered to their clients, so their replies need not
+    /// be kept any longer.
+    pub done_below: u64,
+    /// Whether an earlier sending may have taken effect.
+    pub again: bool,
+}
+
+impl WriteIds {
+    /// The name of the batch in logs. `None`: no other node knows the batch.
+    pub fn trace(&self) -> Option<TraceId> {
+        let trace = TraceId { session: self.session, first_sequence: self.first_sequence };
+        (trace != TraceId::default()).then_some(trace)
+    }
+}
+
+/// Names a batch of requests in the logs of all nodes that it passes. Written as 32 hexadecimal
+/// digits.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct TraceId {
+    session: u64,
+    first_sequence: u64,
+}
+
+impl fmt::Display for TraceId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}{:016x}", self.session, self.first_sequence)
+    }
+}
+
+/// A page of items.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct List {
+    /// The prefix of the keys; may be empty.
+    pub prefix: Bytes,
+    /// List only keys after this one. Empty for all.
+    pub after: Bytes,
+    /// Most keys on the page.
+    pub count: u32,
+    /// Whether the page may end before it is full although there are more keys, even without any
+    /// key. Then it need not take long, however many items there are.
+    pub may_end_early: bool,
+    /// The form of the answer.
+    pub form: ListForm,
+}
+
+/// The form of a listing.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ListForm {
+    /// `ml` with these flags: one page.
+    Keys(Bytes),
+    /// `lru_crawler metadump`: all pages.
+    Metadump,
+    /// `lru_crawler mgdump`: all pages.
+    Mgdump,
+    /// `stats cachedump`: one page, which does not tell whether there are more.
+    Cachedump,
+}
+
+impl List {
+    /// Whether the client asked for all pages.
+    pub fn is_dump(&self) -> bool {
+        matches!(self.form, ListForm::Metadump | ListForm::Mgdump)
+    }
 }

@@ -5,10 +5,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::units::size::memory_limit_text;
-use crate::units::time::duration_text;
-
 use super::{TOO_MANY_USERS, UNHASHED_USERS};
+use crate::units::{duration_text, memory_limit_text};
 
 /// A copy of the file of users: a [`StoredUser`](super::StoredUser) in each line.
 pub const AUTH_FILE: &str = "auth-file";

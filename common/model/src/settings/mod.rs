@@ -14,13 +14,11 @@
 //! that its options have closed.
 
 mod catalog;
-mod eviction;
-mod keyspace_events;
-mod prefixes;
 mod report;
 #[cfg(test)]
 mod tests;
 mod user;
+mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
@@ -33,11 +31,9 @@ pub use catalog::{
     READS, REQUIRE_TLS, RETURN_IN_DOUBT, RequiredTls, SCRIPT_TIME, SENTINEL_NAME, Setting, VOTERS,
     default as default_of,
 };
-pub use eviction::EvictionPolicy;
-pub use keyspace_events::{Class, KeyspaceEvents};
-pub use prefixes::Prefixes;
 pub use report::{Conflict, SettingsReport, Shown};
 pub use user::{MAX_USERS, PasswordHash, StoredUser, TOO_MANY_USERS, UNHASHED_USERS};
+pub use values::{Class, EvictionPolicy, KeyspaceEvents, Prefixes};
 
 /// The first format that has settings.
 pub const SINCE_VERSION: u32 = 2;

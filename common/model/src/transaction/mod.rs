@@ -18,33 +18,31 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `body`, `condition` | what a client asks for |
+//! | `body` | what a client asks for |
 //! | `run` | the whole run, of which each of its [`commands`] is a step |
 //! | `load` | the keys of a Redis's snapshot as effects |
-//! | `tracked` | what a client with a cache learns besides the reply |
 
 mod body;
-mod condition;
 mod load;
 mod run;
 #[cfg(test)]
 mod tests;
-mod tracked;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
+use crate::commands::draft::WRONG_TYPE;
 use crate::commands::{self, Access, Spec};
 use crate::limits::{MAX_COMMANDS, MAX_PLAIN_TRANSACTION_BYTES, MAX_WORDS, Sizes};
 use crate::version::{LARGE_VALUES, LONG_WORK, NEWEST, TRANSACTIONS};
-pub use load::SnapshotPart;
+use body::SHAPE_BITS;
 
 pub use crate::commands::draft::{
     Aborted, BYTES_PER_ITEM, Backlog, Base, Budget, Call, Draft, Edit, Effect, Effects, Facts,
     Footprint, HistorySummary, Interpreter, Item, KillSwitch, Measured, Purpose, Put,
     REPLY_TOO_LARGE, Reply, Scope, Script, Size, Source, Spliced, Stored, Swap,
 };
-pub use body::{Builder, Commands, Parts, Shape, Tracked, Words, put_single};
-pub use condition::{Condition, Test};
+pub use body::{Builder, Commands, Condition, Parts, Shape, Test, Tracked, Words, put_single};
+pub use load::SnapshotPart;
 pub use run::{Done, OUT_OF_MEMORY};
 
 /// See [`Transaction::is_large`].
@@ -444,4 +442,51 @@ fn exceeds_format_3(commands: usize, words: usize, bytes: usize, max_value_bytes
     commands > 10_000
         || words > 100_000
         || (bytes > 4 << 20 && bytes - (64 << 10) > Sizes::of(max_value_bytes, TRANSACTIONS).item)
+}
+
+// Transactions whose replies carry a `Footprint`.
+
+impl Transaction {
+    /// What its footprint tells.
+    #[inline]
+    pub fn tracked(&self) -> Tracked {
+        match self.body.first() {
+            None | Some(..=SHAPE_BITS) => Tracked::Nothing,
+            Some(first) if *first < Tracked::Reads as u8 => Tracked::Changes,
+            Some(_) => Tracked::Reads,
+        }
+    }
+
+    /// Changes that. Only a cluster that speaks [`TRACKING`](crate::version::TRACKING) can read a
+    /// tracked transaction.
+    pub fn track(&mut self, tracked: Tracked) {
+        let mut body = BytesMut::from(std::mem::take(&mut self.body));
+        body[0] = body[0] & SHAPE_BITS | tracked as u8;
+        self.body = body.freeze();
+        self.needs.state = true;
+    }
+
+    /// Returns the index for its footprint, if it has one.
+    #[inline]
+    fn begin_footprint(&self, draft: &mut Draft<'_>) -> Option<u64> {
+        match self.tracked() {
+            Tracked::Nothing => return None,
+            Tracked::Changes => {}
+            Tracked::Reads => draft.footprint = Some(Box::default()),
+        }
+        Some(draft.revision())
+    }
+}
+
+impl Done {
+    /// Wraps the reply. Nodes act on errors, so these stay bare, except the one that tells of an item.
+    #[cold]
+    fn add_footprint(&mut self, index: u64, draft: &mut Draft<'_>) {
+        if !self.reply.is_error() || self.reply == WRONG_TYPE {
+            let mut footprint = draft.footprint.take().map_or_else(Footprint::default, |it| *it);
+            footprint.index = index;
+            footprint.add_effects(&self.effects(None, &[]));
+            self.reply = footprint.around(std::mem::replace(&mut self.reply, Reply::Nil));
+        }
+    }
 }

@@ -4,8 +4,7 @@ use bytes::{BufMut, BytesMut};
 use model::limits::REPLY_PART_BYTES;
 use model::operation::{Fetch, MAX_DIGITS, Operation, Outcome, put_fields};
 use model::request::{Confirm, Form, Request};
-use model::response::refusal::Refusal;
-use model::response::{Hit, Response, Statistics};
+use model::response::{Hit, Refusal, Response, Statistics};
 use model::transaction::Reply;
 
 use super::binary::{put_item, put_outcome};

@@ -20,14 +20,11 @@ mod words;
 pub use codec::Memcached;
 pub use ids::{write_open_session, write_token};
 pub use list::list;
-pub use meta::asks_for_value;
-pub use meta::meta_get;
+pub use meta::{asks_for_value, meta_get};
 pub use parse::{PROVES_KEY, Parser, TLS_HANDSHAKE};
 pub(crate) use refusals::known_refusal;
 pub use refusals::{line_of, refusal_of, refusal_of_line, result_of_transaction, result_of_write};
-pub use texts::ANSWERS;
-pub use texts::known_answer;
 pub use texts::{
-    NON_NUMERIC, PORT_CLOSED, SPEAK_TLS, STORED, TOO_MANY_CONNECTIONS, UNAUTHENTICATED,
-    VERSION_REPLY,
+    ANSWERS, NON_NUMERIC, PORT_CLOSED, SPEAK_TLS, STORED, TOO_MANY_CONNECTIONS, UNAUTHENTICATED,
+    VERSION_REPLY, known_answer,
 };

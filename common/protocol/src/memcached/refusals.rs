@@ -7,7 +7,7 @@
 //! asked.
 
 use bytes::Buf;
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::transaction::Reply;
 
 /// The beginning of the lines with these errors.

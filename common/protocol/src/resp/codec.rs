@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use base::telemetry::commands::Tally;
-use base::telemetry::errors::ErrorStats;
+use base::telemetry::commands::{ErrorStats, Tally};
 use bytes::{Buf, Bytes, BytesMut};
 use model::commands::NO_PERMISSION;
 use model::commands::draft::longer_than;

@@ -5,8 +5,7 @@ use std::sync::OnceLock;
 use bytes::{Bytes, BytesMut};
 use model::commands::describe;
 use model::request::Request;
-use model::response::Response;
-use model::response::refusal::Refusal;
+use model::response::{Refusal, Response};
 use model::transaction::{OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, ReplyForm};
 
 use super::scan;

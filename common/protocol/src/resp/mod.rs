@@ -46,23 +46,20 @@ mod scan;
 mod sentinel;
 mod subscriptions;
 mod sync;
+#[cfg(test)]
+mod tests;
 mod tools;
 mod tracking;
 mod xread;
 
-#[cfg(test)]
-mod tests;
-
-pub use cluster::CLUSTER_DISABLED;
-pub use cluster::Shard;
+pub use cluster::{CLUSTER_DISABLED, Shard};
 pub use detect::{ARRAY, is_resp};
 pub use dispatch::Resp;
 pub use inline::{quoted_byte, split as split_words};
 pub use refused::Refused;
 pub use saved::put_command;
 pub use scan::{Popped, are_writes_refused, has_failure, without_try_again};
-pub use sentinel::SentinelView;
-pub use sentinel::{Sentinel, SentinelStep};
+pub use sentinel::{Sentinel, SentinelStep, SentinelView};
 pub use subscriptions::put_message_head;
 pub use tracking::take_footprints;
 pub use xread::Xread;

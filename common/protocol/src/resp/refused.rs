@@ -5,7 +5,7 @@
 
 use bytes::{Buf, BufMut};
 use model::request::{Kind, Request};
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::transaction::Shape;
 
 use super::scan;

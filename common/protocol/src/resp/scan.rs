@@ -1,10 +1,10 @@
 //! Finds the replies among encoded bytes, which may come from another node.
 
-use base::telemetry::errors::ErrorStats;
+use base::telemetry::commands::ErrorStats;
 use bytes::{Buf, BufMut, BytesMut};
 use model::commands::integer;
 use model::request::Request;
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 
 use crate::memcached;
 use crate::replies::Replies;

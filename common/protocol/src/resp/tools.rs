@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use base::telemetry::commands::Tally;
 use model::commands::{NOT_IN_A_TRANSACTION, SYNTAX_ERROR, Spec, Verb, quoting};
 use model::request::Request;
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::transaction::Reply;
 
 use super::cluster::CLUSTER_DISABLED;

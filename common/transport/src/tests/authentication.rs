@@ -6,7 +6,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, SignatureScheme};
 
 use super::{ClusterKey, Endpoint, Warnings, accept, address, endpoint, hello, socket};
-use crate::accept::{HANDSHAKE_TIMEOUT, MAX_HANDSHAKES};
+use crate::endpoint::{HANDSHAKE_TIMEOUT, MAX_HANDSHAKES};
 use crate::{ConnectError, settings, tls};
 
 #[tokio::test]

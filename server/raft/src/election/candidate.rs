@@ -6,7 +6,7 @@ use crate::interface::message::Message;
 use crate::interface::types::{NodeId, Payload, Term, Time};
 use crate::node::step::MAX_TERM;
 use crate::node::{Node, Role};
-use crate::replication::quorum::is_majority;
+use crate::replication::progress::is_majority;
 
 /// The reason for an election.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

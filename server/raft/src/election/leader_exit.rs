@@ -96,7 +96,7 @@ impl<P: Payload> Node<P> {
     }
 
     /// A candidate with a shorter log has asked, so this replica does not wait for its turn. That is
-    /// usual: a busy leader lets one follower lag (`replication/deferred_appends.rs`).
+    /// usual: a busy leader lets one follower lag (`replication/replicate.rs`).
     pub(crate) fn go_first(&mut self) {
         let waits =
             self.gone.is_some_and(|gone| self.now < gone.until && gone.gave_way_to.is_none());

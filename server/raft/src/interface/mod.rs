@@ -4,5 +4,4 @@ pub(crate) mod config;
 pub(crate) mod error;
 pub(crate) mod message;
 pub(crate) mod output;
-pub(crate) mod status;
 pub(crate) mod types;

@@ -3,9 +3,8 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::deferred_appends::CommitRate;
-use super::progress::{Peer, Supply};
-use super::quorum::reached;
+use super::progress::{Peer, Supply, reached};
+use super::replicate::CommitRate;
 use crate::election::transfer::Transfer;
 use crate::interface::error::{ChangeError, ProposeError};
 use crate::interface::message::Message;

@@ -41,9 +41,9 @@
 //! | `disk/` | who writes a batch; checkpoints; snapshots; what to do while the disk takes no writes |
 //! | `network/` | who dials; the frames between servers; whether the leader's process has ended |
 //! | `membership/` | who is admitted, promoted and removed; this server's own place; the load balancers' master |
-//! | `lifecycle/` | the wait for a cluster; progress until the server votes; hand-over and stop |
+//! | `pending_member`, `joining`, `shutdown` | the wait for a cluster; progress until the server votes; hand-over and stop |
 //! | `health/` | whether this server is slow, or its data differ from the others' |
-//! | `backups/` | who writes the next scheduled backup; when the log beside them is continued |
+//! | `backups` | who writes the next scheduled backup; when the log beside them is continued |
 //! | `settings.rs` | which of the cluster's settings are in force, and which options it adopts |
 //! | `orders.rs` | who carries out an order of a load balancer or an operator |
 //! | `reporter.rs` | when load balancers get a report, and which trouble it names |
@@ -53,13 +53,15 @@ mod devices;
 mod disk;
 mod health;
 mod input;
-pub mod lifecycle;
+mod joining;
 pub mod membership;
 pub mod network;
 mod orders;
+pub mod pending_member;
 pub mod progress;
 mod reporter;
 mod settings;
+mod shutdown;
 #[cfg(test)]
 mod tests;
 
@@ -71,34 +73,33 @@ use model::settings::ClusterSettings;
 use raft::{DurableMark, Index, NodeId, Persist, Restored, SnapshotMeta, Time};
 use state::command::Payload;
 use state::keystore::Frozen;
-use storage::replay::streaming::entry_bytes;
+use storage::replay::entry_bytes;
 use transport::Lane;
 
 use crate::requests::{Actions, Driver, Forwarder, Now};
-use backups::Backups;
-use backups::log_shipping::tail_bytes;
+use backups::{Backups, tail_bytes};
 use disk::Files;
 use health::Health;
 use health::divergence::Divergence;
-use lifecycle::joining::Joining;
-use lifecycle::shutdown::Shutdown;
+use joining::Joining;
 use membership::Members;
 use membership::balancers::Balancers;
 use membership::tracker::{self, Tracker};
-use network::forwarders::Forwarders;
 use network::leader_watch::leader_gone;
+use network::messages::Forwarders;
 use reporter::Reporter;
 use settings::{InForce, SettingsHandler};
+use shutdown::Shutdown;
 
 pub use devices::{
     BackupStore, CheckpointStore, ClientPort, Devices, Leader, Links, LoadBalancers, LogStore,
     Monitor, Peers, ProcessorUse, ServerFolder, SnapshotStore, Threads,
 };
+pub use disk::log::RETRY_LOG_AFTER;
 pub use disk::snapshots::{Arrived, CHUNK_BYTES, Chunk, Unread};
-pub use disk::write_errors::RETRY_LOG_AFTER;
 pub use input::{Input, Wrote};
-pub use lifecycle::shutdown::{Ending, NeedsRestart};
 pub use network::leader_watch::{DIAL_WITHIN, Dialled, Watch};
+pub use shutdown::{Ending, NeedsRestart};
 
 /// The longest time between two checks of request deadlines, while requests wait.
 const LONGEST_SLEEP: Duration = Duration::from_millis(50);

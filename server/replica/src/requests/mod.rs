@@ -55,7 +55,7 @@
 //! (`forwarding`).
 //!
 //! **A leader that was cut off from the others** refuses batches at once instead of parking them
-//! (`local/health/cut_off.rs`).
+//! (`local/health.rs`).
 //!
 //! # When an outcome is certain
 //!
@@ -80,11 +80,11 @@ mod writes;
 
 pub use cluster::forward::Rejection;
 pub use driver::Driver;
-pub use driver::actions::Actions;
-pub use forwarding::messages::{Forward, Refused};
+pub use driver::turn::Actions;
+pub use forwarding::{Forward, Refused};
 pub use job::{ForwardId, Forwarder};
-pub(crate) use local::cluster::members::records;
-pub use local::cluster::members::{Roster, info_bytes, info_of};
+pub(crate) use local::cluster::records;
+pub use local::cluster::{Roster, info_bytes, info_of};
 pub use local::integrity::{DigestReport, IntegrityFailure, IntegrityOptions};
 pub use local::telemetry::{ProcessInfo, Published};
 pub use local::{LocalState, Node, Now};

@@ -4,7 +4,6 @@
 mod bit;
 pub(crate) mod errors;
 mod json;
-mod json_settings;
 mod msgpack;
 mod pattern;
 mod random;
@@ -36,7 +35,7 @@ pub(crate) struct RunState {
     /// The state of `math.random`; 0 before its first use.
     random: AtomicU64,
     /// Those of the table `cjson`.
-    json: json_settings::Shared,
+    json: json::SharedSettings,
     /// The number of runs so far.
     runs: AtomicU64,
 }

@@ -1,5 +1,5 @@
 //! The server's clock. It also runs while the machine is suspended, because a leader's lease must
-//! not outlast that (`raft/src/reads/lease.rs`).
+//! not outlast that (`raft/src/reads.rs`).
 
 use std::time::Duration;
 

@@ -4,7 +4,6 @@ pub(super) mod backup_writer;
 pub(super) mod checkpoint_writer;
 pub(super) mod clock;
 mod dump_file;
-mod log_shipper;
 pub(super) mod log_writer;
 pub(super) mod snapshot_files;
 
@@ -36,10 +35,10 @@ use super::network::reply_path::{ForwardOrigin, LbLinks};
 use super::network::transport::{Me, Transport};
 use super::network::watch_connection::LeaderWatch;
 use super::startup::identity::incarnations_of;
-use super::startup::refetch;
+use super::startup::quarantine;
 use crate::config::{Arriving, Progress};
+use backup_writer::LogShipper;
 use checkpoint_writer::CheckpointWriter;
-use log_shipper::LogShipper;
 use log_writer::LogWriter;
 use snapshot_files::SnapshotFiles;
 
@@ -297,7 +296,7 @@ impl Threads for RealDevices {
 
 impl BackupStore for RealDevices {
     fn plan_backups(&mut self, settings: &ClusterSettings, known: &mut Option<Backups>) -> bool {
-        let plan = super::options::backup_plan(&self.resources.config, settings);
+        let plan = super::member::backup_plan(&self.resources.config, settings);
         if plan == self.resources.backups {
             return false;
         }
@@ -326,7 +325,7 @@ impl ServerFolder for RealDevices {
     }
 
     fn want_refetch(&mut self, why: &str) -> bool {
-        let noted = refetch::want(&self.resources.config.dir, why);
+        let noted = quarantine::want_refetch(&self.resources.config.dir, why);
         noted.inspect_err(|error| tracing::debug!(%error, "`refetch` is not written")).is_ok()
     }
 }

@@ -1,7 +1,6 @@
 //! The real links: to peers, load balancers and operators.
 
 pub(super) mod dns;
-pub(super) mod lone_reads;
 pub(super) mod operators;
 pub(super) mod registration;
 pub(super) mod reply_path;

@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 use transport::{ConnectError, Endpoint, Lane, Link, Receive};
 
 use super::dns::{LOOK_UP, look_up};
-use super::lone_reads::Treatment;
+use super::reply_path::Treatment;
 use crate::config::{Progress, ProgressFn};
 use crate::runtime::inbox::{Arrival, Inbox, LbLink};
 

@@ -2,8 +2,7 @@
 
 pub(super) mod embedded_format0;
 pub(super) mod identity;
-mod quarantine;
-pub(super) mod refetch;
+pub(super) mod quarantine;
 #[cfg(test)]
 mod tests;
 
@@ -26,8 +25,7 @@ use storage::identity::Folder;
 use storage::keystore_file::{self, CheckpointMeta, KeystoreFileError};
 use storage::log_file::{self, LogEnd, LogError, LogFile, LogOptions};
 use storage::recovery::{self, Damage, Decision, Found, FoundCheckpoint, FoundLog, Recovery};
-use storage::replay::State;
-use storage::replay::streaming::{self, Replaying};
+use storage::replay::{self, Replaying, State};
 
 use super::Resources;
 use crate::config::{Progress, ServerConfig};
@@ -158,7 +156,7 @@ pub(crate) fn read(
     let lost = state.is_none();
     let log_file = &config.log_file;
     let mut state = state.map(|state| Replaying::new(state, newest_bytes));
-    let (scan, opener) = streaming::read_log(&mut state, &mut checkpoint, log_file, told)?;
+    let (scan, opener) = replay::read_log(&mut state, &mut checkpoint, log_file, told)?;
     let log = match opener.is_missing() {
         true => FoundLog::Missing(log_file.clone()),
         false => FoundLog::Read(scan),
@@ -184,7 +182,7 @@ pub(crate) fn read(
             config.keystore_file.display()
         ));
     }
-    if let Some(why) = refetch::wanted(&config.dir)? {
+    if let Some(why) = quarantine::wanted_refetch(&config.dir)? {
         found.notes.push(format!("{why}: everything is fetched anew from the other servers"));
         forget_state(config, &mut found)?;
         state = None;
@@ -200,7 +198,7 @@ pub(crate) fn read(
     }
     let Recovery { mut restored, repair, .. } = *found;
     let log = opener.repair(options, repair, &mut restored)?;
-    refetch::done(&config.dir)?;
+    quarantine::refetched(&config.dir)?;
     let data_bytes = state.as_ref().map_or(0, Replaying::data_bytes);
     let mut found = control::Found::new(&restored, data_bytes, lost);
     found.log_bytes = log.bytes();

@@ -36,6 +36,7 @@ mod feeds;
 mod indexes;
 mod items;
 mod machine;
+mod program;
 mod read;
 pub mod sessions;
 #[cfg(test)]

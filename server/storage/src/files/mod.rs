@@ -8,27 +8,23 @@
 //!
 //! `tests/tidy.rs` checks that other modules use only this one.
 
-mod cached;
-mod direct;
 pub mod errors;
 #[cfg(any(test, feature = "faults"))]
 pub mod faults;
-mod ownership;
+mod large;
 #[cfg(not(any(test, feature = "faults")))]
 mod plain;
-mod replaced;
 
-use std::fs;
+use std::fs::{self, Permissions};
 use std::io::{self, Read, Seek, Write};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt as _, OpenOptionsExt, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
 use base::os::files::{FILE_MODE, FileSystem, make_dirs};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 
-pub(crate) use cached::write_cached;
-pub use direct::{DirectWriter, write_directly};
-pub use ownership::Ownership;
+pub(crate) use large::write_cached;
+pub use large::{DirectWriter, write_directly};
 
 #[cfg(any(test, feature = "faults"))]
 use faults::Watch;
@@ -247,4 +243,30 @@ pub fn remove_all(path: &Path) -> io::Result<()> {
 #[inline]
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     Watch::sync_dir(dir, || fs::File::open(dir)?.sync_all())
+}
+
+/// See the top of this file.
+#[derive(Clone, Copy, Debug)]
+pub struct Ownership {
+    /// The permissions to read and to write.
+    pub mode: u32,
+    /// The owner.
+    pub uid: u32,
+    /// The group.
+    pub gid: u32,
+}
+
+impl Ownership {
+    /// That of a file or a folder.
+    pub fn of(path: &Path) -> io::Result<Ownership> {
+        let found = fs::metadata(path)?;
+        Ok(Ownership { mode: found.mode() & 0o666, uid: found.uid(), gid: found.gid() })
+    }
+
+    /// Gives it to a file or a folder. The owner changes only if this process may do that.
+    pub fn give_to(self, path: &Path) -> io::Result<()> {
+        let _ = chown(path, Some(self.uid), Some(self.gid));
+        let search = if path.is_dir() { (self.mode & 0o444) >> 2 } else { 0 };
+        fs::set_permissions(path, Permissions::from_mode(self.mode | search))
+    }
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use model::operation::EventId;
-
 use state::command::Part;
 use state::keystore::sessions::Sessions;
 use state::keystore::{Alive, Databases, History, KeyHasher, Position, Ring, Sections, Sum};
@@ -16,7 +15,7 @@ use super::{
     KeystoreFileError, MAGIC, MESSAGES, PART, POSITION, PROGRAM, SESSIONS, SETTINGS, VERSION,
     VERSIONS, digest_of,
 };
-use crate::format0::checkpoint as format0;
+use crate::format0;
 use crate::log_file::{REJOIN, take_membership};
 
 pub(super) const BAD_CRC: &str = "the checksum of the block does not match";

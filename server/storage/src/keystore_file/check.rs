@@ -4,8 +4,11 @@
 use std::io::{BufReader, Read};
 use std::path::Path;
 
+use bytes::Buf;
+use state::keystore::GROUPS;
+
 use super::blocks::Blocks;
-use super::{CheckpointMeta, FOOTER, ITEMS, KeystoreFileError};
+use super::{BLOCK_HEADER_BYTES, CheckpointMeta, FOOTER, HEADER_BYTES, ITEMS, KeystoreFileError};
 use crate::files::File;
 
 const READ_BYTES: usize = 64 * 1024;
@@ -113,4 +116,52 @@ pub fn verified_prefix(path: &Path) -> Option<(CheckpointMeta, u64)> {
         buffer = block.body;
     }
     Some((start.meta, whole))
+}
+
+// The progress of a checkpoint that is being received.
+
+/// A block's header, and the number of its group if it holds items.
+const HEAD_BYTES: usize = BLOCK_HEADER_BYTES + 4;
+
+/// Follows a file that is being written.
+///
+/// Its final size is not known, but it has one group of items after the other, all of similar size,
+/// and each block has the number of its group. Nothing is checked here.
+#[derive(Debug)]
+pub struct Growth {
+    /// The start of the next block.
+    next: u64,
+    permille: u16,
+}
+
+impl Default for Growth {
+    fn default() -> Self {
+        Growth { next: HEADER_BYTES as u64, permille: 0 }
+    }
+}
+
+impl Growth {
+    /// The received part of the file at `path` in thousandths. `length` is its current length.
+    pub fn look(&mut self, path: &Path, length: u64) -> u16 {
+        if let Ok(file) = File::open(path) {
+            while self.next + HEAD_BYTES as u64 <= length && self.pass(&file) {}
+        }
+        self.permille
+    }
+
+    /// Skips one block. Returns false if it cannot be read.
+    fn pass(&mut self, file: &File) -> bool {
+        let mut head = [0; HEAD_BYTES];
+        if file.read_exact_at(&mut head, self.next).is_err() {
+            return false;
+        }
+        let mut rest = &head[4..];
+        let (kind, length, group) = (rest.get_u32_le(), rest.get_u32_le(), rest.get_u32_le());
+        if kind == ITEMS {
+            let passed = (group as usize).min(GROUPS) * 1000 / GROUPS;
+            self.permille = self.permille.max(passed as u16);
+        }
+        self.next += BLOCK_HEADER_BYTES as u64 + u64::from(length);
+        true
+    }
 }

@@ -58,9 +58,7 @@
 
 mod blocks;
 mod check;
-mod growth;
 mod members;
-mod parts;
 mod read;
 #[cfg(test)]
 mod tests;
@@ -72,16 +70,13 @@ use std::path::{Path, PathBuf};
 use crate::files::errors::{Meaning, judge};
 use crate::log_file::REJOIN;
 
-pub use check::{Checked, examine, verified_prefix, verify};
-pub use growth::Growth;
+pub use check::{Checked, Growth, examine, verified_prefix, verify};
 pub use members::{MEMBERS, write_members};
-pub use parts::read_in_parts;
 pub use raft::SnapshotMeta as CheckpointMeta;
-pub use read::{load, read, read_from};
-pub use write::write_beside_log;
+pub use read::{load, read, read_from, read_in_parts};
 pub use write::{
-    CHECKPOINT_BYTES_PER_SECOND, Progress, WriteError, Written, at_rate, write, write_first,
-    write_paced, write_to,
+    CHECKPOINT_BYTES_PER_SECOND, Progress, WriteError, Written, at_rate, write, write_beside_log,
+    write_first, write_paced, write_to,
 };
 
 #[cfg(doc)]

@@ -6,7 +6,7 @@ use super::frame::{HEAD_BYTES, Head, parse};
 use super::record::{COMMAND, Record, START};
 use super::segment::HEADER_BYTES;
 use super::walk::Walk;
-use crate::format0::{START_BODY_BYTES, command};
+use crate::format0::{self, START_BODY_BYTES};
 
 /// Whether this is the head of a start record of format 0.
 pub(super) fn starts(head: Head) -> bool {
@@ -27,7 +27,7 @@ pub(super) fn is_segment(bytes: &[u8], walk: &Walk) -> bool {
         match head.kind {
             START => return starts(head),
             // An entry begins with its index and term.
-            COMMAND if body.get(16..).is_some_and(command::is_one) => has_commands = true,
+            COMMAND if body.get(16..).is_some_and(format0::is_command) => has_commands = true,
             COMMAND => return false,
             _ => {}
         }
@@ -40,7 +40,7 @@ pub(super) fn is_segment(bytes: &[u8], walk: &Walk) -> bool {
 pub(super) fn convert(is_format0: bool, record: Record) -> Option<Record> {
     match record {
         Record::Entry(Entry { index, term, body: Body::Command(old) }) if is_format0 => {
-            let body = Body::Command(command::convert(&old.0)?);
+            let body = Body::Command(format0::convert_command(&old.0)?);
             Some(Record::Entry(Entry { index, term, body }))
         }
         record => Some(record),

@@ -6,7 +6,6 @@ pub mod rdb;
 pub mod redis_files;
 pub mod repository;
 pub mod restore;
-mod revisions;
 pub mod serve;
 #[cfg(test)]
 mod tests;

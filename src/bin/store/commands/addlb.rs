@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 
 use base::os::dns::Remote;
 
-use crate::cluster::{hosts, orders};
 use crate::data_dir::{DataDir, Node, ServerSettings};
 use crate::node::announce::LbAddresses;
 use crate::node::load_balancer::{self, Plan};
 use crate::node::{lifecycle, sockets};
+use crate::operator::{hosts, orders};
 use crate::options::command_line::AddLbArgs;
 use crate::output::{CommandResult, complain, say, suggestions};
 use crate::supervisor::{Reporter, Supervisor};

@@ -5,15 +5,15 @@ use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
 use base::os::dns::Remote;
 use serde_json::json;
 
-use crate::cluster::{Cluster, hosts};
 use crate::data_dir::command_lock::CommandLock;
 use crate::data_dir::{DataDir, Node};
 use crate::node::lifecycle;
 use crate::node::server::{self, Plan};
 use crate::node::sockets::{self, ListenAddresses, Port};
+use crate::operator::{Cluster, hosts};
 use crate::options::Origin;
 use crate::options::command_line::{AddSrvArgs, ServerArgs};
-use crate::output::{CommandResult, Failure, complain, prompt};
+use crate::output::{self, CommandResult, Failure, complain};
 use crate::process::reexec;
 use crate::supervisor::{Reporter, Startup, Supervisor};
 
@@ -164,12 +164,12 @@ fn stopped(data_dir: &DataDir) -> CommandResult<Vec<String>> {
 
 /// Asks at a terminal whether a new server is meant, and not one of the `stopped` ones.
 fn confirm_new(name: &str, stopped: &[String]) -> CommandResult {
-    let Some(meant) = stopped.first().filter(|_| prompt::is_possible()) else { return Ok(()) };
+    let Some(meant) = stopped.first().filter(|_| output::can_prompt()) else { return Ok(()) };
     let question = format!(
         "{name} would be a new server, but there are stopped ones: {}. Type `yes` to add {name}: ",
         stopped.join(", ")
     );
-    match prompt::is_answered_yes(&question)? {
+    match output::is_answered_yes(&question)? {
         true => Ok(()),
         false => Err(Failure::refused(format!(
             "nothing was changed: `store start {meant}` starts a stopped server"

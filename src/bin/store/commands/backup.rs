@@ -19,8 +19,8 @@ use transport::backups::link::{AboutRdb, Wanted};
 use transport::backups::{self, FetchError, Fetched, choose};
 
 use super::server_files::Files;
-use crate::cluster::Cluster;
 use crate::data_dir::DataDir;
+use crate::operator::Cluster;
 use crate::options::command_line::BackupArgs;
 use crate::output::{CommandResult, Failure, complain, time};
 use crate::process::signals;

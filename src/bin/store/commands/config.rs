@@ -20,7 +20,7 @@ use model::settings::{
 };
 use serde_json::json;
 
-use crate::cluster::{Cluster, access, orders, query};
+use crate::operator::{Cluster, access, orders, query};
 use crate::options::RawOptions;
 use crate::options::command_line::{ClusterArgs, ConfigAction, SettingsArgs};
 use crate::output::{CommandResult, Failure, complain, say, table};

@@ -15,8 +15,8 @@ use client::Access;
 use cluster::readiness;
 use transport::ClusterKey;
 
-use crate::cluster::query;
 use crate::data_dir::DataDir;
+use crate::operator::query;
 use crate::options::sources;
 use crate::output::{CommandResult, Failure};
 

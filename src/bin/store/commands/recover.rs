@@ -7,7 +7,7 @@ use super::server_files::Files;
 use crate::data_dir::command_lock::{CommandLock, Work};
 use crate::data_dir::{DataDir, Node, Settings, owner};
 use crate::options::command_line::RecoverArgs;
-use crate::output::{CommandResult, Failure, prompt, say, suggestions, time};
+use crate::output::{self, CommandResult, Failure, say, suggestions, time};
 use crate::process::logging;
 
 /// Runs `store recover`.
@@ -105,12 +105,12 @@ fn describe(survivor: &Survivor) {
 }
 
 fn confirmed() -> CommandResult<bool> {
-    if !prompt::is_possible() {
+    if !output::can_prompt() {
         return Err(Failure::usage(
             "nothing was changed: there is no terminal to ask for a confirmation; to continue \
              without one, add \
              --i-understand-data-may-be-lost",
         ));
     }
-    Ok(prompt::is_answered_yes("Type `yes` to continue: ")?)
+    Ok(output::is_answered_yes("Type `yes` to continue: ")?)
 }

@@ -125,7 +125,7 @@ pub(super) fn save_final(data_dir: &DataDir) -> CommandResult {
     else {
         return Ok(());
     };
-    let state = if servers.len() == 1 && !crate::cluster::is_spread(data_dir)? {
+    let state = if servers.len() == 1 && !crate::operator::is_spread(data_dir)? {
         Some(state_of(&node.dir)?)
     } else {
         None

@@ -8,9 +8,9 @@ use cluster::ids::FolderId;
 use storage::identity::Folder;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::Cluster;
-use crate::cluster::orders::{self, OrderChannel, RETRY_AFTER, ordered};
 use crate::data_dir::{DataDir, Node, owner};
+use crate::operator::Cluster;
+use crate::operator::orders::{self, OrderChannel, RETRY_AFTER, ordered};
 use crate::options::command_line::RemoveArgs;
 use crate::output::{CommandResult, Failure, complain};
 

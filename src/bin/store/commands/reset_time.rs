@@ -2,7 +2,7 @@
 
 use cluster::control::Order;
 
-use crate::cluster::orders;
+use crate::operator::orders;
 use crate::options::command_line::ClusterArgs;
 use crate::output::{CommandResult, say};
 

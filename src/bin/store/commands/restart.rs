@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 use cluster::status::{Status, Vote};
 
 use super::start::{self, CheckedNode};
-use crate::cluster::{Cluster, access, query};
 use crate::data_dir::{DataDir, Node, Settings};
 use crate::node::preflight::Claimed;
+use crate::operator::{Cluster, access, query};
 use crate::options::command_line::RestartArgs;
 use crate::output::{CommandResult, Failure, complain, say};
 use crate::process::handover::Keeper;

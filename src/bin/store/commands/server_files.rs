@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use tools::backup::repository::Location;
 
-use crate::cluster::query;
 use crate::data_dir::{DataDir, Node, Settings, is_folder};
+use crate::operator::query;
 use crate::options::command_line::{DEFAULT_DIR, DataDirArgs, data_folder};
 use crate::options::values;
 use crate::output::{CommandResult, Failure, complain, suggestions};

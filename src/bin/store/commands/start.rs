@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::cluster::hosts;
 use crate::data_dir::{DataDir, Node, ServerSettings, Settings, owner};
 use crate::node::preflight::{Claimed, Needs};
 use crate::node::server;
+use crate::operator::hosts;
 use crate::options::command_line::StartArgs;
 use crate::options::{LbOptions, OF_ONE_NODE, Origin, RawOptions, ServerOptions};
 use crate::output::{CommandResult, Failure, say};

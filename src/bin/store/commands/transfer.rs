@@ -2,7 +2,7 @@
 
 use cluster::control::{Order, OrderOutcome};
 
-use crate::cluster::orders::{self, OrderChannel};
+use crate::operator::orders::{self, OrderChannel};
 use crate::options::command_line::TransferArgs;
 use crate::output::{CommandResult, Failure};
 

@@ -23,7 +23,7 @@ use anyhow::Context;
 use base::os::files::FILE_MODE;
 use serde::{Deserialize, Serialize};
 
-use super::{DataDir, orphans, owner};
+use super::{DataDir, owner};
 use crate::output::{CommandResult, Failure, complain, suggestions};
 use crate::process::state;
 
@@ -75,7 +75,7 @@ impl CommandLock {
     /// folders were deleted.
     pub(crate) fn to_start(data_dir: &DataDir) -> CommandResult<CommandLock> {
         let mut lock = Self::wait(data_dir)?;
-        orphans::refuse(data_dir)?;
+        super::refuse_orphans(data_dir)?;
         if let Some(note) = Note::read(data_dir) {
             note.refuse(data_dir)?;
             note.tell(data_dir)?;

@@ -10,12 +10,12 @@ use tracing::{info, warn};
 use super::announce::{Announcement, LbAddresses};
 use super::sockets::{self, LB_PORTS, ListenAddresses, Reserved};
 use super::{auto_restart, lifecycle};
-use crate::cluster::orders;
 use crate::data_dir::command_lock::CommandLock;
 use crate::data_dir::settings::keep_private;
 use crate::data_dir::{DataDir, LbSettings, Node, Settings};
+use crate::operator::orders;
 use crate::options::command_line::{AddLbArgs, LbArgs};
-use crate::options::sources::precedence::{self, Table};
+use crate::options::sources::{self, Table};
 use crate::options::{LbOptions, Parsed, RawOptions};
 use crate::output::{CommandResult, Failure};
 use crate::process::{reexec, signals, spawn_without_signals};
@@ -50,7 +50,7 @@ pub(crate) fn plan(
         }
     };
     let before = recorded.as_ref().map_or_else(RawOptions::default, |lb| lb.options.clone());
-    let parsed = precedence::combine(parsed, &before, Table::Lb)?;
+    let parsed = sources::combine(parsed, &before, Table::Lb)?;
     let raw = parsed.raw.only::<LbOptions>();
     let place = recorded.map(|lb| [lb.client, lb.server]);
     let is_new = place.is_none();

@@ -9,13 +9,13 @@ use server::config::HttpAccess;
 use transport::{ClusterKey, ConnectError};
 
 use super::sockets::{self, ListenAddresses, Port, Purpose, Reserved};
-use crate::cluster::{link, query};
 use crate::data_dir::{DataDir, Node, Settings};
+use crate::operator::query;
 use crate::options::RawOptions;
 use crate::options::values::{self, HttpAddress};
 use crate::output::{CommandResult, Failure};
 use crate::process::logging::writer::append_to;
-use crate::process::{logging, open_files, ports};
+use crate::process::{logging, open_files, state};
 
 /// What a start needs.
 pub(crate) struct Needs {
@@ -148,7 +148,7 @@ impl Needs {
         claimed.paths.push((file.clone(), node.name.clone()));
         match node
             .running()
-            .is_some_and(|pid| ports::has_unix_socket(pid, &file.path) != Some(false))
+            .is_some_and(|pid| state::has_unix_socket(pid, &file.path) != Some(false))
         {
             true => Ok(()),
             false => query::wait_for(async { file.probe() })?.map_err(Failure::usage_of),
@@ -161,7 +161,7 @@ fn check_key(data_dir: &DataDir, node: &Node, peer: SocketAddr) -> CommandResult
     let file = data_dir.key_file();
     let key = ClusterKey::load(&file).map_err(Failure::usage_of)?;
     let greeting = async {
-        let (endpoint, ..) = link::greet(peer, &key).await?;
+        let (endpoint, ..) = query::greet(peer, &key).await?;
         endpoint.close().await;
         Ok(())
     };

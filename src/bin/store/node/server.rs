@@ -11,12 +11,12 @@ use tracing::warn;
 use super::announce::Announcement;
 use super::sockets::{self, LOOPBACK, ListenAddresses, Port, Reserved};
 use super::{auto_restart, lifecycle};
-use crate::cluster;
 use crate::data_dir::command_lock::CommandLock;
 use crate::data_dir::settings::keep_private;
 use crate::data_dir::{DataDir, Node, ServerSettings, Settings};
+use crate::operator;
 use crate::options::command_line::{AddSrvArgs, ServerArgs};
-use crate::options::sources::precedence::{self, Table};
+use crate::options::sources::{self, Table};
 use crate::options::values::{self, LB_SERVER_PORT};
 use crate::options::{Parsed, RawOptions, ServerOptions};
 use crate::output::{CommandResult, Failure, REMOVED};
@@ -54,7 +54,7 @@ pub(crate) fn plan(
     // A server that was never registered is unknown to all others, so it may move.
     let recorded = settings.as_ref().filter(|server| server.registered);
     let before = recorded.map_or_else(RawOptions::default, |server| server.options.clone());
-    let parsed = &precedence::combine(parsed, &before, Table::Server)?;
+    let parsed = &sources::combine(parsed, &before, Table::Server)?;
     let raw = parsed.raw.only::<ServerOptions>();
     let options: ServerOptions = raw.read()?;
     options.check()?;
@@ -101,13 +101,13 @@ pub(crate) fn load_balancers(
         }
     }
     if recorded.is_empty() {
-        known.extend(cluster::hosts::lbs_in_use(data_dir)?);
+        known.extend(operator::hosts::lbs_in_use(data_dir)?);
     }
     if !known.is_empty() {
         return Ok(known);
     }
     match lbs::each_of_environment().map_err(Failure::usage)? {
-        Some(named) => Ok(cluster::registration(&named)?.into_iter().map(Remote::from).collect()),
+        Some(named) => Ok(operator::registration(&named)?.into_iter().map(Remote::from).collect()),
         None => Ok(vec![SocketAddr::new(LOOPBACK, LB_SERVER_PORT).into()]),
     }
 }

@@ -13,12 +13,12 @@ use frontend::PortOptions;
 use nix::errno::Errno;
 use tracing::warn;
 
-use crate::cluster::{access, query};
 use crate::data_dir::{DataDir, Node, Settings};
+use crate::operator::{access, query};
 use crate::options::command_line::AddressArgs;
 use crate::options::values::{HttpAddress, LB_SERVER_PORT};
 use crate::output::{CommandResult, Failure};
-use crate::process::{ports, reexec};
+use crate::process::{reexec, state};
 
 /// The default address for everything that listens.
 pub(crate) const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -150,7 +150,7 @@ pub(super) fn probe(
     let is_udp = purpose == Purpose::SERVERS;
     let owner = |at| reserved.iter().find(|it| at == if is_udp { it.peer } else { it.client });
     bind(place, purpose, owner, |address| {
-        let is_own = |pid| ports::is_only_of(pid, purpose.protocol, address) != Some(false);
+        let is_own = |pid| state::is_only_of(pid, purpose.protocol, address) != Some(false);
         let bound = match is_udp {
             true => UdpSocket::bind(address).map(drop),
             false => listen_at_any_family(address).map(drop),

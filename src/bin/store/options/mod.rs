@@ -5,7 +5,7 @@
 //! | `command_line` | the commands, their options and their help |
 //! | `node` | the options of servers and load balancers, and their defaults |
 //! | `cluster_settings` | which of those are settings of the cluster |
-//! | `values`, `port_values` | the parsers of values |
+//! | `values` | the parsers of values |
 //! | `sources` | variables, the configuration file, memcached's flags, and which value counts |
 //! | `raw`, `origin` | options as text, which is how they are recorded, and where each comes from |
 
@@ -13,7 +13,6 @@ mod cluster_settings;
 pub(crate) mod command_line;
 mod node;
 mod origin;
-mod port_values;
 mod raw;
 pub(crate) mod sources;
 #[cfg(test)]

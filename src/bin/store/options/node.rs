@@ -24,7 +24,6 @@ use model::settings::{EvictionPolicy, KeyspaceEvents};
 use server::config::{BackupPlan, HttpAccess, ServerConfig};
 use tools::backup::repository::Location;
 
-use super::port_values;
 use super::values::{self, AnswerWithin, HttpAddress};
 use crate::output::{CommandResult, Failure};
 use crate::process::open_files;
@@ -202,7 +201,7 @@ impl LbOptions {
 #[derive(Args, Clone, Debug)]
 pub(crate) struct SentinelPort {
     /// The load balancer answers Redis Sentinel's clients at this port, usually 26379
-    #[arg(long, default_value = "off", value_parser = port_values::optional, value_name = "PORT")]
+    #[arg(long, default_value = "off", value_parser = values::optional, value_name = "PORT")]
     pub(crate) sentinel_port: HttpAddress,
 }
 
@@ -248,7 +247,7 @@ pub(crate) struct ClientPort {
     idle_timeout: Duration,
     /// Memory limit for unread replies and half-sent requests, for all clients together. auto: a
     /// quarter of the memory that the process may use, and at most 1g
-    #[arg(long, default_value = "auto", value_parser = port_values::buffers, value_name = "SIZE")]
+    #[arg(long, default_value = "auto", value_parser = values::buffers, value_name = "SIZE")]
     client_buffers: u64,
     /// Answer clients within this time, if need be with an error, unless they wait behind long work;
     /// 100ms to 10s. auto: 2300ms, but Redis's clients wait through an outage of up to 50s
@@ -261,11 +260,11 @@ pub(crate) struct ClientPort {
     #[arg(short = 's', long, value_parser = values::file, value_hint = FilePath, value_name = "PATH")]
     unix_socket: Option<PathBuf>,
     /// Permissions of the Unix socket, in octal: 770 lets the group in
-    #[arg(short = 'a', long, default_value = "700", value_parser = port_values::mode, value_name = "MODE")]
+    #[arg(short = 'a', long, default_value = "700", value_parser = values::mode, value_name = "MODE")]
     unix_mask: u32,
     /// Proxies that may name their clients by the PROXY protocol, e.g. 10.0.0.7,10.0.1.0/24,unix
-    #[arg(long, value_parser = port_values::proxy, value_delimiter = ',', value_name = "FROM")]
-    proxy_protocol: Vec<port_values::Proxy>,
+    #[arg(long, value_parser = values::proxy, value_delimiter = ',', value_name = "FROM")]
+    proxy_protocol: Vec<values::Proxy>,
     /// Clients may end this node by `shutdown`; `=false` forbids it again
     #[arg(
         short = 'A', long, action = ArgAction::Set, num_args = 0..=1, require_equals = true,

@@ -2,29 +2,22 @@
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `failure` | errors and exit codes |
 //! | `suggestions` | suggested commands, ready to be typed |
 //! | `table`, `time`, `backup_schedule` | aligned tables, points in time, the state of backups |
-//! | `prompt` | questions at a terminal |
 
 pub(crate) mod backup_schedule;
-mod failure;
-pub(crate) mod prompt;
 pub(crate) mod suggestions;
 pub(crate) mod table;
 pub(crate) mod time;
 
+use std::fmt;
 use std::io::{self, IsTerminal, Write};
 
+use anyhow::Context;
+use base::input::without_passwords;
 use base::os::terminal;
 
-pub(crate) use complain;
-pub(crate) use emit;
-pub(crate) use failure::{CommandResult, Failure, REMOVED, exit_with};
-pub(crate) use say;
-
-#[cfg(test)]
-pub(crate) use failure::USAGE;
+use crate::process::reexec;
 
 /// Prints a line for people to standard output, with suggested commands ready to be typed. Unlike
 /// `println!`, it does not panic if the reader has gone (`| head`).
@@ -56,4 +49,114 @@ macro_rules! complain {
     ($($arg:tt)*) => {
         $crate::process::logging::writer::complain(&$crate::output::suggestions::typeable(&format!($($arg)*)))
     };
+}
+
+pub(crate) use {complain, emit, say};
+
+// The failure of a command: its message and its exit code.
+
+/// The result of a command.
+pub(crate) type CommandResult<T = ()> = Result<T, Failure>;
+
+/// What happened, where, and what to do about it, with the process's exit code.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Failure {
+    /// The exit code: one of the constants below.
+    pub(crate) code: u8,
+    /// The message for people.
+    pub(crate) message: String,
+    /// Whether the problem may pass without anyone's help. A node that served is then restarted.
+    pub(crate) heals: bool,
+}
+
+/// The store refused.
+pub(crate) const REFUSED: u8 = 1;
+/// The command line is wrong, or a file that it uses cannot be read or written.
+pub(crate) const USAGE: u8 = 2;
+/// The cluster does not answer, or the outcome is unknown.
+pub(crate) const UNREACHABLE: u8 = 3;
+/// An operator has removed this server. It must not be restarted automatically.
+pub(crate) const REMOVED: u8 = 4;
+
+impl Failure {
+    /// A failure with exit code [`REFUSED`].
+    pub(crate) fn refused(message: impl Into<String>) -> Self {
+        Failure { code: REFUSED, message: message.into(), heals: false }
+    }
+
+    /// A failure with exit code [`USAGE`].
+    pub(crate) fn usage(message: impl Into<String>) -> Self {
+        Failure { code: USAGE, message: message.into(), heals: false }
+    }
+
+    /// A failure with exit code [`USAGE`] that has a cause.
+    pub(crate) fn usage_of(error: impl Into<anyhow::Error>) -> Self {
+        Failure { code: USAGE, ..error.into().into() }
+    }
+
+    /// The messages of several failures, each on a line of its own.
+    pub(crate) fn messages(failures: &[Failure]) -> String {
+        failures.iter().map(|failure| &*failure.message).collect::<Vec<_>>().join("\n")
+    }
+
+    /// A failure with exit code [`UNREACHABLE`].
+    pub(crate) fn unreachable(message: impl Into<String>) -> Self {
+        Failure { code: UNREACHABLE, message: message.into(), heals: false }
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&suggestions::typeable(&without_passwords(&self.message)))
+    }
+}
+
+impl From<anyhow::Error> for Failure {
+    fn from(error: anyhow::Error) -> Self {
+        let code = if error.is::<server::Removed>() { REMOVED } else { REFUSED };
+        let heals = server::may_heal(&error, reexec::has_served());
+        Failure { code, message: chain(&error), heals }
+    }
+}
+
+/// Ends the process with the help, or with the fault of its command line.
+pub(crate) fn exit_with(error: &clap::Error) -> ! {
+    let text = error.to_string();
+    let shown = without_passwords(&text);
+    if !error.use_stderr() || shown == text {
+        error.exit();
+    }
+    complain!("{}", shown.trim_end());
+    std::process::exit(error.exit_code())
+}
+
+/// The error and its causes, without those that are already in the text.
+fn chain(error: &anyhow::Error) -> String {
+    error.chain().fold(String::new(), |text, cause| match cause.to_string() {
+        cause if text.contains(&cause) => text,
+        cause if text.is_empty() => cause,
+        cause => format!("{text}: {cause}"),
+    })
+}
+
+/// Whether there is a terminal for questions.
+pub(crate) fn can_prompt() -> bool {
+    io::stdin().is_terminal()
+}
+
+/// Shows `text`, and waits until somebody presses Enter.
+pub(crate) fn wait_for_enter(text: &str) -> anyhow::Result<()> {
+    is_answered_yes(text).map(|_| ())
+}
+
+/// Asks `question`, and returns whether the answer is `yes`. The caller must not have changed
+/// anything yet, because the error says so.
+pub(crate) fn is_answered_yes(question: &str) -> anyhow::Result<bool> {
+    let mut answer = String::new();
+    let mut out = io::stdout();
+    out.write_all(question.as_bytes())
+        .and_then(|()| out.flush())
+        .and_then(|()| io::stdin().read_line(&mut answer))
+        .context("nothing was changed")?;
+    Ok(answer.trim().eq_ignore_ascii_case("yes"))
 }

@@ -8,14 +8,13 @@
 //! | `image` | what differs in our container image |
 //! | `open_files` | how many files it may open |
 //! | `logging` | the log of a node, and slow requests as spans |
-//! | `state`, `ports` | whether any process runs, is suspended or exits, and where it listens |
+//! | `state` | whether any process runs, is suspended or exits, and where it listens |
 
 pub(crate) mod handover;
 pub(crate) mod image;
 pub(crate) mod lifeline;
 pub(crate) mod logging;
 pub(crate) mod open_files;
-pub(crate) mod ports;
 pub(crate) mod reexec;
 pub(crate) mod signals;
 pub(crate) mod state;

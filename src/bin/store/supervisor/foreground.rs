@@ -13,11 +13,16 @@ use anyhow::Context;
 use base::os::sync::locked;
 use base::os::systemd;
 use nix::sys::signal::{SigSet, Signal, kill};
+use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 use tracing::{info, warn};
 
+use super::Supervisor;
 use super::stop::POLL;
+use crate::data_dir::command_lock::CommandLock;
 use crate::data_dir::{DataDir, Node, Settings};
+use crate::node::auto_restart::{CALM, pause_after};
+use crate::options::RawOptions;
 use crate::output::{CommandResult, Failure};
 use crate::process::lifeline::{self, Greeting};
 use crate::process::logging;
@@ -199,5 +204,69 @@ fn labelled(name: &str, line: &str, format: LogFormat) -> String {
         (LogFormat::Json, None) => {
             format!("{}\n", serde_json::json!({ "node": name, "fields": { "message": line } }))
         }
+    }
+}
+
+// Starts the dead nodes of a `store up --foreground` again, as they ran before.
+//
+// A node stays down if an operator has stopped or removed it. Nothing is started while another
+// command has the folder's lock: `store restart` stops nodes, too.
+
+/// Remembers the restarts, so that the pauses between them grow.
+pub(crate) struct Watchdog<'a> {
+    foreground: &'a Foreground,
+    /// What load balancers need at each start, and do not record.
+    for_lbs: RawOptions,
+    /// For each node, its last restart, and how many came shortly before that.
+    restarts: BTreeMap<String, (Instant, u32)>,
+}
+
+impl<'a> Watchdog<'a> {
+    pub(crate) fn new(foreground: &'a Foreground, for_lbs: RawOptions) -> Self {
+        Watchdog { foreground, for_lbs, restarts: BTreeMap::new() }
+    }
+
+    /// Starts the nodes that are due. It does not wait for them: their logs tell how they fare.
+    pub(crate) fn look(&mut self) -> CommandResult {
+        // The first process of a container also inherits the children of others.
+        while waitpid(None, Some(WaitPidFlag::WNOHANG)).is_ok_and(|it| it.pid().is_some()) {}
+        let (data_dir, format) = (&self.foreground.data_dir, self.foreground.format);
+        let nodes = data_dir.nodes()?;
+        if nodes.iter().all(|node| self.due(node).is_none()) {
+            return Ok(());
+        }
+        let Some(lock) = CommandLock::try_take(data_dir)? else { return Ok(()) };
+        lock.refuse_unfinished()?;
+        let supervisor = Supervisor { data_dir, lock };
+        for node in nodes {
+            let Some(settings) = self.due(&node) else { continue };
+            let last = self.restarts.get(&node.name).filter(|(at, _)| at.elapsed() < CALM);
+            let failures = last.map_or(0, |(_, failures)| failures + 1);
+            self.restarts.insert(node.name.clone(), (Instant::now(), failures));
+            warn!("{} has ended, and starts again", node.name);
+            match settings {
+                Settings::LoadBalancer(_) => supervisor.start_lb(&node.name, &self.for_lbs, format),
+                _ => supervisor.start_server(&node.name, &RawOptions::default(), format),
+            }?;
+        }
+        Ok(())
+    }
+
+    /// The settings of a node that should be started now.
+    fn due(&self, node: &Node) -> Option<Settings> {
+        let last = self.restarts.get(&node.name);
+        // Orders come before the end of a node, so they are looked at after it.
+        if node.running().is_some()
+            || last.is_some_and(|(at, failures)| at.elapsed() < pause_after(*failures))
+            || self.foreground.is_stopped_by_operator(node)
+            || self.foreground.is_ending()
+        {
+            return None;
+        }
+        node.readable_settings().filter(|settings| match settings {
+            Settings::LoadBalancer(_) => true,
+            Settings::Server(server) => server.registered && !server.removed,
+            Settings::Fixed(_) => false,
+        })
     }
 }

@@ -7,19 +7,15 @@
 //! | --- | --- |
 //! | `background` | one started process, and its announcements |
 //! | `startup` | a server's way from its start to its vote |
-//! | `registrations` | which load balancers have accepted a starting server |
 //! | `reporter` | how a start is reported: as text, or as JSON |
 //! | `foreground` | shows the logs of a folder's nodes, and ends them with this process |
-//! | `watchdog` | starts dead nodes again |
 //! | `stop` | the end of processes |
 
 mod background;
 mod foreground;
-mod registrations;
 mod reporter;
 mod startup;
 pub(crate) mod stop;
-mod watchdog;
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
@@ -36,10 +32,9 @@ use crate::process::lifeline;
 use crate::process::logging::writer::{LogFormat, append_to};
 
 pub(crate) use background::Background;
-pub(crate) use foreground::Foreground;
+pub(crate) use foreground::{Foreground, Watchdog};
 pub(crate) use reporter::Reporter;
 pub(crate) use startup::Startup;
-pub(crate) use watchdog::Watchdog;
 
 /// Starts the nodes of a data folder. No other command changes the folder until this is dropped.
 pub(crate) struct Supervisor<'a> {

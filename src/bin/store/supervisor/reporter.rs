@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::json;
 use server::config::{Arriving, Progress};
 
-use crate::cluster::access;
+use crate::operator::access;
 use crate::options::ClientPort;
 use crate::output::{emit, say};
 

@@ -6,7 +6,7 @@ use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::data_dir::{DataDir, Node, Settings, orphans, owner};
+use crate::data_dir::{self, DataDir, Node, Settings, owner};
 use crate::output::{CommandResult, Failure, complain, say};
 use crate::process::state::{self, ProcessState};
 
@@ -93,7 +93,7 @@ pub(crate) fn end_all(data_dir: &DataDir) -> CommandResult<bool> {
 
 /// Ends the nodes that run though their folder was deleted. Returns whether there were any.
 pub(crate) fn end_orphans(data_dir: &DataDir) -> CommandResult<bool> {
-    let orphans = orphans::of(data_dir);
+    let orphans = data_dir::orphans_of(data_dir);
     let any = !orphans.is_empty();
     end(orphans.into_iter().map(|(node, pid)| Process { node, pid, is_orphan: true })).map(|()| any)
 }

@@ -6,8 +6,7 @@ use std::time::Duration;
 use frontend::Batch;
 use model::operation::Operation;
 use model::request::{Kind, Left, Request};
-use model::response::Response;
-use model::response::refusal::Refusal;
+use model::response::{Refusal, Response};
 
 use crate::oracle::Violation;
 use crate::rng::Rng;

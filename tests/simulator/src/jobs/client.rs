@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use frontend::MAX_PAUSE;
 use model::limits::{LONGEST_FAILOVER, REQUEST_DEADLINE};
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::transaction::ReplyForm;
 
 use super::finish::Phase;

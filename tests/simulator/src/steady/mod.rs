@@ -8,7 +8,7 @@ mod pauses;
 
 use std::collections::BTreeMap;
 
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use raft::{NodeId, RoleKind};
 
 use crate::answers::is_refusal;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use model::limits::REQUEST_DEADLINE;
 use model::request::Request;
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::version::LONG_WORK;
 
 use crate::answers::is_refusal;

@@ -15,9 +15,8 @@ use super::shared::{Event, Shared};
 use crate::api::transaction::{Op, Transaction, TransactionError};
 use crate::transfer::batch::Batch;
 use crate::transfer::record::select;
-use crate::transfer::redis::left::{place, shown};
 use crate::transfer::redis::libraries::Libraries;
-use crate::transfer::redis::report::CopyError;
+use crate::transfer::redis::report::{CopyError, place, shown};
 use crate::transfer::redis::snapshot::Loader;
 use crate::transfer::spool::spool_failed;
 

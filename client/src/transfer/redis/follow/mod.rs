@@ -12,9 +12,7 @@ mod backlog;
 mod hold;
 mod obstacles;
 mod receive;
-mod release;
 mod shared;
-mod wire;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,15 +25,14 @@ use tokio::time::{Instant, sleep, timeout};
 use super::check::Forecast;
 use super::compare::{Comparer, Comparison};
 use super::info::Info;
-use super::link::{Link, Reply, SourceError};
+use super::link::{Link, Reply, SourceError, Url};
 use super::reader::Reader;
 use super::report::CopyError;
 use super::target::databases;
-use super::url::Url;
 use crate::api::cluster::Cluster;
 use crate::connection::access::Access;
+use hold::release;
 use obstacles::{check_primary, obstacles};
-use release::release;
 use shared::{Shared, State};
 
 pub use hold::repair;

@@ -9,10 +9,9 @@ use crate::api::transaction::{Op, Transaction, TransactionError};
 use crate::connection::access::Access;
 use crate::transfer::record::select;
 use crate::transfer::redis::journal::Journal;
-use crate::transfer::redis::link::{Link, SourceError};
+use crate::transfer::redis::link::{Link, SourceError, Url};
 use crate::transfer::redis::report::{CopyError, Report};
 use crate::transfer::redis::target::{Limit, databases};
-use crate::transfer::redis::url::Url;
 
 /// What a follower tells while it works.
 #[derive(Clone, Debug)]

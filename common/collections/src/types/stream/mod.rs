@@ -17,16 +17,61 @@
 //! The entries come last, right after the header. So adding one is one splice at the end, and
 //! trimming is one splice that also replaces the header.
 
-mod fields;
 mod groups;
 mod id;
 mod log;
-mod parts;
 #[cfg(test)]
 mod tests;
 
-pub use fields::StreamEntry;
+use crate::entry::Entry;
+use groups::{CONSUMERS, GROUPS, OF_GROUP, PENDING};
+use id::take_ordered;
+use log::{HEADER, NAMES};
+
 pub use groups::{Consumer, Group, Pending};
 pub use id::StreamId;
-pub use log::Stream;
-pub use parts::StreamPart;
+pub use log::{Stream, StreamEntry};
+
+/// A part of a stream.
+#[derive(Clone, Copy, Debug)]
+pub enum StreamPart<'a> {
+    /// The names that most entries have, as they are stored.
+    CommonNames(&'a [u8]),
+    /// An entry.
+    Entry(StreamEntry<'a>),
+    /// A group, with its name.
+    Group(&'a [u8], Group),
+    /// A consumer of some group, with its name.
+    Consumer(&'a [u8], Consumer),
+    /// An entry that is pending in some group.
+    Pending(Pending),
+}
+
+impl<'a> StreamPart<'a> {
+    /// The part that this is. `None` for the header and the indexes. `common_names` is empty if
+    /// they are not known.
+    pub fn of(Entry { key, value }: Entry<'a>, common_names: &'a [u8]) -> Option<Self> {
+        match key {
+            HEADER => None,
+            NAMES => Some(StreamPart::CommonNames(value)),
+            [GROUPS, name @ ..] => Some(StreamPart::Group(name, Group::decode(value))),
+            [OF_GROUP, rest @ ..] => {
+                let mut rest = rest;
+                take_ordered(&mut rest);
+                match rest {
+                    [CONSUMERS, name @ ..] => {
+                        Some(StreamPart::Consumer(name, Consumer::decode(value)))
+                    }
+                    [PENDING, id @ ..] => {
+                        Some(StreamPart::Pending(Pending::decode(StreamId::decode(id), value)))
+                    }
+                    _ => None,
+                }
+            }
+            id => {
+                let id = StreamId::decode(id);
+                Some(StreamPart::Entry(StreamEntry { id, common_names, encoded: value }))
+            }
+        }
+    }
+}

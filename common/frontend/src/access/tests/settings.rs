@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU32;
 
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::settings::{Change, PasswordHash, Source, StoredUser};
 
 use super::*;

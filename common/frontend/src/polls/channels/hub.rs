@@ -8,12 +8,10 @@ use bytes::Bytes;
 use model::operation::{Audience, EventId, Messages};
 use model::request::channels::Registration;
 use model::request::poll::{Answer, MessagesPoll, PollKind};
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::transaction::{Reply, Transaction};
 
-use super::departure::Departure;
-use super::fan_out::STEP_BYTES;
-use super::subscribers::{Dismissal, Mail, Subscribers};
+use super::subscribers::{Departure, Dismissal, Mail, STEP_BYTES, Subscribers};
 use crate::batch::Finished;
 use crate::polls::poller::{Call, Outcome, Poller};
 

@@ -18,36 +18,33 @@
 //! | --- | --- |
 //! | `hub` | the cursor, and the requests to the leader |
 //! | `subscribers` | who has subscribed to what, and what the cluster must be told |
-//! | `fan_out` | messages become mail |
-//! | `departure` | a subscriber that moves to the next process |
 //! | `pending` | requests that must not overtake a subscription |
-//! | `runner` | the task that connects the hub with a service and a clock |
 
-mod departure;
-mod fan_out;
 mod hub;
 pub(crate) mod pending;
-pub(super) mod runner;
 mod subscribers;
 #[cfg(test)]
 mod tests;
 
+use std::future::poll_fn;
 use std::hash::{BuildHasher, RandomState};
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::task::Waker;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use base::os::sync::locked;
 use bytes::Bytes;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use super::poller::Call;
-use crate::batch::Finished;
+use crate::batch::{Finished, Returning, Service};
 use hub::Hub;
 
-pub use departure::Departure;
 pub use hub::HubRequest;
 pub use protocol::{Change, Topic};
-pub use subscribers::{Dismissal, Mail};
+pub use subscribers::{Departure, Dismissal, Mail};
 
 /// The hub of a port. Clones share it. Its times count from any fixed moment.
 #[derive(Clone)]
@@ -149,4 +146,43 @@ impl Drop for Subscriber {
         hub.subscribers.leave(self.id);
         hub.waker.wake_by_ref();
     }
+}
+
+// The task that runs a hub: it takes the requests to the service, and keeps the time.
+
+/// Runs until `stop` is cancelled and the hub has nothing left to tell the cluster.
+pub(crate) async fn run_hub(
+    channels: Channels,
+    service: Arc<dyn Service>,
+    answer_within: Duration,
+    stop: CancellationToken,
+) {
+    let began = Instant::now();
+    let mut sent: Vec<(HubRequest, Returning)> = Vec::new();
+    let mut timer = pin!(tokio::time::sleep_until(began));
+    let mut stopped = pin!(stop.cancelled());
+    let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+    channels.hub().waker = waker;
+    poll_fn(|cx| {
+        let now = began.elapsed();
+        sent.retain_mut(|(request, back)| {
+            let Poll::Ready(finished) = Pin::new(back).poll(cx) else { return true };
+            channels.handle_answer(now, *request, finished);
+            false
+        });
+        while let Some((request, call)) = channels.poll(now) {
+            sent.retain(|(earlier, _)| *earlier != request);
+            sent.push((request, call.submit(&*service, answer_within)));
+            cx.waker().wake_by_ref();
+        }
+        if let Some(at) = channels.timeout() {
+            timer.as_mut().reset(began + at);
+            if at <= now || timer.as_mut().poll(cx).is_ready() {
+                cx.waker().wake_by_ref();
+            }
+        }
+        let is_done = channels.hub().is_done();
+        if is_done { stopped.as_mut().poll(cx) } else { Poll::Pending }
+    })
+    .await;
 }

@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use model::limits::MAX_UNREAD_MESSAGE_BYTES;
 use model::operation::{Audience, EventId, Message, Omission, TopicKind};
 use model::request::poll::{Answer, MessagesAnswer, MessagesPoll, Poll};
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::transaction::Reply;
 
 use super::*;

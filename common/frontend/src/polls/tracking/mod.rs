@@ -20,17 +20,13 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `table` | who has read which key, and who follows which prefix |
 //! | `mailboxes` | the invalidations that wait for each client |
 //! | `caches` | turns footprints and changes into invalidations |
 //! | `cursor` | follows the changes at the leader |
-//! | `fences` | tells when the changes before a reply or a message are posted |
 
 mod caches;
 mod cursor;
-mod fences;
 mod mailboxes;
-mod table;
 #[cfg(test)]
 mod tests;
 
@@ -51,11 +47,10 @@ use super::poller::Call;
 use crate::batch::{Finished, Returning, Service};
 use crate::introspection::Counters;
 use caches::Caches;
-use cursor::Cursor;
-use fences::Fences;
+use cursor::{Cursor, Fences};
 
+pub(crate) use cursor::Fence;
 pub use cursor::SILENCE;
-pub(crate) use fences::Fence;
 
 /// The tracker of a port. Clones share it. Its times count from any fixed moment.
 #[derive(Clone, Default)]

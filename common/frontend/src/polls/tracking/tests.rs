@@ -2,7 +2,7 @@
 
 use model::operation::EventId;
 use model::request::poll::{Answer, Changed, ChangesAnswer};
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::transaction::Reply;
 use protocol::TrackingMode;
 

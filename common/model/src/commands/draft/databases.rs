@@ -3,10 +3,13 @@
 use bytes::Bytes;
 
 use super::budget::BYTES_PER_ITEM;
-use super::changes::Changed;
+use super::changes::{Changed, Item};
+use super::effects::{Edit, Effect};
 use super::items::{Draft, is_lock};
+use super::numbering::{Swap, Swapped};
+use super::reply::Reply;
 use super::source::Size;
-use crate::operation::ItemType;
+use crate::operation::{CHANNELS_DB, ItemType};
 
 impl Draft<'_> {
     /// Empties a database. In database 0, locks stay.
@@ -85,4 +88,135 @@ impl Draft<'_> {
     fn unapplied_keys(&self, db: u8) -> usize {
         self.changed.len() + self.source.unapplied_keys(self.numbering.swap().origin(db))
     }
+}
+
+// Exchanges the items of two databases.
+//
+// The two exchange their numbers, which takes the same time at any size. Their watchers must then list
+// them again. So small databases are flushed instead, and their items are stored anew, each with its
+// event.
+
+/// Two databases are small up to so many items and bytes together.
+const SMALL_ITEMS: u64 = 100;
+const SMALL_BYTES: u64 = 1024 * 1024;
+
+const LOCK_CHANGED: Reply = Reply::fixed_error(
+    "STORELIMIT the transaction changes a lock of `client lock` before SWAPDB, not executed: send \
+     the two separately",
+);
+
+const LOCK_IN_THE_WAY: Reply = Reply::fixed_error(
+    "STORELIMIT a lock of `client lock` stays in database 0, and the other database has the same \
+     key, not executed: rename that key",
+);
+
+impl Draft<'_> {
+    /// Swaps two different databases, without notifications. As at a flush, locks stay.
+    ///
+    /// # Errors
+    /// An item would replace a lock, or the transaction has changed one. Also as [`Draft::step`].
+    pub fn swap(&mut self, both: [u8; 2]) -> Result<(), Reply> {
+        let [one, other] = both.map(|db| self.size(db));
+        let is_small =
+            one.items + other.items <= SMALL_ITEMS && one.bytes + other.bytes <= SMALL_BYTES;
+        // A flush spares only the locks of the source, not those that a swap has brought.
+        if is_small && self.numbering.0.is_none() {
+            self.move_items(both)
+        } else {
+            self.renumber(both)
+        }
+    }
+
+    fn renumber(&mut self, both: [u8; 2]) -> Result<(), Reply> {
+        let step = Swap::NONE.then(both);
+        let new = || Box::new(Swapped { swap: Swap::NONE, locks: self.source.locks() });
+        let locks = self.numbering.0.get_or_insert_with(new).locks.len();
+        self.spend((locks + self.changed.len()) * BYTES_PER_ITEM)?;
+        if both.contains(&0) {
+            self.check_locks(step.origin(0))?;
+        }
+        let Some(swapped) = &mut self.numbering.0 else { unreachable!("it was just set") };
+        swapped.swap = swapped.swap.then(both);
+        self.flushes = step.origins(self.flushes);
+        for ((db, key), mut changed) in self.changed.drain() {
+            let origin = changed.as_mut().and_then(|it| it.item.tree.as_mut()?.origin.as_mut());
+            if let Some((db, _)) =
+                origin.filter(|(db, key)| *db != 0 || !swapped.locks.contains(key))
+            {
+                *db = step.origin(*db);
+            }
+            self.changed.insert((step.origin(db), key), changed);
+        }
+        Ok(())
+    }
+
+    /// Checks that the locks can stay while database `other` gets the number 0.
+    fn check_locks(&self, other: u8) -> Result<(), Reply> {
+        for key in self.numbering.0.iter().flat_map(|swapped| &swapped.locks) {
+            if self.change_of(0, key).is_some() {
+                return Err(LOCK_CHANGED);
+            }
+            if self.change_of(other, key).is_some() || self.in_source(other, key).is_some() {
+                return Err(LOCK_IN_THE_WAY);
+            }
+        }
+        let mut changed = self.changed.iter();
+        let has_new = changed.any(|((db, key), it)| it.iter().any(|it| stays(*db, key, &it.item)));
+        if has_new { Err(LOCK_CHANGED) } else { Ok(()) }
+    }
+
+    /// Appends the effect of all swaps. Returns the flushes by the numbers before them.
+    #[cold]
+    pub(super) fn encode_swap(&self, out: &mut Vec<u8>) -> u32 {
+        let swap = self.numbering.swap();
+        if swap != Swap::NONE {
+            Effect { db: CHANNELS_DB, key: b"", edit: Edit::Swap(swap) }.encode(out);
+        }
+        swap.origins(self.flushes)
+    }
+
+    fn move_items(&mut self, [one, other]: [u8; 2]) -> Result<(), Reply> {
+        let of_one = self.within(one, |draft| draft.leaving(other))?;
+        let of_other = self.within(other, |draft| draft.leaving(one))?;
+        for (db, items) in [(one, &of_one), (other, &of_other)] {
+            if !items.is_empty() {
+                self.flush(db);
+            }
+        }
+        for (db, items) in [(other, of_one), (one, of_other)] {
+            for (key, item) in items {
+                self.spend(BYTES_PER_ITEM + item.value.len())?;
+                self.within(db, |draft| draft.change_contents(&key, item));
+            }
+        }
+        Ok(())
+    }
+
+    /// The items that go from the selected database to `to`.
+    fn leaving(&mut self, to: u8) -> Result<Vec<(Bytes, Item)>, Reply> {
+        let mut items = Vec::new();
+        let mut cursor = 0;
+        loop {
+            let mut keys = Vec::new();
+            (cursor, _) = self.scan(cursor, &mut |key, _| keys.push(Bytes::copy_from_slice(key)));
+            self.spend(0)?;
+            for key in keys {
+                let Some(item) = self.peek(&key).filter(|it| !stays(self.db(), &key, it)) else {
+                    continue;
+                };
+                let replaced = if to == 0 { self.within(to, |it| it.peek(&key)) } else { None };
+                if replaced.is_some_and(|it| stays(to, &key, &it)) {
+                    return Err(LOCK_IN_THE_WAY);
+                }
+                items.push((key, item));
+            }
+            if cursor == 0 {
+                return Ok(items);
+            }
+        }
+    }
+}
+
+fn stays(db: u8, key: &[u8], item: &Item) -> bool {
+    is_lock((db, key), item.item_type, item.string(), item.expires_ms.is_some().into())
 }

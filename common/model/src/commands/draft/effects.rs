@@ -25,7 +25,7 @@
 //!
 //! Format 5 adds trees for strings. Where a base is a string in one piece, it stands for the tree of
 //! that string's chunks. So the first small change of a long string is a small entry, too. And a
-//! reply may refer to an old string (`server/state/src/keystore/sessions/reference.rs`).
+//! reply may refer to an old string (`server/state/src/keystore/sessions/body.rs`).
 //!
 //! Format 5 also adds the swap, which can only be the first change. Byte n of its 16 origins is the old
 //! number of database n. So the flushes have the old numbers, and all other changes the new ones.

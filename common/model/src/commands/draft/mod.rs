@@ -2,21 +2,19 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `baseline`, `hot_keys`, `saves` | what a server shares with its commands besides the state |
 //! | `source`, `scope`, `budget` | the state that is read; what the client and the run may do |
 //! | `interpreter` | what runs scripts and functions |
 //! | `items` | the [`Draft`]: that state with the changes so far |
 //! | `databases` | its flushes, sizes and scans |
-//! | `messages`, `notifications` | what it publishes |
+//! | `messages` | what it publishes |
 //! | `cluster` | facts and settings |
 //! | `names` | the keys that no stream may have |
 //! | `open` | a collection of the draft, while a command uses it |
 //! | `strings` | reads and changes of strings, in one piece or in chunks |
-//! | `swap`, `numbering` | the exchange of two databases |
+//! | `numbering` | the exchange of two databases |
 //! | `changes`, `small_map` | how the changes are kept, and become effects |
 //! | `effects`, `reply`, `footprint` | the results, in the forms that the log holds |
 
-mod baseline;
 mod budget;
 mod changes;
 mod cluster;
@@ -24,39 +22,33 @@ mod consumers;
 mod databases;
 mod effects;
 mod footprint;
-mod hot_keys;
 mod interpreter;
 mod items;
 mod messages;
 mod names;
-mod notifications;
 mod numbering;
 mod open;
 mod reply;
-mod saves;
 mod scope;
 mod sightings;
-mod sizes;
 mod small_map;
 mod source;
 mod strings;
-mod swap;
 
-pub use baseline::Baseline;
 pub use budget::{BYTES_PER_ITEM, Budget};
 pub use changes::{Item, equal_ends};
 pub use effects::{Base, Edit, Effect, Effects, Put, Spliced};
 pub use footprint::Footprint;
-pub use hot_keys::{HotKey, HotKeys};
 pub use interpreter::{Aborted, Call, Interpreter, KillSwitch, Purpose, RunningFunction, Script};
-pub use items::Draft;
+pub use items::{Draft, longer_than};
 pub use messages::{may_hear, may_subscribe, subject};
 pub use names::{CHANGES_PREFIX, check_stream_name};
 pub use numbering::Swap;
 pub use open::Open;
 pub use reply::{Answer, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
-pub use saves::{DumpStatus, Saves};
 pub use scope::Scope;
 pub use sightings::Sightings;
-pub use sizes::longer_than;
-pub use source::{Backlog, Facts, HistorySummary, Measured, Size, Source, Stored};
+pub use source::{
+    Backlog, Baseline, DumpStatus, Facts, HistorySummary, HotKey, HotKeys, Measured, Saves, Size,
+    Source, Stored,
+};

@@ -1,17 +1,20 @@
 //! What a transaction reads: the items, and facts about the cluster.
 
 use std::cell::Cell;
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use collections::Tree;
 use collections::types::{FieldDeadlines, StringView};
 
-use super::baseline::Baseline;
-use super::hot_keys::HotKeys;
 use super::interpreter::KillSwitch;
-use super::saves::Saves;
 use super::sightings::Sightings;
+use crate::limits::MAX_LONG_KEY_BYTES;
 use crate::operation::{DATABASES, EventId, ItemType, Stamp};
 use crate::settings::{ClusterSettings, EvictionPolicy, KeyspaceEvents};
 
@@ -252,4 +255,207 @@ pub struct Facts {
     pub hot_keys: HotKeys,
     /// That of the script which holds up the writes, if there is one.
     pub running_script: Option<KillSwitch>,
+}
+
+/// The values of `N` named totals at their last reset. Clones share them.
+#[derive(Clone, Debug)]
+pub struct Baseline<const N: usize>(Arc<[AtomicU64; N]>);
+
+impl<const N: usize> Default for Baseline<N> {
+    fn default() -> Self {
+        Baseline(Arc::new([const { AtomicU64::new(0) }; N]))
+    }
+}
+
+impl<const N: usize> Baseline<N> {
+    /// From now on, these values count as 0.
+    pub fn reset(&self, totals: [(&str, u64); N]) {
+        self.0.iter().zip(totals).for_each(|(then, (_, now))| then.store(now, Relaxed));
+    }
+
+    /// By how much each total has grown since.
+    pub fn since<'a>(&self, mut totals: [(&'a str, u64); N]) -> [(&'a str, u64); N] {
+        for ((_, total), then) in totals.iter_mut().zip(self.0.iter()) {
+            *total = total.saturating_sub(then.load(Relaxed));
+        }
+        totals
+    }
+}
+
+/// Numbers a server's checkpoints, so that a client can ask for the next one and wait for it. Clones
+/// share the numbers, because a command may run on another thread.
+#[derive(Clone, Default, Debug)]
+pub struct Saves(Arc<Numbers>);
+
+/// For each of these, the number of the newest such checkpoint.
+#[derive(Default, Debug)]
+struct Numbers {
+    wanted: AtomicU64,
+    begun: AtomicU64,
+    ended: AtomicU64,
+    written: AtomicU64,
+    dump: Mutex<Option<DumpStatus>>,
+}
+
+/// The RDB file that a server in Redis's place writes with these checkpoints.
+#[derive(Clone, Default, Debug)]
+pub struct DumpStatus {
+    /// Redis's `dir`.
+    pub dir: String,
+    /// Redis's `dbfilename`.
+    pub name: String,
+    /// The Unix time at which it was last written, or else that of the start.
+    pub saved_at_s: u64,
+    /// Why the last attempt has failed.
+    pub error: Option<String>,
+    /// Whether that folder has files of Redis that the store has neither loaded nor written.
+    pub has_foreign_files: bool,
+    /// The number of writes that this server has executed.
+    pub writes: u64,
+    /// Whether another server leads, and so gets the saves.
+    pub follows: bool,
+}
+
+impl Saves {
+    /// Asks for a checkpoint of the present state or a later one, and returns its number.
+    pub fn request(&self) -> u64 {
+        let number = self.0.begun.load(Relaxed) + 1;
+        self.0.wanted.fetch_max(number, Relaxed);
+        number
+    }
+
+    /// The state of the RDB file, if there is one.
+    pub fn dump(&self) -> MutexGuard<'_, Option<DumpStatus>> {
+        self.0.dump.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Why the last save has not written that file.
+    pub fn dump_error(&self) -> Option<String> {
+        self.dump().as_ref()?.error.clone()
+    }
+
+    /// Whether a checkpoint that was asked for has not ended yet.
+    pub fn is_pending(&self) -> bool {
+        self.outcome(self.0.wanted.load(Relaxed)).is_none()
+    }
+
+    /// Whether that checkpoint or a later one is on the disk. `None` until it has ended.
+    pub fn outcome(&self, number: u64) -> Option<bool> {
+        (self.0.ended.load(Relaxed) >= number).then(|| self.0.written.load(Relaxed) >= number)
+    }
+
+    /// The server has frozen its state for a checkpoint.
+    pub fn begin(&self) {
+        self.0.begun.fetch_add(1, Relaxed);
+    }
+
+    /// The checkpoint that began last has ended.
+    pub fn end(&self, is_written: bool) {
+        let number = self.0.begun.load(Relaxed);
+        if is_written {
+            self.0.written.store(number, Relaxed);
+        }
+        self.0.ended.store(number, Relaxed);
+    }
+}
+
+// The keys that a server's requests name most often. The table has a fixed size: a new key replaces
+// the coldest one of its bucket.
+
+const BUCKETS: usize = 64;
+const KEYS_PER_BUCKET: usize = 4;
+
+/// A key that is used often.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct HotKey {
+    /// Its database.
+    pub db: u8,
+    /// Its name.
+    pub key: Bytes,
+    /// The requests that have named it, in about the last minute.
+    pub uses: u64,
+}
+
+/// The counts of one server. A clone is cheap.
+#[derive(Clone, Default, Debug)]
+pub struct HotKeys {
+    /// Empty until the first sample.
+    slots: Option<Arc<Vec<Slot>>>,
+}
+
+#[derive(Clone, Default, Debug)]
+struct Slot {
+    db: u8,
+    key: Vec<u8>,
+    uses: f64,
+}
+
+impl HotKeys {
+    /// The uses of a key in about the last minute. 0 unless it is among the hottest.
+    pub fn uses(&self, db: u8, key: &[u8]) -> u64 {
+        let bucket = self.slots().chunks(KEYS_PER_BUCKET).nth(bucket_of(db, key));
+        let slot = bucket.into_iter().flatten().find(|slot| slot.db == db && slot.key == key);
+        slot.map_or(0, |slot| slot.uses.round() as u64)
+    }
+
+    /// At `most` so many keys, the hottest first.
+    pub fn hottest(&self, most: usize) -> Vec<HotKey> {
+        let counted = self.slots().iter().map(|slot| (slot.uses.round() as u64, slot));
+        let mut used: Vec<_> = counted.filter(|(uses, _)| *uses > 0).collect();
+        used.sort_by_key(|(uses, _)| Reverse(*uses));
+        let hottest = used.into_iter().take(most);
+        hottest.map(|(uses, it)| HotKey { db: it.db, key: it.key.clone().into(), uses }).collect()
+    }
+
+    fn slots(&self) -> &[Slot] {
+        self.slots.as_deref().map_or(&[], Vec::as_slice)
+    }
+
+    /// Multiplies all counts by `left`.
+    pub(crate) fn fade(&mut self, left: f64) {
+        if let Some(slots) = &mut self.slots {
+            Arc::make_mut(slots).iter_mut().for_each(|slot| slot.uses *= left);
+        }
+    }
+
+    /// Counts a sample that stands for so many `uses`.
+    pub(crate) fn add(&mut self, db: u8, key: &[u8], uses: f64) {
+        let empty = || Arc::new(vec![Slot::default(); BUCKETS * KEYS_PER_BUCKET]);
+        let slots = Arc::make_mut(self.slots.get_or_insert_with(empty));
+        let bucket = &mut slots[bucket_of(db, key) * KEYS_PER_BUCKET..][..KEYS_PER_BUCKET];
+        if let Some(slot) = bucket.iter_mut().find(|slot| slot.db == db && slot.key == key) {
+            slot.uses += uses;
+        } else if key.len() <= MAX_LONG_KEY_BYTES
+            && let Some(coldest) = bucket.iter_mut().min_by(|a, b| a.uses.total_cmp(&b.uses))
+        {
+            // One sample may be chance, so it counts only for itself.
+            coldest.uses = 1.0;
+            coldest.db = db;
+            key.clone_into(&mut coldest.key);
+        }
+    }
+}
+
+fn bucket_of(db: u8, key: &[u8]) -> usize {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one((db, key)) as usize % BUCKETS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_checkpoint_that_began_earlier_does_not_count() {
+        let saves = Saves::default();
+        saves.begin();
+        assert!(!saves.is_pending());
+        let number = saves.request();
+        saves.end(true);
+        assert!(saves.is_pending());
+        for is_written in [false, true] {
+            saves.begin();
+            saves.end(is_written);
+            assert_eq!((saves.outcome(number), saves.is_pending()), (Some(is_written), false));
+        }
+    }
 }

@@ -7,8 +7,7 @@ use super::{lists, sorted_sets, streams};
 use crate::commands::demand::Demand;
 use crate::commands::draft::{Answer, Draft};
 use crate::commands::errors::NOT_IN_A_TRANSACTION;
-use crate::commands::keys::NO_KEY;
-use crate::commands::spec::{INTERNAL, STANDALONE, Spec};
+use crate::commands::spec::{INTERNAL, NO_KEY, STANDALONE, Spec};
 
 pub(crate) const COMMANDS: &[Spec] =
     &[Spec::read("waiters.poll", -4, NO_KEY, not_alone).with(STANDALONE | INTERNAL)];

@@ -8,8 +8,7 @@ use collections::Entries;
 
 use crate::commands::draft::{Answer, CHANGES_PREFIX, Draft, Reply};
 use crate::commands::errors::NO_PERMISSION;
-use crate::commands::keys::NO_KEY;
-use crate::commands::spec::{FORMAT_3, FULL_RIGHTS, INTERNAL, STANDALONE, Spec, since};
+use crate::commands::spec::{FORMAT_3, FULL_RIGHTS, INTERNAL, NO_KEY, STANDALONE, Spec, since};
 use crate::operation::{Event, EventKind, Events, ItemType};
 
 pub(crate) const COMMANDS: &[Spec] = &[

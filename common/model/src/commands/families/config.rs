@@ -10,9 +10,7 @@ use crate::commands::arguments::is;
 use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::{SYNTAX_ERROR, quoting};
 use crate::commands::glob;
-use crate::commands::keys::NO_KEY;
-use crate::commands::spec::{ANY_KEY, FORMAT_3, FULL_RIGHTS, NO_SCRIPT, Spec, since};
-use crate::commands::verb::Verb;
+use crate::commands::spec::{ANY_KEY, FORMAT_3, FULL_RIGHTS, NO_KEY, NO_SCRIPT, Spec, Verb, since};
 use crate::limits::MAX_SLOW_REQUESTS;
 use crate::operation::DATABASES;
 use crate::settings::{

@@ -5,9 +5,9 @@ use bytes::Bytes;
 use crate::commands::arguments::database;
 use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::wrong_arity;
-use crate::commands::keys::{ALL_KEYS, NO_KEY};
-use crate::commands::spec::{ANY_KEY, BLIND, FAST, FORMAT_3, NO_AUTH, Spec};
-use crate::commands::verb::Verb;
+use crate::commands::spec::{
+    ALL_KEYS, ANY_KEY, BLIND, FAST, FORMAT_3, NO_AUTH, NO_KEY, Spec, Verb,
+};
 
 pub(crate) const TRANSACTIONS: &[Spec] = &[
     Spec::connection("multi", 1, NO_KEY, Verb::Multi).with(FAST),

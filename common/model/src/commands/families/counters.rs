@@ -7,8 +7,7 @@ use crate::commands::arguments::{integer, number};
 use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::NOT_AN_INTEGER;
 use crate::commands::float::Float;
-use crate::commands::keys::ONE_KEY;
-use crate::commands::spec::{DENY_OOM, FAST, FORMAT_3, Spec};
+use crate::commands::spec::{DENY_OOM, FAST, FORMAT_3, ONE_KEY, Spec};
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("incr", 2, ONE_KEY, incr).with(DENY_OOM | FAST | FORMAT_3),

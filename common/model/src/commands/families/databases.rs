@@ -6,8 +6,7 @@ use super::unacked;
 use crate::commands::arguments::{database, integer};
 use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::SAME_OBJECT;
-use crate::commands::keys::{NO_KEY, ONE_KEY};
-use crate::commands::spec::{ANY_KEY, FAST, FULL_RIGHTS, READ_ONLY, Spec, since};
+use crate::commands::spec::{ANY_KEY, FAST, FULL_RIGHTS, NO_KEY, ONE_KEY, READ_ONLY, Spec, since};
 use crate::settings::Class;
 
 pub(crate) const COMMANDS: &[Spec] = &[
@@ -42,7 +41,7 @@ fn swapdb(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let both = [database(&words[1])?, database(&words[2])?];
     if both[0] != both[1] {
         draft.swap(both)?;
-        unacked::table::swap(draft, both)?;
+        unacked::swap(draft, both)?;
     }
     Ok(Reply::OK)
 }

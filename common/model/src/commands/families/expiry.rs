@@ -5,8 +5,7 @@ use bytes::Bytes;
 use crate::commands::arguments::{is, number};
 use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::quoting;
-use crate::commands::keys::ONE_KEY;
-use crate::commands::spec::{FAST, FORMAT_3, Spec};
+use crate::commands::spec::{FAST, FORMAT_3, ONE_KEY, Spec};
 use crate::settings::Class;
 
 pub(crate) const COMMANDS: &[Spec] = &[

@@ -12,8 +12,7 @@ use super::strings::Lifetime;
 use crate::commands::arguments::{is, number};
 use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
-use crate::commands::keys::ONE_KEY;
-use crate::commands::spec::{DENY_OOM, FAST, Spec, since};
+use crate::commands::spec::{DENY_OOM, FAST, ONE_KEY, Spec, since};
 use crate::settings::Class;
 
 pub(crate) const COMMANDS: &[Spec] = &[

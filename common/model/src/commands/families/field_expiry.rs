@@ -9,8 +9,7 @@ use collections::types::Hash;
 use super::expiry::{Unit, invalid_time};
 use crate::commands::arguments::{count_from, is, number};
 use crate::commands::draft::{Answer, Budget, Draft, Reply};
-use crate::commands::keys::ONE_KEY;
-use crate::commands::spec::{FAST, INTERNAL, Spec};
+use crate::commands::spec::{FAST, INTERNAL, ONE_KEY, Spec};
 use crate::settings::Class;
 
 pub(crate) const COMMANDS: &[Spec] = &[

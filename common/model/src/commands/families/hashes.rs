@@ -10,9 +10,8 @@ use super::scan::{self, Scanned};
 use crate::commands::arguments::number;
 use crate::commands::draft::{Answer, Draft, Open, Reply};
 use crate::commands::errors::wrong_arity;
-use crate::commands::keys::ONE_KEY;
 use crate::commands::random::{self, Sample};
-use crate::commands::spec::{DENY_OOM, FAST, FORMAT_3, Spec};
+use crate::commands::spec::{DENY_OOM, FAST, FORMAT_3, ONE_KEY, Spec};
 use crate::settings::Class;
 use crate::version::COLLECTIONS;
 

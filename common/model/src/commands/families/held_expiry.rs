@@ -12,8 +12,7 @@ use collections::types::{FieldDeadlines, Hash};
 
 use super::expiry;
 use crate::commands::draft::{Answer, Draft, Reply};
-use crate::commands::keys::ALL_KEYS;
-use crate::commands::spec::{INTERNAL, Spec};
+use crate::commands::spec::{ALL_KEYS, INTERNAL, Spec};
 use crate::operation::ItemType;
 
 pub(crate) const COMMANDS: &[Spec] =

@@ -7,13 +7,11 @@ use std::fmt::{Display, Write};
 use bytes::Bytes;
 
 use super::channels::count_topics;
-use super::functions::catalog::Catalog;
+use super::functions::Catalog;
 use crate::commands::arguments::is;
 use crate::commands::draft::{Answer, Draft, Facts, Reply};
 use crate::commands::errors::NO_PERMISSION;
-use crate::commands::keys::NO_KEY;
-use crate::commands::spec::{ANY_KEY, FORMAT_3, Spec};
-use crate::commands::verb::Verb;
+use crate::commands::spec::{ANY_KEY, FORMAT_3, NO_KEY, Spec, Verb};
 use crate::operation::{DATABASES, SCRIPTS_DB, TopicKind};
 
 pub(crate) const COMMANDS: &[Spec] =

@@ -28,9 +28,9 @@ use collections::types::{FieldDeadlines, Hash, List, Set, SortedSet, Stream, Typ
 use crate::commands::arguments::{count_from, is, number};
 use crate::commands::draft::{Answer, Backlog, Draft, Item, Reply};
 use crate::commands::errors::{NOT_AN_INTEGER, SYNTAX_ERROR, quoting};
-use crate::commands::keys::{ALL_KEYS, NO_KEY, ONE_KEY};
 use crate::commands::spec::{
-    ANY_KEY, AT_LEADER, BLIND, DENY_OOM, FORMAT_3, FULL_RIGHTS, INTERNAL, Spec, since,
+    ALL_KEYS, ANY_KEY, AT_LEADER, BLIND, DENY_OOM, FORMAT_3, FULL_RIGHTS, INTERNAL, NO_KEY,
+    ONE_KEY, Spec, since,
 };
 use crate::limits::MAX_REPLY_DEPTH;
 use crate::operation::ItemType;

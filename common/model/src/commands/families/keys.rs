@@ -6,8 +6,9 @@ use super::unacked;
 use crate::commands::arguments::{database, is, is_flush_mode};
 use crate::commands::draft::{Answer, Draft, Item, Reply};
 use crate::commands::errors::{SAME_OBJECT, SYNTAX_ERROR};
-use crate::commands::keys::{ALL_KEYS, NO_KEY, ONE_KEY, TWO_KEYS};
-use crate::commands::spec::{ANY_KEY, DENY_OOM, FAST, FORMAT_3, FULL_RIGHTS, Spec};
+use crate::commands::spec::{
+    ALL_KEYS, ANY_KEY, DENY_OOM, FAST, FORMAT_3, FULL_RIGHTS, NO_KEY, ONE_KEY, Spec, TWO_KEYS,
+};
 use crate::operation::DATABASES;
 use crate::settings::Class;
 
@@ -116,7 +117,7 @@ fn flush(draft: &mut Draft<'_>, words: &[Bytes], databases: std::ops::Range<u8>)
     if !is_flush_mode(&words[1..]) {
         return Err(SYNTAX_ERROR);
     }
-    unacked::table::forget(draft, &databases)?;
+    unacked::forget(draft, &databases)?;
     databases.for_each(|db| draft.flush(db));
     Ok(Reply::OK)
 }

@@ -10,8 +10,7 @@ use crate::commands::arguments::{
 use crate::commands::demand::{Demand, Want};
 use crate::commands::draft::{Answer, Draft, Open, Reply};
 use crate::commands::errors::{SYNTAX_ERROR, wrong_arity};
-use crate::commands::keys::{Keys, ONE_KEY, TWO_KEYS};
-use crate::commands::spec::{BLOCKING, DENY_OOM, DRAINS, FAST, Spec};
+use crate::commands::spec::{BLOCKING, DENY_OOM, DRAINS, FAST, Keys, ONE_KEY, Spec, TWO_KEYS};
 use crate::settings::Class;
 
 const KEYS_BEFORE_TIMEOUT: &[Keys] = &[Keys::Range { first: 1, last: -2, step: 1 }];

@@ -4,7 +4,6 @@ pub(super) mod bits;
 pub(super) mod blocking;
 pub(super) mod changes;
 pub(super) mod channels;
-pub(super) mod comparisons;
 pub(super) mod config;
 pub(super) mod connection;
 pub(super) mod counters;

@@ -18,8 +18,7 @@ use collections::types::Hash;
 use crate::commands::arguments::{is, number};
 use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
-use crate::commands::keys::NO_KEY;
-use crate::commands::spec::{ANY_KEY, FULL_RIGHTS, INTERNAL, Spec, since};
+use crate::commands::spec::{ANY_KEY, FULL_RIGHTS, INTERNAL, NO_KEY, Spec, since};
 use crate::operation::{CHANNELS_DB, DATABASES};
 use crate::version::MOVES;
 

@@ -6,8 +6,7 @@ use collections::{Entries, Totals};
 use crate::commands::arguments::{integer, is, number};
 use crate::commands::draft::{Answer, Draft, Item, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
-use crate::commands::keys::{Keys, NO_KEY};
-use crate::commands::spec::{BLIND, Spec};
+use crate::commands::spec::{BLIND, Keys, NO_KEY, Spec};
 use crate::limits::ITEM_OVERHEAD_BYTES;
 use crate::operation::ItemType;
 

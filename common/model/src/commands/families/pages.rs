@@ -24,8 +24,7 @@ use crate::commands::arguments::count_from;
 use crate::commands::double;
 use crate::commands::draft::{Answer, Draft, Reply, WRONG_TYPE};
 use crate::commands::errors::SYNTAX_ERROR;
-use crate::commands::keys::ONE_KEY;
-use crate::commands::spec::{INTERNAL, Spec};
+use crate::commands::spec::{INTERNAL, ONE_KEY, Spec};
 use crate::operation::ItemType;
 
 pub(crate) const COMMANDS: &[Spec] = &[Spec::read("item.page", -3, ONE_KEY, page).with(INTERNAL)];

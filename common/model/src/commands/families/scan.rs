@@ -6,8 +6,7 @@ use crate::commands::arguments::{is, number};
 use crate::commands::draft::{Answer, Draft, REPLY_TOO_LARGE, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::glob;
-use crate::commands::keys::NO_KEY;
-use crate::commands::spec::{ANY_KEY, AT_LEADER, FORMAT_3, READ_ONLY, Spec};
+use crate::commands::spec::{ANY_KEY, AT_LEADER, FORMAT_3, NO_KEY, READ_ONLY, Spec};
 use crate::limits::{MAX_READ_REPLY_BYTES, REPLY_PART_BYTES};
 
 pub(crate) const COMMANDS: &[Spec] = &[

@@ -13,10 +13,9 @@ use crate::commands::draft::{
     Aborted, Answer, BYTES_PER_ITEM, Draft, Interpreter, Item, Purpose, Reply, Script,
 };
 use crate::commands::errors::{NO_PERMISSION, quoting};
-use crate::commands::keys::{Keys, NO_KEY};
 use crate::commands::spec::{
-    ANY_KEY, Access, BLIND, FORMAT_3, FULL_RIGHTS, NO_SCRIPT, PUBLISHES, READ_ONLY, Rule, Spec,
-    WRITES_IN_REDIS, since,
+    ANY_KEY, Access, BLIND, FORMAT_3, FULL_RIGHTS, Keys, NO_KEY, NO_SCRIPT, PUBLISHES, READ_ONLY,
+    Rule, Spec, WRITES_IN_REDIS, since,
 };
 use crate::limits::MAX_SCRIPTS_BYTES;
 use crate::operation::{CACHED_SCRIPT, ItemType, SCRIPTS_DB};

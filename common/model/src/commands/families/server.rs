@@ -5,9 +5,8 @@ use bytes::Bytes;
 use crate::commands::arguments::{check_timeout, integer, is, number};
 use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::{NO_PERMISSION, NOT_IN_A_TRANSACTION, SYNTAX_ERROR};
-use crate::commands::keys::NO_KEY;
 use crate::commands::spec::{
-    ANY_KEY, AT_LEADER, FAST, FORMAT_3, FULL_RIGHTS, NO_SCRIPT, READ_ONLY, Spec, since,
+    ANY_KEY, AT_LEADER, FAST, FORMAT_3, FULL_RIGHTS, NO_KEY, NO_SCRIPT, READ_ONLY, Spec, since,
 };
 
 pub(crate) const COMMANDS: &[Spec] = &[

@@ -9,9 +9,8 @@ use super::scan::{self, Scanned};
 use crate::commands::arguments::{count_from, is, key_count, pop_count, symmetric_number};
 use crate::commands::draft::{Answer, BYTES_PER_ITEM, Draft, Open, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
-use crate::commands::keys::{ALL_KEYS, Keys, ONE_KEY, TWO_KEYS};
 use crate::commands::random;
-use crate::commands::spec::{DENY_OOM, FAST, Spec};
+use crate::commands::spec::{ALL_KEYS, DENY_OOM, FAST, Keys, ONE_KEY, Spec, TWO_KEYS};
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("sadd", -3, ONE_KEY, sadd).with(DENY_OOM | FAST),

@@ -14,8 +14,7 @@ use crate::commands::arguments::{is, number};
 use crate::commands::double;
 use crate::commands::draft::{Answer, Draft, Item, Reply, Scope, WRONG_TYPE};
 use crate::commands::errors::SYNTAX_ERROR;
-use crate::commands::keys::{Keys, ONE_KEY};
-use crate::commands::spec::{ANY_KEY, DENY_OOM, Spec};
+use crate::commands::spec::{ANY_KEY, DENY_OOM, Keys, ONE_KEY, Spec};
 use crate::operation::ItemType;
 
 pub(crate) const COMMANDS: &[Spec] = &[

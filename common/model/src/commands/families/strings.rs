@@ -3,14 +3,15 @@
 
 use bytes::Bytes;
 use collections::types::StringView;
+use xxhash_rust::xxh3::Xxh3Default;
 
-use super::comparisons::{Comparison, digest_of};
 use super::expiry::{self, Unit};
 use crate::commands::arguments::{integer, is, number};
 use crate::commands::draft::{Answer, Draft, Item, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
 use crate::commands::errors::{SYNTAX_ERROR, wrong_arity};
-use crate::commands::keys::{ALL_KEYS, Keys, ONE_KEY, PAIRS};
-use crate::commands::spec::{BLIND, DENY_OOM, FAST, FORMAT_3, SET_OPTIONS, Spec, since};
+use crate::commands::spec::{
+    ALL_KEYS, BLIND, DENY_OOM, FAST, FORMAT_3, Keys, ONE_KEY, PAIRS, SET_OPTIONS, Spec, since,
+};
 use crate::limits::MAX_READ_REPLY_BYTES;
 use crate::operation::ItemType;
 
@@ -339,4 +340,55 @@ fn store_in_place_of(
 fn store_all(draft: &mut Draft<'_>, pairs: &[[Bytes; 2]]) -> Result<(), Reply> {
     pairs.iter().try_for_each(|[key, value]| draft.check(key, value.len()))?;
     pairs.iter().try_for_each(|[key, value]| store(draft, key, value, None))
+}
+
+// Conditions on the value of a string, for `SET`, `DELEX` and `DELIFEQ`.
+
+const DIGEST_DIGITS: usize = 16;
+
+/// How a string is compared with a word.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Comparison {
+    SameValue,
+    OtherValue,
+    SameDigest,
+    OtherDigest,
+}
+
+impl Comparison {
+    pub(super) fn of_option(word: &[u8]) -> Option<Comparison> {
+        let options = [
+            ("ifeq", Comparison::SameValue),
+            ("ifne", Comparison::OtherValue),
+            ("ifdeq", Comparison::SameDigest),
+            ("ifdne", Comparison::OtherDigest),
+        ];
+        options.into_iter().find(|(name, _)| is(word, name)).map(|(_, comparison)| comparison)
+    }
+
+    /// A missing string differs from any word.
+    #[inline(never)]
+    pub(super) fn holds(
+        self,
+        draft: &mut Draft<'_>,
+        item: Option<&Item>,
+        word: &[u8],
+    ) -> Result<bool, Reply> {
+        draft.charge(word.len());
+        let is_same = match (item, self) {
+            (None, _) => false,
+            (Some(item), Self::SameValue | Self::OtherValue) => item.string().equals(word),
+            (Some(item), _) if word.len() == DIGEST_DIGITS => is(word, &digest_of(draft, item)?),
+            _ => return Err(Reply::fixed_error("ERR must be exactly 16 hexadecimal characters")),
+        };
+        Ok(is_same == matches!(self, Self::SameValue | Self::SameDigest))
+    }
+}
+
+/// XXH3-64, which clients also compute themselves.
+pub(super) fn digest_of(draft: &mut Draft<'_>, item: &Item) -> Result<String, Reply> {
+    draft.spend(item.string().len())?;
+    let mut hasher = Xxh3Default::new();
+    item.string().parts(0..usize::MAX).for_each(|part| hasher.update(part));
+    Ok(format!("{:0DIGEST_DIGITS$x}", hasher.digest()))
 }

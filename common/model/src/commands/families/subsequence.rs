@@ -12,8 +12,7 @@ use super::strings::{string, value_of};
 use crate::commands::arguments::{is, number};
 use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
-use crate::commands::keys::TWO_KEYS;
-use crate::commands::spec::Spec;
+use crate::commands::spec::{Spec, TWO_KEYS};
 
 pub(crate) const COMMANDS: &[Spec] = &[Spec::read("lcs", -3, TWO_KEYS, lcs)];
 

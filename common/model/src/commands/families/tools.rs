@@ -1,8 +1,6 @@
 //! What tools ask of a node. The node of the client's connection answers.
 
-use crate::commands::keys::NO_KEY;
-use crate::commands::spec::{FORMAT_3, Spec, since};
-use crate::commands::verb::Verb;
+use crate::commands::spec::{FORMAT_3, NO_KEY, Spec, Verb, since};
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::family("slowlog", SLOWLOG).with(FORMAT_3),

@@ -1,7 +1,7 @@
 //! Parses one command line.
 
 use bytes::{Buf, Bytes, BytesMut};
-use model::limits::Sizes;
+use model::limits::{MAX_LOGIN_BYTES, Sizes};
 use model::operation::{
     Arithmetic, Delete, Delta, Fetch, Flush, OpenSession, Operation, StoreVerb, Touch, pack_key,
 };
@@ -13,7 +13,8 @@ use super::transaction::{self, TransactionLine};
 use crate::memcached::ids;
 use crate::memcached::refusals::TOO_LARGE;
 use crate::memcached::texts::{
-    BAD_DELTA, BAD_EXPTIME, BAD_FORMAT, BAD_WRITE_ID, DELETE_USAGE, END, ERROR, NO_OP,
+    BAD_DELTA, BAD_EXPTIME, BAD_FORMAT, BAD_WRITE_ID, DELETE_USAGE, END, ERROR, LOGIN_TOO_LONG,
+    NO_OP, UNAUTHENTICATED,
 };
 use crate::memcached::words::{Arguments, Words, expiry, is_valid_key, signed, unsigned};
 
@@ -333,5 +334,29 @@ impl Rest<'_> {
             _ => self.refuse(TOO_LARGE, noreply),
         };
         Line::Refused { request, block_bytes }
+    }
+}
+
+// Parses the login of the text protocol: `set <any> <any> <any> <bytes>`, then `name password`.
+//
+// Source: `try_read_command_asciiauth` in memcached's `proto_text.c`.
+
+impl Rest<'_> {
+    /// A `set` before the login. Only its length counts: clients send anything for the key, the
+    /// flags and the time, and there is an answer even with `noreply`.
+    pub(super) fn login(&mut self) -> Line {
+        let arguments: Arguments<4> = self.arguments();
+        let Some(length) = unsigned(&self.line()[arguments.word(3)]) else {
+            return Line::Request(self.refuse(UNAUTHENTICATED, false));
+        };
+        if length <= MAX_LOGIN_BYTES as u64 {
+            let (line_bytes, value_bytes) = (self.line_bytes, length as usize);
+            return Line::Block(Header { command: Announced::Login, line_bytes, value_bytes });
+        }
+        let request = self.refuse(LOGIN_TOO_LONG, false);
+        match i64::try_from(length).is_ok_and(|length| LENGTHS.contains(&length)) {
+            true => Line::Refused { request, block_bytes: length + 2 },
+            false => Line::Request(request),
+        }
     }
 }

@@ -10,7 +10,6 @@
 mod admin;
 mod block;
 mod line;
-mod login;
 mod meta;
 mod meta_flags;
 mod rest;

@@ -1,7 +1,7 @@
 //! Replies to bytes, and what the connection reads in these.
 
 use bytes::Bytes;
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::transaction::{Builder, ReplyForm, Shape};
 
 use super::super::encode::{put_reply, refusal};

@@ -4,20 +4,18 @@
 mod checkpoints;
 pub(super) mod log;
 pub(super) mod snapshots;
-pub(super) mod write_errors;
 
 use raft::{Index, SnapshotMeta, Status};
 use state::keystore::Frozen;
 use storage::keystore_file::WriteError;
 
-use super::lifecycle::shutdown::Shutdown;
 use super::reporter::{Condition, Reporter};
+use super::shutdown::Shutdown;
 use super::{CheckpointStore, Found, LoadBalancers, LogStore, NeedsRestart, SnapshotStore};
 use crate::requests::{Driver, Now};
 use checkpoints::Checkpoints;
-use log::Log;
+use log::{Log, WriteErrors};
 use snapshots::Snapshots;
-use write_errors::WriteErrors;
 
 /// What the loop knows of its files.
 pub(super) struct Files {

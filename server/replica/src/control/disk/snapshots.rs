@@ -23,7 +23,7 @@ use state::keystore::Keystore;
 
 use super::checkpoints::Checkpoints;
 use super::log::Log;
-use crate::control::lifecycle::shutdown::Shutdown;
+use crate::control::shutdown::Shutdown;
 use crate::control::{NeedsRestart, SnapshotStore, elapsed};
 use crate::requests::{Driver, Now};
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use raft::{NodeId, Time};
 
-use crate::control::lifecycle::shutdown::Shutdown;
 use crate::control::reporter::{Condition, Reporter};
+use crate::control::shutdown::Shutdown;
 use crate::control::{LoadBalancers, NeedsRestart, ServerFolder, elapsed};
 use crate::requests::{Driver, IntegrityFailure, Now};
 

@@ -4,7 +4,7 @@
 //! | --- | --- | --- |
 //! | the disk | writes to the log | they take 50 ms on average, or one has taken half a second so far |
 //! | the process | timers that ring late though it did not work | it stood still twice, for 0.4 s of about a second |
-//! | the network | round trips and lost packets of its links | a majority answers 20 ms later than at best, and four times as late as to another server: `pings.rs` |
+//! | the network | round trips and lost packets of its links | a majority answers 20 ms later than at best, and four times as late as to another server: `network.rs` |
 //!
 //! The time of a write counts without what its size explains: 0.1 s for each megabyte.
 //!
@@ -13,18 +13,16 @@
 //!
 //! Each server tells its leader how it fares. The leader only hands over to a server that is well.
 //! On a crowded machine, leadership stays where it is: a leader that waits for a processor hands over
-//! only to a server that hardly does. `process.rs` has an example.
+//! only to a server that hardly does. `machine.rs` has an example.
 //!
 //! **Back and forth?** If clients make a leader slow, they will do the same to the next one. So a
 //! server that takes over within [`SETTLED_AFTER_US`] after the last change of leaders keeps leading
 //! for that long, unless it was slow before it led. A load that travels with leadership moves it
 //! twice at first, and then once in that time.
 
-mod disk;
 pub(super) mod divergence;
+mod machine;
 mod network;
-mod pings;
-mod process;
 #[cfg(test)]
 mod tests;
 
@@ -41,10 +39,8 @@ use super::disk::log::Log;
 use super::reporter::{Condition, Reporter};
 use super::{Links, LoadBalancers, ProcessorUse};
 use crate::requests::{Driver, Forwarder, Now};
-use disk::{Disk, SLOW_SYNC};
-use network::Network;
-use pings::Pings;
-use process::Process;
+use machine::{Disk, Process, SLOW_SYNC};
+use network::{Network, Pings};
 
 const SECOND_US: Time = 1_000_000;
 
@@ -140,7 +136,7 @@ impl Health {
         self.disk.synced(now, average);
     }
 
-    /// The disk accepts no writes for now. That is no slowness: see `disk/write_errors.rs`.
+    /// The disk accepts no writes for now. That is no slowness: see `disk/log.rs`.
     pub(super) fn not_synced(&mut self) {
         self.disk.began = None;
     }

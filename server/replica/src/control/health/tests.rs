@@ -1,4 +1,4 @@
-use super::disk::HANGING_US;
+use super::machine::HANGING_US;
 use super::*;
 
 const MS: Time = 1_000;

@@ -13,26 +13,24 @@ pub(super) mod balancers;
 pub mod gate;
 mod incarnations;
 mod operator;
-mod orders;
-mod replaced;
 #[cfg(test)]
 mod tests;
 pub(super) mod tracker;
 
 use std::time::Duration;
 
-use cluster::control::{Incarnation, MemberInfo, MemberRecord};
+use cluster::control::{
+    Incarnation, MemberInfo, MemberRecord, Order, OrderOutcome, ToLb, ToServer,
+};
 use cluster::ids::{ClusterId, ServerId};
 use cluster::incarnations::stale;
 use raft::{Change, NodeId, PeerStatus, Suffrage, Time};
 
 use crate::requests::{Driver, Now};
 use incarnations::HeardIncarnations;
-use replaced::{follows_a_voter, replaced};
 
 pub use crate::requests::{info_bytes, info_of};
 pub use incarnations::{reached, stale_here};
-pub use orders::not_handed_on;
 
 /// A server counts as present if it was heard within this time.
 const HEARD_LATELY: Duration = Duration::from_millis(1000);
@@ -295,4 +293,78 @@ fn is_heard(now: Now, peer: &PeerStatus, within: Duration) -> bool {
 /// Whether the peer was certainly alive within this time.
 fn is_there(now: Now, peer: &PeerStatus, within: Duration) -> bool {
     peer.alive_at.is_some_and(|at| now.mono_us.saturating_sub(at) <= within.as_micros() as Time)
+}
+
+// Orders from load balancers, which only the leader can carry out.
+
+impl Members {
+    /// Carries out an order from a load balancer. Returns the answer, if there is one already.
+    pub fn order(&mut self, driver: &mut Driver, now: Now, order: &ToServer) -> Option<ToLb> {
+        match order {
+            ToServer::Operate { number, wanted, incarnations } => {
+                let outcome = self.operate(driver, now, wanted, incarnations);
+                Some(ToLb::Operated { number: *number, outcome })
+            }
+            ToServer::Admit { info, incarnations } => {
+                let result = self.admit(driver, now, info, incarnations)?;
+                Some(ToLb::Admitted { folder: info.folder, result })
+            }
+            _ => None,
+        }
+    }
+}
+
+/// The operator's answer for an order that could not be passed on.
+pub fn not_handed_on(driver: &Driver, order: &ToServer) -> Option<ToLb> {
+    let ToServer::Operate { number, wanted, .. } = order else { return None };
+    let what = match wanted {
+        Order::Remove { .. } | Order::RemoveLb { .. } => "removal",
+        Order::Transfer { .. } => "transfer",
+        Order::BackUp => "backup",
+        Order::ResetTime => "reset of the time",
+        Order::Configure { .. } => "change",
+        Order::ReadSettings => "question",
+        Order::Introduce { .. } => "introduction",
+    };
+    let name = &driver.process().info.name;
+    let why = format!("{name} has no link to the leader now, to hand the {what} on");
+    Some(ToLb::Operated { number: *number, outcome: OrderOutcome::Pending(why) })
+}
+
+/// Silent members whose address belongs to a later member that is heard, or to this leader itself.
+///
+/// For example, the disk of server 2 is lost, and a new server 5 starts at its address. Then 2 will
+/// not return: with its data, it would not have left the address to another one. If it does return
+/// elsewhere with its data, it is admitted again like any other server.
+///
+/// `own` is this leader. `members` is only called if a peer is silent.
+fn replaced(
+    own: NodeId,
+    now: Now,
+    peers: &[PeerStatus],
+    members: impl FnOnce() -> Vec<MemberRecord>,
+) -> Vec<NodeId> {
+    let is_heard = |peer: &PeerStatus| is_heard(now, peer, HEARD_LATELY);
+    if peers.iter().all(is_heard) {
+        return Vec::new();
+    }
+    let is_there =
+        |id: NodeId| id == own || peers.iter().any(|peer| peer.id == id && is_heard(peer));
+    let members = members();
+    let has_successor = |old: &&MemberRecord| {
+        let at_its_address = |new: &MemberRecord| {
+            new.id > old.id && new.info.peer == old.info.peer && is_there(NodeId(new.id.0))
+        };
+        !is_there(NodeId(old.id.0)) && members.iter().any(at_its_address)
+    };
+    members.iter().filter(has_successor).map(|old| NodeId(old.id.0)).collect()
+}
+
+/// Whether a voter remains at `learner`'s address: its former self, whose disk was lost. If both
+/// voted, the loss of one more server could be too much.
+fn follows_a_voter(learner: NodeId, members: &[MemberRecord]) -> bool {
+    let Some(own) = members.iter().find(|member| member.id.0 == learner.0) else { return false };
+    let is_former =
+        |old: &MemberRecord| old.voter && old.id < own.id && old.info.peer == own.info.peer;
+    members.iter().any(is_former)
 }

@@ -5,9 +5,9 @@ use cluster::ids::ServerId;
 use raft::Index;
 
 use super::{Assignment, stale_here};
-use crate::control::lifecycle::shutdown::Shutdown;
 use crate::control::network::leader_watch::leader_to_watch;
 use crate::control::reporter::Reporter;
+use crate::control::shutdown::Shutdown;
 use crate::control::{Ending, LoadBalancers, Peers, ServerFolder};
 use crate::requests::{Driver, Now};
 

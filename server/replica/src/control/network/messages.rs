@@ -1,11 +1,13 @@
 //! Decodes what peers and load balancers send, and passes each message to the part that it concerns.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use cluster::control::{ToLb, ToPeer, ToServer};
-use cluster::forward::{self, Confirmation, ForwardFrame};
+use cluster::forward::{self, Confirmation, ForwardFrame, PROGRESS_FRAME};
 use cluster::ids::ServerId;
 use frontend::Batch;
 use model::limits::{MAX_LARGE_BYTES, MAX_PLAIN_TRANSACTION_BYTES};
@@ -270,5 +272,32 @@ impl Replica {
         {
             self.driver.handle_link_lost(now, peer);
         }
+    }
+}
+
+/// Who is told, and what was told last.
+#[derive(Default)]
+pub(crate) struct Forwarders {
+    /// The links of load balancers that have sent requests, and know the frame.
+    lbs: BTreeSet<u64>,
+    told: Option<Duration>,
+}
+
+impl Forwarders {
+    pub(crate) fn add_lb(&mut self, link: u64) {
+        self.lbs.insert(link);
+    }
+
+    /// Tells of progress since the last call, if there was any.
+    pub(crate) fn tell(&mut self, driver: &Driver, links: &mut impl Links) {
+        if std::mem::replace(&mut self.told, driver.local.progress.at) == self.told {
+            return;
+        }
+        let mut tell =
+            |to| links.say(to, Lane::Request, |out| out.extend_from_slice(PROGRESS_FRAME));
+        for peer in driver.local.followers_to_tell() {
+            tell(Forwarder::Peer(peer));
+        }
+        self.lbs.retain(|link| tell(Forwarder::LoadBalancer(*link)));
     }
 }

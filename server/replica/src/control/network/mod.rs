@@ -1,10 +1,12 @@
 //! Decisions about links: who dials, what a frame means, and whether the leader is gone.
 
-pub mod dialling;
-pub(crate) mod forwarders;
 pub mod leader_watch;
-pub(super) mod messages;
+pub(crate) mod messages;
 pub mod wire;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
 
 use cluster::control::ToPeer;
 use raft::NodeId;
@@ -18,4 +20,62 @@ pub(super) fn tell_peer(peer: NodeId, message: &ToPeer, devices: &mut impl Links
     serde_json::to_vec(message).is_ok_and(|json| {
         devices.say(Forwarder::Peer(peer), Lane::Control, |out| out.extend_from_slice(&json))
     })
+}
+
+// Decides which server dials which. This is pure: the transport dials by it, and the simulator
+// creates links by it.
+//
+// Two members share one link, and the one with the smaller id dials. But it may not know the other
+// one: a member that was away for long has an old membership, without the newer members and their
+// addresses. So the member with the larger id waits only for a while, and then dials itself. One
+// of the two always knows the other, because the leader knows all members.
+
+/// The time that a member without a link waits before it dials a smaller id. That is longer than
+/// the other one needs to notice a lost link, to dial and to get an answer. If both dial, the
+/// second link replaces the first at both ends.
+pub const UNDIALLED_FOR: Duration = Duration::from_millis(500);
+
+/// The time that `me` waits before it dials `peer`, while there is no link. `None`: it never dials.
+/// `members` is the membership that it knows.
+pub fn dials_after(
+    me: NodeId,
+    peer: NodeId,
+    members: &BTreeMap<NodeId, SocketAddr>,
+) -> Option<Duration> {
+    let address = members.get(&peer)?;
+    // A server that lost its disk returns at the same address as another member, with a higher id.
+    // Its old id will never answer again. This also holds for `me`.
+    let is_gone = members.iter().any(|(other, at)| *other > peer && at == address);
+    if peer == me || is_gone {
+        return None;
+    }
+    Some(if me < peer { Duration::ZERO } else { UNDIALLED_FOR })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn members(members: &[(u64, u8)]) -> BTreeMap<NodeId, SocketAddr> {
+        let member = |&(id, host)| (NodeId(id), ([10, 0, 0, host], 6001).into());
+        members.iter().map(member).collect()
+    }
+
+    #[test]
+    fn of_two_members_the_smaller_id_dials_and_the_other_only_later() {
+        let members = members(&[(1, 1), (2, 2)]);
+        assert_eq!(dials_after(NodeId(1), NodeId(2), &members), Some(Duration::ZERO));
+        assert_eq!(dials_after(NodeId(2), NodeId(1), &members), Some(UNDIALLED_FOR));
+    }
+
+    #[test]
+    fn nobody_dials_itself_a_stranger_or_a_former_self() {
+        let members = members(&[(1, 1), (3, 3), (5, 1)]);
+        assert_eq!(dials_after(NodeId(3), NodeId(3), &members), None);
+        assert_eq!(dials_after(NodeId(3), NodeId(4), &members), None);
+        for me in [3, 5] {
+            assert_eq!(dials_after(NodeId(me), NodeId(1), &members), None, "{me} at what 5 is now");
+        }
+        assert_eq!(dials_after(NodeId(3), NodeId(5), &members), Some(Duration::ZERO));
+    }
 }

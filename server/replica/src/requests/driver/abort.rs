@@ -5,12 +5,12 @@
 
 use cluster::control::HandOver;
 use cluster::forward::Ended;
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use raft::{NodeId, SnapshotMeta};
 use state::keystore::Keystore;
 
 use super::Driver;
-use crate::requests::forwarding::messages::Refused;
+use crate::requests::forwarding::Refused;
 use crate::requests::job::{Job, Jobs, take_matching};
 use crate::requests::local::Now;
 

@@ -1,9 +1,10 @@
 //! Applies committed entries, and answers the requests that waited for them.
 
+use base::telemetry::counts::Counted;
 use cluster::forward::{Ended, Rejection};
 use frontend::Batch;
 use model::operation::Operation;
-use model::response::refusal::Refusal;
+use model::response::{Refusal, Response};
 use raft::{Entry, Index};
 use state::command::{Action, Command, Payload};
 use state::keystore::{Applied, PREFETCH_KEYS};
@@ -12,7 +13,8 @@ use super::Driver;
 use crate::requests::job::prefetch::{self, decode};
 use crate::requests::job::{Job, Jobs};
 use crate::requests::local::{LocalState, Now};
-use crate::requests::writes::answer::answer_entry;
+use crate::requests::writes::answer_entry;
+use crate::requests::writes::unlogged::Results;
 
 /// Applying so many entries, or answering so many batches, takes longer than letting messages leave.
 const MANY: usize = 8;
@@ -316,4 +318,43 @@ fn most_at_once(local: &LocalState) -> usize {
     }
     let waiting = local.node.last_index() - local.keystore.applied();
     (waiting as usize).div_ceil(2).clamp(2 * MANY, MOST_ENTRIES)
+}
+
+// Answers the writes that have got no entry: see `writes/unlogged.rs`.
+
+impl Driver {
+    /// Answers those whose wait is over. What is left of their batches is routed again.
+    pub(super) fn answer_unlogged(&mut self, now: Now) {
+        while let Some((mut job, results)) = self.writes.unlogged.take_due(&self.local) {
+            if let Some(results) = results {
+                self.answer_with(&mut job, results);
+            }
+            if job.left().is_empty() { job.finish() } else { self.route(now, job) }
+        }
+    }
+
+    fn answer_with(&mut self, job: &mut Job, results: Results) {
+        match results {
+            Results::Short(results) => {
+                // The reads among them must not run again, on a later state.
+                job.log_reads(job.cursor..results.last().map_or(job.cursor, |(last, _)| last + 1));
+                for (position, done) in results {
+                    self.answer_reads(job, false);
+                    debug_assert_eq!(job.cursor, position);
+                    self.local.telemetry.counts.add_get(done.keys_read, done.hits);
+                    self.local.telemetry.counts.add(Counted::CmdSet, 1);
+                    job.batch.responder(job.cursor).send(Response::Replied(&done.reply));
+                    job.pass();
+                }
+            }
+            Results::Long => {
+                self.answer_reads(job, false);
+                self.local.telemetry.counts.add(Counted::CmdSet, 1);
+                let reply = job.encoded_reply.take().expect("its task has left it");
+                job.answer_encoded(*reply);
+            }
+        }
+        // As after an entry, the reads behind them need no round of their own.
+        self.answer_reads(job, false);
+    }
 }

@@ -4,11 +4,9 @@
 //! committed entries, and `abort.rs` the events that end many batches at once.
 
 mod abort;
-pub(super) mod actions;
 mod apply;
 mod route;
-mod turn;
-mod unlogged;
+pub(super) mod turn;
 
 use cluster::control::Report;
 use model::commands::draft::Saves;
@@ -18,7 +16,7 @@ use state::keystore::{Keystore, Work};
 
 use super::forwarding::Forwarding;
 use super::job::{Job, Jobs};
-use super::local::cluster::members::Roster;
+use super::local::cluster::Roster;
 use super::local::status::{Backlog, make_report};
 use super::local::telemetry::{ProcessInfo, Published};
 use super::local::{LocalState, Node, Now};

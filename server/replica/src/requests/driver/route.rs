@@ -6,7 +6,7 @@ use cluster::forward::{ForwardReply, Mandate, Rejection, WriteIds};
 use frontend::{Batch, Wait};
 use model::request::poll::{PollKind, WaiterStage};
 use model::request::{Kind, Request};
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::transaction::Transaction;
 use raft::NodeId;
 
@@ -17,7 +17,7 @@ use crate::requests::local::status::answer_stats;
 use crate::requests::polls::waiters::waiter_stage;
 use crate::requests::reads::answer::{answer_each, claim_stale};
 use crate::requests::reads::expiry::check_expiry;
-use crate::requests::reads::saves::{await_checkpoint, is_save};
+use crate::requests::reads::{await_checkpoint, is_save};
 use crate::requests::transactions::task::Ran;
 use crate::requests::writes::expiry::SWEPT_SLOTS;
 use crate::requests::writes::transactions::{LAST_MOMENT, Proposer};

@@ -4,8 +4,7 @@ use frontend::Responder;
 use model::limits::MAX_ITEM_BYTES;
 use model::operation::{Fetch, Operation, Outcome};
 use model::request::{Confirm, Keys, Request};
-use model::response::refusal::Refusal;
-use model::response::{Found, Hit, Items, Lookups, Prefetcher, Response};
+use model::response::{Found, Hit, Items, Lookups, Prefetcher, Refusal, Response};
 use protocol::memcached::asks_for_value;
 
 /// Most bytes that an answer has in addition to an item's key and value.

@@ -1,7 +1,6 @@
 //! This server's copy of the log and the data, with its clock and its health. It holds no requests.
 
 pub(super) mod cluster;
-mod committed;
 mod health;
 pub(super) mod integrity;
 mod node;

@@ -3,7 +3,7 @@
 
 use model::operation::EventId;
 use model::request::poll::{Answer, Changed, ChangesAnswer, ChangesPoll};
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use model::version::TRACKING;
 use raft::Time;
 use state::keystore::Keystore;

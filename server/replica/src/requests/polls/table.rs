@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use model::limits::MAX_POLLS_BYTES;
-use model::response::refusal::Refusal;
+use model::response::Refusal;
 use raft::Time;
 
 use crate::requests::job::{Job, Jobs};

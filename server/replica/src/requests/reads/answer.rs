@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use model::operation::{Marks, Operation};
 use model::request::Request;
-use model::response::refusal::Refusal;
-use model::response::{Hit, Items as _, Response};
+use model::response::{Hit, Items as _, Refusal, Response};
 use model::transaction::{REPLY_TOO_LARGE, ReplyForm};
 use state::keystore::PREFETCH_KEYS;
 
@@ -13,7 +12,7 @@ use super::recalled::Recalled;
 use crate::requests::job::items::{answer_read, bytes_of};
 use crate::requests::job::{Job, prefetch};
 use crate::requests::local::LocalState;
-use crate::requests::local::status::discovery::answer_discovery;
+use crate::requests::local::status::answer_discovery;
 use crate::requests::transactions::Executor;
 
 /// The first reader of a stale item is asked to make a new value. To claim that task is a

@@ -6,24 +6,25 @@
 pub(super) mod answer;
 pub(super) mod expiry;
 mod lists;
-mod long;
-mod mandates;
-mod overtaking;
 mod recalled;
-pub(super) mod saves;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::forward::Mandate;
-use raft::{Index, Time};
+use model::request::Request;
+use model::transaction::Reply;
+use protocol::Replies;
+use raft::{Index, Membership, Time};
 
 use super::job::{ForwardId, Job, Jobs, Step, take_matching};
+use super::local::cluster::records;
 use super::local::{LocalState, Node, Now};
+use crate::requests::transactions::Executor;
+use crate::requests::transactions::task::Ran;
+use expiry::Unapplied;
 use lists::Lists;
-use long::LongReads;
-use mandates::Mandates;
-use overtaking::Unapplied;
 use recalled::Recalled;
 
 /// A follower that is still behind its read index after this time leaves the reads to the leader.
@@ -218,5 +219,130 @@ impl Reads {
             let time_ms = clock.estimate_ms(now, context);
             local.keystore.see_time(time_ms);
         }
+    }
+}
+
+// This server's part in reads for which a load balancer confirms the leader.
+// `common/cluster/src/forward/mandate.rs` says why these rules make them linearizable.
+
+/// Compares mandates with the core's state, and keeps the questions about them.
+#[derive(Default)]
+pub(crate) struct Mandates {
+    /// The last membership that was compared, with its digest if all its records can be read.
+    known: Option<(Arc<Membership>, Option<u64>)>,
+    /// The questions to this leader that wait for a round, by their requests to the core.
+    asked: BTreeMap<u64, ForwardId>,
+    /// The questions whose confirmations can leave.
+    pub(crate) confirmed: Vec<ForwardId>,
+}
+
+impl Mandates {
+    /// The index for reads under `mandate`, if that is this leader's.
+    fn read_index(&mut self, node: &Node, mandate: Mandate) -> Option<Index> {
+        node.unconfirmed_read_index().filter(|_| self.holds(node, mandate))
+    }
+
+    /// Whether this follower confirms `mandate`.
+    fn follows(&mut self, node: &Node, mandate: Mandate) -> bool {
+        node.leader().is_some() && self.holds(node, mandate)
+    }
+
+    fn holds(&mut self, node: &Node, mandate: Mandate) -> bool {
+        node.term() == mandate.term && self.voters(node) == Some(mandate.voters)
+    }
+
+    /// The digest of the voters, if this server is one of them.
+    fn voters(&mut self, node: &Node) -> Option<u64> {
+        let membership = node.membership();
+        self.known.take_if(|(known, _)| !std::ptr::eq(&**known, membership));
+        let (_, digest) = self.known.get_or_insert_with(|| {
+            let records = records(membership);
+            let is_whole = records.len() == membership.members.len();
+            (node.shared_membership(), is_whole.then(|| Mandate::digest_of(&records)))
+        });
+        digest.filter(|_| membership.is_voter(node.id()))
+    }
+}
+
+// `SAVE`: a read that waits until this server has written a checkpoint.
+
+const NOT_WRITTEN: Reply = Reply::fixed_error(
+    "ERR the checkpoint could not be written: the leader's log says why. No data are lost",
+);
+
+/// Whether the batch is a `SAVE`.
+#[inline]
+pub(crate) fn is_save(job: &Job) -> bool {
+    matches!(&job.batch.requests[..], [Request::Transaction(only)] if only.saves())
+}
+
+/// Answers such a batch if its checkpoint has ended. Its read index must be applied.
+#[cold]
+pub(crate) fn await_checkpoint(now: Now, local: &mut LocalState, mut job: Box<Job>) -> Step {
+    let saves = &local.telemetry.saves;
+    match saves.outcome(*job.checkpoint.get_or_insert_with(|| saves.request())) {
+        Some(is_written) => {
+            job.finish_with(&match saves.dump_error() {
+                Some(why) => Reply::error(format!("ERR {why}")),
+                None if is_written => Reply::OK,
+                None => NOT_WRITTEN,
+            });
+            Step::Done
+        }
+        // A server that stops does not complete its checkpoint.
+        None if local.obstacles.to_all().is_some() => Step::Route(job),
+        None => {
+            local.note_progress(now);
+            Step::AwaitTime(job)
+        }
+    }
+}
+
+/// One long read runs at a time. Further ones wait in their order.
+#[derive(Default)]
+pub(crate) struct LongReads {
+    /// The number of the task, and its batch unless that has ended.
+    running: Option<(u64, Option<Box<Job>>)>,
+    waiting: Jobs,
+}
+
+impl LongReads {
+    #[inline]
+    pub(crate) fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
+    /// Whether this is the result of the running read.
+    pub(crate) fn awaits(&self, ran: &Ran) -> bool {
+        self.running.as_ref().is_some_and(|(number, _)| *number == ran.number)
+    }
+
+    /// Runs the transaction at the cursor of a confirmed batch, or lets it wait for the thread.
+    pub(crate) fn begin(&mut self, local: &LocalState, executor: &mut Executor, job: Box<Job>) {
+        if self.is_running() {
+            return self.waiting.push_back(job);
+        }
+        let task = executor.task(local, &job, job.cursor, local.keystore.present());
+        self.running = Some((task.number, Some(job)));
+        executor.spawn(task);
+    }
+
+    /// Answers the running read. Those that have waited move to `deferred`, to be checked again like
+    /// all confirmed reads: their items may have expired meanwhile.
+    pub(crate) fn finish(&mut self, reply: Replies, deferred: &mut Jobs) -> Step {
+        deferred.append(&mut self.waiting);
+        let Some((_, Some(mut job))) = self.running.take() else { return Step::Done };
+        job.answer_encoded(reply);
+        if !job.left().is_empty() {
+            return Step::Route(job);
+        }
+        job.finish();
+        Step::Done
+    }
+
+    /// Moves the matching batches to `taken`.
+    pub(crate) fn take_if(&mut self, matches: impl Fn(&Job) -> bool, taken: &mut Jobs) {
+        taken.extend(self.running.as_mut().and_then(|(_, job)| job.take_if(|job| matches(job))));
+        take_matching(&mut self.waiting, matches, taken);
     }
 }

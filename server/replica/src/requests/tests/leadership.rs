@@ -7,7 +7,7 @@ use cluster::ids::ServerId;
 use raft::NodeId;
 
 use super::*;
-use crate::requests::local::cluster::leadership::RoleLog;
+use crate::requests::local::cluster::RoleLog;
 
 /// Proposes on server 1, which is cut off from the others.
 fn propose_alone(cluster: &mut Cluster, batches: &[&str]) -> Vec<Answer> {

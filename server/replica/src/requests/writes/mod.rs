@@ -3,20 +3,26 @@
 //! A write of memcached is an entry as it is. A transaction runs first, and its effects are the entry.
 
 pub(super) mod admission;
-pub(super) mod answer;
 pub(super) mod expiry;
 mod long;
 pub(super) mod proposals;
 pub(super) mod transactions;
 pub(super) mod unlogged;
 
-use model::operation::Stamp;
-use state::command::BundleBuilder;
+use base::telemetry::counts::Counted;
+use model::operation::{Outcome, Stamp};
+use model::request::Request;
+use model::response::{Refusal, Response};
+use model::transaction::Effects;
+use state::command::{Action, BundleBuilder, Command};
+use state::keystore::{Applied, AsWritten};
 
 use super::job::{Job, Step};
 use super::local::{LocalState, Now};
 use super::reads::answer::claim_stale;
 use super::transactions::task::Ran;
+use crate::requests::job::items::answer_write;
+use crate::requests::transactions::task::stored_by;
 use admission::Admission;
 use long::LongWrites;
 use proposals::Proposals;
@@ -72,7 +78,7 @@ impl Writes {
     ) -> Step {
         if job.attempt.is_exposed()
             && local.keystore.limits().memory_bytes.is_some()
-            && admission::repeats::refuse_overtaken(local, stamp, &mut job)
+            && admission::refuse_overtaken(local, stamp, &mut job)
         {
             return Step::Route(job);
         }
@@ -101,4 +107,61 @@ impl Writes {
     pub(super) fn evict(&mut self, now: Now, local: &mut LocalState) {
         self.admission.evictions.evict(now, local, self.proposals.cost());
     }
+}
+
+/// `cas` is the token of the item that the entry has stored.
+#[inline(always)]
+pub(crate) fn answer_entry(
+    local: &mut LocalState,
+    job: &mut Job,
+    command: &Command<'_>,
+    applied: Applied,
+    cas: Option<u64>,
+) {
+    match applied {
+        Applied::Done(outcome) => match &command.action {
+            Action::Effects(_) | Action::Part(_) => answer_effects(local, job, command, outcome),
+            _ => answer_operation(local, job, outcome, cas),
+        },
+        Applied::NoSession => return job.answer_without_session(),
+        Applied::Noted
+        | Applied::Evicted(_)
+        | Applied::Forgotten
+        | Applied::Outdated
+        | Applied::Unfinished => job.answer_refused(Refusal::OutcomeUnknown),
+    }
+    job.applied();
+}
+
+fn answer_operation(local: &mut LocalState, job: &mut Job, outcome: Outcome, cas: Option<u64>) {
+    let limit = job.reply_limit();
+    if job.cursor < job.batch.requests.len()
+        && let mut to = job.batch.responder(job.cursor)
+        && let Request::Write { operation, confirm } = to.request
+    {
+        local.telemetry.counts.add_write(operation, confirm, outcome);
+        let lookups = answer_write(outcome, cas, &AsWritten(&local.keystore), limit, &mut to);
+        local.telemetry.counts.add_missing(&lookups);
+    }
+    job.pass();
+}
+
+fn answer_effects(local: &mut LocalState, job: &mut Job, command: &Command<'_>, outcome: Outcome) {
+    // The effects of a series were counted when it ran.
+    let effects = if let Action::Effects(it) = &command.action { it } else { &Effects::default() };
+    let stored = stored_by(effects);
+    let counts = &mut local.telemetry.counts;
+    counts.add(if effects.flushes == 0 { Counted::CmdSet } else { Counted::CmdFlush }, 1);
+    counts.add(Counted::TotalItems, stored as u64);
+    if let Some(reply) = job.encoded_reply.take()
+        && !local.keystore.has_skipped()
+    {
+        return job.answer_encoded(*reply);
+    }
+    let (reply, room) = (local.keystore.reply_to(command, effects, outcome), job.reply_room());
+    job.batch.responder(job.cursor).send(match &reply {
+        Some(reply) if reply.is_error() || reply.bytes() <= room => Response::Replied(reply),
+        Some(_) | None => Response::Refused(Refusal::OutcomeUnknown),
+    });
+    job.pass();
 }

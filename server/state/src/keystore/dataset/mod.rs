@@ -4,26 +4,26 @@ pub(super) mod digest;
 pub(super) mod eviction;
 mod expiry;
 pub mod format0;
-pub(super) mod lookup;
 pub(super) mod rules;
 pub(super) mod series;
-mod swap;
-pub(super) mod sweeper;
 mod write;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use bytes::Bytes;
+use model::operation::{EXPIRY_STEP_MS, Stamp};
+use model::response::{Found, Items, Missing, PREFETCH_KEYS};
 use model::settings::ClusterSettings;
 
 use crate::command::change_of;
 use crate::keystore::feeds::Feeds;
 use crate::keystore::indexes::Indexes;
-use crate::keystore::items::{Budget, Keyspace};
-use sweeper::Sweeper;
+use crate::keystore::items::{Budget, Garbage, Item, Keyspace};
+use digest::Digest;
 
 pub use digest::encode_settings;
 pub use eviction::{Evicted, KeystoreLimits, Victims};
-pub use sweeper::Reclaimed;
 
 pub(crate) struct Dataset {
     pub(crate) keyspace: Keyspace,
@@ -78,5 +78,90 @@ impl Dataset {
         self.feeds.prepared = None;
         let garbage = &mut self.sweeper.garbage;
         self.feeds.history.configure(&self.settings, &self.keyspace.position, garbage);
+    }
+}
+
+// The data about items in answers to clients.
+
+impl Dataset {
+    /// The item under `key`, if memcached's clients can see it, or if `also` says so.
+    #[inline]
+    pub(crate) fn seen(&self, key: &[u8], also: impl Fn(&Item) -> bool) -> Result<&Item, Missing> {
+        let hash = self.keyspace.table.hash(key);
+        let Some(item) = self.keyspace.table.get(hash, key).filter(|item| item.is_plain()) else {
+            return Err(self.indexes.miss_reasons.why(hash));
+        };
+        let is_seen = self.keyspace.shows(item) || also(item);
+        if is_seen { Ok(item) } else { Err(self.keyspace.position.alive.why_gone(item)) }
+    }
+}
+
+impl Items for Dataset {
+    fn look(&self, key: &[u8], reads: bool) -> Result<Found<'_>, Missing> {
+        Ok(found(self.seen(key, |_| false)?, self.keyspace.present(), reads))
+    }
+
+    fn share(&self, key: &[u8]) -> Bytes {
+        self.seen(key, |_| false).map_or(Bytes::new(), Item::share_value)
+    }
+
+    fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        let table = &self.keyspace.table;
+        let mut hashes = [0; PREFETCH_KEYS];
+        let count = hashes.iter_mut().zip(keys).map(|(hash, key)| *hash = table.hash(key)).count();
+        table.prefetch_hashes(&hashes[..count]);
+    }
+}
+
+/// The answer's data for an item at the time `present`, with its deadline as Unix time. `reads` says
+/// whether a client reads it.
+#[inline]
+pub(crate) fn found(item: &Item, present: Stamp, reads: bool) -> Found<'_> {
+    let (was_read, idle_s) = item.use_at(present.clock_ms, reads);
+    let (mut item, mut ttl_s) = (item.view(), None);
+    if item.deadline_ms != 0 {
+        // A second that has begun counts, but not what `deadline_ms` has added for rounding.
+        let added_ms = if present.version >= 2 { 1 } else { EXPIRY_STEP_MS };
+        let left_ms = item.deadline_ms.saturating_sub(present.clock_ms);
+        ttl_s = Some(left_ms.saturating_sub(added_ms).div_ceil(1000));
+        item.deadline_ms = present.deadline_in_unix_ms(item.deadline_ms);
+    }
+    Found { item, was_read, idle_s, ttl_s }
+}
+
+/// Expired and flushed items whose memory was freed, or taken by a new item with the same key.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Reclaimed {
+    /// Number of items.
+    pub items: u64,
+    /// Number of those that the sweep has freed, and that were never read on this server.
+    pub unread: u64,
+}
+
+#[derive(Default)]
+pub(crate) struct Sweeper {
+    /// Number of expired and flushed items that are still in the table.
+    pub(crate) dead: u64,
+    /// Number of items that have reached their deadline.
+    pub(crate) expired: u64,
+    /// Number of shards swept so far, over all rounds.
+    pub(crate) swept: usize,
+    pub(crate) reclaimed: Reclaimed,
+    pub(crate) garbage: Garbage,
+    /// Bytes of items that were still shared when the table dropped them.
+    pub(crate) kept: Arc<AtomicU64>,
+    /// A requested digest, which may have to wait for the sweep.
+    pub(crate) digest: Option<Digest>,
+}
+
+impl Sweeper {
+    /// Accounts for the memory of an item that the table is about to drop.
+    #[inline(always)]
+    pub(crate) fn retire(&mut self, item: &Item) {
+        if item.is_shared() {
+            let bytes = item.encoded_bytes() + item.detached_value().map_or(0, <[u8]>::len);
+            self.kept.fetch_add(bytes as u64, Ordering::Relaxed);
+        }
+        self.garbage.add_tree_of(item);
     }
 }

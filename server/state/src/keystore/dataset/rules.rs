@@ -13,7 +13,7 @@ use model::transaction::{Base, Edit, Effect, Put, Spliced, Swap};
 use model::version::{COLLECTIONS, LARGE_VALUES};
 
 use super::Dataset;
-use crate::keystore::items::{HashedKey, Item, detached};
+use crate::keystore::items::{HashedKey, Item, item};
 
 /// What the changes of one transaction share.
 pub(crate) struct EditContext {
@@ -175,7 +175,7 @@ pub(crate) trait WriteTarget {
     fn mark(&mut self, at: HashedKey<'_>, deadline_ms: u64, marks: Option<Marks>) {
         let Some(item) = self.item(at) else { return };
         let old = item.view_in(at.db);
-        let is_long = old.value.len() >= detached::LEAST_BYTES
+        let is_long = old.value.len() >= item::DETACHED_FROM_BYTES
             && old.item_type == ItemType::String
             && item.tree().is_none();
         let old = old.without_bytes();
@@ -183,7 +183,7 @@ pub(crate) trait WriteTarget {
         let head = ItemView { key: at.key, deadline_ms, marks: marks.unwrap_or(old.marks), ..old };
         let may_detach = self.dataset().keyspace.position.version >= LARGE_VALUES;
         if is_long && may_detach {
-            let tree = detached::tree_of(self.item(at).map_or(b"", |old| old.view().value));
+            let tree = item::detach(self.item(at).map_or(b"", |old| old.view().value));
             self.note_copy(tree.totals().bytes);
             return self.store_tree(event, at.hash, head, &tree);
         }

@@ -1,6 +1,5 @@
 //! What clients can follow: the [`History`] for watches, and the [`Ring`] for subscribers.
 
-mod burst;
 pub(super) mod expiries;
 pub(super) mod history;
 pub(super) mod notifications;

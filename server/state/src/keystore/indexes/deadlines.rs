@@ -11,7 +11,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::keystore::items::{Item, Table};
+use bytes::Bytes;
+use collections::types::FieldDeadlines;
+
+use crate::keystore::items::{Item, Keyspace, Table};
 
 const MS_BITS: u32 = 9;
 const HASH_BITS: u32 = u64::BITS - MS_BITS;
@@ -136,5 +139,76 @@ impl Deadlines {
         for (bucket, mut numbers) in other.buckets {
             self.buckets.entry(bucket).or_default().append(&mut numbers);
         }
+    }
+}
+
+// The hashes that have fields with deadlines, in the order of their first deadline.
+//
+// Commands hide a field once the replicated clock has reached its deadline. The keystore only
+// tells which reads must wait for that clock, and which hashes the leader has to prune.
+//
+// **Invariant.** The index has all such hashes that are alive. It may have dead ones, too, so it
+// is not part of the replicated state.
+
+/// Items are named by the hashes of their keys.
+#[derive(Default)]
+pub(crate) struct ExpiringFields {
+    by_deadline: BTreeSet<(u64, u64)>,
+    /// An item gives up its tree before a change, so it cannot tell its old deadline.
+    by_item: BTreeMap<u64, u64>,
+}
+
+impl ExpiringFields {
+    /// Notes an item that has a tree, or takes the place of one with a tree.
+    pub(crate) fn stored(&mut self, hash: u64, item: &Item) {
+        self.set(hash, item.field_deadlines().and_then(FieldDeadlines::first_ms));
+    }
+
+    #[inline]
+    pub(crate) fn removed(&mut self, hash: u64, item: &Item) {
+        if item.totals().is_some() {
+            self.set(hash, None);
+        }
+    }
+
+    pub(crate) fn merge(&mut self, mut other: ExpiringFields) {
+        self.by_deadline.append(&mut other.by_deadline);
+        self.by_item.append(&mut other.by_item);
+    }
+
+    fn set(&mut self, hash: u64, first_ms: Option<u64>) {
+        let old_ms = match first_ms {
+            Some(first_ms) => self.by_item.insert(hash, first_ms),
+            None => self.by_item.remove(&hash),
+        };
+        if old_ms != first_ms {
+            old_ms.map(|old_ms| self.by_deadline.remove(&(old_ms, hash)));
+            self.by_deadline.extend(first_ms.map(|first_ms| (first_ms, hash)));
+        }
+    }
+
+    #[inline]
+    pub(crate) fn first_ms(&self) -> Option<u64> {
+        self.by_deadline.first().map(|(first_ms, _)| *first_ms)
+    }
+
+    pub(crate) fn due(
+        &mut self,
+        keyspace: &Keyspace,
+        until_ms: u64,
+        most: usize,
+    ) -> Vec<(u8, Bytes)> {
+        let due = self.by_deadline.range(..=(until_ms, u64::MAX));
+        let due: Vec<u64> = due.take(most).map(|(_, hash)| *hash).collect();
+        let mut keys = Vec::new();
+        for hash in due {
+            match keyspace.table.get_by_hash(hash).filter(|item| keyspace.is_alive(item)) {
+                Some(item) => {
+                    keys.push((keyspace.table.db_of(item), Bytes::copy_from_slice(item.key())));
+                }
+                None => self.set(hash, None),
+            }
+        }
+        keys
     }
 }

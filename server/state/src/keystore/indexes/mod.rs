@@ -1,7 +1,6 @@
 //! Secondary indexes, which find items without a pass over the table. None is replicated.
 
 pub(super) mod deadlines;
-mod fields;
 mod keys;
 mod locks;
 mod longest;
@@ -13,8 +12,7 @@ use model::commands::draft::Sightings;
 use model::operation::{ItemView, SCRIPTS_DB};
 
 use crate::keystore::items::{DatabaseId, Item};
-use deadlines::Deadlines;
-use fields::ExpiringFields;
+use deadlines::{Deadlines, ExpiringFields};
 use keys::KeyIndex;
 use locks::Locks;
 use longest::Longest;

@@ -33,8 +33,8 @@ use std::cmp;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::{BufMut, Bytes};
-use collections::types::FieldDeadlines;
-use collections::{Totals, Tree};
+use collections::types::{Chunks, FieldDeadlines};
+use collections::{Entry, Totals, Tree};
 use model::limits::{ITEM_OVERHEAD_BYTES, MAX_KEY_BYTES, MAX_LONG_KEY_BYTES};
 use model::operation::{
     CHANNELS_DB, EXPIRY_STEP_MS, ItemType, ItemView, Marks, NewValue, is_plain_key, step_of,
@@ -42,9 +42,7 @@ use model::operation::{
 use triomphe::{Arc, ThinArc};
 
 use super::databases::DatabaseId;
-use super::detached;
 use super::hash::contents_of;
-use super::header::{CLAIMED, Head, Header, Layout, ORIGIN_S, STALE, TREE};
 
 /// Scratch buffers above this size are freed.
 const SCRATCH_BYTES: usize = 64 * 1024;
@@ -207,7 +205,7 @@ impl Item {
         if self.item_type() != ItemType::String {
             return self.head_bytes() + totals.memory_bytes();
         }
-        ITEM_OVERHEAD_BYTES + (self.key().len() + detached::string_bytes(totals)) as u64
+        ITEM_OVERHEAD_BYTES + (self.key().len() + detached_bytes(totals)) as u64
     }
 
     /// The same without its tree.
@@ -373,7 +371,7 @@ impl Item {
     /// Its value, if that is [detached].
     #[inline(always)]
     pub(crate) fn detached_value(&self) -> Option<&[u8]> {
-        detached::value_in(self.tree().filter(|_| self.item_type() == ItemType::String)?)
+        detached_value(self.tree().filter(|_| self.item_type() == ItemType::String)?)
     }
 
     /// Returns [`ItemView::value`] without a copy. It keeps the whole item alive.
@@ -479,3 +477,208 @@ impl PartialEq for ByKey {
 }
 
 impl Eq for ByKey {}
+
+// The header of an item: where its parts begin, and how it is written. `item` has the format.
+
+/// The beginning of 2020 as Unix time.
+pub(super) const ORIGIN_S: u64 = 1_577_836_800;
+
+pub(super) const STALE: u8 = 1;
+pub(super) const CLAIMED: u8 = 2;
+
+/// The bit in the type of an item that has a tree.
+pub(super) const TREE: u8 = 0x80;
+
+/// The first byte of an item, and its `deadline`: where its parts begin.
+#[derive(Clone, Copy)]
+pub(super) struct Layout(pub(super) u8, pub(super) u32);
+
+impl Layout {
+    pub(super) const FLAGS: u8 = 1 << 6;
+    pub(super) const DEADLINE: u8 = 1 << 7;
+
+    pub(super) const INDEX_AT: usize = 2;
+    /// The longest header, and what [`Header::number`] writes behind it.
+    const MAX_HEADER_BYTES: usize = 36;
+    /// The length of the last part of the header, which most plain items lack.
+    pub(super) const EXTENSION_BYTES: usize = 4;
+
+    #[inline]
+    pub(super) fn index_bytes(self) -> usize {
+        usize::from(self.0 & 7) + 1
+    }
+
+    #[inline]
+    pub(super) fn cas_bytes(self) -> usize {
+        usize::from(self.0 >> 3 & 7) + 1
+    }
+
+    #[inline]
+    pub(super) fn cas_at(self) -> usize {
+        Layout::INDEX_AT + self.index_bytes()
+    }
+
+    #[inline]
+    pub(super) fn flags_at(self) -> usize {
+        self.cas_at() + self.cas_bytes()
+    }
+
+    #[inline]
+    pub(super) fn deadline_at(self) -> usize {
+        self.flags_at() + if self.0 & Layout::FLAGS == 0 { 0 } else { 5 }
+    }
+
+    #[inline]
+    pub(super) fn extension_at(self) -> usize {
+        match (self.0 & Layout::DEADLINE, self.1) {
+            (0, _) => self.deadline_at(),
+            (_, 0) => self.deadline_at() + 8,
+            _ => self.deadline_at() + 2,
+        }
+    }
+}
+
+/// The fields of a new item, with the first part of its value.
+pub(crate) struct Head<'a> {
+    pub(crate) item: ItemView<'a>,
+    pub(crate) database: DatabaseId,
+    /// Index of the entry that stores it.
+    pub(crate) index: u64,
+    /// The time of this server's clock.
+    pub(crate) now_ms: u64,
+}
+
+impl<'a> Head<'a> {
+    /// The same fields with another first part of the value.
+    #[inline(always)]
+    pub(crate) fn with<'b>(&self, value: &'b [u8]) -> Head<'b>
+    where
+        'a: 'b,
+    {
+        Head { item: ItemView { value, ..self.item }, ..*self }
+    }
+}
+
+/// The header of a new item, up to its key.
+pub(super) struct Header {
+    pub(super) deadline: u32,
+    bytes: [u8; Layout::MAX_HEADER_BYTES],
+    pub(super) length: usize,
+}
+
+impl Header {
+    pub(super) fn of(Head { item, database, index, .. }: &Head<'_>) -> Self {
+        let (bytes, length) = ([0; Layout::MAX_HEADER_BYTES], Layout::INDEX_AT);
+        let mut header = Header { deadline: 0, bytes, length };
+        let index_bytes = header.number(*index);
+        let cas_bytes = header.number(item.cas);
+        let mut layout = (index_bytes - 1) | (cas_bytes - 1) << 3;
+        let marks = bits(item.marks);
+        if item.flags != 0 || marks != 0 {
+            layout |= Layout::FLAGS;
+            header.put(&item.flags.to_le_bytes());
+            header.put(&[marks]);
+        }
+        match steps(item.deadline_ms) {
+            Some((deadline, 0)) => header.deadline = deadline,
+            Some((deadline, early_ms)) => {
+                header.deadline = deadline;
+                layout |= Layout::DEADLINE;
+                header.put(&early_ms.to_le_bytes());
+            }
+            None => {
+                layout |= Layout::DEADLINE;
+                header.put(&item.deadline_ms.to_le_bytes());
+            }
+        }
+        header.bytes[0] = layout;
+        if (ItemView { db: database.0, ..*item }).is_plain() && item.tree.is_none() {
+            header.bytes[1] = item.key.len() as u8;
+        } else {
+            header.put(&[
+                database.0,
+                item.item_type.code() | if item.tree.is_some() { TREE } else { 0 },
+            ]);
+            header.put(&(item.key.len() as u16).to_le_bytes());
+        }
+        header
+    }
+
+    fn put(&mut self, bytes: &[u8]) {
+        self.bytes[self.length..][..bytes.len()].copy_from_slice(bytes);
+        self.length += bytes.len();
+    }
+
+    /// Adds the bytes that the number needs, at least one, and returns how many.
+    fn number(&mut self, number: u64) -> u8 {
+        let needed = (u64::BITS - (number | 1).leading_zeros()).div_ceil(8) as u8;
+        // Eight bytes are copied faster than some; the next part overwrites the rest.
+        self.bytes[self.length..][..8].copy_from_slice(&number.to_le_bytes());
+        self.length += usize::from(needed);
+        needed
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.bytes[..self.length]
+    }
+}
+
+/// The first step since the beginning of 2020 that is not before a deadline, and the milliseconds
+/// between the two. Step 0 is never. `None` if the deadline cannot be expressed.
+fn steps(deadline_ms: u64) -> Option<(u32, u16)> {
+    if deadline_ms == 0 {
+        return Some((0, 0));
+    }
+    let since_ms = deadline_ms.checked_sub(ORIGIN_S * 1000)?;
+    let steps =
+        u32::try_from(since_ms.div_ceil(EXPIRY_STEP_MS)).ok().filter(|steps| *steps != 0)?;
+    Some((steps, (u64::from(steps) * EXPIRY_STEP_MS - since_ms) as u16))
+}
+
+fn bits(marks: Marks) -> u8 {
+    (if marks.stale { STALE } else { 0 }) | (if marks.claimed { CLAIMED } else { 0 })
+}
+
+// A *detached* string is in one piece, but outside of its item.
+//
+// An item is copied and hashed whenever it gets another deadline. So from format 5 on, a long value
+// then moves into a tree, which the next versions of the item share. That tree has one entry, with an
+// empty key; a string in chunks always has more. Only items and checkpoints know this form:
+// `Item::view` shows the value, and no tree.
+
+/// A shorter value stays in its item.
+pub(crate) const DETACHED_FROM_BYTES: usize = 16 * 1024;
+
+/// The tree that holds this value.
+pub(crate) fn detach(value: &[u8]) -> Tree {
+    let mut packed = Vec::new();
+    Entry::new(b"", value).pack(&mut packed);
+    Tree::of(&packed)
+}
+
+/// The value in the tree of a string, unless that has chunks.
+pub(super) fn detached_value(tree: &Tree) -> Option<&[u8]> {
+    (tree.len() == 1).then(|| tree.range(0..1).next())?.map(|entry| entry.value)
+}
+
+/// The length of a string whose tree has these totals, detached or in chunks.
+pub(super) fn detached_bytes(totals: Totals) -> usize {
+    if totals.len != 1 {
+        return Chunks::string_bytes(totals.bytes);
+    }
+    // The length of the key takes one byte. That of the value takes three, or four from 2 MiB on.
+    let bytes = totals.bytes.saturating_sub(4);
+    bytes - usize::from(bytes > 1 << 21)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_totals_tell_the_length() {
+        for length in [DETACHED_FROM_BYTES, (1 << 21) - 1, 1 << 21, model::limits::MAX_ITEM_BYTES] {
+            assert_eq!(detached_bytes(detach(&vec![0; length]).totals()), length);
+        }
+    }
+}

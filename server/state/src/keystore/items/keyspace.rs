@@ -6,10 +6,9 @@ use model::operation::{CHANNELS_DB, SCRIPTS_DB, Stamp};
 use model::transaction::Size;
 
 use super::item::Item;
-use super::position::Position;
+use super::position::{Position, Tombstones};
 use super::sums::Sums;
 use super::table::Table;
-use super::tombstones::Tombstones;
 
 pub(crate) struct Keyspace {
     /// Includes dead items until they are swept.

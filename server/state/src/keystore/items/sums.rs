@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use model::operation::ALL_DATABASES;
 use model::transaction::Size;
 
+use super::budget::Garbage;
 use super::databases::DatabaseId;
-use super::garbage::Garbage;
 use super::item::Item;
 
 /// The sums over some items.

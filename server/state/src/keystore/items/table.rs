@@ -21,14 +21,17 @@
 
 use std::hint::black_box;
 
+use collections::{Splices, Tree};
 use hashbrown::HashTable;
-use model::operation::ALL_DATABASES;
+use model::operation::{ALL_DATABASES, ItemType};
+use model::response::PREFETCH_KEYS;
+use model::transaction::Edit;
 use triomphe::Arc;
 
 use super::databases::{DatabaseId, Databases};
 use super::hash::KeyHasher;
 use super::item::Item;
-use super::shard_set::ShardSet;
+use crate::command::{Action, Command};
 
 const GROUP_BITS: u32 = 10;
 /// The number of groups in the table.
@@ -422,4 +425,89 @@ pub(crate) fn shard_of(hash: u64) -> usize {
 #[inline]
 fn position_of(hash: u64) -> usize {
     group_of(hash) * SHARDS_PER_GROUP + shard_of(hash)
+}
+
+/// An empty one takes no memory.
+#[derive(Clone, Default)]
+pub(super) struct ShardSet(Vec<u64>);
+
+impl ShardSet {
+    #[inline(always)]
+    pub(super) fn insert(&mut self, shard: usize) {
+        if shard / 64 >= self.0.len() {
+            self.grow(shard);
+        }
+        self.0[shard / 64] |= 1 << (shard % 64);
+    }
+
+    #[cold]
+    fn grow(&mut self, shard: usize) {
+        self.0.resize(shard / 64 + 1, 0);
+    }
+
+    pub(super) fn remove(&mut self, shard: usize) {
+        if let Some(bits) = self.0.get_mut(shard / 64) {
+            *bits &= !(1 << (shard % 64));
+        }
+    }
+
+    pub(super) fn contains(&self, shard: usize) -> bool {
+        self.0.get(shard / 64).is_some_and(|bits| bits & 1 << (shard % 64) != 0)
+    }
+
+    /// Its first shard from `at` on.
+    pub(super) fn first_from(&self, at: usize) -> Option<usize> {
+        let (first, rest) = self.0.get(at / 64..)?.split_first()?;
+        let words = std::iter::once(first & (u64::MAX << (at % 64))).chain(rest.iter().copied());
+        let (word, bits) = words.enumerate().find(|(_, bits)| *bits != 0)?;
+        Some((at / 64 + word) * 64 + bits.trailing_zeros() as usize)
+    }
+}
+
+// Reads many items into the processor's cache at once.
+//
+// An access to one item waits for about six reads of memory, one after the other: its group, its
+// shard, the slots, and the item itself. Here each step reads one level for all items, so the
+// processor waits for many of them at the same time.
+
+/// A busy tree of fewer bytes stays in the cache.
+const COLD_TREE_BYTES: usize = 1024 * 1024;
+
+impl Table {
+    pub(crate) fn prefetch_hashes(&self, hashes: &[u64]) {
+        // A single one gains nothing.
+        if hashes.len() < 2 {
+            return;
+        }
+        let shard = |hash: u64| self.shard_at(hash);
+        black_box(hashes.iter().fold(false, |all, hash| all ^ self.is_shared(*hash)));
+        black_box(hashes.iter().fold(0, |all, hash| all ^ shard(*hash).len()));
+        let mut items = [None; PREFETCH_KEYS];
+        for (item, hash) in items.iter_mut().zip(hashes) {
+            *item = shard(*hash).guess(*hash);
+        }
+        let items = || items.iter().flatten().map(|item| item.bytes());
+        black_box(items().fold(0, |all, bytes| all ^ bytes.len()));
+        black_box(
+            items().fold(0, |all, bytes| all ^ bytes[bytes.len() / 2] ^ bytes[bytes.len() - 1]),
+        );
+    }
+
+    /// The large tree that a command changes first, if it is probably not in the cache.
+    #[inline]
+    pub(crate) fn cold_change<'a>(
+        &self,
+        command: &Command<'a>,
+        hash: u64,
+    ) -> Option<(&Tree, Splices<'a>)> {
+        let Action::Effects(effects) = &command.action else { return None };
+        let item = effects.begins_with_splice().then(|| self.shard_at(hash).guess(hash))??;
+        let tree = item.tree().filter(|tree| tree.totals().bytes >= COLD_TREE_BYTES)?;
+        // These change at their ends, which stay in the cache.
+        if matches!(item.item_type(), ItemType::List | ItemType::Stream) {
+            return None;
+        }
+        let Edit::Splice(spliced) = effects.iter().next()?.edit else { return None };
+        Some((tree, spliced.splices))
+    }
 }

@@ -3,8 +3,7 @@
 use bytes::Bytes;
 
 use super::Keystore;
-use crate::keystore::dataset::sweeper::Sweeper;
-use crate::keystore::dataset::{KeystoreLimits, Reclaimed, Victims};
+use crate::keystore::dataset::{KeystoreLimits, Reclaimed, Sweeper, Victims};
 use crate::keystore::items::{Budget, Share, Work};
 
 impl Keystore {

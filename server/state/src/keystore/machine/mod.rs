@@ -9,13 +9,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 
-use crate::keystore::checkpoint::program::ProgramState;
+use super::program::ProgramState;
 use crate::keystore::checkpoint::{Frozen, Program, Restorer, Sections};
 use crate::keystore::dataset::digest::Digest;
 use crate::keystore::dataset::eviction::Eviction;
 use crate::keystore::dataset::series::Series;
 use crate::keystore::dataset::{Dataset, KeystoreLimits};
-
 use crate::keystore::indexes::Indexes;
 use crate::keystore::items::{KeyHasher, Keyspace, Position, Sums, Table};
 use crate::keystore::sessions::{ReferringReply, Sessions};

@@ -13,7 +13,7 @@ use model::transaction::{Measured, Size};
 
 use super::Keystore;
 use crate::command::{Action, Command};
-use crate::keystore::dataset::lookup::found;
+use crate::keystore::dataset::found;
 use crate::keystore::feeds::{Excerpt, History, Ring};
 use crate::keystore::items::{Item, Position};
 use crate::keystore::sessions::Sessions;

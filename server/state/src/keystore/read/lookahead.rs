@@ -19,18 +19,19 @@
 //! leaves that they change. So the lookahead of a busy key begins anew now and then, before it becomes
 //! a second copy. A key that is not busy needs no version: its change is [`Deferred`].
 
+use std::sync::OnceLock;
+
 use collections::{Remains, Splices, Tree};
+use hashbrown::HashTable;
 use model::limits::ITEM_OVERHEAD_BYTES;
 use model::operation::{ALL_DATABASES, EventKind, ItemView, NewValue, Stamp, any_packed_keys};
 use model::settings::{ClusterSettings, KeyspaceEvents};
 use model::transaction::Swap;
 
-use super::deferred::Deferred;
-use super::unapplied::{Changed, Keyed, Unapplied, WriteId};
-use crate::command::{Action, Command, change_of};
+use crate::command::{Action, Command, RequestId, change_of};
 use crate::keystore::dataset::Dataset;
-use crate::keystore::dataset::rules::{EditContext, WriteTarget};
-use crate::keystore::items::{HashedKey, Head, Item};
+use crate::keystore::dataset::rules::{EditContext, WriteTarget, splice_work_bytes};
+use crate::keystore::items::{HashedKey, Head, Item, KeyHasher, Table};
 use crate::keystore::machine::Keystore;
 use crate::keystore::machine::apply::skips_with;
 use crate::keystore::sessions::Known;
@@ -358,5 +359,215 @@ impl WriteTarget for Ahead<'_> {
 
     fn note_copy(&mut self, bytes: usize) {
         self.lookahead.copied_bytes += bytes as u64;
+    }
+}
+
+// The tables of a lookahead: the items that unapplied entries change, and the ids of their writes.
+//
+// Clients choose keys and sessions, so both are hashed with the keystore's secret seed.
+
+/// A table keeps room for so many rows, however few it has.
+const KEPT_ROWS: usize = 1024;
+
+/// The rows of unapplied entries, by their keys.
+pub(crate) struct Unapplied<T> {
+    rows: HashTable<Row<T>>,
+    hasher: KeyHasher,
+}
+
+pub(crate) struct Row<T> {
+    hash: u64,
+    /// The entry.
+    pub(crate) index: u64,
+    pub(crate) value: T,
+}
+
+pub(crate) trait Keyed {
+    fn key(&self) -> &[u8];
+}
+
+/// The last change of a key.
+pub(crate) enum Changed {
+    Stored(Item),
+    Deferred(Box<Deferred>),
+    Removed(Box<[u8]>),
+}
+
+/// The session and the number of a write.
+pub(crate) struct WriteId([u8; 16]);
+
+impl<T> Default for Unapplied<T> {
+    fn default() -> Self {
+        Unapplied { rows: HashTable::new(), hasher: KeyHasher::with_seed(0) }
+    }
+}
+
+impl<T: Keyed> Unapplied<T> {
+    pub(crate) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    pub(crate) fn values(&self) -> impl Iterator<Item = &T> {
+        self.rows.iter().map(|row| &row.value)
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&Row<T>> {
+        self.rows.find(self.hasher.hash(key), |row| row.value.key() == key)
+    }
+
+    pub(super) fn get_mut(&mut self, key: &[u8]) -> Option<&mut T> {
+        Some(&mut self.rows.find_mut(self.hasher.hash(key), |row| row.value.key() == key)?.value)
+    }
+
+    /// Returns the value that it replaces. An empty table takes on `hasher`.
+    #[inline]
+    pub(super) fn insert(&mut self, hasher: KeyHasher, index: u64, value: T) -> Option<T> {
+        if self.rows.is_empty() {
+            self.hasher = hasher;
+        }
+        let new = Row { hash: self.hasher.hash(value.key()), index, value };
+        if let Some(old) = self.rows.find_mut(new.hash, |old| old.value.key() == new.value.key()) {
+            return Some(std::mem::replace(old, new).value);
+        }
+        self.rows.insert_unique(new.hash, new, |row| row.hash);
+        None
+    }
+
+    /// Drops the rows of the entries up to `applied`.
+    pub(super) fn prune(&mut self, applied: u64) {
+        if !self.rows.is_empty() {
+            self.rows.retain(|row| row.index > applied);
+            self.rows.shrink_to(KEPT_ROWS + 4 * self.rows.len(), |row| row.hash);
+        }
+    }
+}
+
+impl Changed {
+    /// The item after it. `table` is that of the keystore.
+    #[inline]
+    pub(super) fn item<'a>(&'a self, table: &'a Table) -> Option<&'a Item> {
+        match self {
+            Changed::Stored(item) => Some(item),
+            Changed::Deferred(deferred) => deferred.item(table),
+            Changed::Removed(_) => None,
+        }
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        match self {
+            Changed::Stored(item) => item.head_bytes(),
+            Changed::Deferred(deferred) => deferred.bytes(),
+            Changed::Removed(_) => ITEM_OVERHEAD_BYTES,
+        }
+    }
+}
+
+impl Keyed for Changed {
+    #[inline]
+    fn key(&self) -> &[u8] {
+        match self {
+            Changed::Stored(item) => item.key(),
+            Changed::Deferred(deferred) => deferred.key(),
+            Changed::Removed(key) => key,
+        }
+    }
+}
+
+impl From<RequestId> for WriteId {
+    fn from(id: RequestId) -> Self {
+        WriteId((u128::from(id.session) << 64 | u128::from(id.sequence)).to_le_bytes())
+    }
+}
+
+impl Keyed for WriteId {
+    #[inline]
+    fn key(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+// A change of a tree that the lookahead has noted, but not computed.
+//
+// The lookahead shares a tree with the keystore, so it copies a path for each splice. That is in vain
+// unless a transaction reads the key before the entry is applied. So it waits for such a read.
+// Without one, the leader computes the change once and in place, as a follower does.
+//
+// **Invariant.** No earlier unapplied entry changes the key. So the keystore has either the item that
+// the splices are for, or their result. The cas token tells which.
+//
+// Nothing passes from here into the keystore, so a wrong guard or a lost entry cannot harm it.
+
+/// See the top of this file.
+pub(crate) struct Deferred {
+    /// The fields of the new item, with the splices in the place of its value.
+    change: Item,
+    now_ms: u64,
+    /// The cas token of the item that the splices are for.
+    base_token: u64,
+    /// About the memory that the result takes for itself.
+    pub(super) result_bytes: u64,
+    result: OnceLock<Item>,
+}
+
+impl Deferred {
+    /// Keeping longer splices costs as much as applying them.
+    pub(super) const MOST_BYTES: usize = 8 * 1024;
+
+    pub(super) fn new(
+        scratch: &mut Vec<u8>,
+        head: &Head<'_>,
+        base_token: u64,
+        splices: Splices<'_>,
+    ) -> Self {
+        Deferred {
+            change: Item::build(scratch, &head.with(splices.0), b""),
+            now_ms: head.now_ms,
+            base_token,
+            result_bytes: splice_work_bytes(splices) as u64,
+            result: OnceLock::new(),
+        }
+    }
+
+    #[inline(never)]
+    pub(super) fn key(&self) -> &[u8] {
+        self.change.key()
+    }
+
+    /// Its memory, also after a read.
+    #[inline(never)]
+    pub(super) fn bytes(&self) -> u64 {
+        self.change.head_bytes() + self.result_bytes
+    }
+
+    /// The item after the change. `table` is that of the keystore.
+    #[inline(never)]
+    pub(super) fn item<'a>(&'a self, table: &'a Table) -> Option<&'a Item> {
+        let stored = table.get(table.hash_of(&self.change), self.key())?;
+        if stored.view().cas != self.base_token {
+            return Some(stored);
+        }
+        Some(self.result.get_or_init(|| self.applied_to(stored)))
+    }
+
+    /// Gives up the tree of that item, so that it can change in place.
+    pub(super) fn take_tree(&mut self, table: &Table) -> Option<Tree> {
+        let tree = self.item(table)?.tree().cloned();
+        self.result.take();
+        tree
+    }
+
+    fn applied_to(&self, base: &Item) -> Item {
+        let change = self.change.view();
+        let mut tree = base.tree().cloned().unwrap_or_default();
+        Splices(change.value).for_each(|splice| tree.apply(splice, &mut Remains::default()));
+        let item = ItemView { value: &tree.totals().encode(), tree: Some(&tree), ..change };
+        let head = Head {
+            item,
+            database: base.database(),
+            index: self.change.index(),
+            now_ms: self.now_ms,
+        };
+        Item::build(&mut Vec::new(), &head, b"")
     }
 }

@@ -16,8 +16,7 @@ use model::transaction::{
 };
 use model::version::LARGE_VALUES;
 
-use super::lookahead::Lookahead;
-use super::unapplied::Keyed;
+use super::lookahead::{Keyed, Lookahead};
 use crate::command::{Fragment, Piece};
 use crate::keystore::dataset::rules::splice_work_bytes;
 use crate::keystore::items::{Item, Keyspace, SHARDS, hash};

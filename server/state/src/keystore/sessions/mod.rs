@@ -24,7 +24,7 @@
 //! a transaction is still not applied again, but its sender gets an unknown outcome.
 //!
 //! New sessions of clients must not push out those that are in use. The leader decides about that
-//! before it proposes a session, by its own monotonic clock (`server/replica/src/requests/writes/admission/session_activity.rs`).
+//! before it proposes a session, by its own monotonic clock (`server/replica/src/requests/writes/admission.rs`).
 //!
 //! # A clock that is wrong
 //!
@@ -32,30 +32,27 @@
 //!
 //! - With any clock, a write is applied once and always gets the same outcome, all replicas have
 //!   the same table, and the same sessions are dropped.
-//! - A jump ahead is a pause, which hardly counts (`pauses.rs`). Before format 4, a long one ends all
+//! - A jump ahead is a pause, which hardly counts. Before format 4, a long one ends all
 //!   sessions, even those in use. Then a write that is sent again gets an unknown outcome, and is
 //!   not applied. A write that was sent only once gets another session.
 //! - The times of entries never decrease along the log. So only a leader that violates this can
 //!   cause an entry to be refused as too old.
 
 mod body;
-mod pauses;
-mod reference;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
-use model::operation::Outcome;
-use model::version::LARGE_VALUES;
+use model::operation::{Outcome, Stamp};
+use model::version::{COLLECTIONS, LARGE_VALUES};
 
 use super::items::hash;
 use crate::command::RequestId;
-pub(crate) use body::Body;
-pub(crate) use reference::ReferringReply;
 
-pub use pauses::LONGEST_PAUSE_MS;
-pub(crate) use pauses::uncounted_ms;
+pub(crate) use body::{Body, ReferringReply};
 
 /// A session expires after this time without use, in milliseconds of the replicated clock.
 pub const SESSION_TTL_MS: u64 = model::limits::SESSION_TTL.as_millis() as u64;
@@ -476,5 +473,22 @@ fn is_stale(then_ms: u64, clock_ms: u64) -> bool {
     then_ms.saturating_add(SESSION_TTL_MS) < clock_ms
 }
 
-#[cfg(test)]
-mod tests;
+// Sessions hardly age while the cluster writes nothing. So the sender of a pop still gets its reply
+// after hours without a leader.
+//
+// ```text
+// entry 7   at 12:00:00   a pop in session 3
+// entry 8   at 15:00:00   the same pop again: session 3 was last used 10 s ago
+// ```
+//
+// This is a rule of applying entries, since format 4.
+
+/// The time between two entries counts only up to this, in milliseconds.
+pub const LONGEST_PAUSE_MS: u64 = 10_000;
+
+/// How much of the pause between the replicated clock and the next entry does not count.
+#[inline]
+pub(crate) fn uncounted_ms(clock_ms: u64, next: Stamp) -> u64 {
+    let pause_ms = next.clock_ms.saturating_sub(clock_ms);
+    if next.version >= COLLECTIONS { pause_ms.saturating_sub(LONGEST_PAUSE_MS) } else { 0 }
+}

@@ -81,7 +81,6 @@
 mod elements;
 mod escapes;
 mod json;
-mod series;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -90,11 +89,12 @@ use std::io::{self, BufWriter, Write};
 use std::path::Path;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use model::collections::types::FieldDeadlines;
-use model::operation::CHANNELS_DB;
-use model::operation::{ItemType, ItemView, Stamp};
+use model::operation::{CHANNELS_DB, ItemType, ItemView, Stamp};
 use model::transaction::Effects;
-use raft::Index;
+use raft::{Body, Entry, Index};
+use state::command::{Action, Command, Fragment, Part, Payload};
 use storage::keystore_file::KeystoreFileError;
 use storage::log_file::{LogError, LogReader};
 use storage::replay::{OfflineError, State, each, look_up_to};
@@ -221,7 +221,7 @@ fn print_entries(
     let to = options.to.unwrap_or(Index::MAX).min(commit);
     let mut line = Vec::new();
     each(reader, *next, to, |entry| -> Result<(), PrintError> {
-        let joined = series::joined(reader, entry)?;
+        let joined = joined_series(reader, entry)?;
         let entry = joined.as_ref().unwrap_or(entry);
         *next = entry.index + 1;
         line.clear();
@@ -276,4 +276,46 @@ pub(crate) fn with_own_deadline(item: ItemView<'_>, stamp: Stamp) -> ItemView<'_
 /// Such a transaction has an entry only for its reply.
 fn changes_nothing(effects: &Effects<'_>) -> bool {
     effects.flushes == 0 && effects.changes.is_empty()
+}
+
+// A transaction that takes several entries is printed with its last one, where it takes effect.
+
+fn part_of(entry: &Entry<Payload>) -> Option<(Command<'_>, Part<'_>)> {
+    let Body::Command(payload) = &entry.body else { return None };
+    let command = Command::decode(&payload.0).ok()?;
+    let Action::Part(part) = command.action else { return None };
+    Some((command, part))
+}
+
+/// Whether a part is a fragment, and its share of the changes.
+fn piece_of(part: Part<'_>) -> (bool, Vec<u8>) {
+    (Fragment::decode(part.encoded()).is_some(), part.effects().changes.to_vec())
+}
+
+/// If `entry` ends a series: an entry with the changes of all parts that the log still has.
+fn joined_series(
+    reader: &LogReader,
+    entry: &Entry<Payload>,
+) -> Result<Option<Entry<Payload>>, OfflineError> {
+    let Some((command, last)) = part_of(entry).filter(|(_, part)| part.is_last) else {
+        return Ok(None);
+    };
+    let mut pieces = vec![piece_of(last)];
+    let mut index = entry.index;
+    // Changes of the membership may lie between the parts.
+    while pieces.len() <= last.number as usize && index > reader.range().0 {
+        index -= 1;
+        each(reader, index, index, |earlier| {
+            pieces.extend(part_of(earlier).map(|(_, part)| piece_of(part)));
+            Ok::<_, OfflineError>(())
+        })?;
+    }
+    // The beginning of the first change may be gone.
+    let is_cut = pieces.len() <= last.number as usize;
+    let whole = pieces.into_iter().rev().skip_while(|(is_fragment, _)| is_cut && *is_fragment);
+    let changes = &Vec::from_iter(whole.map(|(_, piece)| piece)).concat();
+    let action = Action::Effects(Effects { changes, ..last.effects() });
+    let mut payload = BytesMut::new();
+    Command { action, ..command }.encode(&mut payload);
+    Ok(Some(Entry { body: Body::Command(Payload(payload.freeze())), ..*entry }))
 }

@@ -1,8 +1,8 @@
 //! The files of users and certificates of the folder's nodes.
 
 use super::{Finding, State};
-use crate::cluster::access;
 use crate::data_dir::DataDir;
+use crate::operator::access;
 
 const ABOUT: &str = "access";
 

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use model::limits::DEFAULT_MAX_CONNECTIONS;
 
 use super::{Finding, LocalNode, State};
-use crate::cluster::access;
 use crate::data_dir::Settings;
 use crate::node::sockets::{self, LB_PORTS, LOOPBACK, ListenAddresses};
+use crate::operator::access;
 use crate::options::{LbOptions, ServerOptions};
 use crate::process::open_files;
 

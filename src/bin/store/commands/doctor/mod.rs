@@ -13,7 +13,6 @@
 //! by [`::cluster::health`]: the checks here are those that need this machine.
 
 mod access;
-mod clocks;
 mod cluster;
 mod disk;
 mod folder;

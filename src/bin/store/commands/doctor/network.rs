@@ -10,10 +10,10 @@ use cluster::health::{self, Kind};
 use cluster::status::Status;
 use transport::{ClusterKey, ConnectError};
 
-use super::clocks::{self, Clock};
+use super::cluster::{self, Clock};
 use super::{Finding, LocalNode, shortest_timeout};
-use crate::cluster::{access, diagnosis, link, query};
 use crate::data_dir::{DataDir, Settings};
+use crate::operator::{access, diagnosis, query};
 use crate::output::CommandResult;
 use crate::output::table::micros;
 
@@ -131,7 +131,7 @@ pub(super) fn check(
         clocks.extend(reached.clock.map(|clock| (target.name.as_str(), clock)));
     }
     if judged.iter().all(|finding| finding.id != Kind::ClockOff) {
-        findings.extend(clocks::compare(&clocks));
+        findings.extend(cluster::compare_clocks(&clocks));
     }
     Ok(findings)
 }
@@ -171,7 +171,7 @@ async fn reach(peer: SocketAddr, client: Option<SocketAddr>, key: Option<Cluster
         None => None,
         Some(key) => {
             let began = Instant::now();
-            let greeted = link::greet(peer, key).await;
+            let greeted = query::greet(peer, key).await;
             let took = began.elapsed();
             if let Ok((endpoint, ..)) = &greeted {
                 endpoint.close().await;

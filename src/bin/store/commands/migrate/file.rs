@@ -13,7 +13,7 @@ use tools::backup::redis_files::Source;
 
 use super::outcome::{STAY, conclude, failure, show_forecast};
 use super::{counter, target};
-use crate::cluster::query::wait_for;
+use crate::operator::query::wait_for;
 use crate::options::command_line::MigrateArgs;
 use crate::output::{CommandResult, Failure};
 

@@ -19,8 +19,8 @@ use base::input::text_file::Lines;
 use client::transfer::{self, Progress, Which, Written};
 use client::{Access, AccessArgs, Error, Options, is_about_access};
 
-use crate::cluster::query::wait_for;
-use crate::cluster::{Cluster, access};
+use crate::operator::query::wait_for;
+use crate::operator::{Cluster, access};
 use crate::options::command_line::{MigrateArgs, Source};
 use crate::output::{CommandResult, Failure, complain, say};
 

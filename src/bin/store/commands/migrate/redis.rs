@@ -6,7 +6,7 @@ use client::{Access, Cluster};
 
 use super::outcome::{STAY, conclude, failure, failure_to_open, show_forecast};
 use super::{counter, follow, target};
-use crate::cluster::query::wait_for;
+use crate::operator::query::wait_for;
 use crate::options::command_line::MigrateArgs;
 use crate::output::{CommandResult, Failure};
 

@@ -13,8 +13,8 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use super::show_refused;
-use crate::cluster::query::wait_for;
-use crate::cluster::{Cluster, access};
+use crate::operator::query::wait_for;
+use crate::operator::{Cluster, access};
 use crate::options::command_line::{Memcached, MigrateArgs};
 use crate::output::{CommandResult, Failure, complain, say};
 use crate::process::{open_files, signals};

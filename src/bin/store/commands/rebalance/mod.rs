@@ -2,7 +2,6 @@
 
 mod pools;
 mod ring;
-mod yaml;
 
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use client::transfer::rebalance::{Plan, Prefer, RebalanceError, Report};
 use client::{Access, Cluster, Options, lbs};
 use serde_json::json;
 
-use crate::cluster::query::wait_for;
+use crate::operator::query::wait_for;
 use crate::options::command_line::{Preferred, RebalanceArgs};
 use crate::output::{CommandResult, Failure, complain, say};
 use ring::Ring;

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use base::input::boolean;
 use model::operation::DATABASES;
+use yaml_rust2::parser::{Event, Parser};
 
 use super::ring::{HASHES, Hash, Placement, Server};
-use super::yaml::{self, Setting};
 
 /// Settings that do not affect the owners. Any unknown one might.
 const IGNORED: [&str; 9] = [
@@ -35,7 +35,7 @@ struct Pool {
 /// The placement and the databases of the pool `wanted`, or of all pools.
 pub(super) fn choose(text: &str, wanted: Option<&str>) -> Result<(Placement, Vec<u8>), String> {
     let (mut chosen, mut others, mut names) = (Vec::new(), Vec::new(), Vec::new());
-    for (name, settings) in yaml::read(text)? {
+    for (name, settings) in read_yaml(text)? {
         let (pool, shown) = (pool(&settings), format!("`{}`", name.escape_debug()));
         if wanted.is_none_or(|wanted| wanted == name) {
             chosen.push(pool.map_err(|why| format!("pool {shown}: {why}"))?);
@@ -145,6 +145,92 @@ fn server(line: &str) -> Option<Server> {
     let name = name.unwrap_or(address.strip_suffix(MEMCACHED_PORT).unwrap_or(address)).to_owned();
     let address = if host.contains(':') { format!("[{host}]:{port}") } else { address.to_owned() };
     Some(Server { name, address, weight })
+}
+
+// The part of YAML that twemproxy reads: pools with settings, each a text or a list of texts.
+//
+// As there, a value has no type, and aliases are refused. Errors quote no value: one is a password.
+
+/// A setting of a pool.
+pub(super) struct Setting {
+    pub(super) name: String,
+    pub(super) values: Vec<String>,
+    pub(super) line: usize,
+}
+
+struct Events<'a> {
+    parser: Parser<std::str::Chars<'a>>,
+    /// The line of the last event.
+    line: usize,
+}
+
+/// The names of the pools, with their settings.
+pub(super) fn read_yaml(text: &str) -> Result<Vec<(String, Vec<Setting>)>, String> {
+    let mut events = Events { parser: Parser::new_from_str(text), line: 1 };
+    let mut pools = Vec::new();
+    events.expect_mapping("a pool, such as `sessions:` with its settings below")?;
+    while let Some(pool) = events.name()? {
+        events.expect_mapping("the settings of a pool, indented below its name")?;
+        let mut settings = Vec::new();
+        while let Some(name) = events.name()? {
+            settings.push(Setting { name, line: events.line, values: events.values()? });
+        }
+        pools.push((pool, settings));
+    }
+    match events.next()? {
+        Event::StreamEnd => Ok(pools),
+        _ => Err(events.expected("the end of the file, not a second document")),
+    }
+}
+
+impl Events<'_> {
+    fn next(&mut self) -> Result<Event, String> {
+        loop {
+            let (event, at) = self.parser.next_token().map_err(|error| {
+                format!("line {}: this is no YAML: {}", error.marker().line(), error.info())
+            })?;
+            self.line = at.line();
+            if !matches!(event, Event::StreamStart | Event::DocumentStart | Event::DocumentEnd) {
+                return Ok(event);
+            }
+        }
+    }
+
+    fn expect_mapping(&mut self, what: &str) -> Result<(), String> {
+        match self.next()? {
+            Event::MappingStart(..) => Ok(()),
+            _ => Err(self.expected(what)),
+        }
+    }
+
+    /// The next key of a mapping. `None` at its end.
+    fn name(&mut self) -> Result<Option<String>, String> {
+        match self.next()? {
+            Event::Scalar(name, ..) => Ok(Some(name)),
+            Event::MappingEnd => Ok(None),
+            _ => Err(self.expected("a name")),
+        }
+    }
+
+    fn values(&mut self) -> Result<Vec<String>, String> {
+        match self.next()? {
+            Event::Scalar(value, ..) => return Ok(vec![value]),
+            Event::SequenceStart(..) => {}
+            _ => return Err(self.expected("a text or a list; write braces in quotes, as \"{}\"")),
+        }
+        let mut values = Vec::new();
+        loop {
+            match self.next()? {
+                Event::Scalar(value, ..) => values.push(value),
+                Event::SequenceEnd => return Ok(values),
+                _ => return Err(self.expected("a text")),
+            }
+        }
+    }
+
+    fn expected(&self, what: &str) -> String {
+        format!("line {}: expected {what}", self.line)
+    }
 }
 
 #[cfg(test)]

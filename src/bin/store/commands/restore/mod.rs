@@ -22,7 +22,7 @@ use crate::data_dir::command_lock::{CommandLock, Work};
 use crate::data_dir::{DataDir, LOST_FOUND, RESTORING, ServerSettings, Settings, unreadable};
 use crate::node::sockets::{self, ListenAddresses, Port};
 use crate::options::command_line::RestoreArgs;
-use crate::output::{CommandResult, Failure, prompt, say, suggestions, time};
+use crate::output::{self, CommandResult, Failure, say, suggestions, time};
 use crate::process::logging;
 
 /// The default name of a load balancer.
@@ -171,7 +171,7 @@ fn refuse_used(data_dir: &DataDir) -> CommandResult {
 
 /// Copies standard input to a file, which can be read from the beginning again.
 fn spool(data_dir: &DataDir) -> CommandResult<PathBuf> {
-    if prompt::is_possible() {
+    if output::can_prompt() {
         return Err(Failure::usage(
             "a backup is not text: redirect standard input from a file or a program",
         ));

@@ -4,11 +4,9 @@
 //! | module | contents |
 //! | --- | --- |
 //! | `view` | the status at one moment, as text and as JSON |
-//! | `servers` | the table of the servers |
 //! | `watch`, `screen` | `--watch` at a terminal: asking and keys, and what is drawn |
 
 mod screen;
-mod servers;
 mod view;
 mod watch;
 
@@ -18,9 +16,9 @@ use std::time::{Duration, Instant};
 use cluster::status::Status;
 use serde_json::json;
 
-use crate::cluster::Cluster;
 use crate::data_dir::last_exit::{self, LastExit};
 use crate::data_dir::{DataDir, Node, Settings};
+use crate::operator::Cluster;
 use crate::options::command_line::StatusArgs;
 use crate::output::{CommandResult, Failure, emit, say, table};
 use view::View;

@@ -20,8 +20,7 @@ use cluster::samples::{Sample, Samples};
 use cluster::status::ClusterEvent;
 
 use super::Observation;
-use super::servers::{self, Columns, Tone};
-use super::view::View;
+use super::view::{self, Columns, Tone, View};
 use crate::data_dir::last_exit;
 use crate::output::suggestions;
 use crate::output::table::{age, count, micros};
@@ -156,7 +155,7 @@ impl Screen {
         let room = if self.is_wide { Columns::All } else { Columns::Width(width) };
         match &self.observed {
             Some(observed) if !observed.view.status.servers.is_empty() => {
-                servers::lines(&observed.view, self.before.as_ref(), room)
+                view::server_lines(&observed.view, self.before.as_ref(), room)
             }
             _ => Vec::new(),
         }

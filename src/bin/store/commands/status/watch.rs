@@ -17,9 +17,9 @@ use crossterm::terminal::{self, Clear, ClearType, EnterAlternateScreen, LeaveAlt
 use tokio_util::sync::CancellationToken;
 
 use super::screen::{Screen, Update};
-use super::servers::Tone;
+use super::view::Tone;
 use super::{Observation, WATCH, look};
-use crate::cluster::{Cluster, query};
+use crate::operator::{Cluster, query};
 use crate::output::CommandResult;
 use crate::process::signals;
 

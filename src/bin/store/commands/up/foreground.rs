@@ -10,11 +10,11 @@ use tracing::{error, warn};
 use transport::ClusterKey;
 
 use super::nodes::Nodes;
-use super::{POLL, host, one_cluster, redis};
-use crate::cluster::{self, Cluster};
+use super::{POLL, host, redis};
 use crate::commands::redis_files;
 use crate::data_dir::command_lock::CommandLock;
 use crate::data_dir::{DataDir, Settings};
+use crate::operator::{self, Cluster};
 use crate::options::RawOptions;
 use crate::options::command_line::UpArgs;
 use crate::output::{CommandResult, Failure, emit};
@@ -34,7 +34,7 @@ pub(super) fn run(mut args: UpArgs, data_dir: &DataDir) -> CommandResult {
             host::wait_for_names(&mut args.join, data_dir)?;
         }
         let given = args.ip;
-        let is_part = args.servers.is_none() && given.is_none() && cluster::is_spread(data_dir)?;
+        let is_part = args.servers.is_none() && given.is_none() && operator::is_spread(data_dir)?;
         while !foreground.is_ending() {
             args.ip = host::address(given, &args, data_dir)?;
             start(&args, data_dir, is_part)?;
@@ -52,7 +52,7 @@ pub(super) fn run(mut args: UpArgs, data_dir: &DataDir) -> CommandResult {
 fn start(args: &UpArgs, data_dir: &DataDir, is_part: bool) -> CommandResult {
     let mut nodes = Nodes::lock(args, data_dir)?;
     let files = nodes.first_start()?;
-    one_cluster::check_first(args, data_dir)?;
+    host::check_first(args, data_dir)?;
     let mut for_lbs = for_lbs(args);
     if !data_dir.key_file().exists() {
         host::may_make_key(args, data_dir)?;
@@ -69,7 +69,7 @@ fn start(args: &UpArgs, data_dir: &DataDir, is_part: bool) -> CommandResult {
         }
         nodes.start_lbs(expected, &for_lbs)?;
     }
-    one_cluster::check_others(args, data_dir)?;
+    host::check_others(args, data_dir)?;
     nodes.load(files, &names)?;
     nodes.start_servers(&names)?;
     let failures = nodes.into_failures();

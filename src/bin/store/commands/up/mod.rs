@@ -1,19 +1,17 @@
 //! `store up`: starts a whole cluster on this machine with one command.
 
 mod demo;
-mod demo_queue;
 mod foreground;
 mod host;
 mod next_steps;
 mod nodes;
-mod one_cluster;
 mod redis;
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use crate::cluster::{self, Cluster, access, query};
 use crate::data_dir::DataDir;
+use crate::operator::{self, Cluster, access, query};
 use crate::options::RawOptions;
 use crate::options::command_line::UpArgs;
 use crate::output::{CommandResult, Failure, say};
@@ -40,7 +38,7 @@ pub(crate) fn run(mut args: UpArgs) -> CommandResult {
     let args = &args;
     let mut nodes = Nodes::lock(args, &data_dir)?;
     // One host of several has only a part of the cluster. Nodes that it lacks run elsewhere.
-    let is_part = args.servers.is_none() && args.ip.is_none() && cluster::is_spread(&data_dir)?;
+    let is_part = args.servers.is_none() && args.ip.is_none() && operator::is_spread(&data_dir)?;
     let names = nodes.server_names(is_part)?;
     let files = nodes.first_start()?;
     let lb = match is_part && data_dir.load_balancers()?.is_empty() {

@@ -7,8 +7,8 @@ use base::input::{text_file, user_fields};
 use client::lbs;
 use frontend::AccessFiles;
 
-use crate::cluster::{access, query};
 use crate::data_dir::DataDir;
+use crate::operator::{access, query};
 use crate::output::{say, suggestions, table};
 
 /// Prints the next commands to try with the load balancer at `lb`.

@@ -5,12 +5,12 @@ use std::net::{IpAddr, SocketAddr};
 use tools::backup::restore::Founder;
 
 use super::host;
-use crate::cluster::{diagnosis, hosts, query};
 use crate::commands::redis_files::FirstStart;
 use crate::commands::restore;
 use crate::data_dir::{DataDir, LbSettings, ServerSettings};
 use crate::node::announce::LbAddresses;
 use crate::node::{server, sockets};
+use crate::operator::{diagnosis, hosts, query};
 use crate::options::command_line::UpArgs;
 use crate::options::{LbOptions, OF_ONE_NODE, Origin, RawOptions, ServerOptions};
 use crate::output::{CommandResult, Failure, say, table};
@@ -109,7 +109,7 @@ impl<'a> Nodes<'a> {
         if known.is_empty() {
             let name = format!("lb-{}", host::name(args).as_deref().unwrap_or("1"));
             if let Some(cluster) =
-                super::one_cluster::of_folder(data_dir)?.filter(|_| !args.join.is_empty())
+                super::host::cluster_of_folder(data_dir)?.filter(|_| !args.join.is_empty())
             {
                 // It would adopt the cluster of whichever host reports first.
                 restore::remember(data_dir, &name, cluster)?;

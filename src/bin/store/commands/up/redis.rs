@@ -5,9 +5,9 @@ use std::net::UdpSocket;
 use anyhow::Context;
 use base::os::files::{Disk, FileSystem as _};
 
-use crate::cluster::access;
 use crate::data_dir::DataDir;
 use crate::node::sockets::LOOPBACK;
+use crate::operator::access;
 use crate::options::command_line::UpArgs;
 use crate::options::values::LB_SERVER_PORT;
 use crate::output::{CommandResult, complain};

@@ -2,23 +2,18 @@
 
 mod cluster;
 mod files;
-mod manual;
 mod nodes;
-mod rebalance;
-mod settings;
 
 use std::path::{Path, PathBuf};
 
 use clap::builder::{PathBufValueParser, TypedValueParser as _};
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
+use clap_complete::Shell;
 use client::lbs::LbNames;
 
 pub(crate) use cluster::*;
 pub(crate) use files::*;
-pub(crate) use manual::*;
 pub(crate) use nodes::*;
-pub(crate) use rebalance::*;
-pub(crate) use settings::*;
 
 /// The default data folder.
 pub(crate) const DEFAULT_DIR: &str = "store-data";
@@ -243,6 +238,44 @@ fn unless_default(dir: &Path) -> Option<&Path> {
     // With the variable, a command without `--dir` would use another folder.
     let has_variable = std::env::var_os("STORE_DIR").is_some_and(|dir| !dir.is_empty());
     (has_variable || absolute(dir) != absolute(Path::new(DEFAULT_DIR))).then_some(dir)
+}
+
+/// The programs that are installed.
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Program {
+    Store,
+    Client,
+}
+
+impl Program {
+    pub(crate) fn command_line(self) -> clap::Command {
+        match self {
+            Program::Store => Cli::command(),
+            Program::Client => client::command_line(),
+        }
+    }
+}
+
+/// `store completions`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  \
+    store completions bash > /etc/bash_completion.d/store\n  \
+    store completions zsh client > ~/.zfunc/_client\n  \
+    store completions fish > ~/.config/fish/completions/store.fish")]
+pub(crate) struct CompletionsArgs {
+    /// The shell
+    pub(crate) shell: Shell,
+    /// The program
+    #[arg(default_value = "store")]
+    pub(crate) program: Program,
+}
+
+/// `store man`.
+#[derive(Args, Debug)]
+#[command(after_help = "Example:\n  store man /usr/local/share/man/man1")]
+pub(crate) struct ManArgs {
+    /// Folder for the pages; it is made if it is missing
+    pub(crate) dir: PathBuf,
 }
 
 #[cfg(test)]

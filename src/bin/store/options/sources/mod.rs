@@ -8,33 +8,35 @@
 //! | module | contents |
 //! | --- | --- |
 //! | `line` | which options a command line has |
-//! | `variables`, `config_file` | one source each |
+//! | `config_file` | one source each |
 //! | `value` | checks a value of either, so that its error names the source |
-//! | `precedence` | combines these with the options of a node's last start |
 //! | `memcached_flags` | memcached's flags |
 //! | `redis` | redis-server's flags, and its configuration file |
 
 mod config_file;
 mod line;
 mod memcached_flags;
-pub(crate) mod precedence;
 mod redis;
 #[cfg(test)]
 mod tests;
 mod value;
-mod variables;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
 
-use clap::{Arg, CommandFactory, Parser};
+use clap::{Arg, Args, Command, CommandFactory, Parser};
 
 use super::command_line::Cli;
 use super::{OF_ONE_NODE, Origin, RawOptions};
+use crate::options::Parsed;
 use crate::output::{CommandResult, Failure, complain};
-use config_file::{ConfigFile, Table};
+use crate::process::reexec;
+use config_file::ConfigFile;
 use line::Line;
-pub(crate) use variables::Variables;
+
+pub(crate) use config_file::Table;
 
 /// The commands that start nodes.
 pub(super) const STARTING: [&str; 6] = ["up", "addlb", "addsrv", "run", "start", "restart"];
@@ -177,4 +179,130 @@ fn config_path(line: &mut Line<'_>, variables: &Variables) -> CommandResult<Opti
         .into_string()
         .map(Some)
         .map_err(|path| Failure::usage(format!("{}: choose a path that is UTF-8", path.display())))
+}
+
+// The variables `STORE_*` that set options: `STORE_MAX_CONNECTIONS` for `--max-connections`.
+
+const PREFIX: &str = "STORE_";
+
+/// The variables of a process that begin with `STORE_`. An empty one counts as not set.
+#[derive(Default, Debug)]
+pub(crate) struct Variables(BTreeMap<String, OsString>);
+
+impl Variables {
+    pub(crate) fn new(all: impl IntoIterator<Item = (OsString, OsString)>) -> Self {
+        let named =
+            all.into_iter().filter_map(|(name, text)| Some((name.into_string().ok()?, text)));
+        Variables(
+            named.filter(|(name, text)| name.starts_with(PREFIX) && !text.is_empty()).collect(),
+        )
+    }
+
+    /// The variable for the option of this field, with its value.
+    fn find(&self, option: &str) -> Option<(&str, &OsStr)> {
+        let found = self.0.get_key_value(&format!("{PREFIX}{}", option.to_ascii_uppercase()));
+        found.map(|(name, text)| (name.as_str(), text.as_os_str()))
+    }
+
+    fn get(&self, option: &str) -> Option<&OsStr> {
+        self.find(option).map(|(_, text)| text)
+    }
+
+    /// Warnings about variables that almost name an option. Others may be meant for other programs:
+    /// Kubernetes, for one, sets `STORE_PORT` for a service named `store`.
+    fn misspelt(&self, definition: &Command) -> Vec<String> {
+        let commands = ["up", "addlb", "addsrv"].into_iter();
+        let commands = commands.filter_map(|name| definition.find_subcommand(name));
+        let options =
+            commands.flat_map(Command::get_arguments).filter(|option| is_of_nodes(option));
+        let options = options.map(|option| option.get_id().as_str()).chain(["config"]);
+        let known: Vec<_> = options.map(str::to_ascii_uppercase).collect();
+        let warning = |name: &String| {
+            let own = &name[PREFIX.len()..];
+            let long = known.iter().map(String::as_str).filter(|known| known.len() > 5);
+            let meant = value::meant(&own.to_ascii_uppercase(), long)?;
+            let name = name.escape_debug();
+            (own != meant).then(|| format!("{name} has no effect: did you mean {PREFIX}{meant}?"))
+        };
+        self.0.keys().filter_map(warning).collect()
+    }
+}
+
+// Combines the options of this start with those of a node's last one. The first that has a value
+// counts:
+//
+// 1. what is given now: typed, in a variable, in the file that is named now;
+// 2. what was typed or in a variable before;
+// 3. the file that was named before, as it is now;
+// 4. the default.
+//
+// So a start without options runs as the last one did, except for edits of the file. A supervisor
+// gives its variables at each start, so there one that is gone no longer counts.
+
+/// Combines `now` with the options from `before`. The node has the options `T`, and those of `table`.
+/// The `values` of the result count for the addresses only: the recorded options are in `typed`.
+///
+/// Prints a warning for each line of the file that has no effect.
+pub(crate) fn combine<T: Args + Clone>(
+    now: &Parsed<T>,
+    before: &RawOptions,
+    table: Table,
+) -> CommandResult<Parsed<T>> {
+    static WARNED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    if reexec::has_served() {
+        // After a crash, the node runs on as it did. Its file may be in the middle of an edit.
+        let (given, _) = now.raw.without_idle_notes().take_all_variables();
+        let (given, before) = given.take_resets(before);
+        return Ok(Parsed { values: now.values.clone(), raw: given.or(&before) });
+    }
+    let (parsed, warnings) = with_warnings(now, before, table)?;
+    let mut warned = WARNED.lock().unwrap_or_else(PoisonError::into_inner);
+    for warning in warnings.iter().filter(|warning| warned.insert((*warning).clone())) {
+        complain!("store: warning: {warning}");
+    }
+    Ok(parsed)
+}
+
+fn with_warnings<T: Args + Clone>(
+    now: &Parsed<T>,
+    before: &RawOptions,
+    table: Table,
+) -> CommandResult<(Parsed<T>, Vec<String>)> {
+    let (given, has_all_variables) = now.raw.without_idle_notes().take_all_variables();
+    let (given, before) = given.take_resets(before);
+    let mut warnings = Vec::new();
+    let given = given.without_origin(Origin::File);
+    let mut kept = before.without_origin(Origin::File);
+    if has_all_variables {
+        kept = kept.without_origin(Origin::Variable);
+    }
+    if given.config().is_some_and(|named| Some(named) != kept.config()) {
+        kept = kept.without_config();
+    }
+    let mut raw = given.or(&kept);
+    let Some(path) = raw.config().filter(|path| !path.is_empty()).map(str::to_owned) else {
+        let parsed = Parsed { values: now.values.clone(), raw: raw.without_config() };
+        return Ok((parsed, warnings));
+    };
+    let file = ConfigFile::read(Path::new(&path))?;
+    let options = T::augment_args(Command::new("options"));
+    for option in options.get_arguments().filter(|option| is_of_nodes(option)) {
+        let name = option.get_id().as_str();
+        if given.has(name) || (name == "join" && (given.has("lbip") || given.has("lbport"))) {
+            continue;
+        }
+        let use_top = !(raw.shares_config() && OF_ONE_NODE.contains(&name));
+        let Some(value) = file.value(option, table, use_top)? else { continue };
+        let value = value.to_string_lossy();
+        if given.config().is_some() || kept.origin(name) == Origin::Default {
+            raw = raw.with(name, value).with_origin(name, Origin::File);
+        } else if kept.get(name) != Some(&value) {
+            let long = option.get_long().unwrap_or_default();
+            warnings.push(format!(
+                "`{long}` in {path} has no effect, because an earlier start was given --{long}: name \
+                 the file with --config to change that"
+            ));
+        }
+    }
+    Ok((raw.with_all_origins().parse()?, warnings))
 }

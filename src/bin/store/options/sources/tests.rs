@@ -59,7 +59,7 @@ fn combined<T: Args + Clone>(
     table: Table,
 ) -> (RawOptions, Vec<String>) {
     let told = Parsed::<T> { values: typed.read().unwrap(), raw: typed };
-    let (told, warnings) = precedence::with_warnings(&told, before, table).unwrap();
+    let (told, warnings) = super::with_warnings(&told, before, table).unwrap();
     (told.raw, warnings)
 }
 

@@ -57,7 +57,7 @@ fn a_port_for_clients_gets_its_options() {
         PortOptions {
             threads: 0,
             log_slow,
-            max_buffer_bytes: super::port_values::buffers("auto").unwrap(),
+            max_buffer_bytes: super::values::buffers("auto").unwrap(),
             ..PortOptions::default()
         }
     );

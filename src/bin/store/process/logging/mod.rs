@@ -4,8 +4,6 @@
 //! it at the HTTP port, a client by `verbosity`. The audit log is always written.
 
 #[cfg(feature = "otlp")]
-mod collector;
-#[cfg(feature = "otlp")]
 mod spans;
 pub(crate) mod writer;
 

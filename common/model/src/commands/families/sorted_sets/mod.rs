@@ -6,12 +6,10 @@ mod pops;
 mod ranges;
 mod replies;
 
-use crate::commands::keys::{Keys, ONE_KEY, TWO_KEYS};
-use crate::commands::spec::{BLOCKING, DENY_OOM, FAST, Spec};
-
-pub(super) use pops::demand;
+use crate::commands::spec::{BLOCKING, DENY_OOM, FAST, Keys, ONE_KEY, Spec, TWO_KEYS};
 
 pub(super) use members::{AddOptions, score_of};
+pub(super) use pops::demand;
 pub(super) use ranges::store;
 
 const KEYS_AND_TIMEOUT: &[Keys] = &[Keys::Range { first: 1, last: -2, step: 1 }];

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use collections::types::{Consumer, Group, Stream};
 
+use super::groups::Progress;
 use super::pending::counted_consumers;
-use super::progress::Progress;
 use super::words::{
     ALL_IDS, LOOKUP_BYTES, NO_SUCH_KEY, array, elapsed, entry_reply, help, id_reply, limit, now_ms,
     open_to_read, subcommand_group, subcommand_syntax,
@@ -12,8 +12,7 @@ use super::words::{
 use crate::commands::arguments::{is, number};
 use crate::commands::draft::{Answer, CHANGES_PREFIX, Draft, Open, Reply};
 use crate::commands::families::changes;
-use crate::commands::keys::{Keys, NO_KEY};
-use crate::commands::spec::{FORMAT_3, READS_CHANGES, Spec};
+use crate::commands::spec::{FORMAT_3, Keys, NO_KEY, READS_CHANGES, Spec};
 
 const KEY: &[Keys] = &[Keys::at(2)];
 

@@ -6,7 +6,7 @@
 //! | `read` | `XREAD` and `XREADGROUP` |
 //! | `groups`, `pending` | consumer groups, and the entries that they have not acknowledged |
 //! | `references` | removing entries that groups may still need |
-//! | `info`, `progress` | `XINFO`, and the lag of a group |
+//! | `info` | `XINFO`, and the lag of a group |
 //! | `restore` | what only a copy of a stream needs |
 //! | `words` | keys, ids and the forms of replies |
 
@@ -14,15 +14,14 @@ mod entries;
 mod groups;
 mod info;
 mod pending;
-mod progress;
 mod read;
 mod references;
 mod restore;
 mod words;
 
-use crate::commands::keys::{Keys, ONE_KEY};
 use crate::commands::spec::{
-    BLOCKING, DENY_OOM, FAST, FORMAT_3, INTERNAL, READS_CHANGES, STANDALONE, Spec, since,
+    BLOCKING, DENY_OOM, FAST, FORMAT_3, INTERNAL, Keys, ONE_KEY, READS_CHANGES, STANDALONE, Spec,
+    since,
 };
 
 pub(super) use read::demand;

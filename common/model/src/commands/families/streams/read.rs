@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use collections::types::{Consumer, Group, Stream, StreamId};
 
-use super::progress::Progress;
+use super::groups::Progress;
 use super::words::{
     ALL_IDS, LOOKUP_BYTES, above, array, entry_reply, id, id_reply, limit, no_key_or_group, open,
     open_to_read, see_consumer,

@@ -1,0 +1,480 @@
+//! `client txn`: reads a transaction from the command line or from standard input, and runs it.
+
+use std::ffi::OsString;
+use std::io::{self, BufRead, Write};
+use std::time::SystemTime;
+
+use base::input::text_file::Lines;
+use clap::{Args, CommandFactory, FromArgMatches};
+use model::limits::MAX_ITEM_BYTES;
+use serde::Serialize;
+use serde_json::{Value as Json, json};
+use tokio::runtime::Runtime;
+
+use super::commands::Executor;
+use super::console::Console;
+use super::database::Database;
+use super::exit::{DONE, SAID_NO, Stop};
+use super::shell::line::{self, is_quoted, split_word, with_lower_case_command, words};
+use crate::api::transaction::{
+    Condition, Done, Found, Op, Output, Reply, Transaction, TransactionError,
+};
+use crate::cli::database::expiry;
+use crate::cli::request::{GetArgs, NumberArgs, Request, StoreArgs, bytes};
+use crate::cli::shell::line::Line;
+use crate::cli::text::{ItemLine, bytes_json, content_text, reply_json, shown};
+use crate::transfer::lines;
+
+/// Longest line. It has room for the largest value.
+const MAX_LINE_BYTES: usize = MAX_ITEM_BYTES + 64 * 1024;
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  client txn --if 'value alice 100' --then 'decr alice 30' --then 'incr bob 30' --else 'get alice'
+  client txn < transfer.txt      one per line: `if CONDITION`, operations, `else`, operations
+
+Conditions:
+  exists KEY   missing KEY   token KEY TOKEN   value KEY VALUE
+
+Operations, as in `client shell`:
+  get   gets   set   delete   touch   ttl   incr   decr
+  redis COMMAND [ARGUMENT]...    any Redis command, e.g. redis hset user:7 name \"Ada Lovelace\"
+
+Here, `incr` and `decr` count as Redis does: from 0 if the key is missing, and below 0.
+
+The exit code is 0 if the conditions are met, and 1 if not. If an operation fails, nothing changes,
+the error is printed in place of the results, and the exit code is 1, too.")]
+pub(crate) struct TxnArgs {
+    /// A condition; all of them must be met
+    #[arg(long = "if", value_name = "CONDITION")]
+    conditions: Vec<OsString>,
+    /// An operation that runs if the conditions are met
+    #[arg(long, value_name = "OPERATION")]
+    then: Vec<OsString>,
+    /// An operation that runs if a condition is not met
+    #[arg(long = "else", value_name = "OPERATION", requires = "conditions")]
+    otherwise: Vec<OsString>,
+}
+
+pub(super) fn run(
+    args: &TxnArgs,
+    runtime: &Runtime,
+    database: Database,
+    json: bool,
+    console: &mut Console<'_>,
+) -> Result<u8, Stop> {
+    let mut parser = Parser::new(database.number());
+    let cluster = database.cluster.clone();
+    let Console { stdin, stdout, stderr, interactive, is_process } = console;
+    // Standard input may have the transaction, so its operations get none.
+    let (none, interactive, is_process) = (&mut std::io::empty(), *interactive, *is_process);
+    let console = &mut Console { stdin: none, stdout, stderr, interactive, is_process };
+    let executor = &mut Executor { database, console, json, is_shell: true };
+    if args.conditions.is_empty() && args.then.is_empty() {
+        if interactive {
+            writeln!(executor.console.stderr, "Type the transaction. Ctrl-D runs it.")?;
+        }
+        read_lines(&mut **stdin, &mut parser, executor)?;
+    } else if args.then.is_empty() && args.otherwise.is_empty() {
+        let why = "--if needs --then or --else; on standard input, write a line `if CONDITION`";
+        return Err(Stop::Usage(why.into()));
+    } else {
+        read_arguments(args, &mut parser, executor)?;
+    }
+    let (transaction, labels) = parser.finish()?;
+    let done = match runtime.block_on(cluster.transact(&transaction)) {
+        Ok(done) => done,
+        Err(TransactionError::Store(error)) => return Err(error.into()),
+        Err(refusal) => {
+            writeln!(console.stderr, "Error: {refusal}")?;
+            return Ok(SAID_NO);
+        }
+    };
+    let labels = &labels[if done.is_met { Branch::Then } else { Branch::Else } as usize];
+    if !done.is_met && !json {
+        writeln!(console.stderr, "the conditions are not met")?;
+    }
+    match print_results(&done, labels, json, console.stdout) {
+        // The exit code tells which operations have run, also if nobody reads their results.
+        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(error.into()),
+        _ => Ok(if done.is_met { DONE } else { SAID_NO }),
+    }
+}
+
+fn read_arguments(
+    args: &TxnArgs,
+    parser: &mut Parser,
+    executor: &mut Executor<'_, '_>,
+) -> Result<(), Stop> {
+    for (option, branch, all) in [
+        ("--if", None, &args.conditions),
+        ("--then", Some(Branch::Then), &args.then),
+        ("--else", Some(Branch::Else), &args.otherwise),
+    ] {
+        for (number, text) in (1..).zip(all) {
+            let text = text.as_encoded_bytes().trim_ascii();
+            let added = match branch {
+                None => parser.condition(text, executor),
+                Some(branch) => parser.operation(branch, text, executor),
+            };
+            added.map_err(|why| unsent(&format!("{option} number {number}"), &why))?;
+        }
+    }
+    Ok(())
+}
+
+fn read_lines(
+    input: &mut dyn BufRead,
+    parser: &mut Parser,
+    executor: &mut Executor<'_, '_>,
+) -> Result<(), Stop> {
+    let mut lines = Lines::new(input, MAX_LINE_BYTES);
+    for number in 1_u64.. {
+        let added = match lines.next_line() {
+            Ok(Some(line)) => parser.line(line.trim_ascii(), executor),
+            Ok(None) => break,
+            Err(error) => Err(error.to_string()),
+        };
+        added.map_err(|why| unsent(&format!("line {number}"), &why))?;
+    }
+    Ok(())
+}
+
+fn unsent(place: &str, why: &str) -> Stop {
+    Stop::Usage(format!("{place}: {why}; nothing was sent"))
+}
+
+// The words of `client txn`. Its operations are those of `client shell`.
+//
+// ```text
+// if value alice 100
+// if exists bob
+// then                     may be left out
+// decr alice 30
+// redis hincrby totals bob 30
+// else get alice           an operation may follow `then` and `else` in their lines
+// ```
+
+const CONDITIONS: &str =
+    "a condition is `exists KEY`, `missing KEY`, `token KEY TOKEN` or `value KEY VALUE`";
+
+const OPERATIONS: &str = "an operation is get, gets, set, delete, touch, ttl, incr or decr, or \
+    `redis` before any Redis command; in place of add, replace and cas, use set with a condition";
+
+const QUOTES_COUNT: &str = "in a condition, quotes are part of the key or value";
+
+const TWO_READINGS: &str = "a transaction keeps these backslashes or inner quotes, unlike redis-cli: \
+    put the word in single quotes if that is meant, or else use MULTI in the shell";
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Branch {
+    Then,
+    Else,
+}
+
+/// Collects a transaction. An error says what is wrong with the last text.
+struct Parser {
+    transaction: Transaction,
+    /// How to print the results of each [`Branch`].
+    labels: [Vec<Label>; 2],
+    has_conditions: bool,
+    /// The branch of the next line. `None` before the first operation.
+    branch: Option<Branch>,
+    shell: clap::Command,
+}
+
+impl Parser {
+    fn new(db: u8) -> Self {
+        let (transaction, shell) = (Transaction::in_database(db), Line::command());
+        Parser {
+            transaction,
+            labels: Default::default(),
+            has_conditions: false,
+            branch: None,
+            shell,
+        }
+    }
+
+    /// Adds a line without blanks at its ends.
+    fn line(&mut self, line: &[u8], executor: &mut Executor<'_, '_>) -> Result<(), String> {
+        let (word, rest) = split_word(line);
+        let (branch, operation) = match (&word.to_ascii_lowercase()[..], self.branch) {
+            ([] | [b'#', ..], _) => return Ok(()),
+            (b"if", None) => return self.condition(rest, executor),
+            (b"if", Some(_)) => return Err("conditions come before all operations".into()),
+            (b"then", Some(Branch::Else)) => return Err("`then` comes before `else`".into()),
+            (b"then", _) => (Branch::Then, rest),
+            (b"else", _) if !self.has_conditions => return Err("`else` needs an `if`".into()),
+            (b"else", _) => (Branch::Else, rest),
+            (_, branch) => (branch.unwrap_or(Branch::Then), line),
+        };
+        self.branch = Some(branch);
+        if operation.is_empty() { Ok(()) } else { self.operation(branch, operation, executor) }
+    }
+
+    fn condition(&mut self, text: &[u8], executor: &mut Executor<'_, '_>) -> Result<(), String> {
+        let (word, rest) = split_word(text);
+        let (key, rest) = split_word(rest);
+        let condition = match (&word.to_ascii_lowercase()[..], rest) {
+            _ if key.is_empty() => None,
+            (b"exists", []) => Some(Condition::exists(key)),
+            (b"missing", []) => Some(Condition::missing(key)),
+            (b"value", [_, ..]) => Some(Condition::value(key, rest)),
+            (b"token", _) => {
+                let token = str::from_utf8(rest).ok().and_then(|token| token.parse().ok());
+                token.map(|token| Condition::token(key, token))
+            }
+            _ => None,
+        };
+        let condition = condition.ok_or(CONDITIONS)?;
+        warn(executor, (is_quoted(key) || is_quoted(rest)).then_some(QUOTES_COUNT))?;
+        self.has_conditions = true;
+        self.add(|transaction| transaction.when([condition]))
+    }
+
+    fn operation(
+        &mut self,
+        branch: Branch,
+        text: &[u8],
+        executor: &mut Executor<'_, '_>,
+    ) -> Result<(), String> {
+        let text = with_lower_case_command(text);
+        let operations = match split_word(&text) {
+            (b"redis", command) => {
+                vec![(
+                    Op::command(redis_words(command, executor)?),
+                    Label::new(Verb::Redis, Vec::new()),
+                )]
+            }
+            (b"get" | b"gets" | b"set" | b"delete" | b"touch" | b"ttl" | b"incr" | b"decr", _) => {
+                warn(executor, line::warning(&text))?;
+                operations_of(&self.request(&text)?, executor)?
+            }
+            (word, _) => {
+                let word = word[..word.len().min(40)].escape_ascii();
+                return Err(format!("`{word}` is unknown here: {OPERATIONS}"));
+            }
+        };
+        let (operations, labels): (Vec<_>, Vec<_>) = operations.into_iter().unzip();
+        self.labels[branch as usize].extend(labels);
+        self.add(|transaction| match branch {
+            Branch::Then => transaction.then(operations),
+            Branch::Else => transaction.otherwise(operations),
+        })
+    }
+
+    /// The transaction, and how to print the results of each [`Branch`].
+    fn finish(self) -> Result<(Transaction, [Vec<Label>; 2]), Stop> {
+        if !self.has_conditions && self.labels.iter().all(Vec::is_empty) {
+            let why = "the transaction is empty: give --if, --then and --else, or lines on \
+                standard input";
+            return Err(Stop::Usage(why.into()));
+        }
+        Ok((self.transaction, self.labels))
+    }
+
+    /// Checks the limits after each addition, so endless input ends.
+    fn add(&mut self, add: impl FnOnce(Transaction) -> Transaction) -> Result<(), String> {
+        self.transaction = add(std::mem::take(&mut self.transaction));
+        self.transaction.check().map_err(|error| error.to_string())
+    }
+
+    fn request(&mut self, text: &[u8]) -> Result<Request, String> {
+        let matches = self.shell.try_get_matches_from_mut(words(text));
+        let line = matches.and_then(|matches| Line::from_arg_matches(&matches));
+        line.map(|line| line.request).map_err(|error| {
+            // The first paragraph has the fault. The usage follows it.
+            let text = error.to_string();
+            let fault = text.trim_start_matches("error: ").split("\n\n").next().unwrap_or_default();
+            fault.split_whitespace().collect::<Vec<_>>().join(" ")
+        })
+    }
+}
+
+fn operations_of(
+    request: &Request,
+    executor: &mut Executor<'_, '_>,
+) -> Result<Vec<(Op, Label)>, String> {
+    let (operation, verb, key) = match request {
+        Request::Get(args) => return reads(args, Verb::Get),
+        Request::Gets(args) => return reads(args, Verb::Gets),
+        Request::Ttl { key } => (Op::get(bytes(key)), Verb::Ttl, bytes(key)),
+        Request::Set(args) => (set(args, executor)?, Verb::Write, args.key()),
+        Request::Delete(args) if args.prefix().is_some() => {
+            return Err("a transaction cannot delete a prefix: name the keys".into());
+        }
+        Request::Delete(args) => (Op::delete(args.key()), Verb::Delete, args.key()),
+        Request::Touch(args) => {
+            let exptime = executor.exptime(args.exptime).map_err(|error| error.to_string())?;
+            (Op::touch(bytes(&args.key), expiry(exptime)), Verb::Touch, bytes(&args.key))
+        }
+        Request::Incr(args) => (count(args, 1)?, Verb::Write, bytes(&args.key)),
+        Request::Decr(args) => (count(args, -1)?, Verb::Write, bytes(&args.key)),
+        _ => return Err(OPERATIONS.into()),
+    };
+    Ok(vec![(operation, Label::new(verb, key))])
+}
+
+fn reads(args: &GetArgs, verb: Verb) -> Result<Vec<(Op, Label)>, String> {
+    if args.style.raw || args.style.value_only {
+        return Err("a transaction has no --raw and no --value-only: use --json".into());
+    }
+    Ok(args.keys().into_iter().map(|key| (Op::get(&key), Label::new(verb, key))).collect())
+}
+
+fn set(args: &StoreArgs, executor: &mut Executor<'_, '_>) -> Result<Op, String> {
+    let value = match executor.read_value(args.value(), &args.with) {
+        Ok(Some(value)) => value,
+        Ok(None) => return Err("the value is too large".into()),
+        Err(Stop::Usage(why)) => return Err(why),
+        Err(Stop::Store(error)) => return Err(error.to_string()),
+        Err(Stop::Io(error)) => return Err(error.to_string()),
+    };
+    let exptime = executor.exptime(args.with.exptime).map_err(|error| error.to_string())?;
+    Ok(Op::set_with(args.key(), value, args.with.flags, expiry(exptime)))
+}
+
+fn count(args: &NumberArgs, sign: i64) -> Result<Op, String> {
+    let delta = i64::try_from(args.delta).map_err(|_| format!("N is at most {}", i64::MAX))?;
+    Ok(Op::incr(bytes(&args.key), sign * delta))
+}
+
+fn warn(executor: &mut Executor<'_, '_>, warning: Option<&str>) -> Result<(), String> {
+    executor.console.warn(warning).map_err(|error| error.to_string())
+}
+
+/// The words of a Redis command, as in the shell. But scripts rely on [`words_without_escapes`], so
+/// that reading wins where it is possible.
+fn redis_words(text: &[u8], executor: &mut Executor<'_, '_>) -> Result<Vec<Vec<u8>>, String> {
+    let in_shell = line::quoted_words(text);
+    let Some(words) = words_without_escapes(text) else { return Ok(in_shell?) };
+    warn(executor, in_shell.is_ok_and(|other| other != words).then_some(TWO_READINGS))?;
+    Ok(words.into_iter().map(<[u8]>::to_vec).collect())
+}
+
+/// A word in single or double quotes may have blanks, or be empty. `None` if the quotes do not fit.
+fn words_without_escapes(mut text: &[u8]) -> Option<Vec<&[u8]>> {
+    let mut words = Vec::new();
+    while let [first, inner @ ..] = text {
+        let (word, rest) = match first {
+            b'"' | b'\'' => {
+                let end = memchr::memchr(*first, inner)?;
+                let (word, rest) = (&inner[..end], &inner[end + 1..]);
+                if rest.first().is_some_and(|next| !next.is_ascii_whitespace()) {
+                    return None;
+                }
+                (word, rest.trim_ascii_start())
+            }
+            _ => split_word(text),
+        };
+        words.push(word);
+        text = rest;
+    }
+    Some(words)
+}
+
+// Prints the results of `client txn`: a line for each, as its command alone prints it, or one JSON
+// object for all.
+
+/// The commands whose results are printed in different ways.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Verb {
+    Get,
+    Gets,
+    Ttl,
+    Write,
+    Delete,
+    Touch,
+    Redis,
+}
+
+/// The operation that a result belongs to.
+#[derive(Debug)]
+struct Label {
+    verb: Verb,
+    key: Vec<u8>,
+}
+
+impl Label {
+    fn new(verb: Verb, key: Vec<u8>) -> Self {
+        Label { verb, key }
+    }
+}
+
+#[derive(Serialize)]
+struct All<'a> {
+    outcome: &'static str,
+    results: Vec<One<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum One<'a> {
+    Item(Box<ItemLine<'a>>),
+    Other(Json),
+}
+
+fn print_results(done: &Done, labels: &[Label], json: bool, out: &mut dyn Write) -> io::Result<()> {
+    let mut results = labels.iter().zip(&done.results).map(|(label, it)| describe(label, it));
+    if !json {
+        return results.try_for_each(|(text, _)| writeln!(out, "{text}"));
+    }
+    let outcome = if done.is_met { "met" } else { "not_met" };
+    let all = All { outcome, results: results.map(|(_, json)| json).collect() };
+    writeln!(out, "{}", serde_json::to_string(&all)?)
+}
+
+/// A result as text, and as JSON.
+fn describe<'a>(Label { verb, key }: &'a Label, output: &'a Output) -> (String, One<'a>) {
+    let with_key = |member: &str, value: Json| {
+        let (name, key) = lines::name(key);
+        One::Other(json!({ name: key, member: value }))
+    };
+    let outcome =
+        |text: &str, outcome: &str| (text.to_owned(), with_key("outcome", outcome.into()));
+    match (verb, output) {
+        (Verb::Ttl, Output::Item(Some(found))) => {
+            let seconds = found.expires.map(seconds_until);
+            let text = seconds.map_or_else(|| "never".to_owned(), |seconds| seconds.to_string());
+            (text, with_key("ttl", seconds.into()))
+        }
+        (_, Output::Item(Some(found))) => {
+            let token = (*verb == Verb::Gets).then_some(found.token);
+            let line = ItemLine::of(key, found, token);
+            (item_text(key, found, token), One::Item(Box::new(line)))
+        }
+        (_, Output::Item(None) | Output::Existed(false) | Output::Value(None)) => {
+            outcome(&format!("not found: {}", shown(key)), "not_found")
+        }
+        (Verb::Touch, Output::Existed(true)) => outcome("Touched", "touched"),
+        (_, Output::Existed(true)) => outcome("Deleted", "deleted"),
+        (_, Output::Stored { .. }) => outcome("Success", "stored"),
+        (_, Output::Number(number)) => (number.to_string(), with_key("number", (*number).into())),
+        (_, Output::Value(Some(value))) => (shown(value), with_key("value", bytes_json(value))),
+        (_, Output::Reply(reply)) => {
+            let json = reply_json(reply);
+            let text = match reply {
+                Reply::Nil => "(nil)".to_owned(),
+                Reply::Status(word) => shown(word.as_bytes()),
+                Reply::Bytes(value) => shown(value),
+                Reply::Integer(_) | Reply::Error(_) | Reply::Array(_) | Reply::Map(_) => {
+                    json.to_string()
+                }
+            };
+            (text, One::Other(json!({ "reply": json })))
+        }
+    }
+}
+
+/// At least 1: as an expiry time, 0 would be never.
+fn seconds_until(at: SystemTime) -> u64 {
+    at.duration_since(SystemTime::now()).map_or(0, |left| left.as_secs()).max(1)
+}
+
+fn item_text(key: &[u8], found: &Found, token: Option<u64>) -> String {
+    let mut words = vec![shown(key)];
+    words.extend(token.map(|token| token.to_string()));
+    words.push(content_text(&found.content));
+    words.join(" ")
+}

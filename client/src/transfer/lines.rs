@@ -1,0 +1,610 @@
+//! Items as text, one per line:
+//!
+//! ```text
+//! {"key":"greeting","value":"hello"}
+//! {"key":"session:7","value":"...","flags":1,"expires":1767225600}
+//! {"key":"photo","value_base64":"/9j/4AAQSkZJRg=="}
+//! ```
+//!
+//! Each line is a JSON object. `expires` is in seconds since 1970, and absent or 0 if the item never
+//! expires. Keys and values that are not UTF-8 are in base64, under other names. An item always has
+//! the same line, so sorted files can be compared. `client get --json` prints the same lines
+//! without `expires`; `gets` adds `cas`, which is ignored when the lines are read.
+//!
+//! Items that meta commands cannot carry have further members. [`parse`] refuses these lines, and
+//! `client load` reads them:
+//!
+//! ```text
+//! {"db":3,"key":"user:7","hash":{"name":"Ada"},"expires_ms":1767225600250}
+//! {"key":"","hash_base64":{"/w==":"AA=="}}
+//! {"key":"scores","zset":{"Ada":"1.5"}}
+//! {"key":"jobs","part":1,"parts":2,"list":["a","b"]}
+//! {"key":"jobs","part":2,"parts":2,"list":["c"]}
+//! ```
+//!
+//! `docs/commands.md` has all members.
+
+use std::borrow::Cow;
+use std::collections::{HashMap, HashSet};
+use std::io::{self, Write};
+
+use base::input::expiry::FIRST_UNIX_TIME;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use model::operation::{DATABASES, ItemType};
+use serde::{Deserialize, Serialize};
+
+use super::element::Element;
+use super::record::{Contents, Entry, Extended, Part, Record};
+use super::text::{Pairs, Text};
+use crate::api::meta::check_any_key;
+use crate::api::transaction::Content;
+use crate::transfer::element::{Consumer, Group, Past, Pending, StreamEntry};
+
+/// The members of a line.
+#[derive(Serialize, Deserialize, Default)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Line<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    db: Option<u8>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<Cow<'a, str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_base64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    part: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    parts: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<Cow<'a, str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_base64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hash: Option<Pairs<Text>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hash_base64: Option<Pairs<Text>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    field_expires_ms: Option<Pairs<u64>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    list: Option<Vec<Text>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    list_base64: Option<Vec<Text>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    set: Option<Vec<Text>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    set_base64: Option<Vec<Text>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zset: Option<Pairs<Score>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zset_base64: Option<Pairs<Score>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stream: Option<Stream>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stream_base64: Option<Stream>,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    flags: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cas: Option<u64>,
+}
+
+impl<'a> Line<'a> {
+    /// An item of any type, without its database and expiry.
+    pub(crate) fn of_content(
+        key: &'a [u8],
+        content: &'a Content,
+        flags: u32,
+        cas: Option<u64>,
+    ) -> Self {
+        let (key, key_base64) = texts(key);
+        let mut line = Line { key, key_base64, flags, cas, ..Line::default() };
+        if let Content::String(value) = content {
+            (line.value, line.value_base64) = texts(value);
+        } else if let Content::Hash(fields) = content {
+            let fields = fields.iter().cloned();
+            let fields = fields.map(|(name, value)| Element::Field(Text(name), Text(value), None));
+            line.set_elements(ItemType::Hash, fields.collect());
+        }
+        line
+    }
+
+    /// A page of a collection whose number of parts is not known.
+    pub(crate) fn of_page(
+        key: &'a [u8],
+        page: &'a Contents,
+        part: Option<u64>,
+        cas: Option<u64>,
+    ) -> Self {
+        let (key, key_base64) = texts(key);
+        let mut line = Line::of_contents(page);
+        for stream in [&mut line.stream, &mut line.stream_base64].into_iter().flatten() {
+            stream.entries.get_or_insert_default();
+        }
+        Line { key, key_base64, part, cas, field_expires_ms: None, ..line }
+    }
+
+    fn of_contents(contents: &'a Contents) -> Self {
+        let mut line = Line::default();
+        match contents {
+            Contents::String(value) => (line.value, line.value_base64) = texts(value),
+            Contents::Collection(item_type, all) => line.set_elements(*item_type, all.clone()),
+        }
+        line
+    }
+
+    fn set_elements(&mut self, item_type: ItemType, elements: Vec<Element>) {
+        fn either<T>(is_base64: bool, member: T) -> (Option<T>, Option<T>) {
+            if is_base64 { (None, Some(member)) } else { (Some(member), None) }
+        }
+        let Sorted { is_base64, members, scores, fields, expiries, stream } = Sorted::of(elements);
+        self.field_expires_ms = (!expiries.is_empty()).then_some(Pairs(expiries));
+        match item_type {
+            ItemType::String => {}
+            ItemType::Hash => (self.hash, self.hash_base64) = either(is_base64, Pairs(fields)),
+            ItemType::List => (self.list, self.list_base64) = either(is_base64, members),
+            ItemType::Set => (self.set, self.set_base64) = either(is_base64, members),
+            ItemType::SortedSet => (self.zset, self.zset_base64) = either(is_base64, Pairs(scores)),
+            ItemType::Stream => (self.stream, self.stream_base64) = either(is_base64, stream),
+        }
+    }
+
+    /// The names of its members that hold the contents. A valid line has one.
+    fn holders(&self) -> impl Iterator<Item = &'static str> + use<> {
+        let members = [
+            ("value", self.value.is_some()),
+            ("value_base64", self.value_base64.is_some()),
+            ("hash", self.hash.is_some()),
+            ("hash_base64", self.hash_base64.is_some()),
+            ("list", self.list.is_some()),
+            ("list_base64", self.list_base64.is_some()),
+            ("set", self.set.is_some()),
+            ("set_base64", self.set_base64.is_some()),
+            ("zset", self.zset.is_some()),
+            ("zset_base64", self.zset_base64.is_some()),
+            ("stream", self.stream.is_some()),
+            ("stream_base64", self.stream_base64.is_some()),
+        ];
+        members.into_iter().filter_map(|(name, is_there)| is_there.then_some(name))
+    }
+
+    fn into_contents(self) -> Result<Contents, String> {
+        let mut holders = self.holders();
+        let holder = holders.next().unwrap_or_default();
+        if let Some(other) = holders.next() {
+            return Err(format!("there are both `{holder}` and `{other}`"));
+        }
+        let (item_type, mut elements) = if let Some(fields) = self.hash.or(self.hash_base64) {
+            (ItemType::Hash, of_fields(fields, self.field_expires_ms)?)
+        } else if self.field_expires_ms.is_some() {
+            return Err("only a hash has `field_expires_ms`".into());
+        } else if let Some(members) = self.list.or(self.list_base64) {
+            (ItemType::List, of_members(members))
+        } else if let Some(members) = self.set.or(self.set_base64) {
+            (ItemType::Set, of_members(members))
+        } else if let Some(scores) = self.zset.or(self.zset_base64) {
+            (ItemType::SortedSet, of_scores(scores))
+        } else if let Some(stream) = self.stream.or(self.stream_base64) {
+            (ItemType::Stream, of_stream(stream)?)
+        } else {
+            return bytes(self.value, self.value_base64, "value").map(Contents::String);
+        };
+        if holder.ends_with("_base64") {
+            decode_collection(&mut elements).map_err(|error| format!("{holder}: {error}"))?;
+        }
+        match item_type {
+            ItemType::Hash if elements.is_empty() => Err("a hash needs a field".into()),
+            ItemType::Hash => Ok(Contents::Collection(item_type, elements)),
+            _ if self.flags != 0 => Err("only strings and hashes have `flags`".into()),
+            _ if elements.is_empty() && item_type != ItemType::Stream => {
+                Err(format!("a {} needs an element", item_type.name()))
+            }
+            _ => Ok(Contents::Collection(item_type, elements)),
+        }
+    }
+
+    fn part(&self) -> Result<Option<Part>, String> {
+        match (self.part, self.parts) {
+            (None, None) => Ok(None),
+            (Some(number), Some(parts)) if (1..=parts).contains(&number) => {
+                Ok(Some(Part { number, parts }))
+            }
+            _ => Err("`part` must be a number from 1 to `parts`".into()),
+        }
+    }
+
+    fn is_string(&self) -> bool {
+        self.holders().all(|name| name.starts_with("value"))
+    }
+
+    /// A key without an item.
+    pub(crate) fn of_key(key: &'a [u8]) -> Self {
+        let (key, key_base64) = texts(key);
+        Line { key, key_base64, ..Line::default() }
+    }
+
+    /// The same line with this deadline, in milliseconds since 1970.
+    pub(crate) fn expiring(self, expires_ms: Option<u64>) -> Self {
+        Line { expires_ms, ..self }
+    }
+
+    fn read(line: &'a [u8]) -> Result<Self, String> {
+        let mut line: Self = serde_json::from_slice(line).map_err(|error| {
+            let (text, column) = (error.to_string(), error.column());
+            let text = text.split(" at line").next().unwrap_or_default();
+            format!("{text} (column {column})")
+        })?;
+        // As wherever an expiry is given, 0 means never.
+        line.expires.take_if(|at| *at == 0);
+        line.expires_ms.take_if(|at| *at == 0);
+        line.field_expires_ms.iter_mut().for_each(|all| all.0.retain(|(_, at)| *at != 0));
+        Ok(line)
+    }
+
+    /// Refuses a deadline that was meant as a length of time, or in another unit: its item would be
+    /// left out as expired. Only 1 is a usual way to say "long ago".
+    fn check_deadlines(&self) -> Result<(), String> {
+        let check = |name, unit, per_second: u64, at: u64| {
+            if at == 1 || at / per_second >= FIRST_UNIX_TIME.unsigned_abs() {
+                return Ok(());
+            }
+            Err(format!(
+                "`{name}` is {at}, which is before 2002: write a Unix time in {unit}, not a length \
+                 of time, or 0 for never"
+            ))
+        };
+        self.expires.map_or(Ok(()), |at| check("expires", "seconds", 1, at))?;
+        self.expires_ms.map_or(Ok(()), |at| check("expires_ms", "milliseconds", 1000, at))?;
+        let mut of_fields = self.field_expires_ms.iter().flat_map(|all| &all.0);
+        of_fields.try_for_each(|(_, at)| check("field_expires_ms", "milliseconds", 1000, *at))
+    }
+
+    pub(crate) fn write(&self, mut out: impl Write) -> io::Result<()> {
+        serde_json::to_writer(&mut out, self)?;
+        out.write_all(b"\n")
+    }
+
+    /// Whether an [`Entry`] can hold it.
+    fn is_entry(&self) -> bool {
+        let has_more = self.expires_ms.or(self.part).or(self.parts).is_some()
+            || self.field_expires_ms.is_some();
+        self.is_string() && self.db.unwrap_or(0) == 0 && !has_more
+    }
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes it so")]
+fn is_zero(flags: &u32) -> bool {
+    *flags == 0
+}
+
+/// As text if the bytes are UTF-8, otherwise in base64.
+fn texts(bytes: &[u8]) -> (Option<Cow<'_, str>>, Option<String>) {
+    match std::str::from_utf8(bytes) {
+        Ok(text) => (Some(text.into()), None),
+        Err(_) => (None, Some(STANDARD.encode(bytes))),
+    }
+}
+
+fn bytes(
+    text: Option<Cow<'_, str>>,
+    base64: Option<String>,
+    what: &str,
+) -> Result<Vec<u8>, String> {
+    match (text, base64) {
+        (Some(text), None) => Ok(text.into_owned().into_bytes()),
+        (None, Some(base64)) => {
+            STANDARD.decode(base64).map_err(|error| format!("{what}_base64: {error}"))
+        }
+        (None, None) => Err(format!("there is no `{what}`")),
+        (Some(_), Some(_)) => Err(format!("there are both `{what}` and `{what}_base64`")),
+    }
+}
+
+/// The name and value of the key's field.
+pub(crate) fn name(key: &[u8]) -> (&'static str, serde_json::Value) {
+    match texts(key) {
+        (Some(text), _) => ("key", text.into()),
+        (None, base64) => ("key_base64", base64.into()),
+    }
+}
+
+/// Writes an item as a line, with its token if that is known.
+///
+/// # Errors
+/// Those of `out`.
+pub fn print(entry: &Entry, cas: Option<u64>, out: impl Write) -> io::Result<()> {
+    let (key, key_base64) = texts(&entry.key);
+    let (value, value_base64) = texts(&entry.value);
+    let (flags, expires) = (entry.flags, entry.expires);
+    Line { key, key_base64, value, value_base64, flags, expires, cas, ..Line::default() }.write(out)
+}
+
+/// Writes an item of any type and database as a line.
+pub(crate) fn print_record(record: &Record, out: impl Write) -> io::Result<()> {
+    match record {
+        Record::Plain(entry) => print(entry, None, out),
+        Record::Extended(item) => {
+            let mut line = Line::of_contents(&item.contents);
+            line.db = Some(item.db).filter(|db| *db > 0);
+            (line.key, line.key_base64) = texts(&item.key);
+            (line.part, line.parts) = item.part.map(|it| (it.number, it.parts)).unzip();
+            Line { flags: item.flags, expires_ms: item.expires_ms, ..line }.write(out)
+        }
+    }
+}
+
+/// A line with nothing but these contents.
+pub(super) fn print_contents(contents: &Contents) -> io::Result<Vec<u8>> {
+    Ok(serde_json::to_vec(&Line::of_contents(contents))?)
+}
+
+/// The inverse of [`print_contents`].
+pub(super) fn parse_contents(line: &[u8]) -> Result<Contents, String> {
+    Line::read(line)?.into_contents()
+}
+
+/// Parses a line, with or without its line end.
+///
+/// # Errors
+/// The reason why the line is invalid.
+pub fn parse(line: &[u8]) -> Result<Entry, String> {
+    let line = Line::read(line)?;
+    if !line.is_entry() {
+        return Err("only `client load` reads collections, `db` and `expires_ms`".into());
+    }
+    Ok(Entry {
+        key: bytes(line.key, line.key_base64, "key")?,
+        value: bytes(line.value, line.value_base64, "value")?,
+        flags: line.flags,
+        expires: line.expires,
+        line: 0,
+    })
+}
+
+/// As [`parse`], for an item of any type and database. It is in line `number` of its file.
+pub(crate) fn parse_record(line: &[u8], number: u64) -> Result<Record, String> {
+    let mut line = Line::read(line)?;
+    line.check_deadlines()?;
+    let (is_entry, part) = (line.is_entry(), line.part()?);
+    let Line { db, flags, expires, expires_ms, .. } = line;
+    let key = bytes(line.key.take(), line.key_base64.take(), "key")?;
+    let contents = line.into_contents()?;
+    if expires.is_some() && expires_ms.is_some() {
+        return Err("there are both `expires` and `expires_ms`".into());
+    }
+    let db = db.unwrap_or(0);
+    if db >= DATABASES {
+        return Err(format!("`db` is {db}, but the databases are 0 to {}", DATABASES - 1));
+    }
+    Ok(match contents {
+        Contents::String(value) if is_entry && check_any_key(&key).is_ok() => {
+            Record::Plain(Entry { key, value, flags, expires, line: number })
+        }
+        contents => {
+            let expires_ms = expires_ms.or(expires.map(|at| at.saturating_mul(1000)));
+            Record::Extended(Extended { db, key, contents, part, flags, expires_ms, line: number })
+        }
+    })
+}
+
+/// A dump has scores as strings, because JSON has no infinity, and its readers round numbers.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged, expecting = "a score must be a number or a string")]
+enum Score {
+    Text(String),
+    Number(serde_json::Number),
+}
+
+#[derive(Serialize, Deserialize, Default)]
+#[serde(default, deny_unknown_fields)]
+struct Stream {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    entries: Option<Vec<StreamEntry>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    groups: Vec<Group>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    consumers: Vec<Consumer>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pending: Vec<Pending>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    entries_added: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_deleted_id: Option<String>,
+}
+
+/// Elements by their kinds. Only those of one type are filled.
+#[derive(Default)]
+struct Sorted {
+    is_base64: bool,
+    members: Vec<Text>,
+    scores: Vec<(Text, Score)>,
+    fields: Vec<(Text, Text)>,
+    expiries: Vec<(Text, u64)>,
+    stream: Stream,
+}
+
+impl Sorted {
+    /// As text if all names and values are UTF-8, otherwise all in base64.
+    fn of(mut elements: Vec<Element>) -> Sorted {
+        let is_base64 =
+            elements.iter().flat_map(Element::texts).any(|it| str::from_utf8(it).is_err());
+        if is_base64 {
+            for text in elements.iter_mut().flat_map(Element::texts_mut) {
+                text.0 = STANDARD.encode(&text.0).into_bytes();
+            }
+        }
+        let mut sorted = Sorted { is_base64, ..Sorted::default() };
+        elements.into_iter().for_each(|element| sorted.push(element));
+        sorted
+    }
+
+    fn push(&mut self, element: Element) {
+        match element {
+            Element::Member(member) => self.members.push(member),
+            Element::Scored(member, score) => self.scores.push((member, Score::Text(score))),
+            Element::Field(name, value, expires_ms) => {
+                self.expiries.extend(expires_ms.map(|at_ms| (name.clone(), at_ms)));
+                self.fields.push((name, value));
+            }
+            Element::Entry(entry) => self.stream.entries.get_or_insert_default().push(entry),
+            Element::Group(group) => self.stream.groups.push(group),
+            Element::Consumer(consumer) => self.stream.consumers.push(consumer),
+            Element::Pending(pending) => self.stream.pending.push(pending),
+            Element::Past(past) => {
+                self.stream.last_id = Some(past.last_id);
+                self.stream.entries_added = past.entries_added;
+                self.stream.max_deleted_id = past.max_deleted_id;
+            }
+        }
+    }
+}
+
+/// Turns the texts of these elements from base64 into bytes.
+fn decode_collection(elements: &mut [Element]) -> Result<(), base64::DecodeError> {
+    for text in elements.iter_mut().flat_map(Element::texts_mut) {
+        text.0 = STANDARD.decode(&text.0)?;
+    }
+    Ok(())
+}
+
+fn of_members(members: Vec<Text>) -> Vec<Element> {
+    members.into_iter().map(Element::Member).collect()
+}
+
+fn of_scores(scores: Pairs<Score>) -> Vec<Element> {
+    let element = |(member, score)| match score {
+        Score::Text(score) => Element::Scored(member, score),
+        Score::Number(score) => Element::Scored(member, score.to_string()),
+    };
+    scores.0.into_iter().map(element).collect()
+}
+
+/// An error says why they are no hash.
+fn of_fields(fields: Pairs<Text>, expiries: Option<Pairs<u64>>) -> Result<Vec<Element>, String> {
+    let mut names = HashSet::new();
+    if let Some((name, _)) = fields.0.iter().find(|(name, _)| !names.insert(name)) {
+        return Err(format!("the hash has the field `{}` twice", name.escape_ascii()));
+    }
+    let expiries: HashMap<_, _> = expiries.into_iter().flat_map(|pairs| pairs.0).collect();
+    if let Some(name) = expiries.keys().find(|name| !names.contains(name)) {
+        return Err(format!("`field_expires_ms` has `{}`, which is no field", name.escape_ascii()));
+    }
+    let element = |(name, value): (Text, Text)| {
+        let expires_ms = expiries.get(&name).copied();
+        Element::Field(name, value, expires_ms)
+    };
+    Ok(fields.0.into_iter().map(element).collect())
+}
+
+/// An error says why it is no stream.
+fn of_stream(stream: Stream) -> Result<Vec<Element>, String> {
+    let Stream { entries_added, max_deleted_id, .. } = stream;
+    if stream.last_id.is_none() && (entries_added.is_some() || max_deleted_id.is_some()) {
+        return Err("`entries_added` and `max_deleted_id` need a `last_id`".into());
+    }
+    let past = stream.last_id.map(|last_id| Past { last_id, entries_added, max_deleted_id });
+    let mut elements: Vec<_> = stream.entries.into_iter().flatten().map(Element::Entry).collect();
+    elements.extend(stream.groups.into_iter().map(Element::Group));
+    elements.extend(stream.consumers.into_iter().map(Element::Consumer));
+    elements.extend(stream.pending.into_iter().map(Element::Pending));
+    elements.extend(past.map(Element::Past));
+    Ok(elements)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_written_is_read() {
+        let text = |key: &[u8], value: &[u8], flags, expires| {
+            let (key, value) = (key.to_vec(), value.to_vec());
+            let entry = Entry { key, value, flags, expires, line: 0 };
+            let mut line = Vec::new();
+            print(&entry, Some(5), &mut line).unwrap();
+            assert_eq!(parse(&line).unwrap(), entry);
+            line.clear();
+            print(&entry, None, &mut line).unwrap();
+            assert_eq!(parse(&line).unwrap(), entry);
+            String::from_utf8(line).unwrap()
+        };
+        assert_eq!(text(b"a", b"x\n\"", 0, None), "{\"key\":\"a\",\"value\":\"x\\n\\\"\"}\n");
+        let line = text(b"\xff", b"\x00\xfe", 7, Some(9));
+        assert_eq!(
+            line,
+            "{\"key_base64\":\"/w==\",\"value_base64\":\"AP4=\",\"flags\":7,\"expires\":9}\n"
+        );
+        text("größe".as_bytes(), b"", u32::MAX, Some(u64::MAX));
+    }
+
+    #[test]
+    fn items_of_all_types_and_databases_keep_their_lines() {
+        for (line, is_plain) in [
+            (r#"{"key":"a b","value":"x","flags":7,"expires":1900000000}"#, true),
+            (r#"{"key":"","value":"x"}"#, false),
+            (r#"{"db":15,"key":"a","value":"x","expires_ms":1900000000001}"#, false),
+            (r#"{"key":"a","hash":{"z":"1","":""}}"#, false),
+            (r#"{"key_base64":"/w==","hash_base64":{"/w==":"AA==","YQ==":""}}"#, false),
+            (r#"{"key":"a","hash":{"f":"1","g":"2"},"field_expires_ms":{"g":1}}"#, false),
+            (r#"{"key":"a","hash_base64":{"/w==":""},"field_expires_ms":{"/w==":1}}"#, false),
+            (r#"{"key":"a","part":2,"parts":3,"list":["x","","x"],"expires_ms":1}"#, false),
+            (r#"{"key":"a","set_base64":["/w==","YQ=="]}"#, false),
+            (r#"{"key":"a","zset":{"x":"-inf","y":"0.1"}}"#, false),
+            (r#"{"key":"a","part":1,"parts":2,"value":"x","flags":7}"#, false),
+            (r#"{"key":"a","stream":{}}"#, false),
+            (r#"{"key":"a","stream":{"entries":[{"id":"1-0","fields":{"f":"","f":""}}]}}"#, false),
+            (r#"{"key":"a","stream_base64":{"groups":[{"name":"/w==","last_id":"0"}]}}"#, false),
+        ] {
+            let (record, mut again) = (parse_record(line.as_bytes(), 1).unwrap(), Vec::new());
+            assert_eq!(matches!(record, Record::Plain(_)), is_plain, "{line}");
+            print_record(&record, &mut again).unwrap();
+            assert_eq!(String::from_utf8(again).unwrap(), format!("{line}\n"));
+        }
+        assert!(parse(br#"{"db":1,"key":"a","value":"x"}"#).is_err());
+        for (members, why) in [
+            (r#""db":16,"value":"""#, "0 to 15"),
+            (r#""hash":{}"#, "needs a field"),
+            (r#""hash":{"a":"1","a":"2"}"#, "`a` twice"),
+            (r#""hash":{"a":1}"#, "expected a string"),
+            (r#""hash":["a"]"#, "an object of fields"),
+            (r#""hash_base64":{"?":""}"#, "hash_base64: Invalid"),
+            (r#""hash":{"a":""},"value":"""#, "both `value` and `hash`"),
+            (r#""list":["a"],"set":["a"]"#, "both `list` and `set`"),
+            (r#""list":[]"#, "a list needs an element"),
+            (r#""set":["a"],"flags":1"#, "only strings and hashes"),
+            (r#""zset":{"a":null}"#, "a score must be"),
+            (r#""hash":{"a":""},"field_expires_ms":{"b":1}"#, "`b`, which is no field"),
+            (r#""value":"","field_expires_ms":{}"#, "only a hash"),
+            (r#""stream":{"entries_added":1}"#, "need a `last_id`"),
+            (r#""stream":{"entry":[]}"#, "unknown field `entry`"),
+            (r#""list":["a"],"part":1"#, "from 1 to `parts`"),
+            (r#""list":["a"],"part":3,"parts":2"#, "from 1 to `parts`"),
+            (r#""value":"","expires":1,"expires_ms":1"#, "both `expires` and"),
+        ] {
+            let said =
+                parse_record(format!(r#"{{"key":"k",{members}}}"#).as_bytes(), 1).unwrap_err();
+            assert!(said.contains(why), "{members}: {said}");
+        }
+    }
+
+    #[test]
+    fn what_is_wrong_is_said() {
+        for (line, why) in [
+            ("", "EOF while parsing a value (column 0)"),
+            ("{\"key\":\"a\"}", "there is no `value`"),
+            ("{\"value\":\"a\"}", "there is no `key`"),
+            ("{\"key\":\"a\",\"key_base64\":\"AA==\",\"value\":\"\"}", "there are both `key`"),
+            ("{\"key\":\"a\",\"value_base64\":\"?\"}", "value_base64: Invalid"),
+            ("{\"key\":\"a\",\"value\":\"\",\"flag\":1}", "unknown field `flag`"),
+            ("{\"key\":\"a\",\"value\":\"\",\"flags\":-1}", "invalid value"),
+            ("{\"key\":\"a\",\"value\":\"b\"} x", "trailing characters"),
+        ] {
+            let said = parse(line.as_bytes()).unwrap_err();
+            assert!(said.starts_with(why), "{line}: {said}");
+        }
+    }
+}

@@ -1,0 +1,611 @@
+//! Moves items to the clusters that own their keys, for `store rebalance`.
+//!
+//! An item in any other cluster is *misplaced*. This file finds these items, and `mover` moves them.
+//! Nothing is remembered between runs: the clusters' contents say what is left to do.
+
+use std::collections::{BTreeMap, HashMap};
+
+use base::os::time::unix_ms;
+
+use super::evictions::Copied;
+use super::listing::{Keys, Known};
+use super::parts::Staging;
+use super::progress::Progress;
+use crate::api::cluster::Cluster;
+use crate::api::transaction::{Condition, Done, Op, Output, Transaction, TransactionError};
+use crate::error::Error;
+use crate::transfer::digest::CLOCK_SKEW_MS;
+use crate::transfer::pages::{Items, KEEPS_CHANGING, Seen, ask_token, token_in};
+use crate::transfer::record::expiry_at;
+use crate::transfer::scan::keys_at_once;
+use crate::transfer::whole::{Purpose, Whole};
+
+impl Plan {
+    /// Moves each item to the cluster whose index `owner` returns for its key.
+    ///
+    /// # Errors
+    /// See [`RebalanceError`].
+    ///
+    /// # Panics
+    /// If `owner` returns an index that no cluster has.
+    pub async fn run(&self, owner: impl Fn(&[u8]) -> usize) -> Result<Report, RebalanceError> {
+        let mut report = Report { items: self.check().await?, ..Report::default() };
+        let mut copied = Vec::new();
+        for (at, (_, cluster)) in self.clusters.iter().enumerate() {
+            copied.push(Copied::watch(cluster).await.map_err(self.blame(at))?);
+        }
+        let progress = Progress::new("rebalance", None);
+        let moved = self.move_all(&owner, &copied, &progress, &mut report).await;
+        progress.finish();
+        moved?;
+        if self.is_dry_run {
+            return Ok(report);
+        }
+        for (at, copied) in copied.into_iter().enumerate() {
+            report.evicted += copied.evicted(&self.clusters[at].1).await.map_err(self.blame(at))?;
+        }
+        // A proxy with the old configuration may have written behind the scan.
+        for mut scan in self.scans() {
+            while let Some(keys) = scan.next(self, &owner).await? {
+                report.misplaced += keys.len() as u64;
+            }
+        }
+        Ok(report)
+    }
+
+    /// Makes sure that the clusters differ, and show all their items. Returns the number of items.
+    async fn check(&self) -> Result<u64, RebalanceError> {
+        let (mut ids, mut items) = (Vec::new(), 0);
+        for (at, (name, cluster)) in self.clusters.iter().enumerate() {
+            // This is refused for a user with a prefix, who would not see all keys.
+            for db in &self.databases {
+                let size = Transaction::in_database(*db).then([Op::command(["dbsize"])]);
+                let done = cluster.transact(&size).await.map_err(Error::from);
+                items += done.map_err(self.blame(at))?.results[0].number().unwrap_or(0) as u64;
+            }
+            let stats = cluster.stats("").await.map_err(self.blame(at))?;
+            let id = stats.into_iter().find(|(stat, _)| stat == "lb.cluster" || stat == "cluster");
+            let (_, id) = id.ok_or_else(|| RebalanceError::NoCluster(name.clone()))?;
+            if let Some(twin) = ids.iter().position(|other| *other == id) {
+                let twin = self.clusters[twin].0.clone();
+                return Err(RebalanceError::SameCluster(twin, name.clone()));
+            }
+            ids.push(id);
+        }
+        Ok(items)
+    }
+
+    async fn move_all(
+        &self,
+        owner: &impl Fn(&[u8]) -> usize,
+        copied: &[Copied],
+        progress: &Progress,
+        report: &mut Report,
+    ) -> Result<(), RebalanceError> {
+        for mut scan in self.scans() {
+            let mover = |(to, copied)| Mover::new(self, scan.db, (scan.at, to), copied);
+            let mut movers: Vec<_> = copied.iter().enumerate().map(mover).collect();
+            while let Some(keys) = scan.next(self, owner).await? {
+                let mut by_owner = vec![Vec::new(); movers.len()];
+                keys.into_iter().for_each(|key| by_owner[owner(&key)].push(key));
+                for (mover, keys) in movers.iter_mut().zip(by_owner) {
+                    mover.move_keys(&keys, report).await?;
+                }
+                let moved = report.moved.values().sum();
+                progress.show(moved, moved);
+            }
+        }
+        Ok(())
+    }
+
+    fn scans(&self) -> impl Iterator<Item = Scan<'_>> {
+        (0..self.clusters.len()).flat_map(move |at| {
+            self.databases.iter().map(move |&db| {
+                let keys = Keys::new(&self.clusters[at].1, db);
+                Scan { at, db, keys, known: Known::default() }
+            })
+        })
+    }
+}
+
+/// Lists the misplaced keys in one database of one cluster, each once.
+struct Scan<'a> {
+    at: usize,
+    db: u8,
+    keys: Keys<'a>,
+    known: Known,
+}
+
+impl Scan<'_> {
+    async fn next(
+        &mut self,
+        plan: &Plan,
+        owner: &impl Fn(&[u8]) -> usize,
+    ) -> Result<Option<Vec<Vec<u8>>>, RebalanceError> {
+        let page = self.keys.next().await.map_err(plan.blame(self.at))?;
+        let Some(mut keys) = page else { return Ok(None) };
+        keys.retain(|key| owner(key) != self.at && self.known.insert(key));
+        Ok(Some(keys))
+    }
+}
+
+// What a rebalancing is asked to do, and what it reports.
+
+/// Most items that are reported with their reason.
+const PROBLEMS_SHOWN: usize = 10;
+
+/// Which item stays if the owner has another one with the key of a misplaced item.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[non_exhaustive]
+pub enum Prefer {
+    /// Both stay, and count as a conflict.
+    #[default]
+    Neither,
+    /// The misplaced item is deleted.
+    Owner,
+    /// The misplaced item replaces the owner's.
+    Misplaced,
+}
+
+/// What to move, and how.
+#[derive(Clone, Default, Debug)]
+#[non_exhaustive]
+pub struct Plan {
+    /// The clusters with their names for messages.
+    pub clusters: Vec<(String, Cluster)>,
+    /// The databases whose items are moved.
+    pub databases: Vec<u8>,
+    /// How conflicts are resolved.
+    pub prefer: Prefer,
+    /// Only count.
+    pub is_dry_run: bool,
+}
+
+/// What a run has done, or what a dry run would do.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[non_exhaustive]
+pub struct Report {
+    /// The items in all clusters at the beginning.
+    pub items: u64,
+    /// How many were moved from one cluster to another, by the indexes of the two.
+    pub moved: BTreeMap<(usize, usize), u64>,
+    /// Conflicts that [`Plan::prefer`] has resolved by giving up one of the two items.
+    pub resolved: u64,
+    /// Conflicts of which both items stay.
+    pub conflicts: u64,
+    /// Items that were refused, or that clients have disturbed.
+    pub failed: u64,
+    /// Moved items that their owners have evicted since.
+    pub evicted: u64,
+    /// The items that a last look has found misplaced. A dry run takes no such look.
+    pub misplaced: u64,
+    /// The first conflicts and failures, for people.
+    pub problems: Vec<String>,
+}
+
+/// The reason why a run has ended early. No item is lost, but some may be in two clusters.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RebalanceError {
+    /// A cluster cannot be reached, or refuses.
+    #[error("cluster {name}: {error}")]
+    Cluster {
+        /// Its name in the plan.
+        name: String,
+        /// The reason.
+        error: Error,
+    },
+    /// An item would count as its own copy, and be deleted.
+    #[error("{0} and {1} are the same cluster: name each cluster once")]
+    SameCluster(String, String),
+    /// It cannot be told from the others.
+    #[error("{0} reports no cluster id: name a load balancer of a running cluster")]
+    NoCluster(String),
+}
+
+impl Report {
+    fn note(&mut self, db: u8, key: &[u8], why: &str) {
+        if self.problems.len() < PROBLEMS_SHOWN {
+            self.problems.push(format!("`{}` in database {db}: {why}", key.escape_ascii()));
+        }
+    }
+}
+
+impl Plan {
+    /// Names the cluster with this index in an error.
+    fn blame(&self, at: usize) -> impl Fn(Error) -> RebalanceError {
+        move |error| RebalanceError::Cluster { name: self.clusters[at].0.clone(), error }
+    }
+}
+
+// Moves items from one cluster to another.
+//
+// ```text
+// 1. read the keys in both clusters
+// 2. at the owner:   if all is as it was read, store the copies
+// 3. at the source:  if all is as it was read, delete the originals
+// ```
+//
+// So an item is always in one of the two, and no write of a client is overwritten unseen. If a
+// condition fails, each half of the keys begins anew. An interruption after step 2 leaves two equal
+// items, and the next run deletes the original.
+//
+// A large item moves alone. Its parts are staged before step 2, which renames them.
+
+/// How often a single item is tried while clients change it.
+const ATTEMPTS: usize = 8;
+
+/// The error of a transaction, with the index of its cluster.
+type Failed = (usize, TransactionError);
+
+/// An item with its cas token.
+type Found = (Box<Whole>, u64);
+
+/// A key whose original is to be deleted.
+struct Moving {
+    original: Box<Whole>,
+    token: u64,
+    /// The token of the owner's item.
+    owned: Option<u64>,
+    step: Step,
+}
+
+/// What to do about a key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Step {
+    /// The original has expired, or was deleted before it was copied.
+    Nothing,
+    /// Copy the original, and delete it.
+    Move,
+    /// The same, over a different item of the owner.
+    Replace,
+    /// The owner has an equal item: delete the original.
+    Finish,
+    /// The owner has a different item: delete the original.
+    Discard,
+    Conflict,
+    /// The original is gone since it was copied. A client may have deleted it, or another run, for
+    /// which the copy is now the only item. So the copy stays.
+    Orphaned,
+}
+
+struct Mover<'a> {
+    plan: &'a Plan,
+    db: u8,
+    from: usize,
+    to: usize,
+    copied: &'a Copied,
+    /// The tokens of the copies whose originals are not deleted yet.
+    copies: HashMap<Vec<u8>, u64>,
+    keys_at_once: usize,
+}
+
+impl<'a> Mover<'a> {
+    fn new(plan: &'a Plan, db: u8, (from, to): (usize, usize), copied: &'a Copied) -> Self {
+        Mover { plan, db, from, to, copied, copies: HashMap::new(), keys_at_once: 1 }
+    }
+
+    async fn move_keys(
+        &mut self,
+        mut keys: &[Vec<u8>],
+        report: &mut Report,
+    ) -> Result<(), RebalanceError> {
+        while !keys.is_empty() {
+            let (batch, rest) = keys.split_at(keys.len().min(self.keys_at_once));
+            self.move_batch(batch, report).await?;
+            self.copies.clear();
+            keys = rest;
+        }
+        Ok(())
+    }
+
+    async fn move_batch(
+        &mut self,
+        keys: &[Vec<u8>],
+        report: &mut Report,
+    ) -> Result<(), RebalanceError> {
+        let mut parts = vec![(keys, 1)];
+        while let Some((part, attempts)) = parts.pop() {
+            let why = match self.attempt(part, report).await {
+                Ok(true) => continue,
+                Err((at, error)) if ends_run(&error, part.len()) => {
+                    return Err(self.plan.blame(at)(error.into()));
+                }
+                Ok(false) | Err(_) if part.len() > 1 => {
+                    let (first, second) = part.split_at(part.len() / 2);
+                    parts.extend([(second, 1), (first, 1)]);
+                    continue;
+                }
+                Ok(false) if attempts < ATTEMPTS => {
+                    parts.push((part, attempts + 1));
+                    continue;
+                }
+                Ok(false) => KEEPS_CHANGING.to_owned(),
+                Err((at, error)) => format!("cluster {}: {error}", self.name(at)),
+            };
+            report.failed += 1;
+            report.note(self.db, &part[0], &why);
+        }
+        Ok(())
+    }
+
+    /// Takes the three steps. Returns `false`, and counts nothing, if an item has changed
+    /// meanwhile, or a large item is not alone.
+    async fn attempt(&mut self, keys: &[Vec<u8>], report: &mut Report) -> Result<bool, Failed> {
+        let Some(originals) = self.read(self.from, keys).await? else { return Ok(false) };
+        let Some(owned) = self.read(self.to, keys).await? else { return Ok(false) };
+        let bytes = originals.iter().flatten().map(|(whole, _)| whole.bytes).sum();
+        self.keys_at_once = keys_at_once(self.keys_at_once, keys.len(), bytes);
+        let (mut steps, mut moving) = (Vec::new(), Vec::new());
+        for ((key, original), owned) in keys.iter().zip(originals).zip(owned) {
+            let step = self.step(key, original.as_ref(), owned.as_ref());
+            steps.push(step);
+            if let Some((original, token)) = original.filter(|_| step != Step::Conflict) {
+                moving.push(Moving { original, token, owned: owned.map(|it| it.1), step });
+            }
+        }
+        let has_work = !self.plan.is_dry_run && !moving.is_empty();
+        if has_work && !(self.copy(&mut moving).await? && self.delete(&moving).await?) {
+            return Ok(false);
+        }
+        keys.iter().zip(steps).for_each(|(key, step)| self.count(key, step, report));
+        Ok(true)
+    }
+
+    /// Step 1 in one cluster. `None` if a large item is not alone, or keeps changing.
+    async fn read(
+        &self,
+        at: usize,
+        keys: &[Vec<u8>],
+    ) -> Result<Option<Vec<Option<Found>>>, Failed> {
+        let is_copied = at == self.from && !self.plan.is_dry_run;
+        let purpose = if is_copied { Purpose::Copy } else { Purpose::Measure };
+        let items = Items { store: &self.plan.clusters[at].1, db: self.db, purpose };
+        let mut all = items.read_small(keys).await.map_err(|error| (at, error))?;
+        if let [key] = keys {
+            all = vec![items.finish(key, all.remove(0)).await.map_err(|error| (at, error))?];
+        }
+        let found = |seen| match seen {
+            Seen::Missing => Some(None),
+            Seen::Item(whole, _) if whole.last.part.is_some() && keys.len() > 1 => None,
+            Seen::Item(whole, token) => Some(Some((whole, token))),
+            Seen::Unfinished(_) => None,
+        };
+        Ok(all.into_iter().map(found).collect())
+    }
+
+    /// Step 2. Returns whether its conditions were met.
+    async fn copy(&mut self, moving: &mut [Moving]) -> Result<bool, Failed> {
+        let conditions = moving.iter().map(|Moving { original, owned, .. }| {
+            let key = &original.last.key;
+            owned.map_or(Condition::missing(key), |token| Condition::token(key, token))
+        });
+        let mut copy = self.begin().when(conditions);
+        let wanted = moving.iter_mut().filter(|it| matches!(it.step, Step::Move | Step::Replace));
+        let mut wanted: Vec<_> = wanted.map(|it| &mut *it.original).collect();
+        if let [large] = &mut wanted[..]
+            && large.last.part.is_some()
+        {
+            return self.copy_large(copy, large).await.map_err(|error| (self.to, error));
+        }
+        // For each item, the index of the result that has its token.
+        let (mut count, mut tokens_at) = (0, Vec::new());
+        for Whole { last: item, .. } in &wanted {
+            let mut operations = item.put();
+            if operations.len() > 1 {
+                operations.push(ask_token(item));
+            }
+            count += operations.len();
+            tokens_at.push(count - 1);
+            copy = copy.then(operations);
+        }
+        let copied = self.send(self.to, &copy).await?;
+        for (whole, at) in wanted.into_iter().zip(tokens_at) {
+            self.note_copy(whole, copied.results.get(at));
+        }
+        Ok(copied.is_met)
+    }
+
+    async fn copy_large(
+        &mut self,
+        copy: Transaction,
+        large: &mut Whole,
+    ) -> Result<bool, TransactionError> {
+        let store = &self.plan.clusters[self.to].1;
+        let mut staging = Staging::new(&large.last);
+        while let Some(part) = large.next_earlier()? {
+            staging.add(store, &part).await?;
+        }
+        let done = staging.finish(store, &large.last, copy, Some(ask_token(&large.last))).await?;
+        self.note_copy(large, done.results.last().filter(|_| done.is_met));
+        Ok(done.is_met)
+    }
+
+    fn note_copy(&mut self, whole: &Whole, result: Option<&Output>) {
+        if let Some(token) = result.cloned().and_then(token_in) {
+            self.copies.insert(whole.last.key.clone(), token);
+            self.copied.note_extended(&whole.last);
+        }
+    }
+
+    /// Step 3. Returns whether its conditions were met.
+    async fn delete(&self, moving: &[Moving]) -> Result<bool, Failed> {
+        let mut delete = self.begin();
+        for Moving { original, token, .. } in moving {
+            let key = &original.last.key;
+            delete = delete
+                .when([Condition::token(key, *token)])
+                .then([Op::command([b"pexpiretime", &key[..]]), Op::delete(key)]);
+        }
+        let done = self.send(self.from, &delete).await?;
+        // A new expiry keeps the token, so the condition has not noticed it.
+        for (moved, results) in moving.iter().zip(done.results.chunks(2)) {
+            let item = &moved.original.last;
+            let last_ms = results[0].number().and_then(|ms| u64::try_from(ms).ok());
+            let has_changed = last_ms != item.expires_ms && moved.step != Step::Discard;
+            let token = self.copies.get(&item.key).copied().or(moved.owned);
+            if let Some(token) = token.filter(|_| has_changed) {
+                let touch = Op::touch(&item.key, expiry_at(last_ms));
+                let touch = self.begin().when([Condition::token(&item.key, token)]).then([touch]);
+                self.send(self.to, &touch).await?;
+            }
+        }
+        Ok(done.is_met)
+    }
+
+    fn step(&self, key: &[u8], original: Option<&Found>, owned: Option<&Found>) -> Step {
+        let is_copy = |owned: &Found| self.copies.get(key) == Some(&owned.1);
+        let lasts = |it: &Found| it.0.last.end_ms().is_none_or(|at| at > unix_ms() + CLOCK_SKEW_MS);
+        match (original, owned) {
+            (None, Some(owned)) if is_copy(owned) && lasts(owned) => Step::Orphaned,
+            (None, _) => Step::Nothing,
+            (Some(_), None) => Step::Move,
+            (Some(original), Some(owned)) if are_equal(&original.0, &owned.0) => Step::Finish,
+            (Some(_), Some(owned)) if is_copy(owned) => Step::Move,
+            (Some(_), Some(_)) => match self.plan.prefer {
+                Prefer::Neither => Step::Conflict,
+                Prefer::Owner => Step::Discard,
+                Prefer::Misplaced => Step::Replace,
+            },
+        }
+    }
+
+    fn count(&self, key: &[u8], step: Step, report: &mut Report) {
+        let (from, to) = (self.name(self.from), self.name(self.to));
+        match step {
+            Step::Nothing => {}
+            Step::Move | Step::Finish | Step::Replace => {
+                *report.moved.entry((self.from, self.to)).or_default() += 1;
+                report.resolved += u64::from(step == Step::Replace);
+            }
+            Step::Discard => report.resolved += 1,
+            Step::Conflict => {
+                report.conflicts += 1;
+                report.note(
+                    self.db,
+                    key,
+                    &format!("{from} and its owner {to} have different items"),
+                );
+            }
+            Step::Orphaned => {
+                report.failed += 1;
+                let why =
+                    format!("it was deleted in {from} during the move; its copy in {to} stays");
+                report.note(self.db, key, &why);
+            }
+        }
+    }
+
+    fn begin(&self) -> Transaction {
+        Transaction::in_database(self.db)
+    }
+
+    async fn send(&self, at: usize, transaction: &Transaction) -> Result<Done, Failed> {
+        self.plan.clusters[at].1.transact(transaction).await.map_err(|error| (at, error))
+    }
+
+    fn name(&self, at: usize) -> &'a str {
+        &self.plan.clusters[at].0
+    }
+}
+
+fn are_equal(one: &Whole, other: &Whole) -> bool {
+    (one.last.flags, one.last.expires_ms) == (other.last.flags, other.last.expires_ms)
+        && one.digest.equals_at(&other.digest, unix_ms())
+}
+
+/// Whether other keys would fare no better than these.
+fn ends_run(error: &TransactionError, keys: usize) -> bool {
+    match error {
+        TransactionError::Store(error) => !error.is_refusal(),
+        TransactionError::OutOfMemory => keys == 1,
+        TransactionError::Unsupported | TransactionError::NotUpgraded => true,
+        TransactionError::Failed(_) | TransactionError::Invalid(_) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Mutex};
+
+    use model::transaction::Reply as Raw;
+
+    use super::*;
+    use crate::api::cluster::Cluster;
+    use crate::routing::router::Options;
+    use crate::tests::{Act, Fake, clock, commands_of, met, packed};
+
+    fn item(value: &str, token: i64) -> Act {
+        let parts = [Raw::bulk("string"), Raw::bulk(value)].into_iter();
+        met([Raw::Array(parts.chain([0, token, -1].map(Raw::Integer)).collect())])
+    }
+
+    fn numbers<const N: usize>(numbers: [i64; N]) -> Act {
+        met(numbers.map(Raw::Integer))
+    }
+
+    fn not_met() -> Act {
+        packed(&Raw::Array(vec![Raw::Integer(0), Raw::Array(Vec::new())]))
+    }
+
+    /// Moves `k` between two clusters that answer so. Returns the report and their writes, in order.
+    async fn play(source: Vec<Act>, owner: Vec<Act>) -> (Report, Vec<String>) {
+        let writes = Arc::new(Mutex::new(Vec::new()));
+        let fakes = [("a", source), ("b", owner)].map(|(name, acts)| {
+            let (mut acts, writes) = (acts.into_iter(), writes.clone());
+            let fake = Fake::start(move |_, body| {
+                // A connection begins with an empty transaction.
+                let Some(last) = commands_of(body).pop() else { return met([]) };
+                if !last.starts_with("item.get") {
+                    writes.lock().unwrap().push(format!("{name}: {last}"));
+                }
+                acts.next().unwrap()
+            });
+            (name, fake)
+        });
+        let cluster = |fake: &Fake| Cluster::with_servers(vec![fake.address], Options::default());
+        let clusters = fakes.iter().map(|(name, fake)| (name.to_string(), cluster(fake))).collect();
+        let (plan, mut report) = (Plan { clusters, ..Plan::default() }, Report::default());
+        let copied = Copied::default();
+        Mover::new(&plan, 0, (0, 1), &copied)
+            .move_keys(&[b"k".to_vec()], &mut report)
+            .await
+            .unwrap();
+        (report, writes.lock().unwrap().clone())
+    }
+
+    #[tokio::test]
+    async fn a_write_to_the_original_is_copied_too() {
+        clock::start();
+        let source = vec![item("old", 1), not_met(), item("new", 2), numbers([-1, 1])];
+        let owner = vec![met([Raw::Nil]), numbers([7]), item("old", 7), numbers([8])];
+        let (report, writes) = play(source, owner).await;
+        let put = |value| format!("b: item.put k string {value} 0 -1");
+        assert_eq!(writes, [&put("old"), "a: del k", &put("new"), "a: del k"]);
+        assert_eq!((report.moved[&(0, 1)], report.problems.len()), (1, 0));
+    }
+
+    #[tokio::test]
+    async fn a_write_at_the_owner_is_a_conflict() {
+        clock::start();
+        let owner = vec![met([Raw::Nil]), not_met(), item("new", 7)];
+        let (report, writes) = play(vec![item("old", 1), item("old", 1)], owner).await;
+        assert_eq!((report.conflicts, writes.len()), (1, 1), "{writes:?}");
+    }
+
+    #[tokio::test]
+    async fn a_new_expiry_reaches_the_copy() {
+        clock::start();
+        let owner = vec![met([Raw::Nil]), numbers([7]), numbers([1])];
+        let (_, writes) = play(vec![item("v", 1), numbers([5000, 1])], owner).await;
+        assert_eq!(writes[2], "b: pexpireat k 5000");
+    }
+
+    #[tokio::test]
+    async fn the_copy_of_a_deleted_original_is_reported() {
+        clock::start();
+        let owner = vec![met([Raw::Nil]), numbers([7]), item("v", 7)];
+        let (report, writes) = play(vec![item("v", 1), not_met(), met([Raw::Nil])], owner).await;
+        assert_eq!((report.failed, writes.len()), (1, 2), "{writes:?}");
+    }
+}

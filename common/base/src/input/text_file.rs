@@ -1,0 +1,313 @@
+//! Files that people write: users, certificates, keys, configurations. Editors and shells save them
+//! in several encodings, and with several kinds of line ends. [`read`] and [`decode`] take a small
+//! file whole, [`Lines`] takes one of any length.
+
+use std::fs::File;
+use std::io::{self, BufRead, ErrorKind, Read as _};
+use std::path::{Path, PathBuf};
+
+/// In UTF-8. Files that were joined by `cat` have it at the start of later lines, too.
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
+/// The largest file. Lists of revoked certificates are the only ones that come near it.
+const MAX_BYTES: u64 = 64 * 1024 * 1024;
+
+/// The reason why a file cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{}: {why}", path.display())]
+pub struct FileError {
+    path: PathBuf,
+    why: String,
+}
+
+impl FileError {
+    /// `why` must not quote the file, which may be secret.
+    pub fn new(path: &Path, why: impl Into<String>) -> Self {
+        FileError { path: path.to_owned(), why: why.into() }
+    }
+}
+
+/// Reads a whole file.
+///
+/// # Errors
+/// It cannot be read, or is too large to be such a file.
+pub fn read(path: &Path) -> Result<Vec<u8>, FileError> {
+    bytes_of(path).map_err(|error| FileError::new(path, error.to_string()))
+}
+
+/// Reads a whole file, and [decodes](decode) it.
+///
+/// # Errors
+/// As [`read`], without the path.
+pub fn read_decoded(path: &Path) -> io::Result<Vec<u8>> {
+    bytes_of(path).map(|bytes| decode(&bytes))
+}
+
+fn bytes_of(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if File::open(path)?.take(MAX_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_BYTES {
+        let why = "it has more than 64 MiB: name another file";
+        return Err(io::Error::new(ErrorKind::FileTooLarge, why));
+    }
+    Ok(bytes)
+}
+
+/// The text of a file without byte order marks, and with `\n` at the ends of its lines. UTF-16 and
+/// UTF-32 become UTF-8. Other bytes stay as they are.
+pub fn decode(bytes: &[u8]) -> Vec<u8> {
+    let mut text = Vec::with_capacity(bytes.len());
+    Encoding::of(bytes).decode(bytes, true, &mut text);
+    let mut plain = Vec::with_capacity(text.len());
+    let mut is_after_cr = false;
+    for line in text.split_inclusive(|byte| matches!(byte, b'\r' | b'\n')) {
+        if !(is_after_cr && line == b"\n") {
+            let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line);
+            plain.extend(line.iter().map(|byte| if *byte == b'\r' { b'\n' } else { *byte }));
+        }
+        is_after_cr = line.ends_with(b"\r");
+    }
+    plain
+}
+
+/// How characters are saved.
+#[derive(Clone, Copy)]
+enum Encoding {
+    /// UTF-8, or bytes in another encoding.
+    Bytes,
+    Utf16(fn([u8; 2]) -> u16),
+    Utf32(fn([u8; 4]) -> u32),
+}
+
+impl Encoding {
+    /// The number of bytes that [`of`](Self::of) looks at.
+    const TELLING_BYTES: usize = 4;
+
+    /// Tells it from a byte order mark, or from the zeros in two Latin letters.
+    fn of(beginning: &[u8]) -> Self {
+        match beginning {
+            [0xff, 0xfe, 0, 0, ..] => Encoding::Utf32(u32::from_le_bytes),
+            [0, 0, 0xfe, 0xff, ..] => Encoding::Utf32(u32::from_be_bytes),
+            [0xff, 0xfe, ..] | [1..=0xff, 0, 1..=0xff, 0, ..] => {
+                Encoding::Utf16(u16::from_le_bytes)
+            }
+            [0xfe, 0xff, ..] | [0, 1..=0xff, 0, 1..=0xff, ..] => {
+                Encoding::Utf16(u16::from_be_bytes)
+            }
+            _ => Encoding::Bytes,
+        }
+    }
+
+    /// Appends `bytes` to `text` as UTF-8, and returns how many it has used. The first part of a
+    /// character is left for the next call, unless the input ends with it.
+    fn decode(self, bytes: &[u8], is_end: bool, text: &mut Vec<u8>) -> usize {
+        let (decoded, used): (String, _) = match self {
+            Encoding::Bytes => {
+                text.extend_from_slice(bytes);
+                return bytes.len();
+            }
+            Encoding::Utf16(unit) => {
+                let mut units: Vec<_> = bytes.as_chunks().0.iter().copied().map(unit).collect();
+                units.pop_if(|last| !is_end && (0xd800..0xdc00).contains(last));
+                (String::from_utf16_lossy(&units), units.len() * 2)
+            }
+            Encoding::Utf32(unit) => {
+                let units = bytes.as_chunks().0;
+                let character =
+                    |at| char::from_u32(unit(at)).unwrap_or(char::REPLACEMENT_CHARACTER);
+                (units.iter().copied().map(character).collect(), units.len() * 4)
+            }
+        };
+        text.extend_from_slice(decoded.as_bytes());
+        used
+    }
+}
+
+/// Reads lines as [`decode`](decode) does, with two differences that keep values whole: a
+/// carriage return alone ends a line only if the text begins with such lines, and a line has a limit.
+pub struct Lines<R> {
+    input: R,
+    max_bytes: usize,
+    /// Known after the first bytes.
+    encoding: Option<Encoding>,
+    /// Bytes that are not decoded yet: the first ones, or a part of a character.
+    raw: Vec<u8>,
+    /// Decoded text. The next line begins at `start`.
+    text: Vec<u8>,
+    start: usize,
+    /// Whether a carriage return ends a line. Known after the first line end.
+    ends_at_cr: Option<bool>,
+    /// The last line ended at a carriage return, so a line feed may belong to it.
+    is_after_cr: bool,
+    position: u64,
+}
+
+impl<R: BufRead> Lines<R> {
+    /// The lines of `input`, each shorter than `max_bytes`.
+    pub fn new(input: R, max_bytes: usize) -> Self {
+        Lines {
+            input,
+            max_bytes,
+            encoding: None,
+            raw: Vec::new(),
+            text: Vec::new(),
+            start: 0,
+            ends_at_cr: None,
+            is_after_cr: false,
+            position: 0,
+        }
+    }
+
+    /// How many bytes of the input have been read.
+    pub fn position(&self) -> u64 {
+        self.position
+    }
+
+    /// The next line without its end, or `None` after the last. It waits for no more input than it
+    /// needs.
+    ///
+    /// # Errors
+    /// Those of the input, or [`ErrorKind::FileTooLarge`] for a line that is too long.
+    pub fn next_line(&mut self) -> io::Result<Option<&[u8]>> {
+        let mut searched = 0;
+        let (length, with_end) = loop {
+            if self.start < self.text.len() && std::mem::take(&mut self.is_after_cr) {
+                self.start += usize::from(self.text[self.start] == b'\n');
+            }
+            let found = self.find_end(searched);
+            searched = found.unwrap_or(self.text.len() - self.start);
+            if searched >= self.max_bytes {
+                let why = format!("it is longer than {} bytes", self.max_bytes);
+                return Err(io::Error::new(ErrorKind::FileTooLarge, why));
+            }
+            match found {
+                Some(length) => break (length, length + 1),
+                None if self.read_more()? => {}
+                None if searched == 0 => return Ok(None),
+                None => break (searched, searched),
+            }
+        };
+        let whole = &self.text[self.start..][..with_end];
+        self.start += with_end;
+        self.is_after_cr = whole.ends_with(b"\r");
+        let line = whole[..length].strip_suffix(b"\r").unwrap_or(&whole[..length]);
+        Ok(Some(line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line)))
+    }
+
+    /// The length of the next line, if its end was read. The first `searched` bytes have none.
+    fn find_end(&mut self, searched: usize) -> Option<usize> {
+        let rest = &self.text[self.start + searched..];
+        if self.ends_at_cr.is_none() && memchr::memchr2(b'\r', b'\n', rest).is_some() {
+            self.ends_at_cr = Some(!rest.contains(&b'\n'));
+        }
+        let end = match self.ends_at_cr? {
+            true => memchr::memchr2(b'\r', b'\n', rest),
+            false => memchr::memchr(b'\n', rest),
+        };
+        Some(searched + end?)
+    }
+
+    /// Decodes the next piece of the input. Returns `false` at its end.
+    fn read_more(&mut self) -> io::Result<bool> {
+        self.text.drain(..std::mem::take(&mut self.start));
+        let before = self.text.len();
+        let available = loop {
+            match self.input.fill_buf() {
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                filled => break filled?.len().min(self.max_bytes) as u64,
+            }
+        };
+        self.position += (&mut self.input).take(available).read_to_end(&mut self.raw)? as u64;
+        let is_end = available == 0;
+        if is_end || self.raw.len() >= Encoding::TELLING_BYTES || self.raw.contains(&b'\n') {
+            self.encoding.get_or_insert_with(|| Encoding::of(&self.raw));
+        }
+        if let Some(encoding) = self.encoding {
+            let used = encoding.decode(&self.raw, is_end, &mut self.text);
+            self.raw.drain(..used);
+        }
+        Ok(!is_end || self.text.len() > before)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::BufReader;
+
+    use super::*;
+
+    /// `text` in each encoding, with each kind of line end.
+    pub(super) fn saved_forms(text: &str) -> Vec<Vec<u8>> {
+        let mut forms = Vec::new();
+        for text in ["\n", "\r\n", "\r"].map(|end| text.replace('\n', end)) {
+            let marked = format!("\u{feff}{text}");
+            for text in [&text, &marked] {
+                forms.push(text.clone().into_bytes());
+                forms.push(text.encode_utf16().flat_map(u16::to_le_bytes).collect());
+                forms.push(text.encode_utf16().flat_map(u16::to_be_bytes).collect());
+            }
+            forms.push(marked.chars().map(u32::from).flat_map(u32::to_le_bytes).collect());
+            forms.push(marked.chars().map(u32::from).flat_map(u32::to_be_bytes).collect());
+        }
+        forms.push(format!("\u{feff}{}", text.replacen('\n', "\n\u{feff}", 1)).into_bytes());
+        forms
+    }
+
+    #[test]
+    fn encodings_and_line_ends_make_no_difference() {
+        let text = "a:ü \n\n😀b\n";
+        for saved in saved_forms(text) {
+            assert_eq!(decode(&saved), text.as_bytes(), "{saved:?}");
+        }
+        assert_eq!(decode(b"a:\xfc"), b"a:\xfc", "a password is bytes");
+    }
+
+    #[test]
+    fn a_file_without_an_end_is_refused() {
+        let error = read(Path::new("/dev/zero")).unwrap_err().to_string();
+        assert_eq!(error, "/dev/zero: it has more than 64 MiB: name another file");
+    }
+
+    fn lines(input: impl BufRead) -> io::Result<Vec<Vec<u8>>> {
+        let (mut lines, mut all) = (Lines::new(input, 1000), Vec::new());
+        while let Some(line) = lines.next_line()? {
+            all.push(line.to_vec());
+        }
+        Ok(all)
+    }
+
+    #[test]
+    fn every_form_gives_the_same_lines_in_pieces_of_any_size() {
+        let wanted = ["ab:ü ", "", "😀b"].map(str::as_bytes);
+        for saved in ["ab:ü \n\n😀b\n", "ab:ü \n\n😀b"].into_iter().flat_map(saved_forms) {
+            for piece in [1, 2, 3, 5, 7, 4096] {
+                let read = lines(BufReader::with_capacity(piece, &saved[..])).unwrap();
+                assert_eq!(read, wanted, "{saved:?} in pieces of {piece}");
+            }
+        }
+    }
+
+    #[test]
+    fn bytes_within_a_line_stay() {
+        assert_eq!(lines(&b"a\rb\xff\0\nc\rd\r\n"[..]).unwrap(), [&b"a\rb\xff\0"[..], b"c\rd"]);
+        assert_eq!(lines(&b"a"[..]).unwrap(), [b"a"]);
+        assert!(lines(&b""[..]).unwrap().is_empty());
+    }
+
+    #[test]
+    fn a_line_without_an_end_is_refused() {
+        let error = lines(BufReader::new(io::repeat(b'x'))).unwrap_err();
+        assert_eq!(error.to_string(), "it is longer than 1000 bytes");
+    }
+
+    #[test]
+    fn a_line_does_not_wait_for_the_next() {
+        struct Silent;
+        impl io::Read for Silent {
+            fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+                panic!("this would block")
+            }
+        }
+        let mut lines = Lines::new(BufReader::new((&b"?\n"[..]).chain(Silent)), 1000);
+        assert_eq!(lines.next_line().unwrap(), Some(&b"?"[..]));
+    }
+}

@@ -1,0 +1,622 @@
+//! A batch of requests in a frame between servers.
+//!
+//! The follower or load balancer that received the requests has parsed them. The leader gets the
+//! fields, not the text:
+//!
+//! ```text
+//! batch      count:u32 request*
+//! request    kind:u8 (the highest bit: noreply or silent), fields
+//! get        its keys as a value, packed
+//! write      length:u32 operation, as model::operation has it: the bytes that enter the log
+//! write of a meta command   its flags as a value, then as above
+//! mg, me     key and flags as values
+//! listing    count:u32, prefix, last key before it and, of ml, flags as values
+//! transaction  form:u8 bits:u8 max_value_bytes:u32, its scope's prefix and its body as values.
+//!              Bit 0: it is read-only; bit 1: it gets an entry. Since version 3
+//!              Bit 2: it is too large for version 3, and is not checked again. Then bits 3 to 6
+//!              say whether it needs the state, the interpreter, any key, to stand alone
+//!              Bit 7: a node of version 4 or later has taken it from its client
+//! transaction with origin   origin:u8, then as above. The origin is the newest version of the node
+//!              that has taken it from its client. Bit 7: a delivery tag:u64 follows
+//!              max_value_bytes. Bit 7 of the form: it peeks. Since version 5
+//! replied    the bytes as a value. Since version 3
+//! stats      what as a value
+//! answered   close:u8, reply as a value
+//! value      length:u32 bytes
+//! ```
+//!
+//! Other requests have no fields. Integers are little-endian. Decoded keys and values are slices of
+//! the frame. All lengths are checked against the frame; the caller checks the limit for values.
+
+use bytes::{Buf, BufMut, Bytes};
+use model::limits::{MAX_BATCH_REQUESTS, SHARED_FROM_BYTES, Sizes};
+use model::operation::{Operation, OperationError, check_packed, pack_key, put_fields};
+use model::request::{Confirm, Form, Keys, List, ListForm, Request};
+use model::transaction::{Needs, ReplyForm, Scope, Transaction, TransactionError};
+use model::version::{COLLECTIONS, DELIVERY_TAGS, NEWEST, NUMBERED_ORIGIN, TRANSACTIONS};
+use protocol::{Replies, memcached};
+
+/// `noreply` of a request, or `silent` of an answered one.
+const QUIET: u8 = 0x80;
+
+const GET: u8 = 1;
+const GETS: u8 = 2;
+const WRITE: u8 = 3;
+const VERSION: u8 = 4;
+const STATS: u8 = 5;
+const VERBOSITY: u8 = 6;
+const GET_SERVERS: u8 = 7;
+const CONFIG_GET_CLUSTER: u8 = 8;
+const QUIT: u8 = 9;
+const ANSWERED: u8 = 10;
+/// A write with [`Confirm::Typed`].
+const WRITE_TYPED: u8 = 11;
+/// A write with [`Confirm::TooLarge`].
+const WRITE_TOO_LARGE: u8 = 12;
+/// A write with [`Confirm::Meta`].
+const WRITE_META: u8 = 13;
+const META_GET: u8 = 14;
+const META_DEBUG: u8 = 15;
+const LIST: u8 = 16;
+const METADUMP: u8 = 17;
+const MGDUMP: u8 = 18;
+/// An `mg` of a client that must not write.
+const META_ONLY_GET: u8 = 19;
+/// A get with [`Form::Typed`].
+const GET_TYPED: u8 = 20;
+const CACHEDUMP: u8 = 21;
+const TRANSACTION: u8 = 22;
+const REPLIED: u8 = 23;
+const TRANSACTION_WITH_ORIGIN: u8 = 24;
+
+/// [`Transaction::peeks`], in the byte of the form.
+const PEEKS: u8 = 0x80;
+
+/// By their codes.
+const REPLY_FORMS: [ReplyForm; 3] = [ReplyForm::Packed, ReplyForm::Resp2, ReplyForm::Resp3];
+
+/// The reason why a frame is not a batch of requests.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum DecodeError {
+    /// The frame ends within a request.
+    #[error("a batch of requests ends early: request {0} is cut off")]
+    Short(
+        /// The number of the request, from 0.
+        u32,
+    ),
+    /// An unknown kind of request.
+    #[error("request {0} of a batch has the unknown kind {1}; is the peer a newer version?")]
+    UnknownKind(
+        /// The number of the request, from 0.
+        u32,
+        /// The kind without the quiet bit.
+        u8,
+    ),
+    /// An invalid write or key.
+    #[error("request {0} of a batch: {1}")]
+    Operation(
+        /// The number of the request, from 0.
+        u32,
+        /// The error.
+        OperationError,
+    ),
+    /// An invalid transaction.
+    #[error("request {0} of a batch: {1}")]
+    Transaction(
+        /// The number of the request, from 0.
+        u32,
+        /// The error.
+        TransactionError,
+    ),
+    /// Bytes after the last request.
+    #[error("{0} bytes follow the last request of a batch")]
+    Trailing(
+        /// The number of bytes.
+        usize,
+    ),
+}
+
+/// Writes a batch for a receiver that speaks `version`. Values must be shorter than 4 GiB, which
+/// the parser ensures.
+pub fn encode_requests(requests: &[Request], version: u32, out: &mut impl BufMut) {
+    out.put_u32_le(requests.len() as u32);
+    for request in requests {
+        encode(request, version, out);
+    }
+}
+
+/// Like [`encode_requests`], but the bodies of large transactions are not copied.
+pub fn share_requests(requests: &[Request], version: u32, out: &mut Replies) {
+    out.text.put_u32_le(requests.len() as u32);
+    for request in requests {
+        match request.transaction().filter(|it| it.body().len() >= SHARED_FROM_BYTES) {
+            Some(large) => {
+                put_transaction_head(large, version, &mut out.text);
+                out.share(large.body().clone());
+            }
+            None => encode(request, version, &mut out.text),
+        }
+    }
+}
+
+fn encode(request: &Request, version: u32, out: &mut impl BufMut) {
+    let quiet = if request.noreply() { QUIET } else { 0 };
+    match request {
+        Request::Get { keys, form } => {
+            out.put_u8(match form {
+                Form::Lines => GET,
+                Form::LinesWithCas => GETS,
+                Form::Typed => GET_TYPED,
+            });
+            match keys {
+                Keys::One(key) => {
+                    out.put_u32_le(1 + key.len() as u32);
+                    pack_key(key, out);
+                }
+                Keys::Many(packed) => put_value(packed, out),
+            }
+        }
+        Request::Write { operation, confirm } => {
+            match confirm {
+                Confirm::Nothing | Confirm::Outcome => out.put_u8(WRITE | quiet),
+                Confirm::Typed => out.put_u8(WRITE_TYPED),
+                Confirm::TooLarge => out.put_u8(WRITE_TOO_LARGE),
+                Confirm::Meta(flags) => {
+                    out.put_u8(WRITE_META);
+                    put_value(flags, out);
+                }
+            }
+            out.put_u32_le(operation.encoded_bytes() as u32);
+            operation.encode(out);
+        }
+        Request::MetaGet { key, flags, debug, claims, .. } => {
+            out.put_u8(match (debug, claims) {
+                (true, _) => META_DEBUG,
+                (false, true) => META_GET,
+                (false, false) => META_ONLY_GET,
+            });
+            put_value(key, out);
+            put_value(flags, out);
+        }
+        Request::List(List { prefix, after, count, form, .. }) => {
+            out.put_u8(match form {
+                ListForm::Keys(_) => LIST,
+                ListForm::Metadump => METADUMP,
+                ListForm::Mgdump => MGDUMP,
+                ListForm::Cachedump => CACHEDUMP,
+            });
+            out.put_u32_le(*count);
+            put_value(prefix, out);
+            put_value(after, out);
+            if let ListForm::Keys(flags) = form {
+                put_value(flags, out);
+            }
+        }
+        Request::Transaction(transaction) => {
+            put_transaction_head(transaction, version, out);
+            out.put_slice(transaction.body());
+        }
+        Request::Replied(reply) => {
+            out.put_u8(REPLIED);
+            put_value(reply, out);
+        }
+        Request::Version => out.put_u8(VERSION),
+        Request::Stats { what } => {
+            out.put_u8(STATS);
+            put_value(what, out);
+        }
+        Request::Verbosity { .. } => out.put_u8(VERBOSITY | quiet),
+        Request::Discover { elasticache: false } => out.put_u8(GET_SERVERS),
+        Request::Discover { elasticache: true } => out.put_u8(CONFIG_GET_CLUSTER),
+        Request::Quit => out.put_u8(QUIT),
+        Request::Answered { reply, close, .. } => {
+            out.put_u8(ANSWERED | quiet);
+            out.put_u8(u8::from(*close));
+            put_value(reply.as_bytes(), out);
+        }
+    }
+}
+
+/// Writes all that comes before the bytes of the body.
+#[inline]
+fn put_transaction_head(transaction: &Transaction, version: u32, out: &mut impl BufMut) {
+    let Transaction { form, max_value_bytes, scope, .. } = transaction;
+    let Needs { entry, long_work, state, interpreter, any_key, standalone } = transaction.needs();
+    let mut bits = u8::from(scope.is_read_only) | u8::from(entry) << 1;
+    if long_work {
+        for (bit, is_set) in (2..).zip([long_work, state, interpreter, any_key, standalone]) {
+            bits |= u8::from(is_set) << bit;
+        }
+    }
+    let has_tag = transaction.delivery_tag != 0 && version >= DELIVERY_TAGS;
+    put_fields::<20>(out, |out| {
+        let origin = transaction.origin();
+        if version >= NUMBERED_ORIGIN {
+            let bits = bits | u8::from(has_tag) << 7;
+            let form = *form as u8 | if transaction.peeks { PEEKS } else { 0 };
+            out.put_slice(&[TRANSACTION_WITH_ORIGIN, origin as u8, form, bits]);
+        } else {
+            out.put_slice(&[TRANSACTION, *form as u8, bits | u8::from(origin >= COLLECTIONS) << 7]);
+        }
+        out.put_u32_le(Sizes::of(*max_value_bytes, version).string as u32);
+        if has_tag {
+            out.put_u64_le(transaction.delivery_tag);
+        }
+        out.put_u32_le(scope.prefix.len() as u32);
+    });
+    if !scope.prefix.is_empty() {
+        out.put_slice(&scope.prefix);
+    }
+    out.put_u32_le(transaction.body().len() as u32);
+}
+
+fn put_value(value: &[u8], out: &mut impl BufMut) {
+    out.put_u32_le(value.len() as u32);
+    out.put_slice(value);
+}
+
+/// Decodes a batch from [`encode_requests`]. Keys and values are slices of `frame`.
+pub fn decode_requests(frame: Bytes) -> Result<Vec<Request>, DecodeError> {
+    decode_batch(frame).map(|(requests, _)| requests)
+}
+
+/// Like [`decode_requests`]. It also returns the writes as they came.
+pub fn decode_batch(mut frame: Bytes) -> Result<(Vec<Request>, EncodedWrites), DecodeError> {
+    let count = frame.try_get_u32_le().map_err(|_| DecodeError::Short(0))?;
+    // A wrong count must not reserve memory for requests that were never sent.
+    let mut requests = Vec::with_capacity((count as usize).min(MAX_BATCH_REQUESTS));
+    let mut writes = EncodedWrites::default();
+    for index in 0..count {
+        requests.push(Decoder { frame: &mut frame, index, writes: &mut writes }.request()?);
+    }
+    if frame.has_remaining() {
+        return Err(DecodeError::Trailing(frame.len()));
+    }
+    Ok((requests, writes))
+}
+
+/// The operations of a batch in their binary form, which was found to be valid. A leader proposes
+/// these bytes.
+#[derive(Default, Debug)]
+pub struct EncodedWrites(Vec<Bytes>);
+
+impl EncodedWrites {
+    /// The bytes of the request at `position`, if it came as a write.
+    pub fn get(&self, position: usize) -> Option<&[u8]> {
+        self.0.get(position).map(|write| &write[..]).filter(|write| !write.is_empty())
+    }
+
+    /// Forgets the requests from `position` on.
+    pub fn truncate(&mut self, position: usize) {
+        self.0.truncate(position);
+    }
+}
+
+struct Decoder<'a> {
+    frame: &'a mut Bytes,
+    index: u32,
+    writes: &'a mut EncodedWrites,
+}
+
+impl Decoder<'_> {
+    fn request(mut self) -> Result<Request, DecodeError> {
+        let first = self.u8()?;
+        let noreply = first & QUIET != 0;
+        Ok(match first & !QUIET {
+            GET => Request::Get { keys: self.keys()?, form: Form::Lines },
+            GETS => Request::Get { keys: self.keys()?, form: Form::LinesWithCas },
+            GET_TYPED => Request::Get { keys: self.keys()?, form: Form::Typed },
+            WRITE => self.write(Confirm::unless(noreply))?,
+            WRITE_TYPED => self.write(Confirm::Typed)?,
+            WRITE_TOO_LARGE => self.write(Confirm::TooLarge)?,
+            WRITE_META => {
+                let flags = self.value()?;
+                self.write(Confirm::Meta(flags))?
+            }
+            kind @ (META_GET | META_DEBUG | META_ONLY_GET) => {
+                let (key, flags) = (self.value()?, self.value()?);
+                let (debug, claims) = (kind == META_DEBUG, kind == META_GET);
+                memcached::meta_get(key, flags, debug, claims)
+            }
+            kind @ (LIST | METADUMP | MGDUMP | CACHEDUMP) => {
+                let (count, prefix, after) = (self.u32()?, self.value()?, self.value()?);
+                let form = match kind {
+                    LIST => ListForm::Keys(self.value()?),
+                    METADUMP => ListForm::Metadump,
+                    MGDUMP => ListForm::Mgdump,
+                    _ => ListForm::Cachedump,
+                };
+                Request::List(memcached::list(prefix, after, count, form))
+            }
+            kind @ (TRANSACTION | TRANSACTION_WITH_ORIGIN) => {
+                Request::Transaction(self.transaction(kind)?)
+            }
+            REPLIED => Request::Replied(self.value()?),
+            VERSION => Request::Version,
+            STATS => Request::Stats { what: self.value()? },
+            VERBOSITY => Request::Verbosity { level: None, noreply },
+            GET_SERVERS => Request::Discover { elasticache: false },
+            CONFIG_GET_CLUSTER => Request::Discover { elasticache: true },
+            QUIT => Request::Quit,
+            ANSWERED => {
+                let close = self.u8()? != 0;
+                let reply = memcached::known_answer(&self.value()?);
+                Request::Answered { reply, silent: noreply, close }
+            }
+            kind => return Err(DecodeError::UnknownKind(self.index, kind)),
+        })
+    }
+
+    fn transaction(&mut self, kind: u8) -> Result<Transaction, DecodeError> {
+        let (origin, [form, bits, limit @ ..]) = if kind == TRANSACTION {
+            let head = self.array::<6>()?;
+            (if head[1] >> 7 == 0 { TRANSACTIONS } else { COLLECTIONS }, head)
+        } else {
+            let [origin, head @ ..] = self.array::<7>()?;
+            // This node may relay it, and cannot vouch for commands that it does not know.
+            (NEWEST.min(origin.into()), head)
+        };
+        let max_value_bytes = u32::from_le_bytes(limit) as usize;
+        let has_tag = kind == TRANSACTION_WITH_ORIGIN && bits >> 7 != 0;
+        let delivery_tag = if has_tag { u64::from_le_bytes(self.array()?) } else { 0 };
+        let (prefix, body) = (self.value()?, self.value()?);
+        let peeks = form & PEEKS != 0;
+        let form = REPLY_FORMS.get(usize::from(form & !PEEKS)).ok_or(TransactionError::Malformed);
+        let transaction = form.and_then(|form| {
+            if bits & 4 == 0 {
+                return Transaction::of_origin(origin, body, *form, max_value_bytes);
+            }
+            let [entry, long_work, state, interpreter, any_key, standalone] =
+                [1, 2, 3, 4, 5, 6].map(|bit| bits >> bit & 1 != 0);
+            let needs = Needs { entry, state, interpreter, any_key, standalone, long_work };
+            Transaction::checked(origin, body, needs, *form, max_value_bytes)
+        });
+        let mut transaction =
+            transaction.map_err(|why| DecodeError::Transaction(self.index, why))?;
+        transaction.peeks = peeks;
+        transaction.scope = Scope { prefix, is_read_only: bits & 1 != 0 };
+        transaction.delivery_tag = delivery_tag;
+        if bits & 2 != 0 {
+            transaction.log();
+        }
+        Ok(transaction)
+    }
+
+    fn keys(&mut self) -> Result<Keys, DecodeError> {
+        let packed = self.value()?;
+        check_packed(&packed).map_err(|error| DecodeError::Operation(self.index, error))?;
+        Ok(Keys::packed(packed))
+    }
+
+    fn write(&mut self, confirm: Confirm) -> Result<Request, DecodeError> {
+        let encoded = self.value()?;
+        self.writes.0.resize(self.index as usize, Bytes::new());
+        self.writes.0.push(encoded.clone());
+        let operation = Operation::decode(encoded);
+        let operation = operation.map_err(|error| DecodeError::Operation(self.index, error))?;
+        Ok(Request::Write { operation, confirm })
+    }
+
+    #[inline(always)]
+    fn value(&mut self) -> Result<Bytes, DecodeError> {
+        let length = self.u32()? as usize;
+        if length == 0 { Ok(Bytes::new()) } else { self.take(length) }
+    }
+
+    fn take(&mut self, length: usize) -> Result<Bytes, DecodeError> {
+        if self.frame.len() < length {
+            return Err(DecodeError::Short(self.index));
+        }
+        Ok(self.frame.split_to(length))
+    }
+
+    fn u8(&mut self) -> Result<u8, DecodeError> {
+        self.array().map(u8::from_le_bytes)
+    }
+
+    fn u32(&mut self) -> Result<u32, DecodeError> {
+        self.array().map(u32::from_le_bytes)
+    }
+
+    #[inline(always)]
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
+        let bytes = *self.frame.first_chunk().ok_or(DecodeError::Short(self.index))?;
+        self.frame.advance(N);
+        Ok(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use model::operation::strategies::operation;
+    use model::operation::{Store, StoreVerb};
+    use model::response::Refusal;
+    use model::transaction::{Builder, Shape};
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn encoded(requests: &[Request]) -> Bytes {
+        let mut frame = BytesMut::new();
+        encode_requests(requests, NEWEST, &mut frame);
+        frame.freeze()
+    }
+
+    fn key() -> impl Strategy<Value = Bytes> {
+        prop::collection::vec(any::<u8>(), 1..250).prop_map(Bytes::from)
+    }
+
+    fn request() -> impl Strategy<Value = Request> {
+        let value = prop::collection::vec(any::<u8>(), 0..300).prop_map(Bytes::from);
+        let confirm = prop::sample::select(vec![
+            Confirm::Nothing,
+            Confirm::Outcome,
+            Confirm::Typed,
+            Confirm::TooLarge,
+            Confirm::Meta(Bytes::from_static(b" k O1")),
+        ]);
+        let form = prop::sample::select(vec![Form::Lines, Form::LinesWithCas, Form::Typed]);
+        prop_oneof![
+            4 => (operation(), confirm)
+                .prop_map(|(operation, confirm)| Request::Write { operation, confirm }),
+            4 => (prop::collection::vec(key(), 1..20), form)
+                .prop_map(|(keys, form)| Request::Get { keys: keys.iter().collect(), form }),
+            1 => (key(), value.clone(), 0..3).prop_map(|(key, flags, kind)| {
+                memcached::meta_get(key, flags, kind == 1, kind == 2)
+            }),
+            1 => (value.clone(), value.clone(), any::<u32>(), value.clone(), 0..4).prop_map(
+                |(prefix, after, count, flags, form)| {
+                    let form = match form {
+                        0 => ListForm::Metadump,
+                        1 => ListForm::Mgdump,
+                        2 => ListForm::Cachedump,
+                        _ => ListForm::Keys(flags),
+                    };
+                    Request::List(memcached::list(prefix, after, count, form))
+                }
+            ),
+            1 => Just(Request::Version),
+            1 => Just(Request::Quit),
+            1 => value.prop_map(|what| Request::Stats { what }),
+            1 => any::<bool>().prop_map(|noreply| Request::Verbosity { level: None, noreply }),
+            1 => any::<bool>().prop_map(|elasticache| Request::Discover { elasticache }),
+            1 => (prop::sample::select(memcached::ANSWERS), any::<bool>(), any::<bool>())
+                .prop_map(|(reply, silent, close)| Request::Answered { reply, silent, close }),
+        ]
+    }
+
+    #[test]
+    fn a_set_costs_23_bytes_besides_key_and_value() {
+        let (key, value) = (Bytes::from_static(b"key"), Bytes::from_static(b"value"));
+        let store = Store { verb: StoreVerb::Set, key, flags: 0, exptime: 0, value };
+        let set = Request::Write { operation: Operation::Store(store), confirm: Confirm::Outcome };
+        assert_eq!(encoded(&[set]).len(), 3 + 5 + 19 + 4);
+    }
+
+    #[test]
+    fn damaged_frames_are_refused() {
+        let decode = |bytes: &'static [u8]| decode_requests(Bytes::from_static(bytes));
+        assert_eq!(decode(b""), Err(DecodeError::Short(0)));
+        assert_eq!(decode(b"\0\0\0\0"), Ok(vec![]));
+        assert_eq!(decode(b"\0\0\0\0xy"), Err(DecodeError::Trailing(2)));
+        assert_eq!(decode(b"\x02\0\0\0\x04"), Err(DecodeError::Short(1)));
+        assert_eq!(decode(b"\x01\0\0\0\x7f"), Err(DecodeError::UnknownKind(0, 0x7f)));
+        assert_eq!(
+            decode(b"\xff\xff\xff\xff\x01\xff\xff\xff\xff\x01k"),
+            Err(DecodeError::Short(0))
+        );
+        let get = |keys: &[u8]| {
+            let frame = [&b"\x01\0\0\0\x01"[..], &(keys.len() as u32).to_le_bytes(), keys].concat();
+            decode_requests(Bytes::from(frame))
+        };
+        let refused = |error| Err(DecodeError::Operation(0, error));
+        assert_eq!(get(b""), refused(OperationError::Short), "no keys");
+        assert_eq!(get(b"\x00"), refused(OperationError::KeyLength(0)));
+        assert_eq!(get(b"\x01k\x02k"), refused(OperationError::Short));
+        let longest = [&[251][..], &[b'k'; 251]].concat();
+        assert_eq!(get(&longest), refused(OperationError::KeyLength(251)));
+        assert!(get(b"\x03a b").is_ok(), "keys of the binary protocol");
+        assert_eq!(
+            decode(b"\x01\0\0\0\x03\x02\0\0\0\x07\x00"),
+            refused(OperationError::KeyLength(0))
+        );
+    }
+
+    #[test]
+    fn error_texts_become_static_again_and_unknown_ones_stay_errors() {
+        for reply in ["CLIENT_ERROR bad data chunk", memcached::line_of(Refusal::TooLarge)] {
+            let request = Request::Answered { reply, silent: false, close: false };
+            assert_eq!(decode_requests(encoded(std::slice::from_ref(&request))), Ok(vec![request]));
+        }
+        let newer = Request::Answered { reply: "CLIENT_ERROR new", silent: true, close: true };
+        assert_eq!(
+            decode_requests(encoded(&[newer])),
+            Ok(vec![Request::Answered { reply: "ERROR", silent: true, close: true }])
+        );
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(100) })]
+
+        #[test]
+        fn batches_survive_the_way(requests in prop::collection::vec(request(), 0..20)) {
+            let frame = encoded(&requests);
+            prop_assert_eq!(decode_requests(frame.clone()), Ok(requests.clone()));
+            if !requests.is_empty() {
+                let cut = frame.slice(..frame.len() - 1);
+                prop_assert!(decode_requests(cut).is_err());
+            }
+        }
+
+        #[test]
+        fn any_bytes_are_survived(
+            count in 0..4_u8,
+            bytes in prop::collection::vec(prop_oneof![any::<u8>(), 0..20_u8], 0..200),
+        ) {
+            let mut frame = vec![count, 0, 0, 0];
+            frame.extend(bytes);
+            let _ = decode_requests(Bytes::from(frame));
+        }
+    }
+
+    #[test]
+    fn a_large_transaction_is_not_copied_and_keeps_its_needs() {
+        for words in
+            [&["get", "k"][..], &["set", "k", "v"], &["eval", "return 1", "0"], &["keys", "*"]]
+        {
+            let mut builder = Builder::default();
+            (0..10_001).for_each(|_| builder.then(words));
+            let large =
+                Transaction::new(builder.body(Shape::Exec, 0), ReplyForm::Resp2, 9).unwrap();
+            assert!(large.needs().long_work);
+            let requests = [Request::Transaction(large), Request::Quit];
+            let mut frame = Replies::default();
+            share_requests(&requests, NEWEST, &mut frame);
+            assert!(frame.own_bytes() < 1000);
+            assert!(decode_requests(frame.into_text().freeze()).unwrap() == requests, "{words:?}");
+        }
+    }
+
+    /// A batch with one transaction of so many `GET`s, for a receiver of this version.
+    fn forwarded(commands: usize, origin: u32, version: u32) -> Bytes {
+        let mut builder = Builder::default();
+        (0..commands).for_each(|_| builder.then(&["get", "k"]));
+        let body = builder.body(Shape::Exec, 0);
+        let mut transaction = Transaction::of_origin(origin, body, ReplyForm::Resp3, 9).unwrap();
+        transaction.scope = Scope { prefix: "k".into(), is_read_only: true };
+        let mut frame = Vec::new();
+        encode_requests(&[Request::Transaction(transaction)], version, &mut frame);
+        frame.into()
+    }
+
+    #[test]
+    fn a_transaction_has_the_bytes_of_its_receivers_format() {
+        let rest = b"\x09\0\0\0\x01\0\0\0k\x0b\0\0\0\x01\0\0\0\x02\x03get\x01k";
+        for (origin, version, head) in [
+            (3, 3, &[22, 2, 0x01][..]),
+            (3, 4, &[22, 2, 0x01]),
+            (4, 4, &[22, 2, 0x81]),
+            (5, 3, &[22, 2, 0x81]),
+            (5, 4, &[22, 2, 0x81]),
+            (3, 5, &[24, 3, 2, 0x01]),
+            (5, 5, &[24, 5, 2, 0x01]),
+        ] {
+            let expected = Bytes::from([&[1, 0, 0, 0], head, rest].concat());
+            assert_eq!(forwarded(1, origin, version), expected, "from {origin} to {version}");
+        }
+        assert_eq!(forwarded(10_001, 5, 4)[4..7], [22, 2, 0x8d]);
+    }
+
+    #[test]
+    fn an_origin_is_never_newer_than_a_node_on_its_way() {
+        for (origin, version, expected) in
+            [(3, 4, 3), (4, 4, 4), (5, 4, 4), (3, 5, 3), (4, 5, 4), (5, 5, 5), (255, 5, NEWEST)]
+        {
+            for commands in [1, 10_001] {
+                let requests = decode_requests(forwarded(commands, origin, version)).unwrap();
+                assert_eq!(requests[0].transaction().unwrap().origin(), expected);
+            }
+        }
+    }
+}

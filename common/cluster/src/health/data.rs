@@ -1,0 +1,133 @@
+//! Data that may be missing: backups, moves from a Redis, and jobs in doubt.
+
+use base::os::time::in_words;
+
+use super::finding::{Finding, Kind};
+use crate::control::Backups;
+use crate::status::Status;
+
+// Scheduled backups.
+
+/// The log beside the backups is late if it lacks everything since this time.
+const LOG_LATE_AFTER_SECS: u64 = 5 * 60;
+
+/// A new schedule has at least this time for its first backup.
+const FIRST_WITHIN_SECS: u64 = 60;
+
+const ADVICE: &str = "make room at the place of the backups, or let the servers write there; see \
+                      `scheduled backup` in their server.log. They try again by themselves";
+
+pub(super) fn check_backups(status: &Status) -> Vec<Finding> {
+    // A server knows only of the backups that it has written itself.
+    if !status.has_all_reports() {
+        return Vec::new();
+    }
+    let found = match status.backups() {
+        None => [unscheduled(status), None],
+        Some(backups) => [newest(status, &backups), log(status.at_ms, &backups)],
+    };
+    found.into_iter().flatten().collect()
+}
+
+/// An empty store has nothing to lose, and a cache may lose everything.
+fn unscheduled(status: &Status) -> Option<Finding> {
+    let said = status.leader()?.said.as_ref()?;
+    (said.keys > 0 && !said.condition.evicts).then(|| {
+        Finding::new(
+            Kind::NoBackups,
+            "no backups are scheduled, and replicas do not help against a wrong delete",
+            "name a folder or a bucket in the setting backup-to; `store config` shows the settings",
+        )
+    })
+}
+
+fn newest(status: &Status, backups: &Backups) -> Option<Finding> {
+    let every = in_words(backups.every_secs);
+    let scheduled = || status.live().filter_map(|(.., said)| Some((said, said.backups.as_ref()?)));
+    let (is_late, state) = match backups.last_ms {
+        Some(last_ms) => {
+            let age = in_words(status.at_ms.saturating_sub(last_ms) / 1000);
+            (backups.are_late(status.at_ms), format!("the last backup is {age} old"))
+        }
+        None => {
+            let within_secs = backups.every_secs.saturating_mul(2).max(FIRST_WITHIN_SECS);
+            let is_late = scheduled().any(|(said, _)| said.uptime_secs > within_secs);
+            (is_late, "there is no backup yet".to_owned())
+        }
+    };
+    // The leader prefers servers that have not failed, so one server's failure may be long past.
+    let all_fail = scheduled().all(|(_, own)| own.failed.is_some());
+    let cause = format!("{state}, and one is due every {every}");
+    match &backups.failed {
+        Some(why) if all_fail || is_late || backups.last_ms.is_none() => {
+            let is_old = is_late && backups.last_ms.is_some();
+            let kind = if is_old { Kind::BackupOld } else { Kind::BackupFailing };
+            Some(Finding::new(kind, format!("{cause}; the latest attempt failed: {why}"), ADVICE))
+        }
+        _ => is_late.then(|| Finding::new(Kind::BackupOld, cause, ADVICE)),
+    }
+}
+
+fn log(now_ms: u64, backups: &Backups) -> Option<Finding> {
+    // A log that has not begun lacks everything since the backup.
+    let ends_ms = Some(backups.log_ms?).filter(|ms| *ms > 0).or(backups.last_ms)?;
+    let age_secs = now_ms.saturating_sub(ends_ms) / 1000;
+    (age_secs > LOG_LATE_AFTER_SECS).then(|| {
+        Finding::new(
+            Kind::BackupLogOld,
+            format!("the log beside the backups lacks the last {}", in_words(age_secs)),
+            "see `the log beside the backups` in server.log of the leader: a restore would lack \
+             this time",
+        )
+    })
+}
+
+// Data of a Redis that have not arrived: files that were not loaded, and a move that was killed.
+
+pub(super) fn check_moves(status: &Status) -> Vec<Finding> {
+    let beside_files = status.live().filter(|(.., said)| said.condition.foreign_redis_files);
+    let files = beside_files.map(|(name, ..)| {
+        let cause =
+            format!("{name} runs beside files of Redis that it has neither loaded nor written");
+        let advice = "its log names them: if you need their data, copy them in with the command \
+                      migrate; then move them away";
+        Finding::new(Kind::RedisFilesNotLoaded, cause, advice).at(name)
+    });
+    files.chain(unfinished_move(status)).collect()
+}
+
+fn unfinished_move(status: &Status) -> Vec<Finding> {
+    let newest = status.live().map(|(.., said)| said).max_by_key(|said| said.applied_index);
+    let bits = newest.map_or(0, |said| said.condition.unfinished_moves);
+    let place = match bits.count_ones() {
+        0 => return Vec::new(),
+        1 => format!(" into database {}", bits.trailing_zeros()),
+        _ => String::new(),
+    };
+    let cause = format!(
+        "a move from a Redis{place} has ended before its switch: the copy may lack writes, and its \
+         items do not expire"
+    );
+    vec![Finding::new(
+        Kind::MoveUnfinished,
+        cause,
+        "let them expire again: `store migrate --repair`",
+    )]
+}
+
+// Jobs that may have been lost with a node.
+
+pub(super) fn check_queues(status: &Status) -> Vec<Finding> {
+    let newest = status.live().map(|(.., said)| said).max_by_key(|said| said.applied_index);
+    let pops = match newest.map_or(0, |said| said.condition.pops_in_doubt) {
+        0 => return Vec::new(),
+        1 => "1 blocking pop is".to_owned(),
+        count => format!("{count} blocking pops are"),
+    };
+    let cause =
+        format!("{pops} in doubt: a node was lost before it knew that a client had the reply");
+    let advice = "with a Redis client, see them by `INDOUBT LIST`, and put them back by `INDOUBT \
+                  RETURN *` or forget them by `INDOUBT DROP *`; the setting return-in-doubt puts \
+                  back such jobs by itself";
+    vec![Finding::new(Kind::PopsInDoubt, cause, advice)]
+}

@@ -1,0 +1,335 @@
+//! The incarnations of a folder, and how copies of a folder are recognised.
+//!
+//! Each start of a server on a folder is an incarnation, with a count and a random nonce. Only a
+//! program that restarts itself goes on with the last one. The folder keeps its incarnations as a
+//! chain. Two copies of a folder have the same chain up to the copy, and different nonces after it. A
+//! folder that was reset to an earlier state lacks the newest incarnations.
+//!
+//! ```text
+//! the original   1:a  2:b  3:c  4:d        the membership has noted 4:d
+//! a copy         1:a  2:b  3:x             has no 4, or one with another nonce
+//! ```
+//!
+//! A process makes its chain durable before it talks to any other, and shows the chain to each
+//! server and load balancer. The leader notes the newest incarnation of each member in the
+//! membership. A server whose chain lacks the noted incarnation is turned away: by each member, by
+//! load balancers, and by itself if its own log has the note. A note that is not committed yet may
+//! still be undone. It is enough to refuse a link, but not to stop a server.
+//!
+//! # Copies made while the noted incarnation runs
+//!
+//! Such a copy has the noted incarnation in its chain. So each process also reports how far its
+//! disk had come when it started ([`Reached`](super::control::Reached)). If the leader knows that
+//! this member has acknowledged more than that, the process is not the one that acknowledged it.
+//!
+//! # What is not recognised
+//!
+//! - A copy that has served only for the moment until the original is noted.
+//! - An older state of the disk from within the newest incarnation, if the leader that received the
+//!   later acknowledgements is gone or has restarted. If only the *log* is older, the server
+//!   notices it itself (`server/storage/src/log_file`).
+
+use serde::{Deserialize, Serialize};
+
+use super::control::Incarnation;
+use super::ids::ServerId;
+
+/// Most confirmed incarnations that a folder keeps. A member whose knowledge of the membership is
+/// up to this many starts old can still recognise a copy.
+pub const MAX_CONFIRMED: usize = 32;
+
+/// Most unconfirmed incarnations that a folder keeps. After that, a start draws no new incarnation.
+/// Otherwise the refused starts of a copy could push out the point where it parted from the
+/// original.
+pub const MAX_UNCONFIRMED: usize = 16;
+
+/// Longest chain that is examined. Of a longer one, only the newest incarnations count.
+const MAX_CHAIN: usize = MAX_CONFIRMED + MAX_UNCONFIRMED;
+
+/// Advice for fixed clusters, which no server can join. A server that has lost its files cannot
+/// return to one.
+pub const FIXED_WAY_ON: &str = "In a cluster without load balancers no server can join: take a \
+    backup of a healthy server (`store backup`), and begin a new cluster, with load \
+     balancers, from it (`store restore`)";
+
+/// The reason why a folder must not be used as the server that it claims to be.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Stale {
+    /// Another copy of the folder has run since the copy was made.
+    Copy,
+    /// The folder was reset to a state before its last incarnations, or was copied then.
+    Older,
+}
+
+impl Stale {
+    /// Explains why the folder of this server is turned away, and what to do.
+    pub fn explain(self, name: &str, id: ServerId) -> String {
+        let what = match self {
+            Stale::Copy => "a copy of the folder",
+            Stale::Older => "an older state of the folder",
+        };
+        format!(
+            "this folder is {what} that has since run as server {id} ({name}): it may lack writes \
+             that were acknowledged there, and is turned away. Start the other one; if that is \
+             lost and the other servers are healthy, move this folder away and start the server \
+             again, and it joins as a new one and fetches everything from them. {FIXED_WAY_ON}"
+        )
+    }
+}
+
+/// Checks a folder that claims the incarnations `chain`, oldest first, against the newest one that
+/// the membership has noted. Returns `None` if nothing is visibly wrong.
+///
+/// A noted incarnation that is older than the whole chain proves nothing. Either the membership is
+/// outdated, or no later start was noted.
+pub fn stale(noted: Option<Incarnation>, chain: &[Incarnation]) -> Option<Stale> {
+    let noted = noted?;
+    let chain = newest(chain);
+    match (chain.first(), chain.last()) {
+        (Some(oldest), _) if noted.count < oldest.count => None,
+        (_, Some(newest)) if noted.count <= newest.count => {
+            (!chain.contains(&noted)).then_some(Stale::Copy)
+        }
+        _ => Some(Stale::Older),
+    }
+}
+
+/// The part of a chain that is examined.
+pub fn newest(chain: &[Incarnation]) -> &[Incarnation] {
+    &chain[chain.len().saturating_sub(MAX_CHAIN)..]
+}
+
+/// Whether the membership should note `incarnation` instead of `noted`. Counts never go back.
+pub fn is_newer(incarnation: Incarnation, noted: Option<Incarnation>) -> bool {
+    noted.is_none_or(|noted| noted.count < incarnation.count)
+}
+
+/// The incarnations of one folder, oldest first.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Incarnations {
+    /// The last incarnations up to the newest one that this server has seen in the committed
+    /// membership; at most [`MAX_CONFIRMED`].
+    confirmed: Vec<Incarnation>,
+    /// The incarnations after it; at most [`MAX_UNCONFIRMED`].
+    unconfirmed: Vec<Incarnation>,
+}
+
+impl Incarnations {
+    /// The newest incarnation.
+    pub fn last(&self) -> Option<Incarnation> {
+        self.unconfirmed.last().or(self.confirmed.last()).copied()
+    }
+
+    /// All incarnations, oldest first, as the folder shows them to others.
+    pub fn chain(&self) -> Vec<Incarnation> {
+        self.confirmed.iter().chain(&self.unconfirmed).copied().collect()
+    }
+
+    /// Begins an incarnation with this nonce. If too many are unconfirmed, it continues the newest
+    /// one instead. The result must be durable before the process talks to any other.
+    pub fn begin(&mut self, nonce: u64) -> Incarnation {
+        let last = self.last();
+        match last {
+            Some(last) if self.unconfirmed.len() >= MAX_UNCONFIRMED => last,
+            _ => {
+                let incarnation =
+                    Incarnation { count: last.map_or(1, |last| last.count + 1), nonce };
+                self.unconfirmed.push(incarnation);
+                incarnation
+            }
+        }
+    }
+
+    /// Confirms the newest incarnation, which the cluster has noted by removing it. So the next
+    /// start draws another one, which is not removed, even if many were unconfirmed. Returns
+    /// whether that is news.
+    pub fn confirm_last(&mut self) -> bool {
+        self.last().is_some_and(|incarnation| self.confirm(incarnation))
+    }
+
+    /// Confirms an incarnation that the committed membership has. Returns whether that is news.
+    pub fn confirm(&mut self, incarnation: Incarnation) -> bool {
+        let Some(place) = self.unconfirmed.iter().position(|known| *known == incarnation) else {
+            return false;
+        };
+        self.confirmed.extend(self.unconfirmed.drain(..=place));
+        let extra = self.confirmed.len().saturating_sub(MAX_CONFIRMED);
+        self.confirmed.drain(..extra);
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_start_is_a_run_of_the_next_count() {
+        let mut incarnations = Incarnations::default();
+        assert_eq!(incarnations.last(), None);
+        assert_eq!(incarnations.begin(7), Incarnation { count: 1, nonce: 7 });
+        assert_eq!(incarnations.begin(9), Incarnation { count: 2, nonce: 9 });
+        assert_eq!(incarnations.last(), Some(Incarnation { count: 2, nonce: 9 }));
+        assert_eq!(
+            incarnations.chain(),
+            [Incarnation { count: 1, nonce: 7 }, Incarnation { count: 2, nonce: 9 }]
+        );
+    }
+
+    #[test]
+    fn a_confirmed_run_confirms_those_before_it() {
+        let mut incarnations = Incarnations::default();
+        let [first, second, third] = [1, 2, 3].map(|nonce| incarnations.begin(nonce));
+        assert!(incarnations.confirm(second));
+        assert!(!incarnations.confirm(second) && !incarnations.confirm(first), "no news");
+        assert!(
+            !incarnations.confirm(Incarnation { nonce: 8, ..third }),
+            "another folder's incarnation"
+        );
+        assert_eq!(
+            incarnations,
+            Incarnations { confirmed: vec![first, second], unconfirmed: vec![third] }
+        );
+    }
+
+    #[test]
+    fn what_is_kept_is_bounded_and_unconfirmed_runs_push_nothing_out() {
+        let mut incarnations = Incarnations::default();
+        for nonce in 1..=100 {
+            let incarnation = incarnations.begin(nonce);
+            assert!(incarnations.confirm(incarnation));
+        }
+        let parted = incarnations.last().unwrap();
+        let counts = incarnations.chain().into_iter().map(|incarnation| incarnation.count);
+        assert!(counts.eq(100 - MAX_CONFIRMED as u64 + 1..=100));
+        for nonce in 200..300 {
+            let begun = incarnations.begin(nonce);
+            assert!(begun.count <= parted.count + MAX_UNCONFIRMED as u64);
+            assert_eq!(incarnations.last(), Some(begun));
+        }
+        assert!(incarnations.chain().contains(&parted));
+        assert_eq!(incarnations.chain().len(), MAX_CONFIRMED + MAX_UNCONFIRMED);
+        // After a confirmation, new starts draw new incarnations.
+        let last = incarnations.last().unwrap();
+        assert!(incarnations.confirm(last));
+        assert_eq!(incarnations.begin(5).count, last.count + 1);
+    }
+
+    /// The server was started again and again, and the leader noted each incarnation. But the server
+    /// has not applied any of these notes.
+    #[test]
+    fn one_that_was_dismissed_draws_a_new_run_however_many_were_unconfirmed() {
+        let mut incarnations = Incarnations::default();
+        for nonce in 1..=2 * MAX_UNCONFIRMED as u64 {
+            incarnations.begin(nonce);
+        }
+        let dismissed = incarnations.last().unwrap();
+        assert_eq!(incarnations.begin(100), dismissed, "no new one is drawn");
+        assert!(incarnations.confirm_last());
+        assert_eq!(incarnations.begin(101), Incarnation { count: dismissed.count + 1, nonce: 101 });
+        assert!(incarnations.chain().contains(&dismissed));
+        assert!(!Incarnations::default().confirm_last());
+    }
+
+    /// A folder after this many starts, each noted by the cluster.
+    fn folder(starts: u64) -> Incarnations {
+        let mut incarnations = Incarnations::default();
+        for nonce in 1..=starts {
+            let incarnation = incarnations.begin(nonce);
+            incarnations.confirm(incarnation);
+        }
+        incarnations
+    }
+
+    #[test]
+    fn a_folder_that_nobody_copied_is_taken_by_those_who_lag() {
+        let mut incarnations = folder(100);
+        incarnations.begin(1_000);
+        let chain = incarnations.chain();
+        assert_eq!(stale(None, &chain), None);
+        for count in 1..=100 {
+            // A note that is older than the chain proves nothing.
+            assert_eq!(stale(Some(Incarnation { count, nonce: count }), &chain), None, "{count}");
+        }
+        assert_eq!(stale(Some(Incarnation { count: 101, nonce: 1_000 }), &chain), None);
+    }
+
+    #[test]
+    fn of_two_copies_only_the_one_that_was_noted_is_taken() {
+        for starts in [1, 5, 60] {
+            let (mut one, mut other) = (folder(starts), folder(starts));
+            let noted = one.begin(1_000);
+            other.begin(2_000);
+            assert_eq!(stale(Some(noted), &one.chain()), None);
+            assert_eq!(stale(Some(noted), &other.chain()), Some(Stale::Copy));
+            // Many starts of the copy do not help it, and do not push out the point where the chains
+            // part.
+            for nonce in 3_000..3_100 {
+                other.begin(nonce);
+                assert_eq!(stale(Some(noted), &other.chain()), Some(Stale::Copy));
+            }
+            // The same if the original has been started again.
+            for nonce in 4_000..4_100 {
+                let noted = one.begin(nonce);
+                one.confirm(noted);
+                assert!(stale(Some(noted), &other.chain()).is_some());
+            }
+            // A copy that has the noted incarnation is valid, until the two part again.
+            let (mut copy, noted) = (one.clone(), one.begin(5_000));
+            assert_eq!(stale(Some(noted), &copy.chain()), Some(Stale::Older));
+            copy.begin(6_000);
+            assert_eq!(stale(Some(noted), &copy.chain()), Some(Stale::Copy));
+        }
+    }
+
+    #[test]
+    fn a_folder_that_was_put_back_is_turned_away() {
+        let mut before = folder(3);
+        let mut incarnations = before.clone();
+        for nonce in 100..110 {
+            let noted = incarnations.begin(nonce);
+            incarnations.confirm(noted);
+        }
+        let noted = incarnations.last();
+        assert_eq!(stale(noted, &before.chain()), Some(Stale::Older));
+        before.begin(200);
+        assert_eq!(stale(noted, &before.chain()), Some(Stale::Older));
+        assert_eq!(stale(noted, &[]), Some(Stale::Older), "one that knows of no incarnations");
+    }
+
+    #[test]
+    fn only_so_much_of_a_chain_is_looked_at_and_its_gaps_are_no_runs() {
+        let chain: Vec<_> = (1..=1_000).map(|count| Incarnation { count, nonce: count }).collect();
+        assert_eq!(newest(&chain).len(), MAX_CHAIN);
+        assert_eq!(newest(&chain).last(), chain.last());
+        let (first, third) =
+            (Incarnation { count: 1, nonce: 1 }, Incarnation { count: 3, nonce: 3 });
+        assert_eq!(
+            stale(Some(Incarnation { count: 2, nonce: 2 }), &[first, third]),
+            Some(Stale::Copy)
+        );
+    }
+
+    #[test]
+    fn what_is_noted_never_goes_back() {
+        let incarnation = |count, nonce| Incarnation { count, nonce };
+        assert!(
+            is_newer(incarnation(1, 1), None)
+                && is_newer(incarnation(3, 1), Some(incarnation(2, 9)))
+        );
+        assert!(
+            !is_newer(incarnation(2, 1), Some(incarnation(2, 9)))
+                && !is_newer(incarnation(1, 1), Some(incarnation(2, 9)))
+        );
+    }
+
+    #[test]
+    fn who_is_turned_away_is_told_what_leads_on_without_load_balancers_too() {
+        for stale in [Stale::Copy, Stale::Older] {
+            let why = stale.explain("srv-2", ServerId(2));
+            let told =
+                ["server 2 (srv-2)", "move this folder away", "`store backup`", "`store restore`"];
+            assert!(told.iter().all(|words| why.contains(words)), "{why}");
+        }
+    }
+}

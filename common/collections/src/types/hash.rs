@@ -1,0 +1,552 @@
+//! A hash: fields with values.
+//!
+//! | form | key | value | order |
+//! | --- | --- | --- | --- |
+//! | packed | the field | its value | as they were added |
+//! | tree | `F`, then the field as in `hashed` | its value | by key |
+//!
+//! Format 3 has only the packed form, up to the item size.
+//!
+//! A hash becomes a tree when a field gets a [deadline](FieldDeadlines). An expired field is hidden
+//! until it is [removed](Hash::remove_expired).
+
+use std::ops::Range;
+
+use super::{Type, hashed};
+use crate::collection::{Collection, Contents};
+use crate::entry::{Entries, Entry};
+use crate::journal::Journaled;
+use crate::splice::Splice;
+use crate::tree::{LEAF_BYTES, Remains, Tree};
+
+const FIELDS: u8 = b'F';
+
+/// Redis keeps the order of a hash with at most so many fields, if no field or value is longer.
+const MOST_PACKED_FIELDS: usize = 512;
+const SHORT_BYTES: usize = 64;
+
+/// See the top of this file.
+#[derive(Clone, Default, Debug)]
+pub struct Hash {
+    entries: Collection,
+    stays_packed: bool,
+    /// Whether all fields and values are known to be short.
+    is_short: bool,
+    /// Fields with deadlines up to this time have expired.
+    clock_ms: u64,
+}
+
+impl Type for Hash {
+    const CODE: u8 = 1;
+
+    fn of(entries: Collection) -> Self {
+        Hash { entries, ..Hash::default() }
+    }
+
+    fn hide_expired(&mut self, clock_ms: u64) {
+        self.clock_ms = clock_ms;
+    }
+
+    fn into_collection(self) -> Collection {
+        self.entries
+    }
+}
+
+impl Hash {
+    /// Keeps it packed at any size, for a cluster that writes format 3.
+    pub fn stay_packed(&mut self) {
+        self.stays_packed = true;
+    }
+
+    /// The field in an entry of a tree, with its value, if the entry is a field.
+    pub fn field_in(entry: Entry<'_>) -> Option<(&[u8], &[u8])> {
+        entry.key.starts_with(&[FIELDS]).then(|| (hashed::member(entry.key), entry.value))
+    }
+
+    /// The number of fields.
+    pub fn len(&self) -> usize {
+        self.ranks().len() - self.expired()
+    }
+
+    /// Whether it has no field.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// A lookup takes about as long as copying so many bytes.
+    pub fn lookup_bytes(&self) -> usize {
+        match self.entries.is_packed() {
+            true => 16 * (1 + self.entries.len()),
+            false if self.deadlines().is_some() => 4 * LEAF_BYTES,
+            false => LEAF_BYTES,
+        }
+    }
+
+    /// A change may make it a tree first. That takes about as long as copying so many bytes, where
+    /// it is worth counting: format 3 has packed hashes of any size.
+    pub fn unpack_bytes(&self) -> usize {
+        let is_long = self.entries.is_packed() && self.entries.len() > MOST_PACKED_FIELDS;
+        if is_long && !self.stays_packed { 512 * self.entries.len() } else { 0 }
+    }
+
+    /// Its length in the packed form, or a little less.
+    pub fn packed_bytes(&self) -> usize {
+        let added = if self.entries.is_packed() { 0 } else { hashed::HEAD_BYTES + 1 };
+        let fields = self.ranks();
+        let deadline_bytes = match fields.start {
+            0 => 0,
+            start => self.entries.tree().map_or(0, |tree| tree.bytes_before(start)),
+        };
+        (self.entries.bytes() - deadline_bytes).saturating_sub(added * fields.len())
+    }
+
+    /// The packed form, which events and dumps have.
+    pub fn to_packed(&self) -> Vec<u8> {
+        let mut packed = Vec::with_capacity(self.packed_bytes());
+        self.fields().for_each(|(field, value)| Entry::new(field, value).pack(&mut packed));
+        packed
+    }
+
+    /// All fields with their values.
+    pub fn fields(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.fields_of(self.ranks())
+    }
+
+    /// The field of this rank among [all fields](Hash::fields), with its value. No field may
+    /// have [expired](Hash::expired).
+    pub fn at(&self, rank: usize) -> Option<(&[u8], &[u8])> {
+        self.entries.at(self.ranks().start + rank).map(|entry| self.field(entry))
+    }
+
+    /// About `count` fields from a cursor on, and the next cursor. A packed hash is one page.
+    pub fn page(&self, cursor: u64, count: usize) -> (impl Iterator<Item = (&[u8], &[u8])>, u64) {
+        let (ranks, next) = match self.entries.is_packed() {
+            true => (0..self.len(), 0),
+            false => hashed::page(&self.entries, FIELDS, cursor, count),
+        };
+        (self.fields_of(ranks), next)
+    }
+
+    /// The value of a field.
+    pub fn get(&self, field: &[u8]) -> Option<&[u8]> {
+        match self.entries.is_packed() {
+            true => self.entries.packed().find_key(field).map(|(_, value)| value),
+            false if self.has_expired(field) => None,
+            false => self.entries.get(&hashed::key(FIELDS, field)),
+        }
+    }
+
+    /// Gives a field this value, and no deadline. Returns whether the field is new.
+    pub fn insert(&mut self, field: &[u8], value: &[u8]) -> bool {
+        let had_expired = self.take_deadline(field);
+        self.put(field, value) || had_expired
+    }
+
+    /// Gives a field this value. It keeps its deadline, unless it has expired.
+    pub fn update(&mut self, field: &[u8], value: &[u8]) {
+        if self.has_expired(field) {
+            self.take_deadline(field);
+        }
+        self.put(field, value);
+    }
+
+    fn put(&mut self, field: &[u8], value: &[u8]) -> bool {
+        self.unpack_for(field.len().max(value.len()));
+        if !self.entries.is_packed() {
+            return self.entries.insert(&hashed::key(FIELDS, field), value);
+        }
+        let found = self.packed_rank(field);
+        let at = found.unwrap_or(self.len());
+        self.entries.splice(at..at + 1, [Entry::new(field, value)]);
+        found.is_none()
+    }
+
+    /// Removes a field. Returns whether it was there.
+    pub fn remove(&mut self, field: &[u8]) -> bool {
+        if self.entries.is_packed() && self.packed_rank(field).is_none() {
+            return false;
+        }
+        self.unpack_for(0);
+        if !self.entries.is_packed() {
+            return !self.has_expired(field) && self.remove_from_tree(field);
+        }
+        self.packed_rank(field).map(|at| self.entries.remove_range(at..at + 1)).is_some()
+    }
+
+    /// With the last field, the expired ones go, too.
+    fn remove_from_tree(&mut self, field: &[u8]) -> bool {
+        self.take_deadline(field);
+        let was_there = self.entries.remove(&hashed::key(FIELDS, field));
+        if self.is_empty() {
+            self.entries.remove_range(0..usize::MAX);
+        }
+        was_there
+    }
+
+    /// The ranks of the fields, expired or not.
+    fn ranks(&self) -> Range<usize> {
+        self.deadlines().map_or(0, FieldDeadlines::entries)..self.entries.len()
+    }
+
+    fn fields_of(&self, ranks: Range<usize>) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let hides = self.expired() > 0;
+        let fields = self.entries.range(ranks).map(|entry| self.field(entry));
+        fields.filter(move |(field, _)| !(hides && self.has_expired(field)))
+    }
+
+    fn packed_rank(&self, field: &[u8]) -> Option<usize> {
+        self.entries.packed().find_key(field).map(|(rank, _)| rank)
+    }
+
+    fn field<'a>(&self, entry: Entry<'a>) -> (&'a [u8], &'a [u8]) {
+        (if self.entries.is_packed() { entry.key } else { hashed::member(entry.key) }, entry.value)
+    }
+
+    /// Becomes a tree if it is too large for a packed hash with a field or value of this length.
+    fn unpack_for(&mut self, new_bytes: usize) {
+        if !self.entries.is_packed() || self.stays_packed {
+            return;
+        }
+        let is_short = |(field, value): (&[u8], &[u8])| field.len().max(value.len()) <= SHORT_BYTES;
+        let fits_a_leaf = self.entries.bytes() + new_bytes <= LEAF_BYTES;
+        self.is_short = new_bytes <= SHORT_BYTES
+            && (self.is_short || (!fits_a_leaf && self.entries.packed().pairs().all(is_short)));
+        if !(fits_a_leaf || self.is_short) || self.len() > MOST_PACKED_FIELDS {
+            self.unpack();
+        }
+    }
+
+    fn unpack(&mut self) {
+        let entry = |(field, value): (_, &[u8])| (hashed::key(FIELDS, field), value.to_vec());
+        let entries = self.fields().map(entry).collect();
+        self.entries.unpack_sorted(entries);
+    }
+}
+
+/// The deadlines of fields, on the replicated clock.
+impl Hash {
+    /// The deadline of a field, if it has one.
+    pub fn deadline_ms(&self, field: &[u8]) -> Option<u64> {
+        self.deadlines()?.get(field)
+    }
+
+    /// Gives a field this deadline, or none. The field must be there.
+    pub fn set_deadline(&mut self, field: &[u8], deadline_ms: Option<u64>) {
+        let Some(deadline_ms) = deadline_ms else {
+            self.take_deadline(field);
+            return;
+        };
+        if self.entries.is_packed() {
+            self.unpack();
+        }
+        set_deadline(&mut self.entries, field, deadline_ms);
+    }
+
+    /// Notes the [deadline of its item](FieldDeadlines::item_ms), if a field has one.
+    pub fn set_item_deadline(&mut self, deadline_ms: u64) {
+        set_item_ms(&mut self.entries, deadline_ms);
+    }
+
+    /// The number of hidden fields.
+    pub fn expired(&self) -> usize {
+        self.deadlines().map_or(0, |deadlines| deadlines.count_through(self.clock_ms))
+    }
+
+    /// Removes the field that has expired first. Returns the length of its name, if there is one.
+    pub fn remove_expired(&mut self) -> Option<usize> {
+        let (_, field) = self.deadlines()?.nth(0).filter(|(at_ms, _)| *at_ms <= self.clock_ms)?;
+        let field = field.to_vec();
+        self.remove_from_tree(&field);
+        Some(field.len())
+    }
+
+    #[inline]
+    fn deadlines(&self) -> Option<FieldDeadlines<'_>> {
+        deadline_of(&self.entries)
+    }
+
+    fn has_expired(&self, field: &[u8]) -> bool {
+        let due = self.deadlines().filter(|deadlines| deadlines.has_any_through(self.clock_ms));
+        due.and_then(|deadlines| deadlines.get(field)).is_some_and(|at_ms| at_ms <= self.clock_ms)
+    }
+
+    /// Returns whether the field had expired.
+    fn take_deadline(&mut self, field: &[u8]) -> bool {
+        remove_deadline(&mut self.entries, field).is_some_and(|at_ms| at_ms <= self.clock_ms)
+    }
+}
+
+// The deadlines of a hash's fields. While a field has one, the tree begins with these sections:
+//
+// | key | value | purpose |
+// | --- | --- | --- |
+// | `A` | `shift:u64 item_time:u64` | the head |
+// | `D`, `time:u64`, the field | empty | the fields in the order of their deadlines |
+// | `E`, then the field as in `hashed` | `time:u64` | the deadline of each field |
+//
+// Numbers are big-endian. A deadline is a time plus the shift, in milliseconds on the replicated
+// clock. So one change postpones all deadlines.
+//
+// If all fields have deadlines, the item is stored with the last of them, and expires like any
+// other. The head keeps the deadline that clients have given the item itself; 0 is none.
+
+const HEAD: &[u8] = b"A";
+const BY_TIME: u8 = b'D';
+const BY_FIELD: u8 = b'E';
+
+/// The length of what precedes the field in a key of `D`.
+const TIME_KEY_BYTES: usize = 9;
+
+#[derive(Clone, Copy, Default, Debug)]
+struct Head {
+    shift_ms: u64,
+    item_time: u64,
+}
+
+impl Head {
+    fn encode(self) -> Vec<u8> {
+        [self.shift_ms, self.item_time].map(u64::to_be_bytes).concat()
+    }
+
+    fn time_of(self, deadline_ms: u64) -> u64 {
+        deadline_ms.saturating_sub(self.shift_ms)
+    }
+
+    fn deadline_of(self, time: &[u8]) -> Option<u64> {
+        Some(u64::from_be_bytes(*time.first_chunk()?).saturating_add(self.shift_ms))
+    }
+
+    fn time_key(self, deadline_ms: u64, field: &[u8]) -> Vec<u8> {
+        [&[BY_TIME][..], &self.time_of(deadline_ms).to_be_bytes(), field].concat()
+    }
+}
+
+/// See the top of this file. Each of its answers takes a lookup or two.
+#[derive(Clone, Copy, Debug)]
+pub struct FieldDeadlines<'a> {
+    tree: &'a Tree,
+    head: Head,
+}
+
+impl<'a> FieldDeadlines<'a> {
+    /// Those in the tree of a hash. `None` if no field has a deadline.
+    #[inline]
+    pub fn of(tree: &'a Tree) -> Option<Self> {
+        if tree.first_byte() != HEAD[0] {
+            return None;
+        }
+        let first = Entries(tree.pieces().next()?).next().filter(|first| first.key == HEAD)?;
+        let (&[shift_ms, item_time], _) = first.value.as_chunks() else { return None };
+        let [shift_ms, item_time] = [shift_ms, item_time].map(u64::from_be_bytes);
+        Some(FieldDeadlines { tree, head: Head { shift_ms, item_time } })
+    }
+
+    /// Like [`FieldDeadlines::of`]. If there are none, it mostly leaves the splices deferred.
+    #[inline]
+    pub fn of_journaled(journaled: &'a Journaled) -> Option<Self> {
+        (journaled.first_byte() == HEAD[0]).then(|| FieldDeadlines::of(journaled.tree()))?
+    }
+
+    /// The field in an entry of a tree, with its deadline, if the entry is one. The deadline is too
+    /// early by as much as the tree was [postponed](FieldDeadlines::postponed).
+    pub fn deadline_in(entry: Entry<'_>) -> Option<(&[u8], u64)> {
+        let time = entry.key.starts_with(&[BY_FIELD]).then_some(entry.value)?;
+        Some((hashed::member(entry.key), Head::default().deadline_of(time)?))
+    }
+
+    /// The deadline that clients have given the item; 0 for none.
+    pub fn item_ms(self) -> u64 {
+        match self.head.item_time {
+            0 => 0,
+            time => time.saturating_add(self.head.shift_ms),
+        }
+    }
+
+    /// When the last field expires, if all of them do.
+    pub fn end_ms(self) -> Option<u64> {
+        let count = self.count();
+        self.nth(count.checked_sub(1)?).filter(|_| self.tree.len() == 1 + 3 * count).map(|it| it.0)
+    }
+
+    /// The earliest deadline.
+    pub fn first_ms(self) -> Option<u64> {
+        self.nth(0).map(|(deadline_ms, _)| deadline_ms)
+    }
+
+    /// The earliest deadline after this time.
+    pub fn first_after(self, clock_ms: u64) -> Option<u64> {
+        self.nth(self.count_through(clock_ms)).map(|(deadline_ms, _)| deadline_ms)
+    }
+
+    /// The tree in which all deadlines are so much later, also that of the item.
+    pub fn postponed(self, by_ms: u64) -> Tree {
+        let head = Head { shift_ms: self.head.shift_ms.saturating_add(by_ms), ..self.head };
+        let (mut tree, mut inserted) = (self.tree.clone(), Vec::new());
+        Entry::new(HEAD, &head.encode()).pack(&mut inserted);
+        tree.apply(Splice { at: 0, removed: 1, inserted: &inserted }, &mut Remains::default());
+        tree
+    }
+
+    /// The number of entries in its sections.
+    fn entries(self) -> usize {
+        1 + 2 * self.count()
+    }
+
+    /// Whether there is a deadline up to this time. It needs no search.
+    fn has_any_through(self, clock_ms: u64) -> bool {
+        self.first_ms().is_some_and(|first_ms| first_ms <= clock_ms)
+    }
+
+    /// The number of deadlines up to this time.
+    fn count_through(self, clock_ms: u64) -> usize {
+        if !self.has_any_through(clock_ms) {
+            return 0;
+        }
+        self.rank(&self.head.time_key(clock_ms.saturating_add(1), b"")).saturating_sub(1)
+    }
+
+    fn get(self, field: &[u8]) -> Option<u64> {
+        self.head.deadline_of(self.tree.search(&hashed::key(BY_FIELD, field)).ok()?.1)
+    }
+
+    /// The deadline of this rank, with its field.
+    fn nth(self, rank: usize) -> Option<(u64, &'a [u8])> {
+        let entry = self.tree.range(1 + rank..2 + rank).next()?;
+        let (head, field) = entry.key.split_at_checked(TIME_KEY_BYTES)?;
+        Some((self.head.deadline_of(head.strip_prefix(&[BY_TIME])?)?, field))
+    }
+
+    fn count(self) -> usize {
+        self.rank(&[BY_FIELD]).saturating_sub(1)
+    }
+
+    fn rank(self, key: &[u8]) -> usize {
+        self.tree.search(key).map_or_else(|rank| rank, |(rank, _)| rank)
+    }
+}
+
+fn deadline_of(entries: &Collection) -> Option<FieldDeadlines<'_>> {
+    FieldDeadlines::of_journaled(entries.journaled()?)
+}
+
+/// Gives a field of a tree this deadline. Its splices fall in rank, so none has to see the others.
+fn set_deadline(entries: &mut Collection, field: &[u8], deadline_ms: u64) {
+    let head = deadline_of(entries).map(|deadlines| deadlines.head).unwrap_or_else(|| {
+        entries.insert(HEAD, &Head::default().encode());
+        Head::default()
+    });
+    let (field_key, time_key) = (hashed::key(BY_FIELD, field), head.time_key(deadline_ms, field));
+    let (ranks, old_ms) = match entries.search(&field_key) {
+        Ok((at, time)) => (at..at + 1, head.deadline_of(time)),
+        Err(at) => (at..at, None),
+    };
+    let old_at = old_ms.map(|old_ms| entries.rank(&head.time_key(old_ms, field)));
+    let new_at = entries.rank(&time_key);
+    entries.splice(ranks, [Entry::new(&field_key, &head.time_of(deadline_ms).to_be_bytes())]);
+    if let Some(at) = old_at.filter(|at| *at >= new_at) {
+        entries.remove_range(at..at + 1);
+    }
+    entries.splice(new_at..new_at, [Entry::new(&time_key, b"")]);
+    if let Some(at) = old_at.filter(|at| *at < new_at) {
+        entries.remove_range(at..at + 1);
+    }
+}
+
+/// Takes a field's deadline away, and returns it.
+fn remove_deadline(entries: &mut Collection, field: &[u8]) -> Option<u64> {
+    let deadlines = deadline_of(entries)?;
+    let (head, deadline_ms) = (deadlines.head, deadlines.get(field)?);
+    if deadlines.nth(1).is_none() {
+        entries.remove_range(0..3);
+    } else {
+        entries.remove(&hashed::key(BY_FIELD, field));
+        entries.remove(&head.time_key(deadline_ms, field));
+    }
+    Some(deadline_ms)
+}
+
+/// See [`FieldDeadlines::item_ms`].
+fn set_item_ms(entries: &mut Collection, deadline_ms: u64) {
+    if let Some(FieldDeadlines { head, .. }) =
+        deadline_of(entries).filter(|it| it.item_ms() != deadline_ms)
+    {
+        entries.insert(HEAD, &Head { item_time: head.time_of(deadline_ms), ..head }.encode());
+    }
+}
+
+// Makes a hash of many fields. Inserting each would scan and copy all earlier ones while it is packed.
+
+/// The words of the filter. It has 16 bits for each field of the longest packed hash.
+const FILTER_WORDS: usize = MOST_PACKED_FIELDS / 4;
+
+/// Its hash is the same as if each field were [inserted](Hash::insert).
+#[derive(Debug)]
+pub struct HashBuilder {
+    /// The first fields, while they are few and short.
+    packed: Vec<u8>,
+    count: usize,
+    /// The hash of each of them sets a bit. A field whose bit is not set is new.
+    filter: [u64; FILTER_WORDS],
+    /// All fields, after that.
+    hash: Option<Hash>,
+}
+
+impl Default for HashBuilder {
+    fn default() -> Self {
+        HashBuilder { packed: Vec::new(), count: 0, filter: [0; FILTER_WORDS], hash: None }
+    }
+}
+
+impl HashBuilder {
+    /// See [`Hash::insert`].
+    pub fn insert(&mut self, field: &[u8], value: &[u8]) -> bool {
+        let fits = self.hash.is_none()
+            && self.count < MOST_PACKED_FIELDS
+            && field.len().max(value.len()) <= SHORT_BYTES;
+        if !fits || self.has_seen(field) {
+            return self.hash().insert(field, value);
+        }
+        Entry::new(field, value).pack(&mut self.packed);
+        self.count += 1;
+        true
+    }
+
+    /// The hash with the fields so far.
+    pub fn hash(&mut self) -> &mut Hash {
+        let packed = &mut self.packed;
+        self.hash
+            .get_or_insert_with(|| Hash::of(Contents::Packed(std::mem::take(packed).into()).into()))
+    }
+
+    /// Adds a field to the filter. Returns whether it is among the packed ones.
+    fn has_seen(&mut self, field: &[u8]) -> bool {
+        let hash = hashed::hash(field);
+        let word = &mut self.filter[(hash / u64::BITS) as usize % FILTER_WORDS];
+        let bit = 1 << (hash % u64::BITS);
+        let was_set = *word & bit != 0;
+        *word |= bit;
+        was_set && Entries(&self.packed).find_key(field).is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_builds_what_inserts_do() {
+        // The number of fields, the one with a long value, and the one that repeats a name.
+        let cases =
+            [(9, 4, 0), (400, 300, 0), (400, 0, 300), (512, 0, 0), (513, 0, 0), (520, 0, 518)];
+        for (count, long, repeated) in cases {
+            let mut builder = HashBuilder::default();
+            let mut twin = Hash::default();
+            for number in 1..=count {
+                let field = if number == repeated { 7 } else { number }.to_string().into_bytes();
+                let value = vec![number as u8; if number == long { 65 } else { 8 }];
+                assert_eq!(builder.insert(&field, &value), twin.insert(&field, &value));
+            }
+            assert!(builder.hash().entries.entries().eq(twin.entries.entries()), "{count}");
+        }
+    }
+}

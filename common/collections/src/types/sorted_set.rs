@@ -1,0 +1,532 @@
+//! A sorted set: distinct members, in the order of their scores and then of their bytes.
+//!
+//! | form | key | value | order |
+//! | --- | --- | --- | --- |
+//! | packed | the member | its compact score | by score, then by member |
+//! | tree, by score | `A`, the ordered score, the member | empty | by key |
+//! | tree, by member | `M`, then the name as in `hashed` | ordered score, separator | by key |
+//!
+//! **A long member is stored once.** The *name* of a short member is the member, and its separator
+//! is empty. The name of a long one is its SHA-256. Its *separator* is a beginning of the member
+//! that sorts after all earlier members with the same score, so a scan finds the member with one
+//! search:
+//!
+//! ```text
+//! score  member              separator
+//! 5      {"job":"mail",…}                   the first of its score
+//! 7      {"job":"mail",…}
+//! 7      {"job":"sync",…}    {"job":"s
+//! ```
+//!
+//! A new member may lengthen the separator of the next one. A removal leaves all separators valid.
+
+use std::cmp::Ordering;
+use std::ops::Range;
+
+use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
+
+use super::{Type, hashed};
+use crate::collection::Collection;
+use crate::entry::Entry;
+use crate::tree::LEAF_BYTES;
+
+/// This section comes first, so its ranks are those of the members.
+const BY_SCORE: u8 = b'A';
+const BY_MEMBER: u8 = b'M';
+
+/// Redis scans a sorted set in one page if it has at most so many members, and none is longer.
+const MOST_PACKED_MEMBERS: usize = 128;
+const SHORT_BYTES: usize = 64;
+
+/// A member with its score, which is never NaN.
+pub type Scored<'a> = (&'a [u8], f64);
+
+/// See the top of this file.
+#[derive(Clone, Default, Debug)]
+pub struct SortedSet {
+    entries: Collection,
+}
+
+/// What the lookup of a member has found.
+struct Found {
+    /// Its key in the section by member. Empty in the packed form.
+    key: Vec<u8>,
+    /// The rank that this key has or would get, or that of its packed entry.
+    at: usize,
+    /// `None` if it is not there.
+    score: Option<f64>,
+}
+
+impl Type for SortedSet {
+    const CODE: u8 = 4;
+
+    fn of(entries: Collection) -> Self {
+        SortedSet { entries }
+    }
+
+    fn into_collection(self) -> Collection {
+        self.entries
+    }
+}
+
+impl SortedSet {
+    /// A sorted set of these members, which must be distinct.
+    pub fn of_members(mut members: Vec<Scored<'_>>) -> Self {
+        members.sort_unstable_by(SortedSet::order);
+        let mut entries = Collection::default();
+        if fit_packed(members.len(), members.iter().map(|(member, _)| member.len())) {
+            let scores: Vec<_> = members.iter().map(|(_, score)| compact(*score)).collect();
+            let packed = members.iter().zip(&scores).map(|(it, score)| Entry::new(it.0, score));
+            entries.splice(0..0, packed);
+        } else {
+            entries.unpack_sorted(tree_entries(members.into_iter()));
+        }
+        SortedSet { entries }
+    }
+
+    /// For each member, [`SortedSet::of_members`] takes about as long as copying so many bytes.
+    pub fn building_bytes(member: &[u8]) -> usize {
+        LEAF_BYTES + 16 * member.len()
+    }
+
+    /// The order of members.
+    pub fn order(one: &Scored<'_>, other: &Scored<'_>) -> Ordering {
+        one.1.partial_cmp(&other.1).unwrap_or(Ordering::Equal).then_with(|| one.0.cmp(other.0))
+    }
+
+    /// The member in an entry of a tree, if that is in the section by score.
+    pub fn member_in(entry: Entry<'_>) -> Option<Scored<'_>> {
+        let (score, member) =
+            entry.key.strip_prefix(&[BY_SCORE])?.split_at_checked(ORDERED_BYTES)?;
+        Some((member, of_ordered(score)))
+    }
+
+    /// The number of members.
+    pub fn len(&self) -> usize {
+        if self.entries.is_packed() { self.entries.len() } else { self.entries.len() / 2 }
+    }
+
+    /// Whether it has no member.
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Looking up this member takes about as long as copying so many bytes.
+    pub fn lookup_bytes(&self, member: &[u8]) -> usize {
+        match self.entries.is_packed() {
+            true => 16 * (1 + self.len()),
+            false => LEAF_BYTES + 4 * member.len(),
+        }
+    }
+
+    /// The members of these ranks, as far as there are any.
+    pub fn range(
+        &self,
+        ranks: Range<usize>,
+    ) -> impl DoubleEndedIterator<Item = Scored<'_>> + ExactSizeIterator + Clone {
+        self.entries.range(ranks.start..ranks.end.min(self.len())).map(|entry| self.scored(entry))
+    }
+
+    /// All members, in their order.
+    pub fn members(
+        &self,
+    ) -> impl DoubleEndedIterator<Item = Scored<'_>> + ExactSizeIterator + Clone {
+        self.range(0..self.len())
+    }
+
+    /// The member of this rank.
+    pub fn at(&self, rank: usize) -> Option<Scored<'_>> {
+        self.range(rank..self.len()).next()
+    }
+
+    /// About `count` members from a cursor on, and the next cursor. A packed set is one page.
+    pub fn page(&self, cursor: u64, count: usize) -> (impl Iterator<Item = Scored<'_>>, u64) {
+        let (ranks, next) = match self.entries.is_packed() {
+            true => (0..self.len(), 0),
+            false => hashed::page(&self.entries, BY_MEMBER, cursor, count),
+        };
+        let members =
+            self.entries.range(ranks).filter_map(|entry| match hashed::member(entry.key) {
+                _ if self.entries.is_packed() => Some(self.scored(entry)),
+                name if is_long(name) => {
+                    self.at(self.entries.rank(&[&[BY_SCORE], entry.value].concat()))
+                }
+                member => Some((member, of_ordered(entry.value))),
+            });
+        (members, next)
+    }
+
+    /// The score of a member.
+    pub fn score(&self, member: &[u8]) -> Option<f64> {
+        match self.entries.is_packed() {
+            true => self.rank(member).map(|(_, score)| score),
+            false => self.entries.get(&member_key(member)).map(of_ordered),
+        }
+    }
+
+    /// The rank of a member, and its score.
+    pub fn rank(&self, member: &[u8]) -> Option<(usize, f64)> {
+        if self.entries.is_packed() {
+            let found = self.entries.packed().find_key(member);
+            return found.map(|(rank, score)| (rank, of_compact(score)));
+        }
+        self.score(member).map(|score| (self.count_before((member, score)), score))
+    }
+
+    /// The number of members with a lower score, or also with an equal one.
+    pub fn count_below_score(&self, score: f64, or_equal: bool) -> usize {
+        match or_equal {
+            true if score == f64::INFINITY => self.len(),
+            true => self.count_before((b"", score.next_up())),
+            false => self.count_before((b"", score)),
+        }
+    }
+
+    /// The number of members with lower bytes, or also with equal ones. That presumes that the
+    /// members are in the order of their bytes, as they are if all scores are equal.
+    pub fn count_below_member(&self, member: &[u8], or_equal: bool) -> usize {
+        let is_below = |(other, _): &Scored<'_>| *other < member || or_equal && *other == member;
+        if self.entries.is_packed() {
+            return self.members().take_while(is_below).count();
+        }
+        if let (Some((_, first)), Some((_, last))) = (self.at(0), self.members().next_back())
+            && first == last
+        {
+            let found = self.entries.search(&score_key((member, first)));
+            return found.map_or_else(|rank| rank, |(rank, _)| rank + usize::from(or_equal));
+        }
+        let mut ranks = 0..self.len();
+        while !ranks.is_empty() {
+            let middle = ranks.start.midpoint(ranks.end);
+            match self.at(middle).filter(is_below) {
+                Some(_) => ranks.start = middle + 1,
+                None => ranks.end = middle,
+            }
+        }
+        ranks.start
+    }
+
+    /// Gives a member this score, which must not be NaN. Returns its old score.
+    pub fn insert(&mut self, member: &[u8], score: f64) -> Option<f64> {
+        self.update(member, |_| Some(score))
+    }
+
+    /// Gives a member the score that `choose` makes of its old one, if it makes any. That must not
+    /// be NaN. Returns the old score.
+    pub fn update(
+        &mut self,
+        member: &[u8],
+        choose: impl FnOnce(Option<f64>) -> Option<f64>,
+    ) -> Option<f64> {
+        let found = self.find(member);
+        if let Some(score) = choose(found.score).filter(|new| found.score != Some(*new)) {
+            self.put(&found, (member, score));
+        }
+        found.score
+    }
+
+    /// Removes a member. Returns whether it was there.
+    pub fn remove(&mut self, member: &[u8]) -> bool {
+        let Found { at, score: Some(score), .. } = self.find(member) else { return false };
+        let rank = (!self.entries.is_packed()).then(|| self.count_before((member, score)));
+        [at].into_iter().chain(rank).for_each(|at| self.entries.remove_range(at..at + 1));
+        true
+    }
+
+    /// Removes the members of these ranks. Unless these are all, each one costs a lookup.
+    pub fn remove_range(&mut self, ranks: Range<usize>) {
+        let ranks = ranks.start..ranks.end.min(self.len());
+        if ranks.len() == self.len() {
+            return self.entries.remove_range(0..self.entries.len());
+        }
+        if !self.entries.is_packed() {
+            let keys: Vec<_> = self.range(ranks.clone()).map(|it| member_key(it.0)).collect();
+            self.entries.remove_keys(keys);
+        }
+        self.entries.remove_range(ranks);
+    }
+
+    /// The member of an entry that is packed, or in the section by score.
+    fn scored<'a>(&self, entry: Entry<'a>) -> Scored<'a> {
+        if self.entries.is_packed() {
+            return (entry.key, of_compact(entry.value));
+        }
+        let (score, member) = entry.key.split_at_checked(1 + ORDERED_BYTES).unwrap_or_default();
+        (member, of_ordered(score.get(1..).unwrap_or_default()))
+    }
+
+    fn count_before(&self, scored @ (member, score): Scored<'_>) -> usize {
+        let is_before = |entry: &Entry<'_>| {
+            let other = of_compact(entry.value);
+            other < score || other == score && entry.key < member
+        };
+        match self.entries.is_packed() {
+            true => self.entries.packed().take_while(is_before).count(),
+            false => self.entries.rank(&score_key(scored)),
+        }
+    }
+
+    fn find(&self, member: &[u8]) -> Found {
+        if self.entries.is_packed() {
+            let (at, score) = self.rank(member).unzip();
+            return Found { key: Vec::new(), at: at.unwrap_or_default(), score };
+        }
+        let key = member_key(member);
+        match self.entries.search(&key) {
+            Ok((at, value)) => Found { key, at, score: Some(of_ordered(value)) },
+            Err(at) => Found { key, at, score: None },
+        }
+    }
+
+    /// Adds a member, or gives it another score.
+    fn put(&mut self, found: &Found, new @ (member, score): Scored<'_>) {
+        if !self.entries.is_packed() {
+            return self.put_in_tree(found, new);
+        }
+        if found.score.is_none() && self.unpack_for(member) {
+            return self.put_in_tree(&self.find(member), new);
+        }
+        let old_rank = found.score.map(|_| found.at);
+        self.move_entry(old_rank, self.count_before(new), Entry::new(member, &compact(score)));
+    }
+
+    fn put_in_tree(&mut self, found: &Found, new @ (member, _): Scored<'_>) {
+        let old_rank = found.score.map(|old| self.count_before((member, old)));
+        let by_score = score_key(new);
+        let rank = self.entries.rank(&by_score);
+        // A neighbour may be the member's old entry. Then none on that side has the new score.
+        let neighbour = |rank| self.entries.at(rank).and_then(SortedSet::member_in);
+        let earlier = rank.checked_sub(1).filter(|_| is_long(member)).and_then(neighbour);
+        let value = member_value(earlier, new);
+        if let Some(next) =
+            neighbour(rank).filter(|(other, score)| *score == new.1 && is_long(other))
+        {
+            let (key, needed) = (member_key(next.0), member_value(Some(new), next));
+            if self.entries.get(&key).is_some_and(|value| value.len() < needed.len()) {
+                self.entries.insert(&key, &needed);
+            }
+        }
+        let replaced = found.at..found.at + usize::from(old_rank.is_some());
+        self.entries.splice(replaced, [Entry::new(&found.key, &value)]);
+        self.move_entry(old_rank, rank, Entry::new(&by_score, b""));
+    }
+
+    /// Inserts an entry, and removes the old one if there is any. Both ranks are those before the
+    /// change, so the higher one comes first. In that order, a tree can defer both splices.
+    fn move_entry(&mut self, old_rank: Option<usize>, rank: usize, entry: Entry<'_>) {
+        match old_rank {
+            None => self.entries.splice(rank..rank, [entry]),
+            Some(old) if old > rank => {
+                self.entries.remove_range(old..old + 1);
+                self.entries.splice(rank..rank, [entry]);
+            }
+            Some(old) if old + 1 < rank => {
+                self.entries.splice(rank..rank, [entry]);
+                self.entries.remove_range(old..old + 1);
+            }
+            Some(old) => self.entries.splice(old..old + 1, [entry]),
+        }
+    }
+
+    /// Becomes a tree if it would be too large for the packed form with this new member.
+    /// Returns whether it has.
+    fn unpack_for(&mut self, member: &[u8]) -> bool {
+        let lengths = self.entries.packed().map(|entry| entry.key.len()).chain([member.len()]);
+        if !fit_packed(self.len() + 1, lengths) {
+            let entries = tree_entries(self.members());
+            self.entries.unpack_sorted(entries);
+        }
+        !self.entries.is_packed()
+    }
+}
+
+fn fit_packed(count: usize, mut lengths: impl Iterator<Item = usize> + Clone) -> bool {
+    count <= MOST_PACKED_MEMBERS
+        && (lengths.clone().sum::<usize>() <= LEAF_BYTES || lengths.all(|it| it <= SHORT_BYTES))
+}
+
+/// The entries of both sections, for members that come in their order.
+fn tree_entries<'a>(members: impl Iterator<Item = Scored<'a>>) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let mut earlier = None;
+    let both = |scored: Scored<'a>| {
+        let value = member_value(earlier.replace(scored), scored);
+        [(score_key(scored), Vec::new()), (member_key(scored.0), value)]
+    };
+    members.flat_map(both).collect()
+}
+
+/// No short member has the length of a digest, so it cannot pass for the name of a long one.
+fn is_long(member: &[u8]) -> bool {
+    member.len() >= SHA256_OUTPUT_LEN
+}
+
+fn score_key((member, score): Scored<'_>) -> Vec<u8> {
+    [&[BY_SCORE][..], &ordered(score), member].concat()
+}
+
+fn member_key(member: &[u8]) -> Vec<u8> {
+    match is_long(member) {
+        true => hashed::key(BY_MEMBER, digest(&SHA256, member).as_ref()),
+        false => hashed::key(BY_MEMBER, member),
+    }
+}
+
+/// The score of a member and its shortest separator, if it follows `earlier`.
+fn member_value(earlier: Option<Scored<'_>>, (member, score): Scored<'_>) -> Vec<u8> {
+    let tied = earlier.filter(|(_, other)| *other == score && is_long(member));
+    let shared =
+        tied.map(|(other, _)| other.iter().zip(member).take_while(|(a, b)| a == b).count());
+    let separator = shared.and_then(|shared| member.get(..=shared)).unwrap_or_default();
+    [&ordered(score), separator].concat()
+}
+
+// The two binary forms of a score. Neither has NaN or a negative zero.
+
+/// The length of the [`ordered`] form.
+const ORDERED_BYTES: usize = 8;
+
+const SIGN: u64 = 1 << 63;
+
+/// Bytes that have the order of their scores.
+fn ordered(score: f64) -> [u8; ORDERED_BYTES] {
+    // Adding zero turns a negative zero into a positive one.
+    let bits = (score + 0.0).to_bits();
+    (if bits & SIGN == 0 { bits | SIGN } else { !bits }).to_be_bytes()
+}
+
+/// The score whose [`ordered`] form begins these bytes.
+fn of_ordered(bytes: &[u8]) -> f64 {
+    let bits = bytes.first_chunk().map_or(SIGN, |first| u64::from_be_bytes(*first));
+    f64::from_bits(if bits & SIGN == 0 { !bits } else { bits ^ SIGN })
+}
+
+/// An integer in at most 7 bytes: the lowest first, with the sign in the lowest bit. Any other
+/// score has its [`ordered`] form.
+fn compact(score: f64) -> Vec<u8> {
+    let integer = score as i64;
+    let folded = (integer << 1 ^ integer >> 63).cast_unsigned();
+    let length = (u64::BITS - folded.leading_zeros()).div_ceil(8) as usize;
+    match integer as f64 == score && length < ORDERED_BYTES {
+        true => folded.to_le_bytes()[..length].to_vec(),
+        false => ordered(score).to_vec(),
+    }
+}
+
+/// The score with this [`compact`] form.
+fn of_compact(bytes: &[u8]) -> f64 {
+    if bytes.len() >= ORDERED_BYTES {
+        return of_ordered(bytes);
+    }
+    let folded = bytes.iter().rev().fold(0, |folded, byte| folded << 8 | i64::from(*byte));
+    (folded >> 1 ^ -(folded & 1)) as f64
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::Rng;
+    use proptest::test_runner::{RngAlgorithm, TestRng};
+
+    use super::*;
+
+    const SCORES: [f64; 12] = [
+        f64::NEG_INFINITY,
+        -1e300,
+        -36_028_797_018_963_968.0,
+        -129.0,
+        -5e-324,
+        0.0,
+        0.1,
+        128.0,
+        7_372_800_000_004_097.0,
+        36_028_797_018_963_968.0,
+        1e19,
+        f64::INFINITY,
+    ];
+
+    #[test]
+    fn both_forms_keep_a_score() {
+        assert!(SCORES.map(ordered).is_sorted_by(|a, b| a < b));
+        assert_eq!(SCORES.map(|score| of_ordered(&ordered(score))), SCORES);
+        assert_eq!(SCORES.map(|score| of_compact(&compact(score))), SCORES);
+        assert_eq!(SCORES.map(|score| compact(score).len()), [8, 8, 7, 2, 8, 0, 8, 2, 7, 8, 8, 8]);
+        assert_eq!((ordered(-0.0), compact(-0.0)), (ordered(0.0), compact(0.0)));
+    }
+
+    fn assert_has(set: &SortedSet, expected: &[Scored<'_>]) {
+        assert_eq!(set.members().collect::<Vec<_>>(), expected);
+        let (mut scanned, mut cursor) = (Vec::new(), Some(0));
+        while let Some((members, next)) = cursor.map(|cursor| set.page(cursor, 7)) {
+            scanned.extend(members);
+            cursor = Some(next).filter(|next| *next != 0);
+        }
+        scanned.sort_by(SortedSet::order);
+        assert_eq!(scanned, expected);
+    }
+
+    #[test]
+    fn it_agrees_with_a_sorted_vector() {
+        for seed in 1..=6 {
+            let mut rng = TestRng::from_seed(RngAlgorithm::XorShift, &[seed; 16]);
+            let mut below = |bound: usize| rng.next_u32() as usize % bound;
+            let scores = if seed % 2 == 0 { &SCORES[..] } else { &[1.5] };
+            let paddings = [0, 29, if seed > 4 { 300 } else { 50 }];
+            let names = (0..400).map(|n| format!("{}{}", "x".repeat(paddings[n % 3]), n / 3));
+            let names: Vec<_> = names.collect();
+            let (mut set, mut twin) = (SortedSet::default(), Vec::<Scored<'_>>::new());
+            for step in 0..1000 {
+                let (member, score) = (names[below(400)].as_bytes(), scores[below(scores.len())]);
+                let found = twin.iter().position(|it| it.0 == member).map(|at| (at, twin[at].1));
+                assert_eq!(set.rank(member), found);
+                for or_equal in [false, true] {
+                    let lower = twin.iter().filter(|it| it.1 < score || or_equal && it.1 == score);
+                    assert_eq!(set.count_below_score(score, or_equal), lower.count());
+                    let lower =
+                        twin.iter().filter(|it| it.0 < member || or_equal && it.0 == member);
+                    let counted = set.count_below_member(member, or_equal);
+                    assert!(scores.len() > 1 || counted == lower.count());
+                }
+                match below(50) {
+                    0 => {
+                        let start = below(twin.len() + 1);
+                        set.remove_range(start..start + 9);
+                        twin.drain(start..twin.len().min(start + 9));
+                    }
+                    1..10 => {
+                        assert_eq!(set.remove(member), found.map(|it| twin.remove(it.0)).is_some());
+                    }
+                    _ => {
+                        assert_eq!(set.insert(member, score), found.map(|it| twin.remove(it.0).1));
+                        let at = twin.partition_point(|it| (it.1, it.0) < (score, member));
+                        twin.insert(at, (member, score));
+                    }
+                }
+                if step % 100 == 10 {
+                    assert_has(&set, &twin);
+                    assert_has(&SortedSet::of_members(twin.iter().rev().copied().collect()), &twin);
+                }
+            }
+            assert!(!set.entries.is_packed());
+            set.remove_range(0..usize::MAX);
+            assert!(set.is_empty());
+        }
+    }
+
+    #[test]
+    fn members_that_rise_with_their_scores_are_counted_by_their_bytes() {
+        let names: Vec<_> = (0..300).map(|n| format!("{n:03}")).collect();
+        let members = names.iter().zip(0..).map(|(name, n)| (name.as_bytes(), f64::from(n)));
+        let set = SortedSet::of_members(members.collect());
+        assert_eq!([false, true].map(|it| set.count_below_member(b"200", it)), [200, 201]);
+    }
+
+    #[test]
+    fn a_long_member_is_stored_once() {
+        for distinct_scores in [1, 200] {
+            let mut set = SortedSet::default();
+            for n in 0..200 {
+                set.insert(format!("{n:<500}").as_bytes(), f64::from(n % distinct_scores));
+            }
+            assert!(set.entries.bytes() <= 200 * (500 + 64), "{}", set.entries.bytes());
+        }
+    }
+}

@@ -1,0 +1,361 @@
+//! The commands that take a string for a sequence of bits. Bit 0 is the highest of the first byte.
+//! A string reads as zeros behind its end.
+
+use std::ops::{Range, RangeInclusive};
+
+use bytes::Bytes;
+use collections::types::StringView;
+
+use super::strings::{string, value_of};
+use crate::commands::arguments::{integer, is, number};
+use crate::commands::draft::{Answer, Draft, Item, Reply};
+use crate::commands::errors::SYNTAX_ERROR;
+use crate::commands::families::overlay::Overlay;
+use crate::commands::spec::{DENY_OOM, FAST, Keys, ONE_KEY, Spec};
+use crate::operation::ItemType;
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::write("setbit", 4, ONE_KEY, setbit).with(DENY_OOM),
+    Spec::read("getbit", 3, ONE_KEY, getbit).with(FAST),
+    Spec::read("bitcount", -2, ONE_KEY, bitcount),
+    Spec::read("bitpos", -3, ONE_KEY, bitpos),
+    Spec::write("bitop", -4, &[Keys::Range { first: 2, last: -1, step: 1 }], bitop).with(DENY_OOM),
+    Spec::write("bitfield", -2, ONE_KEY, bitfield).with(DENY_OOM),
+    Spec::read("bitfield_ro", -2, ONE_KEY, bitfield_ro).with(FAST),
+];
+
+fn setbit(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    const NO_BIT: Reply = Reply::fixed_error("ERR bit is not an integer or out of range");
+    let (key, at) = (&words[1], offset(&words[2], 1)?);
+    let bit = integer(&words[3]).filter(|bit| matches!(bit, 0 | 1)).ok_or(NO_BIT)? == 1;
+    let old = string(draft.get(key))?;
+    let old_byte = value_of(&old).at((at / 8) as usize);
+    let mut byte = [old_byte.unwrap_or(0)];
+    let was = bit_at(&byte, at % 8);
+    // As in Redis, `WATCH` sees no write if nothing changes.
+    if was != bit || old_byte.is_none() {
+        set_bit(&mut byte, at % 8, bit);
+        draft.edit_string("setbit", key, old, &[((at / 8) as usize, byte)])?;
+    }
+    Ok(Reply::count(was))
+}
+
+fn getbit(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let at = offset(&words[2], 1)?;
+    let byte = byte_at(value_of(&string(draft.read(&words[1]))?), at);
+    Ok(Reply::count(bit_at(&[byte], at % 8)))
+}
+
+/// The number of bits in the unit of a range.
+fn unit(word: Option<&Bytes>) -> Result<u64, Reply> {
+    match word {
+        Some(word) if is(word, "bit") => Ok(1),
+        Some(word) if !is(word, "byte") => Err(SYNTAX_ERROR),
+        _ => Ok(8),
+    }
+}
+
+/// The bits from one unit to another. Negative places count from the end. `None` if there are none.
+fn range(value: StringView<'_>, first: i64, last: i64, unit: u64) -> Option<RangeInclusive<u64>> {
+    let units = 8 * value.len() as u64 / unit;
+    let place = |at: i64| u64::try_from(at).unwrap_or(units.saturating_add_signed(at));
+    let (first, last) = (place(first), place(last).min(units.checked_sub(1)?));
+    (first <= last).then(|| first * unit..=last * unit + unit - 1)
+}
+
+/// The offsets of the bytes that hold these bits.
+fn bytes_of(bits: &RangeInclusive<u64>) -> Range<usize> {
+    (bits.start() / 8) as usize..(bits.end() / 8) as usize + 1
+}
+
+fn bitcount(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let (first, last) = match &words[2..] {
+        [] => (0, -1),
+        [first, last] | [first, last, _] => (number(first)?, number(last)?),
+        _ => return Err(SYNTAX_ERROR),
+    };
+    let unit = unit(words.get(4))?;
+    let item = string(draft.read(&words[1]))?;
+    let bits = range(value_of(&item), first, last, unit).filter(|_| first >= 0 || first <= last);
+    let Some(bits) = bits else { return Ok(Reply::Integer(0)) };
+    draft.spend(bytes_of(&bits).len())?;
+    let value = value_of(&item);
+    let all = value.count_ones(bytes_of(&bits));
+    let before = byte_at(value, *bits.start()) & !(0xff >> (bits.start() % 8));
+    let behind = byte_at(value, *bits.end()) & 0x7f >> (bits.end() % 8);
+    Ok(Reply::count(all - u64::from(before.count_ones() + behind.count_ones())))
+}
+
+fn bitpos(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let wanted = match number(&words[2])? {
+        bit @ (0 | 1) => bit == 1,
+        _ => return Err(Reply::fixed_error("ERR The bit argument must be 1 or 0.")),
+    };
+    if words.len() > 6 {
+        return Err(SYNTAX_ERROR);
+    }
+    let first = words.get(3).map_or(Ok(0), |word| number(word))?;
+    let unit = unit(words.get(5))?;
+    let last = words.get(4).map(|word| number(word)).transpose()?;
+    let Some(item) = string(draft.read(&words[1]))? else {
+        return Ok(Reply::Integer(-i64::from(wanted)));
+    };
+    let value = item.string();
+    let Some(bits) = range(value, first, last.unwrap_or(-1), unit) else {
+        return Ok(Reply::Integer(-1));
+    };
+    let behind = (!wanted && last.is_none()).then_some(bits.end() + 1);
+    Ok(find(draft, value, bits, wanted)?.or(behind).map_or(Reply::Integer(-1), Reply::count))
+}
+
+/// The first of these bits that is as wanted. Only the bytes up to it count as work.
+fn find(
+    draft: &mut Draft<'_>,
+    value: StringView<'_>,
+    bits: RangeInclusive<u64>,
+    wanted: bool,
+) -> Result<Option<u64>, Reply> {
+    const PIECE_BYTES: usize = 256;
+    let unwanted = [if wanted { 0 } else { 0xff }; PIECE_BYTES];
+    let mut start = bits.start() / 8 * 8;
+    for piece in value.parts(bytes_of(&bits)).flat_map(|part| part.chunks(PIECE_BYTES)) {
+        draft.spend(piece.len())?;
+        let end = start + 8 * piece.len() as u64;
+        if *piece != unwanted[..piece.len()] {
+            let mut places = start.max(*bits.start())..end.min(bits.end() + 1);
+            if let Some(found) = places.find(|at| bit_at(piece, at - start) == wanted) {
+                return Ok(Some(found));
+            }
+        }
+        start = end;
+    }
+    Ok(None)
+}
+
+/// Adds a part of a source to the same part of the result so far.
+type Combine = fn(&mut [u8], &[u8]);
+
+fn bitop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    const ONE_SOURCE: Reply =
+        Reply::fixed_error("ERR BITOP NOT must be called with a single source key.");
+    let (target, keys) = (&words[2], &words[3..]);
+    let (initial, combine): (u8, Combine) = match &words[1] {
+        name if is(name, "and") => (0xff, |all, one| {
+            all.iter_mut().zip(one).for_each(|(all, one)| *all &= one);
+        }),
+        name if is(name, "or") => {
+            (0, |all, one| all.iter_mut().zip(one).for_each(|(all, one)| *all |= one))
+        }
+        name if is(name, "xor") => (0, xor),
+        name if is(name, "not") && keys.len() == 1 => (0xff, xor),
+        name if is(name, "not") => return Err(ONE_SOURCE),
+        _ => return Err(SYNTAX_ERROR),
+    };
+    let mut sources = Vec::new();
+    for key in keys {
+        sources.push(string(draft.read(key))?);
+        draft.spend(0)?;
+    }
+    let length = sources.iter().map(|source| value_of(source).len()).max().unwrap_or(0);
+    if length == 0 {
+        draft.delete(target);
+        return Ok(Reply::Integer(0));
+    }
+    draft.check(target, length)?;
+    draft.spend(length.saturating_mul(sources.len()))?;
+    let mut result = vec![initial; length];
+    for source in &sources {
+        let mut at = 0;
+        for part in value_of(source).parts(0..length) {
+            combine(&mut result[at..], part);
+            at += part.len();
+        }
+        if is(&words[1], "and") {
+            result[at..].fill(0);
+        }
+    }
+    draft.put_as("set", target, Item::new(ItemType::String, result)).map(|()| Reply::count(length))
+}
+
+fn xor(all: &mut [u8], one: &[u8]) {
+    all.iter_mut().zip(one).for_each(|(all, one)| *all ^= one);
+}
+
+/// The place of a bit, from a word that counts in steps of so many bits.
+fn offset(word: &[u8], step: u32) -> Result<u64, Reply> {
+    // Redis's strings end at 512 MiB.
+    let at = integer(word).and_then(|at| u32::try_from(at).ok()?.checked_mul(step));
+    at.map(u64::from).ok_or(Reply::fixed_error("ERR bit offset is not an integer or out of range"))
+}
+
+fn bit_at(value: &[u8], at: u64) -> bool {
+    value.get((at / 8) as usize).is_some_and(|byte| byte & 0x80 >> (at % 8) != 0)
+}
+
+fn set_bit(value: &mut [u8], at: u64, bit: bool) {
+    let (byte, mask) = (&mut value[(at / 8) as usize], 0x80 >> (at % 8));
+    *byte = if bit { *byte | mask } else { *byte & !mask };
+}
+
+/// The byte with this bit.
+fn byte_at(value: StringView<'_>, at: u64) -> u8 {
+    value.at((at / 8) as usize).unwrap_or(0)
+}
+
+/// An integer within a string. Its highest bit comes first.
+#[derive(Clone, Copy)]
+struct Field {
+    is_signed: bool,
+    width: u32,
+    at: u64,
+}
+
+/// What happens to a number that does not fit into its field.
+#[derive(Clone, Copy)]
+enum Overflow {
+    Wrap,
+    Saturate,
+    Fail,
+}
+
+#[derive(Clone, Copy)]
+enum Operation {
+    Get,
+    Set(i64, Overflow),
+    Add(i64, Overflow),
+}
+
+impl Operation {
+    fn writes(self) -> bool {
+        !matches!(self, Operation::Get)
+    }
+}
+
+impl Field {
+    /// From words like `i8` and `16`, or `#2` for the third of this width.
+    fn parse(kind: &[u8], place: &[u8]) -> Result<Field, Reply> {
+        const INVALID: Reply = Reply::fixed_error(
+            "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported \
+             but i64 is.",
+        );
+        let (is_signed, width) = match kind.split_first().map(|(sign, it)| (sign, integer(it))) {
+            Some((b'i', Some(width @ 1..=64))) => (true, width as u32),
+            Some((b'u', Some(width @ 1..=63))) => (false, width as u32),
+            _ => return Err(INVALID),
+        };
+        let at = place.strip_prefix(b"#").map_or(offset(place, 1), |nth| offset(nth, width))?;
+        Ok(Field { is_signed, width, at })
+    }
+
+    fn last_bit(self) -> u64 {
+        self.at + u64::from(self.width) - 1
+    }
+
+    fn read(self, value: &[u8]) -> i64 {
+        let bits = (self.at..=self.last_bit()).map(|at| i128::from(bit_at(value, at)));
+        self.wrap(bits.fold(0, |number, bit| number << 1 | bit))
+    }
+
+    fn write(self, value: &mut [u8], number: i64) {
+        for at in self.at..=self.last_bit() {
+            set_bit(value, at, number >> (self.last_bit() - at) & 1 == 1);
+        }
+    }
+
+    fn least(self) -> i128 {
+        if self.is_signed { -(1 << (self.width - 1)) } else { 0 }
+    }
+
+    fn wrap(self, number: i128) -> i64 {
+        ((number - self.least()).rem_euclid(1 << self.width) + self.least()) as i64
+    }
+
+    fn fit(self, number: i128, overflow: Overflow) -> Option<i64> {
+        let nearest = number.clamp(self.least(), self.least() + (1 << self.width) - 1);
+        match overflow {
+            Overflow::Wrap => Some(self.wrap(number)),
+            Overflow::Fail if nearest != number => None,
+            Overflow::Saturate | Overflow::Fail => Some(nearest as i64),
+        }
+    }
+
+    /// Returns the number for the reply. `None` if the operation has failed.
+    fn apply(self, operation: Operation, string: &mut Overlay) -> Option<i64> {
+        let from = (self.at / 8) as usize;
+        let within = Field { at: self.at % 8, ..self };
+        let bytes = &mut [0; 9][..=(within.last_bit() / 8) as usize];
+        string.read(from, bytes);
+        let number = within.apply_to(operation, bytes);
+        // As in Redis, the string grows even for an operation that fails.
+        if operation.writes() {
+            string.write(from, bytes);
+        }
+        number
+    }
+
+    fn apply_to(self, operation: Operation, value: &mut [u8]) -> Option<i64> {
+        let old = self.read(value);
+        let new = match operation {
+            Operation::Get => return Some(old),
+            Operation::Set(new, overflow) if self.is_signed => self.fit(new.into(), overflow)?,
+            // Redis takes a negative number for a huge one.
+            Operation::Set(new, overflow) => self.fit(new.cast_unsigned().into(), overflow)?,
+            Operation::Add(step, overflow) => {
+                self.fit(i128::from(old) + i128::from(step), overflow)?
+            }
+        };
+        self.write(value, new);
+        Some(if matches!(operation, Operation::Set(..)) { old } else { new })
+    }
+}
+
+fn parse(draft: &mut Draft<'_>, mut words: &[Bytes]) -> Result<Vec<(Field, Operation)>, Reply> {
+    let (mut operations, mut overflow) = (Vec::new(), Overflow::Wrap);
+    loop {
+        draft.step()?;
+        words = match words {
+            [] => return Ok(operations),
+            [name, kind, place, rest @ ..] if is(name, "get") => {
+                operations.push((Field::parse(kind, place)?, Operation::Get));
+                rest
+            }
+            [name, kind, place, argument, rest @ ..] if is(name, "set") || is(name, "incrby") => {
+                let operation = if is(name, "set") { Operation::Set } else { Operation::Add };
+                let field = Field::parse(kind, place)?;
+                operations.push((field, operation(number(argument)?, overflow)));
+                rest
+            }
+            [name, mode, rest @ ..] if is(name, "overflow") => {
+                overflow = match mode {
+                    _ if is(mode, "wrap") => Overflow::Wrap,
+                    _ if is(mode, "sat") => Overflow::Saturate,
+                    _ if is(mode, "fail") => Overflow::Fail,
+                    _ => return Err(Reply::fixed_error("ERR Invalid OVERFLOW type specified")),
+                };
+                rest
+            }
+            _ => return Err(SYNTAX_ERROR),
+        };
+    }
+}
+
+fn run(draft: &mut Draft<'_>, key: &Bytes, operations: &[(Field, Operation)]) -> Answer {
+    let writes = operations.iter().any(|(_, operation)| operation.writes());
+    let mut value = Overlay::of(string(if writes { draft.get(key) } else { draft.read(key) })?);
+    let numbers = operations.iter().map(|(field, operation)| field.apply(*operation, &mut value));
+    let replies = numbers.map(|number| number.map_or(Reply::Nil, Reply::Integer)).collect();
+    value.save_as(draft, "setbit", key).map(|()| Reply::Array(replies))
+}
+
+fn bitfield(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let operations = parse(draft, &words[2..])?;
+    run(draft, &words[1], &operations)
+}
+
+fn bitfield_ro(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let operations = parse(draft, &words[2..])?;
+    if operations.iter().any(|(_, operation)| operation.writes()) {
+        return Err(Reply::fixed_error("ERR BITFIELD_RO only supports the GET subcommand"));
+    }
+    run(draft, &words[1], &operations)
+}

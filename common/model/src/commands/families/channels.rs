@@ -1,0 +1,272 @@
+//! Channels. A message is an effect of its transaction, and the counts come from the `registry`.
+//! Connections answer the commands that subscribe: see [`crate::request::channels`].
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use collections::packing::take_bytes;
+use collections::types::Hash;
+
+use crate::commands::arguments::{integer, is, number};
+use crate::commands::draft::{Answer, Draft, Open, Reply, may_hear, may_subscribe};
+use crate::commands::errors::{NOT_IN_A_TRANSACTION, SYNTAX_ERROR, quoting};
+use crate::commands::glob;
+use crate::commands::spec::{
+    ALL_KEYS, FAST, FULL_RIGHTS, INTERNAL, NO_KEY, ONE_KEY, PUBLISHES, STANDALONE, Spec, Verb,
+};
+use crate::limits::MAX_CHANNEL_BYTES;
+use crate::operation::TopicKind::{self, Channel, Pattern, Shard};
+use crate::operation::{Audience, CHANNELS_DB};
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::write("publish", 3, NO_KEY, publish).with(PUBLISHES | FAST),
+    Spec::write("spublish", 3, ONE_KEY, spublish).with(PUBLISHES | FAST),
+    Spec::connection("subscribe", -2, NO_KEY, Verb::Subscribe(Channel)),
+    Spec::connection("psubscribe", -2, NO_KEY, Verb::Subscribe(Pattern)),
+    Spec::connection("ssubscribe", -2, ALL_KEYS, Verb::Subscribe(Shard)),
+    Spec::connection("unsubscribe", -1, NO_KEY, Verb::Unsubscribe(Channel)),
+    Spec::connection("punsubscribe", -1, NO_KEY, Verb::Unsubscribe(Pattern)),
+    Spec::connection("sunsubscribe", -1, ALL_KEYS, Verb::Unsubscribe(Shard)),
+    Spec::family("pubsub", PUBSUB),
+    Spec::write("channels.register", -4, NO_KEY, register).with(INTERNAL | FULL_RIGHTS),
+    Spec::write("channels.drop", 3, NO_KEY, drop_port).with(INTERNAL | FULL_RIGHTS),
+    Spec::read("channels.poll", 3, NO_KEY, |_, _| Err(NOT_IN_A_TRANSACTION))
+        .with(STANDALONE | INTERNAL | FULL_RIGHTS),
+];
+
+const PUBSUB: &[Spec] = &[
+    Spec::read("pubsub|channels", -2, NO_KEY, |draft, words| list(draft, words, Channel)),
+    Spec::read("pubsub|help", 2, NO_KEY, help),
+    Spec::read("pubsub|numpat", 2, NO_KEY, numpat),
+    Spec::read("pubsub|numsub", -2, NO_KEY, |draft, words| numsub(draft, words, Channel)),
+    Spec::read("pubsub|shardchannels", -2, NO_KEY, |draft, words| list(draft, words, Shard)),
+    Spec::read("pubsub|shardnumsub", -2, NO_KEY, |draft, words| numsub(draft, words, Shard)),
+];
+
+/// Checks the name of a channel.
+///
+/// # Errors
+/// It is too long.
+pub fn check_channel(name: &[u8]) -> Result<(), Reply> {
+    if name.len() > MAX_CHANNEL_BYTES {
+        let text =
+            format!("STORELIMIT the channel's name is longer than {MAX_CHANNEL_BYTES} bytes");
+        return Err(Reply::error(text));
+    }
+    Ok(())
+}
+
+fn publish(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let mut count = send(draft, words, Audience::Channel, Channel)?;
+    for table in tables(draft, Pattern)? {
+        for (mut pattern, subscribers) in table.fields() {
+            let prefix = take_bytes(&mut pattern).unwrap_or_default();
+            if matches(draft, pattern, &words[1])? && may_hear(prefix, &words[1], &words[2]) {
+                count = count.saturating_add(integer(subscribers).unwrap_or(0));
+            }
+        }
+    }
+    Ok(Reply::Integer(count))
+}
+
+fn spublish(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    send(draft, words, Audience::Shard, Shard).map(Reply::Integer)
+}
+
+/// Publishes, and counts those who have subscribed to the channel by its name.
+fn send(
+    draft: &mut Draft<'_>,
+    words: &[Bytes],
+    audience: Audience,
+    kind: TopicKind,
+) -> Result<i64, Reply> {
+    check_channel(&words[1])?;
+    draft.check_elements(&words[2..])?;
+    let tables = tables(draft, kind)?;
+    draft.publish_to(audience, &words[1], &words[2]);
+    subscribers(draft, &tables, &words[1])
+}
+
+fn subscribers(draft: &mut Draft<'_>, tables: &[Open<Hash>], channel: &[u8]) -> Result<i64, Reply> {
+    draft.spend(tables.iter().map(|table| table.lookup_bytes() + channel.len()).sum())?;
+    Ok(tables.iter().filter_map(|table| integer(table.get(channel)?)).fold(0, i64::saturating_add))
+}
+
+fn matches(draft: &mut Draft<'_>, pattern: &[u8], channel: &[u8]) -> Result<bool, Reply> {
+    let mut work_bytes = 64;
+    let is_match = glob::matches_channel(pattern, channel, &mut work_bytes);
+    draft.spend(work_bytes).map(|()| is_match)
+}
+
+fn numsub(draft: &mut Draft<'_>, words: &[Bytes], kind: TopicKind) -> Answer {
+    let tables = tables(draft, kind)?;
+    let mut parts = Vec::new();
+    for channel in &words[2..] {
+        let is_visible = may_subscribe(&draft.scope().prefix, channel);
+        let count = if is_visible { subscribers(draft, &tables, channel)? } else { 0 };
+        parts.extend([draft.bulk(channel)?, Reply::Integer(count)]);
+    }
+    Ok(Reply::Array(parts))
+}
+
+fn list(draft: &mut Draft<'_>, words: &[Bytes], kind: TopicKind) -> Answer {
+    if words.len() > 3 {
+        let start = "ERR unknown subcommand or wrong number of arguments for '";
+        return Err(quoting(start, &words[1], "'. Try PUBSUB HELP."));
+    }
+    let pattern = words.get(2);
+    pattern.map_or(Ok(()), |pattern| glob::check(pattern))?;
+    let tables = tables(draft, kind)?;
+    let mut channels = BTreeSet::new();
+    for (channel, _) in tables.iter().flat_map(|table| table.fields()) {
+        draft.step()?;
+        if may_subscribe(&draft.scope().prefix, channel)
+            && pattern.map_or(Ok(true), |pattern| matches(draft, pattern, channel))?
+        {
+            channels.insert(channel);
+        }
+    }
+    channels.into_iter().map(|it| draft.bulk(it)).collect::<Result<_, _>>().map(Reply::Array)
+}
+
+fn numpat(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    if draft.scope().prefix.is_empty() {
+        return count_topics(draft, Pattern).map(Reply::count);
+    }
+    let tables = tables(draft, Pattern)?;
+    let mut patterns = BTreeSet::new();
+    for (mut pattern, _) in tables.iter().flat_map(|table| table.fields()) {
+        draft.step()?;
+        let prefix = take_bytes(&mut pattern).unwrap_or_default();
+        if [prefix, pattern].iter().any(|it| it.starts_with(&draft.scope().prefix)) {
+            patterns.insert(pattern);
+        }
+    }
+    Ok(Reply::count(patterns.len()))
+}
+
+/// The number of names of this kind that anybody has subscribed to. Monitors ask for it all the time.
+/// So among many, a name counts once for each port, and a pattern also for each prefix of its users.
+pub(super) fn count_topics(draft: &mut Draft<'_>, kind: TopicKind) -> Result<usize, Reply> {
+    const MOST_COMPARED: usize = 100;
+    let tables = tables(draft, kind)?;
+    let registered = tables.iter().map(|table| table.len()).sum();
+    if registered > MOST_COMPARED {
+        return Ok(registered);
+    }
+    let mut names = BTreeSet::new();
+    for (mut name, _) in tables.iter().flat_map(|table| table.fields()) {
+        draft.step()?;
+        if kind == Pattern {
+            take_bytes(&mut name);
+        }
+        names.insert(name);
+    }
+    Ok(names.len())
+}
+
+fn help(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    let lines = [
+        "PUBSUB counts the subscribers of the whole cluster. Subcommands are:",
+        "CHANNELS [<pattern>]",
+        "HELP",
+        "NUMPAT",
+        "NUMSUB [<channel> ...]",
+        "SHARDCHANNELS [<pattern>]",
+        "SHARDNUMSUB [<channel> ...]",
+    ];
+    Ok(Reply::Array(lines.map(Reply::status).into()))
+}
+
+// The registry: how many subscribers each port has for each channel and pattern. It serves the
+// counts. Except in a burst, messages are kept whatever it says, so a port that was dropped misses none.
+//
+// It consists of hashes in `CHANNELS_DB`, which no flush and no memory limit concerns:
+//
+// | key | field | value |
+// | --- | --- | --- |
+// | `ports` | a port | the number of its last registration, a blank, the index before that |
+// | `PORT:channels`, `PORT:patterns`, `PORT:shards` | see `TopicKind::field` | the subscribers |
+
+/// The key of the list of ports.
+pub static PORTS: Bytes = Bytes::from_static(b"ports");
+
+const MAX_PORT_BYTES: usize = 64;
+
+/// The subscriptions of one kind, for each port that has any.
+fn tables(draft: &mut Draft<'_>, kind: TopicKind) -> Result<Vec<Open<Hash>>, Reply> {
+    draft.within(CHANNELS_DB, |draft| {
+        let ports = draft.open::<Hash>(&PORTS)?;
+        let tables = ports.fields().map(|(port, _)| draft.open(&subscriptions_key(port, kind)));
+        tables.filter(|table| table.as_ref().map_or(true, Open::exists)).collect()
+    })
+}
+
+/// `channels.register PORT NUMBER all|changes [KIND FIELD COUNT]...`
+///
+/// Returns an index before its receipt, or nil for the changes of an unknown port. A repeat, or one
+/// that a later registration has overtaken, changes nothing.
+fn register(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let port = &words[1];
+    let sequence = number(&words[2])?;
+    let (counts, rest) = words[4..].as_chunks::<3>();
+    if !rest.is_empty() || !(1..=MAX_PORT_BYTES).contains(&port.len()) {
+        return Err(SYNTAX_ERROR);
+    }
+    draft.within(CHANNELS_DB, |draft| {
+        let mut ports = draft.open::<Hash>(&PORTS)?;
+        match ports.get(port).and_then(last_registration) {
+            Some((last, index)) if last >= sequence => return Ok(Reply::Integer(index)),
+            _ if is(&words[3], "all") => clear(draft, port),
+            Some(_) => {}
+            None => return Ok(Reply::Nil),
+        }
+        let is_named = |kind: &TopicKind| counts.iter().any(|[of, ..]| of == kind.name());
+        for kind in TopicKind::ALL.into_iter().filter(is_named) {
+            let mut table = draft.open::<Hash>(&subscriptions_key(port, kind))?;
+            for [_, field, count] in counts.iter().filter(|[of, ..]| of == kind.name()) {
+                draft.step()?;
+                match count == "0" {
+                    true => table.remove(field),
+                    false => table.insert(field, count),
+                };
+            }
+            draft.save(table)?;
+        }
+        ports.insert(port, format!("{sequence} {}", draft.revision()).as_bytes());
+        draft.save(ports)?;
+        draft.publish_to(Audience::Port, port, &words[2]);
+        Ok(Reply::count(draft.revision()))
+    })
+}
+
+/// `channels.drop PORT VALUE`: removes a port, unless it has registered since it had this value.
+fn drop_port(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let port = &words[1];
+    draft.within(CHANNELS_DB, |draft| {
+        let mut ports = draft.open::<Hash>(&PORTS)?;
+        if ports.get(port) == Some(&words[2]) {
+            ports.remove(port);
+            draft.save(ports)?;
+            clear(draft, port);
+            draft.publish_to(Audience::Port, port, b"");
+        }
+        Ok(Reply::OK)
+    })
+}
+
+fn last_registration(value: &[u8]) -> Option<(i64, i64)> {
+    let mut numbers = value.split(|byte| *byte == b' ').map(integer);
+    numbers.next()?.zip(numbers.next()?)
+}
+
+fn clear(draft: &mut Draft<'_>, port: &[u8]) {
+    for kind in TopicKind::ALL {
+        draft.remove(&subscriptions_key(port, kind));
+    }
+}
+
+/// The key of a port's subscriptions of one kind.
+pub fn subscriptions_key(port: &[u8], kind: TopicKind) -> Bytes {
+    [port, b":", kind.name().as_bytes()].concat().into()
+}

@@ -1,0 +1,566 @@
+//! `FUNCTION` and `FCALL`. A library is a script that registers functions under names.
+//!
+//! All users share the libraries, and a function runs with the rights of its caller. So only a user
+//! with full rights may change them: anybody else could get at the keys of those who call.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use collections::packing::{put_bytes, put_number, take_bytes, take_number};
+use collections::types::{Hash, Type};
+use rdb::{Payload, payload_of_libraries};
+
+use super::scripts::{Run, key_count, kill, run_with_flags};
+use crate::commands::arguments::{integer, is, is_flush_mode};
+use crate::commands::draft::{
+    Aborted, Answer, BYTES_PER_ITEM, Draft, Interpreter, Open, Purpose, Reply, Scope, Script,
+};
+use crate::commands::errors::quoting;
+use crate::commands::families::scripts::{ScriptFlags, sha_of};
+use crate::commands::glob;
+use crate::commands::spec::{
+    ANY_KEY, Access, DENY_OOM, FULL_RIGHTS, Keys, NO_KEY, NO_SCRIPT, READ_ONLY, Spec, since,
+};
+use crate::limits::MAX_LIBRARIES_BYTES;
+use crate::operation::{CHANNELS_DB, ItemView};
+use crate::version::FUNCTIONS;
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::script("fcall", -3, &[Keys::Counted(2)], fcall).with(FLAGS),
+    Spec::script("fcall_ro", -3, &[Keys::Counted(2)], fcall_ro).with(FLAGS | READ_ONLY),
+    Spec::family("function", FUNCTION).with(FLAGS),
+];
+
+/// `STATS` and `KILL` lack [`ANY_KEY`], so they do not wait for keys that expire behind a function.
+const FUNCTION: &[Spec] = &[
+    Spec::script("function|load", -3, NO_KEY, load).with(FLAGS | DENY_OOM),
+    Spec::read("function|list", -2, NO_KEY, list).with(FLAGS | ANY_KEY),
+    Spec::write("function|delete", 3, NO_KEY, delete).with(FLAGS | ANY_KEY | FULL_RIGHTS),
+    Spec::write("function|flush", -2, NO_KEY, flush).with(FLAGS | ANY_KEY | FULL_RIGHTS),
+    Spec::read("function|dump", 2, NO_KEY, dump).with(FLAGS | ANY_KEY),
+    Spec::script("function|restore", -3, NO_KEY, restore).with(FLAGS | DENY_OOM | FULL_RIGHTS),
+    Spec::read("function|stats", 2, NO_KEY, stats).with(FLAGS),
+    Spec::read("function|kill", 2, NO_KEY, kill).with(FLAGS | FULL_RIGHTS),
+    Spec::read("function|help", 2, NO_KEY, help).with(since(FUNCTIONS)),
+];
+
+const FLAGS: u64 = NO_SCRIPT | since(FUNCTIONS);
+
+const ENGINE: &str = "LUA";
+
+fn fcall(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
+    call(draft, with, words, Access::Write).unwrap_or_else(Ok)
+}
+
+fn fcall_ro(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
+    call(draft, with, words, Access::Read).unwrap_or_else(Ok)
+}
+
+/// Fails if the function does not even begin.
+fn call(
+    draft: &mut Draft<'_>,
+    interpreter: &mut dyn Interpreter,
+    words: &[Bytes],
+    access: Access,
+) -> Result<Run, Reply> {
+    const NOT_FOUND: Reply = Reply::fixed_error("ERR Function not found");
+    let catalog = Catalog::open(draft)?;
+    let function = catalog.function(&words[1]).ok_or(NOT_FOUND)?;
+    let source = source_of(catalog.code(function.library).ok_or(NOT_FOUND)?);
+    let count = integer(&words[2]).ok_or(Reply::fixed_error("ERR Bad number of keys provided"))?;
+    let (keys, arguments) = words[3..].split_at(key_count(count, words)?);
+    let purpose = Purpose::Call { rank: function.rank, command: words, began_ms: draft.now_ms() };
+    let script = Script { sha: function.sha, source, purpose, keys, arguments };
+    Ok(run_with_flags(draft, interpreter, script, Some(function.flags), access))
+}
+
+fn load(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
+    load_library(draft, with, words).or_else(Ok)
+}
+
+/// `FUNCTION LOAD [REPLACE] code`
+fn load_library(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Answer {
+    let options = &words[2..words.len() - 1];
+    if let Some(unknown) = options.iter().find(|option| !is(option, "replace")) {
+        return Err(quoting("ERR Unknown option given: ", unknown, ""));
+    }
+    let library = Library::parse(&words[words.len() - 1])?;
+    let mut catalog = Catalog::open(draft)?;
+    match catalog.code(&library.name) {
+        Some(_) if options.is_empty() => {
+            return Err(quoting("ERR Library '", &library.name, "' already exists"));
+        }
+        // Programs load their library at each start. That takes no rights if it changes nothing.
+        Some(code) if code == library.code => {}
+        _ => {
+            check_rights(draft)?;
+            catalog.remove(draft, &library.name)?;
+            library.add_to(&mut catalog, draft, with)?;
+            catalog.save(draft)?;
+        }
+    }
+    Ok(Reply::bulk(library.name))
+}
+
+fn restore(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
+    restore_libraries(draft, with, words).or_else(Ok)
+}
+
+/// `FUNCTION RESTORE payload [APPEND | REPLACE | FLUSH]`
+fn restore_libraries(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Answer {
+    const WRONG_POLICY: Reply = Reply::fixed_error(
+        "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
+    );
+    check_rights(draft)?;
+    check_length(words, 4)?;
+    let is_chosen = |policy: &&str| words.get(3).is_none_or(|word| is(word, policy));
+    let policy = ["append", "replace", "flush"].into_iter().find(is_chosen).ok_or(WRONG_POLICY)?;
+    let codes = unpack(draft, &words[2])?;
+    let libraries: Vec<_> = codes.iter().map(|it| Library::parse(it)).collect::<Result<_, _>>()?;
+    let mut catalog = Catalog::open(draft)?;
+    // All go before any comes, as a function may have moved to another library.
+    let outdated = match policy {
+        "flush" => catalog.names(draft)?,
+        "replace" => libraries.iter().map(|library| library.name.clone()).collect(),
+        _ => Vec::new(),
+    };
+    for name in outdated {
+        catalog.remove(draft, &name)?;
+    }
+    if let Some(library) = libraries.iter().find(|it| catalog.code(&it.name).is_some()) {
+        return Err(library.exists());
+    }
+    for library in libraries {
+        library.add_to(&mut catalog, draft, with)?;
+    }
+    catalog.save(draft).map(|()| Reply::OK)
+}
+
+fn unpack(draft: &mut Draft<'_>, payload: &[u8]) -> Result<Vec<Vec<u8>>, Reply> {
+    /// No compressed string grows by a larger factor.
+    const MOST_EXPANSION: usize = 100;
+    const WRONG: Reply = Reply::fixed_error("ERR DUMP payload version or checksum are wrong");
+    draft.spend(payload.len().saturating_mul(MOST_EXPANSION))?;
+    match Payload::open(payload).ok_or(WRONG)?.libraries(MAX_LIBRARIES_BYTES) {
+        Ok(codes) => codes.ok_or_else(too_large),
+        Err(rdb::Error::Damaged(why)) => Err(Reply::error(format!("ERR {why}"))),
+        Err(other) => Err(Reply::error(format!("ERR {other}"))),
+    }
+}
+
+fn dump(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    let catalog = Catalog::open(draft)?;
+    draft.spend(4 * catalog.bytes())?;
+    let names = catalog.names(draft)?;
+    draft.bulk(&payload_of_libraries(names.iter().filter_map(|name| catalog.code(name))))
+}
+
+fn delete(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let mut catalog = Catalog::open(draft)?;
+    if !catalog.remove(draft, &words[2])? {
+        return Err(Reply::fixed_error("ERR Library not found"));
+    }
+    catalog.save(draft).map(|()| Reply::OK)
+}
+
+fn flush(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    check_length(words, 3)?;
+    if !is_flush_mode(&words[2..]) {
+        return Err(Reply::fixed_error("ERR FUNCTION FLUSH only supports SYNC|ASYNC option"));
+    }
+    Catalog::clear(draft);
+    Ok(Reply::OK)
+}
+
+/// `FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE]`
+fn list(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    const NO_NAME: Reply = Reply::fixed_error("ERR library name argument was not given");
+    let mut options = words[2..].iter();
+    let mut with_code = false;
+    let mut pattern = None;
+    while let Some(option) = options.next() {
+        if is(option, "withcode") && !with_code {
+            with_code = true;
+        } else if is(option, "libraryname") && pattern.is_none() {
+            pattern = Some(options.next().ok_or(NO_NAME)?.to_ascii_lowercase());
+        } else {
+            return Err(quoting("ERR Unknown argument ", option, ""));
+        }
+    }
+    let pattern = pattern.as_deref().unwrap_or(b"*");
+    glob::check(pattern)?;
+    let catalog = Catalog::open(draft)?;
+    let mut libraries = Vec::new();
+    for name in catalog.names(draft)? {
+        draft.spend(pattern.len() * name.len())?;
+        if !glob::matches(pattern, &name.to_ascii_lowercase()) {
+            continue;
+        }
+        let functions = catalog.functions_of(&name).map(|function| describe(draft, &function));
+        let functions = Reply::Array(functions.collect::<Result<_, _>>()?);
+        let mut fields = vec![
+            ("library_name", draft.bulk(&name)?),
+            ("engine", Reply::bulk(ENGINE)),
+            ("functions", functions),
+        ];
+        if let Some(code) = catalog.code(&name).filter(|_| with_code) {
+            fields.push(("library_code", draft.bulk(code)?));
+        }
+        libraries.push(map(fields));
+    }
+    Ok(Reply::Array(libraries))
+}
+
+fn describe(draft: &mut Draft<'_>, function: &Function<'_>) -> Answer {
+    draft.step()?;
+    Ok(map([
+        ("name", draft.bulk(function.name)?),
+        ("description", function.description.map_or(Ok(Reply::Nil), |text| draft.bulk(text))?),
+        ("flags", Reply::Set(function.flags.names().map(Reply::status).collect())),
+    ]))
+}
+
+fn stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    let mut running = Reply::Nil;
+    if let Some(call) = draft.facts().running_script.and_then(|script| script.function()) {
+        // The keys and arguments may be those of another prefix.
+        let shown = if draft.scope().prefix.is_empty() { call.command.len() } else { 2 };
+        let command = call.command[..shown].iter().map(|word| draft.bulk(word));
+        running = map([
+            ("name", Reply::Bulk(call.command[1].clone())),
+            ("command", Reply::Array(command.collect::<Result<_, _>>()?)),
+            ("duration_ms", Reply::Integer((draft.now_ms() - call.began_ms).max(0))),
+        ]);
+    }
+    let [libraries, functions] = Catalog::open(draft)?.counts().map(Reply::count);
+    let counts = map([("libraries_count", libraries), ("functions_count", functions)]);
+    Ok(map([("running_script", running), ("engines", map([(ENGINE, counts)]))]))
+}
+
+fn help(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    let lines = [
+        "FUNCTION <subcommand> [<arg> ...]. Subcommands are:",
+        "LOAD [REPLACE] <code>",
+        "LIST [LIBRARYNAME <pattern>] [WITHCODE]",
+        "DELETE <library>",
+        "FLUSH [ASYNC|SYNC]",
+        "DUMP",
+        "RESTORE <payload> [APPEND|REPLACE|FLUSH]",
+        "STATS",
+        "KILL",
+        "HELP",
+    ];
+    Ok(Reply::Array(lines.map(Reply::status).into()))
+}
+
+fn check_rights(draft: &Draft<'_>) -> Result<(), Reply> {
+    const SHARED: Reply = Reply::fixed_error(
+        "NOPERM all users share the functions: let a user who may write all keys load this library",
+    );
+    if *draft.scope() == Scope::default() { Ok(()) } else { Err(SHARED) }
+}
+
+fn check_length(words: &[Bytes], most: usize) -> Result<(), Reply> {
+    const WRONG: &str = "ERR unknown subcommand or wrong number of arguments for '";
+    if words.len() > most {
+        Err(quoting(WRONG, &words[1], "'. Try FUNCTION HELP."))
+    } else {
+        Ok(())
+    }
+}
+
+fn map(fields: impl IntoIterator<Item = (&'static str, Reply)>) -> Reply {
+    Reply::Map(fields.into_iter().map(|(name, value)| (Reply::bulk(name), value)).collect())
+}
+
+// The loaded libraries, as two hashes in `CHANNELS_DB`. So they are replicated and backed up like
+// any item, no flush or eviction takes them, and any server lists them without an interpreter.
+//
+// ```text
+// function-libraries  name                ->  its functions' names with blanks between:bytes, code
+// function-names      name in lower case  ->  name:bytes library:bytes sha:bytes rank:number
+//                                             flags:number [description:bytes]
+// ```
+
+static LIBRARIES: Bytes = Bytes::from_static(b"function-libraries");
+static FUNCTIONS_KEY: Bytes = Bytes::from_static(b"function-names");
+
+/// The code of all libraries, if this is the item that has them.
+pub fn libraries_in(item: &ItemView<'_>) -> Vec<Vec<u8>> {
+    if item.db != CHANNELS_DB || item.key != LIBRARIES {
+        return Vec::new();
+    }
+    let libraries = Hash::of(item.collection());
+    libraries.fields().map(|(_, library)| split(library).1.to_vec()).collect()
+}
+
+/// The names of a stored library's functions, and its code.
+fn split(mut library: &[u8]) -> (impl Iterator<Item = &[u8]>, &[u8]) {
+    let names = take_bytes(&mut library).unwrap_or_default();
+    (names.split(|byte| *byte == b' '), library)
+}
+
+fn too_large() -> Reply {
+    Reply::error(format!(
+        "STORELIMIT the libraries would take more than {} MiB: remove some with FUNCTION DELETE",
+        MAX_LIBRARIES_BYTES >> 20
+    ))
+}
+
+struct Function<'a> {
+    name: &'a [u8],
+    library: &'a [u8],
+    /// That of the library's code.
+    sha: &'a str,
+    /// Its place among the functions that the library registers.
+    rank: usize,
+    flags: ScriptFlags,
+    description: Option<&'a [u8]>,
+}
+
+impl<'a> Function<'a> {
+    fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        for text in [self.name, self.library, self.sha.as_bytes()] {
+            put_bytes(text, &mut out);
+        }
+        put_number(self.rank as u64, &mut out);
+        put_number(self.flags.0.into(), &mut out);
+        if let Some(text) = self.description {
+            put_bytes(text, &mut out);
+        }
+        out
+    }
+
+    fn decode(mut input: &'a [u8]) -> Option<Self> {
+        Some(Function {
+            name: take_bytes(&mut input)?,
+            library: take_bytes(&mut input)?,
+            sha: str::from_utf8(take_bytes(&mut input)?).ok()?,
+            rank: take_number(&mut input)?.try_into().ok()?,
+            flags: ScriptFlags(take_number(&mut input)?.try_into().ok()?),
+            description: take_bytes(&mut input),
+        })
+    }
+}
+
+/// A copy of both hashes. Its changes count only once it is saved.
+pub(crate) struct Catalog {
+    libraries: Open<Hash>,
+    functions: Open<Hash>,
+}
+
+impl Catalog {
+    pub(crate) fn open(draft: &mut Draft<'_>) -> Result<Catalog, Reply> {
+        draft.within(CHANNELS_DB, |draft| {
+            Ok(Catalog {
+                libraries: draft.open(&LIBRARIES)?,
+                functions: draft.open(&FUNCTIONS_KEY)?,
+            })
+        })
+    }
+
+    fn save(self, draft: &mut Draft<'_>) -> Result<(), Reply> {
+        draft.within(CHANNELS_DB, |draft| {
+            draft.save(self.libraries)?;
+            draft.save(self.functions)
+        })
+    }
+
+    fn clear(draft: &mut Draft<'_>) {
+        draft.within(CHANNELS_DB, |draft| {
+            draft.remove(&LIBRARIES);
+            draft.remove(&FUNCTIONS_KEY);
+        });
+    }
+
+    /// The numbers of libraries and of functions.
+    pub(crate) fn counts(&self) -> [usize; 2] {
+        [self.libraries.len(), self.functions.len()]
+    }
+
+    fn bytes(&self) -> usize {
+        self.libraries.packed_bytes() + self.functions.packed_bytes()
+    }
+
+    /// The names of the libraries, sorted.
+    fn names(&self, draft: &mut Draft<'_>) -> Result<Vec<Vec<u8>>, Reply> {
+        draft.spend(self.libraries.len() * BYTES_PER_ITEM)?;
+        let mut names = Vec::from_iter(self.libraries.fields().map(|(name, _)| name.to_vec()));
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    fn code(&self, library: &[u8]) -> Option<&[u8]> {
+        Some(split(self.libraries.get(library)?).1)
+    }
+
+    /// The function with this name, in any case.
+    fn function(&self, name: &[u8]) -> Option<Function<'_>> {
+        Function::decode(self.functions.get(&name.to_ascii_lowercase())?)
+    }
+
+    fn functions_of(&self, library: &[u8]) -> impl Iterator<Item = Function<'_>> {
+        let names = self.libraries.get(library).into_iter().flat_map(|it| split(it).0);
+        names.filter_map(|name| self.function(name))
+    }
+
+    /// Returns whether there was such a library.
+    fn remove(&mut self, draft: &mut Draft<'_>, library: &[u8]) -> Result<bool, Reply> {
+        for name in self.libraries.get(library).into_iter().flat_map(|it| split(it).0) {
+            draft.spend(BYTES_PER_ITEM + self.functions.lookup_bytes())?;
+            self.functions.remove(&name.to_ascii_lowercase());
+        }
+        Ok(self.libraries.remove(library))
+    }
+
+    /// Adds a library with a new name. After an error, the catalog must not be saved.
+    fn insert(
+        &mut self,
+        draft: &mut Draft<'_>,
+        (library, code): (&[u8], &[u8]),
+        functions: &[Function<'_>],
+    ) -> Result<(), Reply> {
+        let mut stored = Vec::new();
+        put_bytes(&Vec::from_iter(functions.iter().map(|it| it.name)).join(&b' '), &mut stored);
+        stored.extend_from_slice(code);
+        self.check_room(&stored)?;
+        self.libraries.insert(library, &stored);
+        for function in functions {
+            draft.spend(BYTES_PER_ITEM + self.functions.lookup_bytes())?;
+            if self.function(function.name).is_some() {
+                return Err(quoting("ERR Function ", function.name, " already exists"));
+            }
+            let stored = function.encode();
+            self.check_room(&stored)?;
+            self.functions.insert(&function.name.to_ascii_lowercase(), &stored);
+        }
+        Ok(())
+    }
+
+    fn check_room(&self, value: &[u8]) -> Result<(), Reply> {
+        if self.bytes() + value.len() > MAX_LIBRARIES_BYTES { Err(too_large()) } else { Ok(()) }
+    }
+}
+
+// Checks the code of a library: its first line, and the functions that it registers.
+
+/// The first line is skipped at each call.
+const MAX_LINE_BYTES: usize = 512;
+
+const INVALID_LINE: Reply = Reply::fixed_error("ERR Invalid library metadata");
+
+/// The code without its first line. The line end stays, so that errors name the right lines.
+fn source_of(code: &[u8]) -> &[u8] {
+    let end = code.iter().take(MAX_LINE_BYTES).position(|byte| *byte == b'\n');
+    &code[end.unwrap_or(code.len())..]
+}
+
+/// Code that begins with a line like `#!lua name=shop`.
+struct Library<'a> {
+    name: Vec<u8>,
+    code: &'a [u8],
+}
+
+impl<'a> Library<'a> {
+    fn parse(code: &'a [u8]) -> Result<Self, Reply> {
+        const TWO_NAMES: Reply = Reply::fixed_error(
+            "ERR Invalid metadata value, name argument was given multiple times",
+        );
+        let line = match source_of(code).len() {
+            _ if !code.starts_with(b"#!") => {
+                return Err(Reply::fixed_error("ERR Missing library metadata"));
+            }
+            0 => return Err(INVALID_LINE),
+            rest => &code[2..code.len() - rest],
+        };
+        let mut words = line.split(u8::is_ascii_whitespace);
+        let engine = words.next().unwrap_or_default();
+        let mut name = None;
+        for word in words.filter(|word| !word.is_empty()) {
+            let word = unquoted(word).ok_or(INVALID_LINE)?;
+            match word.split_at_checked("name=".len()).filter(|(key, _)| is(key, "name=")) {
+                Some(_) if name.is_some() => return Err(TWO_NAMES),
+                Some((_, value)) => name = Some(value.to_vec()),
+                None => return Err(quoting("ERR Invalid metadata value given: ", &word, "")),
+            }
+        }
+        let name = name.ok_or(Reply::fixed_error("ERR Library name was not given"))?;
+        check_name("Library", &name)?;
+        if !is(engine, "lua") {
+            return Err(quoting("ERR Engine '", engine, "' not found"));
+        }
+        Ok(Library { name, code })
+    }
+
+    fn exists(&self) -> Reply {
+        quoting("ERR Library ", &self.name, " already exists")
+    }
+
+    /// Runs it to learn its functions. After an error, the catalog must not be saved.
+    fn add_to(
+        &self,
+        catalog: &mut Catalog,
+        draft: &mut Draft<'_>,
+        interpreter: &mut dyn Interpreter,
+    ) -> Result<(), Reply> {
+        if catalog.code(&self.name).is_some() {
+            return Err(self.exists());
+        }
+        let sha = sha_of(draft, self.code);
+        let sha = str::from_utf8(&sha).expect("it has hexadecimal digits");
+        let source = source_of(self.code);
+        let script = Script { sha, source, purpose: Purpose::Register, keys: &[], arguments: &[] };
+        let registered = match interpreter.run(script, &mut |_, _| Ok(Reply::Nil)) {
+            Ok(Reply::Array(registered)) if !registered.is_empty() => registered,
+            // The transaction asks the interpreter whether a limit was exceeded.
+            Ok(error @ Reply::Error(_)) | Err(Aborted(error)) => return Err(error),
+            Ok(_) => return Err(Reply::fixed_error("ERR No functions registered")),
+        };
+        let mut functions = Vec::new();
+        let mut names = BTreeSet::new();
+        for (rank, registration) in registered.iter().enumerate() {
+            let (name, description, flags) = parts_of(registration).ok_or(Reply::fixed_error(
+                "ERR Error registering functions: ERR unknown flag given",
+            ))?;
+            check_name("Function", name)?;
+            if !names.insert(name.to_ascii_lowercase()) {
+                return Err(Reply::fixed_error("ERR Function already exists in the library"));
+            }
+            functions.push(Function { name, library: &self.name, sha, rank, flags, description });
+        }
+        catalog.insert(draft, (&self.name, self.code), &functions)
+    }
+}
+
+/// A function's name, description and flags.
+type Registration<'a> = (&'a [u8], Option<&'a [u8]>, ScriptFlags);
+
+/// See [`Purpose::Register`]. The interpreter has checked all but the flags.
+fn parts_of(registration: &Reply) -> Option<Registration<'_>> {
+    fn text(reply: &Reply) -> Option<&[u8]> {
+        if let Reply::Bulk(text) = reply { Some(text) } else { None }
+    }
+    let Reply::Array(parts) = registration else { return None };
+    let [name, description, Reply::Array(flags)] = &parts[..] else { return None };
+    let add = |flags: ScriptFlags, flag| flags.with(&text(flag)?.to_ascii_lowercase());
+    Some((text(name)?, text(description), flags.iter().try_fold(ScriptFlags::default(), add)?))
+}
+
+/// A word may end with a part in quotes. `None` if they are not closed.
+fn unquoted(word: &[u8]) -> Option<Vec<u8>> {
+    match word.iter().position(|byte| b"\"'".contains(byte)) {
+        Some(at) => Some([&word[..at], word[at + 1..].strip_suffix(&word[at..=at])?].concat()),
+        None => Some(word.to_vec()),
+    }
+}
+
+fn check_name(kind: &str, name: &[u8]) -> Result<(), Reply> {
+    if !name.is_empty() && name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_') {
+        return Ok(());
+    }
+    Err(Reply::error(format!(
+        "ERR {kind} names can only contain letters, numbers, or underscores(_) and must be at least \
+         one character long"
+    )))
+}

@@ -1,0 +1,639 @@
+//! The commands for places. A place is a member of a sorted set, with a geohash as its score.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use collections::types::SortedSet;
+
+use super::sorted_sets::{AddOptions, score_of};
+use crate::commands::arguments::{is, number};
+use crate::commands::double;
+use crate::commands::draft::{Answer, BYTES_PER_ITEM, Draft, Reply};
+use crate::commands::errors::{SYNTAX_ERROR, quoting};
+use crate::commands::families::counters::NOT_A_FLOAT;
+use crate::commands::families::sorted_sets::store;
+use crate::commands::spec::{DENY_OOM, Keys, ONE_KEY, Spec, TWO_KEYS};
+
+const RADIUS_KEYS: &[Keys] = &[Keys::at(1), Keys::After("store", 6), Keys::After("storedist", 6)];
+const MEMBER_KEYS: &[Keys] = &[Keys::at(1), Keys::After("store", 5), Keys::After("storedist", 5)];
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::write("geoadd", -5, ONE_KEY, geoadd).with(DENY_OOM),
+    Spec::read("geopos", -2, ONE_KEY, geopos),
+    Spec::read("geohash", -2, ONE_KEY, geohash),
+    Spec::read("geodist", -4, ONE_KEY, geodist),
+    Spec::read("geosearch", -7, ONE_KEY, geosearch),
+    Spec::write("geosearchstore", -8, TWO_KEYS, geosearchstore).with(DENY_OOM),
+    Spec::write("georadius", -6, RADIUS_KEYS, georadius).with(DENY_OOM),
+    Spec::read("georadius_ro", -6, ONE_KEY, georadius_ro),
+    Spec::write("georadiusbymember", -5, MEMBER_KEYS, georadiusbymember).with(DENY_OOM),
+    Spec::read("georadiusbymember_ro", -5, ONE_KEY, georadiusbymember_ro),
+];
+
+fn geoadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let mut rest = &words[2..];
+    let options = AddOptions::take(&mut rest, false);
+    let (places @ [_, ..], []) = rest.as_chunks() else { return Err(SYNTAX_ERROR) };
+    if options.only_new && options.only_old {
+        return Err(SYNTAX_ERROR);
+    }
+    let mut members = Vec::new();
+    for [longitude, latitude, member] in places {
+        draft.step()?;
+        members.push((&member[..], score_of_point(parse_point(longitude, latitude)?)));
+    }
+    options.add(draft, &words[1], &members)
+}
+
+fn geopos(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    describe(draft, words, coordinates_reply, &Reply::NilArray)
+}
+
+fn geohash(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    describe(draft, words, |draft, point| draft.bulk(&geohash_text(point)), &Reply::Nil)
+}
+
+/// A part for each member that the words name.
+fn describe(
+    draft: &mut Draft<'_>,
+    words: &[Bytes],
+    part: fn(&mut Draft<'_>, Point) -> Answer,
+    missing: &Reply,
+) -> Answer {
+    let set = draft.open_to_read::<SortedSet>(&words[1])?;
+    let parts = words[2..].iter().map(|member| match score_of(draft, &set, member)? {
+        Some(score) => part(draft, point_of_score(score)),
+        None => Ok(missing.clone()),
+    });
+    parts.collect::<Result<_, _>>().map(Reply::Array)
+}
+
+fn geodist(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let unit_meters = match &words[4..] {
+        [] => 1.0,
+        [unit] => unit_meters(unit)?,
+        _ => return Err(SYNTAX_ERROR),
+    };
+    let set = draft.open_to_read::<SortedSet>(&words[1])?;
+    let scores = score_of(draft, &set, &words[2])?.zip(score_of(draft, &set, &words[3])?);
+    let Some((from, to)) = scores else { return Ok(Reply::Nil) };
+    distance_reply(draft, point_of_score(from).meters_to(point_of_score(to)) / unit_meters)
+}
+
+// The commands that find the members within a circle or a box.
+
+struct Found<'a> {
+    member: &'a [u8],
+    score: f64,
+    /// From the center, in the unit of the query.
+    distance: f64,
+}
+
+impl Found<'_> {
+    fn reply(&self, draft: &mut Draft<'_>, query: &Query<'_>) -> Answer {
+        let member = draft.bulk(self.member)?;
+        if !query.has_details() {
+            return Ok(member);
+        }
+        let mut parts = vec![member];
+        if query.has_distances {
+            parts.push(distance_reply(draft, self.distance)?);
+        }
+        if query.has_hashes {
+            parts.push(Reply::Integer(self.score as i64));
+        }
+        if query.has_coordinates {
+            parts.push(coordinates_reply(draft, point_of_score(self.score))?);
+        }
+        Ok(Reply::Array(parts))
+    }
+}
+
+/// The members inside an area, cell by cell, until there are enough.
+fn find<'s>(
+    draft: &mut Draft<'_>,
+    set: &'s SortedSet,
+    area: &Area,
+    enough: usize,
+) -> Result<Vec<Found<'s>>, Reply> {
+    let mut found = Vec::new();
+    for scores in covering(area).into_iter().map(Cell::scores) {
+        draft.spend(2 * set.lookup_bytes(b""))?;
+        let [start, end] = [scores.start, scores.end].map(|it| set.count_below_score(it, false));
+        for (member, score) in set.range(start..end) {
+            // This pays for sorting, too.
+            draft.spend(2 * BYTES_PER_ITEM)?;
+            if let Some(meters) = area.meters_if_inside(point_of_score(score)) {
+                found.push(Found { member, score, distance: meters / area.unit_meters });
+            }
+            if found.len() == enough {
+                return Ok(found);
+            }
+        }
+    }
+    Ok(found)
+}
+
+fn search(draft: &mut Draft<'_>, words: &[Bytes], form: Form, may_store: bool) -> Answer {
+    let key = &words[if form == Form::Search && may_store { 2 } else { 1 }];
+    let set = draft.open_to_read::<SortedSet>(key)?;
+    let query = Query::parse(draft, &set, words, form, may_store)?;
+    let count = query.count.unwrap_or(usize::MAX);
+    let enough = if query.takes_any { count } else { usize::MAX };
+    let mut found = query.area().map_or(Ok(Vec::new()), |area| find(draft, &set, &area, enough))?;
+    let wants_nearest = query.count.is_some() && !query.takes_any;
+    match query.order.or(wants_nearest.then_some(Order::NearestFirst)) {
+        Some(Order::NearestFirst) => found.sort_by(|a, b| a.distance.total_cmp(&b.distance)),
+        Some(Order::FarthestFirst) => found.sort_by(|a, b| b.distance.total_cmp(&a.distance)),
+        None => {}
+    }
+    let found = found.iter().take(count);
+    let Some(destination) = query.destination else {
+        return found.map(|it| it.reply(draft, &query)).collect::<Result<_, _>>().map(Reply::Array);
+    };
+    let score = |it: &Found<'_>| if query.stores_distances { it.distance } else { it.score };
+    let event = if form == Form::Search { "geosearchstore" } else { "georadiusstore" };
+    store(draft, event, destination, found.map(|it| (it.member, score(it))))
+}
+
+fn geosearch(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    search(draft, words, Form::Search, false)
+}
+
+fn geosearchstore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    search(draft, words, Form::Search, true)
+}
+
+fn georadius(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    search(draft, words, Form::AroundPoint, true)
+}
+
+fn georadius_ro(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    search(draft, words, Form::AroundPoint, false)
+}
+
+fn georadiusbymember(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    search(draft, words, Form::AroundMember, true)
+}
+
+fn georadiusbymember_ro(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    search(draft, words, Form::AroundMember, false)
+}
+
+/// Where a command has its area.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    /// `key longitude latitude radius unit`
+    AroundPoint,
+    /// `key member radius unit`
+    AroundMember,
+    /// In options such as `FROMMEMBER` and `BYBOX`.
+    Search,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Order {
+    NearestFirst,
+    FarthestFirst,
+}
+
+#[derive(Default)]
+struct Query<'a> {
+    center: Option<Point>,
+    is_around_member: bool,
+    /// With the length of its unit in meters.
+    shape: Option<(Shape, f64)>,
+    has_distances: bool,
+    has_hashes: bool,
+    has_coordinates: bool,
+    order: Option<Order>,
+    count: Option<usize>,
+    /// Whether any `count` members will do, instead of the first in the order.
+    takes_any: bool,
+    destination: Option<&'a Bytes>,
+    stores_distances: bool,
+}
+
+impl<'a> Query<'a> {
+    /// Reads all words of a command. It looks up a member at the center in `set`.
+    fn parse(
+        draft: &mut Draft<'_>,
+        set: &SortedSet,
+        words: &'a [Bytes],
+        form: Form,
+        may_store: bool,
+    ) -> Result<Self, Reply> {
+        let mut query = Query::default();
+        let mut options = match form {
+            Form::AroundPoint => {
+                query.center = Some(parse_point(&words[2], &words[3])?);
+                query.shape = Some((parse_circle(&words[4])?, unit_meters(&words[5])?));
+                &words[6..]
+            }
+            Form::AroundMember if set.is_empty() => &words[5..],
+            Form::AroundMember => {
+                query.center_on(draft, set, &words[2])?;
+                query.shape = Some((parse_circle(&words[3])?, unit_meters(&words[4])?));
+                &words[5..]
+            }
+            Form::Search => {
+                query.destination = may_store.then_some(&words[1]);
+                &words[2 + usize::from(may_store)..]
+            }
+        };
+        while let [name, rest @ ..] = options {
+            draft.step()?;
+            options = match (query.read_option(name, rest)?, form, rest) {
+                (Some(rest), ..) => rest,
+                (None, Form::Search, _) if may_store && is(name, "storedist") => {
+                    query.stores_distances = true;
+                    rest
+                }
+                (None, Form::Search, _) => query.read_area(draft, set, name, rest)?,
+                (None, _, [key, rest @ ..])
+                    if may_store && (is(name, "store") || is(name, "storedist")) =>
+                {
+                    query.destination = Some(key);
+                    query.stores_distances = is(name, "storedist");
+                    rest
+                }
+                _ => return Err(SYNTAX_ERROR),
+            };
+        }
+        query.check(&words[0], form).map(|()| query)
+    }
+
+    /// What it covers. It may be unknown if there are no members to search.
+    fn area(&self) -> Option<Area> {
+        let (shape, unit_meters) = self.shape?;
+        Some(Area { center: self.center?, shape, unit_meters })
+    }
+
+    /// Whether the reply says more about a member than its name.
+    fn has_details(&self) -> bool {
+        self.has_distances || self.has_hashes || self.has_coordinates
+    }
+
+    /// Reads an option that all searches have. Returns the words after it, if it is one.
+    fn read_option(
+        &mut self,
+        name: &[u8],
+        words: &'a [Bytes],
+    ) -> Result<Option<&'a [Bytes]>, Reply> {
+        match words {
+            _ if is(name, "withdist") => self.has_distances = true,
+            _ if is(name, "withhash") => self.has_hashes = true,
+            _ if is(name, "withcoord") => self.has_coordinates = true,
+            _ if is(name, "any") => self.takes_any = true,
+            _ if is(name, "asc") => self.order = Some(Order::NearestFirst),
+            _ if is(name, "desc") => self.order = Some(Order::FarthestFirst),
+            [count, rest @ ..] if is(name, "count") => {
+                let count = usize::try_from(number(count)?).ok().filter(|count| *count > 0);
+                self.count = Some(count.ok_or(Reply::fixed_error("ERR COUNT must be > 0"))?);
+                return Ok(Some(rest));
+            }
+            _ => return Ok(None),
+        }
+        Ok(Some(words))
+    }
+
+    /// Reads a center or a shape, which may replace one of the same kind. Returns the words after
+    /// it.
+    fn read_area(
+        &mut self,
+        draft: &mut Draft<'_>,
+        set: &SortedSet,
+        name: &[u8],
+        words: &'a [Bytes],
+    ) -> Result<&'a [Bytes], Reply> {
+        let is_around_point = self.center.is_some() && !self.is_around_member;
+        let is_circle = matches!(self.shape, Some((Shape::Circle { .. }, _)));
+        let is_box = matches!(self.shape, Some((Shape::Box { .. }, _)));
+        match words {
+            [member, rest @ ..] if is(name, "frommember") && !is_around_point => {
+                self.center_on(draft, set, member).map(|()| rest)
+            }
+            [longitude, latitude, rest @ ..]
+                if is(name, "fromlonlat") && !self.is_around_member =>
+            {
+                self.center = Some(parse_point(longitude, latitude)?);
+                Ok(rest)
+            }
+            [radius, unit, rest @ ..] if is(name, "byradius") && !is_box => {
+                self.shape = Some((parse_circle(radius)?, unit_meters(unit)?));
+                Ok(rest)
+            }
+            [width, height, unit, rest @ ..] if is(name, "bybox") && !is_circle => {
+                self.shape = Some((parse_rectangle(width, height)?, unit_meters(unit)?));
+                Ok(rest)
+            }
+            _ => Err(SYNTAX_ERROR),
+        }
+    }
+
+    fn center_on(
+        &mut self,
+        draft: &mut Draft<'_>,
+        set: &SortedSet,
+        member: &[u8],
+    ) -> Result<(), Reply> {
+        self.is_around_member = true;
+        self.center = score_of(draft, set, member)?.map(point_of_score);
+        match self.center.is_some() || set.is_empty() {
+            true => Ok(()),
+            false => Err(Reply::fixed_error("ERR could not decode requested zset member")),
+        }
+    }
+
+    fn check(&self, command: &[u8], form: Form) -> Result<(), Reply> {
+        let is_search = form == Form::Search;
+        Err(if self.destination.is_some() && self.has_details() {
+            let what = if is_search { "GEOSEARCHSTORE" } else { "STORE option in GEORADIUS" };
+            Reply::error(format!(
+                "ERR {what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
+            ))
+        } else if is_search && self.center.is_none() && !self.is_around_member {
+            quoting(
+                "ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for ",
+                command,
+                "",
+            )
+        } else if is_search && self.shape.is_none() {
+            quoting("ERR exactly one of BYRADIUS and BYBOX can be specified for ", command, "")
+        } else if self.takes_any && self.count.is_none() {
+            Reply::fixed_error("ERR the ANY argument requires COUNT argument")
+        } else {
+            return Ok(());
+        })
+    }
+}
+
+// Coordinates and distances in arguments and in replies.
+
+fn parse_point(longitude: &[u8], latitude: &[u8]) -> Result<Point, Reply> {
+    let longitude = double::parse(longitude).ok_or(NOT_A_FLOAT)?;
+    let latitude = double::parse(latitude).ok_or(NOT_A_FLOAT)?;
+    if longitude.abs() > MAX_LONGITUDE || latitude.abs() > MAX_LATITUDE {
+        let text = format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}");
+        return Err(Reply::error(text));
+    }
+    Ok(Point { longitude, latitude })
+}
+
+fn unit_meters(word: &[u8]) -> Result<f64, Reply> {
+    const UNITS: [(&str, f64); 4] = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];
+    let unit = UNITS.into_iter().find(|(name, _)| is(word, name)).map(|(_, meters)| meters);
+    unit.ok_or(Reply::fixed_error("ERR unsupported unit provided. please use M, KM, FT, MI"))
+}
+
+fn parse_circle(radius: &[u8]) -> Result<Shape, Reply> {
+    match double::parse(radius).ok_or(Reply::fixed_error("ERR need numeric radius"))? {
+        ..0.0 => Err(Reply::fixed_error("ERR radius cannot be negative")),
+        radius => Ok(Shape::Circle { radius }),
+    }
+}
+
+fn parse_rectangle(width: &[u8], height: &[u8]) -> Result<Shape, Reply> {
+    let width = double::parse(width).ok_or(Reply::fixed_error("ERR need numeric width"))?;
+    let height = double::parse(height).ok_or(Reply::fixed_error("ERR need numeric height"))?;
+    match width.min(height) {
+        ..0.0 => Err(Reply::fixed_error("ERR height or width cannot be negative")),
+        _ => Ok(Shape::Box { width, height }),
+    }
+}
+
+/// A distance with four decimal places.
+fn distance_reply(draft: &mut Draft<'_>, distance: f64) -> Answer {
+    let scaled = (distance * 10_000.0).round_ties_even() as u64;
+    draft.bulk(format!("{}.{:04}", scaled / 10_000, scaled % 10_000).as_bytes())
+}
+
+/// Both coordinates, with up to 17 decimal places.
+fn coordinates_reply(draft: &mut Draft<'_>, point: Point) -> Answer {
+    let mut part = |degrees: f64| {
+        let text = format!("{degrees:.17}");
+        draft.double(text.trim_end_matches('0').trim_end_matches('.').to_owned())
+    };
+    Ok(Reply::Array(vec![part(point.longitude)?, part(point.latitude)?]))
+}
+
+// Points and areas on a sphere. The order of operations decides the last digits, so it is Redis's.
+
+const RADIUS_METERS: f64 = 6_372_797.560_856;
+const RADIANS_PER_DEGREE: f64 = std::f64::consts::PI / 180.0;
+
+/// A place, in degrees.
+#[derive(Clone, Copy, Default)]
+struct Point {
+    longitude: f64,
+    latitude: f64,
+}
+
+impl Point {
+    /// The great-circle distance, by the haversine formula.
+    fn meters_to(self, other: Point) -> f64 {
+        let half_sine = |from: f64, to: f64| ((radians(to) - radians(from)) / 2.0).sin();
+        let across = half_sine(self.longitude, other.longitude);
+        if across == 0.0 {
+            return self.meters_to_latitude(other.latitude);
+        }
+        let along = half_sine(self.latitude, other.latitude);
+        let cosines = radians(self.latitude).cos() * radians(other.latitude).cos();
+        let haversine = along * along + cosines * across * across;
+        2.0 * RADIUS_METERS * haversine.sqrt().min(1.0).asin()
+    }
+
+    fn meters_to_latitude(self, latitude: f64) -> f64 {
+        RADIUS_METERS * (radians(latitude) - radians(self.latitude)).abs()
+    }
+}
+
+fn radians(degrees: f64) -> f64 {
+    degrees * RADIANS_PER_DEGREE
+}
+
+/// An area around a center, in a client's unit.
+#[derive(Clone, Copy)]
+enum Shape {
+    Circle { radius: f64 },
+    Box { width: f64, height: f64 },
+}
+
+/// What a search covers.
+#[derive(Clone, Copy)]
+struct Area {
+    center: Point,
+    shape: Shape,
+    unit_meters: f64,
+}
+
+impl Area {
+    /// The distance of a point from the center, if the point is inside.
+    fn meters_if_inside(&self, point: Point) -> Option<f64> {
+        let (half_width, half_height) = self.half_sides_meters();
+        let meters = self.center.meters_to(point);
+        let is_inside = match self.shape {
+            Shape::Circle { .. } => meters <= half_width,
+            Shape::Box { .. } => {
+                let abreast = Point { longitude: self.center.longitude, ..point };
+                point.meters_to_latitude(self.center.latitude) <= half_height
+                    && point.meters_to(abreast) <= half_width
+            }
+        };
+        is_inside.then_some(meters)
+    }
+
+    /// The distance from the center to the farthest point.
+    fn reach_meters(&self) -> f64 {
+        self.unit_meters
+            * match self.shape {
+                Shape::Circle { radius } => radius,
+                Shape::Box { width, height } => (width * width + height * height).sqrt() / 2.0,
+            }
+    }
+
+    /// The south-western and the north-eastern corner of a box around it.
+    fn corners(&self) -> [Point; 2] {
+        let Point { longitude, latitude } = self.center;
+        let (half_width, half_height) = self.half_sides_meters();
+        let along = half_height / RADIUS_METERS / RADIANS_PER_DEGREE;
+        // It spans the most degrees on the side that is nearer to a pole.
+        let widest = if latitude < 0.0 { latitude - along } else { latitude + along };
+        let across = half_width / RADIUS_METERS / radians(widest).cos() / RADIANS_PER_DEGREE;
+        [-1.0, 1.0].map(|sign| Point {
+            longitude: longitude + sign * across,
+            latitude: latitude + sign * along,
+        })
+    }
+
+    fn half_sides_meters(&self) -> (f64, f64) {
+        let unit = self.unit_meters;
+        match self.shape {
+            Shape::Circle { radius } => (radius * unit, radius * unit),
+            Shape::Box { width, height } => (width * unit / 2.0, height * unit / 2.0),
+        }
+    }
+}
+
+// Geohashes. A grid of level `n` has `2^n` columns and rows. The hash of a cell interleaves the
+// bits of its column and its row, and a member's score is the hash of its cell at level 26. So the
+// members of any larger cell are one range of scores.
+
+const MAX_LONGITUDE: f64 = 180.0;
+/// Where the square map of the Mercator projection ends.
+const MAX_LATITUDE: f64 = 85.051_128_78;
+
+const FINEST_LEVEL: u32 = 26;
+const HALF_EQUATOR_METERS: f64 = 20_037_726.37;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Cell {
+    column: u32,
+    row: u32,
+    level: u32,
+}
+
+impl Cell {
+    /// The cell of a point, in a grid that ends at this latitude.
+    fn of(point: Point, level: u32, max_latitude: f64) -> Cell {
+        let place = |at: f64, max: f64| ((at + max) / (2.0 * max) * f64::from(1 << level)) as u32;
+        let column = place(point.longitude, MAX_LONGITUDE);
+        Cell { column, row: place(point.latitude, max_latitude), level }
+    }
+
+    fn hash(self) -> u64 {
+        let pair = |bit| u64::from((self.column >> bit & 1) << 1 | self.row >> bit & 1);
+        (0..u32::BITS).map(|bit| pair(bit) << (2 * bit)).sum()
+    }
+
+    /// The scores of its members.
+    fn scores(self) -> Range<f64> {
+        let score = |hash: u64| (hash << (2 * (FINEST_LEVEL - self.level))) as f64;
+        score(self.hash())..score(self.hash() + 1)
+    }
+
+    /// Its south-western and its north-eastern corner.
+    fn corners(self) -> [Point; 2] {
+        let edge =
+            |at: u32, max: f64| f64::from(at) / f64::from(1 << self.level) * (2.0 * max) - max;
+        [0, 1].map(|step| Point {
+            longitude: edge(self.column.wrapping_add(step), MAX_LONGITUDE),
+            latitude: edge(self.row.wrapping_add(step), MAX_LATITUDE),
+        })
+    }
+
+    /// The cell so many columns to the east and rows to the north. The grid wraps around.
+    fn moved(self, east: i32, north: i32) -> Cell {
+        let step = |at: u32, by| match by {
+            0 => at,
+            _ => at.wrapping_add_signed(by) % (1 << self.level),
+        };
+        Cell { column: step(self.column, east), row: step(self.row, north), ..self }
+    }
+}
+
+/// The score of a member at this point.
+fn score_of_point(point: Point) -> f64 {
+    Cell::of(point, FINEST_LEVEL, MAX_LATITUDE).hash() as f64
+}
+
+/// The center of the cell with this score. `ZADD` may have stored any number.
+fn point_of_score(score: f64) -> Point {
+    // As C converts it on x86-64.
+    let hash = match score {
+        ..0.0 => (score as i64).cast_unsigned(),
+        _ if score < u64::MAX as f64 => score as u64,
+        _ => 0,
+    };
+    let even_bits = |of: u64| (0..u32::BITS).map(|bit| ((of >> (2 * bit) & 1) as u32) << bit).sum();
+    let cell = Cell { column: even_bits(hash >> 1), row: even_bits(hash), level: FINEST_LEVEL };
+    let [low, high] = cell.corners();
+    Point {
+        longitude: ((low.longitude + high.longitude) / 2.0).clamp(-MAX_LONGITUDE, MAX_LONGITUDE),
+        latitude: ((low.latitude + high.latitude) / 2.0).clamp(-MAX_LATITUDE, MAX_LATITUDE),
+    }
+}
+
+/// The standard geohash, whose grid reaches the poles. Its last character lacks bits, and is `0`.
+fn geohash_text(point: Point) -> [u8; 11] {
+    const ALPHABET: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
+    let hash = Cell::of(point, FINEST_LEVEL, 90.0).hash() >> 2 << 5;
+    std::array::from_fn(|at| ALPHABET[(hash >> (50 - 5 * at)) as usize % ALPHABET.len()])
+}
+
+/// Up to nine cells that cover an area, in the order in which Redis searches them.
+fn covering(area: &Area) -> Vec<Cell> {
+    const STEPS: [(i32, i32); 9] =
+        [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
+    let [min, max] = area.corners();
+    let mut center = Cell::of(area.center, level(area), MAX_LATITUDE);
+    let [south_west, _] = center.moved(-1, -1).corners();
+    let [_, north_east] = center.moved(1, 1).corners();
+    let falls_short = south_west.longitude > min.longitude
+        || south_west.latitude > min.latitude
+        || north_east.longitude < max.longitude
+        || north_east.latitude < max.latitude;
+    if falls_short && center.level > 1 {
+        center = Cell::of(area.center, center.level - 1, MAX_LATITUDE);
+    }
+    let [low, high] = center.corners();
+    let is_beyond = |(east, north): (i32, i32)| {
+        east < 0 && low.longitude < min.longitude
+            || east > 0 && high.longitude > max.longitude
+            || north < 0 && low.latitude < min.latitude
+            || north > 0 && high.latitude > max.latitude
+    };
+    let steps = STEPS.into_iter().filter(|step| center.level == 1 || !is_beyond(*step));
+    let mut cells: Vec<_> = steps.map(|(east, north)| center.moved(east, north)).collect();
+    // At level 1, opposite neighbours are the same cell.
+    cells.dedup();
+    cells
+}
+
+/// The level whose cells are a little larger than an area's reach. Cells narrow towards the poles.
+fn level(area: &Area) -> u32 {
+    let reaches = std::iter::successors(Some(area.reach_meters()), |meters| Some(meters * 2.0));
+    let doublings = reaches.take(32).take_while(|meters| *meters < HALF_EQUATOR_METERS).count();
+    let narrowings = [66.0, 80.0].iter().filter(|from| area.center.latitude.abs() > **from).count();
+    (doublings.saturating_sub(1 + narrowings) as u32).clamp(1, FINEST_LEVEL)
+}

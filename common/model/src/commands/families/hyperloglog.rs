@@ -1,0 +1,527 @@
+//! The commands for HyperLogLogs: strings that estimate how many distinct elements were added.
+//!
+//! In Redis, `PFCOUNT` writes its result into the string, as a cache. Here it only reads, so any
+//! server answers it without the log. That shows in the eight bytes of the cache, and nowhere else.
+
+use std::cell::RefCell;
+
+use bytes::Bytes;
+use collections::types::StringView;
+use xxhash_rust::xxh3::{xxh3_128, xxh3_128_with_seed};
+
+use super::overlay::Overlay;
+use super::strings::{changed, string, value_of};
+use crate::commands::draft::{Answer, BYTES_PER_ITEM, Draft, Item, Reply};
+use crate::commands::spec::{ALL_KEYS, DENY_OOM, FAST, ONE_KEY, Spec, WRITES_IN_REDIS};
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::write("pfadd", -2, ONE_KEY, pfadd).with(DENY_OOM | FAST),
+    Spec::read("pfcount", -2, ALL_KEYS, pfcount).with(WRITES_IN_REDIS),
+    Spec::write("pfmerge", -2, ALL_KEYS, pfmerge).with(DENY_OOM),
+];
+
+/// A pass over all registers takes about as long as copying so many bytes.
+const PASS_BYTES: usize = 4 * REGISTERS;
+
+/// For so many elements, a copy of a dense sketch costs less than finding each register in its chunks.
+const MANY_ELEMENTS: usize = 256;
+
+/// The sketch in an item, or an empty one.
+fn sketch_of(draft: &mut Draft<'_>, item: &Option<Item>) -> Result<Sketch, Reply> {
+    let Some(item) = item else { return Ok(Sketch::default()) };
+    draft.spend(item.string().len())?;
+    Sketch::of(item.string().whole().into_owned())
+}
+
+fn pfadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let old = string(draft.get(&words[1]))?;
+    if is_dense(value_of(&old)) && words.len() < MANY_ELEMENTS {
+        return add_to_dense(draft, words, Overlay::of(old));
+    }
+    let mut sketch = sketch_of(draft, &old)?;
+    let mut has_changed = old.is_none();
+    for element in &words[2..] {
+        draft.spend(element.len() + sketch.raise_bytes())?;
+        let (register, rank) = observe(element);
+        has_changed |= sketch.raise(register, rank)?;
+    }
+    if has_changed {
+        draft.put_as("pfadd", &words[1], changed(old, sketch.into_changed()))?;
+    }
+    Ok(Reply::count(has_changed))
+}
+
+fn add_to_dense(draft: &mut Draft<'_>, words: &[Bytes], mut dense: Overlay) -> Answer {
+    let mut has_changed = false;
+    for element in &words[2..] {
+        draft.spend(element.len() + BYTES_PER_ITEM / 2)?;
+        let (register, rank) = observe(element);
+        has_changed |= raise_dense(&mut dense, register, rank);
+    }
+    dense.save_as(draft, "pfadd", &words[1]).map(|()| Reply::count(has_changed))
+}
+
+/// The number of distinct elements in the sketch that this string holds.
+fn count(string: StringView<'_>) -> Result<i64, Reply> {
+    let sketch = Sketch::of(string.whole().into_owned())?;
+    if let Some(count) = sketch.cached_count() {
+        return Ok(count);
+    }
+    let mut registers = [0; REGISTERS];
+    sketch.merge_into(&mut registers)?;
+    Ok(i64::try_from(estimate(&registers)).unwrap_or(i64::MAX))
+}
+
+fn pfcount(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    if let [_, key] = words {
+        let item = string(draft.read(key))?;
+        if item.is_none() {
+            return Ok(Reply::Integer(0));
+        }
+        // The work is counted as without the cache, which differs from thread to thread.
+        let string = value_of(&item);
+        draft.spend(string.len() + PASS_BYTES)?;
+        return cached_count(string, || count(string)).map(Reply::Integer);
+    }
+    let mut union = [0; REGISTERS];
+    for key in &words[1..] {
+        let item = string(draft.read(key))?;
+        let sketch = sketch_of(draft, &item)?;
+        draft.spend(PASS_BYTES)?;
+        sketch.merge_into(&mut union)?;
+    }
+    Ok(Reply::count(estimate(&union)))
+}
+
+/// The target is one of the sources. It becomes dense if any of them is.
+fn pfmerge(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let old = string(draft.get(&words[1]))?;
+    let mut target = sketch_of(draft, &old)?;
+    let mut own: Registers = [0; REGISTERS];
+    draft.spend(2 * PASS_BYTES)?;
+    target.merge_into(&mut own)?;
+    let mut union = own;
+    let mut is_dense = target.is_dense();
+    for key in &words[2..] {
+        let item = string(draft.read(key))?;
+        let source = sketch_of(draft, &item)?;
+        draft.spend(PASS_BYTES)?;
+        source.merge_into(&mut union)?;
+        is_dense |= source.is_dense();
+    }
+    if is_dense {
+        target.set_dense(&union);
+    } else {
+        for register in (0..REGISTERS).filter(|register| union[*register] > own[*register]) {
+            draft.spend(target.raise_bytes())?;
+            target.raise(register, union[register])?;
+        }
+    }
+    draft.put_as("pfadd", &words[1], changed(old, target.into_changed())).map(|()| Reply::OK)
+}
+
+// The registers of a HyperLogLog, in Redis's format. Clients copy such strings between stores.
+//
+// ```text
+// sketch  "HYLL" is_sparse:u8 0 0 0 count:u64 registers    little-endian; its top bit: outdated
+// dense   6 bits for each register, from the lowest bit of each byte on
+// sparse  runs of equal registers:
+//         00llllll             l + 1 empty ones
+//         01llllll llllllll    l + 1 empty ones
+//         1rrrrrll             l + 1 with the rank r + 1
+// ```
+//
+// The same registers can be cut into runs in many ways. To get Redis's bytes, a change cuts and
+// joins runs exactly where Redis does.
+
+const MAGIC: &[u8] = b"HYLL";
+const IS_SPARSE_AT: usize = 4;
+const HEADER_BYTES: usize = 16;
+const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * 6 / 8;
+
+/// This bit of the header's last byte marks the cached count.
+const OUTDATED: u8 = 0x80;
+
+/// The default of Redis's `hll-sparse-max-bytes`.
+const MOST_SPARSE_BYTES: usize = 3000;
+const HIGHEST_SPARSE_RANK: u8 = 32;
+
+/// The longest runs that one byte can hold.
+const MOST_EMPTY: usize = 64;
+const MOST_RANKED: usize = 4;
+
+/// After a change, so many attempts are made to join a run with the next one.
+const JOINS: usize = 5;
+
+const NO_SKETCH: Reply =
+    Reply::fixed_error("WRONGTYPE Key is not a valid HyperLogLog string value.");
+const CORRUPT: Reply = Reply::fixed_error("INVALIDOBJ Corrupted HLL object detected");
+
+/// So many registers in a row have this rank.
+#[derive(Clone, Copy)]
+struct Run {
+    rank: u8,
+    length: usize,
+}
+
+impl Run {
+    fn encode(self, out: &mut Vec<u8>) {
+        let Some(more) = self.length.checked_sub(1) else { return };
+        match self.rank {
+            0 if self.length <= MOST_EMPTY => out.push(more as u8),
+            0 => out.extend((0x4000 | more as u16).to_be_bytes()),
+            rank => out.push(0x80 | (rank - 1) << 2 | more as u8),
+        }
+    }
+}
+
+/// The ranks of eight dense registers.
+fn unpack([a, b, c, d, e, f]: [u8; 6]) -> [u8; 8] {
+    let all = u64::from_le_bytes([a, b, c, d, e, f, 0, 0]);
+    let fours = all & 0xff_ffff | all >> 24 << 32;
+    let pairs = fours & 0x0000_0fff_0000_0fff | fours << 4 & 0x0fff_0000_0fff_0000;
+    (pairs & 0x003f_003f_003f_003f | pairs << 2 & 0x3f00_3f00_3f00_3f00).to_le_bytes()
+}
+
+/// The offset of the three bytes that a dense register shares with three others.
+fn group_at(register: usize) -> usize {
+    HEADER_BYTES + register / 4 * 3
+}
+
+/// Like [`Sketch::raise`], in those bytes.
+fn raise_in_group(group: &mut [u8], register: usize, rank: u8) -> bool {
+    let (old, shift) = (u32::from_le_bytes([group[0], group[1], group[2], 0]), register % 4 * 6);
+    let was_lower = old >> shift & 0x3f < u32::from(rank);
+    if was_lower {
+        let new = old & !(0x3f << shift) | u32::from(rank) << shift;
+        group.copy_from_slice(&new.to_le_bytes()[..3]);
+    }
+    was_lower
+}
+
+/// Whether a string is a dense sketch.
+fn is_dense(string: StringView<'_>) -> bool {
+    string.len() == DENSE_BYTES
+        && string.slice(0..IS_SPARSE_AT + 1).split_last() == Some((&0, MAGIC))
+}
+
+/// Like [`Sketch::raise`], without a copy of a dense sketch. A change outdates the cached count.
+fn raise_dense(sketch: &mut Overlay, register: usize, rank: u8) -> bool {
+    let (mut group, mut last_of_count) = ([0; 3], [0]);
+    sketch.read(group_at(register), &mut group);
+    let was_lower = raise_in_group(&mut group, register, rank);
+    if was_lower {
+        sketch.write(group_at(register), &group);
+        sketch.read(HEADER_BYTES - 1, &mut last_of_count);
+        sketch.write(HEADER_BYTES - 1, &[last_of_count[0] | OUTDATED]);
+    }
+    was_lower
+}
+
+/// See the top of this file. Only its header is known to be valid.
+struct Sketch(Vec<u8>);
+
+impl Default for Sketch {
+    fn default() -> Self {
+        let mut bytes = MAGIC.to_vec();
+        bytes.resize(HEADER_BYTES, 0);
+        bytes[IS_SPARSE_AT] = 1;
+        Run { rank: 0, length: REGISTERS }.encode(&mut bytes);
+        Sketch(bytes)
+    }
+}
+
+impl Sketch {
+    fn of(value: Vec<u8>) -> Result<Sketch, Reply> {
+        match (value.get(IS_SPARSE_AT), value.len()) {
+            (Some(0), DENSE_BYTES) | (Some(1), HEADER_BYTES..) if value.starts_with(MAGIC) => {
+                Ok(Sketch(value))
+            }
+            _ => Err(NO_SKETCH),
+        }
+    }
+
+    /// Its bytes, with the cached count marked as outdated.
+    fn into_changed(mut self) -> Vec<u8> {
+        self.0[HEADER_BYTES - 1] |= OUTDATED;
+        self.0
+    }
+
+    fn cached_count(&self) -> Option<i64> {
+        let count = i64::from_le_bytes(*self.0[..HEADER_BYTES].last_chunk()?);
+        (count >= 0).then_some(count)
+    }
+
+    fn is_dense(&self) -> bool {
+        self.0[IS_SPARSE_AT] == 0
+    }
+
+    /// [`Sketch::raise`] takes about as long as copying so many bytes.
+    fn raise_bytes(&self) -> usize {
+        if self.is_dense() { 32 } else { 8 * self.0.len() }
+    }
+
+    /// Gives a register at least this rank. Returns whether its rank was lower.
+    fn raise(&mut self, register: usize, rank: u8) -> Result<bool, Reply> {
+        if !self.is_dense() {
+            if let Some(was_lower) = self.raise_sparse(register, rank)? {
+                return Ok(was_lower);
+            }
+            self.make_dense()?;
+        }
+        Ok(raise_in_group(&mut self.0[group_at(register)..][..3], register, rank))
+    }
+
+    /// Raises each register of `union` to its own.
+    fn merge_into(&self, union: &mut Registers) -> Result<(), Reply> {
+        if self.is_dense() {
+            let (groups, _) = self.0[HEADER_BYTES..].as_chunks();
+            let mut own = [[0; 8]; REGISTERS / 8];
+            own.iter_mut().zip(groups).for_each(|(ranks, group)| *ranks = unpack(*group));
+            union
+                .iter_mut()
+                .zip(own.as_flattened())
+                .for_each(|(rank, own)| *rank = (*own).max(*rank));
+            return Ok(());
+        }
+        let (mut at, mut rest) = (HEADER_BYTES, &mut union[..]);
+        while let Some((run, next)) = self.run_at(at) {
+            let covered = rest.split_off_mut(..run.length).ok_or(CORRUPT)?;
+            if run.rank > 0 {
+                covered.iter_mut().for_each(|rank| *rank = run.rank.max(*rank));
+            }
+            at = next;
+        }
+        if rest.is_empty() { Ok(()) } else { Err(CORRUPT) }
+    }
+
+    fn make_dense(&mut self) -> Result<(), Reply> {
+        if !self.is_dense() {
+            let mut registers = [0; REGISTERS];
+            self.merge_into(&mut registers)?;
+            self.set_dense(&registers);
+        }
+        Ok(())
+    }
+
+    /// Becomes dense, with these registers.
+    fn set_dense(&mut self, registers: &Registers) {
+        self.0.resize(DENSE_BYTES, 0);
+        self.0[IS_SPARSE_AT] = 0;
+        let (groups, _) = self.0[HEADER_BYTES..].as_chunks_mut();
+        for (group, [a, b, c, d]) in groups.iter_mut().zip(registers.as_chunks().0) {
+            *group = [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2];
+        }
+    }
+
+    /// The run that begins at this byte, and where the next one does.
+    fn run_at(&self, at: usize) -> Option<(Run, usize)> {
+        let byte = *self.0.get(at)?;
+        let low = usize::from(byte & 0x3f);
+        Some(match byte >> 6 {
+            0 => (Run { rank: 0, length: low + 1 }, at + 1),
+            1 => {
+                let length = (low << 8 | usize::from(*self.0.get(at + 1)?)) + 1;
+                (Run { rank: 0, length }, at + 2)
+            }
+            _ => (Run { rank: (byte >> 2 & 0x1f) + 1, length: (low & 3) + 1 }, at + 1),
+        })
+    }
+
+    /// Like [`Sketch::raise`]. `None` if the sketch must become dense for it.
+    fn raise_sparse(&mut self, register: usize, rank: u8) -> Result<Option<bool>, Reply> {
+        if rank > HIGHEST_SPARSE_RANK {
+            return Ok(None);
+        }
+        let (mut previous, mut at, mut before) = (HEADER_BYTES, HEADER_BYTES, register);
+        let (old, end) = loop {
+            let (run, next) = self.run_at(at).ok_or(CORRUPT)?;
+            if before < run.length {
+                break (run, next);
+            }
+            (previous, at, before) = (at, next, before - run.length);
+        };
+        if old.rank >= rank {
+            return Ok(Some(false));
+        }
+        let mut runs = Vec::new();
+        Run { length: before, ..old }.encode(&mut runs);
+        Run { rank, length: 1 }.encode(&mut runs);
+        Run { length: old.length - before - 1, ..old }.encode(&mut runs);
+        let growth = runs.len().saturating_sub(end - at);
+        if growth > 0 && self.0.len() + growth > MOST_SPARSE_BYTES {
+            return Ok(None);
+        }
+        self.0.splice(at..end, runs);
+        self.join_runs(previous);
+        Ok(Some(true))
+    }
+
+    fn join_runs(&mut self, mut at: usize) {
+        for _ in 0..JOINS {
+            let Some((run, next)) = self.run_at(at) else { return };
+            let fits = |(other, _): &(Run, usize)| {
+                run.rank > 0 && other.rank == run.rank && run.length + other.length <= MOST_RANKED
+            };
+            match self.run_at(next).filter(fits) {
+                Some((other, _)) => {
+                    // The length is in the lowest bits.
+                    self.0[at] += other.length as u8;
+                    self.0.remove(next);
+                }
+                None => at = next,
+            }
+        }
+    }
+}
+
+// The mathematics of a HyperLogLog, with the parameters of Redis.
+//
+// The hash of an element chooses a register. Its other bits give a rank: one more than the number
+// of their trailing zeros. A register keeps the highest rank that it has seen.
+
+const REGISTER_BITS: u32 = 14;
+const REGISTERS: usize = 1 << REGISTER_BITS;
+
+/// The bits of a hash that are left for the rank.
+const RANK_BITS: usize = (u64::BITS - REGISTER_BITS) as usize;
+
+/// The rank in each register. All are below 64.
+type Registers = [u8; REGISTERS];
+
+/// The register and the rank of an element.
+fn observe(element: &[u8]) -> (usize, u8) {
+    let hash = murmur_64a(element, 0xadc8_3b19);
+    let zeros = (hash >> REGISTER_BITS | 1 << RANK_BITS).trailing_zeros();
+    (hash as usize % REGISTERS, zeros as u8 + 1)
+}
+
+/// Austin Appleby's MurmurHash64A.
+fn murmur_64a(bytes: &[u8], seed: u64) -> u64 {
+    let multiply = |number: u64| number.wrapping_mul(0xc6a4_a793_5bd1_e995);
+    let fold = |number: u64| number ^ number >> 47;
+    let (words, rest) = bytes.as_chunks();
+    let mut hash = seed ^ multiply(bytes.len() as u64);
+    for word in words {
+        hash = multiply(hash ^ multiply(fold(multiply(u64::from_le_bytes(*word)))));
+    }
+    if !rest.is_empty() {
+        hash = multiply(hash ^ rest.iter().rfold(0, |word, byte| word << 8 | u64::from(*byte)));
+    }
+    fold(multiply(fold(hash)))
+}
+
+/// The number of distinct elements, by algorithm 6 of Otmar Ertl, "New cardinality estimation
+/// algorithms for HyperLogLog sketches" (2017).
+fn estimate(registers: &Registers) -> u64 {
+    const ALPHA: f64 = 0.5 / std::f64::consts::LN_2;
+    const ALL: f64 = REGISTERS as f64;
+    let histogram = histogram(registers);
+    let having = |rank: usize| f64::from(histogram[rank]);
+    let saturated = ALL * tau((ALL - having(RANK_BITS + 1)) / ALL);
+    let sum = (1..=RANK_BITS).rfold(saturated, |sum, rank| (sum + having(rank)) * 0.5);
+    (ALPHA * ALL * ALL / (sum + ALL * sigma(having(0) / ALL))).round() as u64
+}
+
+/// The number of registers with each rank.
+fn histogram(registers: &Registers) -> [u32; 64] {
+    // With a single table, each count would wait for the one before.
+    let mut tables = [[0_u32; 64]; 8];
+    for ranks in registers.as_chunks::<8>().0.iter().filter(|ranks| **ranks != [0; 8]) {
+        tables.iter_mut().zip(ranks).for_each(|(table, rank)| table[usize::from(rank % 64)] += 1);
+    }
+    let mut sums: [u32; 64] = std::array::from_fn(|rank| tables.iter().map(|it| it[rank]).sum());
+    sums[0] = REGISTERS as u32 - sums[1..].iter().sum::<u32>();
+    sums
+}
+
+/// The paper's correction for the share of registers that are empty.
+fn sigma(share: f64) -> f64 {
+    if share == 1.0 {
+        return f64::INFINITY;
+    }
+    let (mut power, mut weight, mut sum) = (share, 1.0, share);
+    loop {
+        power *= power;
+        let next = sum + power * weight;
+        if next == sum {
+            return sum;
+        }
+        (sum, weight) = (next, 2.0 * weight);
+    }
+}
+
+/// The paper's correction for saturated registers, from the share of the others.
+fn tau(share: f64) -> f64 {
+    if share == 0.0 || share == 1.0 {
+        return 0.0;
+    }
+    let (mut root, mut weight, mut sum) = (share, 0.5, 1.0 - share);
+    loop {
+        root = root.sqrt();
+        let next = sum - (1.0 - root) * (1.0 - root) * weight;
+        if next == sum {
+            return sum / 3.0;
+        }
+        (sum, weight) = (next, 0.5 * weight);
+    }
+}
+
+// The last counts of this thread, by the hashes of their sketches. They are no part of the state.
+
+const SLOTS: usize = 4096;
+
+thread_local! {
+    static COUNTS: RefCell<Vec<Option<(u128, i64)>>> = RefCell::new(vec![None; SLOTS]);
+}
+
+/// The count of the sketch in this string. `count` finds it, unless it is known.
+fn cached_count(
+    string: StringView<'_>,
+    count: impl FnOnce() -> Result<i64, Reply>,
+) -> Result<i64, Reply> {
+    let hash = match string {
+        StringView::Flat(bytes) => xxh3_128(bytes),
+        // A tree keeps a hash of its chunks.
+        StringView::Chunked(tree) => xxh3_128_with_seed(&tree.totals().encode(), 1),
+    };
+    COUNTS.with_borrow_mut(|counts| match &mut counts[hash as usize % SLOTS] {
+        Some((known, count)) if *known == hash => Ok(*count),
+        slot => Ok(slot.insert((hash, count()?)).1),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use collections::types::Chunks;
+
+    use super::*;
+
+    #[test]
+    fn all_dense_registers_at_once_are_as_each_by_itself() {
+        let registers: Registers = std::array::from_fn(|at| (at % 67 % 64) as u8);
+        let mut sketch = Sketch::default();
+        sketch.set_dense(&registers);
+        let mut each = Sketch::default();
+        each.make_dense().unwrap();
+        assert!((0..REGISTERS).all(|at| each.raise(at, registers[at]) == Ok(registers[at] > 0)));
+        assert!(each.0 == sketch.0);
+        let mut union = [5; REGISTERS];
+        sketch.merge_into(&mut union).unwrap();
+        assert!(union == registers.map(|rank| rank.max(5)));
+    }
+
+    #[test]
+    fn sketches_that_share_a_slot_keep_their_counts() {
+        let mut bytes = [0; 400];
+        for count in 0..400 {
+            bytes[count as usize] = 1;
+            for string in [StringView::Flat(&bytes), StringView::Chunked(&Chunks::tree_of(&bytes))]
+            {
+                assert_eq!(cached_count(string, || Ok(count)), Ok(count));
+                assert_eq!(cached_count(string, || panic!("it is known")), Ok(count));
+            }
+        }
+        assert!(COUNTS.with_borrow(|counts| counts.iter().flatten().count()) < 800);
+    }
+}

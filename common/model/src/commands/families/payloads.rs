@@ -1,0 +1,336 @@
+//! `DUMP` and `RESTORE`: one value in Redis's format.
+
+use std::io::BufRead;
+
+use bytes::Bytes;
+use collections::Collection;
+use collections::types::{
+    Consumer, End, Group, Hash, HashBuilder, List, Set, SortedSet, Stream, StreamId, Type,
+};
+use rdb::{Error, Key, Payload, Piece, Snapshot, Value, ValueType, Visitor};
+
+use crate::commands::arguments::{is, number};
+use crate::commands::draft::{Answer, BYTES_PER_ITEM, Draft, Item, Reply, longer_than};
+use crate::commands::errors::SYNTAX_ERROR;
+use crate::commands::families::expiry::Unit;
+use crate::commands::families::field_expiry::LATEST_MS;
+use crate::commands::families::held_expiry::held_ms;
+use crate::commands::families::keys::put_anew;
+use crate::commands::spec::{DENY_OOM, ONE_KEY, Spec};
+use crate::operation::{DATABASES, ItemType};
+use crate::settings::Class;
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::read("dump", 2, ONE_KEY, dump),
+    Spec::write("restore", -4, ONE_KEY, restore).with(DENY_OOM),
+];
+
+// `DUMP key`
+
+/// What a payload adds to a name, a value or an id, about.
+const FRAME_BYTES: usize = 16;
+
+fn dump(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let Some(item) = draft.read(&words[1]) else { return Ok(Reply::Nil) };
+    if item.item_type == ItemType::String {
+        reserve(draft, item.string().len(), 1)?;
+        return Ok(Reply::Bulk(Value::String(item.string()).payload().into()));
+    }
+    let item_type = item.item_type;
+    let collection = item.into_collection();
+    reserve(draft, collection.bytes(), collection.len())?;
+    let value = rdb_value(item_type, collection, draft.passed_ms(), draft.deadline_after(0));
+    if let Value::Stream(stream) = &value {
+        // The stream has its common names once, but the payload may repeat them.
+        for entry in stream.range(StreamId::MIN..=StreamId::MAX) {
+            reserve(draft, entry.fields().map(|(name, _)| name.len() + FRAME_BYTES).sum(), 0)?;
+        }
+    }
+    Ok(Reply::Bulk(value.payload().into()))
+}
+
+/// A collection as RDB has it, without the fields whose deadlines are at most `passed_ms`. See
+/// [`Value::Hash`] for `ahead_ms`.
+///
+/// # Panics
+/// If the type is that of strings.
+pub fn rdb_value(
+    item_type: ItemType,
+    collection: Collection,
+    passed_ms: u64,
+    ahead_ms: u64,
+) -> Value<'static> {
+    match item_type {
+        ItemType::String => unreachable!("a string is no collection"),
+        ItemType::List => Value::List(List::of(collection)),
+        ItemType::Set => Value::Set(Set::of(collection)),
+        ItemType::SortedSet => Value::SortedSet(SortedSet::of(collection)),
+        ItemType::Stream => Value::Stream(Stream::of(collection)),
+        ItemType::Hash => {
+            let mut hash = Hash::of(collection);
+            hash.hide_expired(passed_ms);
+            Value::Hash { hash, ahead_ms }
+        }
+    }
+}
+
+/// Counts a part of the reply before it takes memory.
+fn reserve(draft: &mut Draft<'_>, bytes: usize, elements: usize) -> Result<(), Reply> {
+    draft.reply_bytes += bytes + elements * FRAME_BYTES;
+    draft.spend(2 * bytes + elements * BYTES_PER_ITEM)
+}
+
+// `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds | FREQ frequency]`
+
+fn restore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    const WRONG: Reply = Reply::fixed_error("ERR DUMP payload version or checksum are wrong");
+    let key = &words[1];
+    let (replaces, unit) = options(&words[4..])?;
+    if !replaces && draft.peek(key).is_some() {
+        return Err(Reply::fixed_error("BUSYKEY Target key name already exists."));
+    }
+    let expires_ms = match number(&words[2])? {
+        ..0 => return Err(Reply::fixed_error("ERR Invalid TTL value, must be >= 0")),
+        0 => None,
+        time => Some(unit.unix_ms(draft, time, "restore")?),
+    };
+    draft.spend(words[3].len().saturating_mul(4))?;
+    let item = item_of(draft, Payload::open(&words[3]).ok_or(WRONG)?)?;
+    match item.filter(|_| expires_ms.is_none_or(|at_ms| at_ms > draft.now_ms())) {
+        Some(item) => {
+            put_anew(draft, key, Item { expires_ms, ..item })?;
+            draft.notify(Class::Generic, "restore", key);
+        }
+        None => _ = draft.delete(key),
+    }
+    Ok(Reply::OK)
+}
+
+/// Whether it replaces an item, and the unit of its time. `IDLETIME` and `FREQ` are only checked:
+/// the use of items is not replicated.
+fn options(mut words: &[Bytes]) -> Result<(bool, Unit), Reply> {
+    const USES: [(&str, i64, &str); 2] = [
+        ("idletime", i64::MAX, "ERR Invalid IDLETIME value, must be >= 0"),
+        ("freq", 255, "ERR Invalid FREQ value, must be >= 0 and <= 255"),
+    ];
+    let mut replaces = false;
+    let mut unit = Unit::Milliseconds;
+    let mut chosen = None;
+    while let Some(option) = words.split_off_first() {
+        if is(option, "replace") {
+            replaces = true;
+        } else if is(option, "absttl") {
+            unit = Unit::UnixMilliseconds;
+        } else {
+            let found = USES.into_iter().find(|(name, ..)| is(option, name));
+            let found = found.filter(|(name, ..)| chosen.get_or_insert(*name) == name);
+            let ((_, most, error), word) =
+                found.zip(words.split_off_first()).ok_or(SYNTAX_ERROR)?;
+            if !(0..=most).contains(&number(word)?) {
+                return Err(Reply::fixed_error(error));
+            }
+        }
+    }
+    Ok((replaces, unit))
+}
+
+// Makes an item of a payload, which anybody may have written.
+//
+// A first pass checks the form and counts the size, and keeps nothing. The second adds each piece
+// by the methods that other commands use, so no byte of the payload becomes a structure of ours.
+
+const BAD_FORMAT: Reply = Reply::fixed_error("ERR Bad data format");
+
+/// What a piece takes in a collection besides its texts, about.
+const PIECE_BYTES: usize = 16;
+
+/// The item without an expiry. `None` for a hash whose fields have all expired.
+fn item_of(draft: &mut Draft<'_>, payload: Payload<'_>) -> Result<Option<Item>, Reply> {
+    let mut value = Restored::empty(&payload.value_type().map_err(|_| BAD_FORMAT)?)
+        .map_err(|why| Reply::error(format!("ERR Bad data format: {why}")))?;
+    let limit = value.limit(draft);
+    let mut measure = Measure { draft, bytes: 0 };
+    let read = payload.value(limit, &mut measure);
+    let is_empty = measure.bytes == 0;
+    draft.spend(0)?;
+    match read {
+        Ok(false) => return Err(longer_than(limit)),
+        Ok(true) if !is_empty => {}
+        Ok(true) | Err(_) => return Err(BAD_FORMAT),
+    }
+    let mut add = |piece: Piece<'_>| value.add(draft, piece).then_some(()).ok_or(Error::Stopped);
+    payload.value(limit, &mut add).map_err(|_| BAD_FORMAT)?;
+    Ok(value.into_item())
+}
+
+/// Stores the key that a snapshot has just named. If it `holds` expiries, nothing counts as expired.
+///
+/// # Errors
+/// The reason why the key cannot be stored.
+pub(crate) fn load_key(
+    draft: &mut Draft<'_>,
+    snapshot: &mut Snapshot<impl BufRead>,
+    key: &Key,
+    holds: bool,
+) -> Result<(), String> {
+    let hold = |ms: u64| if holds { held_ms(ms) } else { ms };
+    let expires_ms = key.expires_ms.map(|ms| hold(ms).cast_signed());
+    if expires_ms.is_some_and(|ms| ms < draft.now_ms()) {
+        return Ok(());
+    }
+    let db = u8::try_from(key.db).ok().filter(|db| *db < DATABASES);
+    draft.select(db.ok_or_else(|| format!("this store has {DATABASES} databases"))?);
+    let name = Bytes::copy_from_slice(key.name.as_ref().ok_or("its name is too long")?);
+    let mut value = Restored::empty(&key.value_type)?;
+    let limit = value.limit(draft);
+    let mut add = |mut piece: Piece<'_>| {
+        if let Piece::Field(_, _, Some(ms)) = &mut piece {
+            *ms = hold(*ms);
+        }
+        value.add(draft, piece).then_some(()).ok_or(Error::Damaged("an element comes twice"))
+    };
+    if !snapshot.value(limit, &mut add).map_err(|error| error.to_string())? {
+        return Err(format!("an element has more than {limit} bytes"));
+    }
+    let Some(item) = value.into_item() else { return Ok(()) };
+    match draft.put(&name, Item { expires_ms, ..item }) {
+        Err(Reply::Error(why)) => Err(why.escape_ascii().to_string()),
+        other => other.map_err(|reply| format!("{reply:?}")),
+    }
+}
+
+/// Charges the work of both passes, and stops at the limits of the transaction.
+struct Measure<'d, 'a> {
+    draft: &'d mut Draft<'a>,
+    bytes: usize,
+}
+
+impl Visitor for Measure<'_, '_> {
+    fn piece(&mut self, piece: Piece<'_>) -> Result<(), Error> {
+        let mut bytes = PIECE_BYTES;
+        piece.for_each_text(|text| bytes += 2 + text.len());
+        self.bytes += bytes;
+        let fits = self.bytes <= self.draft.budget().effects_bytes;
+        let work_bytes = if fits { 4 * BYTES_PER_ITEM + 2 * bytes } else { usize::MAX / 4 };
+        self.draft.spend(work_bytes).map_err(|_| Error::Stopped)
+    }
+
+    /// Deleted entries of a stream take time, too, although they are no pieces.
+    fn expanding(&mut self, bytes: usize) -> Result<(), Error> {
+        self.draft.spend(32 * bytes).map_err(|_| Error::Stopped)
+    }
+}
+
+enum Restored {
+    String(Bytes),
+    List(List),
+    Set(Set),
+    SortedSet(SortedSet),
+    Hash(Box<HashBuilder>),
+    Stream(Box<StreamSoFar>),
+}
+
+impl Restored {
+    fn empty(value_type: &ValueType) -> Result<Restored, String> {
+        Ok(match value_type {
+            ValueType::String => Restored::String(Bytes::new()),
+            ValueType::List => Restored::List(List::default()),
+            ValueType::Set => Restored::Set(Set::default()),
+            ValueType::SortedSet => Restored::SortedSet(SortedSet::default()),
+            ValueType::Hash => Restored::Hash(Box::default()),
+            ValueType::Stream => Restored::Stream(Box::default()),
+            ValueType::Other(name) => return Err(format!("this store lacks the type {name}")),
+        })
+    }
+
+    /// The most bytes of one of its pieces.
+    fn limit(&self, draft: &Draft<'_>) -> usize {
+        if matches!(self, Restored::String(_)) {
+            draft.max_string_bytes()
+        } else {
+            draft.max_element_bytes()
+        }
+    }
+
+    /// Returns `false` if it has that member or name already.
+    fn add(&mut self, draft: &Draft<'_>, piece: Piece<'_>) -> bool {
+        match (self, piece) {
+            (Restored::String(value), Piece::Member(bytes)) => {
+                *value = Bytes::copy_from_slice(bytes)
+            }
+            (Restored::List(list), Piece::Member(element)) => list.push(End::Right, &[element]),
+            (Restored::Set(set), Piece::Member(member)) => return set.insert(member),
+            (Restored::SortedSet(set), Piece::Scored(member, score)) => {
+                return set.insert(member, score).is_none();
+            }
+            (Restored::Hash(hash), Piece::Field(name, value, expires_ms)) => {
+                match expires_ms.map(|ms| ms.min(LATEST_MS.cast_unsigned()).cast_signed()) {
+                    Some(last_ms) if last_ms <= draft.now_ms() => {}
+                    _ if !hash.insert(name, value) => return false,
+                    Some(last_ms) => {
+                        hash.hash().set_deadline(name, Some(draft.deadline_after(last_ms)));
+                    }
+                    None => {}
+                }
+            }
+            (Restored::Stream(stream), _) => {
+                return stream.add(piece, draft.now_ms().cast_unsigned());
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    fn into_item(self) -> Option<Item> {
+        let (item_type, collection) = match self {
+            Restored::String(value) => return Some(Item::new(ItemType::String, value)),
+            Restored::List(list) => (ItemType::List, list.into_collection()),
+            Restored::Set(set) => (ItemType::Set, set.into_collection()),
+            Restored::SortedSet(set) => (ItemType::SortedSet, set.into_collection()),
+            Restored::Hash(mut built) => {
+                (ItemType::Hash, std::mem::take(built.hash()).into_collection())
+            }
+            Restored::Stream(so_far) => (ItemType::Stream, so_far.stream.into_collection()),
+        };
+        (!collection.is_empty()).then(|| Item::of_collection(item_type, collection))
+    }
+}
+
+/// A stream with its latest group and consumer.
+#[derive(Default)]
+struct StreamSoFar {
+    stream: Stream,
+    group: Option<Group>,
+    consumer: Option<Consumer>,
+}
+
+impl StreamSoFar {
+    /// As [`Restored::add`]. No time is left in the future.
+    fn add(&mut self, piece: Piece<'_>, now_ms: u64) -> bool {
+        let stream = &mut self.stream;
+        match (piece, &self.group, &self.consumer) {
+            (Piece::Entry(id, fields), ..) => stream.add(id, fields),
+            (Piece::Group { name, last_id, entries_read }, ..) if stream.group(name).is_none() => {
+                stream.add_group(name, last_id, entries_read);
+                self.group = stream.group(name);
+            }
+            (Piece::Consumer { name, seen_ms, active_ms }, Some(group), _)
+                if stream.consumer(group, name).is_none() =>
+            {
+                let mut consumer = stream.see_consumer(group, name, seen_ms.min(now_ms));
+                consumer.active_ms = active_ms.map(|ms| ms.min(now_ms));
+                stream.store_consumer(group, name, &consumer);
+                self.consumer = Some(consumer);
+            }
+            (Piece::Pending { id, delivered_ms, deliveries }, Some(group), Some(consumer)) => {
+                let pending = consumer.pending(id, delivered_ms.min(now_ms), deliveries);
+                stream.store_pending(group, &pending);
+            }
+            (Piece::Past { last_id, entries_added, max_deleted_id }, ..) => {
+                stream.set_past(last_id, entries_added, max_deleted_id);
+            }
+            _ => return false,
+        }
+        true
+    }
+}

@@ -1,0 +1,381 @@
+//! The element of a blocking pop is in its queue, delivered, or kept in doubt.
+//!
+//! ```text
+//! node                                    cluster
+//! BRPOP jobs 0, with the tag 7       -->  pops "mail", and keeps it under 7
+//! the socket has taken the reply: ack 7   -->  forgets it
+//! or the client is gone: requeue 7        -->  puts it back
+//! or the node has died                         keeps it: it is in doubt after ten seconds
+//! ```
+//!
+//! A tag names one attempt of one pop, and the first verdict removes it. So verdicts may be repeated.
+//! `INDOUBT` lists the pops in doubt, or gives the verdict in place of their node.
+
+use std::cmp::Reverse;
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes};
+use collections::packing::{put_bytes, put_number, take_bytes, take_number, take_u8};
+use collections::types::{End, Hash, List, SortedSet};
+
+use crate::commands::arguments::{integer, is};
+use crate::commands::draft::{Answer, Draft, Open, Reply, WRONG_TYPE};
+use crate::commands::errors::SYNTAX_ERROR;
+use crate::commands::spec::{ANY_KEY, FULL_RIGHTS, INTERNAL, NO_KEY, NO_SCRIPT, Spec, since};
+use crate::commands::{double, glob};
+use crate::operation::{CHANNELS_DB, ItemType};
+use crate::version::DELIVERY_TAGS;
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::family("indoubt", INDOUBT).with(since(DELIVERY_TAGS)),
+    Spec::write("unacked.settle", 3, NO_KEY, settle).with(FLAGS | INTERNAL | FULL_RIGHTS),
+];
+
+const FLAGS: u64 = ANY_KEY | NO_SCRIPT | since(DELIVERY_TAGS);
+
+const INDOUBT: &[Spec] = &[
+    Spec::read("indoubt|count", -2, NO_KEY, count).with(FLAGS),
+    Spec::write("indoubt|drop", 3, NO_KEY, drop_matching).with(FLAGS),
+    Spec::read("indoubt|help", 2, NO_KEY, help).with(FLAGS),
+    Spec::read("indoubt|list", -2, NO_KEY, list).with(FLAGS),
+    Spec::write("indoubt|return", 3, NO_KEY, return_matching).with(FLAGS),
+];
+
+/// `unacked.settle ACKED REQUEUED`. Each of the two is a sequence of tags, as in the hash.
+fn settle(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let tags = |word: &Bytes| match word.as_chunks() {
+        (tags, []) => Ok(Vec::from_iter(tags.iter().copied().map(u64::from_be_bytes))),
+        _ => Err(SYNTAX_ERROR),
+    };
+    settle_pops(draft, &tags(&words[1])?, &tags(&words[2])?).map(Reply::count)
+}
+
+/// The tags of the pops in doubt whose keys the client may see, and the optional pattern matches.
+fn matching(draft: &mut Draft<'_>, words: &[Bytes]) -> Result<Vec<u64>, Reply> {
+    let pattern = match &words[2..] {
+        [] => &b"*"[..],
+        [pattern] => pattern,
+        _ => return Err(SYNTAX_ERROR),
+    };
+    glob::check(pattern)?;
+    let prefix = &draft.scope().prefix;
+    let now_ms = draft.now_ms().cast_unsigned();
+    tags_of(draft, |pop, work_bytes| {
+        pop.is_in_doubt(now_ms)
+            && pop.key.starts_with(prefix)
+            && glob::matches_counting(pattern, pop.key, work_bytes)
+    })
+}
+
+fn count(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    matching(draft, words).map(|tags| Reply::count(tags.len()))
+}
+
+/// For each pop, oldest first: its tag, database, key, age in milliseconds, and elements.
+fn list(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let tags = matching(draft, words)?;
+    let unacked = open(draft)?;
+    let find = |tag: u64| UnackedPop::decode(tag, unacked.get(&tag.to_be_bytes())?);
+    let mut pops = Vec::from_iter(tags.into_iter().filter_map(find));
+    pops.sort_unstable_by_key(|pop| (pop.revision, pop.tag));
+    let row = |pop: &UnackedPop<'_>| {
+        Ok(Reply::Array(vec![
+            draft.bulk(format!("{:016x}", pop.tag).as_bytes())?,
+            Reply::count(pop.db),
+            draft.bulk(pop.key)?,
+            Reply::count(draft.now_ms().cast_unsigned() - pop.popped_ms),
+            Reply::Array(pop.parts().map(|part| draft.bulk(part)).collect::<Result<_, _>>()?),
+        ]))
+    };
+    pops.iter().map(row).collect::<Result<_, _>>().map(Reply::Array)
+}
+
+fn return_matching(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let tags = matching(draft, words)?;
+    settle_pops(draft, &[], &tags).map(Reply::count)
+}
+
+fn drop_matching(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let tags = matching(draft, words)?;
+    settle_pops(draft, &tags, &[]).map(Reply::count)
+}
+
+fn help(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    let lines = [
+        "INDOUBT settles the blocking pops whose node was lost. Patterns match keys. Subcommands are:",
+        "COUNT [<pattern>]",
+        "DROP <pattern>",
+        "HELP",
+        "LIST [<pattern>]",
+        "RETURN <pattern>",
+    ];
+    Ok(Reply::Array(lines.map(Reply::status).into()))
+}
+
+// What a blocking pop has taken, as the cluster keeps it until its node acknowledges the delivery.
+//
+// All of these are the fields of one hash in `CHANNELS_DB`:
+//
+// ```text
+// field  the delivery tag:u64, big-endian
+// value  revision:number popped_ms:number expires_ms:number db:u8 origin:u8 key:bytes part:bytes*
+// ```
+//
+// The parts are the elements in the order of the reply, each member of a sorted set with its score.
+
+/// The key of that hash.
+pub static UNACKED: Bytes = Bytes::from_static(b"unacked");
+
+/// A pop is in doubt once its node has said nothing about it for this long.
+pub const IN_DOUBT_AFTER: Duration = Duration::from_secs(10);
+
+/// Where a pop takes its elements.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Origin {
+    /// The head of a list.
+    Left,
+    /// The tail of a list.
+    Right,
+    /// Either end of a sorted set.
+    SortedSet,
+}
+
+impl Origin {
+    /// By their codes.
+    const ALL: [Origin; 3] = [Origin::Left, Origin::Right, Origin::SortedSet];
+
+    /// That of a blocking command whose reply has the only copy of its elements. `None` for all
+    /// other commands: `BLMOVE` and `XREADGROUP` leave theirs in the store.
+    pub fn of(words: &[Bytes]) -> Option<Origin> {
+        let name = words.first()?;
+        if is(name, "blmpop") {
+            let keys = usize::try_from(integer(words.get(2)?)?).ok()?;
+            let is_left = is(words.get(keys.checked_add(3)?)?, "left");
+            return Some(if is_left { Origin::Left } else { Origin::Right });
+        }
+        let others = [
+            ("blpop", Origin::Left),
+            ("brpop", Origin::Right),
+            ("bzpopmin", Origin::SortedSet),
+            ("bzpopmax", Origin::SortedSet),
+            ("bzmpop", Origin::SortedSet),
+        ];
+        others.into_iter().find(|(other, _)| is(name, other)).map(|(_, origin)| origin)
+    }
+
+    /// The type of the key.
+    pub fn item_type(self) -> ItemType {
+        if self == Origin::SortedSet { ItemType::SortedSet } else { ItemType::List }
+    }
+}
+
+/// See the top of this file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct UnackedPop<'a> {
+    /// Its delivery tag.
+    pub tag: u64,
+    /// The index of the entry before it.
+    pub revision: u64,
+    /// When it ran, in Unix milliseconds.
+    pub popped_ms: u64,
+    /// When its key would have expired; 0 for never.
+    expires_ms: u64,
+    /// The database of its key.
+    pub db: u8,
+    /// Where it took the elements.
+    pub origin: Origin,
+    /// Its key.
+    pub key: &'a [u8],
+    /// Each part with its length.
+    packed: &'a [u8],
+}
+
+impl<'a> UnackedPop<'a> {
+    /// All pops in the hash, in no order.
+    pub fn all(unacked: &'a Hash) -> impl Iterator<Item = UnackedPop<'a>> {
+        let decode = |(field, value): (&[u8], _)| {
+            UnackedPop::decode(u64::from_be_bytes(field.try_into().ok()?), value)
+        };
+        unacked.fields().filter_map(decode)
+    }
+
+    /// Its elements. Each member of a sorted set is followed by its score.
+    pub fn parts(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let mut packed = self.packed;
+        std::iter::from_fn(move || take_bytes(&mut packed))
+    }
+
+    /// About the memory that it takes.
+    pub fn bytes(&self) -> usize {
+        self.key.len() + self.packed.len()
+    }
+
+    /// Whether it is in doubt at this Unix time.
+    pub fn is_in_doubt(&self, now_ms: u64) -> bool {
+        Duration::from_millis(now_ms.saturating_sub(self.popped_ms)) >= IN_DOUBT_AFTER
+    }
+
+    fn decode(tag: u64, mut value: &'a [u8]) -> Option<Self> {
+        let input = &mut value;
+        Some(UnackedPop {
+            tag,
+            revision: take_number(input)?,
+            popped_ms: take_number(input)?,
+            expires_ms: take_number(input)?,
+            db: take_u8(input)?,
+            origin: *Origin::ALL.get(usize::from(take_u8(input)?))?,
+            key: take_bytes(input)?,
+            packed: value,
+        })
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let mut value = Vec::with_capacity(32 + self.bytes());
+        for number in [self.revision, self.popped_ms, self.expires_ms] {
+            put_number(number, &mut value);
+        }
+        value.put_slice(&[self.db, self.origin as u8]);
+        put_bytes(self.key, &mut value);
+        value.put_slice(self.packed);
+        value
+    }
+}
+
+// Changes the hash of unacknowledged pops: notes one, forgets some, or puts their elements back.
+
+fn open(draft: &mut Draft<'_>) -> Result<Open<Hash>, Reply> {
+    draft.within(CHANNELS_DB, |draft| draft.open(&UNACKED))
+}
+
+fn save(draft: &mut Draft<'_>, unacked: Open<Hash>) -> Result<(), Reply> {
+    draft.within(CHANNELS_DB, |draft| draft.save(unacked))
+}
+
+/// Keeps the elements in `reply`, which these words have just got.
+pub(crate) fn keep(
+    draft: &mut Draft<'_>,
+    tag: u64,
+    words: &[Bytes],
+    reply: &Reply,
+) -> Result<(), Reply> {
+    let origin = Origin::of(words).filter(|_| draft.version() >= DELIVERY_TAGS);
+    let (Some(origin), Reply::Array(parts)) = (origin, reply) else { return Ok(()) };
+    let [Reply::Bulk(key), elements @ ..] = &parts[..] else { return Ok(()) };
+    let mut packed = Vec::new();
+    pack(elements, &mut packed);
+    let pop = UnackedPop {
+        tag,
+        revision: draft.revision(),
+        popped_ms: draft.now_ms().cast_unsigned(),
+        expires_ms: draft.stored_expiry_ms(key).map_or(0, i64::cast_unsigned),
+        db: draft.db(),
+        origin,
+        key,
+        packed: &packed,
+    };
+    let mut unacked = open(draft)?;
+    unacked.insert(&tag.to_be_bytes(), &pop.encode());
+    save(draft, unacked)
+}
+
+fn pack(parts: &[Reply], out: &mut Vec<u8>) {
+    for part in parts {
+        match part {
+            Reply::Bulk(bytes) | Reply::Double(bytes) => put_bytes(bytes, out),
+            Reply::Array(inner) => pack(inner, out),
+            _ => {}
+        }
+    }
+}
+
+/// Forgets the pops with the tags `acked`, and puts back the elements of those with the tags
+/// `requeued`. Returns the number of those that were there, and are gone now.
+///
+/// A pop whose key has another type meanwhile stays.
+fn settle_pops(draft: &mut Draft<'_>, acked: &[u64], requeued: &[u64]) -> Result<usize, Reply> {
+    let mut unacked = open(draft)?;
+    let mut settled = Vec::from(acked);
+    let find = |tag: &u64| UnackedPop::decode(*tag, unacked.get(&tag.to_be_bytes())?);
+    let mut pops = Vec::from_iter(requeued.iter().filter_map(find));
+    // The last one first, so that a list gets its order back.
+    pops.sort_unstable_by_key(|pop| Reverse((pop.revision, pop.tag)));
+    pops.dedup_by_key(|pop| pop.tag);
+    for pop in pops {
+        draft.spend(pop.bytes())?;
+        match draft.within(pop.db, |draft| put_back(draft, &pop)) {
+            Ok(()) => settled.push(pop.tag),
+            Err(error) if error == WRONG_TYPE => {}
+            Err(error) => return Err(error),
+        }
+    }
+    let mut count = 0;
+    for tag in settled {
+        draft.step()?;
+        count += usize::from(unacked.remove(&tag.to_be_bytes()));
+    }
+    save(draft, unacked).map(|()| count)
+}
+
+/// A member that was added again meanwhile keeps its new score. A key that the pop has emptied gets
+/// its expiry back.
+fn put_back(draft: &mut Draft<'_>, pop: &UnackedPop<'_>) -> Result<(), Reply> {
+    let key = Bytes::copy_from_slice(pop.key);
+    let mut parts = Vec::from_iter(pop.parts());
+    let is_new = draft.peek(&key).is_none();
+    if pop.origin == Origin::SortedSet {
+        let mut set = draft.open::<SortedSet>(&key)?;
+        for [member, score] in parts.as_chunks().0 {
+            draft.spend(set.lookup_bytes(member))?;
+            if let (None, Some(score)) = (set.score(member), double::parse(score)) {
+                set.insert(member, score);
+            }
+        }
+        draft.save_as("zadd", set)?;
+    } else {
+        let mut list = draft.open::<List>(&key)?;
+        let is_left = pop.origin == Origin::Left;
+        parts.reverse();
+        list.push(if is_left { End::Left } else { End::Right }, &parts);
+        draft.save_as(if is_left { "lpush" } else { "rpush" }, list)?;
+    }
+    if is_new && pop.expires_ms != 0 {
+        draft.set_expiry(&key, Some(pop.expires_ms.cast_signed()));
+    }
+    Ok(())
+}
+
+/// The tags of the pops that `is_wanted` chooses.
+fn tags_of(
+    draft: &mut Draft<'_>,
+    is_wanted: impl Fn(&UnackedPop<'_>, &mut usize) -> bool,
+) -> Result<Vec<u64>, Reply> {
+    let unacked = open(draft)?;
+    let mut tags = Vec::new();
+    for pop in UnackedPop::all(&unacked) {
+        let mut work_bytes = 64;
+        tags.extend(is_wanted(&pop, &mut work_bytes).then_some(pop.tag));
+        draft.spend(work_bytes)?;
+    }
+    Ok(tags)
+}
+
+/// Forgets the pops of databases that are flushed.
+pub(crate) fn forget(draft: &mut Draft<'_>, databases: &Range<u8>) -> Result<(), Reply> {
+    let tags = tags_of(draft, |pop, _| databases.contains(&pop.db))?;
+    settle_pops(draft, &tags, &[]).map(drop)
+}
+
+/// Lets the pops of two databases that are swapped follow their keys.
+pub(crate) fn swap(draft: &mut Draft<'_>, [one, other]: [u8; 2]) -> Result<(), Reply> {
+    let before = open(draft)?;
+    let mut unacked = open(draft)?;
+    for pop in UnackedPop::all(&before) {
+        draft.spend(before.lookup_bytes() + pop.bytes())?;
+        if [one, other].contains(&pop.db) {
+            let db = if pop.db == one { other } else { one };
+            unacked.insert(&pop.tag.to_be_bytes(), &UnackedPop { db, ..pop }.encode());
+        }
+    }
+    save(draft, unacked)
+}

@@ -1,0 +1,224 @@
+//! The values of settings that are more than a number or a switch.
+
+use std::fmt;
+use std::str::FromStr;
+
+use crate::operation::{DATABASES, ItemType};
+use crate::version::COLLECTIONS;
+
+/// What a leader does when a write would exceed the memory limit.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub enum EvictionPolicy {
+    /// It refuses the write.
+    #[default]
+    None,
+    /// It evicts the least recently used items.
+    Lru,
+    /// It evicts only items with a deadline, and refuses the write if there are none.
+    VolatileLru,
+}
+
+impl EvictionPolicy {
+    /// Its name as Redis's `maxmemory-policy`.
+    pub fn redis_name(self) -> &'static str {
+        match self {
+            EvictionPolicy::None => "noeviction",
+            EvictionPolicy::Lru => "allkeys-lru",
+            EvictionPolicy::VolatileLru => "volatile-lru",
+        }
+    }
+
+    /// Whether any item may be evicted.
+    #[inline]
+    pub fn evicts(self) -> bool {
+        self != EvictionPolicy::None
+    }
+}
+
+impl fmt::Display for EvictionPolicy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            EvictionPolicy::None => "none",
+            EvictionPolicy::Lru => "lru",
+            EvictionPolicy::VolatileLru => "volatile-lru",
+        })
+    }
+}
+
+impl FromStr for EvictionPolicy {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let text = text.to_ascii_lowercase();
+        [EvictionPolicy::None, EvictionPolicy::Lru, EvictionPolicy::VolatileLru]
+            .into_iter()
+            .find(|policy| policy.to_string() == text || policy.redis_name() == text)
+            .ok_or("write none (or noeviction), lru (or allkeys-lru), or volatile-lru")
+    }
+}
+
+// The value of `return-in-doubt`.
+
+const MAX_TEXT_BYTES: usize = 4096;
+
+/// Prefixes of keys, written with commas between them. A `*` at the end of one means nothing, so `*`
+/// alone stands for all keys.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Prefixes(Vec<String>);
+
+impl Prefixes {
+    /// Whether the key has one of them.
+    pub fn cover(&self, key: &[u8]) -> bool {
+        self.0.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
+    }
+}
+
+impl FromStr for Prefixes {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if text.len() > MAX_TEXT_BYTES {
+            return Err("the prefixes have at most 4096 bytes together");
+        }
+        let words = text.split(',').map(str::trim).filter(|word| !word.is_empty());
+        let prefixes = Vec::from_iter(words.map(|it| it.trim_end_matches('*').to_owned()));
+        match prefixes.iter().any(|it| it.contains('*') || it.contains(char::is_control)) {
+            true => Err("write the beginnings of keys, such as queue:,celery, or * for all keys"),
+            false => Ok(Prefixes(prefixes)),
+        }
+    }
+}
+
+impl fmt::Display for Prefixes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let words = self.0.iter().map(|prefix| if prefix.is_empty() { "*" } else { prefix });
+        f.write_str(&Vec::from_iter(words).join(","))
+    }
+}
+
+// The values of the setting `notify-keyspace-events`, and the messages that it asks for.
+
+/// The letter of each bit, in the order in which Redis prints them.
+const LETTERS: &str = "g$lshzxetdnKE";
+
+/// `A` stands for the letters up to `d`, which is for modules and has no events here.
+const ALL: u16 = (1 << 10) - 1;
+const KEYSPACE: u16 = 1 << 11;
+const KEYEVENT: u16 = 1 << 12;
+
+/// A class of keyspace notifications. Its number is the place of its letter.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[allow(missing_docs, reason = "the names say it")]
+pub enum Class {
+    Generic,
+    String,
+    List,
+    Set,
+    Hash,
+    SortedSet,
+    Expired,
+    Evicted,
+    Stream,
+    New = 10,
+}
+
+impl From<ItemType> for Class {
+    fn from(item_type: ItemType) -> Class {
+        match item_type {
+            ItemType::String => Class::String,
+            ItemType::List => Class::List,
+            ItemType::Set => Class::Set,
+            ItemType::Hash => Class::Hash,
+            ItemType::SortedSet => Class::SortedSet,
+            ItemType::Stream => Class::Stream,
+        }
+    }
+}
+
+/// Which keyspace notifications are published. The default is none.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct KeyspaceEvents(u16);
+
+impl KeyspaceEvents {
+    /// Those of a cluster that writes this format. Earlier formats have no messages.
+    #[inline]
+    #[must_use]
+    pub fn in_format(self, version: u32) -> Self {
+        if version >= COLLECTIONS { self } else { KeyspaceEvents(0) }
+    }
+
+    /// Whether either kind of channel is chosen.
+    #[inline]
+    pub fn is_on(self) -> bool {
+        self.0 & (KEYSPACE | KEYEVENT) != 0
+    }
+
+    /// Whether the events of this class are published.
+    #[inline]
+    pub fn has(self, class: Class) -> bool {
+        self.is_on() && self.0 & 1 << class as u16 != 0
+    }
+
+    /// Calls `publish` with the channel and the payload of each message about an event.
+    #[cold]
+    pub fn announce(
+        self,
+        (class, event): (Class, &str),
+        (db, key): (u8, &[u8]),
+        publish: &mut dyn FnMut(&[u8], &[u8]),
+    ) {
+        let event = event.as_bytes();
+        let kinds =
+            [(KEYSPACE, b"__keyspace@", key, event), (KEYEVENT, b"__keyevent@", event, key)];
+        for (bit, start, name, payload) in kinds {
+            if self.0 & bit != 0 && self.has(class) && db < DATABASES {
+                let mut digits = itoa::Buffer::new();
+                publish(&[start, digits.format(db).as_bytes(), b"__:", name].concat(), payload);
+            }
+        }
+    }
+}
+
+impl fmt::Display for KeyspaceEvents {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (start, bits) = if self.0 & ALL == ALL { ("A", self.0 & !ALL) } else { ("", self.0) };
+        let letters = LETTERS.char_indices().filter(|(place, _)| bits & 1 << place != 0);
+        write!(f, "{start}{}", String::from_iter(letters.map(|(_, letter)| letter)))
+    }
+}
+
+impl FromStr for KeyspaceEvents {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let bits = text.chars().try_fold(0, |bits, letter| match (letter, LETTERS.find(letter)) {
+            (_, Some(place)) => Ok(bits | 1 << place),
+            ('A', _) => Ok(bits | ALL),
+            ('m', _) => Err("this store publishes no key misses: leave out the class 'm'"),
+            _ => Err("Invalid event class character. Use 'Ag$lshzxeKEtdn'."),
+        });
+        bits.map(KeyspaceEvents)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn they_are_read_as_people_type_them() {
+        for (typed, kept, covered) in [
+            ("", "", 0),
+            ("queue:", "queue:", 1),
+            (" queue:* , celery,", "queue:,celery", 2),
+            ("*", "*", 3),
+        ] {
+            let prefixes: Prefixes = typed.parse().unwrap();
+            let keys = [&b"queue:a"[..], b"celery", b"tokens"];
+            assert_eq!(keys.iter().filter(|key| prefixes.cover(key)).count(), covered);
+            assert_eq!(prefixes.to_string(), kept);
+            assert_eq!(kept.parse(), Ok(prefixes));
+        }
+        assert!("a*b".parse::<Prefixes>().is_err());
+    }
+}

@@ -1,0 +1,318 @@
+//! Sizes and times as people write them.
+
+use std::time::Duration;
+
+use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
+
+// Sizes: `2048`, `512k`, `64mb`, `1.5 GiB`. All units are powers of 1024, as in memcached.
+
+const MIB: u64 = 1 << 20;
+
+/// The first letters of the units, from 1024 bytes on.
+const SIZE_UNITS: [&str; 5] = ["k", "m", "g", "t", "p"];
+
+/// From here on, a memory limit without a unit was meant as bytes: as MiB, it would be 8 TiB.
+const ABSURD_MIB: u64 = 8 << 20;
+
+/// Digits of a fraction that are read. More could not change the number of bytes.
+const MAX_DECIMALS: usize = 18;
+
+/// Parses a number of bytes. `k`, `kb`, `Ki` and `KiB` are all 1024 bytes, and so on up to `p`.
+///
+/// # Errors
+/// The text is not a size, or the size is too large for 64 bits.
+pub fn size(text: &str) -> Result<u64, String> {
+    let typed = text.trim();
+    let (number, unit) = typed.split_at(typed.find(char::is_alphabetic).unwrap_or(typed.len()));
+    let number = number.trim_end().strip_prefix('+').unwrap_or(number.trim_end());
+    let (whole, decimals) = number.split_once('.').unwrap_or((number, ""));
+    let is_number = !matches!(number, "" | ".")
+        && whole.bytes().chain(decimals.bytes()).all(|byte| byte.is_ascii_digit());
+    // `1.024` bytes has a separator of thousands, or lacks its unit.
+    let unit = unit_bytes(unit).filter(|unit| is_number && (*unit > 1 || whole == number));
+    let Some(unit) = unit else {
+        return Err(format!("`{text}` is not a size: write it like 512k, 64m or 1.5g"));
+    };
+    times(whole, decimals, unit).ok_or_else(|| format!("`{text}` is too large"))
+}
+
+fn unit_bytes(unit: &str) -> Option<u64> {
+    let unit = unit.to_ascii_lowercase();
+    let prefix = ["bytes", "byte", "b"].iter().find_map(|bytes| unit.strip_suffix(bytes));
+    match prefix.unwrap_or(&unit) {
+        "" => Some(1),
+        prefix => {
+            let letter = prefix.strip_suffix('i').unwrap_or(prefix);
+            Some(1024 << (10 * SIZE_UNITS.iter().position(|known| *known == letter)?))
+        }
+    }
+}
+
+/// Multiplies a decimal number. It rounds up, so that no size becomes 0, which often means no limit.
+fn times(whole: &str, decimals: &str, unit: u64) -> Option<u64> {
+    let whole = format!("0{whole}").parse::<u64>().ok()?.checked_mul(unit)?;
+    let decimals = &decimals[..decimals.len().min(MAX_DECIMALS)];
+    let part = format!("0{decimals}").parse::<u128>().ok()? * u128::from(unit);
+    whole.checked_add(part.div_ceil(10_u128.pow(decimals.len() as u32)).try_into().ok()?)
+}
+
+/// Writes a size in the largest unit that is exact: `64m`, `1536k`, `1000`. [`size`] reads it back.
+pub fn size_text(bytes: u64) -> String {
+    match (bytes.trailing_zeros() as usize / 10).min(SIZE_UNITS.len()) {
+        steps if steps == 0 || bytes == 0 => bytes.to_string(),
+        steps => format!("{}{}", bytes >> (10 * steps), SIZE_UNITS[steps - 1]),
+    }
+}
+
+/// Parses a memory limit, and returns it in bytes; 0 is no limit. A number without a unit counts
+/// MiB, as memcached's `-m` does.
+///
+/// # Errors
+/// The text is not a size, is less than 1 MiB, or is a number that can only be meant as bytes.
+pub fn memory_limit(text: &str) -> Result<u64, String> {
+    let (typed, bytes) = (text.trim(), size(text)?);
+    match (typed.contains(char::is_alphabetic), bytes) {
+        (false, ABSURD_MIB..) => Err(format!(
+            "a number without a unit counts MiB, so `{typed}` is more memory than a machine has: \
+             for {typed} bytes, write {}",
+            memory_limit_text(bytes)
+        )),
+        (false, mib) => Ok(mib * MIB),
+        (true, 1..MIB) => Err(format!("`{typed}` is too small: at least 1m, or 0 for no limit")),
+        (true, bytes) => Ok(bytes),
+    }
+}
+
+/// Writes a memory limit in bytes so that [`memory_limit`] reads it back: `64m`, `1500000b`, `0`.
+pub fn memory_limit_text(bytes: u64) -> String {
+    match bytes.is_multiple_of(1024) {
+        true => size_text(bytes),
+        false => format!("{bytes}b"),
+    }
+}
+
+// Lengths of time: `500ms`, `5s`, `1.5m`, `1h30m`, `2 days`, `PT5S`. A day has 24 hours.
+// Points in time: `2026-03-01T12:00:00Z`, `@1772366400`.
+
+/// Longest time of an option, so that sums of times do not overflow.
+const LONGEST: Duration = Duration::from_secs(366 * 24 * 3600);
+
+/// The units that are written, with their lengths in nanoseconds.
+const TIME_UNITS: [(&str, u128); 7] = [
+    ("d", 86_400_000_000_000),
+    ("h", 3_600_000_000_000),
+    ("m", 60_000_000_000),
+    ("s", 1_000_000_000),
+    ("ms", 1_000_000),
+    ("us", 1_000),
+    ("ns", 1),
+];
+
+/// Parses a time of at most a year. Only 0 needs no unit.
+///
+/// # Errors
+/// The text is not a time, or is longer than a year.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    match long_duration(text)? {
+        duration if duration <= LONGEST => Ok(duration),
+        _ => Err(format!("`{text}` is more than a year")),
+    }
+}
+
+/// Like [`duration`], without the limit of a year.
+///
+/// # Errors
+/// The text is not a time.
+pub fn long_duration(text: &str) -> Result<Duration, String> {
+    let typed = text.trim();
+    if typed == "0" {
+        return Ok(Duration::ZERO);
+    }
+    if typed.strip_suffix('M').is_some_and(|number| number.trim_end().parse::<f64>().is_ok()) {
+        return Err(format!("`{text}` may be minutes or months: write it like 5m or 30d"));
+    }
+    let zero = if typed.starts_with('.') { "0" } else { "" };
+    let plain = format!("{zero}{}", typed.to_ascii_lowercase());
+    let signed = plain.parse::<SignedDuration>().ok().or_else(|| with_days(&plain));
+    let duration = signed.and_then(|signed| Duration::try_from(signed).ok());
+    duration.ok_or_else(|| format!("`{text}` is not a time: write it like 50ms, 5s, 2m, 1h or 7d"))
+}
+
+/// Parses a time with days or weeks, such as `1d12h` or `1.5d`. Months and years have no fixed length.
+fn with_days(text: &str) -> Option<SignedDuration> {
+    if let Ok(span) = text.parse::<Span>() {
+        return span.to_duration(SpanRelativeTo::days_are_24_hours()).ok();
+    }
+    // The library knows fractions only of hours and less.
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic)?);
+    let hours = match unit {
+        "d" | "day" | "days" => 24,
+        "w" | "week" | "weeks" => 7 * 24,
+        _ => return None,
+    };
+    format!("{number}h").parse::<SignedDuration>().ok()?.checked_mul(hours)
+}
+
+/// Writes a time in the largest unit that is exact: `90s`, `2h`, `0`. [`duration`] reads it back.
+pub fn duration_text(duration: Duration) -> String {
+    let nanos = duration.as_nanos();
+    match TIME_UNITS.iter().find(|(_, length)| nanos > 0 && nanos.is_multiple_of(*length)) {
+        Some((unit, length)) => format!("{}{unit}", nanos / length),
+        None => "0".to_owned(),
+    }
+}
+
+/// Parses a point in time: RFC 3339, or `@` and seconds since 1970, whole or with a fraction.
+pub fn point_in_time(text: &str) -> Option<Timestamp> {
+    let Some(seconds) = text.trim().strip_prefix('@') else { return text.trim().parse().ok() };
+    let is_number = seconds.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+    let seconds: SignedDuration = format!("{seconds}s").parse().ok().filter(|_| is_number)?;
+    Timestamp::from_duration(seconds).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn units_are_powers_of_1024_however_they_are_spelled() {
+        for text in [
+            "2m",
+            "2M",
+            "2mb",
+            "2MB",
+            "2Mb",
+            "2Mi",
+            "2MiB",
+            "2 MB",
+            " 2m\r\n",
+            "+2m",
+            "2.0m",
+            "2.m",
+            "2048k",
+            "2048 KiB",
+            "2097152",
+            "2097152b",
+            "2097152 bytes",
+            "2\u{a0}MB",
+            "2MByte",
+        ] {
+            assert_eq!(size(text), Ok(2 << 20), "{text:?}");
+        }
+        for (text, bytes) in
+            [("1.5g", 3 << 29), (".5k", 512), ("0.1k", 103), ("1T", 1 << 40), ("0", 0), ("0g", 0)]
+        {
+            assert_eq!(size(text), Ok(bytes), "{text}");
+        }
+    }
+
+    #[test]
+    fn what_could_be_misread_is_refused() {
+        for bad in [
+            "", "m", ".m", "-1", "1,5g", "1,024", "1.024", "1 024", "1e6", "0x10", "1.2.3m", "2mm",
+            "2 megs", "2ib", "50%", "1g512m", "２m",
+        ] {
+            assert!(size(bad).unwrap_err().contains("write it like 512k"), "{bad}");
+        }
+        for huge in ["99999999999999999999", "16384p", "18446744073709551615k"] {
+            assert!(size(huge).unwrap_err().contains("too large"), "{huge}");
+        }
+    }
+
+    #[test]
+    fn a_memory_limit_without_a_unit_counts_mib() {
+        for (text, mib) in [("64", 64), ("64mb", 64), ("1G", 1024), ("0", 0), ("1048576", 1 << 20)]
+        {
+            assert_eq!(memory_limit(text), Ok(mib << 20), "{text}");
+        }
+        for (bad, advice) in [
+            ("1073741824", "for 1073741824 bytes, write 1g"),
+            ("1000000000", "write 1000000000b"),
+            ("64k", "at least 1m"),
+            ("1.5", "1.5g"),
+        ] {
+            assert!(memory_limit(bad).unwrap_err().contains(advice), "{bad}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn what_is_written_is_read_back(number: u64, shift in 0..64) {
+            let bytes = number << shift;
+            prop_assert_eq!(size(&size_text(bytes)), Ok(bytes));
+            let limit = bytes.max(MIB);
+            prop_assert_eq!(memory_limit(&memory_limit_text(limit)), Ok(limit));
+        }
+    }
+
+    #[test]
+    fn times_have_units() {
+        for (text, ms) in [
+            ("50ms", 50),
+            ("50MS", 50),
+            ("5s", 5000),
+            (" 5 S\r\n", 5000),
+            ("5 Seconds", 5000),
+            (".5s", 500),
+            ("1.5m", 90_000),
+            ("1min 30sec", 90_000),
+            ("PT1M30S", 90_000),
+            ("00:01:30", 90_000),
+            ("2H", 7_200_000),
+            ("1H30M", 5_400_000),
+            ("0", 0),
+        ] {
+            assert_eq!(duration(text), Ok(Duration::from_millis(ms)), "{text:?}");
+        }
+        for (text, hours) in [
+            ("1D", 24),
+            ("1d12h", 36),
+            ("0.5d", 12),
+            ("1.5 days", 36),
+            ("2 days", 48),
+            ("1w", 168),
+            ("0.5w", 84),
+            ("P1D", 24),
+        ] {
+            assert_eq!(duration(text), Ok(Duration::from_secs(hours * 3600)), "{text}");
+        }
+    }
+
+    #[test]
+    fn times_that_could_be_misread_are_refused() {
+        for bad in [
+            "",
+            "5",
+            "s",
+            "d",
+            "-1d",
+            "-1s",
+            "1mo",
+            "1y",
+            "P1M",
+            "infd",
+            "1h1d",
+            "5 parsecs",
+            "nan",
+            "1e300s",
+            "1:30",
+            "1h ago",
+        ] {
+            assert!(duration(bad).unwrap_err().contains("write it like"), "{bad}");
+        }
+        assert!(duration("6M").unwrap_err().contains("minutes or months"));
+        assert!(duration("367d").unwrap_err().contains("more than a year"));
+        assert_eq!(long_duration("730d"), Ok(Duration::from_secs(730 * 86_400)));
+    }
+
+    proptest! {
+        #[test]
+        fn times_are_read_back(count in 0..u64::MAX, unit in 0..TIME_UNITS.len()) {
+            let length = TIME_UNITS[unit].1 as u64;
+            let time = Duration::from_nanos(count % (LONGEST.as_nanos() as u64 / length) * length);
+            prop_assert_eq!(duration(&duration_text(time)), Ok(time));
+        }
+    }
+}

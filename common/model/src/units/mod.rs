@@ -1,4 +1,0 @@
-//! Sizes and times as people write them.
-
-pub mod size;
-pub mod time;

@@ -1,0 +1,411 @@
+//! `XREAD` of changes: its words become the polls of a watch, and their events become the entries
+//! of streams. An `XREAD` of stored streams is an ordinary command, and does not come here.
+//!
+//! ```text
+//! XREAD [COUNT n] [BLOCK ms] STREAMS changes:PREFIX... ID...
+//! ```
+//!
+//! An id is `REVISION-NUMBER`, `REVISION`, `$` for now, or `list` for the items as they are.
+
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use model::commands::{NOT_AN_INTEGER, SYNTAX_ERROR, entry_fields, integer, stream_prefix};
+use model::limits::{MAX_READ_REPLY_BYTES, MAX_REPLY_BYTES, MAX_WATCHED_PREFIXES};
+use model::operation::{Event, EventFormat, EventId, Events};
+use model::request::poll::{EventsAnswer, EventsPoll};
+use model::request::watch::{ListItems, Page, narrow};
+use model::transaction::{REPLY_TOO_LARGE, Reply, ReplyForm, Transaction};
+
+use super::encode::put_number;
+use crate::Replies;
+
+/// A quiet stream gets a bookmark once it is so many revisions behind the events of another.
+const MOST_BEHIND: u64 = 16;
+
+const UNBALANCED: Reply = Reply::fixed_error(
+    "ERR Unbalanced 'xread' list of streams: for each stream key an ID or '$' must be specified.",
+);
+
+const INVALID_ID: Reply =
+    Reply::fixed_error("ERR Invalid stream ID specified as stream command argument");
+
+/// An `XREAD` of a client.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Xread {
+    db: u8,
+    streams: Vec<Stream>,
+    count: u32,
+    /// How long it waits for an event.
+    pub block: Duration,
+    form: ReplyForm,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Stream {
+    name: Bytes,
+    prefix: Bytes,
+    start: Start,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Start {
+    After(EventId),
+    Now,
+    List,
+}
+
+impl Stream {
+    fn after(&self) -> EventId {
+        if let Start::After(id) = self.start { id } else { EventId::default() }
+    }
+}
+
+impl Xread {
+    /// The `XREAD` that a transaction is, within its scope. `None` if it is none.
+    pub fn of(transaction: &Transaction) -> Option<Result<Xread, Reply>> {
+        let words: Vec<_> = transaction.standalone("xread")?.skip(1).collect();
+        Some(Xread::parse(transaction, &words))
+    }
+
+    fn parse(transaction: &Transaction, mut words: &[&[u8]]) -> Result<Xread, Reply> {
+        let (db, form) = (transaction.parts().db, transaction.form);
+        let mut read = Xread { db, streams: Vec::new(), count: 0, block: Duration::ZERO, form };
+        let (names, ids) = loop {
+            let [option, value, rest @ ..] = words else { return Err(SYNTAX_ERROR) };
+            match &option.to_ascii_lowercase()[..] {
+                b"streams" if rest.len() % 2 == 0 => return Err(UNBALANCED),
+                b"streams" => break words[1..].split_at(words.len() / 2),
+                b"block" => read.block = block(value)?,
+                b"count" => {
+                    let count = integer(value).ok_or(NOT_AN_INTEGER)?;
+                    read.count = count.clamp(0, u32::MAX.into()) as u32;
+                }
+                _ => return Err(SYNTAX_ERROR),
+            }
+            words = rest;
+        };
+        if names.len() > MAX_WATCHED_PREFIXES {
+            return Err(Reply::error(format!(
+                "ERR XREAD takes at most {MAX_WATCHED_PREFIXES} streams"
+            )));
+        }
+        for (name, id) in names.iter().zip(ids) {
+            let prefix = narrow(stream_prefix(name)?, &transaction.scope)?;
+            let start = match *id {
+                b"$" => Start::Now,
+                id if !id.eq_ignore_ascii_case(b"list") => {
+                    Start::After(EventId::parse(id).ok_or(INVALID_ID)?)
+                }
+                _ if names.len() == 1 => Start::List,
+                _ => {
+                    return Err(Reply::fixed_error(
+                        "ERR the id 'list' is for one stream at a time",
+                    ));
+                }
+            };
+            read.streams.push(Stream { name: Bytes::copy_from_slice(name), prefix, start });
+        }
+        Ok(read)
+    }
+
+    /// The steps of its listing, if that is what it does.
+    pub fn listing(&self) -> Option<Listing> {
+        let stream = self.streams.first().filter(|stream| stream.start == Start::List)?;
+        let list = ListItems {
+            db: self.db,
+            prefix: stream.prefix.clone(),
+            after: None,
+            ..ListItems::default()
+        };
+        Some(Listing::new(self.clone(), list))
+    }
+
+    /// Whether it has the id `$`.
+    pub fn needs_now(&self) -> bool {
+        self.streams.iter().any(|stream| stream.start == Start::Now)
+    }
+
+    /// Lets `$` stand for this place.
+    pub fn set_now(&mut self, now: EventId) {
+        let streams = self.streams.iter_mut().filter(|stream| stream.start == Start::Now);
+        streams.for_each(|stream| stream.start = Start::After(now));
+    }
+
+    /// Whether both ask for the same events.
+    pub fn repeats(&self, other: &Xread) -> bool {
+        self.db == other.db && self.streams == other.streams
+    }
+
+    /// Its first poll, which does not wait.
+    pub fn poll(&self) -> EventsPoll {
+        EventsPoll {
+            format: EventFormat::V5,
+            db: self.db,
+            prefixes: self.streams.iter().map(|stream| stream.prefix.clone()).collect(),
+            after: self.streams.iter().map(Stream::after).min().unwrap_or_default(),
+            count: self.count,
+            wait: Duration::ZERO,
+        }
+    }
+
+    /// The reply after a poll. `None` if there is nothing to tell.
+    ///
+    /// A stream without events gets a bookmark before the client's id is too old. So a client that
+    /// always asks with the last id that it got can watch a quiet prefix for ever. Beside a stream
+    /// with events, it gets one sooner: the next poll begins at the oldest id.
+    ///
+    /// # Errors
+    /// The reply would be too large.
+    pub fn encode_events(&self, polled: &EventsAnswer) -> Result<Option<BytesMut>, Reply> {
+        let events = |stream| self.events_of(stream, polled.events());
+        let mut news: Vec<_> = self.streams.iter().map(|it| (it, events(it).count())).collect();
+        let has_events = news.iter().any(|(_, count)| *count > 0);
+        news.retain(|(stream, count)| {
+            let is_at_risk = polled.is_current && stream.after() < polled.at_risk_before;
+            let behind = polled.through.revision.saturating_sub(stream.after().revision);
+            *count > 0 || is_at_risk || (has_events && behind > MOST_BEHIND)
+        });
+        if news.is_empty() {
+            return Ok(None);
+        }
+        let mut out = self.begin(news.len(), 2 * polled.encoded.len());
+        for (stream, count) in news {
+            self.begin_stream(stream, count.max(1), &mut out);
+            events(stream).try_for_each(|event| put_event(&event, &mut out))?;
+            if count == 0 {
+                put_bookmark(polled.through, &stream.prefix, &mut out);
+            }
+        }
+        Ok(Some(out))
+    }
+
+    fn events_of<'a>(
+        &self,
+        stream: &'a Stream,
+        events: Events<'a>,
+    ) -> impl Iterator<Item = Event<'a>> + use<'a> {
+        let (db, after) = (self.db, stream.after());
+        let later = events.filter(move |event| event.id > after);
+        later.filter_map(move |event| event.for_prefix(db, &stream.prefix))
+    }
+
+    fn begin(&self, streams: usize, bytes: usize) -> BytesMut {
+        let mut out = BytesMut::with_capacity(256 + bytes);
+        put_number(if self.form == ReplyForm::Resp3 { b'%' } else { b'*' }, streams, &mut out);
+        out
+    }
+
+    fn begin_stream(&self, stream: &Stream, entries: usize, out: &mut BytesMut) {
+        if self.form != ReplyForm::Resp3 {
+            out.put_slice(b"*2\r\n");
+        }
+        put_bulk(&[&stream.name], out);
+        put_number(b'*', entries, out);
+    }
+}
+
+/// `BLOCK 0` waits for ever.
+fn block(word: &[u8]) -> Result<Duration, Reply> {
+    match integer(word) {
+        None => Err(Reply::fixed_error("ERR timeout is not an integer or out of range")),
+        Some(..0) => Err(Reply::fixed_error("ERR timeout is negative")),
+        Some(0) => Ok(Duration::MAX),
+        Some(ms) => Ok(Duration::from_millis(ms.unsigned_abs())),
+    }
+}
+
+fn put_event(event: &Event<'_>, out: &mut BytesMut) -> Result<(), Reply> {
+    let mut fields = 0;
+    entry_fields(event, |_, _| fields += 1);
+    begin_entry(event.id, fields, out);
+    entry_fields(event, |name, value| {
+        put_bulk(&name, out);
+        put_bulk(&[value], out);
+    });
+    if out.len() <= MAX_REPLY_BYTES { Ok(()) } else { Err(REPLY_TOO_LARGE) }
+}
+
+fn put_bookmark(through: EventId, prefix: &[u8], out: &mut BytesMut) {
+    begin_entry(through, 3, out);
+    for word in [&b"event"[..], b"bookmark", b"key", prefix, b"value", b""] {
+        put_bulk(&[word], out);
+    }
+}
+
+#[inline]
+fn begin_entry(id: EventId, fields: usize, out: &mut BytesMut) {
+    let (mut revision, mut number) = (itoa::Buffer::new(), itoa::Buffer::new());
+    out.put_slice(b"*2\r\n");
+    let (revision, number) = (revision.format(id.revision), number.format(id.number));
+    put_bulk(&[revision.as_bytes(), b"-", number.as_bytes()], out);
+    put_number(b'*', 2 * fields, out);
+}
+
+/// One bulk string of these parts.
+#[inline]
+fn put_bulk(parts: &[&[u8]], out: &mut BytesMut) {
+    put_number(b'$', parts.iter().map(|part| part.len()).sum::<usize>(), out);
+    parts.iter().filter(|part| !part.is_empty()).for_each(|part| out.extend_from_slice(part));
+    out.extend_from_slice(b"\r\n");
+}
+
+// `XREAD` with the id `list`: one reply from any number of pages.
+//
+// The pages are of different revisions. So before each page, the reply has the events that have
+// changed the keys of the earlier ones:
+//
+// ```text
+// page at 40     events after 40, up to 45     page at 45     the end
+// set a, set b   delete a                      set c, set d   bookmark 45
+// ```
+//
+// **Invariant.** Applied in order, the entries up to a page give the items up to its last key, as of
+// its revision.
+
+const TOO_MANY_ITEMS: Reply = Reply::fixed_error(
+    "STORELIMIT the items of this prefix are too large for one reply: list a longer prefix, or use `client \
+     watch --list`",
+);
+
+/// See the top of this file.
+#[derive(Debug)]
+pub struct Listing {
+    read: Xread,
+    /// The request for the page after the entries so far.
+    list: ListItems,
+    /// The entries so far are current as of this place.
+    place: EventId,
+    /// A page that waits for the events before it.
+    page: Option<Page>,
+    parts: Vec<Bytes>,
+    entries: usize,
+    bytes: usize,
+}
+
+impl Listing {
+    fn new(read: Xread, list: ListItems) -> Self {
+        let place = EventId::default();
+        Listing { read, list, place, page: None, parts: Vec::new(), entries: 0, bytes: 0 }
+    }
+
+    /// The next request.
+    ///
+    /// # Errors
+    /// The reply for the client.
+    pub fn request(&self) -> Result<Transaction, Reply> {
+        match self.page {
+            None => self.list.transaction(),
+            Some(_) => EventsPoll { after: self.place, count: 0, ..self.read.poll() }.transaction(),
+        }
+    }
+
+    /// Takes the answer to that request. Returns the reply for the client once it is complete.
+    ///
+    /// # Errors
+    /// The reply for the client.
+    pub fn handle(&mut self, answer: Reply) -> Result<Option<Replies>, Reply> {
+        let page = if let Some(page) = self.page.take() {
+            self.add_events(&EventsAnswer::of(&answer).ok_or(answer)?, page.revision)?;
+            page
+        } else {
+            Page::of(&answer).ok_or(answer)?
+        };
+        let end = EventId::end_of(page.revision);
+        if self.list.after.is_some() && self.place < end {
+            self.page = Some(page);
+            return Ok(None);
+        }
+        self.add(page.items())?;
+        self.place = end;
+        let last = page.items().last().filter(|_| page.has_more);
+        self.list.after = last.map(|item| Bytes::copy_from_slice(item.key));
+        Ok(self.list.after.is_none().then(|| self.finish()))
+    }
+
+    /// Adds the events up to a revision that concern the keys so far.
+    fn add_events(&mut self, polled: &EventsAnswer, revision: u64) -> Result<(), Reply> {
+        let ListItems { db, prefix, after, .. } = self.list.clone();
+        let events = polled.events().filter_map(|event| event.for_prefix(db, &prefix));
+        self.place = polled.through;
+        self.add(events.filter(|it| it.id.revision <= revision && Some(it.key) <= after.as_deref()))
+    }
+
+    fn add<'a>(&mut self, events: impl Iterator<Item = Event<'a>>) -> Result<(), Reply> {
+        let mut out = BytesMut::new();
+        for event in events {
+            put_event(&event, &mut out)?;
+            self.entries += 1;
+        }
+        self.bytes += out.len();
+        self.parts.push(out.freeze());
+        if self.bytes <= MAX_READ_REPLY_BYTES { Ok(()) } else { Err(TOO_MANY_ITEMS) }
+    }
+
+    fn finish(&mut self) -> Replies {
+        let mut head = self.read.begin(1, 0);
+        self.read.begin_stream(&self.read.streams[0], self.entries + 1, &mut head);
+        let mut bookmark = BytesMut::new();
+        put_bookmark(self.place, &self.list.prefix, &mut bookmark);
+        let mut out = Replies::from(head);
+        self.parts.drain(..).chain([bookmark.freeze()]).for_each(|part| out.append(part));
+        out
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::operation::EventKind::{self, Delete, Set};
+    use model::request::poll::{Answer, Poll};
+    use model::transaction::{Builder, ReplyForm, Shape};
+
+    use super::*;
+
+    fn encoded(events: &[(u64, EventKind, &str)]) -> Bytes {
+        let mut out = Vec::new();
+        for &(revision, kind, key) in events {
+            let id = EventId { revision, number: 0 };
+            Event { id, ..Event::new(kind, 0, key.as_bytes()) }.encode(&mut out);
+        }
+        out.into()
+    }
+
+    #[test]
+    fn the_pages_are_joined_by_the_events_between_them() {
+        let mut builder = Builder::default();
+        builder.then(&["xread", "count", "1", "streams", "changes:", "list"]);
+        let asked =
+            Transaction::new(builder.body(Shape::Single, 0), ReplyForm::Resp2, 100).unwrap();
+        let mut listing = Xread::of(&asked).unwrap().unwrap().listing().unwrap();
+        let page = |revision, key, has_more| {
+            Page { encoded: encoded(&[(revision, Set, key)]), revision, has_more }.into_reply()
+        };
+        assert!(listing.handle(page(40, "b", true)).unwrap().is_none());
+        let next = ListItems::of(&listing.request().unwrap()).unwrap().unwrap();
+        assert_eq!(next.after.unwrap(), "b");
+        let mut reply = listing.handle(page(45, "c", false)).unwrap();
+        for (after, through, events) in [
+            (40, 42, [(41, Delete, "b"), (42, Set, "c")]),
+            (42, 46, [(45, Set, "a"), (46, Delete, "a")]),
+        ] {
+            assert!(reply.is_none());
+            let Some(Ok(Poll::Events(poll))) = Poll::of(&listing.request().unwrap()) else {
+                panic!("a poll follows each page")
+            };
+            assert_eq!(poll.after, EventId::end_of(after));
+            let through = EventId::end_of(through);
+            let polled =
+                EventsAnswer { encoded: encoded(&events), through, ..EventsAnswer::default() };
+            reply = listing.handle(Answer::Events(polled).into_reply()).unwrap();
+        }
+        let text = reply.unwrap().into_text();
+        let words = str::from_utf8(&text).unwrap().split_whitespace();
+        let is_told = |word: &&str| {
+            !word.starts_with('$') && !["event", "key", "value", "*2", "*6"].contains(word)
+        };
+        assert_eq!(
+            words.filter(is_told).collect::<Vec<_>>().join(" "),
+            "*1 changes: *5 40-0 set b 41-0 delete b 45-0 set a 45-0 set c 45-4294967295 bookmark"
+        );
+    }
+}

@@ -1,0 +1,527 @@
+//! Writes payloads and snapshots. Each has the oldest version that can hold its values, so most
+//! servers take it. In memory is at most one node of a stream.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io::{self, BufWriter, Error, Result, Sink, Write};
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+
+use collections::types::{
+    Group, Hash, List, Set, SortedSet, Stream, StreamEntry, StreamId, StringView,
+};
+
+use crate::checksum::crc64;
+use crate::packed::Listpack;
+use crate::snapshot::{DATABASE, DATABASE_SIZES, END, EXPIRY_MS, LIBRARY};
+use crate::stream::COMMON_NAMES;
+
+// Writes a snapshot in two passes over its keys. The first makes an `Outline`, because the
+// version and the sizes of the databases come before the keys.
+
+const BUFFER_BYTES: usize = 64 * 1024;
+
+/// The header, the end and the checksum.
+const FRAME_BYTES: u64 = 9 + 1 + 8;
+
+/// A key with its value.
+#[derive(Debug)]
+pub struct Record<'a> {
+    /// Its database. Those of a snapshot may come in any order.
+    pub db: u8,
+    /// The key.
+    pub key: &'a [u8],
+    /// Its expiry in Unix milliseconds.
+    pub expires_ms: Option<u64>,
+    /// The value.
+    pub value: Value<'a>,
+}
+
+/// For each database, the numbers of its keys and of those that expire.
+type Sizes = BTreeMap<u8, [u64; 2]>;
+
+/// What lies between the header and the end.
+#[derive(Debug)]
+struct Body<W> {
+    out: Output<W>,
+    selected: Option<u8>,
+    /// Those that are not written yet.
+    sizes: Sizes,
+}
+
+impl<W: Write> Body<W> {
+    fn add(&mut self, record: &Record<'_>) -> Result<()> {
+        if self.selected.replace(record.db) != Some(record.db) {
+            self.out.raw(&[DATABASE])?;
+            self.out.number(record.db.into())?;
+            if let Some(sizes) = self.sizes.remove(&record.db) {
+                write_sizes(sizes, &mut self.out)?;
+            }
+        }
+        if record.expires_ms.is_some() {
+            self.out.raw(&[EXPIRY_MS])?;
+            self.out.time(record.expires_ms)?;
+        }
+        record.value.write(Some(record.key), &mut self.out)
+    }
+}
+
+fn write_sizes(sizes: [u64; 2], out: &mut Output<impl Write>) -> Result<()> {
+    out.raw(&[DATABASE_SIZES])?;
+    sizes.into_iter().try_for_each(|size| out.number(size))
+}
+
+/// What must be known about a snapshot before it is written.
+#[derive(Debug)]
+pub struct Outline {
+    body: Body<Sink>,
+    sizes: Sizes,
+}
+
+impl Outline {
+    /// That of a snapshot without keys.
+    pub fn new(format: Format) -> Self {
+        let out = Output::new(io::sink(), format);
+        Outline { body: Body { out, selected: None, sizes: Sizes::new() }, sizes: Sizes::new() }
+    }
+
+    /// Adds a key, unless the format cannot hold it.
+    pub fn add(&mut self, record: &Record<'_>) -> Result<()> {
+        let [keys, expiring] = self.sizes.entry(record.db).or_default();
+        *keys += 1;
+        *expiring += u64::from(record.expires_ms.is_some());
+        self.body.add(record)
+    }
+
+    /// Adds the code of a library of functions.
+    pub fn add_library(&mut self, code: &[u8]) -> Result<()> {
+        self.body.out.library(code)
+    }
+
+    /// The number of keys.
+    pub fn keys(&self) -> u64 {
+        self.sizes.values().map(|[keys, _]| keys).sum()
+    }
+
+    /// The length of the snapshot, if its keys come in the same order.
+    pub fn bytes(&self) -> u64 {
+        let mut out = Output::new(io::sink(), self.body.out.format);
+        for sizes in self.sizes.values() {
+            write_sizes(*sizes, &mut out).expect("a sink takes all bytes");
+        }
+        FRAME_BYTES + out.position + self.body.out.position
+    }
+
+    /// The servers that load the snapshot, in words.
+    pub fn readers(&self) -> &'static str {
+        match self.body.out.version {
+            REDIS_5 => "Redis from 5 on, and Valkey",
+            REDIS_7_0 => "Redis from 7.0 on, and Valkey",
+            REDIS_7_2 => "Redis from 7.2 on, and Valkey",
+            REDIS_7_4 => "Redis from 7.4 on, but not Valkey",
+            REDIS_8_8 => "Redis from 8.8 on, but not Valkey",
+            _ => "Valkey from 9.1 on, but not Redis",
+        }
+    }
+}
+
+/// Writes the keys of an [`Outline`].
+#[derive(Debug)]
+pub struct SnapshotWriter<W: Write>(Body<BufWriter<Summed<W>>>);
+
+impl<W: Write> SnapshotWriter<W> {
+    /// Writes the header.
+    pub fn new(outline: &Outline, out: W) -> Result<Self> {
+        let buffered = BufWriter::with_capacity(BUFFER_BYTES, Summed { out, checksum: 0 });
+        let mut out = Output::new(buffered, outline.body.out.format);
+        let header = match outline.body.out.version {
+            VALKEY_9 => format!("VALKEY{VALKEY_9:03}"),
+            version => format!("REDIS{version:04}"),
+        };
+        out.raw(header.as_bytes())?;
+        Ok(SnapshotWriter(Body { out, selected: None, sizes: outline.sizes.clone() }))
+    }
+
+    /// Writes a key.
+    pub fn add(&mut self, record: &Record<'_>) -> Result<()> {
+        self.0.add(record)
+    }
+
+    /// Writes the code of a library of functions. It may stand between any two keys.
+    pub fn add_library(&mut self, code: &[u8]) -> Result<()> {
+        self.0.out.library(code)
+    }
+
+    /// Writes the end, without which no server loads the snapshot.
+    pub fn finish(mut self) -> Result<()> {
+        self.0.out.raw(&[END])?;
+        let Summed { mut out, checksum } = self.0.out.out.into_inner()?;
+        out.write_all(&checksum.to_le_bytes())?;
+        out.flush()
+    }
+}
+
+#[derive(Debug)]
+struct Summed<W> {
+    out: W,
+    checksum: u64,
+}
+
+impl<W: Write> Write for Summed<W> {
+    fn write(&mut self, bytes: &[u8]) -> Result<usize> {
+        let written = self.out.write(bytes)?;
+        self.checksum = crc64(self.checksum, &bytes[..written]);
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> Result<()> {
+        self.out.flush()
+    }
+}
+
+// The servers for which a snapshot is written.
+
+/// The versions that came with these releases.
+const REDIS_5: u16 = 9;
+const REDIS_7_0: u16 = 10;
+const REDIS_7_2: u16 = 11;
+const REDIS_7_4: u16 = 12;
+const REDIS_8_8: u16 = 14;
+const VALKEY_9: u16 = 80;
+
+/// Decides about the few values that have no form which all servers read.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub enum Format {
+    /// Fields that expire have the form of Redis 7.4.
+    #[default]
+    Redis,
+    /// No field may expire, and consumers lose the times of their last deliveries.
+    Redis70,
+    /// Fields that expire, and the nodes of streams, have the forms of Valkey 9.1.
+    Valkey,
+    /// As the default, but the nodes of streams have the form of Redis 8.8.
+    Redis88,
+}
+
+impl fmt::Display for Format {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Format::Redis => "redis",
+            Format::Redis70 => "redis-7.0",
+            Format::Redis88 => "redis-8.8",
+            Format::Valkey => "valkey",
+        })
+    }
+}
+
+impl FromStr for Format {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> std::result::Result<Self, Self::Err> {
+        let all = [Format::Redis, Format::Redis70, Format::Redis88, Format::Valkey];
+        let found = all.into_iter().find(|it| it.to_string().eq_ignore_ascii_case(text.trim()));
+        found.ok_or("write redis, redis-7.0, redis-8.8 or valkey")
+    }
+}
+
+/// A value to be written.
+#[derive(Debug)]
+pub enum Value<'a> {
+    /// A string.
+    String(StringView<'a>),
+    /// A list.
+    List(List),
+    /// A set.
+    Set(Set),
+    /// A sorted set.
+    SortedSet(SortedSet),
+    /// A hash.
+    Hash {
+        /// Its fields.
+        hash: Hash,
+        /// How far their deadlines are ahead of Redis's times of expiry.
+        ahead_ms: u64,
+    },
+    /// A stream.
+    Stream(Stream),
+}
+
+impl Value<'_> {
+    /// What `DUMP` returns.
+    pub fn payload(&self) -> Vec<u8> {
+        /// The code, a length, the version and the checksum.
+        const FRAME_BYTES: usize = 20;
+        let known_bytes = if let Value::String(string) = self { string.len() } else { 0 };
+        let mut out = Output::new(Vec::with_capacity(known_bytes + FRAME_BYTES), Format::Redis);
+        self.write(None, &mut out).expect("this format has all values, and memory takes all bytes");
+        out.into_payload()
+    }
+
+    fn write(&self, key: Option<&[u8]>, out: &mut Output<impl Write>) -> Result<()> {
+        let mut begin = |code, count| {
+            out.begin((code, REDIS_5), key)?;
+            out.count(count)
+        };
+        match self {
+            Value::String(string) => {
+                begin(0, string.len())?;
+                string.parts(0..string.len()).try_for_each(|part| out.raw(part))
+            }
+            Value::List(list) => {
+                begin(1, list.len())?;
+                list.range(0..list.len()).try_for_each(|element| out.text(element))
+            }
+            Value::Set(set) => {
+                begin(2, set.len())?;
+                set.members().try_for_each(|member| out.text(member))
+            }
+            Value::SortedSet(set) => {
+                begin(5, set.len())?;
+                set.members().try_for_each(|(member, score)| {
+                    out.text(member)?;
+                    out.raw(&score.to_le_bytes())
+                })
+            }
+            Value::Hash { hash, ahead_ms } => write_hash(hash, *ahead_ms, key, out),
+            Value::Stream(stream) => write_stream(stream, key, out),
+        }
+    }
+}
+
+fn write_hash(
+    hash: &Hash,
+    ahead_ms: u64,
+    key: Option<&[u8]>,
+    out: &mut Output<impl Write>,
+) -> Result<()> {
+    let expiry = |name: &[u8]| hash.deadline_ms(name).map(|ms| ms.saturating_sub(ahead_ms));
+    let earliest_ms = hash.fields().filter_map(|(name, _)| expiry(name)).min();
+    match (earliest_ms, out.format) {
+        (None, _) => out.begin((4, REDIS_5), key)?,
+        (Some(_), Format::Valkey) => out.begin((22, VALKEY_9), key)?,
+        (Some(_), Format::Redis | Format::Redis88) => {
+            out.begin((24, REDIS_7_4), key)?;
+            out.time(earliest_ms)?;
+        }
+        (Some(_), Format::Redis70) => {
+            return Err(Error::other(format!(
+                "the hash `{}` has fields that expire, which Redis 7.0 lacks: choose the format \
+                 redis or valkey, or use HPERSIST",
+                key.unwrap_or_default().escape_ascii()
+            )));
+        }
+    }
+    out.count(hash.len())?;
+    for (name, value) in hash.fields() {
+        if let (Some(earliest_ms), Format::Redis | Format::Redis88) = (earliest_ms, out.format) {
+            out.number(expiry(name).map_or(0, |ms| ms - earliest_ms + 1))?;
+        }
+        out.text(name)?;
+        out.text(value)?;
+        if let (Some(_), Format::Valkey) = (earliest_ms, out.format) {
+            out.time(expiry(name))?;
+        }
+    }
+    Ok(())
+}
+
+/// The code of libraries, as `FUNCTION DUMP` returns it.
+pub fn payload_of_libraries<'a>(libraries: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+    let mut out = Output::new(Vec::new(), Format::Redis);
+    for code in libraries {
+        out.library(code).expect("memory takes all bytes");
+    }
+    out.into_payload()
+}
+
+// Writes a stream, in version 2 or 3 of the grammar in `../stream.rs`.
+
+/// A node ends with so many entries or bytes, as by Redis's defaults.
+const NODE_ENTRIES: usize = 100;
+const NODE_BYTES: usize = 4096;
+
+const ALL_IDS: RangeInclusive<StreamId> = StreamId::MIN..=StreamId::MAX;
+
+fn write_stream(stream: &Stream, key: Option<&[u8]>, out: &mut Output<impl Write>) -> Result<()> {
+    // Without these times, a consumer counts as active when it was last seen.
+    let has_active_times = out.format != Format::Redis70
+        && stream.groups().any(|(_, group)| {
+            stream.consumers(&group).any(|(_, it)| it.active_ms != Some(it.seen_ms))
+        });
+    out.begin(if has_active_times { (21, REDIS_7_2) } else { (19, REDIS_7_0) }, key)?;
+    out.count(nodes(stream).count())?;
+    for entries in nodes(stream) {
+        let node = node(&entries, out.format);
+        // Earlier servers must refuse what they would misread.
+        match out.format {
+            Format::Valkey if node.is_at_border => out.version = VALKEY_9,
+            Format::Redis88 if node.is_at_border => out.version = REDIS_8_8,
+            _ => {}
+        }
+        out.text(&raw_id(entries[0].id))?;
+        out.text(&node.finish())?;
+    }
+    out.count(stream.len())?;
+    for id in [stream.last_id(), stream.first_id(), stream.max_deleted_id()] {
+        write_id(id, out)?;
+    }
+    out.number(stream.entries_added())?;
+    out.count(stream.groups().len())?;
+    stream.groups().try_for_each(|(name, group)| {
+        out.text(name)?;
+        write_group(stream, &group, has_active_times, out)
+    })
+}
+
+fn write_group(
+    stream: &Stream,
+    group: &Group,
+    has_active_times: bool,
+    out: &mut Output<impl Write>,
+) -> Result<()> {
+    write_id(group.last_id, out)?;
+    out.number(group.entries_read.unwrap_or(u64::MAX))?;
+    out.count(stream.pending_count(group, None))?;
+    for pending in stream.pending_range(group, None, ALL_IDS) {
+        out.raw(&raw_id(pending.id))?;
+        out.time(Some(pending.delivered_ms))?;
+        out.number(pending.deliveries)?;
+    }
+    out.count(stream.consumers(group).len())?;
+    for (name, consumer) in stream.consumers(group) {
+        out.text(name)?;
+        out.time(Some(consumer.seen_ms))?;
+        if has_active_times {
+            out.time(consumer.active_ms)?;
+        }
+        let mut owned = stream.pending_range(group, Some(&consumer), ALL_IDS);
+        out.count(owned.len())?;
+        owned.try_for_each(|pending| out.raw(&raw_id(pending.id)))?;
+    }
+    Ok(())
+}
+
+fn write_id(id: StreamId, out: &mut Output<impl Write>) -> Result<()> {
+    out.number(id.ms)?;
+    out.number(id.sequence)
+}
+
+/// The entries of each node.
+fn nodes(stream: &Stream) -> impl Iterator<Item = Vec<StreamEntry<'_>>> {
+    let mut entries = stream.range(ALL_IDS);
+    std::iter::from_fn(move || {
+        let mut node = Vec::new();
+        let mut bytes = 0;
+        while node.len() < NODE_ENTRIES && bytes < NODE_BYTES {
+            let Some(entry) = entries.next() else { break };
+            bytes += entry.bytes();
+            node.push(entry);
+        }
+        (!node.is_empty()).then_some(node)
+    })
+}
+
+fn raw_id(id: StreamId) -> [u8; 16] {
+    (u128::from(id.ms) << 64 | u128::from(id.sequence)).to_be_bytes()
+}
+
+/// The listpack of these entries. The first one gives the base id and the common names.
+fn node(entries: &[StreamEntry<'_>], format: Format) -> Listpack {
+    let base = entries[0].id;
+    let names: Vec<_> = entries[0].fields().map(|(name, _)| name).collect();
+    let mut node = Listpack::new(matches!(format, Format::Redis | Format::Redis70));
+    for count in [entries.len(), 0, names.len()] {
+        node.integer(count as u64);
+    }
+    names.iter().for_each(|name| node.text(name));
+    node.integer(0);
+    for entry in entries {
+        let is_common = entry.fields().map(|(name, _)| name).eq(names.iter().copied());
+        let count = entry.fields().count() as u64;
+        node.integer(if is_common { COMMON_NAMES } else { 0 });
+        node.integer(entry.id.ms.wrapping_sub(base.ms));
+        node.integer(entry.id.sequence.wrapping_sub(base.sequence));
+        if !is_common {
+            node.integer(count);
+        }
+        for (name, value) in entry.fields() {
+            if !is_common {
+                node.text(name);
+            }
+            node.text(value);
+        }
+        node.integer(if is_common { count + 3 } else { 2 * count + 4 });
+    }
+    node
+}
+
+// Writes the numbers and strings of `input.rs`.
+
+#[derive(Debug)]
+struct Output<W> {
+    out: W,
+    format: Format,
+    /// The version that the values so far need.
+    version: u16,
+    /// How many bytes it has written.
+    position: u64,
+}
+
+impl<W: Write> Output<W> {
+    fn new(out: W, format: Format) -> Self {
+        Output { out, format, version: REDIS_5, position: 0 }
+    }
+
+    /// Begins a value whose code came with `version`. In a payload, it has no key.
+    fn begin(&mut self, (code, version): (u8, u16), key: Option<&[u8]>) -> Result<()> {
+        self.version = self.version.max(version);
+        self.raw(&[code])?;
+        key.map_or(Ok(()), |key| self.text(key))
+    }
+
+    fn library(&mut self, code: &[u8]) -> Result<()> {
+        self.begin((LIBRARY, REDIS_7_0), None)?;
+        self.text(code)
+    }
+
+    fn raw(&mut self, bytes: &[u8]) -> Result<()> {
+        self.position += bytes.len() as u64;
+        self.out.write_all(bytes)
+    }
+
+    fn number(&mut self, number: u64) -> Result<()> {
+        let bytes = number.to_be_bytes();
+        let (first, rest) = match number {
+            ..0x40 => return self.raw(&bytes[7..]),
+            0x40..0x4000 => (0x40 | bytes[6], 7),
+            0x4000..0x1_0000_0000 => (0x80, 4),
+            _ => (0x81, 0),
+        };
+        self.raw(&[first])?;
+        self.raw(&bytes[rest..])
+    }
+
+    fn count(&mut self, count: usize) -> Result<()> {
+        self.number(count as u64)
+    }
+
+    fn text(&mut self, text: &[u8]) -> Result<()> {
+        self.count(text.len())?;
+        self.raw(text)
+    }
+
+    /// A time in Unix milliseconds, or -1 for none.
+    fn time(&mut self, ms: Option<u64>) -> Result<()> {
+        self.raw(&ms.map_or(-1, |ms| i64::try_from(ms).unwrap_or(i64::MAX)).to_le_bytes())
+    }
+}
+
+impl Output<Vec<u8>> {
+    /// Adds the version and the checksum.
+    fn into_payload(self) -> Vec<u8> {
+        let mut payload = self.out;
+        payload.extend(self.version.to_le_bytes());
+        payload.extend(crc64(0, &payload).to_le_bytes());
+        payload
+    }
+}

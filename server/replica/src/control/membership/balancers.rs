@@ -1,0 +1,434 @@
+//! The [list of load balancers](LbList): who keeps it, and how it travels.
+//!
+//! ```text
+//! load balancer   "I am live, and this is the newest list that I know"   to all servers
+//! leader          changes the list by the rules of `list.rs`, and tells its followers
+//! each server     reports its newest list to all load balancers
+//! ```
+//!
+//! The master is a hint, as all load balancers serve the same data. So it needs no entry in the log,
+//! and can change while no write commits.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use cluster::control::{LbList, LbReport, LbState, ListedLb, OrderOutcome, ToPeer};
+use model::limits::LB_SILENT_AFTER;
+use model::version::LB_LIST;
+use raft::Term;
+
+use crate::control::network::tell_peer;
+use crate::control::{Links, LoadBalancers};
+use crate::requests::{Driver, Now};
+
+/// A server's part in the list of load balancers.
+#[derive(Default, Debug)]
+pub(crate) struct Balancers(ListKeeper);
+
+impl Balancers {
+    /// Takes a load balancer's report, from itself or through a follower.
+    pub(crate) fn handle_report(
+        &mut self,
+        now: Now,
+        report: LbReport,
+        driver: &mut Driver,
+        devices: &mut (impl Links + LoadBalancers),
+    ) {
+        let is_newer = self.0.list.merge(&report.list);
+        let mut has_changed = self.0.handle_report(now.mono(), leads(driver), &report.own);
+        if let Some((term, client)) = leads(driver).zip(report.gone) {
+            has_changed |= self.0.handle_gone(now.mono(), term, client);
+        }
+        if is_newer || has_changed {
+            self.publish(driver, devices);
+        } else if report.list.version < self.0.list.version {
+            // The follower that relays for it may have missed a change.
+            self.tell_followers(driver, devices);
+        }
+        if let Some(leader) = driver.local.other_leader().filter(|_| report.needs_relay)
+            && driver.local.shares_lb_list(leader)
+        {
+            let report = Box::new(LbReport { needs_relay: false, ..report });
+            tell_peer(leader, &ToPeer::LbReport { report }, devices);
+        }
+    }
+
+    /// Takes a leader's list.
+    pub(crate) fn handle_list(
+        &mut self,
+        list: &LbList,
+        driver: &mut Driver,
+        devices: &mut (impl Links + LoadBalancers),
+    ) {
+        if self.0.list.merge(list) {
+            self.publish(driver, devices);
+        }
+    }
+
+    /// Regular work, several times a second.
+    pub(crate) fn tick(
+        &mut self,
+        now: Now,
+        driver: &mut Driver,
+        devices: &mut (impl Links + LoadBalancers),
+    ) {
+        let has_changed = self.0.handle_tick(now.mono(), leads(driver));
+        if has_changed || is_kept(driver) != driver.published_mut().lb_list.is_some() {
+            self.publish(driver, devices);
+        }
+    }
+
+    /// Carries out `store removelb`.
+    pub(crate) fn remove(
+        &mut self,
+        name: &str,
+        driver: &mut Driver,
+        devices: &mut (impl Links + LoadBalancers),
+    ) -> OrderOutcome {
+        let Some(term) = leads(driver) else {
+            return OrderOutcome::Pending(format!("{} does not lead", driver.process().info.name));
+        };
+        if self.0.remove(term, name) {
+            self.publish(driver, devices);
+            return OrderOutcome::Done(format!("{name} is removed"));
+        }
+        let all = &self.0.list.balancers;
+        match all.iter().find(|lb| lb.name == name).map(|lb| lb.state) {
+            Some(LbState::Live) => OrderOutcome::Refused(format!(
+                "{name} runs: `store stop {name}` on its host stops it, and that is enough"
+            )),
+            Some(_) => OrderOutcome::Pending(format!("{name} has been ending")),
+            None => OrderOutcome::Done(format!("The cluster misses no load balancer {name}")),
+        }
+    }
+
+    fn publish(&self, driver: &mut Driver, devices: &mut (impl Links + LoadBalancers)) {
+        driver.published_mut().lb_list = is_kept(driver).then(|| self.0.list.clone());
+        devices.report(driver);
+        self.tell_followers(driver, devices);
+    }
+
+    fn tell_followers(&self, driver: &Driver, devices: &mut impl Links) {
+        if driver.node().is_leader() && !self.0.list.balancers.is_empty() {
+            let message = ToPeer::LbList { list: self.0.list.clone() };
+            let members = driver.node().membership().members.keys();
+            for peer in members.filter(|peer| driver.local.shares_lb_list(**peer)) {
+                tell_peer(*peer, &message, devices);
+            }
+        }
+    }
+}
+
+/// This server's term, if it leads.
+fn leads(driver: &Driver) -> Option<Term> {
+    driver.node().is_leader().then(|| driver.node().term())
+}
+
+/// Whether this server and its leader, if it has one, are of a release that keeps the list.
+fn is_kept(driver: &Driver) -> bool {
+    driver.process().newest >= LB_LIST
+        && driver.local.other_leader().is_none_or(|leader| driver.local.shares_lb_list(leader))
+}
+
+// The rules by which a leader keeps the list of load balancers, and names their master.
+//
+// | the master | the leader |
+// | --- | --- |
+// | reports, also while it drains | keeps it. Clients that hear of another one drop their requests |
+// | has ended for a restart | keeps it for `RESTART_WITHIN` |
+// | has stopped, or is no sentinel any more | names the first live one that is |
+// | was not heard for `LB_SILENT_AFTER` | does the same, and lists it as silent |
+// | was seen to end by another sentinel | waits only for `GONE_AFTER` |
+
+/// The next process of a load balancer must report within this time.
+const RESTART_WITHIN: Duration = Duration::from_secs(10);
+
+/// The silence that confirms the end of a process. A sentinel may mistake a closed connection for it.
+const GONE_AFTER: Duration = Duration::from_millis(500);
+
+/// A new leader misses nobody for this long. Load balancers need a moment to find a way to it.
+const GRACE: Duration = Duration::from_millis(1500);
+
+/// After a longer gap between two ticks, this process has stood still, and could hear nobody.
+const STALL: Duration = Duration::from_secs(1);
+
+/// Most load balancers in the list, which is in every report.
+const MAX_LISTED: usize = 64;
+
+/// A server's copy of the list, and when it has heard each load balancer.
+#[derive(Default, Debug)]
+struct ListKeeper {
+    list: LbList,
+    contacts: BTreeMap<(String, SocketAddr), Contact>,
+    /// The term in which this server leads, and since when.
+    leading: Option<(Term, Duration)>,
+    ticked_at: Duration,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Contact {
+    heard_at: Duration,
+    /// When this server has added it to the list, if it has.
+    added_at: Option<Duration>,
+}
+
+fn key(lb: &ListedLb) -> (String, SocketAddr) {
+    (lb.name.clone(), lb.client)
+}
+
+impl ListKeeper {
+    /// Takes a load balancer's report of itself. `leads` is this server's term, if it is the leader.
+    /// Returns whether the list has changed.
+    fn handle_report(&mut self, now: Duration, leads: Option<Term>, own: &ListedLb) -> bool {
+        let mut all = self.list.balancers.clone();
+        let known = all.iter_mut().find(|lb| lb.is(own));
+        if known.is_some() {
+            self.contact(now, own).heard_at = now;
+        }
+        let Some(term) = leads else { return false };
+        if let Some(known) = known {
+            *known = ListedLb { is_master: known.is_master, ..own.clone() };
+        } else if own.state == LbState::Live {
+            if all.len() >= MAX_LISTED {
+                let Some(at) = all.iter().position(is_silent) else { return false };
+                all.remove(at);
+            }
+            self.contacts.insert(key(own), Contact { heard_at: now, added_at: Some(now) });
+            all.push(ListedLb { is_master: false, ..own.clone() });
+            all.sort_by_key(key);
+        }
+        self.decide(term, all)
+    }
+
+    /// A sentinel has seen the process at `client` end. Returns whether the list has changed.
+    fn handle_gone(&mut self, now: Duration, term: Term, client: SocketAddr) -> bool {
+        let mut all = self.list.balancers.clone();
+        for lb in all.iter_mut().filter(|lb| lb.client == client && lb.state == LbState::Live) {
+            if now >= self.contact(now, lb).heard_at + GONE_AFTER {
+                lb.state = LbState::Silent;
+            }
+        }
+        self.decide(term, all)
+    }
+
+    /// Misses those that were not heard. Returns whether the list has changed.
+    fn handle_tick(&mut self, now: Duration, leads: Option<Term>) -> bool {
+        if now > std::mem::replace(&mut self.ticked_at, now) + STALL {
+            self.contacts.values_mut().for_each(|contact| contact.heard_at = now);
+        }
+        let listed = &self.list.balancers;
+        self.contacts.retain(|(name, client), _| {
+            listed.iter().any(|lb| (&lb.name, &lb.client) == (name, client))
+        });
+        self.leading.take_if(|(term, _)| Some(*term) != leads);
+        let Some(term) = leads else { return false };
+        let (_, since) = *self.leading.get_or_insert((term, now));
+        let mut all = self.list.balancers.clone();
+        for lb in &mut all {
+            let (limit, then) = match lb.state {
+                LbState::Restarting => (RESTART_WITHIN, LbState::Silent),
+                LbState::Draining | LbState::Stopped => (LB_SILENT_AFTER, LbState::Stopped),
+                LbState::Live | LbState::Silent => (LB_SILENT_AFTER, LbState::Silent),
+            };
+            if now >= (self.contact(now, lb).heard_at + limit).max(since + GRACE) {
+                lb.state = then;
+            }
+        }
+        self.decide(term, all)
+    }
+
+    /// Forgets the silent load balancers of this name. Returns whether the list has changed.
+    fn remove(&mut self, term: Term, name: &str) -> bool {
+        let mut all = self.list.balancers.clone();
+        all.retain(|lb| lb.name != name || !is_silent(lb));
+        self.decide(term, all)
+    }
+
+    fn contact(&mut self, now: Duration, lb: &ListedLb) -> &mut Contact {
+        self.contacts.entry(key(lb)).or_insert(Contact { heard_at: now, added_at: None })
+    }
+
+    /// Whether a load balancer has ended, and come back with another name or address.
+    fn has_moved(&self, lb: &ListedLb) -> bool {
+        let heard_at = self.contacts.get(&key(lb)).map(|contact| contact.heard_at);
+        let follows = |((name, client), contact): (&(String, SocketAddr), &Contact)| {
+            (*name == lb.name) != (*client == lb.client) && contact.added_at > heard_at
+        };
+        matches!(lb.state, LbState::Silent | LbState::Restarting)
+            && self.contacts.iter().any(follows)
+    }
+
+    /// Makes `all` the list, with a master if there can be one. Returns whether that is a change.
+    fn decide(&mut self, term: Term, mut all: Vec<ListedLb>) -> bool {
+        all.retain(|lb| lb.state != LbState::Stopped && !self.has_moved(lb));
+        for lb in &mut all {
+            lb.is_master &= lb.may_be_master && !is_silent(lb);
+        }
+        if !all.iter().any(|lb| lb.is_master) {
+            let fit = all.iter_mut().filter(|lb| lb.may_be_master && lb.state == LbState::Live);
+            if let Some(next) = fit.min_by_key(|lb| lb.client.ip().is_loopback()) {
+                next.is_master = true;
+                self.list.epoch += 1;
+            }
+        }
+        let has_changed = all != self.list.balancers;
+        if has_changed {
+            let (newest_term, changes) = self.list.version;
+            self.list.version = (term.max(newest_term), changes + 1);
+            self.list.balancers = all;
+        }
+        has_changed
+    }
+}
+
+fn is_silent(lb: &ListedLb) -> bool {
+    lb.state == LbState::Silent
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use cluster::control::LbState::{self, Draining, Live, Restarting, Stopped};
+    use cluster::control::ListedLb;
+
+    use super::ListKeeper;
+
+    fn lb(number: u8, state: LbState) -> ListedLb {
+        let client = ([10, 0, 0, number], 5002).into();
+        ListedLb {
+            name: format!("lb-{number}"),
+            client,
+            state,
+            may_be_master: true,
+            is_master: false,
+        }
+    }
+
+    #[derive(Default)]
+    struct Server {
+        keeper: ListKeeper,
+        now: Duration,
+        leads: Option<u64>,
+    }
+
+    impl Server {
+        /// A leader that has heard lb-2, and then all three.
+        fn leader() -> Server {
+            let mut server = Server { leads: Some(1), ..Server::default() };
+            server.hears(2_000, &[lb(2, Live), lb(1, Live), lb(3, Live)]);
+            server
+        }
+
+        /// For so many milliseconds, only these report. Returns the list, with a star at the master.
+        fn hears(&mut self, ms: u64, reports: &[ListedLb]) -> String {
+            for _ in 0..ms / 250 {
+                self.now += Duration::from_millis(250);
+                for own in reports {
+                    self.keeper.handle_report(self.now, self.leads, own);
+                }
+                self.keeper.handle_tick(self.now, self.leads);
+            }
+            let show = |lb: &ListedLb| {
+                format!("{}{} {:?}", if lb.is_master { "*" } else { "" }, lb.name, lb.state)
+            };
+            self.keeper.list.balancers.iter().map(show).collect::<Vec<_>>().join(", ")
+        }
+    }
+
+    #[test]
+    fn a_master_stays_until_it_is_silent_and_does_not_come_back() {
+        let mut leader = Server::leader();
+        let others = [lb(1, Live), lb(3, Live)];
+        assert_eq!(leader.hears(2_750, &others), "lb-1 Live, *lb-2 Live, lb-3 Live");
+        assert_eq!(leader.hears(250, &others), "*lb-1 Live, lb-2 Silent, lb-3 Live");
+        let all = [lb(2, Live), lb(1, Live), lb(3, Live)];
+        assert_eq!(leader.hears(9_000, &all), "*lb-1 Live, lb-2 Live, lb-3 Live");
+        assert_eq!((leader.keeper.list.epoch, leader.keeper.list.version), (2, (1, 5)));
+    }
+
+    #[test]
+    fn a_master_that_stops_is_replaced_only_after_its_drain_and_is_not_missed() {
+        for last in [Stopped, Draining] {
+            let mut leader = Server::leader();
+            let draining = [lb(1, Live), lb(2, Draining), lb(3, Live)];
+            assert_eq!(leader.hears(5_000, &draining), "lb-1 Live, *lb-2 Draining, lb-3 Live");
+            let listed = leader.hears(250, &[lb(2, last)]);
+            assert_eq!(listed.contains("*lb-1"), last == Stopped, "{listed}");
+            assert_eq!(leader.hears(3_000, &[lb(1, Live), lb(3, Live)]), "*lb-1 Live, lb-3 Live");
+            assert_eq!(
+                leader.hears(250, &[lb(2, Draining)]),
+                "*lb-1 Live, lb-3 Live",
+                "a late report"
+            );
+        }
+    }
+
+    #[test]
+    fn a_master_outlives_its_restart_unless_that_fails() {
+        let mut leader = Server::leader();
+        let others = [lb(1, Live), lb(3, Live)];
+        leader.hears(250, &[lb(2, Restarting)]);
+        assert_eq!(leader.hears(9_000, &others), "lb-1 Live, *lb-2 Restarting, lb-3 Live");
+        assert_eq!(leader.hears(250, &[lb(2, Live)]), "lb-1 Live, *lb-2 Live, lb-3 Live");
+        leader.hears(250, &[lb(2, Restarting)]);
+        assert_eq!(leader.hears(10_000, &others), "*lb-1 Live, lb-2 Silent, lb-3 Live");
+    }
+
+    #[test]
+    fn a_master_outlives_an_election_and_a_stall_of_the_leader() {
+        let mut next = Server::default();
+        next.keeper.list.merge(&Server::leader().keeper.list);
+        let all = [lb(1, Live), lb(2, Live), lb(3, Live)];
+        next.hears(250, &all);
+        next.hears(9_000, &all[..1]);
+        next.leads = Some(2);
+        assert_eq!(next.hears(1_500, &all[..1]), "lb-1 Live, *lb-2 Live, lb-3 Live");
+        next.hears(250, &all);
+        next.now += Duration::from_secs(9);
+        assert_eq!(next.hears(2_000, &all[..1]), "lb-1 Live, *lb-2 Live, lb-3 Live");
+        assert_eq!(next.keeper.list.epoch, 1);
+    }
+
+    #[test]
+    fn a_master_that_was_seen_to_end_is_replaced_after_a_short_silence() {
+        let mut leader = Server::leader();
+        for listed in ["lb-1 Live, *lb-2 Live, lb-3 Live", "*lb-1 Live, lb-2 Silent, lb-3 Live"] {
+            leader.hears(250, &[]);
+            leader.keeper.handle_gone(leader.now, 1, lb(2, Live).client);
+            assert_eq!(leader.hears(0, &[]), listed);
+        }
+    }
+
+    #[test]
+    fn only_a_sentinel_is_named() {
+        let mut leader = Server::leader();
+        let plain = |number| ListedLb { may_be_master: false, ..lb(number, Live) };
+        assert_eq!(leader.hears(250, &[plain(1), plain(2)]), "lb-1 Live, lb-2 Live, *lb-3 Live");
+        assert_eq!(leader.hears(250, &[plain(3)]), "lb-1 Live, lb-2 Live, lb-3 Live");
+    }
+
+    #[test]
+    fn a_silent_one_is_missed_until_it_is_removed_or_has_moved() {
+        let mut leader = Server::leader();
+        let moved = ListedLb { client: ([10, 0, 0, 9], 5002).into(), ..lb(3, Live) };
+        let live = [lb(2, Live), moved];
+        assert_eq!(leader.hears(60_000, &live), "lb-1 Silent, *lb-2 Live, lb-3 Live");
+        assert!(!leader.keeper.remove(1, "lb-2") && leader.keeper.remove(1, "lb-1"));
+        // A namesake on another host is no successor.
+        let namesakes = [live[0].clone(), live[1].clone(), lb(3, Live)];
+        leader.hears(1_000, &namesakes);
+        assert_eq!(leader.hears(3_000, &namesakes[1..]), "lb-2 Silent, *lb-3 Live, lb-3 Live");
+        assert_eq!(leader.hears(3_000, &namesakes[2..]), "lb-2 Silent, *lb-3 Live, lb-3 Silent");
+    }
+
+    #[test]
+    fn the_list_is_bounded() {
+        let mut leader = Server::leader();
+        let many: Vec<_> = (1..=200).map(|number| lb(number, Live)).collect();
+        leader.hears(250, &many);
+        assert!(leader.hears(4_000, &many[199..]).contains("*lb-200 Live"));
+        assert_eq!((leader.keeper.list.balancers.len(), leader.keeper.list.epoch), (64, 2));
+    }
+}

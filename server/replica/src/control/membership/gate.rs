@@ -1,0 +1,347 @@
+//! Decides which servers may open a link to this one.
+//!
+//! | the caller | the link |
+//! | --- | --- |
+//! | is a member, or has an id that this server does not know yet | is accepted |
+//! | is no member any more, or belongs to another cluster | is refused |
+//! | has the id of a member whose last process is alive at another address | is refused; it may try again |
+//! | runs on a copy or an older state of a member's folder | is refused for good: its process must end |
+//!
+//! A member's folder may also turn out to be such a copy later, when another process has run under
+//! its id. Then its link is closed.
+
+use std::collections::BTreeMap;
+
+use cluster::control::{Incarnation, MemberInfo, MemberRecord, Party, Reached};
+use cluster::ids::{ClusterId, ServerId};
+use cluster::incarnations::{Stale, newest, stale};
+use raft::NodeId;
+
+/// The reason for refusing a link.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum TurnedAway {
+    /// The caller may try again.
+    Now(String),
+    /// The caller must stop.
+    ForGood(String),
+}
+
+/// What this server knows about the others.
+#[derive(Debug)]
+pub struct Gate {
+    cluster: ClusterId,
+    id: NodeId,
+    /// The lowest id that the membership in force has not used yet.
+    next_id: u64,
+    /// The members in force, and those whose removal is not committed yet. That membership may be
+    /// undone, so no server is turned away for good because of it.
+    members: BTreeMap<NodeId, MemberInfo>,
+    /// The members in the committed membership, each with its newest incarnation, if one is recorded.
+    noted: BTreeMap<NodeId, Option<Incarnation>>,
+    /// The last process that had a link, for each server.
+    processes: BTreeMap<NodeId, Process>,
+}
+
+/// What a process has said about itself.
+#[derive(PartialEq, Eq, Default, Debug)]
+struct Process {
+    /// The incarnations of its folder, its own last.
+    incarnations: Vec<Incarnation>,
+    /// The log position of its disk at its start.
+    disk: Option<Reached>,
+}
+
+impl Gate {
+    /// The gate of server `id`, which knows no others yet.
+    pub fn new(cluster: ClusterId, id: NodeId) -> Self {
+        let (members, noted, processes) = Default::default();
+        Gate { cluster, id, next_id: 0, members, noted, processes }
+    }
+
+    /// Takes the committed membership. Call it before [`Self::set_members`].
+    pub fn set_noted(&mut self, committed: &[MemberRecord]) {
+        let noted = |member: &MemberRecord| (NodeId(member.id.0), member.info.incarnation);
+        self.noted = committed.iter().map(noted).collect();
+    }
+
+    /// Takes the members to keep links with (`Roster::linked`). The membership in force has
+    /// not used the ids from `next_id` on. Returns the members whose last process must not keep its
+    /// link, and why.
+    pub fn set_members(
+        &mut self,
+        members: &[MemberRecord],
+        next_id: u64,
+    ) -> Vec<(NodeId, TurnedAway)> {
+        self.next_id = next_id;
+        self.members =
+            members.iter().map(|member| (NodeId(member.id.0), member.info.clone())).collect();
+        let members = &self.members;
+        self.processes.retain(|id, _| members.contains_key(id) || id.0 >= next_id);
+        let outdated = |(id, process): (&NodeId, &Process)| {
+            Some((*id, self.outdated(*id, &process.incarnations, false)?))
+        };
+        self.processes.iter().filter_map(outdated).collect()
+    }
+
+    /// The incarnation that the last process of `peer` has claimed.
+    pub fn incarnation_of(&self, peer: NodeId) -> Option<Incarnation> {
+        self.processes.get(&peer)?.incarnations.last().copied()
+    }
+
+    /// Whether a caller may open a link, and as which member. This server, as leader, knows that
+    /// the caller's disk has reached `acknowledged`. `lives_at` is the address of the last process
+    /// with the caller's id, if that still has a link and is not where the caller is.
+    ///
+    /// # Errors
+    /// When the caller is turned away.
+    pub fn check(
+        &self,
+        caller: &Party,
+        acknowledged: Option<Reached>,
+        lives_at: Option<String>,
+    ) -> Result<NodeId, TurnedAway> {
+        let now = |why| Err(TurnedAway::Now(why));
+        let (server, folder, incarnations, disk) = match caller {
+            Party::Member { cluster, .. } if *cluster != self.cluster => {
+                let own = self.cluster;
+                return now(format!("this server belongs to cluster {own}, not to {cluster}"));
+            }
+            Party::Member { id, folder, incarnations, disk, .. } => {
+                (*id, folder, incarnations, disk)
+            }
+            Party::Fresh { .. } => return now("the caller is not a member yet".to_owned()),
+            Party::LoadBalancer { .. } => {
+                return now("servers dial load balancers, not the reverse".to_owned());
+            }
+            Party::Operator { name } => return now(format!("`{name}` is not a peer")),
+        };
+        let id = NodeId(server.0);
+        if id == self.id {
+            return now(format!("this server has the id {server} itself"));
+        }
+        match self.members.get(&id) {
+            // An id that is not committed may have gone to another folder since. Its server may be the
+            // leader.
+            Some(known) if known.folder != *folder && !self.noted.contains_key(&id) => {
+                return Ok(id);
+            }
+            Some(known) if known.folder != *folder => {
+                let known = known.folder;
+                return now(format!("id {server} belongs to the folder {known}, not to {folder}"));
+            }
+            // Ids are never reused. A member with a higher id than this server knows may be the
+            // leader.
+            None if id.0 < self.next_id => return now(no_member(id)),
+            _ => {}
+        }
+        // A process that goes on has reached more since it started.
+        let starts = self.processes.get(&id).is_some_and(|last| {
+            let last_one = last.incarnations.last();
+            last_one.is_some() && (last_one, last.disk) != (incarnations.last(), *disk)
+        });
+        let lacks = starts && disk.is_some_and(|disk| Some(disk) < acknowledged);
+        if let Some(turned_away) = self.outdated(id, incarnations, lacks) {
+            return Err(turned_away);
+        }
+        match lives_at.filter(|_| starts) {
+            Some(at) => now(format!("server {server} is alive at {at}")),
+            None => Ok(id),
+        }
+    }
+
+    /// Notes the process that has opened a link as `id`.
+    pub fn enters(&mut self, id: NodeId, caller: &Party) {
+        let process = match caller {
+            Party::Member { incarnations, disk, .. } => {
+                Process { incarnations: newest(incarnations).to_vec(), disk: *disk }
+            }
+            _ => Process::default(),
+        };
+        self.processes.insert(id, process);
+    }
+
+    /// The reason why the folder with these incarnations is not the member's, or is an older state
+    /// of it. `lacks`: it lacks entries that the member has acknowledged.
+    fn outdated(
+        &self,
+        id: NodeId,
+        incarnations: &[Incarnation],
+        lacks: bool,
+    ) -> Option<TurnedAway> {
+        let member = self.members.get(&id)?;
+        let explain = |stale: Stale| stale.explain(&member.name, ServerId(id.0));
+        let noted = stale(self.noted.get(&id).copied().flatten(), incarnations);
+        if let Some(stale) = noted.or(lacks.then_some(Stale::Older)) {
+            return Some(TurnedAway::ForGood(explain(stale)));
+        }
+        let why = explain(stale(member.incarnation, incarnations)?);
+        let why = format!("what is in the log here, and is not committed yet, says: {why}");
+        Some(TurnedAway::Now(why))
+    }
+}
+
+/// Says that the server `id` was removed.
+pub fn no_member(id: NodeId) -> String {
+    format!("server {} is no member any more", id.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+
+    use cluster::ids::FolderId;
+
+    use super::*;
+
+    const CLUSTER: ClusterId = ClusterId(7);
+
+    fn address(id: u64) -> SocketAddr {
+        ([10, 0, 0, id as u8], 6001).into()
+    }
+
+    /// A process of server `id`, on the folder with the same number.
+    fn process(id: u64, incarnations: &[(u64, u64)], disk: Option<(u64, u64)>) -> Party {
+        let incarnation = |&(count, nonce)| Incarnation { count, nonce };
+        Party::Member {
+            cluster: CLUSTER,
+            id: ServerId(id),
+            folder: FolderId(id.into()),
+            peer: address(id),
+            incarnations: incarnations.iter().map(incarnation).collect(),
+            disk: disk.map(|(term, index)| Reached { term, log_term: term, index }),
+        }
+    }
+
+    fn record(id: u64, incarnation: Option<(u64, u64)>) -> MemberRecord {
+        let info = MemberInfo {
+            folder: FolderId(id.into()),
+            name: format!("srv-{id}"),
+            peer: address(id),
+            client: address(id),
+            incarnation: incarnation.map(|(count, nonce)| Incarnation { count, nonce }),
+        };
+        MemberRecord { id: ServerId(id), voter: true, info }
+    }
+
+    /// The gate of server 1. Ids from 5 on are not used yet.
+    fn gate(members: &[MemberRecord]) -> Gate {
+        let mut gate = Gate::new(CLUSTER, NodeId(1));
+        gate.set_members(members, 5);
+        gate
+    }
+
+    fn text(result: Result<NodeId, TurnedAway>) -> String {
+        match result {
+            Ok(id) => format!("is {id}"),
+            Err(TurnedAway::Now(why)) => format!("now: {why}"),
+            Err(TurnedAway::ForGood(why)) => format!("for good: {why}"),
+        }
+    }
+
+    /// This server's newest entry gives the id 2 to another folder. A later leader has replaced that entry,
+    /// and is server 2 itself.
+    #[test]
+    fn an_id_belongs_to_a_folder_once_that_is_committed() {
+        let members = [record(1, None), record(2, Some((1, 1)))];
+        let mut gate = gate(&members);
+        let mut leader = process(2, &[(7, 7)], None);
+        if let Party::Member { folder, .. } = &mut leader {
+            *folder = FolderId(9);
+        }
+        assert_eq!(text(gate.check(&leader, None, None)), "is n2");
+        gate.set_noted(&members);
+        assert!(text(gate.check(&leader, None, None)).contains("belongs to the folder"));
+    }
+
+    #[test]
+    fn members_and_unknown_newer_ones_enter_and_nobody_else() {
+        let members = [record(1, None), record(2, None)];
+        let mut gate = gate(&members);
+        gate.set_noted(&members);
+        let check = |caller: &Party| text(gate.check(caller, None, None));
+        assert_eq!(check(&process(2, &[], None)), "is n2");
+        assert_eq!(check(&process(5, &[], None)), "is n5", "it may be the leader");
+        assert_eq!(check(&process(4, &[], None)), "now: server 4 is no member any more");
+        assert_eq!(check(&process(1, &[], None)), "now: this server has the id 1 itself");
+        let mut other = process(2, &[], None);
+        if let Party::Member { folder, .. } = &mut other {
+            *folder = FolderId(9);
+        }
+        assert!(check(&other).contains("id 2 belongs to the folder"), "{}", check(&other));
+        if let Party::Member { cluster, .. } = &mut other {
+            *cluster = ClusterId(8);
+        }
+        assert!(check(&other).contains("belongs to cluster"), "{}", check(&other));
+        for stranger in [
+            Party::Fresh { folder: FolderId(2) },
+            Party::Operator { name: "a@b".into() },
+            Party::LoadBalancer {
+                name: "lb-1".into(),
+                client: address(9),
+                process: 9,
+                sentinel: None,
+            },
+        ] {
+            assert!(matches!(gate.check(&stranger, None, None), Err(TurnedAway::Now(_))));
+        }
+    }
+
+    #[test]
+    fn a_copy_is_refused_and_for_good_once_the_other_one_is_committed() {
+        let mut gate = gate(&[record(2, Some((4, 1)))]);
+        let caller = process(2, &[(4, 1), (5, 1)], None);
+        assert_eq!(gate.check(&caller, None, None), Ok(NodeId(2)));
+        gate.enters(NodeId(2), &caller);
+        assert_eq!(gate.incarnation_of(NodeId(2)), Some(Incarnation { count: 5, nonce: 1 }));
+
+        let another = [record(2, Some((5, 2)))];
+        let closed = gate.set_members(&another, 5);
+        let [(NodeId(2), TurnedAway::Now(why))] = &closed[..] else { panic!("{closed:?}") };
+        assert!(why.contains("not committed yet") && why.contains("a copy of the folder"), "{why}");
+        assert!(matches!(gate.check(&caller, None, None), Err(TurnedAway::Now(_))));
+
+        gate.set_noted(&another);
+        let closed = gate.set_members(&another, 5);
+        assert!(matches!(closed[..], [(NodeId(2), TurnedAway::ForGood(_))]), "{closed:?}");
+        assert!(matches!(gate.check(&caller, None, None), Err(TurnedAway::ForGood(_))));
+        // Its successor enters, and then the link stays.
+        let next = process(2, &[(4, 1), (5, 2), (6, 2)], None);
+        assert_eq!(gate.check(&next, None, None), Ok(NodeId(2)));
+        gate.enters(NodeId(2), &next);
+        assert_eq!(gate.set_members(&another, 5), []);
+    }
+
+    /// Its disk was reset to a moment of its newest incarnation, or copied then.
+    #[test]
+    fn a_process_that_starts_with_less_than_it_has_acknowledged_is_refused_for_good() {
+        let mut gate = gate(&[record(2, Some((5, 1)))]);
+        let acknowledged = Some(Reached { term: 7, log_term: 7, index: 90 });
+        let first = process(2, &[(5, 1)], Some((6, 40)));
+        assert_eq!(gate.check(&first, acknowledged, None), Ok(NodeId(2)), "no other was heard");
+        gate.enters(NodeId(2), &first);
+        assert_eq!(gate.check(&first, acknowledged, None), Ok(NodeId(2)), "it has grown since");
+        let starts = |disk| gate.check(&process(2, &[(5, 1), (6, 1)], disk), acknowledged, None);
+        for disk in [(7, 89), (6, 95)] {
+            let said = text(starts(Some(disk)));
+            assert!(said.starts_with("for good") && said.contains("an older state"), "{said}");
+        }
+        // It has all of it; a later leader has changed it; it is known to have lost something.
+        for disk in [Some((7, 90)), Some((8, 10)), None] {
+            assert_eq!(starts(disk), Ok(NodeId(2)), "{disk:?}");
+        }
+    }
+
+    #[test]
+    fn a_second_process_waits_for_the_end_of_the_first() {
+        let mut gate = gate(&[record(2, None)]);
+        let (first, second) = (process(2, &[(5, 1)], None), process(2, &[(5, 1), (6, 2)], None));
+        gate.enters(NodeId(2), &first);
+        let elsewhere = || Some(address(3).to_string());
+        assert_eq!(
+            text(gate.check(&second, None, elsewhere())),
+            "now: server 2 is alive at 10.0.0.3:6001"
+        );
+        assert_eq!(gate.check(&first, None, elsewhere()), Ok(NodeId(2)), "it has moved");
+        assert_eq!(gate.check(&second, None, None), Ok(NodeId(2)));
+    }
+}

@@ -1,0 +1,216 @@
+//! A server that is not a member yet. It has registered with its load balancers, and waits until one of
+//! them names its place in a cluster.
+//!
+//! Like a [replica](crate::control), this code is pure. The runtime passes on what arrives and
+//! carries out what follows, and so does the simulator.
+
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use cluster::control::{Report, ToServer, Waiting};
+use cluster::forward::{self, ForwardFrame, Rejection};
+use cluster::ids::ClusterId;
+use cluster::status::json_statistics;
+use frontend::Batch;
+use model::request::Request;
+use model::response::{Refusal, Response, Statistics};
+
+use crate::control::membership::Assignment;
+
+/// The reaction to a load balancer's message.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Heard {
+    /// The server is registered.
+    Registered {
+        /// The load balancer's name.
+        lb: String,
+        /// The reason why the server is not a member yet.
+        waiting_for: Option<Waiting>,
+        /// Whether the [report](PendingMember::report) has changed. All load balancers get the new one.
+        is_news: bool,
+    },
+    /// The server stops for this reason.
+    Stops(String),
+    /// The server stops because an operator has removed it: its incarnation was recorded as
+    /// removed.
+    Dismissed(String),
+    /// The server becomes a member at this place.
+    Joins(Assignment),
+    /// The message does not concern the server.
+    Nothing,
+}
+
+/// A server without a cluster. Reports give its role as `fresh`.
+#[derive(Clone, Debug)]
+pub struct PendingMember {
+    report: Report,
+}
+
+impl PendingMember {
+    /// A server that says this about itself at first. `report.unheard` are the load balancers that it
+    /// must hear before one of them may found a cluster.
+    pub fn new(report: Report) -> Self {
+        PendingMember { report }
+    }
+
+    /// What the load balancers should know about this server now.
+    pub fn report(&self) -> &Report {
+        &self.report
+    }
+
+    /// Takes a message of the load balancer at `lb`.
+    pub fn hear(&mut self, lb: SocketAddr, message: ToServer) -> Heard {
+        match message {
+            ToServer::Registered { lb: name, cluster, waiting_for } => {
+                let is_news = self.note(lb, cluster);
+                Heard::Registered { lb: name, waiting_for, is_news }
+            }
+            ToServer::Refused { why, dismissed, .. } => {
+                let why = format!("refused this server: {why}");
+                if dismissed { Heard::Dismissed(why) } else { Heard::Stops(why) }
+            }
+            ToServer::Adopt { cluster, id, voters, campaign } => {
+                let own = self.report.info.folder;
+                match voters.iter().find(|voter| voter.id == id) {
+                    Some(voter) if voter.info.folder != own => Heard::Stops(format!(
+                        "takes this server for folder {}, but it is {own}: nothing was changed",
+                        voter.info.folder
+                    )),
+                    _ => Heard::Joins(Assignment { cluster, id, voters, campaign }),
+                }
+            }
+            ToServer::Whereabouts { .. }
+            | ToServer::Operate { .. }
+            | ToServer::Admit { .. }
+            | ToServer::Operated(_)
+            | ToServer::AskSettings
+            | ToServer::RegisterWith { .. }
+            | ToServer::LbReport { .. }
+            | ToServer::Campaign { .. } => Heard::Nothing,
+        }
+    }
+
+    /// Notes that a load balancer has answered, and its cluster. The others are told the cluster, so
+    /// that none of them founds a second one. Returns whether that is news for them.
+    fn note(&mut self, lb: SocketAddr, cluster: Option<ClusterId>) -> bool {
+        let report = &mut self.report;
+        let unheard = report.unheard.len();
+        report.unheard.retain(|address| *address != lb);
+        let is_known = cluster.is_none() || report.heard_of == cluster;
+        if !is_known {
+            report.heard_of = cluster;
+        }
+        !is_known || report.unheard.len() != unheard
+    }
+
+    /// Answers requests of a client. Nothing can be read or written without a cluster. If a member may
+    /// have executed a batch before, its outcome is unknown.
+    pub fn answer(&self, mut batch: Batch) {
+        let why = if batch.ids.again { Refusal::OutcomeUnknown } else { Refusal::NoLeader };
+        for position in 0..batch.requests.len() {
+            let mut to = batch.responder(position);
+            match to.request {
+                Request::Get { .. }
+                | Request::MetaGet { .. }
+                | Request::List(_)
+                | Request::Transaction(_)
+                | Request::Write { .. } => to.send(Response::Refused(why)),
+                Request::Discover { elasticache: true } => {
+                    to.send(Response::Voters { version: 0, servers: &[] });
+                }
+                Request::Discover { elasticache: false } => to.send(Response::Servers(&[])),
+                Request::Stats { what } if &what[..] == b"json" => {
+                    to.send(Response::Statistics(&json_statistics("report", &self.report)));
+                }
+                Request::Stats { .. } => {
+                    let mut values = Statistics::default();
+                    values.put("raft_role", "fresh");
+                    to.send(Response::Statistics(&values));
+                }
+                Request::Version
+                | Request::Verbosity { .. }
+                | Request::Replied(_)
+                | Request::Quit
+                | Request::Answered { .. } => to.send(Response::Done),
+            }
+        }
+        batch.finish();
+    }
+}
+
+/// The refusal of a frame with requests that a load balancer forwards to a server that is no member.
+/// Returns the number of the batch, too.
+pub fn refusal(frame: &Bytes) -> Option<(u64, Rejection)> {
+    match forward::decode_forward(frame) {
+        Ok(ForwardFrame::Requests { number, .. } | ForwardFrame::Reads { number, .. }) => {
+            Some((number, Rejection::NotLeader))
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster::control::{MemberInfo, MemberRecord};
+    use cluster::ids::{FolderId, ServerId};
+
+    use super::*;
+
+    fn info(number: u16) -> MemberInfo {
+        MemberInfo {
+            folder: FolderId(number.into()),
+            name: format!("srv-{number}"),
+            peer: ([127, 0, 0, 1], number).into(),
+            client: ([127, 0, 0, 1], number + 100).into(),
+            incarnation: None,
+        }
+    }
+
+    fn lb(number: u16) -> SocketAddr {
+        ([10, 0, 0, 1], number).into()
+    }
+
+    fn pending() -> PendingMember {
+        PendingMember::new(Report { unheard: vec![lb(2), lb(3)], ..Report::fresh(info(2), 0) })
+    }
+
+    #[test]
+    fn it_takes_its_own_place_only() {
+        let voter =
+            |number| MemberRecord { id: ServerId(number as u64), voter: true, info: info(number) };
+        let adopt = |id, voters| ToServer::Adopt {
+            cluster: ClusterId(1),
+            id: ServerId(id),
+            voters,
+            campaign: false,
+        };
+        let heard = |message| pending().hear(lb(1), message);
+        assert!(matches!(heard(adopt(2, vec![voter(1), voter(2)])), Heard::Joins(_)));
+        assert!(matches!(heard(adopt(9, Vec::new())), Heard::Joins(_)));
+        let Heard::Stops(why) = heard(adopt(1, vec![voter(1), voter(2)])) else {
+            panic!("took the assignment of another folder");
+        };
+        assert!(why.contains("nothing was changed"), "{why}");
+        let admit = ToServer::Admit { info: info(3), incarnations: Vec::new() };
+        assert_eq!(heard(admit), Heard::Nothing);
+        let refused =
+            |dismissed| ToServer::Refused { why: "no".to_owned(), cluster: None, dismissed };
+        assert!(matches!(heard(refused(false)), Heard::Stops(_)));
+        assert!(matches!(heard(refused(true)), Heard::Dismissed(_)), "its incarnation was noted");
+    }
+
+    #[test]
+    fn load_balancers_hear_of_the_others_and_of_their_cluster() {
+        let mut pending = pending();
+        let mut is_news = |from, cluster: Option<u128>| {
+            let (name, cluster) = ("lb".to_owned(), cluster.map(ClusterId));
+            let message = ToServer::Registered { lb: name, cluster, waiting_for: None };
+            matches!(pending.hear(lb(from), message), Heard::Registered { is_news: true, .. })
+        };
+        assert!(is_news(2, None) && !is_news(2, None));
+        assert!(!is_news(1, None), "nobody waits for the founder's answer");
+        assert!(is_news(3, Some(7)) && !is_news(2, Some(7)) && !is_news(1, None));
+        assert_eq!(pending.report().unheard, []);
+        assert_eq!(pending.report().heard_of, Some(ClusterId(7)));
+    }
+}

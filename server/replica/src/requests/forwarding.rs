@@ -1,0 +1,343 @@
+//! Sends batches to the leader, also again if the leader changes.
+//!
+//! **After each sending**, the table in `common/cluster/src/forward/attempt.rs` decides what happens next,
+//! as it does in a load balancer and in the client library. A write is sent under the ids that its
+//! client has given it, else under those of this server's session. That session is opened with the
+//! first write that needs it.
+//!
+//! **A load balancer that does not reach the leader** sends its clients' requests to this server.
+//! They go to the leader like those of this server's own clients, under the ids that they came
+//! with. But this server neither parks them nor sends them again. It only reports how the sending
+//! ended, and the load balancer decides what comes next:
+//!
+//! - A load balancer sees more servers than a server that has lost its leader.
+//! - Only the load balancer knows how long its client waits. If a write were parked here beyond
+//!   that time, its outcome would count as unknown, though it was never executed.
+//!
+//! **Batches from a peer** are not forwarded. The peer took this server for the leader. This server
+//! may take the peer for the leader in turn, and the batch would go back and forth.
+
+use bytes::{Buf, BufMut, BytesMut};
+use cluster::forward::{
+    self, Ended, Failure, ForwardReply, HEAD_BYTES, InFlight, Next, ParkingLot, Rejection, Session,
+    Unnamed, WriteIds,
+};
+use frontend::Wait;
+use model::limits::{MAX_BATCH_BYTES, MAX_FRAME_BYTES};
+use model::operation::{OpenSession, Operation};
+use model::response::Refusal;
+use model::version::{OLDEST, TRANSACTIONS};
+use protocol::Replies;
+use raft::{Index, NodeId, Term};
+use state::command::Action;
+
+use super::job::{ForwardId, Forwarder, Job, Jobs};
+use super::local::telemetry::ProcessInfo;
+use super::local::{LocalState, Now};
+
+/// Batches that are on their way to the leader or wait for one.
+pub(super) struct Forwarding {
+    pub(super) session: Session<NodeId>,
+    pub(super) sent: InFlight<NodeId, Box<Job>>,
+    pub(super) parked: ParkingLot<Box<Job>>,
+    /// Whether parked batches should be tried again.
+    pub(super) unpark: bool,
+    /// The last entry by which this server, as leader, has opened a session for itself.
+    opening: (Term, Index),
+    outgoing: Vec<Forward>,
+    pub(super) refused: Vec<Refused>,
+}
+
+impl Forwarding {
+    pub(super) fn new(process: &ProcessInfo) -> Self {
+        Forwarding {
+            session: Session::new(process.session_seed),
+            // Numbers that no earlier life of this server has used.
+            sent: InFlight::new(process.started_ms << 20),
+            parked: ParkingLot::default(),
+            unpark: false,
+            opening: (0, 0),
+            outgoing: Vec::new(),
+            refused: Vec::new(),
+        }
+    }
+
+    /// Reports to the forwarder that there are no replies to its batch.
+    pub(super) fn refuse(&mut self, id: ForwardId, why: Rejection) {
+        self.refused.push(Refused { id, why });
+    }
+
+    pub(super) fn has_output(&self) -> bool {
+        self.unpark || !self.refused.is_empty() || !self.outgoing.is_empty()
+    }
+
+    pub(super) fn flush(&mut self, forward: &mut Vec<Forward>, refuse: &mut Vec<Refused>) {
+        forward.append(&mut self.outgoing);
+        refuse.append(&mut self.refused);
+    }
+
+    /// Opens this server's session at the leader.
+    fn open_session(&mut self, now: Now, leader: NodeId) {
+        let number = self.sent.number();
+        if let Some(session) = self.session.open(now.mono(), leader, number) {
+            let mut requests = Replies::default();
+            forward::share_requests(&[forward::open_session(session)], OLDEST, &mut requests);
+            let ids = WriteIds::default();
+            self.outgoing.push(Forward { to: leader, number, ids, requests });
+        }
+    }
+
+    /// Sends a batch to the leader, unless there is none, or a peer has sent the batch here.
+    pub(super) fn forward(&mut self, now: Now, local: &LocalState, mut job: Box<Job>) {
+        let Some(leader) = local.node.leader() else { return self.retry(now, local, job) };
+        if job.batch.stays_here {
+            return job.give_up(Refusal::NoLeader);
+        }
+        if job.has_transactions && !local.versions.may_share(leader, TRANSACTIONS) {
+            return job.give_up(Refusal::NotUpgraded);
+        }
+        let version = local.versions.shared_with(leader);
+        if job.transactions().any(|it| it.least_version() > version.max(TRANSACTIONS)) {
+            return job.give_up(Refusal::NotUpgraded);
+        }
+        let requests = job.left().len();
+        let ids = match job.forwarded.map(|id| id.from) {
+            Some(Forwarder::Peer(_)) => return self.retry(now, local, job),
+            // Only the leader with that mandate may answer it.
+            Some(_) if job.mandate.is_some() => return self.retry(now, local, job),
+            // It was cut to fit into the answer of this server.
+            Some(_) if job.batch.has_rest() => return self.retry(now, local, job),
+            // No entry keeps the replies to its last reads, so they leave before the next write.
+            Some(_) if job.is_done_in_part() => return job.finish_in_part(),
+            // The load balancer has named its writes.
+            Some(Forwarder::LoadBalancer(_)) => job.attempt.ids(),
+            None if !job.has_writes() => self.session.name_reads(),
+            None => match self.session.name(now.mono(), &mut job.attempt, requests) {
+                Ok(ids) => ids,
+                Err(why) => {
+                    if why == Unnamed::NoSession {
+                        self.open_session(now, leader);
+                    }
+                    return self.retry(now, local, job);
+                }
+            },
+        };
+        if job.persists(now.mono()) {
+            job.deadline = now.mono() + job.batch.time_limit();
+        }
+        job.waits.send(&ids, now.mono());
+        let capacity = job.batch.bytes.min(MAX_BATCH_BYTES) + 64;
+        let mut requests = BytesMut::with_capacity(capacity).into();
+        forward::share_requests(job.left(), version, &mut requests);
+        let number = self.sent.number();
+        self.sent.insert(number, leader, job);
+        self.outgoing.push(Forward { to: leader, number, ids, requests });
+    }
+
+    /// Takes the leader's answer to a forwarded batch.
+    pub(super) fn handle_reply(
+        &mut self,
+        now: Now,
+        local: &LocalState,
+        from: NodeId,
+        number: u64,
+        reply: &ForwardReply,
+    ) {
+        if self.session.is_opening(from, number) {
+            self.session.opened(now.mono(), reply.is_ok());
+            // A refused session is not requested again at once.
+            self.unpark |= reply.is_ok();
+            if let Some(why) = reply.refusal_of_all_writes() {
+                let writes =
+                    self.parked.take_if(|job| job.has_writes() && !job.attempt.is_exposed());
+                writes.into_iter().for_each(|job| job.give_up(why));
+            }
+            return;
+        }
+        let Some(mut job) = self.sent.take(from, number) else { return };
+        match reply {
+            // The leader does not know that they are for an older load balancer.
+            ForwardReply::Done(replies) | ForwardReply::DoneInPart(_, replies)
+                if job.batch.needs_one_frame && replies.len() + HEAD_BYTES > MAX_FRAME_BYTES =>
+            {
+                job.fail(Failure { others: Refusal::ReplyTooLarge, ..Failure::UNKNOWN });
+            }
+            ForwardReply::Done(replies) => {
+                job.batch.relay(replies.clone());
+                job.finish();
+            }
+            ForwardReply::DoneInPart(left, replies) => {
+                job.batch.relay(replies.clone());
+                job.batch.leave(*left);
+                job.finish();
+            }
+            ForwardReply::Receipt(receipt) => {
+                job.batch.pass_receipt(receipt);
+                job.deadline = now.mono() + job.batch.time_left();
+                self.sent.insert(number, from, job);
+            }
+            ForwardReply::Refused(why) => self.ended(now, local, job, (*why).into()),
+        }
+    }
+
+    /// Decides what follows an attempt that has ended without replies: another one, or an error.
+    /// The batch went to the leader, or into this server's own log.
+    pub(super) fn ended(&mut self, now: Now, local: &LocalState, mut job: Box<Job>, how: Ended) {
+        if let Some(id) = job.forwarded {
+            if how == Ended::NotExecuted && job.is_done_in_part() {
+                return job.finish_in_part();
+            }
+            let why = match how.rejection() {
+                // Writes before the cursor were executed.
+                Rejection::NotLeader if job.cursor > 0 => Rejection::Lost,
+                why => why,
+            };
+            return self.refuse(id, why);
+        }
+        job.clear_refusals();
+        let has_writes = job.has_writes();
+        match self.session.ended(&mut job.attempt, how, has_writes) {
+            Next::Retry => {
+                self.unpark = true;
+                self.park(now, local, job);
+            }
+            Next::Park => self.park(now, local, job),
+            Next::Fail(failure) => job.fail(failure),
+        }
+    }
+
+    /// The same for several batches, in their order.
+    pub(super) fn all_ended(&mut self, now: Now, local: &LocalState, jobs: Jobs, how: Ended) {
+        jobs.into_iter().for_each(|job| self.ended(now, local, job, how));
+    }
+
+    /// Takes a batch that this attempt has certainly not executed.
+    pub(super) fn retry(&mut self, now: Now, local: &LocalState, job: Box<Job>) {
+        self.ended(now, local, job, Ended::NotExecuted);
+    }
+
+    /// Takes out the matching batches among those that were sent to a server.
+    pub(super) fn take_sent(&mut self, matches: impl Fn(NodeId, &Job) -> bool) -> Jobs {
+        self.sent.take_if(|to, job| matches(to, job)).into_iter().map(|(_, job)| job).collect()
+    }
+
+    /// Ends a batch that has waited for its turn in vain. If it may have been executed, it goes back to
+    /// its forwarder instead: only that knows how long the client waits for the outcome.
+    pub(super) fn refuse_busy(&mut self, now: Now, local: &LocalState, job: Box<Job>) {
+        match job.attempt.is_exposed() && (job.forwarded.is_some() || job.persists(now.mono())) {
+            true => self.retry(now, local, job),
+            false => job.give_up(Refusal::Busy),
+        }
+    }
+
+    /// Parks a batch of this server's clients until there is a leader.
+    fn park(&mut self, now: Now, local: &LocalState, mut job: Box<Job>) {
+        job.waits.begin(Wait::Leader, now.mono());
+        let is_hopeless = local.progress.deadline_of(&job) <= now.mono()
+            || local.obstacles.cut_off.is_certain(now, &local.node);
+        if local.obstacles.stopping {
+            job.give_up(Refusal::ShuttingDown);
+        } else if is_hopeless && !job.persists(now.mono()) {
+            job.give_up(Refusal::NoLeader);
+        } else if let Err(job) = self.parked.park(job) {
+            job.give_up(Refusal::Busy);
+        }
+    }
+
+    /// Refuses the parked batches whose deadline has passed.
+    pub(super) fn expire_parked(&mut self, now: Now, local: &LocalState) {
+        let why = if local.node.is_leader() { Refusal::Busy } else { Refusal::NoLeader };
+        for job in self.parked.jobs_mut() {
+            job.deadline = local.progress.deadline_of(job);
+        }
+        let overdue = self.parked.take_overdue(now.mono());
+        self.give_up(now, local, overdue, why);
+    }
+
+    /// Refuses batches that were parked. Those that have to learn their outcome are parked again.
+    pub(super) fn give_up(&mut self, now: Now, local: &LocalState, jobs: Jobs, why: Refusal) {
+        for job in jobs {
+            if job.persists(now.mono()) { self.park(now, local, job) } else { job.give_up(why) }
+        }
+    }
+
+    /// As a leader, gives ids to the pop of an own client, as a forwarder does.
+    ///
+    /// Its other writes have none. If it is deposed and then gets a snapshot, their outcome is unknown.
+    /// For a pop, that would be a lost element. With ids, the next leader repeats the reply.
+    ///
+    /// Returns false if the pop has to wait for its ids.
+    pub(super) fn name_own_pop(&mut self, now: Now, local: &mut LocalState, job: &mut Job) -> bool {
+        let named = self.session.name_for_own_log(now.mono(), &mut job.attempt);
+        let number = self.sent.number();
+        if named == Err(Unnamed::NoSession)
+            && let Some(session) = self.session.open(now.mono(), local.node.id(), number)
+        {
+            let open = Operation::OpenSession(OpenSession { session });
+            match local.propose_own(now, Action::Write(open)) {
+                true => self.opening = (local.node.term(), local.node.last_index()),
+                false => self.session.opened(now.mono(), false),
+            }
+        }
+        named.is_ok()
+    }
+
+    /// Notes that an entry has opened a session.
+    #[cold]
+    pub(super) fn note_session(&mut self, now: Now, local: &LocalState, session: u64) {
+        if self.session.has_asked_for(local.node.id(), session) {
+            self.session.opened(now.mono(), true);
+            self.unpark = true;
+        }
+    }
+
+    /// Whether pops wait for this leader's session, or are about to go on in it.
+    pub(super) fn opens_session(&self, local: &LocalState) -> bool {
+        let (term, index) = self.opening;
+        term == local.node.term() && (local.keystore.applied() < index || self.unpark)
+    }
+}
+
+/// A batch of requests on its way to the leader.
+#[derive(Debug)]
+pub struct Forward {
+    /// The leader.
+    pub to: NodeId,
+    /// This server's number for the batch.
+    pub number: u64,
+    /// The ids of its writes.
+    pub ids: WriteIds,
+    /// The requests, encoded by `cluster::forward::encode_requests`.
+    pub requests: Replies,
+}
+
+impl Forward {
+    /// Appends the batch as a frame.
+    pub fn encode(self, out: &mut BytesMut) {
+        forward::encode_requests_head(self.number, &self.ids, out);
+        out.put(self.requests);
+    }
+
+    /// The same frame, without a copy.
+    pub fn into_frame(self) -> impl Buf + Send {
+        let mut head = BytesMut::new();
+        forward::encode_requests_head(self.number, &self.ids, &mut head);
+        head.chain(self.requests)
+    }
+}
+
+/// A forwarded batch that was not executed, or only in part.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Refused {
+    /// The sender's name for the batch.
+    pub id: ForwardId,
+    /// The reason.
+    pub why: Rejection,
+}
+
+impl Refused {
+    /// Appends the refusal as a frame.
+    pub fn encode(&self, out: &mut BytesMut) {
+        forward::encode_rejection(self.id.number, self.why, out);
+    }
+}

@@ -1,0 +1,191 @@
+//! What keeps this server from executing requests.
+//!
+//! | obstacle | refused |
+//! | --- | --- |
+//! | it stops, or its data differ from those of the others | everything |
+//! | its log cannot be written, or those of too many followers | writes, if it leads |
+//! | it is cut off from the others | what would wait for a leader: see `cut_off.rs` |
+
+use std::time::Duration;
+
+use cluster::control::Trouble;
+use model::response::Refusal;
+use raft::{Index, NodeId, RoleKind, Term, Time};
+
+use crate::requests::job::Job;
+use crate::requests::local::{Node, Now};
+
+/// The obstacles of this moment.
+#[derive(Default)]
+pub(crate) struct Obstacles {
+    pub(crate) stopping: bool,
+    pub(crate) trouble: Option<Trouble>,
+    /// Why no majority can write its log, although this leader may.
+    pub(crate) of_followers: Option<Trouble>,
+    pub(crate) cut_off: CutOff,
+}
+
+impl Obstacles {
+    /// The reply to all reads and writes, if none is executed.
+    pub(crate) fn to_all(&self) -> Option<Refusal> {
+        match self.trouble {
+            Some(Trouble::DataDiffer) => Some(Refusal::DataDiffer),
+            _ => self.stopping.then_some(Refusal::ShuttingDown),
+        }
+    }
+
+    /// The reply to writes while the log cannot be written. A write that is proposed now might wait
+    /// there until its deadline.
+    pub(crate) fn to_writes(&self) -> Option<Refusal> {
+        refusal_for(self.trouble?)
+    }
+
+    /// The reply to the writes of clients while this leader's log, or those of too many followers,
+    /// cannot be written.
+    #[inline]
+    pub(crate) fn to_commits(&self) -> Option<Refusal> {
+        self.to_writes().or_else(|| refusal_for(self.of_followers?))
+    }
+}
+
+fn refusal_for(trouble: Trouble) -> Option<Refusal> {
+    match trouble {
+        Trouble::DiskFull | Trouble::OverQuota => Some(Refusal::DiskFull),
+        Trouble::ReadOnly
+        | Trouble::TooManyFiles
+        | Trouble::NoMemory
+        | Trouble::NoPermission
+        | Trouble::DiskFails => Some(Refusal::NotLogged),
+        Trouble::DataDiffer
+        | Trouble::NoCheckpoint
+        | Trouble::Repairing
+        | Trouble::SlowDisk
+        | Trouble::SlowCpu
+        | Trouble::SlowNetwork => None,
+    }
+}
+
+// A leader that is cut off from the other servers, but not from its clients.
+//
+// The others elect a new leader within a moment, but the clients cannot know that. So the old
+// leader answers all waiting requests as soon as it is certain to be cut off, and does not wait
+// for their deadlines:
+//
+// | requests | answer |
+// | --- | --- |
+// | not proposed yet, and all later ones | not executed |
+// | proposed | outcome unknown, since the others may have them |
+//
+// If the writes of a proposed batch have ids, its sender repeats it at the next leader, where it
+// takes effect once. Those of a client that waits through an outage stay until they are decided.
+//
+// **When is it certain?** A leader steps down, in its own term, when it has heard no majority for
+// the longest election timeout (CheckQuorum). By then the others had reason to elect. A silence of
+// 200 ms under load has no effect. Two heartbeats later, the server would know a new leader if it
+// could hear it. This matters to a process that was suspended until it was replaced: it forwards
+// the waiting requests to the new leader.
+//
+// A server that only followed keeps requests until their deadline: its leader may have died, and
+// there will soon be another one.
+
+/// Whether, and since when, this server is cut off.
+#[derive(Debug, Default)]
+pub(crate) struct CutOff {
+    /// The last term in which this server led.
+    led: Term,
+    /// The time at which it stepped down for lack of a majority. `None` once there is a leader, or
+    /// a majority was heard.
+    since: Option<Time>,
+}
+
+impl CutOff {
+    /// Notes a change of this server's role, term or leader.
+    pub(crate) fn note_role(
+        &mut self,
+        now: Now,
+        node: &Node,
+        (role, term, leader): (RoleKind, Term, Option<NodeId>),
+    ) {
+        if role == RoleKind::Leader {
+            self.led = term;
+        }
+        if leader.is_some() || term != self.led {
+            // A candidate takes a new term only when a majority would vote for it.
+            self.since = None;
+        } else if role == RoleKind::Follower && node.membership().is_voter(node.id()) {
+            self.since.get_or_insert(now.mono_us);
+        }
+    }
+
+    /// Whether this server is certain to be cut off.
+    pub(crate) fn is_certain(&self, now: Now, node: &Node) -> bool {
+        let certain = |since: Time| since.saturating_add(2 * node.config().heartbeat_us);
+        self.since.is_some_and(|since| now.mono_us >= certain(since))
+    }
+}
+
+// A request's deadline counts time without a leader or without progress, not time in a queue that
+// moves.
+//
+// ```text
+// leader         | a script runs for 5 s              | SET
+// its progress     x  x  x  x  x  x  x  x  x  x  x  x
+// a SET             arrives      its first deadline     answered
+// ```
+//
+// After each sign of progress, all batches have their whole time again. So one that has waited long
+// also outlasts a failover. Forwarders have deadlines of their own, and are told of the progress.
+//
+// Work does not count while there is no leader, or while nothing is committed although entries wait.
+// Otherwise, long reads could keep writes waiting for ever.
+
+/// The log is stuck if entries wait, and none is committed for so long.
+const STUCK_AFTER: Duration = Duration::from_secs(1);
+
+/// When long work was last under way.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Progress {
+    pub(crate) at: Option<Duration>,
+    /// The commit index, and since when entries wait behind it.
+    uncommitted: Option<(Index, Duration)>,
+}
+
+impl Progress {
+    /// The time by which a batch is answered, unless there is more progress.
+    pub(in crate::requests) fn deadline_of(&self, job: &Job) -> Duration {
+        self.at.map_or(job.deadline, |at| job.deadline.max(at + job.batch.time_limit()))
+    }
+
+    /// Watches whether the log moves.
+    pub(crate) fn tick(&mut self, now: Now, node: &Node) {
+        let unchanged = self.uncommitted.filter(|(commit, _)| *commit == node.commit());
+        self.uncommitted = (node.commit() < node.last_index())
+            .then(|| unchanged.unwrap_or((node.commit(), now.mono())));
+    }
+
+    /// Notes a sign of progress, if it counts.
+    pub(crate) fn note(&mut self, now: Now, node: &Node) {
+        let is_stuck = |(_, since)| since + STUCK_AFTER <= now.mono();
+        if node.leader().is_some() && !self.uncommitted.is_some_and(is_stuck) {
+            self.at = Some(now.mono());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wrong_data_are_worse_than_a_stop_and_a_full_disk_serves_reads() {
+        let mut obstacles = Obstacles::default();
+        assert_eq!((obstacles.to_all(), obstacles.to_writes()), (None, None));
+        obstacles.trouble = Some(Trouble::DiskFull);
+        assert_eq!((obstacles.to_all(), obstacles.to_writes()), (None, Some(Refusal::DiskFull)));
+        obstacles.stopping = true;
+        assert_eq!(obstacles.to_all(), Some(Refusal::ShuttingDown));
+        // A client would come back to a server that is only restarted.
+        obstacles.trouble = Some(Trouble::DataDiffer);
+        assert_eq!(obstacles.to_all(), Some(Refusal::DataDiffer));
+    }
+}

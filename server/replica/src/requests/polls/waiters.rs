@@ -1,0 +1,685 @@
+//! The leader tells the connections of blocking commands when it is their turn.
+//! `model::request::waiter` has the messages.
+//!
+//! A waiter that pops is woken by the lookahead, as soon as the push is proposed. Its pop follows that
+//! push in the log, so it cannot get an element that is never committed. A waiter that only reads is
+//! woken when the entry is applied.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster::forward::Ended;
+use model::commands::{Demand, Want};
+use model::limits::{MAX_ITEM_BYTES, MAX_POLLS, MAX_POLLS_BYTES};
+use model::operation::DATABASES;
+use model::request::poll::{Answer, KeysAnswer, KeysPoll, QueueTicket, WaiterStage};
+use model::response::Refusal;
+use model::transaction::{Budget, Draft, Scope};
+use model::version::{COLLECTIONS, RECEIPTS};
+use raft::{Index, Time};
+use state::command::Action;
+use state::keystore::Lookahead;
+
+use crate::requests::forwarding::Forwarding;
+use crate::requests::job::Job;
+use crate::requests::local::{LocalState, Node, Now};
+use crate::requests::polls::table::{Parked, Table};
+use crate::requests::transactions::{Executor, view_of};
+
+/// The waiters at this server.
+#[derive(Default)]
+pub(crate) struct Waiters {
+    queues: Queues,
+    shared_sync: SharedSync,
+    /// The number of the last ticket.
+    issued: u64,
+}
+
+impl Waiters {
+    /// Whether the core's output waits for a pop.
+    #[inline]
+    pub(crate) fn hold_output(&mut self, now: Now, node: &Node) -> bool {
+        self.shared_sync.holds(now.mono_us, node, self.queues.has_claims())
+    }
+
+    /// When that ends at the latest.
+    #[inline]
+    pub(crate) fn held_until(&self) -> Option<Time> {
+        self.shared_sync.held_until
+    }
+
+    /// Marks the keys of an entry as ready, when it is proposed and again when it is applied.
+    #[inline]
+    pub(crate) fn signal_keys(&mut self, action: &Action<'_>) {
+        match action {
+            _ if !self.queues.table.has_parked() => {}
+            Action::Effects(effects) if !effects.change_databases() => {
+                for effect in effects.iter() {
+                    self.queues.signal_key_as_ready(effect.db, effect.key);
+                }
+            }
+            Action::Effects(_) => self.queues.signal_all_as_ready(),
+            Action::Part(part) if part.is_last => self.queues.signal_all_as_ready(),
+            // No other entry adds an element.
+            _ => {}
+        }
+    }
+
+    /// Ends the claim of a waiter if this batch is its pop.
+    #[inline]
+    pub(crate) fn note_write(&mut self, job: &Job) {
+        if self.queues.has_claims()
+            && let Some(pop) = job.only_transaction().filter(|it| it.delivery_tag != 0)
+        {
+            self.queues.end_claims_of(pop.delivery_tag);
+        }
+    }
+
+    /// Takes a poll, which replaces the last poll or the claim of its ticket.
+    pub(crate) fn add(
+        &mut self,
+        now: Now,
+        local: &LocalState,
+        job: Box<Job>,
+        poll: KeysPoll,
+        deadline: Time,
+    ) {
+        let KeysPoll { ticket, db, demand, stay, tag, .. } = poll;
+        ticket.into_iter().for_each(|ticket| self.queues.remove(ticket));
+        let Some(mut demand) = demand else { return job.finish_with(&Answer::Left.into_reply()) };
+        let mut answer = match ticket {
+            Some(ticket) => KeysAnswer { ticket, ..KeysAnswer::default() },
+            None => self.first_answer(local, db, &mut demand),
+        };
+        // A server of an earlier release may stand in between. It passes on neither receipts nor tags.
+        let has_receipts = local.version() >= RECEIPTS;
+        answer.knows_pop = has_receipts && tag != 0;
+        let stays_until =
+            (has_receipts && !stay.is_zero()).then(|| now.mono_us + stay.as_micros() as Time);
+        if answer.is_ready || (answer.was_empty && stays_until.is_none()) {
+            return job.finish_with(&Answer::Keys(answer).into_reply());
+        }
+        let wanted = Wanted::new(db, demand.wants);
+        if self.queues.has_room(&job, &wanted) {
+            let terms = Terms { count: demand.count, tag, stays_until, answer };
+            return self.queues.block_for_keys(job, wanted, terms, (now.mono_us, deadline));
+        }
+        // Without a place in the queues, it still gets the elements that are there when it asks.
+        let is_ready = read(local, None, db, |draft| {
+            wanted.wants.iter().any(|(key, want)| want.supply(draft, key) > 0)
+        });
+        match is_ready || answer.was_empty {
+            true => job.finish_with(&Answer::Keys(KeysAnswer { is_ready, ..answer }).into_reply()),
+            false => job.give_up(Refusal::Busy),
+        }
+    }
+
+    /// Issues a ticket, and reads the keys of a new waiter.
+    fn first_answer(&mut self, local: &LocalState, db: u8, demand: &mut Demand) -> KeysAnswer {
+        self.issued += 1;
+        let ticket = QueueTicket { term: local.node.term(), number: self.issued };
+        let is_refused = local.version() < COLLECTIONS;
+        read(local, None, db, |draft| KeysAnswer {
+            ticket,
+            ids: demand.resolve_ids(draft),
+            is_ready: is_refused || demand.must_run(draft),
+            was_empty: demand.wants.iter().all(|(key, want)| want.supply(draft, key) == 0),
+            knows_pop: false,
+        })
+    }
+
+    /// Whether there is neither a poll nor a claim.
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.queues.table.has_parked() && !self.queues.has_claims()
+    }
+
+    /// Answers the polls whose turn or deadline has come.
+    pub(crate) fn serve(
+        &mut self,
+        now: Now,
+        local: &LocalState,
+        executor: &mut Executor,
+        forwarding: &mut Forwarding,
+    ) {
+        if !local.node.is_leader() {
+            return self.give_back(now, local, forwarding);
+        }
+        if self.may_wake(local, forwarding) {
+            let looks_ahead = executor.look_ahead(local);
+            self.queues.serve_ready_keys(now.mono_us, |db, key, want| {
+                let lookahead = (looks_ahead && want.takes()).then_some(&executor.lookahead);
+                read(local, lookahead, db, |draft| want.supply(draft, key))
+            });
+        }
+        self.queues.expire(now.mono_us);
+    }
+
+    /// Nobody is woken while pops are held up: one element would wake one waiter after the other.
+    fn may_wake(&self, local: &LocalState, forwarding: &Forwarding) -> bool {
+        self.queues.has_ready_keys() && !local.blocks_writes() && !forwarding.opens_session(local)
+    }
+
+    #[inline]
+    pub(crate) fn next(&self, local: &LocalState, forwarding: &Forwarding) -> Time {
+        let Some((at, _)) = self.queues.next_deadline() else { return Time::MAX };
+        if self.may_wake(local, forwarding) { 0 } else { at }
+    }
+
+    /// Gives back all polls of waiters, also those that this server has forwarded.
+    pub(crate) fn give_back(&mut self, now: Now, local: &LocalState, forwarding: &mut Forwarding) {
+        let mut jobs = std::mem::take(&mut self.queues).table.into_jobs();
+        jobs.append(&mut forwarding.take_sent(|_, job| waiter_stage(job).is_some()));
+        forwarding.all_ended(now, local, jobs, Ended::NotExecuted);
+    }
+}
+
+/// The stage of a batch that is the poll of a waiter.
+#[inline]
+pub(crate) fn waiter_stage(job: &Job) -> Option<WaiterStage> {
+    WaiterStage::of(job.only_transaction()?)
+}
+
+/// Reads items of this database. The rights to them are checked with the poll.
+fn read<T>(
+    local: &LocalState,
+    lookahead: Option<&Lookahead>,
+    db: u8,
+    read: impl FnOnce(&mut Draft<'_>) -> T,
+) -> T {
+    let view = view_of(local, lookahead, local.keystore.present());
+    let scope = Scope::default();
+    let mut draft = Draft::new(&view, &scope, MAX_ITEM_BYTES, Budget::TURN);
+    draft.select(db);
+    read(&mut draft)
+}
+
+// The waiters of each key, in the order of their tickets.
+//
+// An element wakes one waiter, which then has a *claim* on it until its pop arrives. A claim only
+// keeps other waiters asleep: any client can still pop the element.
+//
+// ```text
+// RPUSH jobs a b       waiting: 7 8 9       -->  7 and 8 are woken, with a claim each
+// 7 pops               1 element, 1 claim   -->  9 sleeps on
+// 8 is silent          its claim is late    -->  9 is asked to poll again, and then woken
+// ```
+//
+// A load balancer that dies leaves many polls behind. So a late claim has all polls of its queue
+// answered, and only the live waiters return. Claims are also late on an overloaded machine, and these
+// *roll calls* would add to its load. So their rate is bounded.
+//
+// **Invariant.** If a queue has a waiter and more elements than claims, its key is in `ready_keys`.
+
+/// A claim is late after this time, and ends after twice as long.
+const CLAIM_US: Time = 200_000;
+
+/// Most keys that are examined, and most polls that are answered, in one go.
+const STEPS: usize = 256;
+
+/// Waiters are asked to poll again at this pace, and a second's worth of them at once.
+const ROLL_CALL_US_PER_POLL: Time = 1000;
+const ROLL_CALL_US_PER_KEY: Time = 10;
+const ROLL_CALL_AHEAD_US: Time = 1_000_000;
+
+/// A stream may expire without a signal. So the keys of a group are examined again this often.
+const EXAMINE_EVERY_US: Time = 1_000_000;
+
+/// Polls of up to this size have further room, so that waiters on many keys cannot crowd them out.
+const SMALL_POLL_BYTES: usize = 4 * 1024;
+const SMALL_POLLS_BYTES: usize = MAX_POLLS_BYTES / 4;
+
+/// What a parked poll waits for.
+struct Waiter {
+    group: GroupId,
+    terms: Terms,
+}
+
+/// How a poll waits, whatever its keys are.
+struct Terms {
+    /// The most elements that it takes.
+    count: usize,
+    /// The delivery tag of its pop.
+    tag: u64,
+    /// Set for a first poll. At its deadline it gets a receipt, and this further deadline.
+    stays_until: Option<Time>,
+    /// Its answer, unless it is woken.
+    answer: KeysAnswer,
+}
+
+fn bytes_of(job: &Job) -> usize {
+    job.only_transaction().map_or(0, |poll| poll.body().len())
+}
+
+fn answer(Parked { job, poll, .. }: Parked<Waiter>, is_ready: bool) {
+    job.finish_with(&Answer::Keys(KeysAnswer { is_ready, ..poll.terms.answer }).into_reply());
+}
+
+/// Elements that are meant for a woken waiter.
+struct Claim {
+    db: u8,
+    key: Bytes,
+    want: Want,
+    count: usize,
+    tag: u64,
+    until: Time,
+    is_late: bool,
+}
+
+/// The waiters that want the same of one key.
+#[derive(Default)]
+struct Queue {
+    /// Their groups, by rank.
+    waiting: BTreeSet<(QueueTicket, GroupId)>,
+    /// The elements of all its claims.
+    claimed: usize,
+    /// Its waiters are not asked to poll again before this time.
+    trusted_until: Time,
+}
+
+/// All queues. A ticket has a poll or a claim, never both.
+#[derive(Default)]
+struct Queues {
+    by_key: [BTreeMap<Bytes, BTreeMap<Want, Queue>>; DATABASES as usize],
+    table: Table<QueueTicket, Waiter>,
+    groups: Groups,
+    /// When the roll calls so far are over, at their pace.
+    roll_calls_until: Time,
+    claims: BTreeMap<QueueTicket, Claim>,
+    claim_deadlines: BTreeSet<(Time, QueueTicket)>,
+    /// The claims by the tags of their pops. A first poll that was sent twice may have two.
+    claim_tags: BTreeSet<(u64, QueueTicket)>,
+    /// Keys that may have new elements for their waiters.
+    ready_keys: BTreeSet<(u8, Bytes)>,
+}
+
+impl Queues {
+    #[inline]
+    fn has_ready_keys(&self) -> bool {
+        !self.ready_keys.is_empty()
+    }
+
+    #[inline]
+    fn has_claims(&self) -> bool {
+        !self.claims.is_empty()
+    }
+
+    /// The earliest deadline of a poll or a claim.
+    #[inline]
+    fn next_deadline(&self) -> Option<(Time, QueueTicket)> {
+        let Some(&claim) = self.claim_deadlines.first() else { return self.table.next_deadline() };
+        Some(self.table.next_deadline().map_or(claim, |poll| poll.min(claim)))
+    }
+
+    /// Notes that this key may have new elements.
+    fn signal_key_as_ready(&mut self, db: u8, key: &[u8]) {
+        if let Some((key, _)) =
+            self.by_key.get(usize::from(db)).and_then(|it| it.get_key_value(key))
+        {
+            self.ready_keys.insert((db, key.clone()));
+        }
+    }
+
+    /// The same for all keys.
+    fn signal_all_as_ready(&mut self) {
+        for (db, keys) in (0..).zip(&self.by_key) {
+            self.ready_keys.extend(keys.keys().map(|key| (db, key.clone())));
+        }
+    }
+
+    /// Whether one more poll may be parked.
+    fn has_room(&self, job: &Job, wanted: &Wanted) -> bool {
+        let held = self.table.bytes() + self.groups.bytes();
+        let is_small = || bytes_of(job) + self.groups.bytes_for(wanted) <= SMALL_POLL_BYTES;
+        self.table.len() + self.claims.len() < MAX_POLLS
+            && (held <= MAX_POLLS_BYTES
+                || (held <= MAX_POLLS_BYTES + SMALL_POLLS_BYTES && is_small()))
+    }
+
+    /// Parks a poll in the queues of all its keys.
+    fn block_for_keys(
+        &mut self,
+        job: Box<Job>,
+        wanted: Wanted,
+        terms: Terms,
+        (now, deadline): (Time, Time),
+    ) {
+        let ticket = terms.answer.ticket;
+        self.remove(ticket);
+        let id = self.groups.id_for(wanted);
+        let group = self.groups.get(id);
+        group.waiting.insert(ticket);
+        if group.rank.is_none_or(|rank| ticket < rank) {
+            self.rank_anew(id);
+        }
+        let group = self.groups.get(id);
+        if now >= group.examine_from {
+            group.examine_from = now + EXAMINE_EVERY_US;
+            let Wanted { db, wants } = &*group.wanted;
+            self.ready_keys.extend(wants.iter().map(|(key, _)| (*db, key.clone())));
+        }
+        let bytes = bytes_of(&job);
+        let poll = Waiter { group: id, terms };
+        self.table.park(ticket, Parked { job, poll, deadline, bytes });
+    }
+
+    /// Answers the poll of this ticket, or ends its claim.
+    fn remove(&mut self, ticket: QueueTicket) {
+        if let Some(waiter) = self.unblock(ticket) {
+            answer(waiter, false);
+        } else if let Some(Claim { db, key, want, count, tag, until, .. }) =
+            self.claims.remove(&ticket)
+        {
+            self.claim_deadlines.remove(&(until, ticket));
+            self.claim_tags.remove(&(tag, ticket));
+            self.edit(db, &key, &want, |queue| queue.claimed -= count);
+            self.signal_key_as_ready(db, &key);
+        }
+    }
+
+    /// The pop with this tag has arrived.
+    fn end_claims_of(&mut self, tag: u64) {
+        while let Some(&(found, ticket)) =
+            self.claim_tags.range((tag, QueueTicket::default())..).next()
+            && found == tag
+        {
+            self.remove(ticket);
+        }
+    }
+
+    /// Wakes waiters of the ready keys. `supply` counts the elements for a queue.
+    fn serve_ready_keys(&mut self, now: Time, supply: impl Fn(u8, &Bytes, &Want) -> usize) {
+        let mut steps = 0;
+        while steps < STEPS
+            && let Some((db, key)) = self.ready_keys.pop_first()
+        {
+            steps += 1;
+            let queues = self.by_key[usize::from(db)].get(&key).into_iter().flatten();
+            let unclaimed: Vec<_> = queues
+                .filter(|(_, queue)| !queue.waiting.is_empty())
+                .map(|(want, it)| (want.clone(), supply(db, &key, want).saturating_sub(it.claimed)))
+                .collect();
+            for (want, mut elements) in unclaimed {
+                while elements > 0
+                    && let Some(claimed) = self.wake_first(now, (db, &key, &want), elements)
+                {
+                    elements -= claimed;
+                    steps += 1;
+                    if steps >= STEPS {
+                        return self.signal_key_as_ready(db, &key);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Wakes the longest waiting of a queue. Returns how many of these elements it claims.
+    fn wake_first(
+        &mut self,
+        now: Time,
+        (db, key, want): (u8, &Bytes, &Want),
+        elements: usize,
+    ) -> Option<usize> {
+        let ticket = loop {
+            let (rank, id) = *self.by_key[usize::from(db)].get(key)?.get(want)?.waiting.first()?;
+            if self.groups.get(id).waiting.contains(&rank) {
+                break rank;
+            }
+            self.rank_anew(id);
+        };
+        let waiter = self.unblock(ticket)?;
+        let Terms { count, tag, .. } = waiter.poll.terms;
+        let count = if want.takes() { count.min(elements) } else { 0 };
+        if count > 0 {
+            self.edit(db, key, want, |queue| queue.claimed += count);
+            let until = now + CLAIM_US;
+            let claim = Claim {
+                db,
+                key: key.clone(),
+                want: want.clone(),
+                count,
+                tag,
+                until,
+                is_late: false,
+            };
+            self.claim_deadlines.insert((until, ticket));
+            self.claim_tags.insert((tag, ticket));
+            self.claims.insert(ticket, claim);
+        }
+        answer(waiter, true);
+        Some(count)
+    }
+
+    /// Handles the polls and claims whose time is up.
+    fn expire(&mut self, now: Time) {
+        for _ in 0..STEPS {
+            let Some((_, ticket)) = self.next_deadline().filter(|(at, _)| *at <= now) else {
+                return;
+            };
+            let Some(claim) = self.claims.get_mut(&ticket).filter(|claim| !claim.is_late) else {
+                if !self.let_stay(now, ticket) {
+                    self.remove(ticket);
+                }
+                continue;
+            };
+            claim.is_late = true;
+            self.claim_deadlines.remove(&(claim.until, ticket));
+            claim.until = now + CLAIM_US;
+            self.claim_deadlines.insert((claim.until, ticket));
+            let (db, key, want) = (claim.db, claim.key.clone(), claim.want.clone());
+            self.call_roll(now, (db, &key, &want));
+        }
+    }
+
+    /// Sends the receipt for a first poll that has not been woken at once. Returns whether it stays.
+    fn let_stay(&mut self, now: Time, ticket: QueueTicket) -> bool {
+        let Some(mut parked) = self.table.remove(ticket) else { return false };
+        let Parked { job, poll: Waiter { terms, .. }, deadline, .. } = &mut parked;
+        let until = terms.stays_until.take().filter(|_| job.batch.pass_receipt(&terms.answer));
+        if let Some(until) = until {
+            *deadline = until;
+            job.deadline = Duration::from_micros(now) + job.batch.time_left();
+        }
+        self.table.park(ticket, parked);
+        until.is_some()
+    }
+
+    /// Has all polls of a queue answered, unless that was done too recently.
+    fn call_roll(&mut self, now: Time, (db, key, want): (u8, &Bytes, &Want)) {
+        let queue = self.by_key[usize::from(db)].get_mut(key).and_then(|it| it.get_mut(want));
+        let may_call = self.roll_calls_until <= now + ROLL_CALL_AHEAD_US;
+        let Some(queue) = queue.filter(|it| may_call && it.trusted_until <= now) else { return };
+        queue.trusted_until = now + CLAIM_US;
+        self.roll_calls_until = self.roll_calls_until.max(now);
+        for (_, id) in &queue.waiting {
+            let Group { wanted, waiting, .. } = self.groups.get(*id);
+            let each_us = ROLL_CALL_US_PER_POLL + wanted.wants.len() as Time * ROLL_CALL_US_PER_KEY;
+            self.roll_calls_until += waiting.len() as Time * each_us;
+            for ticket in waiting.iter() {
+                let waiter = self.table.remove(*ticket).expect("a queue has only waiters");
+                self.table.park(*ticket, Parked { deadline: now, ..waiter });
+            }
+        }
+    }
+
+    /// Takes a poll out of the table, and out of its group.
+    fn unblock(&mut self, ticket: QueueTicket) -> Option<Parked<Waiter>> {
+        let waiter = self.table.remove(ticket)?;
+        let id = waiter.poll.group;
+        let waiting = &mut self.groups.get(id).waiting;
+        waiting.remove(&ticket);
+        if waiting.is_empty() {
+            self.rank_anew(id);
+            self.groups.remove(id);
+        }
+        Some(waiter)
+    }
+
+    /// Moves a group to the place of its first waiter in all its queues. An empty one leaves them.
+    fn rank_anew(&mut self, id: GroupId) {
+        let group = self.groups.get(id);
+        let new = group.waiting.first().copied();
+        let old = std::mem::replace(&mut group.rank, new);
+        let wanted = Arc::clone(&group.wanted);
+        for (key, want) in &wanted.wants {
+            self.edit(wanted.db, key, want, |queue| {
+                if let Some(old) = old {
+                    queue.waiting.remove(&(old, id));
+                }
+                queue.waiting.extend(new.map(|new| (new, id)));
+            });
+        }
+    }
+
+    /// Changes a queue, which exists only while it has a waiter or a claim.
+    fn edit<T>(&mut self, db: u8, key: &Bytes, want: &Want, edit: impl FnOnce(&mut Queue) -> T) {
+        let keys = &mut self.by_key[usize::from(db)];
+        let queues = keys.entry(key.clone()).or_default();
+        let queue = queues.entry(want.clone()).or_default();
+        edit(queue);
+        if queue.waiting.is_empty() && queue.claimed == 0 {
+            queues.remove(want);
+        }
+        if queues.is_empty() {
+            keys.remove(key);
+            self.ready_keys.remove(&(db, key.clone()));
+        }
+    }
+}
+
+// Waiters that want the same of the same keys form a *group*, which stands in the queue of each key
+// in their place. So a thousand workers on the same 400 queues take 400 places, and one of them comes
+// and goes without changing any queue.
+//
+// **Invariant.** A group's rank is at most the ticket of its first waiter. It is raised only when the
+// group is first in a queue that has an element.
+
+/// About the memory of a group's place in one queue.
+const PLACE_BYTES: usize = 128;
+
+/// What the waiters of a group wait for.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Wanted {
+    db: u8,
+    /// Sorted, as many workers shuffle their queues. The pop still goes by its own order.
+    wants: Vec<(Bytes, Want)>,
+}
+
+impl Wanted {
+    fn new(db: u8, mut wants: Vec<(Bytes, Want)>) -> Self {
+        wants.sort_unstable();
+        wants.dedup();
+        Wanted { db, wants }
+    }
+
+    fn bytes(&self) -> usize {
+        self.wants.iter().map(|(key, _)| key.len() + PLACE_BYTES).sum()
+    }
+}
+
+type GroupId = u64;
+
+struct Group {
+    wanted: Arc<Wanted>,
+    waiting: BTreeSet<QueueTicket>,
+    /// Its place in all its queues. `None` until it stands there.
+    rank: Option<QueueTicket>,
+    /// A waiter that joins from this time on has its keys examined.
+    examine_from: Time,
+}
+
+#[derive(Default)]
+struct Groups {
+    ids: BTreeMap<Arc<Wanted>, GroupId>,
+    all: BTreeMap<GroupId, Group>,
+    last_id: GroupId,
+    bytes: usize,
+}
+
+impl Groups {
+    /// About the memory of all groups with their places.
+    fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// What a waiter for these keys would add to that.
+    fn bytes_for(&self, wanted: &Wanted) -> usize {
+        if self.ids.contains_key(wanted) { 0 } else { wanted.bytes() }
+    }
+
+    /// Finds or founds a group.
+    fn id_for(&mut self, wanted: Wanted) -> GroupId {
+        if let Some(id) = self.ids.get(&wanted) {
+            return *id;
+        }
+        self.last_id += 1;
+        self.bytes += wanted.bytes();
+        let wanted = Arc::new(wanted);
+        self.ids.insert(Arc::clone(&wanted), self.last_id);
+        let group = Group { wanted, waiting: BTreeSet::new(), rank: None, examine_from: 0 };
+        self.all.insert(self.last_id, group);
+        self.last_id
+    }
+
+    fn get(&mut self, id: GroupId) -> &mut Group {
+        self.all.get_mut(&id).expect("a group lasts as long as its waiters")
+    }
+
+    fn remove(&mut self, id: GroupId) {
+        if let Some(Group { wanted, .. }) = self.all.remove(&id) {
+            self.bytes -= wanted.bytes();
+            self.ids.remove(&wanted);
+        }
+    }
+}
+
+// A push and the pop of its waiter share one sync.
+//
+// ```text
+// at once     push | sync ........ | sync ........ | reply
+//                   wake --> pop --^
+// held back   push  wake --> pop | sync ........ | reply
+// ```
+//
+// So a leader that has woken a waiter holds back the core's output until the pop is there. It does so
+// only if its log was at rest. Otherwise, the entries gather behind the current sync anyway.
+
+/// The longest hold.
+const HOLD_US: Time = 1000;
+
+/// If a pop takes longer, waiters are far away or busy. Nothing is held back for so long.
+const PAUSE_US: Time = 200_000;
+
+/// Whether the core's output is held back.
+#[derive(Default)]
+struct SharedSync {
+    held_until: Option<Time>,
+    paused_until: Time,
+    /// The end of the log when output was last taken.
+    released: Index,
+}
+
+impl SharedSync {
+    /// Decides for this moment. `awaits_pop`: a woken waiter has not sent its pop yet.
+    #[inline]
+    fn holds(&mut self, now: Time, node: &Node, awaits_pop: bool) -> bool {
+        self.held_until = match self.held_until {
+            _ if !awaits_pop || now < self.paused_until => None,
+            None => {
+                let was_at_rest = node.commit() == self.released;
+                (was_at_rest && node.last_index() > self.released).then_some(now + HOLD_US)
+            }
+            Some(until) if now < until => Some(until),
+            Some(_) => {
+                self.paused_until = now + PAUSE_US;
+                None
+            }
+        };
+        if self.held_until.is_none() {
+            self.released = node.last_index();
+        }
+        self.held_until.is_some()
+    }
+}

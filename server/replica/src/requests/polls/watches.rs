@@ -1,0 +1,292 @@
+//! Answers the polls of watches from the history. `model::request::watch` has the idea.
+//!
+//! ```text
+//! confirmed like a read --> ready --> reads the history --> answered
+//!                             ^              | no event so far
+//!                             |              v
+//!                             +--------- waiting
+//!          an event of its prefix; its time is up; its cursor is at risk; another leader
+//! ```
+//!
+//! **Invariant.** No event up to [`Watches::seen`] concerns a poll that waits. So a poll goes on from
+//! there, and waiting costs nothing for each poll.
+//!
+//! A poll is answered before its cursor is too old, even without an event. If this server fails, the
+//! forwarder sends the same poll to another one, which must still have that cursor.
+
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Included, Unbounded};
+
+use bytes::Bytes;
+use model::limits::MAX_POLLS;
+use model::operation::{DATABASES, Event, EventId};
+use model::request::poll::{Answer, EventsAnswer, EventsPoll};
+use model::transaction::Reply;
+use raft::{NodeId, Time};
+use state::keystore::{Excerpt, Keystore, common_prefix};
+
+use super::table::Parked;
+use crate::requests::job::{Job, Jobs};
+use crate::requests::local::{LocalState, Node, Now};
+use crate::requests::polls::table::Table;
+
+/// The work of one turn, as bytes that could be copied in that time. It is a fraction of a
+/// millisecond, so that watchers delay no write for longer.
+const TURN_BYTES: usize = 512 * 1024;
+
+/// An answer, and examining an event, take about as long as copying so many bytes.
+const ANSWER_BYTES: usize = 4 * 1024;
+const EXAMINED_BYTES: usize = 32;
+
+/// Most new events that one turn compares with the waiting polls.
+const SEEN_PER_TURN: usize = 32 * 1024;
+
+/// Most polls without events that one turn answers.
+const DUE_PER_TURN: usize = 32;
+
+const NO_HISTORY: Reply = Reply::fixed_error(
+    "ERR this cluster keeps no history for watches: raise the setting history-size",
+);
+
+/// The polls at this server.
+#[derive(Default)]
+pub(crate) struct Watches {
+    waiting: Waiting,
+    /// See the top of this file.
+    seen: EventId,
+    /// Whether there are events after that cursor.
+    is_behind: bool,
+    /// No gap of the history up to this cursor concerns a poll that waits.
+    gaps_seen: EventId,
+    /// The leader that the waiting polls rely on, and whether this server could follow it.
+    source: (Option<NodeId>, bool),
+    /// Until then, a follower need not read again: see [`Watches::needs_read`].
+    next_read: Time,
+}
+
+impl Watches {
+    /// The number of polls.
+    #[inline]
+    pub(crate) fn len(&self) -> usize {
+        self.waiting.table.len()
+    }
+
+    #[inline]
+    pub(crate) fn next(&self) -> Time {
+        match self.waiting.table.next_deadline() {
+            _ if self.waiting.table.has_ready() => 0,
+            Some(_) if self.is_behind => 0,
+            next => next.map_or(Time::MAX, |(at, _)| at),
+        }
+    }
+
+    pub(crate) fn add(&mut self, job: Box<Job>, request: EventsPoll, deadline: Time) {
+        let Some(mut job) = self.waiting.table.admit(job, MAX_POLLS) else { return };
+        let bytes = job.batch.bytes.max(job.only_transaction().map_or(0, |it| it.body().len()));
+        job.batch.bytes = bytes;
+        let deadline = if request.prefixes.is_empty() { 0 } else { deadline };
+        let poll = Watch { cursor: request.after, request };
+        self.waiting.table.push_ready(Parked { job, poll, deadline, bytes });
+    }
+
+    pub(super) fn into_jobs(self) -> Jobs {
+        self.waiting.table.into_jobs()
+    }
+
+    /// Answers polls, as many as one turn has time for.
+    pub(crate) fn serve(&mut self, now: Now, local: &LocalState) {
+        let keystore = &local.keystore;
+        self.is_behind = self.match_new_events(keystore);
+        if !self.is_behind {
+            self.seen = keystore.history_end();
+        }
+        // Their next polls are routed to a server that gets new events.
+        let source = (local.node.leader(), local.can_read());
+        if std::mem::replace(&mut self.source, source) != source {
+            self.wake_all();
+        }
+        let cluster = LazyCell::new(|| local.process.cluster.to_string().into());
+        let mut work = 0;
+        while work < TURN_BYTES
+            && let Some(watch) = self.waiting.table.pop_ready()
+        {
+            work += self.answer_or_park(now, watch, keystore, &cluster);
+        }
+        // A poll examines all events of the time for which it was ready, and one that is due returns
+        // at once. So these must not make a queue longer.
+        let is_busy = self.waiting.table.has_ready() || self.is_behind;
+        let at_risk = keystore.history().at_risk_before();
+        for _ in 0..if is_busy { 1 } else { DUE_PER_TURN } {
+            let Some(mut due) = self.waiting.take_due(now.mono_us, at_risk) else { break };
+            due.poll.cursor = due.poll.cursor.max(self.seen);
+            self.answer_or_park(now, due, keystore, &cluster);
+        }
+    }
+
+    /// Whether a follower with parked polls should ask for a read index now. For a heartbeat after each
+    /// read, the leader tells it at once when entries are committed.
+    pub(crate) fn needs_read(&mut self, now: Now, node: &Node) -> bool {
+        let follows = node.leader().is_some() && !node.is_leader();
+        let waits = self.waiting.table.has_parked() && node.last_index() > node.commit();
+        let is_due = follows && waits && now.mono_us >= self.next_read;
+        if is_due {
+            self.next_read = now.mono_us + node.config().heartbeat_us / 2;
+        }
+        is_due
+    }
+
+    fn wake(&mut self, mut watch: Parked<Watch>) {
+        watch.poll.cursor = watch.poll.cursor.max(self.seen);
+        self.waiting.table.push_ready(watch);
+    }
+
+    /// Wakes all polls, to be answered even without an event.
+    fn wake_all(&mut self) {
+        for watch in self.waiting.take_if(|_| true) {
+            self.wake(Parked { deadline: 0, ..watch });
+        }
+    }
+
+    /// Wakes the polls that the new events concern. Returns whether some events are left for later.
+    fn match_new_events(&mut self, keystore: &Keystore) -> bool {
+        let history = keystore.history();
+        for gap in history.gaps_after(std::mem::replace(&mut self.gaps_seen, history.newest())) {
+            for watch in self.waiting.take_if(|poll| gap.concerns(poll)) {
+                self.wake(watch);
+            }
+        }
+        let Ok(mut events) = history.events_after(self.seen) else {
+            self.wake_all();
+            return false;
+        };
+        for _ in 0..SEEN_PER_TURN {
+            let next = if self.waiting.table.has_parked() { events.next() } else { None };
+            let Some(event) = next else { return false };
+            while let Some(watch) = self.waiting.take_concerned(event) {
+                self.wake(watch);
+            }
+            self.seen = event.id;
+        }
+        true
+    }
+
+    /// Reads the history for a poll. Returns the work in bytes.
+    fn answer_or_park(
+        &mut self,
+        now: Now,
+        mut watch: Parked<Watch>,
+        keystore: &Keystore,
+        cluster: &Bytes,
+    ) -> usize {
+        let Watch { request, cursor } = &mut watch.poll;
+        let from = if request.prefixes.is_empty() { keystore.history_end() } else { *cursor };
+        let (reply, work) = match keystore.excerpt(request, from) {
+            _ if keystore.history().limit_bytes() == 0 => (NO_HISTORY, 0),
+            Err(too_old) => (Answer::TooOld(too_old).into_reply(), 0),
+            Ok(Excerpt { encoded, through, is_last: is_current, examined }) => {
+                let at_risk_before = keystore.history().at_risk_before();
+                let work = examined * EXAMINED_BYTES + 2 * encoded.len();
+                let is_safe = request.after >= at_risk_before;
+                if encoded.is_empty() && is_current && is_safe && now.mono_us < watch.deadline {
+                    *cursor = through;
+                    self.waiting.insert(watch);
+                    return work + ANSWER_BYTES / 4;
+                }
+                let encoded = encoded.into();
+                let cluster = cluster.clone();
+                let events = EventsAnswer { encoded, through, is_current, at_risk_before, cluster };
+                (Answer::Events(events).into_reply(), work)
+            }
+        };
+        watch.job.finish_with(&reply);
+        work + ANSWER_BYTES
+    }
+}
+
+// The polls that wait for an event, found by a key, by their time and by their client's cursor.
+//
+// An event costs one search, however many polls wait.
+
+/// The numbers of the polls by their prefixes, in one database.
+type Prefixes = BTreeMap<Bytes, BTreeSet<u64>>;
+
+/// A poll with its progress.
+struct Watch {
+    request: EventsPoll,
+    /// No event up to here is left to deliver.
+    cursor: EventId,
+}
+
+#[derive(Default)]
+struct Waiting {
+    table: Table<u64, Watch>,
+    last_number: u64,
+    by_prefix: [Prefixes; DATABASES as usize],
+    by_start: BTreeSet<(EventId, u64)>,
+}
+
+impl Waiting {
+    fn insert(&mut self, watch: Parked<Watch>) {
+        self.last_number += 1;
+        let number = self.last_number;
+        for prefix in &watch.poll.request.prefixes {
+            let prefixes = &mut self.by_prefix[usize::from(watch.poll.request.db)];
+            prefixes.entry(prefix.clone()).or_default().insert(number);
+        }
+        self.by_start.insert((watch.poll.request.after, number));
+        self.table.park(number, watch);
+    }
+
+    fn remove(&mut self, number: u64) -> Option<Parked<Watch>> {
+        let watch = self.table.remove(number)?;
+        let prefixes = &mut self.by_prefix[usize::from(watch.poll.request.db)];
+        for prefix in &watch.poll.request.prefixes {
+            if prefixes.get_mut(prefix).is_some_and(|all| all.remove(&number) && all.is_empty()) {
+                prefixes.remove(prefix);
+            }
+        }
+        self.by_start.remove(&(watch.poll.request.after, number));
+        Some(watch)
+    }
+
+    /// Takes a poll whose time is up by `now`, or whose client is before `limit`.
+    fn take_due(&mut self, now: Time, limit: EventId) -> Option<Parked<Watch>> {
+        let by_time = self.table.next_deadline().filter(|(at, _)| *at <= now).map(|it| it.1);
+        let by_start = || self.by_start.first().filter(|(after, _)| *after < limit).map(|it| it.1);
+        self.remove(by_time.or_else(by_start)?)
+    }
+
+    /// Takes the matching polls, oldest first.
+    fn take_if(&mut self, matches: impl Fn(&EventsPoll) -> bool) -> Vec<Parked<Watch>> {
+        let numbers = self.table.select(|it| matches(&it.poll.request));
+        numbers.into_iter().filter_map(|number| self.remove(number)).collect()
+    }
+
+    /// Takes a poll with a prefix that the event concerns.
+    #[inline]
+    fn take_concerned(&mut self, event: Event<'_>) -> Option<Parked<Watch>> {
+        let prefixes = self.by_prefix.get(usize::from(event.db))?;
+        let within = || {
+            let next = prefixes.range::<[u8], _>((Included(event.key), Unbounded)).next();
+            next.filter(|(prefix, _)| prefix.starts_with(event.key)).map(|(_, numbers)| numbers)
+        };
+        let numbers = around(prefixes, event.key);
+        let numbers = numbers.or_else(|| event.kind.is_of_prefix().then(within)?)?;
+        self.remove(*numbers.first()?)
+    }
+}
+
+/// The polls of the longest prefix of `key`. The last prefix up to the key is either one of the key,
+/// or shares with it every shorter one that is.
+#[inline]
+fn around<'a>(prefixes: &'a Prefixes, mut key: &[u8]) -> Option<&'a BTreeSet<u64>> {
+    loop {
+        let (prefix, numbers) =
+            prefixes.range::<[u8], _>((Unbounded, Included(key))).next_back()?;
+        match common_prefix(prefix, key).len() {
+            common if common == prefix.len() => return Some(numbers),
+            common => key = &key[..common],
+        }
+    }
+}

@@ -1,0 +1,521 @@
+//! The memory limit of this server, and the limit on sessions. Only a leader checks them, before it
+//! proposes. An entry in the log is applied on all servers, whatever their limits.
+//!
+//! A leader that evicts makes room for a store by an entry of its own, behind that of the store. So
+//! the items that the store needs, as an `append` does, are not evicted under it.
+//!
+//! **A write can use the room that earlier ones of its batch free.** A transaction's effects tell how
+//! much that is. A store of memcached that finds no room waits until those writes are applied.
+//!
+//! **A refusal leaves before any later write of its batch is proposed.** No entry records the refusal.
+//! If it were lost, the batch would come again, and the refused write would run after the later one.
+//!
+//! After a delete of a prefix, nobody knows how much memory is free until the sweep has passed the
+//! whole keystore. Stores sweep a part of it themselves. If they find too little, they do not wait for
+//! the rest, but may exceed the limit a little: see [`CREDIT`].
+
+use std::collections::{BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use model::operation::{OpenSession, Operation, Stamp};
+use model::response::{Prefetcher, Refusal};
+use model::version::LONG_WORK;
+use raft::{Index, Term, Time};
+use state::command::Action;
+use state::keystore::sessions::{Known, Sessions};
+use state::keystore::{ITEM_OVERHEAD_BYTES, Keystore, KeystoreLimits, Share, Victims};
+
+use super::expiry::SWEPT_SLOTS;
+use super::proposals::{Admitted, Cost};
+use crate::requests::job::Job;
+use crate::requests::job::prefetch::decode;
+use crate::requests::local::{LocalState, Node, Now};
+
+/// What a leader remembers to stay within its limits.
+#[derive(Default)]
+pub(crate) struct Admission {
+    pub(crate) evictions: Evictions,
+    /// The sessions that must not end for others.
+    pub(crate) activity: SessionActivity,
+}
+
+impl Admission {
+    /// Refuses the writes of a batch that exceed a limit. What is `under_way` was proposed and is not
+    /// applied yet: it counts as applied.
+    pub(crate) fn admit(
+        &mut self,
+        now: Now,
+        local: &mut LocalState,
+        under_way: Cost,
+        job: &mut Job,
+    ) -> Admitted {
+        let LocalState { node, keystore, telemetry, .. } = local;
+        let mut cost = Cost::default();
+        if job.writes().any(|(_, write)| opened_by(write).is_some()) {
+            let idle_through = self.activity.idle_through(now, node, keystore);
+            let is_spared = |last: u64| idle_through.is_none_or(|idle| last > idle);
+            let clock_ms =
+                keystore.session_clock_ms(Stamp { clock_ms: now.wall_ms, ..keystore.stamp() });
+            cost.opens = refuse_sessions(clock_ms, keystore.sessions(), is_spared, under_way, job);
+        }
+        let mut admitted = Admitted::all(cost);
+        // A write that may have been executed before can no longer be refused.
+        if keystore.limits().memory_bytes.is_some() && !job.attempt.is_exposed() {
+            let refused = self.beyond_memory(keystore, under_way.growth, job, &mut admitted);
+            if !refused.is_empty() {
+                telemetry.count_out_of_memory(now, refused.len() as u64, keystore);
+            }
+            let first = refused.first().copied();
+            job.refuse(refused, Refusal::OutOfMemory);
+            if let Some(first) = first.filter(|_| job.attempt.is_named()) {
+                job.split_before_write_behind(first);
+            }
+        }
+        admitted
+    }
+
+    /// Whether there is room for the effects of a transaction, which make the keystore grow by
+    /// `growth` bytes, beside those `under_way`. Both are negative if they free memory.
+    pub(crate) fn admit_effects(
+        &mut self,
+        keystore: &mut Keystore,
+        growth: i64,
+        under_way: i64,
+    ) -> bool {
+        let need = Need { key: b"", item_bytes: growth.unsigned_abs(), growth };
+        growth <= 0 || self.make_room(keystore, need, under_way)
+    }
+
+    /// Returns the positions of the stores for which there is no memory, and adds the others to
+    /// `admitted`.
+    fn beyond_memory(
+        &mut self,
+        keystore: &mut Keystore,
+        under_way: u64,
+        job: &Job,
+        admitted: &mut Admitted,
+    ) -> Vec<usize> {
+        let (mut refused, mut may_free) = (Vec::new(), false);
+        let mut previous = None;
+        let mut prefetcher = Prefetcher::new(job.writes().filter_map(|(_, write)| write.key()));
+        for (position, write) in job.writes() {
+            let follows_refusal = !refused.is_empty() && job.attempt.is_named();
+            // A write that is left for later must evict nothing now.
+            if follows_refusal
+                && (keystore.limits().policy.evicts() || refused.last() != previous.as_ref())
+            {
+                break;
+            }
+            previous = Some(position);
+            let Some(key) = write.key() else {
+                may_free |= opened_by(write).is_none();
+                continue;
+            };
+            prefetcher.step(keystore);
+            let old = keystore.get(key).map(|item| item.string().len());
+            let new = write.value_bytes(old);
+            may_free |= new < old;
+            let Some(bytes) = new else { continue };
+            let item_bytes = ITEM_OVERHEAD_BYTES + (key.len() + bytes) as u64;
+            let growth = old.map_or(item_bytes, |old| bytes.saturating_sub(old) as u64);
+            let need = Need { key, item_bytes, growth: growth.cast_signed() };
+            let under_way = (under_way + admitted.cost.growth).cast_signed();
+            if growth == 0 || self.make_room(keystore, need, under_way) {
+                admitted.cost.growth += growth;
+            } else if may_free {
+                admitted.end = position;
+                break;
+            } else {
+                refused.push(position);
+            }
+        }
+        refused
+    }
+
+    /// Whether there is room for a write beside `under_way` bytes of others, maybe on credit. Deleted
+    /// items that are in the way are swept first, while the turn has time.
+    fn make_room(&mut self, keystore: &mut Keystore, need: Need<'_>, under_way: i64) -> bool {
+        let KeystoreLimits { memory_bytes: Some(limit), policy } = keystore.limits() else {
+            return true;
+        };
+        loop {
+            match keystore.excess_after(need.growth + under_way) {
+                0 => return true,
+                _ if !keystore.is_settled() && keystore.slots_left(Share::Background) > 0 => {
+                    keystore.sweep(SWEPT_SLOTS);
+                }
+                // For an item that is larger than all memory, nothing needs to go.
+                _ if policy.evicts() && need.item_bytes <= limit => {
+                    return self.evictions.make_room(keystore, need.key, need.growth, under_way);
+                }
+                missing => return !keystore.is_settled() && missing <= limit / CREDIT,
+            }
+        }
+    }
+}
+
+/// Refuses to open sessions when all places are taken by sessions in recent use. Otherwise a crowd of
+/// new clients could end the sessions of pending writes. Returns how many sessions the batch opens.
+fn refuse_sessions(
+    clock_ms: u64,
+    sessions: &Sessions,
+    is_spared: impl Fn(u64) -> bool,
+    under_way: Cost,
+    job: &mut Job,
+) -> usize {
+    // A forwarder's own session carries the writes of many clients, so it is never refused.
+    let is_forwarder = job.forwarded.is_some() && !job.attempt.is_named();
+    let goes_first = is_forwarder || job.attempt.is_exposed();
+    // Computed at most once, and only when no place is free.
+    let mut room = None;
+    let mut has_room_for = |count: usize| {
+        let look = || sessions.room(clock_ms, &is_spared);
+        count <= sessions.free() || count <= *room.get_or_insert_with(look)
+    };
+    let (mut opens, mut refused) = (0, Vec::new());
+    for (position, write) in job.writes() {
+        match opened_by(write) {
+            Some(session) if !sessions.is_open(session, clock_ms) => {
+                if goes_first || has_room_for(under_way.opens + opens + 1) {
+                    opens += 1;
+                } else {
+                    refused.push(position);
+                }
+            }
+            _ => {}
+        }
+    }
+    job.refuse(refused, Refusal::TooManySessions);
+    opens
+}
+
+/// While the keystore is not [settled](Keystore::is_settled), stores may exceed the memory limit by one
+/// part in this many.
+const CREDIT: u64 = 64;
+
+/// The memory that a write needs.
+#[derive(Clone, Copy)]
+struct Need<'a> {
+    /// Its key, which is not evicted for it.
+    key: &'a [u8],
+    /// The memory of what it stores.
+    item_bytes: u64,
+    /// The same without what that replaces.
+    growth: i64,
+}
+
+/// The session that this operation opens, if any.
+fn opened_by(write: &Operation<Bytes>) -> Option<u64> {
+    let Operation::OpenSession(OpenSession { session }) = write else { return None };
+    Some(*session)
+}
+
+// A leader evicts in steps, so that no turn takes long however much has to go.
+//
+// A write chooses its own victims while the turn has time. Otherwise it is admitted on credit, and
+// later turns pay that debt. Writes wait only while the debt is large, so they cannot outrun the
+// eviction. After the limit was lowered, the same steps go on until the keystore is within it.
+
+/// Writes wait while they owe more bytes. No more are saved up for them either.
+const MOST_DEBT_BYTES: i64 = 1 << 20;
+
+/// No more victims are chosen in the background while so many are not applied yet.
+const MOST_CHOSEN: usize = 16 * 1024;
+
+/// From one step to the next, in microseconds.
+const INTERVAL_US: Time = 1000;
+
+/// See the top of this file.
+#[derive(Default)]
+pub(crate) struct Evictions {
+    /// Chosen, and not yet proposed.
+    victims: Vec<Victims>,
+    /// Since the keystore was last within its limit: the chosen bytes minus the admitted ones.
+    balance: i64,
+    /// The time of the next step, while the keystore exceeds its limit.
+    next: Option<Time>,
+}
+
+impl Evictions {
+    /// Whether a write of `key` may add `growth` bytes, beside those `under_way`.
+    fn make_room(
+        &mut self,
+        keystore: &mut Keystore,
+        key: &[u8],
+        growth: i64,
+        under_way: i64,
+    ) -> bool {
+        loop {
+            let missing = keystore.excess_after(growth + under_way);
+            if missing == 0 {
+                self.balance = 0;
+                return true;
+            }
+            let has_time = keystore.slots_left(Share::Choosing) > 0;
+            if self.balance >= growth || (!has_time && keystore.may_find_victims()) {
+                self.balance -= growth;
+                return true;
+            }
+            let needed = missing.min(growth.unsigned_abs());
+            if !self.choose(keystore, needed, key) && !keystore.may_find_victims() {
+                // What is under way can be evicted as soon as it is there.
+                return keystore.excess_after(growth) == 0;
+            }
+        }
+    }
+
+    /// Returns whether it has found victims.
+    fn choose(&mut self, keystore: &mut Keystore, bytes: u64, spared: &[u8]) -> bool {
+        let Some(victims) = keystore.choose_victims(bytes, spared) else { return false };
+        self.balance = self.balance.saturating_add_unsigned(victims.bytes).min(MOST_DEBT_BYTES);
+        self.victims.push(victims);
+        true
+    }
+
+    /// Chooses further victims if that is due. Returns whether it has found some.
+    fn choose_if_due(&mut self, now: Now, keystore: &mut Keystore) -> bool {
+        if self.next.is_some_and(|at| at > now.mono_us) {
+            return false;
+        }
+        self.next = Some(now.mono_us + INTERVAL_US);
+        // The sweep may find that a deleted prefix has made room.
+        (keystore.is_settled() || self.is_behind())
+            && keystore.chosen_victims() < MOST_CHOSEN
+            && self.choose(keystore, 1, b"")
+    }
+
+    /// Whether writes have to wait.
+    #[inline]
+    pub(crate) fn is_behind(&self) -> bool {
+        self.balance < -MOST_DEBT_BYTES
+    }
+
+    /// When the next step is due.
+    #[inline]
+    pub(crate) fn next(&self) -> Option<Time> {
+        self.next
+    }
+
+    /// Continues evicting, and proposes the victims that were chosen since the last call.
+    #[inline]
+    pub(crate) fn evict(&mut self, now: Now, local: &mut LocalState, under_way: Cost) {
+        let keystore = &local.keystore;
+        let has_begun = !self.victims.is_empty() || self.balance != 0 || self.next.is_some();
+        if has_begun || keystore.excess_after(0) > 0 || keystore.has_too_many_scripts() {
+            self.evict_more(now, local, under_way);
+        }
+    }
+
+    fn evict_more(&mut self, now: Now, local: &mut LocalState, under_way: Cost) {
+        if local.blocks_writes() {
+            self.next = None;
+            return;
+        }
+        let may_evict = local.node.is_leader() && local.obstacles.to_writes().is_none();
+        if may_evict && local.keystore.has_too_many_scripts() && local.version() >= LONG_WORK {
+            self.victims.push(local.keystore.choose_scripts());
+        }
+        let keystore = &mut local.keystore;
+        let owed = (-self.balance).clamp(0, under_way.growth.cast_signed());
+        if may_evict && keystore.excess_after(owed) > 0 && keystore.may_find_victims() {
+            if self.choose_if_due(now, keystore) && self.is_behind() {
+                local.note_progress(now);
+            }
+        } else {
+            (self.balance, self.next) = (0, None);
+        }
+        for Victims { up_to, keys, .. } in std::mem::take(&mut self.victims) {
+            if !local.propose_own(now, Action::Evict { up_to, keys: &keys }) {
+                local.keystore.forget_victims();
+            }
+        }
+    }
+}
+
+// A store that was refused for lack of memory stays refused once a later write of its batch is logged.
+//
+// The node of a client goes on with a batch when it has the refusal. If the client has named its writes
+// and loses its connection then, it sends the whole batch again.
+
+/// Refuses the stores of a repeated batch that the log has passed over. Returns whether there are any.
+#[cold]
+pub(crate) fn refuse_overtaken(local: &LocalState, stamp: Stamp, job: &mut Job) -> bool {
+    let LocalState { node, keystore, committed, .. } = local;
+    if job.entries().nth(1).is_none() {
+        return false;
+    }
+    let session = job.attempt.ids().session;
+    let unapplied: BTreeSet<u64> = (keystore.applied() + 1..=node.last_index())
+        .filter_map(|index| decode(node.entry(index).or_else(|| committed.get(index))?)?.ok()?.id)
+        .filter_map(|id| (id.session == session).then_some(id.sequence))
+        .collect();
+    let is_new = |position: usize| {
+        job.id_of(position).is_some_and(|id| {
+            !unapplied.contains(&id.sequence) && matches!(keystore.look_up(id, stamp), Known::New)
+        })
+    };
+    let last_logged = job.entries().map(|(at, _)| at).filter(|at| !is_new(*at)).last();
+    let stores = job.writes().filter(|(_, write)| write.value_bytes(None).is_some());
+    let earlier = stores.map(|(at, _)| at).take_while(|at| Some(*at) < last_logged);
+    let overtaken: Vec<usize> = earlier.filter(|at| is_new(*at)).collect();
+    let has_any = !overtaken.is_empty();
+    job.refuse(overtaken, Refusal::OutOfMemory);
+    has_any
+}
+
+// Tells which sessions were used lately. The leader notes which entry it had applied at which time
+// of its monotonic clock. No wall clock plays a part: not the leader's, nor another server's, nor
+// the replicated one.
+//
+// A leader knows nothing about the time before its term. It treats everything that was applied
+// before as used when its term began, and so spares every session during its first seconds.
+
+/// The resolution: the measured span has so many steps.
+const STEPS: Time = 10;
+
+/// The index of the last applied entry over the last moments.
+#[derive(Default)]
+pub(crate) struct SessionActivity {
+    /// The term that the notes belong to.
+    term: Term,
+    /// The last applied entry and its time, for each step in which an entry was applied; oldest
+    /// first.
+    steps: VecDeque<(Time, Index)>,
+    /// The last applied entry, and its time.
+    last: (Time, Index),
+}
+
+impl SessionActivity {
+    /// If this server leads a new term, begins its notes.
+    pub(crate) fn note_leading(&mut self, now: Now, node: &Node, keystore: &Keystore) {
+        if node.is_leader() && self.term != node.term() {
+            self.begin(node.term(), now.mono_us, keystore.applied());
+        }
+    }
+
+    /// Notes the command that was just applied.
+    pub(crate) fn note_applied(&mut self, now: Now, node: &Node, keystore: &Keystore) {
+        if node.is_leader() {
+            self.note_leading(now, node, keystore);
+            self.note(now.mono_us, keystore.applied(), spared_us(keystore));
+        }
+    }
+
+    /// The index that separates recent from older uses: a session was used lately if its last use
+    /// has a higher one. `None`: all sessions may have been used lately.
+    pub(crate) fn idle_through(
+        &mut self,
+        now: Now,
+        node: &Node,
+        keystore: &Keystore,
+    ) -> Option<Index> {
+        self.note_leading(now, node, keystore);
+        self.applied_before(now.mono_us, spared_us(keystore))
+    }
+
+    fn begin(&mut self, term: Term, now: Time, applied: Index) {
+        *self = SessionActivity { term, steps: VecDeque::new(), last: (now, applied) };
+    }
+
+    fn note(&mut self, now: Time, index: Index, span: Time) {
+        let step = (span / STEPS).max(1);
+        if now / step != self.last.0 / step {
+            self.steps.push_back(self.last);
+            // Of the steps that are older than `span`, only the newest is needed.
+            while self.steps.get(1).is_some_and(|(at, _)| at.saturating_add(span) <= now) {
+                self.steps.pop_front();
+            }
+        }
+        self.last = (now, index);
+    }
+
+    /// The last entry that was applied at least `span` ago, exact to one step. `None`: not known
+    /// here.
+    fn applied_before(&self, now: Time, span: Time) -> Option<Index> {
+        let known = self.steps.iter().chain([&self.last]).rev();
+        known.copied().find(|(at, _)| at.saturating_add(span) <= now).map(|(_, index)| index)
+    }
+}
+
+fn spared_us(keystore: &Keystore) -> Time {
+    keystore.sessions().limits().spared_us
+}
+
+#[cfg(test)]
+mod tests {
+    use model::operation::{DeletePrefix, Store, StoreVerb};
+    use state::command::Command;
+
+    use super::*;
+
+    fn apply(keystore: &mut Keystore, operation: Operation<&[u8]>) {
+        keystore.apply(keystore.applied() + 1, &Command::write(0, None, operation));
+    }
+
+    #[test]
+    fn stores_do_not_wait_until_it_is_known_how_much_a_delete_has_freed() {
+        let mut keystore = Keystore::new(KeystoreLimits::default());
+        for number in 0..200 {
+            let (verb, key, value) = (StoreVerb::Set, format!("kept/{number}"), b"x".as_slice());
+            let store = Store { verb, key: key.as_bytes(), flags: 0, exptime: 0, value };
+            apply(&mut keystore, Operation::Store(store));
+        }
+        let memory_bytes = Some(keystore.memory_bytes());
+        keystore.set_limits(KeystoreLimits { memory_bytes, ..KeystoreLimits::default() });
+        keystore.limit_work(4);
+        let has_room = |keystore: &mut Keystore, bytes: u64| {
+            let growth = (ITEM_OVERHEAD_BYTES + 3 + bytes).cast_signed();
+            Admission::default().admit_effects(keystore, growth, 0)
+        };
+        assert!(!has_room(&mut keystore, 1));
+        let prefix = b"nothing".as_slice();
+        apply(&mut keystore, Operation::DeletePrefix(DeletePrefix { prefix }));
+        assert!(has_room(&mut keystore, 1));
+        assert!(!has_room(&mut keystore, 1000), "the credit is small");
+        keystore.settle();
+        assert!(!has_room(&mut keystore, 1));
+    }
+
+    const SPAN: Time = 1_000;
+
+    fn led_from(now: Time, applied: Index) -> SessionActivity {
+        let mut activity = SessionActivity::default();
+        activity.begin(1, now, applied);
+        activity
+    }
+
+    #[test]
+    fn what_was_before_the_term_counts_from_its_beginning() {
+        let activity = led_from(5_000, 70);
+        assert_eq!(activity.applied_before(5_999, SPAN), None);
+        assert_eq!(activity.applied_before(6_000, SPAN), Some(70));
+        assert_eq!(led_from(0, 70).applied_before(999, SPAN), None, "the clock has just begun");
+    }
+
+    #[test]
+    fn what_was_applied_is_known_to_one_step() {
+        let mut activity = led_from(0, 0);
+        for index in 1..=10_000 {
+            activity.note(index * 7, index, SPAN);
+            let now = index * 7 + 3;
+            let Some(behind) = activity.applied_before(now, SPAN) else { continue };
+            assert!(behind * 7 + SPAN <= now, "{behind} was used lately at {now}");
+            assert!(behind * 7 + SPAN + 2 * SPAN / STEPS > now, "{behind} is long ago at {now}");
+            assert!(activity.steps.len() as Time <= STEPS + 2);
+        }
+    }
+
+    #[test]
+    fn nothing_is_used_lately_after_a_rest() {
+        let mut activity = led_from(0, 0);
+        for index in 1..=50 {
+            activity.note(100_000 + index, index, SPAN);
+        }
+        assert_eq!(activity.applied_before(101_049, SPAN), Some(0));
+        assert_eq!(activity.applied_before(101_050, SPAN), Some(50));
+        // One write after a long time says when the ones before it were not.
+        activity.note(200_000, 51, SPAN);
+        assert_eq!(activity.applied_before(200_001, SPAN), Some(50));
+        assert_eq!(activity.applied_before(201_000, SPAN), Some(51));
+    }
+}

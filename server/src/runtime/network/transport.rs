@@ -1,0 +1,809 @@
+//! Links to the other servers.
+//!
+//! Each pair of servers shares one link, so that acknowledgements travel with the data of the other
+//! direction. [`replica::control::network`] decides which of the two dials. It dials until there is a link.
+//!
+//! A new link replaces an older one to the same peer, since a peer only dials when it has lost its
+//! link. If both servers dial at once, each may keep the link that the other one closes. Then the
+//! server with the smaller id dials again at once, and the other one waits.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use cluster::control::{Hello, Incarnation, MemberRecord, Party, Reached};
+use cluster::forward::PROGRESS_FRAME;
+use cluster::ids::{ClusterId, ServerId};
+use raft::{Envelope, Index, Message, NodeId};
+use replica::control::membership::gate::{Gate, TurnedAway, no_member};
+use replica::control::network::{dials_after, wire};
+use state::command::Payload;
+use tokio::time::Instant;
+use transport::{Endpoint, Lane, Link, Receive};
+
+use crate::runtime::inbox::{Arrival, Inbox};
+
+/// Pause after a link was lost.
+const REDIAL_PAUSE: Duration = Duration::from_millis(20);
+
+/// The longest pause after something other than the peer was found at its address.
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+
+/// A snapshot chunk is sent again if it left this long ago, over a link that works, and has no
+/// answer.
+const REPEAT_CHUNK_AFTER: Duration = Duration::from_secs(2);
+
+/// The number of links so far in this process. It gives each link its number, so that late frames
+/// of a closed link do not count for a new one, even if this server has another id by then.
+static LINKS: AtomicU64 = AtomicU64::new(1);
+
+/// The identity of this server, for checks of incoming links.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Me {
+    pub(crate) cluster: ClusterId,
+    pub(crate) id: NodeId,
+}
+
+/// The links of one server.
+pub(crate) struct Transport {
+    me: Me,
+    endpoint: Endpoint,
+    inbox: Arc<Inbox>,
+    gate: Gate,
+    /// The addresses of the members in force, including this server.
+    addresses: BTreeMap<NodeId, SocketAddr>,
+    /// The members' addresses as told by a load balancer, which knows better while there is no
+    /// leader. A link counts for the server that answers there, whichever this server was looking
+    /// for.
+    whereabouts: BTreeMap<NodeId, SocketAddr>,
+    peers: BTreeMap<NodeId, Peer>,
+    /// Whether frames from a peer are lost. Only programs that embed a server cut links, in tests.
+    is_cut_from: Option<CutFrom>,
+}
+
+type CutFrom = Box<dyn Fn(NodeId) -> bool + Send + Sync>;
+
+#[derive(Default)]
+struct Peer {
+    /// Whether the membership has listed the peer. It may have dialled before this server heard of
+    /// it.
+    is_known: bool,
+    link: Option<(u64, Link)>,
+    /// The task that dials the peer, and the address that it dials.
+    dialler: Option<(tokio_util::task::AbortOnDropHandle<()>, SocketAddr)>,
+    /// The last chunk of a snapshot that was sent to the peer.
+    chunk: Option<SentChunk>,
+}
+
+/// A chunk of a snapshot that was passed to a link.
+struct SentChunk {
+    /// The link, the snapshot's index and the chunk's offset.
+    what: (u64, Index, u64),
+    /// The chunk leaves before the link has sent this many bytes in total.
+    leaves_at: u64,
+    /// The last time at which the chunk had not left yet.
+    waits_since: Instant,
+}
+
+/// Passes the frames of one link to the driver.
+struct PeerReceiver {
+    inbox: Arc<Inbox>,
+    from: NodeId,
+    link: u64,
+}
+
+impl Receive for PeerReceiver {
+    fn frame(&self, lane: Lane, frame: Bytes) {
+        self.inbox.push(Arrival::Frame { from: self.from, link: self.link, lane, frame });
+    }
+
+    fn piece(&self) {
+        self.frame(Lane::Request, Bytes::from_static(PROGRESS_FRAME));
+    }
+
+    fn closed(&self, reason: String) {
+        self.inbox.push(Arrival::LinkClosed { from: self.from, link: self.link, reason });
+    }
+}
+
+impl Transport {
+    pub(crate) fn new(me: Me, endpoint: Endpoint, inbox: Arc<Inbox>) -> Self {
+        let (addresses, whereabouts, peers, is_cut_from) = Default::default();
+        let gate = Gate::new(me.cluster, me.id);
+        Transport { me, endpoint, inbox, gate, addresses, whereabouts, peers, is_cut_from }
+    }
+
+    /// Loses all frames from the peers for which `is_cut_from` returns true.
+    pub(crate) fn cut_by(&mut self, is_cut_from: CutFrom) {
+        self.is_cut_from = Some(is_cut_from);
+    }
+
+    /// Closes all links.
+    pub(crate) fn close(&self) {
+        for (_, link) in self.peers.values().filter_map(|peer| peer.link.as_ref()) {
+            link.close("this server goes");
+        }
+    }
+
+    /// Takes the incarnations in the committed membership. Call it before [`Self::set_members`].
+    pub(crate) fn set_noted(&mut self, committed: &[MemberRecord]) {
+        self.gate.set_noted(committed);
+    }
+
+    /// Takes the members to keep links with.
+    ///
+    /// - It dials members, where that is this server's part.
+    /// - It closes links to removed members, but not while the core still supplies them, so that
+    ///   they learn of their removal.
+    /// - It closes links to members whose folders are now known to be copies or older states, and
+    ///   returns these members.
+    ///
+    /// Ids from `next_id` on are not used yet.
+    pub(crate) fn set_members(
+        &mut self,
+        members: &[MemberRecord],
+        next_id: u64,
+        supplied: &[NodeId],
+    ) -> Vec<NodeId> {
+        let outdated = self.gate.set_members(members, next_id);
+        let addresses =
+            members.iter().map(|member| (NodeId(member.id.0), member.info.peer)).collect();
+        if self.addresses != addresses {
+            // The addresses from load balancers are older than this entry of the log.
+            self.whereabouts.clear();
+            self.addresses = addresses;
+        }
+        self.let_go(supplied);
+        for member in members.iter().filter(|member| member.id.0 != self.me.id.0) {
+            self.peers.entry(NodeId(member.id.0)).or_default().is_known = true;
+        }
+        let mut turned_away = Vec::new();
+        for (id, why) in outdated {
+            if let Some((_, link)) = self.peers.get_mut(&id).and_then(|peer| peer.link.take()) {
+                turn_away(&link, &why);
+                turned_away.push(id);
+            }
+        }
+        self.update_diallers();
+        turned_away
+    }
+
+    /// The incarnation that a peer claims.
+    pub(crate) fn incarnation_of(&self, peer: NodeId) -> Option<Incarnation> {
+        self.gate.incarnation_of(peer)
+    }
+
+    /// Closes links to removed members that the core no longer supplies.
+    pub(crate) fn let_go(&mut self, supplied: &[NodeId]) {
+        let addresses = &self.addresses;
+        self.peers.retain(|id, peer| {
+            let stays = !peer.is_known || addresses.contains_key(id) || supplied.contains(id);
+            if let (false, Some((_, link))) = (stays, &peer.link) {
+                link.close(&no_member(*id));
+            }
+            stays
+        });
+    }
+
+    /// Whether there is still a link to a removed member.
+    pub(crate) fn keeps_removed(&self) -> bool {
+        let removed =
+            |(id, peer): (&NodeId, &Peer)| peer.is_known && !self.addresses.contains_key(id);
+        self.peers.iter().any(removed)
+    }
+
+    /// Takes the members' addresses from a load balancer, and dials them there.
+    pub(crate) fn set_whereabouts(&mut self, members: &[(ServerId, SocketAddr)]) {
+        let members = members.iter().map(|(id, at)| (NodeId(id.0), *at));
+        self.whereabouts = members.filter(|(id, _)| self.addresses.contains_key(id)).collect();
+        self.update_diallers();
+    }
+
+    fn update_diallers(&mut self) {
+        let ids: Vec<_> = self.peers.keys().copied().collect();
+        for id in ids {
+            self.update_dialler(id, Duration::ZERO);
+        }
+    }
+
+    /// Dials `peer` until there is a link, if that is this server's part. The first attempt comes
+    /// after `pause` at the earliest.
+    fn update_dialler(&mut self, id: NodeId, pause: Duration) {
+        let mut addresses = self.addresses.clone();
+        addresses.extend(&self.whereabouts);
+        let after = dials_after(self.me.id, id, &addresses);
+        let Some(peer) = self.peers.get_mut(&id) else { return };
+        let (Some(after), Some(&address), None) = (after, addresses.get(&id), &peer.link) else {
+            peer.dialler = None;
+            return;
+        };
+        if peer.dialler.as_ref().is_none_or(|(_, dialled)| *dialled != address) {
+            let (endpoint, inbox) = (self.endpoint.clone(), Arc::clone(&self.inbox));
+            let dialling = dial(endpoint, inbox, id, address, after.max(pause));
+            let task = tokio::spawn(dialling);
+            peer.dialler = Some((tokio_util::task::AbortOnDropHandle::new(task), address));
+        }
+    }
+
+    /// Accepts a new link if the caller is a member of this cluster. Returns the member, and
+    /// whether the link replaces an older one. `acknowledged` is the log position that the caller's
+    /// disk must have reached.
+    pub(crate) fn accept(
+        &mut self,
+        link: &Link,
+        hello: &Hello,
+        acknowledged: Option<Reached>,
+    ) -> Option<(NodeId, bool)> {
+        let caller = &hello.from;
+        let from = match self.gate.check(caller, acknowledged, self.lives_at(caller, link)) {
+            Ok(from) => from,
+            Err(why) => {
+                turn_away(link, &why);
+                return None;
+            }
+        };
+        self.gate.enters(from, caller);
+        let number = LINKS.fetch_add(1, Ordering::Relaxed);
+        let peer = self.peers.entry(from).or_default();
+        peer.dialler = None;
+        let old = peer.link.replace((number, link.clone()));
+        if let Some((_, old)) = &old {
+            old.close("replaced by a newer link");
+        }
+        tracing::info!(peer = from.0, address = %link.remote(), "link up");
+        let inbox = Arc::clone(&self.inbox);
+        link.start(Arc::new(PeerReceiver { inbox, from, link: number }));
+        Some((from, old.is_some()))
+    }
+
+    /// The address of the last process with the caller's id, if it still has a link and is not at
+    /// the other end of `link`: two processes never share an address. A link ends with its process,
+    /// or after a second of silence.
+    fn lives_at(&self, caller: &Party, link: &Link) -> Option<String> {
+        let Party::Member { id, .. } = caller else { return None };
+        let (_, last) = self.link(NodeId(id.0))?;
+        (!last.is_closed() && last.remote() != link.remote()).then(|| last.remote().to_string())
+    }
+
+    /// Whether the peer has closed this link because this server must not take part.
+    pub(crate) fn is_turned_away(&self, from: NodeId, link: u64) -> bool {
+        self.link(from).is_some_and(|(number, known)| *number == link && known.is_turned_away())
+    }
+
+    /// Forgets a lost link. Returns false if a newer one has replaced it.
+    pub(crate) fn lost(&mut self, from: NodeId, link: u64) -> bool {
+        match self.peers.get_mut(&from) {
+            Some(peer) if peer.link.as_ref().is_some_and(|(number, _)| *number == link) => {
+                peer.link = None;
+                self.update_dialler(from, REDIAL_PAUSE);
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Closes the link to `peer`, if there is one, and lets dialling start again.
+    pub(crate) fn drop_link(&mut self, peer: NodeId, why: &str) -> bool {
+        let link = self.peers.get_mut(&peer).and_then(|peer| peer.link.take());
+        if let Some((_, link)) = &link {
+            link.close(why);
+            self.update_dialler(peer, REDIAL_PAUSE);
+        }
+        link.is_some()
+    }
+
+    /// Whether this is still the link to the peer, so that its frames count.
+    pub(crate) fn is_current(&self, from: NodeId, link: u64) -> bool {
+        let is_cut = self.is_cut_from.as_ref().is_some_and(|is_cut_from| is_cut_from(from));
+        !is_cut && self.link(from).is_some_and(|(number, _)| *number == link)
+    }
+
+    fn link(&self, to: NodeId) -> Option<&(u64, Link)> {
+        self.peers.get(&to)?.link.as_ref()
+    }
+
+    /// The link to `peer`.
+    pub(crate) fn link_to(&self, peer: NodeId) -> Option<&Link> {
+        self.link(peer).map(|(_, link)| link)
+    }
+
+    /// Sends a Raft message. If it cannot leave now, it is dropped, because Raft repeats it.
+    pub(crate) fn send(&mut self, envelope: &Envelope<Payload>) {
+        if self.is_under_way(envelope) {
+            return;
+        }
+        if let Some((_, link)) = self.link(envelope.to) {
+            let encode = |out: &mut BytesMut| {
+                out.reserve(wire::size_hint(&envelope.message));
+                wire::encode(envelope, out);
+            };
+            let lane = wire::lane_of(&envelope.message);
+            let sent = match wire::share(envelope) {
+                Some(frame) => link.send_shared(lane, frame),
+                None if wire::may_be_datagram(&envelope.message) => {
+                    link.send_unreliably(lane, encode)
+                }
+                None => link.send_with(lane, encode),
+            };
+            if let Err(error) = sent {
+                tracing::debug!(to = envelope.to.0, %error, "message shed");
+            }
+        }
+    }
+
+    /// Whether this chunk of a snapshot is already on its way. The core repeats a chunk much sooner
+    /// than a large one may take. But a link loses nothing, it is only slow, and each repetition
+    /// would delay the rest.
+    fn is_under_way(&mut self, envelope: &Envelope<Payload>) -> bool {
+        let Message::SnapshotChunk { meta, offset, data, .. } = &envelope.message else {
+            return false;
+        };
+        let Some(peer) = self.peers.get_mut(&envelope.to) else { return false };
+        let Some((number, link)) = &peer.link else { return false };
+        let (what, now, sent) = ((*number, meta.index, *offset), Instant::now(), link.bytes_sent());
+        if let Some(chunk) = peer.chunk.as_mut().filter(|chunk| chunk.what == what) {
+            if sent < chunk.leaves_at {
+                chunk.waits_since = now;
+            }
+            if now - chunk.waits_since < REPEAT_CHUNK_AFTER {
+                return true;
+            }
+        }
+        let leaves_at = sent + data.len() as u64;
+        peer.chunk = Some(SentChunk { what, leaves_at, waits_since: now });
+        false
+    }
+}
+
+fn turn_away(link: &Link, why: &TurnedAway) {
+    let (TurnedAway::Now(text) | TurnedAway::ForGood(text)) = why;
+    let for_good = matches!(why, TurnedAway::ForGood(_));
+    tracing::warn!(address = %link.remote(), why = text, for_good, "link refused");
+    match for_good {
+        true => link.turn_away(text),
+        false => link.close(text),
+    }
+}
+
+/// Dials until there is a link to `peer`. The link ends this task.
+async fn dial(
+    endpoint: Endpoint,
+    inbox: Arc<Inbox>,
+    peer: NodeId,
+    address: SocketAddr,
+    after: Duration,
+) {
+    tokio::time::sleep(after).await;
+    let mut pause = REDIAL_PAUSE;
+    loop {
+        match endpoint.connect(address).await {
+            // This may be another member than expected, of which this server has not heard yet.
+            // Then it may be the only one that can tell this server about the newer members.
+            Ok((link, hello)) if matches!(hello.from, Party::Member { .. }) => {
+                inbox.push(Arrival::Link { link: link.clone(), hello });
+                link.closed().await;
+            }
+            Ok((link, hello)) => {
+                tracing::debug!(%address, peer = peer.0, found = ?hello.from, "no member is there");
+                link.close("a member was to be there");
+            }
+            Err(error) => {
+                tracing::debug!(%address, peer = peer.0, %error, "dialling failed");
+                tokio::time::sleep(error.retry_after()).await;
+                continue;
+            }
+        }
+        // The link was refused, or another server was found. The pause keeps this from becoming a
+        // busy loop.
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(LONGEST_PAUSE);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+    use std::net::UdpSocket;
+
+    use cluster::control::{Incarnation, MemberInfo};
+    use cluster::ids::{FolderId, ServerId};
+    use netpath::{Bottleneck, Direction, Path};
+    use raft::{Membership, SnapshotMeta};
+    use transport::ClusterKey;
+
+    use super::*;
+
+    const CLUSTER: ClusterId = ClusterId(7);
+
+    /// Between two looks at what has arrived.
+    const OFTEN: Duration = Duration::from_millis(5);
+
+    fn party(id: u64, peer: SocketAddr) -> Hello {
+        let folder = FolderId(id.into());
+        let from = Party::Member {
+            cluster: CLUSTER,
+            id: ServerId(id),
+            folder,
+            peer,
+            incarnations: Vec::new(),
+            disk: None,
+        };
+        Hello::new(from)
+    }
+
+    fn endpoint(id: u64) -> Endpoint {
+        let socket = UdpSocket::bind(("127.0.0.1", 0)).unwrap();
+        let hello = party(id, socket.local_addr().unwrap());
+        Endpoint::new(socket, &ClusterKey::from_bytes([1; 32]), hello).unwrap()
+    }
+
+    fn record(id: u64, peer: SocketAddr) -> MemberRecord {
+        let name = format!("srv-{id}");
+        let info =
+            MemberInfo { folder: FolderId(id.into()), name, peer, client: peer, incarnation: None };
+        MemberRecord { id: ServerId(id), voter: true, info }
+    }
+
+    /// Links that came up, until `count` have reached the other end.
+    async fn links(peer: &Endpoint, inbox: &Inbox, count: usize) -> Vec<Hello> {
+        let mut accepted = Vec::new();
+        let mut inputs = Vec::new();
+        let mut found = Vec::new();
+        while accepted.len() < count || found.is_empty() {
+            tokio::select! {
+                link = peer.accept() => accepted.extend(link),
+                () = inbox.wait() => {}
+            }
+            inbox.take(&mut inputs);
+            found.extend(inputs.drain(..).filter_map(|input| match input {
+                Arrival::Link { hello, .. } => Some(hello),
+                _ => None,
+            }));
+        }
+        found
+    }
+
+    fn transport(id: u64, inbox: &Arc<Inbox>) -> Transport {
+        let me = Me { cluster: CLUSTER, id: NodeId(id) };
+        Transport::new(me, endpoint(id), Arc::clone(inbox))
+    }
+
+    /// A server that lost its disk comes back at its address as another member,
+    /// while the old one still is a member, too.
+    #[tokio::test]
+    async fn a_peer_that_became_another_member_keeps_its_link() {
+        test_clock::start();
+        let peer = endpoint(4);
+        let address = peer.local_addr().unwrap();
+        let inbox = Arc::new(Inbox::default());
+        let mut transport = transport(1, &inbox);
+        transport.set_members(&[record(2, address), record(4, address)], 5, &[]);
+        assert_eq!(links(&peer, &inbox, 1).await, [party(4, address)]);
+        assert!(transport.peers[&NodeId(2)].dialler.is_none(), "its link would replace that one");
+    }
+
+    /// The membership here is older than the change, and the new member, which has
+    /// the higher id, waits to be dialled.
+    #[tokio::test]
+    async fn a_member_that_is_not_known_yet_is_taken_for_what_it_says() {
+        test_clock::start();
+        let peer = endpoint(4);
+        let address = peer.local_addr().unwrap();
+        let inbox = Arc::new(Inbox::default());
+        let mut transport = transport(1, &inbox);
+        transport.set_members(&[record(2, address)], 3, &[]);
+        assert_eq!(links(&peer, &inbox, 1).await, [party(4, address)]);
+    }
+
+    /// The other one was away when this server came, so it does not dial it, though
+    /// its id is smaller.
+    #[tokio::test]
+    async fn a_member_that_does_not_know_this_one_is_dialled_by_it() {
+        test_clock::start();
+        let peer = endpoint(1);
+        let address = peer.local_addr().unwrap();
+        let inbox = Arc::new(Inbox::default());
+        let mut transport = transport(4, &inbox);
+        let here = transport.endpoint.local_addr().unwrap();
+        transport.set_members(&[record(1, address), record(4, here)], 5, &[]);
+        assert_eq!(links(&peer, &inbox, 1).await, [party(1, address)]);
+    }
+
+    #[tokio::test]
+    async fn nobody_is_dialled_while_there_is_a_link() {
+        test_clock::start();
+        let peer = endpoint(1);
+        let address = peer.local_addr().unwrap();
+        let inbox = Arc::new(Inbox::default());
+        let mut transport = transport(4, &inbox);
+        let here = transport.endpoint.local_addr().unwrap();
+        let members = [record(1, address), record(4, here)];
+        transport.set_members(&members, 5, &[]);
+        let is_dialled =
+            |transport: &Transport| transport.peers[&NodeId(1)].dialler.as_ref().is_some();
+        assert!(is_dialled(&transport));
+
+        let (dialled, accepted) = tokio::join!(peer.connect(here), transport.endpoint.accept());
+        let (_dialled, _) = dialled.unwrap();
+        let (link, hello) = accepted.unwrap();
+        assert_eq!(transport.accept(&link, &hello, None), Some((NodeId(1), false)));
+        assert!(!is_dialled(&transport));
+        transport.set_members(&members, 5, &[]);
+        assert!(!is_dialled(&transport));
+
+        let number = transport.link(NodeId(1)).unwrap().0;
+        assert!(transport.lost(NodeId(1), number));
+        assert!(is_dialled(&transport));
+    }
+
+    /// Both dial at the same time, and each keeps what the other lets go of.
+    #[tokio::test]
+    async fn two_that_dial_at_once_end_with_one_link() {
+        test_clock::start();
+        let inboxes = [Arc::new(Inbox::default()), Arc::new(Inbox::default())];
+        let mut both = [transport(1, &inboxes[0]), transport(4, &inboxes[1])];
+        let at = [0, 1].map(|this: usize| both[this].endpoint.local_addr().unwrap());
+        let members = [record(1, at[0]), record(4, at[1])];
+        let (dialled, accepted) =
+            tokio::join!(both[0].endpoint.connect(at[1]), both[1].endpoint.accept());
+        let first = [dialled.unwrap(), accepted.unwrap()];
+        let (dialled, accepted) =
+            tokio::join!(both[1].endpoint.connect(at[0]), both[0].endpoint.accept());
+        let second = [accepted.unwrap(), dialled.unwrap()];
+        both[0].accept(&first[0].0, &first[0].1, None).unwrap();
+        both[0].accept(&second[0].0, &second[0].1, None).unwrap();
+        both[1].accept(&second[1].0, &second[1].1, None).unwrap();
+        both[1].accept(&first[1].0, &first[1].1, None).unwrap();
+        for transport in &mut both {
+            transport.set_members(&members, 5, &[]);
+        }
+
+        let mut heard = [false; 2];
+        while heard != [true; 2] {
+            for (this, to) in [(0, NodeId(4)), (1, NodeId(1))] {
+                if let Some(link) = both[this].link_to(to) {
+                    let _ = link.send(Lane::Request, b"hello");
+                }
+                let accepting = tokio::time::timeout(OFTEN, both[this].endpoint.accept());
+                if let Ok(Some((link, hello))) = accepting.await {
+                    both[this].accept(&link, &hello, None);
+                }
+                heard[this] |= take(&mut both[this], &inboxes[this]);
+            }
+        }
+    }
+
+    /// Takes what has arrived; whether a frame over the current link is among it.
+    fn take(transport: &mut Transport, inbox: &Inbox) -> bool {
+        let mut inputs = Vec::new();
+        inbox.take(&mut inputs);
+        let mut heard = false;
+        for input in inputs {
+            match input {
+                Arrival::Link { link, hello } => {
+                    transport.accept(&link, &hello, None);
+                }
+                Arrival::LinkClosed { from, link, .. } => {
+                    transport.lost(from, link);
+                }
+                Arrival::Frame { from, link, .. } => heard |= transport.is_current(from, link),
+                _ => {}
+            }
+        }
+        heard
+    }
+
+    /// The leader still supplies a removed member for a moment, so that the member learns of its
+    /// removal.
+    #[tokio::test]
+    async fn who_is_removed_keeps_its_link_while_it_is_supplied() {
+        test_clock::start();
+        let peer = endpoint(4);
+        let (there, inbox) = (peer.local_addr().unwrap(), Arc::new(Inbox::default()));
+        let mut transport = transport(1, &inbox);
+        let here = record(1, transport.endpoint.local_addr().unwrap());
+        transport.set_members(&[here.clone(), record(4, there)], 5, &[NodeId(4)]);
+        let (dialled, hello) = tokio::join!(transport.endpoint.connect(there), peer.accept());
+        let (link, _) = dialled.unwrap();
+        let (other_end, _) = hello.unwrap();
+        transport.accept(&link, &party(4, there), None);
+        assert!(!transport.keeps_removed());
+
+        transport.set_members(std::slice::from_ref(&here), 5, &[NodeId(4)]);
+        assert!(transport.keeps_removed() && transport.link_to(NodeId(4)).is_some());
+        transport.let_go(&[NodeId(4)]);
+        assert!(transport.keeps_removed());
+        transport.let_go(&[]);
+        assert!(!transport.keeps_removed() && transport.link_to(NodeId(4)).is_none());
+        other_end.closed().await;
+    }
+
+    #[tokio::test]
+    async fn a_copy_is_turned_away_and_knows_it() {
+        test_clock::start();
+        let inbox = Arc::new(Inbox::default());
+        let mut transport = transport(4, &inbox);
+        let here = transport.endpoint.local_addr().unwrap();
+        let incarnation = |count, nonce| Incarnation { count, nonce };
+        let peer = endpoint(2);
+        let there = peer.local_addr().unwrap();
+        let noted = |incarnation| {
+            let mut members = [record(2, there), record(4, here)];
+            members[0].info.incarnation = incarnation;
+            members
+        };
+        let Party::Member { cluster, id, folder, peer: at, .. } = party(2, there).from else {
+            panic!()
+        };
+        let incarnations = vec![incarnation(4, 1), incarnation(5, 1)];
+        let from = Party::Member { cluster, id, folder, peer: at, incarnations, disk: None };
+        peer.set_hello(Hello::new(from));
+        assert!(transport.set_members(&noted(Some(incarnation(4, 1))), 5, &[]).is_empty());
+        let (dialled, accepted) = tokio::join!(peer.connect(here), transport.endpoint.accept());
+        let (dialled, (link, hello)) = (dialled.unwrap().0, accepted.unwrap());
+        assert_eq!(transport.accept(&link, &hello, None), Some((NodeId(2), false)));
+        assert_eq!(transport.incarnation_of(NodeId(2)), Some(incarnation(5, 1)));
+
+        // The new membership says that another copy has run, but this may still be undone.
+        let another = noted(Some(incarnation(5, 2)));
+        assert_eq!(transport.set_members(&another, 5, &[]), [NodeId(2)]);
+        let why = dialled.closed().await;
+        assert!(!dialled.is_turned_away() && why.contains("not committed yet"), "{why}");
+        let (dialled, accepted) = tokio::join!(peer.connect(here), transport.endpoint.accept());
+        let (dialled, (link, hello)) = (dialled.unwrap().0, accepted.unwrap());
+        assert_eq!(transport.accept(&link, &hello, None), None);
+        dialled.closed().await;
+        assert!(!dialled.is_turned_away());
+        transport.set_members(&noted(Some(incarnation(4, 1))), 5, &[]);
+        let (dialled, accepted) = tokio::join!(peer.connect(here), transport.endpoint.accept());
+        let (dialled, (link, hello)) = (dialled.unwrap().0, accepted.unwrap());
+        assert!(transport.accept(&link, &hello, None).is_some());
+
+        // Once it is committed it is for good.
+        transport.set_noted(&another);
+        assert_eq!(transport.set_members(&another, 5, &[]), [NodeId(2)]);
+        let why = dialled.closed().await;
+        assert!(dialled.is_turned_away() && why.contains("a copy of the folder"), "{why}");
+        assert!(!link.is_turned_away(), "this end is not meant");
+
+        // Nor is it taken again.
+        let (dialled, accepted) = tokio::join!(peer.connect(here), transport.endpoint.accept());
+        let (dialled, (link, hello)) = (dialled.unwrap().0, accepted.unwrap());
+        assert_eq!(transport.accept(&link, &hello, None), None);
+        dialled.closed().await;
+        assert!(dialled.is_turned_away());
+    }
+
+    /// A start of server 2: its count and its nonce.
+    fn start_of_two(peer: SocketAddr, count: u64, nonce: u64) -> Hello {
+        let mut hello = party(2, peer);
+        if let Party::Member { incarnations, .. } = &mut hello.from {
+            *incarnations = (1..count).map(|count| Incarnation { count, nonce: 1 }).collect();
+            incarnations.push(Incarnation { count, nonce });
+        }
+        hello
+    }
+
+    /// Dials `transport` from `peer`, which says `hello`: its end of the link, and whether
+    /// it is taken.
+    async fn is_taken(transport: &mut Transport, peer: &Endpoint, hello: Hello) -> (Link, bool) {
+        peer.set_hello(hello);
+        let here = transport.endpoint.local_addr().unwrap();
+        let (dialled, accepted) = tokio::join!(peer.connect(here), transport.endpoint.accept());
+        let (link, hello) = accepted.unwrap();
+        (dialled.unwrap().0, transport.accept(&link, &hello, None).is_some())
+    }
+
+    /// A copy is started while the original runs.
+    #[tokio::test]
+    async fn a_second_process_waits_until_the_first_is_silent() {
+        test_clock::start();
+        let inbox = Arc::new(Inbox::default());
+        let mut transport = transport(1, &inbox);
+        let (peer, copy) = (endpoint(2), endpoint(2));
+        let here = transport.endpoint.local_addr().unwrap();
+        let [there, elsewhere] = [&peer, &copy].map(|end| end.local_addr().unwrap());
+        transport.set_members(&[record(1, here), record(2, there)], 5, &[]);
+        let original = start_of_two(there, 5, 1);
+        let (first, taken) = is_taken(&mut transport, &peer, original).await;
+        assert!(taken);
+        let copied = start_of_two(elsewhere, 6, 2);
+        let (link, taken) = is_taken(&mut transport, &copy, copied.clone()).await;
+        assert!(!taken, "the original is still heard");
+        let why = link.closed().await;
+        assert!(!link.is_turned_away() && why.contains("alive at"), "{why}");
+        assert_eq!(transport.incarnation_of(NodeId(2)), Some(Incarnation { count: 5, nonce: 1 }));
+
+        // A server at the same address replaces the old one, even before the end of that one is
+        // noticed.
+        let (second, taken) = is_taken(&mut transport, &peer, start_of_two(there, 6, 1)).await;
+        assert!(taken);
+        first.closed().await;
+        second.close("ends");
+        transport.link_to(NodeId(2)).unwrap().closed().await;
+        assert!(is_taken(&mut transport, &copy, start_of_two(elsewhere, 7, 2)).await.1);
+    }
+
+    fn chunk(offset: u64, bytes: usize) -> Envelope<Payload> {
+        let meta = SnapshotMeta { index: 9, term: 1, membership: Membership::default() };
+        let message = Message::SnapshotChunk { meta, offset, data: vec![7; bytes], done: false };
+        Envelope { from: NodeId(4), to: NodeId(1), term: 1, message }
+    }
+
+    /// Carries packets from `sender` to `receiver` over `path`, on the runtime's clock. The way back is
+    /// clear. Returns the address at which each reaches the other.
+    async fn relay(sender: SocketAddr, receiver: SocketAddr, path: Path) -> SocketAddr {
+        let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let address = socket.local_addr().unwrap();
+        tokio::spawn(async move {
+            let mut direction = Direction::new(1);
+            let mut under_way = VecDeque::<(Instant, Vec<u8>)>::new();
+            let mut buffer = vec![0; 65_536];
+            loop {
+                if let Ok(Ok((length, from))) =
+                    tokio::time::timeout(OFTEN, socket.recv_from(&mut buffer)).await
+                {
+                    let packet = &buffer[..length];
+                    if from == sender {
+                        let arrivals = direction.carry(&path, Instant::now().into_std(), length);
+                        under_way
+                            .extend(arrivals.into_iter().map(|at| (at.into(), packet.to_vec())));
+                    } else {
+                        socket.send_to(packet, sender).await.unwrap();
+                    }
+                }
+                while let Some((_, packet)) =
+                    under_way.front().filter(|(at, _)| *at <= Instant::now())
+                {
+                    socket.send_to(packet, receiver).await.unwrap();
+                    under_way.pop_front();
+                }
+            }
+        });
+        address
+    }
+
+    /// The core repeats it as long as there is no answer.
+    #[tokio::test]
+    async fn a_chunk_that_takes_long_is_sent_once() {
+        test_clock::start();
+        // 2 MiB take 4 s, twice as long as after which a chunk is sent again.
+        let link = Bottleneck { bits_per_second: 4_200_000, queue_bytes: 60_000 };
+        let path = Path { bottleneck: Some(link), ..Path::CLEAR };
+        let (peer, inbox) = (endpoint(1), Arc::new(Inbox::default()));
+        let mut transport = transport(4, &Arc::default());
+        let relay =
+            relay(transport.endpoint.local_addr().unwrap(), peer.local_addr().unwrap(), path).await;
+        let (dialled, accepted) = tokio::join!(peer.connect(relay), transport.endpoint.accept());
+        let ((dialled, _), (link, hello)) = (dialled.unwrap(), accepted.unwrap());
+        transport.accept(&link, &hello, None).expect("a member");
+        dialled.start(Arc::new(PeerReceiver { inbox: inbox.clone(), from: NodeId(4), link: 1 }));
+
+        let bytes = 2 * 1024 * 1024;
+        let (mut inputs, mut chunks) = (Vec::new(), 0);
+        let began = Instant::now();
+        while chunks == 0 {
+            transport.send(&chunk(0, bytes));
+            tokio::time::sleep(OFTEN).await;
+            inbox.take(&mut inputs);
+            chunks +=
+                inputs.drain(..).filter(|input| matches!(input, Arrival::Frame { .. })).count();
+        }
+        assert!(began.elapsed() > REPEAT_CHUNK_AFTER);
+        // The next message shows what was sent in between.
+        transport.send(&chunk(bytes as u64, 1));
+        let mut last = usize::MAX;
+        while last > bytes {
+            inbox.wait().await;
+            inbox.take(&mut inputs);
+            for input in inputs.drain(..) {
+                let Arrival::Frame { frame, .. } = input else { continue };
+                (last, chunks) = (frame.len(), chunks + 1);
+            }
+        }
+        assert_eq!(chunks, 2);
+    }
+}

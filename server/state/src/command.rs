@@ -1,0 +1,638 @@
+//! The contents of an entry in the log: a stamp, and an action.
+//!
+//! ```text
+//! command    stamp [reads] action
+//! stamp      kind:u8 clock_ms:u64 [offset_ms:u64] [session:u64 sequence:u64 behind:u32]
+//!              bit 0 of the kind: the write may be sent again, and has its session, its number
+//!                there, and the distance back to the lowest number without an answer
+//!              bit 1: the entry has format 2, else format 1
+//!              bit 2: it has an offset; only from format 2 on
+//!              bit 3, with bit 1: the entry has format 3
+//!              bit 4, with bits 1 and 3: the entry has format 4
+//!              bit 5, with bits 1, 3 and 4: the entry has format 5
+//!              bit 6, with bits 1 and 3 to 5: the entry has format 6
+//! reads      39 length:u32 key, at least one; only before an operation, from format 4 on
+//! action     an operation as in common/model/src/operation, or one of the cluster's own:
+//! check      32 algorithm:u8
+//! verdict    33 index:u64 digest:u64
+//! clock      34
+//! evict      35 up_to:u64 key, at least one; in format 3 also those of other databases
+//! configure  36 a `settings::Change` as JSON
+//! effects    37 those of a transaction, as in common/model/src/transaction; from format 3 on
+//! part       38 number:u32 is_last:u8 effects: see `keystore/dataset/series.rs`; from format 4 on
+//!              From format 5 on, all but the last may have a fragment in place of effects
+//! fragment   2 left:u32 bytes of one change; `left` counts those from here to its end
+//! bundle     40 the effects of several transactions; from format 5 on
+//! resign     41 keeps:u64; from format 6 on
+//! format 0   48 operation
+//! ```
+//!
+//! Integers are little-endian. The leader creates the stamp. The operation is exactly as the
+//! client's server or load balancer has sent it.
+
+use bytes::{Buf, BufMut, Bytes};
+use collections::packing::{put_bytes, put_number, take_bytes, take_number, take_u8};
+use model::limits::MAX_EFFECTS_BYTES;
+use model::operation::{
+    Operation, OperationError, Stamp, check_any_packed, check_packed, put_fields,
+};
+use model::settings::Change;
+use model::transaction::Effects;
+use model::version::{BUNDLES, LONG_WORK, NEWEST, RESIGNATIONS, TRANSACTIONS, rehearses};
+
+/// One decoded command; borrows from the entry's payload.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Command<'a> {
+    /// The replicated clock at the proposal. It never goes back along the log.
+    pub clock_ms: u64,
+    /// See [`Stamp::offset_ms`].
+    pub offset_ms: u64,
+    /// See [`Stamp::version`].
+    pub version: u32,
+    /// The id of a write that may be sent again. The write is applied once.
+    pub id: Option<RequestId>,
+    /// The keys that the client has read just before this write, packed. They change nothing in the
+    /// state. Servers keep their items, in case the batch is sent again.
+    pub reads: &'a [u8],
+    /// The action.
+    pub action: Action<'a>,
+}
+
+/// The id of a write.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RequestId {
+    /// The session; never 0.
+    pub session: u64,
+    /// The number of the write in its session.
+    pub sequence: u64,
+    /// The sender has the answers to all writes below this number.
+    pub done_below: u64,
+}
+
+/// The action of a command.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Action<'a> {
+    /// A write of a client.
+    Write(Operation<&'a [u8]>),
+    /// A write from a log of format 0. It is applied by the rules of that format, and its item does
+    /// not get the entry's index, because the checkpoints of that format have none.
+    Format0(Operation<&'a [u8]>),
+    /// What a client's transaction has done, and its reply.
+    Effects(Effects<'a>),
+    /// The same for several transactions: see [`Command::members`].
+    Bundle(Bundle<'a>),
+    /// A part of effects that are too large for one entry.
+    Part(Part<'a>),
+    /// Each replica notes the digest of its keystore at this entry. Changes nothing.
+    Check {
+        /// The version of the digest's computation. A replica with another version takes no part.
+        algorithm: u8,
+    },
+    /// Only moves the time, so that items expire even without writes.
+    Clock,
+    /// Removes items to make room. The leader has chosen them: see `keystore/dataset/eviction.rs`.
+    Evict {
+        /// The last entry that was applied at the choice. What a later one has stored stays.
+        up_to: u64,
+        /// The keys, packed: see [`pack_any_key`](model::operation::pack_any_key).
+        keys: &'a [u8],
+    },
+    /// Changes the cluster's settings.
+    Configure {
+        /// The change: see [`change_of`].
+        change: &'a [u8],
+    },
+    /// The last entry of a leader that has lost its majority. Changes nothing.
+    Resign {
+        /// The next leader drops the entries after this index.
+        keeps: u64,
+    },
+    /// The digest that the majority has noted at an earlier check. Changes nothing.
+    Verdict {
+        /// Index of the check's entry.
+        index: u64,
+        /// The digest of a majority of the voters.
+        digest: u64,
+    },
+}
+
+/// One entry of a series.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Part<'a> {
+    /// The number of the parts before it.
+    pub number: u32,
+    /// Whether it ends the series. Only the id, the guard and the flushes of that part count.
+    pub is_last: bool,
+    /// Its effects, encoded, with some of the changes and a piece of the reply. Or a [`Fragment`].
+    encoded: &'a [u8],
+}
+
+/// What one part of a series has.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Piece<'a> {
+    /// Whole changes, and a piece of the reply.
+    Effects(Effects<'a>),
+    /// A piece of one change.
+    Fragment(Fragment<'a>),
+}
+
+/// A piece of one change that is too large for an entry.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Fragment<'a> {
+    /// The bytes of the change from this piece on.
+    pub left: usize,
+    /// The piece.
+    pub bytes: &'a [u8],
+}
+
+impl<'a> Fragment<'a> {
+    /// No effects begin with this byte.
+    const CODE: u8 = 2;
+
+    /// The pieces of a change, of at most this length.
+    pub fn all(change: &'a [u8], length: usize) -> impl Iterator<Item = Self> {
+        let fragment = move |(at, bytes)| Fragment { left: change.len() - at * length, bytes };
+        change.chunks(length).enumerate().map(fragment)
+    }
+
+    /// Appends the binary form.
+    pub fn encode(&self, out: &mut impl BufMut) {
+        out.put_u8(Self::CODE);
+        out.put_u32_le(self.left as u32);
+        out.put_slice(self.bytes);
+    }
+
+    /// `None` if these bytes of a part are no fragment.
+    pub fn decode(encoded: &'a [u8]) -> Option<Self> {
+        let mut bytes = encoded.strip_prefix(&[Self::CODE])?;
+        let left = bytes.try_get_u32_le().ok()? as usize;
+        (bytes.len()..=MAX_EFFECTS_BYTES).contains(&left).then_some(Fragment { left, bytes })
+    }
+}
+
+impl<'a> Part<'a> {
+    /// `None` if these bytes are neither [effects](Effects::encode) nor a fragment.
+    pub fn new(number: u32, is_last: bool, encoded: &'a [u8]) -> Option<Self> {
+        let is_fragment = !is_last && Fragment::decode(encoded).is_some();
+        let is_valid = is_fragment || Effects::decode(encoded).is_some();
+        is_valid.then_some(Part { number, is_last, encoded })
+    }
+
+    /// Its share of the effects. The changes of a fragment can be read only together with the others.
+    pub fn effects(&self) -> Effects<'a> {
+        match Fragment::decode(self.encoded) {
+            Some(Fragment { bytes, .. }) => Effects { changes: bytes, ..Effects::default() },
+            None => Effects::decode(self.encoded).expect("they were checked"),
+        }
+    }
+
+    /// The binary form of these.
+    pub fn encoded(&self) -> &'a [u8] {
+        self.encoded
+    }
+
+    #[cold]
+    fn decode(mut bytes: &'a [u8]) -> Option<Self> {
+        let number = bytes.try_get_u32_le().ok()?;
+        let is_last = bytes.try_get_u8().ok().filter(|flag| *flag <= 1)? == 1;
+        Part::new(number, is_last, bytes)
+    }
+}
+
+const NAMED: u8 = 1;
+const OFFSET: u8 = 4;
+
+/// The bits that stand for each version, from 0 on. The last is the one that a rehearsal adds.
+const FORMATS: [u8; NEWEST as usize + 2] = [0, 0, 0x02, 0x0a, 0x1a, 0x3a, 0x7a, 0x7a | REHEARSED];
+
+const CHECK: u8 = 32;
+const VERDICT: u8 = 33;
+const CLOCK: u8 = 34;
+const EVICT: u8 = 35;
+const CONFIGURE: u8 = 36;
+const EFFECTS: u8 = 37;
+const PART: u8 = 38;
+const READS: u8 = 39;
+const BUNDLE: u8 = 40;
+const RESIGN: u8 = 41;
+const FORMAT_0: u8 = 48;
+
+/// The bit that marks the stamps of the version that a rehearsal adds.
+const REHEARSED: u8 = 0x80;
+
+/// The length of the longest stamp.
+pub const STAMP_BYTES: usize = 1 + 8 + 8 + 8 + 8 + 4;
+
+/// The payload of a Raft entry: an encoded [`Command`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Payload(pub Bytes);
+
+impl raft::Payload for Payload {
+    fn size(&self) -> usize {
+        self.0.len()
+    }
+
+    fn resignation(&self, keeps: raft::Index) -> Option<Self> {
+        let stamp = Command::stamp_of(&self.0).ok().filter(|it| it.version >= RESIGNATIONS)?;
+        let mut bytes = Vec::new();
+        Command::new(stamp, None, Action::Resign { keeps }).encode(&mut bytes);
+        Some(Payload(bytes.into()))
+    }
+
+    fn resignation_keeps(&self) -> Option<raft::Index> {
+        let mut action = &self.0[..];
+        take_stamp(&mut action).ok()?;
+        Some(u64::from_le_bytes(action.strip_prefix(&[RESIGN])?.try_into().ok()?))
+    }
+}
+
+/// The reason why bytes are not a command.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum CommandError {
+    /// They end too early.
+    #[error("the command is cut short")]
+    Short,
+    /// The kind of stamp is unknown.
+    #[error("unknown stamp {0}: written by a newer version?")]
+    Stamp(u8),
+    /// The session is 0, which is not a session.
+    #[error("a write under the session 0")]
+    NoSession,
+    /// The distance is larger than the write's own number.
+    #[error("the write {0} of a session says that it is {1} behind")]
+    Behind(u64, u64),
+    /// The bytes after the stamp are no change of settings.
+    #[error("a change of settings that cannot be read: written by a newer version?")]
+    Change,
+    /// The bytes after the stamp are no effects of a transaction.
+    #[error("effects of a transaction that cannot be read: written by a newer version?")]
+    Effects,
+    /// The operation after the stamp is invalid.
+    #[error(transparent)]
+    Operation(#[from] OperationError),
+}
+
+impl<'a> Command<'a> {
+    /// Whether it swaps databases, other than as the end of a series.
+    #[inline]
+    pub fn swaps(&self) -> bool {
+        matches!(&self.action, Action::Effects(effects) if effects.swap().is_some())
+    }
+
+    /// A command with this stamp.
+    pub fn new(stamp: impl Into<Stamp>, id: Option<RequestId>, action: Action<'a>) -> Self {
+        let Stamp { clock_ms, offset_ms, version } = stamp.into();
+        Command { clock_ms, offset_ms, version, id, reads: &[], action }
+    }
+
+    /// A client's write with its stamp.
+    pub fn write(
+        stamp: impl Into<Stamp>,
+        id: Option<RequestId>,
+        operation: Operation<&'a [u8]>,
+    ) -> Self {
+        Command::new(stamp, id, Action::Write(operation))
+    }
+
+    /// Its time and its format.
+    pub fn stamp(&self) -> Stamp {
+        let Command { clock_ms, offset_ms, version, .. } = *self;
+        Stamp { clock_ms, offset_ms, version }
+    }
+
+    /// Appends the stamp and the reads. The binary form of the action must follow.
+    pub fn encode_stamp(&self, out: &mut impl BufMut) {
+        let bit = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
+        let kind = bit(self.id.is_some(), NAMED)
+            | bit(self.offset_ms != 0, OFFSET)
+            | FORMATS[self.version as usize];
+        put_fields::<STAMP_BYTES>(out, |out| {
+            out.put_u8(kind);
+            out.put_u64_le(self.clock_ms);
+            if self.offset_ms != 0 {
+                out.put_u64_le(self.offset_ms);
+            }
+            if let Some(id) = self.id {
+                out.put_u64_le(id.session);
+                out.put_u64_le(id.sequence);
+                let behind = id.sequence.saturating_sub(id.done_below);
+                out.put_u32_le(u32::try_from(behind).unwrap_or(u32::MAX));
+            }
+        });
+        if !self.reads.is_empty() {
+            out.put_u8(READS);
+            out.put_u32_le(self.reads.len() as u32);
+            out.put_slice(self.reads);
+        }
+    }
+
+    /// Appends the encoded command.
+    pub fn encode(&self, out: &mut impl BufMut) {
+        self.encode_stamp(out);
+        match self.action {
+            Action::Write(operation) => operation.encode(out),
+            Action::Format0(operation) => {
+                out.put_u8(FORMAT_0);
+                operation.encode(out);
+            }
+            Action::Effects(effects) => {
+                out.put_u8(EFFECTS);
+                effects.encode(out);
+            }
+            Action::Bundle(bundle) => {
+                out.put_u8(BUNDLE);
+                bundle.encode(out);
+            }
+            Action::Part(Part { number, is_last, encoded }) => {
+                out.put_u8(PART);
+                out.put_u32_le(number);
+                out.put_u8(is_last.into());
+                out.put_slice(encoded);
+            }
+            Action::Check { algorithm } => {
+                out.put_u8(CHECK);
+                out.put_u8(algorithm);
+            }
+            Action::Clock => out.put_u8(CLOCK),
+            Action::Resign { keeps } => {
+                out.put_u8(RESIGN);
+                out.put_u64_le(keeps);
+            }
+            Action::Configure { change } => {
+                out.put_u8(CONFIGURE);
+                out.put_slice(change);
+            }
+            Action::Evict { up_to, keys } => {
+                out.put_u8(EVICT);
+                out.put_u64_le(up_to);
+                out.put_slice(keys);
+            }
+            Action::Verdict { index, digest } => {
+                out.put_u8(VERDICT);
+                out.put_u64_le(index);
+                out.put_u64_le(digest);
+            }
+        }
+    }
+
+    /// Reads only the time and the format. The rest may be a command of a newer version.
+    ///
+    /// # Errors
+    /// When there are too few bytes, or the stamp is unknown.
+    pub fn stamp_of(mut bytes: &[u8]) -> Result<Stamp, CommandError> {
+        Ok(take_stamp(&mut bytes)?.0)
+    }
+
+    /// Decodes a command.
+    ///
+    /// # Errors
+    /// When the bytes are not exactly one command.
+    #[inline]
+    pub fn decode(mut bytes: &'a [u8]) -> Result<Self, CommandError> {
+        let (stamp, id) = take_stamp(&mut bytes)?;
+        let action = match bytes {
+            [CLOCK] => Action::Clock,
+            [RESIGN, rest @ ..] if rest.len() == 8 && stamp.version >= RESIGNATIONS => {
+                Action::Resign { keeps: { rest }.get_u64_le() }
+            }
+            [CHECK, algorithm] => Action::Check { algorithm: *algorithm },
+            [VERDICT, rest @ ..] if rest.len() == 16 => {
+                let mut rest = rest;
+                Action::Verdict { index: rest.get_u64_le(), digest: rest.get_u64_le() }
+            }
+            [EVICT, rest @ ..] => {
+                let mut keys = rest;
+                let up_to = keys.try_get_u64_le().map_err(|_| CommandError::Short)?;
+                check_any_packed(keys)?;
+                Action::Evict { up_to, keys }
+            }
+            [CONFIGURE, change @ ..] => change_of(change).map(|_| Action::Configure { change })?,
+            [EFFECTS, effects @ ..] if stamp.version >= TRANSACTIONS => {
+                Action::Effects(Effects::decode(effects).ok_or(CommandError::Effects)?)
+            }
+            [BUNDLE, bundle @ ..] if stamp.version >= BUNDLES => {
+                Action::Bundle(Bundle::decode(bundle).ok_or(CommandError::Effects)?)
+            }
+            [PART, part @ ..] if stamp.version >= LONG_WORK => {
+                Action::Part(Part::decode(part).ok_or(CommandError::Effects)?)
+            }
+            [READS, rest @ ..] if stamp.version >= LONG_WORK => return with_reads(stamp, id, rest),
+            [FORMAT_0, operation @ ..] => Action::Format0(Operation::decode(operation)?),
+            operation => Action::Write(Operation::decode(operation)?),
+        };
+        Ok(Command::new(stamp, id, action))
+    }
+}
+
+/// Decodes reads and the write behind them.
+#[inline(never)]
+fn with_reads(
+    stamp: Stamp,
+    id: Option<RequestId>,
+    mut bytes: &[u8],
+) -> Result<Command<'_>, CommandError> {
+    let length = bytes.try_get_u32_le().map_err(|_| CommandError::Short)?;
+    let reads = bytes.split_off(..length as usize).ok_or(CommandError::Short)?;
+    check_packed(reads)?;
+    Ok(Command { reads, ..Command::write(stamp, id, Operation::decode(bytes)?) })
+}
+
+/// Reads the change of an [`Action::Configure`].
+///
+/// # Errors
+/// When the bytes are none.
+#[cold]
+pub fn change_of(json: &[u8]) -> Result<Change, CommandError> {
+    serde_json::from_slice(json).map_err(|_| CommandError::Change)
+}
+
+#[inline]
+fn take_stamp(bytes: &mut &[u8]) -> Result<(Stamp, Option<RequestId>), CommandError> {
+    let short = |_| CommandError::Short;
+    let mut kind = bytes.try_get_u8().map_err(short)?;
+    if rehearses() {
+        kind &= !REHEARSED;
+    }
+    let format = kind & !(NAMED | OFFSET);
+    let version = (1..NEWEST + 1).rev().find(|version| FORMATS[*version as usize] == format);
+    let version =
+        version.filter(|it| *it > 1 || kind & OFFSET == 0).ok_or(CommandError::Stamp(kind))?;
+    let clock_ms = bytes.try_get_u64_le().map_err(short)?;
+    let offset_ms = if kind & OFFSET == 0 { 0 } else { bytes.try_get_u64_le().map_err(short)? };
+    // Each command has one encoding.
+    if kind & OFFSET != 0 && offset_ms == 0 {
+        return Err(CommandError::Stamp(kind));
+    }
+    let stamp = Stamp { clock_ms, offset_ms, version };
+    if kind & NAMED == 0 {
+        return Ok((stamp, None));
+    }
+    let session = bytes.try_get_u64_le().map_err(short)?;
+    let sequence = bytes.try_get_u64_le().map_err(short)?;
+    let behind = u64::from(bytes.try_get_u32_le().map_err(short)?);
+    if session == 0 {
+        return Err(CommandError::NoSession);
+    }
+    let done_below = sequence.checked_sub(behind).ok_or(CommandError::Behind(sequence, behind))?;
+    Ok((stamp, Some(RequestId { session, sequence, done_below })))
+}
+
+// The transactions of a batch share one entry, a *bundle*. It has one stamp, one id and one guard.
+//
+// ```text
+// bundle  has_guard:u8 [guard:u64] member, at least one
+// member  distance:number reply:bytes changes:bytes
+// ```
+//
+// A member's number in its session is that of the entry plus its distance.
+//
+// **Invariant.** A bundle does what its members would do as consecutive entries, except that they
+// have one index. Each is applied, skipped or outdated by itself. So a batch that is sent again may be
+// bundled in another way.
+
+/// See the top of this file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Bundle<'a> {
+    guard: Option<u64>,
+    members: &'a [u8],
+}
+
+impl<'a> Bundle<'a> {
+    #[inline]
+    fn take_member(&mut self) -> Option<(u64, Effects<'a>)> {
+        let distance = take_number(&mut self.members)?;
+        let reply = take_bytes(&mut self.members)?;
+        let changes = take_bytes(&mut self.members)?;
+        Some((distance, Effects { guard: self.guard, flushes: 0, reply, changes }))
+    }
+
+    fn encode(&self, out: &mut impl BufMut) {
+        out.put_u8(self.guard.is_some().into());
+        self.guard.into_iter().for_each(|guard| out.put_u64_le(guard));
+        out.put_slice(self.members);
+    }
+
+    #[inline(never)]
+    fn decode(mut bytes: &'a [u8]) -> Option<Self> {
+        let guard = match take_u8(&mut bytes)? {
+            0 => None,
+            1 => Some(bytes.try_get_u64_le().ok()?),
+            _ => return None,
+        };
+        let bundle = Bundle { guard, members: bytes };
+        let mut rest = bundle;
+        loop {
+            let (_, effects) = rest.take_member()?;
+            if effects.sized().map(|(_, length)| length).sum::<usize>() != effects.changes.len() {
+                return None;
+            }
+            if rest.members.is_empty() {
+                return Some(bundle);
+            }
+        }
+    }
+}
+
+impl<'a> Command<'a> {
+    /// The commands that it stands for: those of its bundle, or else itself.
+    #[inline]
+    pub fn members(&self) -> impl Iterator<Item = Command<'a>> + use<'a> {
+        let mut rest = Some(*self);
+        std::iter::from_fn(move || {
+            let whole = rest.as_mut()?;
+            let Action::Bundle(bundle) = &mut whole.action else { return rest.take() };
+            let (distance, effects) = bundle.take_member()?;
+            let id =
+                whole.id.map(|id| RequestId { sequence: id.sequence.wrapping_add(distance), ..id });
+            Some(Command { id, action: Action::Effects(effects), ..*whole })
+        })
+    }
+}
+
+/// Collects the members of a bundle.
+#[derive(Default, Debug)]
+pub struct BundleBuilder {
+    guard: Option<u64>,
+    members: Vec<u8>,
+}
+
+impl BundleBuilder {
+    /// Adds effects without flushes. All must have the same guard, and the first the distance 0.
+    #[inline]
+    pub fn add(&mut self, distance: usize, effects: &Effects<'_>) {
+        self.guard = effects.guard;
+        put_number(distance as u64, &mut self.members);
+        put_bytes(effects.reply, &mut self.members);
+        put_bytes(effects.changes, &mut self.members);
+    }
+
+    /// The most bytes of its action.
+    pub fn encoded_bytes(&self) -> usize {
+        Effects::default().encoded_bytes() + self.members.len()
+    }
+
+    /// The action of the entry. A single member needs no bundle.
+    pub fn action(&self) -> Action<'_> {
+        let bundle = Bundle { guard: self.guard, members: &self.members };
+        let mut rest = bundle;
+        match rest.take_member() {
+            Some((_, only)) if rest.members.is_empty() => Action::Effects(only),
+            _ => Action::Bundle(bundle),
+        }
+    }
+
+    /// Begins the next bundle.
+    pub fn clear(&mut self) {
+        self.members.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::operation::Stamp;
+
+    use super::*;
+
+    #[test]
+    fn each_format_keeps_its_bits_and_others_are_refused() {
+        let kinds = [0x00, 0x02, 0x0a, 0x1a, 0x3a, 0x7a];
+        for (version, kind) in (1..).zip(kinds) {
+            let command = Command::new(Stamp { version, ..Stamp::from(7) }, None, Action::Clock);
+            let mut bytes = Vec::new();
+            command.encode(&mut bytes);
+            assert_eq!(bytes, [kind, 7, 0, 0, 0, 0, 0, 0, 0, CLOCK]);
+            assert_eq!(Command::decode(&bytes), Ok(command));
+        }
+        for kind in [OFFSET, 0x08, 0x22, 0x5a, 0xfa] {
+            assert_eq!(Command::decode(&[kind; 32]), Err(CommandError::Stamp(kind)));
+        }
+    }
+
+    #[test]
+    fn a_bundle_keeps_its_bytes_and_yields_its_members() {
+        let removal = Effects { guard: Some(3), flushes: 0, reply: b"r", changes: b"\0\0\x01k" };
+        let command = |version, sequence, action| {
+            let id = RequestId { session: 1, sequence, done_below: 5 };
+            Command::new(Stamp { version, ..Stamp::from(7) }, Some(id), action)
+        };
+        let mut builder = BundleBuilder::default();
+        builder.add(0, &removal);
+        assert_eq!(builder.action(), Action::Effects(removal));
+        builder.add(2, &removal);
+        let [older, mut bytes] = [4, 5].map(|version| {
+            let mut bytes = Vec::new();
+            command(version, 7, builder.action()).encode(&mut bytes);
+            bytes
+        });
+        let expected = b"\x28\x01\x03\0\0\0\0\0\0\0\0\x01r\x04\0\0\x01k\x02\x01r\x04\0\0\x01k";
+        assert_eq!(&bytes[29..], expected);
+        let members = Vec::from_iter(Command::decode(&bytes).unwrap().members());
+        assert_eq!(members, [7, 9].map(|sequence| command(5, sequence, Action::Effects(removal))));
+
+        assert!(Command::decode(&older).is_err());
+        let whole = (0..bytes.len()).filter(|end| Command::decode(&bytes[..*end]).is_ok());
+        assert_eq!(Vec::from_iter(whole), [47], "only the end of the first member");
+        bytes[51] = 0xff;
+        assert!(Command::decode(&bytes).is_err(), "an unknown change");
+    }
+}

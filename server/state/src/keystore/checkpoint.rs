@@ -1,0 +1,368 @@
+//! The whole state at one entry: frozen for a checkpoint, or loaded from one.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use collections::{Entries, Tree};
+use model::operation::ItemView;
+use model::settings::ClusterSettings;
+
+use crate::keystore::dataset::Dataset;
+use crate::keystore::feeds::{History, Ring};
+use crate::keystore::indexes::removals::Removals;
+use crate::keystore::indexes::{Indexes, Replaced};
+use crate::keystore::items::{
+    Alive, Databases, GROUPS, Group, Hidden, Item, KeyHasher, Keyspace, Position, SHARDS_PER_GROUP,
+    Shard, Sum, Sums, Table, Tombstones, group_of, in_db, shard_of,
+};
+use crate::keystore::sessions::Sessions;
+
+pub use super::program::Program;
+
+/// The keystore at one instant. It is cheap to make, and can move to another thread.
+///
+/// It keeps its items alive, so an item that is overwritten meanwhile takes its memory twice. To
+/// pass over the items only once, consume the groups: each group is freed as soon as it is done.
+#[derive(Clone)]
+pub struct Frozen {
+    /// Those that may have items, with their numbers in the table, ascending.
+    groups: Vec<(usize, Group)>,
+    position: Position,
+    tombstones: Arc<Tombstones>,
+    /// Whether the sums are exactly those of the visible items.
+    is_settled: bool,
+    hidden_items: u64,
+    /// The state besides the items.
+    pub sections: Sections,
+    hasher: KeyHasher,
+    kept: Kept,
+}
+
+/// What a checkpoint has besides its position and its items.
+#[derive(Clone, Default)]
+pub struct Sections {
+    /// The table of sessions.
+    pub sessions: Sessions,
+    /// The cluster's settings.
+    pub settings: Arc<ClusterSettings>,
+    /// What swaps have done to the numbers of the databases.
+    pub databases: Databases,
+    /// The newest events, unless they were left out.
+    pub history: Option<History>,
+    /// The newest messages, unless they were left out.
+    pub ring: Option<Ring>,
+    /// The encoded effects of an unfinished series. They must be valid.
+    pub parts: Vec<Bytes>,
+    /// The state of a program that embeds this server.
+    pub program: Bytes,
+}
+
+impl Frozen {
+    pub(crate) fn new(data: &Dataset, sections: Sections) -> Self {
+        let Keyspace { table, position, tombstones, .. } = &data.keyspace;
+        let counter = Arc::clone(&data.sweeper.kept);
+        Frozen {
+            groups: table.occupied_groups().map(|(at, group)| (at, group.clone())).collect(),
+            position: *position,
+            tombstones: Arc::clone(tombstones),
+            is_settled: tombstones.is_empty(),
+            hidden_items: position.sum.items.wrapping_sub(data.keyspace.len()),
+            sections,
+            hasher: table.hasher(),
+            kept: Kept { before: counter.load(Ordering::Relaxed), counter },
+        }
+    }
+
+    /// Index of the last applied entry.
+    pub fn applied(&self) -> u64 {
+        self.position.applied
+    }
+
+    /// Corrects the sums if a prefix was deleted lately. That examines all items.
+    pub fn settled(mut self) -> Self {
+        if !self.is_settled {
+            self.is_settled = true;
+            let (alive, tombstones, hasher) = (self.position.alive, &self.tombstones, self.hasher);
+            let items = self.groups.iter().flat_map(|(_, group)| group.items(hasher));
+            items
+                .filter(|item| alive.holds(item) && tombstones.hide(item))
+                .for_each(|item| self.position.sum.subtract(Sum::of(item)));
+        }
+        self
+    }
+
+    /// Whether its sums count only items that are alive.
+    pub fn is_settled(&self) -> bool {
+        self.is_settled
+    }
+
+    /// Number of items, including scripts and subscriptions.
+    pub fn len(&self) -> u64 {
+        self.position.sum.items
+    }
+
+    /// How many of these are not the clients' items.
+    pub fn hidden_items(&self) -> u64 {
+        self.hidden_items
+    }
+
+    /// Whether there are no items.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The items of all databases, also the scripts, in no particular order, with their deadlines as Unix times.
+    pub fn items(&self) -> impl Iterator<Item = ItemView<'_>> {
+        let stamp = self.position.stamp();
+        let items = self.groups.iter().flat_map(|(_, group)| group.items(self.hasher));
+        let shown = items.filter(|item| self.position.alive.shows(item, &self.tombstones));
+        let views = shown.map(|item| item.view_in(self.db_of(item)));
+        views.map(move |item| ItemView {
+            deadline_ms: stamp.deadline_in_unix_ms(item.deadline_ms),
+            ..item
+        })
+    }
+
+    /// The number of an item's database.
+    pub(crate) fn db_of(&self, item: &Item) -> u8 {
+        self.sections.databases.number(item.database())
+    }
+
+    fn group(&self, number: usize) -> Option<&Group> {
+        let found = self.groups.binary_search_by_key(&number, |(number, _)| *number);
+        found.ok().map(|found| &self.groups[found].1)
+    }
+
+    /// The item of any type under `key`.
+    pub(crate) fn get(&self, hash: u64, key: &[u8]) -> Option<&Item> {
+        let item = self.group(group_of(hash))?.get(hash, key)?;
+        self.position.alive.shows(item, &self.tombstones).then_some(item)
+    }
+
+    /// The same keystore with all items that no entry has removed.
+    pub(crate) fn without_hiding(mut self) -> Self {
+        self.position.alive.hidden = Hidden::default();
+        self.without_history()
+    }
+
+    /// The items of one of the table's shards.
+    pub(crate) fn shard(&self, at: usize) -> impl Iterator<Item = &Item> {
+        let (alive, tombstones) = (&self.position.alive, &self.tombstones);
+        let group = self.group(at / SHARDS_PER_GROUP);
+        let (at, hasher) = (at % SHARDS_PER_GROUP, self.hasher);
+        let items = group.into_iter().flat_map(move |group| group.shard(at, hasher));
+        items.filter(move |item| alive.shows(item, tombstones))
+    }
+
+    /// The non-empty groups with their numbers. Dropping a group frees the memory that only it kept
+    /// alive.
+    pub fn into_groups(self) -> impl Iterator<Item = (usize, LivingGroup)> {
+        let (alive, tombstones, hasher) = (self.position.alive, self.tombstones, self.hasher);
+        let groups = self.groups.into_iter().filter(|(_, group)| !group.is_empty());
+        groups.map(move |(number, group)| {
+            (number, LivingGroup { group, hasher, alive, tombstones: Arc::clone(&tombstones) })
+        })
+    }
+
+    /// The same state without its history and its messages.
+    #[must_use]
+    pub fn without_history(mut self) -> Self {
+        self.sections.history = None;
+        self.sections.ring = None;
+        self
+    }
+
+    /// The cluster's settings.
+    pub fn settings(&self) -> &ClusterSettings {
+        &self.sections.settings
+    }
+
+    /// The same state as the first one of a new cluster.
+    pub fn for_restore(mut self) -> Self {
+        self.sections.settings = Arc::new(self.settings().for_restore());
+        self.sections.parts.clear();
+        self.without_history()
+    }
+
+    /// The index, the clock and the counters.
+    pub fn position(&self) -> Position {
+        self.position
+    }
+
+    /// The hasher that has placed the keys in their groups.
+    pub fn hasher(&self) -> KeyHasher {
+        self.hasher
+    }
+
+    /// Counts the bytes of items that were overwritten or deleted since, but are kept alive by this
+    /// or another frozen keystore. The count only grows.
+    pub fn kept(&self) -> Kept {
+        self.kept.clone()
+    }
+}
+
+impl std::fmt::Debug for Frozen {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Frozen").field("position", &self.position).finish_non_exhaustive()
+    }
+}
+
+/// The live items of one group of the table.
+pub struct LivingGroup {
+    group: Group,
+    hasher: KeyHasher,
+    alive: Alive,
+    tombstones: Arc<Tombstones>,
+}
+
+impl LivingGroup {
+    pub fn items(&self) -> impl Iterator<Item = &Item> {
+        self.group.items(self.hasher).filter(|item| self.alive.keeps(item, &self.tombstones))
+    }
+}
+
+/// See [`Frozen::kept`].
+#[derive(Clone)]
+pub struct Kept {
+    counter: Arc<AtomicU64>,
+    before: u64,
+}
+
+impl Kept {
+    /// The size of these items.
+    pub fn bytes(&self) -> u64 {
+        self.counter.load(Ordering::Relaxed) - self.before
+    }
+}
+
+/// Collects the items of some groups. Several restorers can work in parallel, each on its own
+/// groups.
+pub struct Restorer {
+    /// As [`Table::put_group`] takes them.
+    groups: Vec<Option<Vec<(Shard, u32)>>>,
+    hasher: KeyHasher,
+    expected: u64,
+    sum: Sum,
+    sums: Box<Sums>,
+    indexes: Indexes,
+    /// An item whose tree is not complete yet.
+    growing: Option<(Item, Tree)>,
+}
+
+impl Restorer {
+    /// `expected` is the approximate number of items in the whole keystore. It determines the size
+    /// of the tables.
+    pub fn new(hasher: KeyHasher, expected: u64) -> Self {
+        let groups = (0..GROUPS).map(|_| None).collect();
+        let (sum, sums, indexes) = Default::default();
+        Restorer { groups, hasher, expected, sum, sums, indexes, growing: None }
+    }
+
+    /// Adds an item with its cas token, or the next [piece](Tree::pieces) of the last item's tree.
+    ///
+    /// # Errors
+    /// The bytes are invalid, the key exists already, or it does not belong to `group`.
+    pub fn put(&mut self, group: Option<usize>, bytes: &[u8]) -> Result<(), &'static str> {
+        let (item, tree) = match self.growing.take() {
+            None => (Item::decode(bytes).ok_or("these bytes are no item")?, Tree::default()),
+            Some(_) if !Entries(bytes).are_whole() => return Err("these bytes are no entries"),
+            Some((item, mut tree)) => {
+                tree.append(bytes);
+                (item, tree)
+            }
+        };
+        match item.totals() {
+            None => self.insert(group, item),
+            Some(totals) if totals == tree.totals() => self.insert(group, item.with_tree(&tree)),
+            Some(totals) if totals.bytes > tree.totals().bytes => {
+                self.growing = Some((item, tree));
+                Ok(())
+            }
+            Some(_) => Err("the entries of a collection are not those that were written"),
+        }
+    }
+
+    fn insert(&mut self, group: Option<usize>, item: Item) -> Result<(), &'static str> {
+        let hash = in_db(self.hasher.hash(item.key()), item.database());
+        let number = group_of(hash);
+        if group.is_some_and(|group| group != number) {
+            return Err("an item in the wrong group");
+        }
+        let expected = self.expected;
+        let empty = || Shard::group(expected).into_iter().map(|shard| (shard, 0)).collect();
+        let (shard, ids) = &mut self.groups[number].get_or_insert_with(empty)[shard_of(hash)];
+        *ids |= 1 << item.database().0;
+        if shard.get(hash, item.key()).is_some() {
+            return Err("the same key twice");
+        }
+        let sum = Sum::of(&item);
+        // The indexes tell only internal databases by their numbers, and those equal their ids.
+        self.indexes.stored(hash, &item, &item.view_in(item.database().0), Replaced::default());
+        self.sum.add(sum);
+        self.sums.add(item.database(), item.step_ms(), sum);
+        shard.insert(hash, item, self.hasher);
+        Ok(())
+    }
+
+    /// Combines the parts. The sums of `position` are replaced by those of the items.
+    pub(crate) fn finish(hasher: KeyHasher, position: Position, parts: Vec<Restorer>) -> Dataset {
+        let position = Position { sum: Sum::default(), ..position };
+        let mut keyspace = Keyspace::new(Table::new(hasher), position, Sums::default());
+        let mut indexes =
+            Indexes { removals: Removals::after(position.applied), ..Indexes::default() };
+        for part in parts {
+            keyspace.position.sum.add(part.sum);
+            keyspace.sums.merge(*part.sums);
+            indexes.merge(part.indexes);
+            let groups = part.groups.into_iter().enumerate();
+            for (number, shards) in groups.filter_map(|(number, group)| Some((number, group?))) {
+                keyspace.table.put_group(number, shards);
+            }
+        }
+        indexes.deadlines.pass(position.alive.clock_ms);
+        Dataset::new(keyspace, indexes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::operation::Marks;
+
+    use crate::keystore::items::{DatabaseId, Head};
+    use model::operation::ItemView;
+
+    use super::*;
+
+    /// The indexes of an item from each of several restorers.
+    fn restored(are_stale: &[bool]) -> Indexes {
+        let hasher = KeyHasher::with_seed(1);
+        let parts = (0u8..).zip(are_stale).map(|(key, &stale)| {
+            let marks = Marks { stale, claimed: false };
+            let item = ItemView {
+                key: &[key],
+                flags: 0,
+                cas: 1,
+                deadline_ms: 0,
+                marks,
+                value: b"",
+                ..ItemView::default()
+            };
+            let (head, mut bytes) =
+                (Head { item, database: DatabaseId(0), index: 1, now_ms: 0 }, Vec::new());
+            Item::build(&mut Vec::new(), &head, b"").encode(&mut bytes);
+            let mut part = Restorer::new(hasher, 1);
+            part.put(None, &bytes).unwrap();
+            part
+        });
+        Restorer::finish(hasher, Position::default(), parts.collect()).indexes
+    }
+
+    /// If there may be one, each `mg` looks up its item once more.
+    #[test]
+    fn a_restored_keystore_knows_whether_it_has_a_stale_item() {
+        assert!(!restored(&[]).may_be_stale);
+        assert!(!restored(&[false, false]).may_be_stale);
+        assert!(restored(&[false, true, false]).may_be_stale);
+    }
+}

@@ -1,0 +1,350 @@
+//! Finds the longest queues, in constant memory and without a pass over all items. A *queue* is any
+//! list, stream or sorted set.
+//!
+//! Each type has a small table of *candidates*, and a larger one for the keys of `public-queues`, so
+//! that other keys never displace those. A queue that is stored takes the place of the lightest
+//! candidate in its bucket, if it is heavier. Twice a second, a *round* measures the candidates.
+//!
+//! A queue that has lost its place may become one of the longest without a write, because others
+//! shrink. So while any has lost its place, a slow walk over the items offers them again.
+//!
+//! Nothing here is replicated.
+
+use std::cmp::Reverse;
+
+use bytes::Bytes;
+use collections::types::{List, SortedSet, Stream, Type};
+use collections::{Collection, Entries};
+use model::commands::glob;
+use model::operation::ItemType;
+use model::transaction::{Backlog, Measured};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::keystore::items::{Item, Keyspace, SHARDS};
+
+const TYPES: [ItemType; 3] = [ItemType::List, ItemType::Stream, ItemType::SortedSet];
+
+/// So many public queues of each type are reported, however short they are.
+const REPORTED_PUBLIC: usize = 100;
+
+const BUCKETS_PER_TABLE: usize = 16;
+const BUCKETS: usize = 2 * TYPES.len() * BUCKETS_PER_TABLE;
+const CANDIDATES_PER_BUCKET: usize = 8;
+
+/// With [`REPORTED_PUBLIC`] keys, fewer than one table in ten million has a bucket that overflows.
+const PUBLIC_CANDIDATES_PER_BUCKET: usize = 26;
+
+const MEASURE_EVERY_MS: u64 = 500;
+
+/// A step of the walk or of a round ends after so many items and groups.
+const WORK_PER_STEP: usize = 512;
+
+#[derive(Default)]
+pub(crate) struct Longest {
+    /// The setting `public-queues`.
+    pattern: String,
+    /// Those of all tables. Empty until the first queue is stored.
+    buckets: Vec<Vec<Candidate>>,
+    /// The shards that the walk has to pass until it has offered all that have lost their place.
+    shards_to_walk: usize,
+    next_shard: usize,
+    /// The buckets that this round has yet to measure, and what it has found in the others.
+    buckets_to_measure: usize,
+    found: Vec<Measured>,
+    round_began_ms: u64,
+    /// The result of the last round.
+    pub(crate) measured: Vec<Measured>,
+}
+
+struct Candidate {
+    hash: u64,
+    weight: Weight,
+    marks: Vec<Mark>,
+}
+
+/// A stream whose groups are behind outweighs a longer one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Weight {
+    behind: u64,
+    /// Until a stream is measured, this includes the entries of its groups.
+    length: usize,
+}
+
+impl Weight {
+    fn of(queue: &Measured) -> Weight {
+        let behind = if queue.item_type == ItemType::Stream { queue.backlog.waiting } else { 0 };
+        Weight { behind, length: queue.length }
+    }
+}
+
+impl Longest {
+    /// Notes an item of any type.
+    #[inline(always)]
+    pub(crate) fn stored(&mut self, item_type: ItemType, hash: u64, item: &Item) {
+        if matches!(item_type, ItemType::List | ItemType::Stream | ItemType::SortedSet) {
+            self.stored_queue(hash, item);
+        }
+    }
+
+    #[inline(never)]
+    fn stored_queue(&mut self, hash: u64, item: &Item) {
+        let Some(place) = self.place(hash, item) else { return };
+        let per_element = if item.item_type() == ItemType::SortedSet { 2 } else { 1 };
+        let of_tree = item.tree().map(|tree| tree.len() / per_element);
+        // Packed entries must be counted, and a busy queue is a candidate already.
+        if let Some(known) = self.bucket(place).iter_mut().find(|it| it.hash == hash) {
+            known.weight.length = of_tree.unwrap_or(known.weight.length);
+            return;
+        }
+        let length = of_tree.unwrap_or_else(|| Entries(item.view().value).count());
+        self.offer(
+            place,
+            Candidate { hash, weight: Weight { behind: 0, length }, marks: Vec::new() },
+        );
+    }
+
+    /// Adds the candidates among other items. Neither has had a survey.
+    pub(crate) fn merge(&mut self, other: Longest) {
+        self.shards_to_walk = self.shards_to_walk.max(other.shards_to_walk);
+        for (place, bucket) in other.buckets.into_iter().enumerate() {
+            bucket.into_iter().for_each(|it| self.offer(place, it));
+        }
+    }
+
+    fn is_public(&self, key: &[u8]) -> bool {
+        !self.pattern.is_empty() && glob::matches(self.pattern.as_bytes(), key)
+    }
+
+    /// The number of a queue's bucket. Public ones are in the upper half.
+    fn place(&self, hash: u64, item: &Item) -> Option<usize> {
+        let of_type = TYPES.iter().position(|it| *it == item.item_type())?;
+        let table = usize::from(self.is_public(item.key())) * TYPES.len() + of_type;
+        // These bits of a hash tell the databases apart, too.
+        let place = table * BUCKETS_PER_TABLE + (hash >> 47) as usize % BUCKETS_PER_TABLE;
+        (!item.database().is_internal()).then_some(place)
+    }
+
+    fn bucket(&mut self, place: usize) -> &mut Vec<Candidate> {
+        if self.buckets.is_empty() {
+            self.buckets.resize_with(BUCKETS, Vec::new);
+        }
+        &mut self.buckets[place]
+    }
+
+    fn offer(&mut self, place: usize, new: Candidate) {
+        let is_public = place >= BUCKETS / 2;
+        let most = if is_public { PUBLIC_CANDIDATES_PER_BUCKET } else { CANDIDATES_PER_BUCKET };
+        let bucket = self.bucket(place);
+        if let Some(known) = bucket.iter_mut().find(|it| it.hash == new.hash) {
+            known.weight = new.weight;
+        } else if bucket.len() < most {
+            bucket.push(new);
+        } else {
+            let lightest = bucket.iter_mut().min_by_key(|it| it.weight);
+            if let Some(lightest) = lightest.filter(|it| it.weight < new.weight) {
+                *lightest = new;
+            }
+            self.shards_to_walk = SHARDS;
+        }
+    }
+
+    /// Does a step of the walk, and one of the round.
+    pub(crate) fn survey(&mut self, keyspace: &Keyspace, pattern: &str) {
+        if pattern != self.pattern {
+            self.change_pattern(keyspace, pattern);
+        }
+        self.walk_for_candidates(keyspace);
+        let is_due = keyspace.now_ms().abs_diff(self.round_began_ms) >= MEASURE_EVERY_MS;
+        if is_due && self.buckets_to_measure == 0 {
+            self.round_began_ms = keyspace.now_ms();
+            self.buckets_to_measure = self.buckets.len();
+        }
+        let mut work = 0;
+        while self.buckets_to_measure > 0 && work < WORK_PER_STEP {
+            self.buckets_to_measure -= 1;
+            work += self.measure_bucket(keyspace, self.buckets_to_measure);
+            if self.buckets_to_measure == 0 {
+                self.finish_round();
+            }
+        }
+    }
+
+    /// Moves the candidates to their new tables. A walk that is under way finds all other queues.
+    fn change_pattern(&mut self, keyspace: &Keyspace, pattern: &str) {
+        pattern.clone_into(&mut self.pattern);
+        self.buckets_to_measure = 0;
+        self.found.clear();
+        let all: Vec<_> = self.buckets.iter_mut().flat_map(std::mem::take).collect();
+        for candidate in all {
+            let item = keyspace.table.get_by_hash(candidate.hash);
+            if let Some(place) = item.and_then(|item| self.place(candidate.hash, item)) {
+                self.offer(place, candidate);
+            }
+        }
+    }
+
+    fn walk_for_candidates(&mut self, keyspace: &Keyspace) {
+        let mut work = 0;
+        while self.shards_to_walk > 0 && work < WORK_PER_STEP {
+            let (passed, items) = keyspace.table.next_items(self.next_shard);
+            self.next_shard = (self.next_shard + passed) % SHARDS;
+            self.shards_to_walk = self.shards_to_walk.saturating_sub(passed);
+            work += 1;
+            for item in items {
+                work += 1;
+                if !TYPES.contains(&item.item_type()) || !keyspace.shows(item) {
+                    continue;
+                }
+                let hash = keyspace.table.hash_of(item);
+                if item.item_type() != ItemType::Stream {
+                    self.stored_queue(hash, item);
+                } else if let Some(place) = self.place(hash, item) {
+                    let queue = measure(keyspace.table.db_of(item), item, &mut Vec::new(), 0);
+                    work += queue.backlog.groups as usize;
+                    let weight = Weight::of(&queue);
+                    self.offer(place, Candidate { hash, weight, marks: Vec::new() });
+                }
+            }
+        }
+    }
+
+    /// Also drops the candidates that are gone. Returns its work.
+    fn measure_bucket(&mut self, keyspace: &Keyspace, place: usize) -> usize {
+        let item_type = TYPES[place / BUCKETS_PER_TABLE % TYPES.len()];
+        let mut work = 0;
+        self.buckets[place].retain_mut(|candidate| {
+            let item = keyspace.table.get_by_hash(candidate.hash);
+            let item = item.filter(|it| it.item_type() == item_type && keyspace.shows(it));
+            let Some(item) = item else { return false };
+            let queue = measure(
+                keyspace.table.db_of(item),
+                item,
+                &mut candidate.marks,
+                keyspace.present().unix_ms(),
+            );
+            candidate.weight = Weight::of(&queue);
+            work += 1 + queue.backlog.groups as usize;
+            self.found.push(queue);
+            true
+        });
+        work
+    }
+
+    /// Of each type, reports the longest queues, the heaviest ones, and the heaviest public ones.
+    fn finish_round(&mut self) {
+        let mut found = std::mem::take(&mut self.found);
+        found.sort_by(|a, b| (b.length, a.db, &a.key).cmp(&(a.length, b.db, &b.key)));
+        self.measured.clear();
+        for item_type in TYPES {
+            let queues: Vec<_> = found.iter().filter(|it| it.item_type == item_type).collect();
+            let mut heaviest = Vec::from_iter(0..queues.len());
+            heaviest.sort_by_key(|rank| Reverse(Weight::of(queues[*rank])));
+            let public = heaviest.iter().filter(|rank| self.is_public(&queues[**rank].key));
+            let mut ranks = Vec::from_iter(0..queues.len().min(Measured::RANKS));
+            ranks.extend(heaviest.iter().take(Measured::RANKS).chain(public.take(REPORTED_PUBLIC)));
+            ranks.sort_unstable();
+            ranks.dedup();
+            self.measured.extend(ranks.into_iter().map(|rank| queues[rank].clone()));
+        }
+    }
+}
+
+// Measures a queue, and tells from two measurements whether anybody has drained it in between. So
+// a pop costs nothing.
+//
+// | type | waits | was drained if |
+// | --- | --- | --- |
+// | list | every element | it is shorter, or both ends have changed: pushes change only one |
+// | sorted set | every member; if the scores are times, those that are due | it is smaller, or has another first member |
+// | group of a stream | its lag and its pending entries | it has fewer pending entries, or has read on |
+
+/// Only so many groups of a stream are measured.
+const MAX_GROUPS: usize = 100;
+
+/// Only so many bytes at each end of an element are compared. A group's name is cut there, too.
+const COMPARED_BYTES: usize = 200;
+
+/// A millisecond in the units of scores: seconds, milliseconds, microseconds, BullMQ's, nanoseconds.
+const TIME_SCALES: [f64; 5] = [1e-3, 1.0, 1e3, 4096.0, 1e6];
+
+/// Where the consumers of a list, a sorted set or a group stood while something waited for them.
+#[derive(Clone, Copy, Default)]
+struct Mark {
+    /// The fingerprint of the group's name.
+    group: u64,
+    /// A number that only consumers lower.
+    count: usize,
+    /// Fingerprints, of which only consumers change both.
+    ends: [u64; 2],
+    /// When the consumers were first seen to stand here, in Unix milliseconds.
+    since_ms: u64,
+}
+
+/// Measures a queue. `marks` are those of its last measurement, and are replaced.
+fn measure(db: u8, item: &Item, marks: &mut Vec<Mark>, now_ms: u64) -> Measured {
+    let old = std::mem::take(marks);
+    let mut undrained_secs = |new: Mark| {
+        let has_stood = |old: &&Mark| {
+            let keeps_an_end = old.ends[0] == new.ends[0] || old.ends[1] == new.ends[1];
+            old.group == new.group && old.count <= new.count && keeps_an_end
+        };
+        let since_ms = old.iter().find(has_stood).map_or(now_ms, |old| old.since_ms.min(now_ms));
+        marks.push(Mark { since_ms, ..new });
+        (now_ms - since_ms) / 1000
+    };
+    let entries = Collection::of_item(item.view().value, item.tree());
+    let (length, backlog) = match item.item_type() {
+        ItemType::Stream => of_stream(&Stream::of(entries), &mut undrained_secs),
+        ItemType::SortedSet => of_sorted_set(&SortedSet::of(entries), now_ms, &mut undrained_secs),
+        _ => of_list(&List::of(entries), &mut undrained_secs),
+    };
+    let key = Bytes::copy_from_slice(item.key());
+    Measured { item_type: item.item_type(), db, key, length, backlog }
+}
+
+fn of_list(list: &List, undrained_secs: impl FnOnce(Mark) -> u64) -> (usize, Backlog) {
+    let count = list.len();
+    let end = |rank| fingerprint(list.at(rank).unwrap_or_default());
+    let ends = [end(0), end(count.saturating_sub(1))];
+    let undrained_secs = undrained_secs(Mark { count, ends, ..Mark::default() });
+    (count, Backlog { waiting: count as u64, undrained_secs, ..Backlog::default() })
+}
+
+fn of_sorted_set(
+    set: &SortedSet,
+    now_ms: u64,
+    undrained_secs: impl FnOnce(Mark) -> u64,
+) -> (usize, Backlog) {
+    let count = set.len();
+    let (first, score) = set.at(0).unwrap_or_default();
+    let mut times = TIME_SCALES.iter().map(|scale| now_ms as f64 * scale);
+    let now = times.find(|now| (now / 2.0..now * 2.0).contains(&score));
+    let waiting = now.map_or(count, |now| set.count_below_score(now, true)) as u64;
+    let mark = Mark { count, ends: [fingerprint(first) ^ score.to_bits(); 2], ..Mark::default() };
+    let undrained_secs = if waiting == 0 { 0 } else { undrained_secs(mark) };
+    (count, Backlog { waiting, undrained_secs, ..Backlog::default() })
+}
+
+/// The figures are those of the slowest group: the one that has stood longest, or is furthest behind.
+fn of_stream(stream: &Stream, mut undrained_secs: impl FnMut(Mark) -> u64) -> (usize, Backlog) {
+    let groups = stream.groups().len() as u64;
+    let each = stream.groups().take(MAX_GROUPS).map(|(name, group)| {
+        let lag = group.last_id.next().map_or(0, |next| stream.len() - stream.count_below(next));
+        let count = stream.pending_count(&group, None);
+        let place = group.last_id.ms ^ group.last_id.sequence.reverse_bits();
+        let mark = Mark { group: fingerprint(name), count, ends: [place; 2], since_ms: 0 };
+        let waiting = (lag + count) as u64;
+        (if waiting == 0 { 0 } else { undrained_secs(mark) }, waiting, count as u64, name)
+    });
+    let slowest = each.max().map(|(undrained_secs, waiting, pending, name)| {
+        let group = Some(String::from_utf8_lossy(&name[..name.len().min(COMPARED_BYTES)]).into());
+        Backlog { waiting, undrained_secs, groups, pending, group }
+    });
+    (stream.len(), slowest.unwrap_or_default())
+}
+
+fn fingerprint(bytes: &[u8]) -> u64 {
+    let compared = bytes.len().min(COMPARED_BYTES);
+    let start = xxh3_64_with_seed(&bytes[..compared], bytes.len() as u64);
+    xxh3_64_with_seed(&bytes[bytes.len() - compared..], start)
+}

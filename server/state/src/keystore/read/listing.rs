@@ -1,0 +1,351 @@
+//! Lists keys in order, although the table has no order.
+//!
+//! A page shows a frozen keystore, and is made in small steps, so that it delays no other request.
+//! There are two ways to make it, with the same result:
+//!
+//! - `walk` follows the index of keys. It costs as much as the keys on the page.
+//! - `scan` examines all items. It serves clients that cannot wait until the index is built.
+//!
+//! The index belongs to this server alone. Cursors are keys, so they are valid on all servers.
+
+use std::collections::BTreeSet;
+
+use model::limits::MAX_PAGE_BYTES;
+use model::operation::{Event, EventId, EventKind, ItemType, ItemView, Stamp, is_plain_key};
+use model::request::List;
+use model::request::watch::{ListItems, Page as ItemsPage};
+use model::response::Response;
+
+use crate::keystore::checkpoint::Frozen;
+use crate::keystore::dataset::{Dataset, found};
+use crate::keystore::feeds::history::event_value;
+use crate::keystore::indexes::index_key;
+use crate::keystore::items::{ByKey, Item, SHARDS};
+use crate::keystore::machine::Keystore;
+
+/// Freezing the keystore for a page takes about as long as examining this many slots.
+const SLOTS_PER_PAGE: usize = 256;
+
+/// Takes the responses that make a page.
+pub trait Page {
+    /// The most bytes that the item with this key takes on the page.
+    fn bytes_for(&self, key: &[u8]) -> usize;
+
+    /// Adds an item, or the end.
+    fn send(&mut self, response: Response<'_>);
+
+    /// Drops what was sent, because the page begins again.
+    fn clear(&mut self);
+}
+
+/// A listing of one page.
+pub struct Listing {
+    query: Query,
+    way: Way,
+}
+
+/// A request, and the state that answers it.
+struct Query {
+    list: List,
+    frozen: Frozen,
+    present: Stamp,
+}
+
+enum Way {
+    Scan(Scan),
+    Walk(Walk),
+}
+
+impl Listing {
+    /// Starts a page with the current content of `keystore`. Until it is complete, do not call
+    /// [`Keystore::index_keys`] or [`Keystore::discard_index`], and start no other page.
+    pub fn new(keystore: &Keystore, list: List) -> Self {
+        let way = match keystore.is_indexed(&index_key(0, &list.prefix)) {
+            true => Way::Walk(Walk::new(&list)),
+            false => Way::Scan(Scan::default()),
+        };
+        let query = Query { list, frozen: keystore.freeze(), present: keystore.present() };
+        Listing { query, way }
+    }
+
+    /// Continues for about as long as examining this many `slots` of the table takes. Returns
+    /// whether the page is complete.
+    pub fn go_on(&mut self, keystore: &mut Keystore, slots: usize, out: &mut impl Page) -> bool {
+        let starts_again = match self.way {
+            Way::Scan(_) => keystore.is_indexed(&index_key(0, &self.query.list.prefix)),
+            // A snapshot or a swap has ended the index.
+            Way::Walk(_) => keystore.index_prefix().is_none(),
+        };
+        if starts_again {
+            out.clear();
+            *self = Listing::new(keystore, self.query.list.clone());
+        }
+        let (is_complete, cost) = match &mut self.way {
+            Way::Scan(scan) => scan.go_on(&self.query, slots, out),
+            Way::Walk(walk) => walk.go_on(&self.query, &mut keystore.data, slots, out),
+        };
+        keystore.data.budget.spend(cost + if is_complete { SLOTS_PER_PAGE } else { 0 });
+        is_complete
+    }
+}
+
+impl Query {
+    fn send(&self, item: &Item, out: &mut impl Page) {
+        let found = &found(item, self.present, false);
+        out.send(Response::Listed { found, now_ms: self.present.unix_ms() });
+    }
+}
+
+// A page from the index: the index names the next keys, and a frozen keystore has their items.
+
+/// What a step costs, in the time that examining a slot of the table takes.
+const SLOTS_PER_LOOKUP: usize = 2;
+const SLOTS_PER_LINE: usize = 2;
+
+/// A page that may end early does so after this many keys without an item. After a flush, there may
+/// be millions of them.
+const MOST_SKIPPED: usize = 64 * 1024;
+
+struct Walk {
+    cursor: Cursor,
+    /// The key after which the next page would begin.
+    last: Vec<u8>,
+    /// The lines on the page, and the most bytes that they may have.
+    lines: u32,
+    bytes: usize,
+    skipped: usize,
+}
+
+impl Walk {
+    fn new(list: &List) -> Self {
+        let cursor = Cursor::new(0, &list.prefix, Some(&list.after));
+        Walk { cursor, last: Vec::new(), lines: 0, bytes: 0, skipped: 0 }
+    }
+
+    /// See [`Listing::go_on`](Listing::go_on). Also returns the cost.
+    fn go_on(
+        &mut self,
+        query: &Query,
+        data: &mut Dataset,
+        slots: usize,
+        out: &mut impl Page,
+    ) -> (bool, usize) {
+        let Query { list, frozen, .. } = query;
+        let (cost, has_more) = self.cursor.advance(data, frozen, slots, |key, item, cost| {
+            *cost += SLOTS_PER_LOOKUP;
+            let Some(item) = item.filter(|item| item.is_plain()) else {
+                self.skipped += 1;
+                let ends =
+                    self.skipped >= MOST_SKIPPED && list.may_end_early && is_plain_key(0, key);
+                if ends {
+                    key.clone_into(&mut self.last);
+                }
+                return ends;
+            };
+            self.bytes += out.bytes_for(key);
+            if self.lines == list.count || self.bytes > MAX_PAGE_BYTES {
+                return true;
+            }
+            *cost += SLOTS_PER_LINE;
+            query.send(item, out);
+            self.lines += 1;
+            key.clone_into(&mut self.last);
+            false
+        });
+        let Some(has_more) = has_more else { return (false, cost) };
+        out.send(Response::PageEnd(has_more.then_some(&self.last)));
+        (true, cost)
+    }
+}
+
+// Follows the index of keys through one prefix, a few leaves at a time.
+
+struct Cursor {
+    /// As the index has them: the prefix, and the first key that is not examined yet.
+    prefix: Vec<u8>,
+    from: Box<[u8]>,
+}
+
+impl Cursor {
+    fn new(db: u8, prefix: &[u8], after: Option<&[u8]>) -> Self {
+        // No key lies between a key and the same with a zero behind it.
+        let next = after.map_or(Vec::new(), |after| [after, &[0]].concat());
+        let from = index_key(db, next.as_slice().max(prefix)).into();
+        Cursor { prefix: index_key(db, prefix), from }
+    }
+
+    /// Passes keys with their items in `frozen` to `visit`, which adds to the cost, and returns
+    /// whether the page is full. Stops after about so many `slots`. Returns the cost and, if the
+    /// page is complete, whether there may be keys after it.
+    fn advance(
+        &mut self,
+        data: &mut Dataset,
+        frozen: &Frozen,
+        slots: usize,
+        mut visit: impl FnMut(&[u8], Option<&Item>, &mut usize) -> bool,
+    ) -> (usize, Option<bool>) {
+        let table = &data.keyspace.table;
+        let mut cost = 0;
+        let mut has_more = None;
+        while cost < slots && has_more.is_none() {
+            let (of_leaf, next) = data.indexes.keys.visit(&self.from, |indexed| {
+                if has_more.is_some() || !indexed.starts_with(&self.prefix) {
+                    has_more.get_or_insert(false);
+                    return true;
+                }
+                let key = &indexed[1..];
+                let hash = table.hash_in(indexed[0], key);
+                let item = frozen.get(hash, key);
+                has_more = visit(key, item, &mut cost).then_some(true);
+                // The index drops the keys of removed items.
+                item.is_some() || table.get(hash, key).is_some()
+            });
+            cost += of_leaf;
+            match next {
+                Some(next) => self.from = next,
+                None => has_more = has_more.or(Some(false)),
+            }
+        }
+        (cost, has_more)
+    }
+}
+
+// A page without the index: it examines all items of a frozen keystore, and keeps the first keys
+// that it finds, as many as fit on the page.
+
+/// Keeping an item takes about as long as examining this many slots.
+const SLOTS_PER_KEPT: usize = 4;
+
+#[derive(Default)]
+struct Scan {
+    /// Number of examined shards.
+    looked: usize,
+    page: BTreeSet<ByKey>,
+    bytes: usize,
+    /// The first key after the page.
+    end: Option<ByKey>,
+    /// The last key that was written.
+    last: Option<ByKey>,
+}
+
+impl Scan {
+    /// See [`Listing::go_on`](Listing::go_on). Also returns the cost.
+    fn go_on(&mut self, query: &Query, slots: usize, out: &mut impl Page) -> (bool, usize) {
+        let mut cost = 0;
+        while cost < slots {
+            if self.looked < SHARDS {
+                cost += self.look(query, out);
+            } else if let Some(listed) = self.page.pop_first() {
+                query.send(&listed.0, out);
+                self.last = Some(listed);
+                cost += SLOTS_PER_KEPT;
+            } else {
+                let last = self.last.as_ref().filter(|_| self.end.is_some());
+                out.send(Response::PageEnd(last.map(|last| last.0.key())));
+                return (true, cost);
+            }
+        }
+        (false, cost)
+    }
+
+    /// Examines the next shard.
+    fn look(&mut self, query: &Query, out: &impl Page) -> usize {
+        let List { prefix, after, .. } = &query.list;
+        let (mut cost, mut fitting) = (1, Vec::new());
+        for item in query.frozen.shard(self.looked) {
+            cost += 1;
+            let key = item.key();
+            let is_behind = self.end.as_ref().is_some_and(|end| key >= end.0.key());
+            let is_plain = || item.is_plain() && query.frozen.db_of(item) == 0;
+            if key.starts_with(prefix) && key > &after[..] && !is_behind && is_plain() {
+                fitting.push(ByKey(item.clone()));
+            }
+        }
+        cost += fitting.len() * SLOTS_PER_KEPT;
+        self.looked += 1;
+        for listed in fitting {
+            self.keep(query, listed, out);
+        }
+        cost
+    }
+
+    /// Keeps an item, and drops the last ones if they exceed the page.
+    fn keep(&mut self, query: &Query, listed: ByKey, out: &impl Page) {
+        if self.end.as_ref().is_some_and(|end| listed >= *end) {
+            return;
+        }
+        self.bytes += out.bytes_for(listed.0.key());
+        self.page.insert(listed);
+        while self.page.len() > query.list.count as usize || self.bytes > MAX_PAGE_BYTES {
+            self.end = self.page.pop_last();
+            self.bytes -= self.end.as_ref().map_or(0, |end| out.bytes_for(end.0.key()));
+        }
+    }
+}
+
+// A page of the items that a watch begins with: all types, with their values, as of one revision.
+
+/// Finding the item of a key takes about as long as examining this many slots.
+const SLOTS_PER_KEY: usize = 4;
+
+/// Copying so many bytes takes about as long as examining one slot.
+const BYTES_PER_SLOT: usize = 256;
+
+/// The index names the next keys, and a frozen keystore has their items.
+pub struct ItemListing {
+    list: ListItems,
+    frozen: Frozen,
+    revision: u64,
+    /// See [`event_value`].
+    most_value_bytes: usize,
+    cursor: Cursor,
+    encoded: Vec<u8>,
+}
+
+impl ItemListing {
+    /// Starts a page of the items after the last applied entry. Their prefix must be
+    /// [indexed](Keystore::is_indexed), and the rules of [`Listing::new`](Listing::new) apply.
+    pub fn new(keystore: &Keystore, list: ListItems) -> Self {
+        debug_assert!(keystore.is_indexed(&index_key(list.db, &list.prefix)));
+        let cursor = Cursor::new(list.db, &list.prefix, list.after.as_deref());
+        let frozen = keystore.freeze().without_hiding();
+        let revision = keystore.history_end().revision;
+        let most_value_bytes = keystore.data.feeds.history.most_value_bytes;
+        ItemListing { list, frozen, revision, most_value_bytes, cursor, encoded: Vec::new() }
+    }
+
+    /// Continues for about as long as examining this many `slots` of the table takes. Returns the page
+    /// once it is complete.
+    pub fn go_on(&mut self, keystore: &mut Keystore, slots: usize) -> Option<ItemsPage> {
+        let data = &mut keystore.data;
+        let (cost, has_more) = self.cursor.advance(data, &self.frozen, slots, |key, item, cost| {
+            *cost += SLOTS_PER_KEY;
+            let Some(item) = item else { return false };
+            let ItemView { db, item_type, flags, cas, deadline_ms, tree, .. } =
+                item.view_in(self.list.db);
+            let value =
+                (!self.list.skips_values).then(|| event_value(item.view(), self.most_value_bytes));
+            let has_chunks = item_type == ItemType::String && tree.is_some();
+            let omits_value = has_chunks && value.as_ref().is_some_and(|value| value.is_empty());
+            let value = value.as_deref().unwrap_or_default();
+            let deadline_ms = self.frozen.position().stamp().deadline_in_unix_ms(deadline_ms);
+            let (id, kind) = (EventId::end_of(self.revision), EventKind::Set);
+            let event =
+                Event { id, kind, db, key, item_type, flags, cas, deadline_ms, value, omits_value };
+            if event.in_format(self.list.format).kind != kind {
+                return false;
+            }
+            let bytes = event.encoded_bytes();
+            let is_full = self.encoded.len() + bytes > MAX_PAGE_BYTES && !self.encoded.is_empty();
+            if !is_full {
+                *cost += bytes / BYTES_PER_SLOT * if tree.is_some() { 4 } else { 1 };
+                event.encode(&mut self.encoded);
+            }
+            is_full
+        });
+        keystore.data.budget.spend(cost + has_more.map_or(0, |_| SLOTS_PER_PAGE));
+        let has_more = has_more?;
+        let encoded = std::mem::take(&mut self.encoded).into();
+        Some(ItemsPage { encoded, revision: self.revision, has_more })
+    }
+}

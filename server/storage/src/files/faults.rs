@@ -1,0 +1,645 @@
+//! Watched folders, for tests. Calls on their files can be refused, delayed or recorded in a
+//! journal.
+//!
+//! A test watches its own folder with [`Faults::watch`]. Calls on other files are not affected, so
+//! tests can run in parallel. Files that were opened before are not watched.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use std::{fs, io};
+
+use super::Mode;
+
+pub use crashed_disk::{FileId, Op};
+
+/// Errors of the operating system, with their numbers on Linux.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Errno {
+    /// Operation not permitted.
+    NotPermitted = 1,
+    /// Interrupted system call.
+    Interrupted = 4,
+    /// Input/output error: the disk is broken.
+    Io = 5,
+    /// Try again.
+    Again = 11,
+    /// Out of memory.
+    NoMemory = 12,
+    /// Permission denied.
+    Denied = 13,
+    /// Invalid argument.
+    Invalid = 22,
+    /// Too many open files in the system.
+    SystemFiles = 23,
+    /// Too many open files.
+    Files = 24,
+    /// No space left on device.
+    NoSpace = 28,
+    /// Read-only file system.
+    ReadOnly = 30,
+    /// Quota exceeded.
+    Quota = 122,
+}
+
+/// A kind of call.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Kind {
+    /// Reading from a file.
+    Read,
+    /// Writing to a file or changing its length.
+    Write,
+    /// Syncing a file or a folder.
+    Sync,
+    /// Creating, renaming and removing files and folders.
+    Name,
+}
+
+/// Watches a folder until it is dropped.
+#[derive(Debug)]
+pub struct Faults {
+    root: Arc<Root>,
+}
+
+/// The watched folder and the id of an open file, if it is watched.
+#[derive(Debug)]
+pub(super) struct Watch(Option<(Arc<Root>, FileId)>);
+
+#[derive(Debug)]
+struct Root {
+    dir: PathBuf,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    journal: Journal,
+    failures: Vec<Failure>,
+    /// The file whose next sync fails.
+    failing_sync: Option<FileId>,
+    read_only: bool,
+    quota: Option<u64>,
+    slow_sync: Duration,
+    calls: [u64; 4],
+}
+
+/// The next `skip` calls of a kind succeed, then `times` calls fail.
+#[derive(Debug)]
+struct Failure {
+    kind: Kind,
+    skip: u64,
+    times: u64,
+    errno: Errno,
+}
+
+static ROOTS: Mutex<Vec<Arc<Root>>> = Mutex::new(Vec::new());
+
+impl Faults {
+    /// Watches the existing folder `dir` from now on.
+    pub fn watch(dir: &Path) -> Faults {
+        let state = State { journal: Journal::begin(dir), ..State::default() };
+        let root = Arc::new(Root { dir: dir.to_owned(), state: Mutex::new(state) });
+        lock(&ROOTS).push(Arc::clone(&root));
+        Faults { root }
+    }
+
+    /// Lets `skip` calls of this kind succeed, and the following `times` calls fail.
+    pub fn fail(&self, kind: Kind, skip: u64, times: u64, errno: Errno) {
+        lock(&self.root.state).failures.push(Failure { kind, skip, times, errno });
+    }
+
+    /// Lets the next sync of this file fail, whatever other threads sync before.
+    pub fn fail_sync_of(&self, path: &Path) {
+        let mut state = lock(&self.root.state);
+        state.failing_sync = Some(state.journal.opened(path, Mode::Read));
+    }
+
+    /// Makes the file system read-only, or writable again.
+    pub fn read_only(&self, read_only: bool) {
+        lock(&self.root.state).read_only = read_only;
+    }
+
+    /// Limits the total length of all files. Beyond that, the disk is full. `None` removes the
+    /// limit.
+    pub fn quota(&self, bytes: Option<u64>) {
+        lock(&self.root.state).quota = bytes;
+    }
+
+    /// Total length of all files.
+    pub fn used(&self) -> u64 {
+        lock(&self.root.state).journal.used()
+    }
+
+    /// Makes every sync take this much longer.
+    pub fn slow_sync(&self, by: Duration) {
+        lock(&self.root.state).slow_sync = by;
+    }
+
+    /// Removes all faults.
+    pub fn heal(&self) {
+        let mut state = lock(&self.root.state);
+        let (journal, calls) = (std::mem::take(&mut state.journal), state.calls);
+        *state = State { journal, calls, ..State::default() };
+    }
+
+    /// Number of calls of this kind, including failed ones.
+    pub fn calls(&self, kind: Kind) -> u64 {
+        lock(&self.root.state).calls[kind as usize]
+    }
+
+    /// Starts a journal with the current content of the folder.
+    pub fn record(&self) {
+        let mut state = lock(&self.root.state);
+        state.journal.record(&self.root.dir);
+    }
+
+    /// Adds a note of the test to the journal.
+    pub fn note(&self, what: u64) {
+        lock(&self.root.state).journal.push(Op::Note(what));
+    }
+
+    /// Ends the journal and returns it.
+    pub fn journal(&self) -> Vec<Op> {
+        lock(&self.root.state).journal.end()
+    }
+}
+
+impl Drop for Faults {
+    fn drop(&mut self) {
+        lock(&ROOTS).retain(|root| !Arc::ptr_eq(root, &self.root));
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // A test that panics must not affect others.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn root_of(path: &Path) -> Option<Arc<Root>> {
+    lock(&ROOTS).iter().find(|root| path.starts_with(&root.dir)).cloned()
+}
+
+fn refuse(errno: Errno) -> io::Result<()> {
+    Err(io::Error::from_raw_os_error(errno as i32))
+}
+
+impl State {
+    /// Counts a call, and fails it if the test wants that.
+    fn admit(&mut self, kind: Kind) -> io::Result<()> {
+        self.calls[kind as usize] += 1;
+        let mut answer = Ok(());
+        for failure in self.failures.iter_mut().filter(|failure| failure.kind == kind) {
+            match (failure.skip, failure.times) {
+                (0, 0) => {}
+                (0, _) => {
+                    failure.times -= 1;
+                    answer = refuse(failure.errno);
+                }
+                _ => failure.skip -= 1,
+            }
+        }
+        if self.read_only && matches!(kind, Kind::Write | Kind::Name) {
+            return refuse(Errno::ReadOnly);
+        }
+        answer
+    }
+
+    /// By how many bytes a file may grow.
+    fn room(&self) -> u64 {
+        self.quota.map_or(u64::MAX, |quota| quota.saturating_sub(self.journal.used()))
+    }
+}
+
+impl Root {
+    /// Only the thread that syncs is delayed.
+    fn sync_slowly(&self) {
+        let slow_sync = lock(&self.state).slow_sync;
+        if !slow_sync.is_zero() {
+            std::thread::sleep(slow_sync);
+        }
+    }
+}
+
+impl Watch {
+    pub(super) fn open(
+        path: &Path,
+        mode: Mode,
+        act: impl FnOnce() -> io::Result<fs::File>,
+    ) -> io::Result<(fs::File, Watch)> {
+        let Some(root) = root_of(path) else {
+            return Ok((act()?, Watch(None)));
+        };
+        let mut state = lock(&root.state);
+        match mode {
+            Mode::Read => {}
+            Mode::Write if state.read_only => refuse(Errno::ReadOnly)?,
+            Mode::Write => {}
+            Mode::Create | Mode::CreateNew => state.admit(Kind::Name)?,
+        }
+        let file = act()?;
+        let id = state.journal.opened(path, mode);
+        drop(state);
+        Ok((file, Watch(Some((root, id)))))
+    }
+
+    pub(super) fn make_dirs(dir: &Path, act: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        Self::change(Change::MakeDirs(dir), act)
+    }
+
+    pub(super) fn rename(
+        from: &Path,
+        to: &Path,
+        act: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        Self::change(Change::Rename(from, to), act)
+    }
+
+    pub(super) fn remove(path: &Path, act: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        Self::change(Change::Remove(path), act)
+    }
+
+    pub(super) fn sync_dir(dir: &Path, act: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        Self::change(Change::SyncDir(dir), act)
+    }
+
+    fn change(change: Change<'_>, act: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let (kind, path) = match change {
+            Change::MakeDirs(path) | Change::Rename(_, path) | Change::Remove(path) => {
+                (Kind::Name, path)
+            }
+            Change::SyncDir(path) => (Kind::Sync, path),
+        };
+        let Some(root) = root_of(path) else {
+            return act();
+        };
+        if kind == Kind::Sync {
+            root.sync_slowly();
+        }
+        let mut state = lock(&root.state);
+        state.admit(kind)?;
+        let before = state.journal.before(change, &root.dir);
+        act()?;
+        state.journal.changed(change, before);
+        Ok(())
+    }
+
+    pub(super) fn read<T>(&self, act: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        if let Some((root, _)) = &self.0 {
+            lock(&root.state).admit(Kind::Read)?;
+        }
+        act()
+    }
+
+    /// A disk that becomes full writes the part that fits. A write that is to fail writes its first
+    /// half.
+    pub(super) fn write(
+        &self,
+        bytes: &[u8],
+        offset: impl FnOnce() -> io::Result<u64>,
+        act: impl FnOnce(&[u8]) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let Some((root, id)) = &self.0 else {
+            return act(bytes);
+        };
+        let offset = offset()?;
+        let mut state = lock(&root.state);
+        if let Err(error) = state.admit(Kind::Write) {
+            if error.kind() != io::ErrorKind::ReadOnlyFilesystem {
+                let half = &bytes[..bytes.len() / 2];
+                act(half)?;
+                state.journal.wrote(*id, offset, half);
+            }
+            return Err(error);
+        }
+        let bound = state.journal.len(*id).saturating_add(state.room());
+        let fits = bound.saturating_sub(offset).min(bytes.len() as u64) as usize;
+        act(&bytes[..fits])?;
+        state.journal.wrote(*id, offset, &bytes[..fits]);
+        if fits < bytes.len() { refuse(Errno::NoSpace) } else { Ok(()) }
+    }
+
+    pub(super) fn set_len(
+        &self,
+        bytes: u64,
+        act: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        let Some((root, id)) = &self.0 else {
+            return act();
+        };
+        let mut state = lock(&root.state);
+        state.admit(Kind::Write)?;
+        act()?;
+        state.journal.set_len(*id, bytes);
+        Ok(())
+    }
+
+    /// A watched file always uses the cache, because a write that fails in the middle may end
+    /// anywhere.
+    pub(super) fn set_direct(&self, act: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        if self.0.is_some() { Ok(()) } else { act() }
+    }
+
+    pub(super) fn sync(&self, act: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let Some((root, id)) = &self.0 else {
+            return act();
+        };
+        root.sync_slowly();
+        let mut state = lock(&root.state);
+        state.admit(Kind::Sync)?;
+        if state.failing_sync.take_if(|failing| failing == id).is_some() {
+            return refuse(Errno::Io);
+        }
+        act()?;
+        state.journal.push(Op::Sync(*id));
+        Ok(())
+    }
+}
+
+/// A change of names.
+#[derive(Clone, Copy, Debug)]
+enum Change<'a> {
+    /// A folder and missing folders above it are created.
+    MakeDirs(&'a Path),
+    /// A file or folder is renamed, and replaces what had that name.
+    Rename(&'a Path, &'a Path),
+    /// A name is removed.
+    Remove(&'a Path),
+    /// The names in a folder become durable.
+    SyncDir(&'a Path),
+}
+
+/// Names and lengths are always tracked, operations only while recording.
+#[derive(Debug, Default)]
+struct Journal {
+    dir: PathBuf,
+    names: BTreeMap<PathBuf, FileId>,
+    lens: BTreeMap<FileId, u64>,
+    next: u64,
+    recording: bool,
+    ops: Vec<Op>,
+}
+
+impl Journal {
+    fn begin(dir: &Path) -> Journal {
+        let mut journal = Journal { dir: dir.to_owned(), ..Journal::default() };
+        journal.look_around(dir);
+        journal
+    }
+
+    /// Notes all existing files, with their content while recording.
+    fn look_around(&mut self, dir: &Path) {
+        for item in fs::read_dir(dir).into_iter().flatten().flatten() {
+            let path = item.path();
+            if path.is_dir() {
+                self.push(Op::PresentDir(self.relative(&path)));
+                self.look_around(&path);
+            } else {
+                self.found(&path);
+            }
+        }
+    }
+
+    fn relative(&self, path: &Path) -> PathBuf {
+        path.strip_prefix(&self.dir).unwrap_or(path).to_owned()
+    }
+
+    fn found(&mut self, path: &Path) -> FileId {
+        let name = self.relative(path);
+        let bytes = fs::read(path).unwrap_or_default();
+        let id = *self.names.entry(name.clone()).or_insert_with(|| {
+            self.next += 1;
+            FileId(self.next)
+        });
+        self.lens.insert(id, bytes.len() as u64);
+        self.push(Op::Present(name, id, bytes));
+        id
+    }
+
+    fn record(&mut self, dir: &Path) {
+        self.recording = true;
+        self.ops.clear();
+        self.look_around(dir);
+    }
+
+    fn end(&mut self) -> Vec<Op> {
+        self.recording = false;
+        std::mem::take(&mut self.ops)
+    }
+
+    fn push(&mut self, op: Op) {
+        if self.recording {
+            self.ops.push(op);
+        }
+    }
+
+    /// Total length of all files that have names.
+    fn used(&self) -> u64 {
+        self.names.values().map(|id| self.len(*id)).sum()
+    }
+
+    fn len(&self, id: FileId) -> u64 {
+        self.lens.get(&id).copied().unwrap_or(0)
+    }
+
+    fn opened(&mut self, path: &Path, mode: Mode) -> FileId {
+        let name = self.relative(path);
+        match (self.names.get(&name), mode) {
+            (Some(&id), Mode::Create) => {
+                self.set_len(id, 0);
+                id
+            }
+            (Some(&id), _) => id,
+            (None, Mode::Read | Mode::Write) => self.found(path),
+            (None, Mode::Create | Mode::CreateNew) => {
+                self.next += 1;
+                let id = FileId(self.next);
+                self.names.insert(name.clone(), id);
+                self.lens.insert(id, 0);
+                self.push(Op::Create(name, id));
+                id
+            }
+        }
+    }
+
+    fn wrote(&mut self, id: FileId, offset: u64, bytes: &[u8]) {
+        if !bytes.is_empty() {
+            let len = self.lens.entry(id).or_default();
+            *len = (*len).max(offset + bytes.len() as u64);
+            self.push_with(|| Op::Write(id, offset, bytes.to_vec()));
+        }
+    }
+
+    fn push_with(&mut self, op: impl FnOnce() -> Op) {
+        if self.recording {
+            self.ops.push(op());
+        }
+    }
+
+    fn set_len(&mut self, id: FileId, len: u64) {
+        if self.lens.insert(id, len) != Some(len) {
+            self.push(Op::SetLen(id, len));
+        }
+    }
+
+    /// Finds out which folders a change will create, before it is done.
+    fn before(&self, change: Change<'_>, root: &Path) -> Vec<PathBuf> {
+        let Change::MakeDirs(dir) = change else {
+            return Vec::new();
+        };
+        let within = dir.ancestors().take_while(|dir| dir.starts_with(root));
+        let mut new: Vec<_> = within.filter(|dir| !dir.exists()).map(Path::to_owned).collect();
+        new.reverse();
+        new
+    }
+
+    fn changed(&mut self, change: Change<'_>, new_dirs: Vec<PathBuf>) {
+        match change {
+            Change::MakeDirs(_) => {
+                for dir in new_dirs {
+                    self.push(Op::MakeDir(self.relative(&dir)));
+                }
+            }
+            Change::Rename(from, to) => {
+                let (from, to) = (self.relative(from), self.relative(to));
+                self.move_names(&from, &to);
+                self.push(Op::Rename(from, to));
+            }
+            Change::Remove(path) => {
+                let name = self.relative(path);
+                self.names.remove(&name);
+                self.push(Op::Remove(name));
+            }
+            Change::SyncDir(dir) => self.push(Op::SyncDir(self.relative(dir))),
+        }
+    }
+
+    /// Renames a folder with everything in it.
+    fn move_names(&mut self, from: &Path, to: &Path) {
+        let inside: BTreeSet<_> =
+            self.names.keys().filter(|name| name.starts_with(from)).cloned().collect();
+        for name in inside {
+            if let (Some(id), Ok(rest)) = (self.names.remove(&name), name.strip_prefix(from)) {
+                let to = if rest.as_os_str().is_empty() { to.to_owned() } else { to.join(rest) };
+                self.names.insert(to, id);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+    use std::path::Path;
+    use std::time::{Duration, Instant};
+
+    use super::{Errno, Faults, FileId, Kind, Op};
+    use crate::files::{self, File};
+
+    fn errno(error: &std::io::Error) -> Option<i32> {
+        error.raw_os_error()
+    }
+
+    #[test]
+    fn the_journal_holds_each_operation_in_order() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("old"), b"old").unwrap();
+        let faults = Faults::watch(dir.path());
+        faults.record();
+        let sub = dir.path().join("sub");
+        files::create_dir_all(&sub).unwrap();
+        let mut file = File::create(&sub.join("a")).unwrap();
+        file.write_all(b"one").unwrap();
+        file.write_all(b"two").unwrap();
+        file.write_all_at(b"x", 1).unwrap();
+        file.sync_data().unwrap();
+        faults.note(7);
+        files::rename(&sub.join("a"), &sub.join("b")).unwrap();
+        files::sync_dir(&sub).unwrap();
+        files::remove_file(&dir.path().join("old")).unwrap();
+        assert_eq!(files::read(&sub.join("b")).unwrap(), b"oxetwo");
+        let (old, a) = (FileId(1), FileId(2));
+        let name = |name: &str| Path::new(name).to_owned();
+        let expected = [
+            Op::Present(name("old"), old, b"old".to_vec()),
+            Op::MakeDir(name("sub")),
+            Op::Create(name("sub/a"), a),
+            Op::Write(a, 0, b"one".to_vec()),
+            Op::Write(a, 3, b"two".to_vec()),
+            Op::Write(a, 1, b"x".to_vec()),
+            Op::Sync(a),
+            Op::Note(7),
+            Op::Rename(name("sub/a"), name("sub/b")),
+            Op::SyncDir(name("sub")),
+            Op::Remove(name("old")),
+        ];
+        assert_eq!(faults.journal(), expected);
+        assert_eq!(faults.used(), 6);
+    }
+
+    #[test]
+    fn the_call_that_was_chosen_fails_and_no_other() {
+        let dir = tempfile::tempdir().unwrap();
+        let elsewhere = tempfile::tempdir().unwrap();
+        let faults = Faults::watch(dir.path());
+        let file = File::create(&dir.path().join("a")).unwrap();
+        let other = File::create(&elsewhere.path().join("a")).unwrap();
+        faults.fail(Kind::Write, 1, 1, Errno::Io);
+        faults.fail(Kind::Sync, 0, 2, Errno::NoSpace);
+        file.write_all_at(b"a", 0).unwrap();
+        assert_eq!(errno(&file.write_all_at(b"b", 0).unwrap_err()), Some(5));
+        file.write_all_at(b"c", 0).unwrap();
+        assert_eq!(errno(&file.sync_data().unwrap_err()), Some(28));
+        assert_eq!(errno(&files::sync_dir(dir.path()).unwrap_err()), Some(28));
+        file.sync_all().unwrap();
+        other.write_all_at(b"a", 0).unwrap();
+        other.sync_all().unwrap();
+        assert_eq!((faults.calls(Kind::Write), faults.calls(Kind::Sync)), (3, 3));
+    }
+
+    #[test]
+    fn a_full_disk_takes_what_fits_and_heals() {
+        let dir = tempfile::tempdir().unwrap();
+        let faults = Faults::watch(dir.path());
+        let file = File::create(&dir.path().join("a")).unwrap();
+        faults.quota(Some(5));
+        file.write_all_at(b"abc", 0).unwrap();
+        assert_eq!(errno(&file.write_all_at(b"defg", 3).unwrap_err()), Some(28));
+        assert_eq!(files::read(&dir.path().join("a")).unwrap(), b"abcde");
+        // Existing bytes can be overwritten without room.
+        file.write_all_at(b"xyz", 0).unwrap();
+        faults.quota(Some(7));
+        file.write_all_at(b"fg", 5).unwrap();
+        assert!(file.write_all_at(b"h", 7).is_err());
+        File::create(&dir.path().join("a")).unwrap();
+        file.write_all_at(b"h", 6).unwrap();
+    }
+
+    #[test]
+    fn a_read_only_disk_can_be_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let faults = Faults::watch(dir.path());
+        let path = dir.path().join("a");
+        let file = File::create(&path).unwrap();
+        file.write_all_at(b"abc", 0).unwrap();
+        faults.read_only(true);
+        assert_eq!(errno(&file.write_all_at(b"d", 0).unwrap_err()), Some(30));
+        assert_eq!(errno(&File::open_rw(&path).unwrap_err()), Some(30));
+        assert_eq!(errno(&File::create(&dir.path().join("b")).unwrap_err()), Some(30));
+        assert_eq!(errno(&files::remove_file(&path).unwrap_err()), Some(30));
+        assert_eq!(files::read(&path).unwrap(), b"abc");
+        faults.heal();
+        files::remove_file(&path).unwrap();
+    }
+
+    #[test]
+    fn a_slow_disk_takes_its_time() {
+        let dir = tempfile::tempdir().unwrap();
+        let faults = Faults::watch(dir.path());
+        let file = File::create(&dir.path().join("a")).unwrap();
+        faults.slow_sync(Duration::from_millis(50));
+        let start = Instant::now();
+        file.sync_data().unwrap();
+        assert!(start.elapsed() >= Duration::from_millis(50));
+    }
+}

@@ -1,0 +1,486 @@
+//! Lines of JSON, as the parent module describes them.
+
+use std::io::{self, Write};
+
+use model::commands::double_text;
+use model::operation::{
+    DATABASES, Description, ItemType, Operation, Stamp, any_packed_keys, deadline_ms,
+};
+use model::transaction::{Edit, Effect, Effects, Put};
+use raft::{Body, Entry, Membership, Suffrage};
+use serde::Serialize;
+use serde::ser::{SerializeMap, SerializeSeq, SerializeStruct, Serializer};
+use serde_json::Value;
+use state::command::{Action, Command, Payload, change_of};
+use state::keystore::ItemView;
+use storage::replay::command;
+
+use super::elements::{Elements, ShownSplice, TreeEdits};
+use super::escapes::hex_text;
+use super::{PrintError, changes_nothing};
+use crate::inspect::print::elements::Element;
+
+/// A line. Fields that an entry does not have are left out.
+#[derive(Serialize, Default)]
+struct Line<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    index: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    term: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    clock_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    session: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sequence: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    op: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    db: Option<u8>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_hex: Option<String>,
+    /// The keys of a touch or an eviction.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    keys: Vec<String>,
+    /// All of them in hexadecimal, if one is not UTF-8.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    keys_hex: Vec<String>,
+    /// The database of each, if one is not in database 0.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    dbs: Vec<u8>,
+    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    item_type: Option<&'static str>,
+    /// Those of a hash, in the place of its value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fields: Option<Elements<'a>>,
+    /// Those of another collection.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    elements: Option<Elements<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_hex: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    flags: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cas: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deadline_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    delta: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    algorithm: Option<u8>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    at: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    digest: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    change: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    members: Option<Vec<Member>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    dismissed: Vec<Dismissed>,
+    /// The databases that a transaction empties.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    flushed: Option<Vec<u8>>,
+    /// For each database, its number before a swap.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    origins: Option<Vec<u8>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    changes: Option<Vec<Line<'a>>>,
+    /// The bytes that a splice keeps before and after its value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    front: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    back: Option<usize>,
+    /// Whether an edit begins without entries.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    new: bool,
+    /// The other item with whose entries an edit begins.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    from: Option<Box<Line<'a>>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    splices: Option<Vec<ShownSplice<'a>>>,
+}
+
+#[derive(Serialize)]
+struct Member {
+    id: u64,
+    voter: bool,
+    /// The member's info: folder, name and addresses.
+    info: Value,
+}
+
+/// A server that an operator has removed.
+#[derive(Serialize)]
+struct Dismissed {
+    id: u64,
+    info: Value,
+}
+
+impl<'a> Line<'a> {
+    fn key(mut self, db: u8, key: &'a [u8]) -> Self {
+        self.db = Some(db).filter(|db| *db != 0);
+        (self.key, self.key_hex) = text_or_hex(key);
+        self
+    }
+
+    fn value(mut self, value: &'a [u8]) -> Self {
+        (self.value, self.value_hex) = text_or_hex(value);
+        self
+    }
+
+    fn of_type(self, item_type: ItemType) -> Self {
+        Line { item_type: (item_type != ItemType::String).then(|| item_type.name()), ..self }
+    }
+
+    fn content(self, item: ItemView<'a>, stamp: Stamp) -> Self {
+        let elements = || Some(Elements::of(item.item_type, item.collection(), stamp));
+        let line = self.of_type(item.item_type);
+        match item.item_type {
+            ItemType::String => line.value(item.value),
+            ItemType::Hash => Line { fields: elements(), ..line },
+            ItemType::List | ItemType::Set | ItemType::SortedSet | ItemType::Stream => {
+                Line { elements: elements(), ..line }
+            }
+        }
+    }
+
+    fn put(&self, out: &mut impl Write) -> io::Result<()> {
+        serde_json::to_writer(&mut *out, self)?;
+        out.write_all(b"\n")
+    }
+}
+
+fn text_or_hex(bytes: &[u8]) -> (Option<&str>, Option<String>) {
+    match std::str::from_utf8(bytes) {
+        Ok(text) => (Some(text), None),
+        Err(_) => (None, Some(hex_text(bytes))),
+    }
+}
+
+/// Writes a line for an entry. Without `all`, entries that store nothing are left out.
+pub(super) fn log_line(
+    out: &mut Vec<u8>,
+    entry: &Entry<Payload>,
+    all: bool,
+) -> Result<(), PrintError> {
+    let mut put =
+        |line: Line<'_>| Line { index: Some(entry.index), term: Some(entry.term), ..line }.put(out);
+    let line = match &entry.body {
+        Body::Noop if all => Line { op: Some("noop"), ..Line::default() },
+        Body::Membership(membership) if all => {
+            let members = Some(members(membership));
+            let dismissed = dismissed(membership);
+            Line { op: Some("membership"), members, dismissed, ..Line::default() }
+        }
+        Body::Noop | Body::Membership(_) => return Ok(()),
+        Body::Command(payload) => {
+            let command = command(entry.index, payload)?;
+            let mut shown = command.members().filter(|member| all || !is_inner(member));
+            return Ok(shown.try_for_each(|member| put(command_line(&member)))?);
+        }
+    };
+    Ok(put(line)?)
+}
+
+/// Whether it changes no item.
+fn is_inner(command: &Command<'_>) -> bool {
+    matches!(
+        command.action,
+        Action::Check { .. }
+            | Action::Verdict { .. }
+            | Action::Clock
+            | Action::Resign { .. }
+            | Action::Part(_)
+            | Action::Configure { .. }
+            | Action::Write(Operation::OpenSession(_))
+    ) || matches!(&command.action, Action::Effects(effects) if changes_nothing(effects))
+}
+
+fn command_line<'a>(command: &'a Command<'a>) -> Line<'a> {
+    let line = Line {
+        clock_ms: Some(command.stamp().unix_ms()),
+        session: command.id.map(|id| format!("{:016x}", id.session)),
+        sequence: command.id.map(|id| id.sequence),
+        ..Line::default()
+    };
+    match &command.action {
+        Action::Write(operation) => operation_line(line, command.stamp(), operation),
+        Action::Format0(operation) => {
+            // That release has printed these for appends and prepends, too.
+            let line = operation_line(line, command.stamp(), operation);
+            let flags = operation.store().map(|store| store.flags);
+            Line { flags, deadline_ms: flags.and(line.deadline_ms.or(Some(0))), ..line }
+        }
+        Action::Effects(effects) => Line {
+            op: Some("transaction"),
+            flushed: Some(effects.flushed().collect()),
+            changes: Some(change_lines(command.stamp(), effects)),
+            ..line
+        },
+        Action::Bundle(_) => unreachable!("each member has its own line"),
+        Action::Part(_) => Line { op: Some("part"), ..line },
+        Action::Clock => Line { op: Some("clock"), ..line },
+        Action::Resign { .. } => Line { op: Some("resign"), ..line },
+        Action::Configure { change } => {
+            let change = change_of(change).map(|change| change.in_words()).ok();
+            Line { op: Some("configure"), change, ..line }
+        }
+        Action::Evict { keys, .. } => Line {
+            op: Some("evict"),
+            keys: texts(keys),
+            keys_hex: hex_if_binary(keys),
+            dbs: databases(keys),
+            ..line
+        },
+        Action::Check { algorithm } => {
+            Line { op: Some("check"), algorithm: Some(*algorithm), ..line }
+        }
+        Action::Verdict { index, digest } => {
+            let digest = Some(format!("{digest:016x}"));
+            Line { op: Some("verdict"), at: Some(*index), digest, ..line }
+        }
+    }
+}
+
+fn change_lines<'a>(stamp: Stamp, effects: &Effects<'a>) -> Vec<Line<'a>> {
+    let mut trees = TreeEdits::default();
+    effects.iter().filter_map(|effect| change_line(stamp, effect, &mut trees)).collect()
+}
+
+/// `None` for a hold: the line of the item that gets the tree names the held one.
+fn change_line<'a>(
+    stamp: Stamp,
+    Effect { db, key, edit }: Effect<'a>,
+    trees: &mut TreeEdits<'a>,
+) -> Option<Line<'a>> {
+    let line = Line::default().key(db, key);
+    let deadline = |ms| Some(stamp.deadline_in_unix_ms(ms));
+    Some(match edit {
+        Edit::Remove => Line { op: Some("delete"), ..line },
+        Edit::Deadline(ms) => Line { op: Some("expire"), deadline_ms: deadline(ms), ..line },
+        Edit::Configure(value) => {
+            Line { op: Some("config-set"), ..Line::default() }.key(0, key).value(value)
+        }
+        Edit::Publish(audience, payload) => {
+            Line { op: Some(audience.verb()), ..line }.value(payload)
+        }
+        Edit::Swap(swap) => {
+            let origins = Some((0..DATABASES).map(|db| swap.origin(db)).collect());
+            Line { op: Some("swap"), origins, ..Line::default() }
+        }
+        Edit::Hold => {
+            trees.hold(db, key);
+            return None;
+        }
+        Edit::Splice(spliced) => {
+            let edit = trees.read(spliced, stamp);
+            Line {
+                op: Some("edit"),
+                flags: Some(spliced.flags),
+                deadline_ms: deadline(spliced.deadline_ms),
+                new: edit.is_new,
+                from: edit.from.map(|(db, key)| Box::new(Line::default().key(db, key))),
+                splices: Some(edit.splices),
+                ..line.of_type(spliced.item_type)
+            }
+        }
+        Edit::Put(Put { deadline_ms, item_type, flags, token: _, front, back, middle }) => {
+            let line = Line { flags: Some(flags), deadline_ms: deadline(deadline_ms), ..line };
+            if front == 0 && back == 0 {
+                let item = ItemView { item_type, value: middle, ..ItemView::default() };
+                return Some(Line { op: Some("set"), ..line }.content(item, stamp));
+            }
+            let line = Line { op: Some("splice"), front: Some(front), back: Some(back), ..line };
+            line.of_type(item_type).value(middle)
+        }
+    })
+}
+
+fn texts(packed: &[u8]) -> Vec<String> {
+    any_packed_keys(packed).map(|(_, key)| String::from_utf8_lossy(key).into_owned()).collect()
+}
+
+fn hex_if_binary(packed: &[u8]) -> Vec<String> {
+    let is_binary = any_packed_keys(packed).any(|(_, key)| str::from_utf8(key).is_err());
+    any_packed_keys(packed).filter(|_| is_binary).map(|(_, key)| hex_text(key)).collect()
+}
+
+fn databases(packed: &[u8]) -> Vec<u8> {
+    let has_others = any_packed_keys(packed).any(|(db, _)| db != 0);
+    any_packed_keys(packed).filter(|_| has_others).map(|(db, _)| db).collect()
+}
+
+fn operation_line<'a>(
+    line: Line<'a>,
+    stamp: Stamp,
+    operation: &'a Operation<&'a [u8]>,
+) -> Line<'a> {
+    let Description { name, key, keys, value, is_part: _, flags, cas, delta, exptime, session } =
+        operation.describe();
+    let (key, key_hex) = key.map(text_or_hex).unwrap_or_default();
+    let (value, value_hex) = value.map(text_or_hex).unwrap_or_default();
+    Line {
+        op: Some(name),
+        key,
+        key_hex,
+        keys: texts(keys),
+        keys_hex: hex_if_binary(keys),
+        value,
+        value_hex,
+        flags,
+        cas,
+        delta,
+        deadline_ms: exptime.map(|exptime| stamp.deadline_in_unix_ms(deadline_ms(exptime, stamp))),
+        session: session.map(|session| format!("{session:016x}")).or(line.session),
+        ..line
+    }
+}
+
+/// What a membership says about a server. Release b67f1a9 called the incarnation `run`.
+fn info(bytes: &[u8]) -> Value {
+    let mut info: Value = serde_json::from_slice(bytes).unwrap_or_default();
+    if let Some(incarnation) = info.get("incarnation").filter(|it| !it.is_null()).cloned() {
+        info["run"] = incarnation;
+    }
+    info
+}
+
+fn members(membership: &Membership) -> Vec<Member> {
+    let members = membership.members.iter();
+    members
+        .map(|(id, member)| Member {
+            id: id.0,
+            voter: member.suffrage == Suffrage::Voter,
+            info: info(&member.info),
+        })
+        .collect()
+}
+
+fn dismissed(membership: &Membership) -> Vec<Dismissed> {
+    let dismissed = membership.dismissed.iter();
+    dismissed.map(|(id, bytes)| Dismissed { id: id.0, info: info(bytes) }).collect()
+}
+
+/// Writes a line for an item.
+pub(super) fn item_line(out: &mut impl Write, item: ItemView<'_>, stamp: Stamp) -> io::Result<()> {
+    let line = Line {
+        flags: Some(item.flags),
+        cas: Some(item.cas),
+        deadline_ms: Some(item.deadline_ms),
+        ..Line::default()
+    };
+    let line = line.key(item.db, item.key);
+    if item.item_type == ItemType::String {
+        return line.value(&item.string().whole()).put(out);
+    }
+    line.content(item, stamp).put(out)
+}
+
+// The elements of collections in JSON.
+
+impl Serialize for Elements<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut list = serializer.serialize_seq(None)?;
+        self.each(|element| list.serialize_element(&element))?;
+        list.end()
+    }
+}
+
+impl Serialize for ShownSplice<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut object = serializer.serialize_struct("Splice", 4)?;
+        if let Some(at) = self.at {
+            object.serialize_field("at", &at)?;
+        }
+        object.serialize_field("removed", &self.removed)?;
+        object.serialize_field("inserted", &self.inserted)?;
+        object.serialize_field("elements", &self.elements)?;
+        object.end()
+    }
+}
+
+impl Serialize for Element<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut object = Object(serializer.serialize_map(None)?);
+        object.element(self)?;
+        object.0.end()
+    }
+}
+
+struct Object<M>(M);
+
+impl<M: SerializeMap> Object<M> {
+    fn element(&mut self, element: &Element<'_>) -> Result<(), M::Error> {
+        match *element {
+            Element::Value(value) => self.bytes("value", value),
+            Element::Member { member, score } => {
+                self.bytes("member", member)?;
+                // A string, because JSON's numbers have no infinity.
+                self.maybe("score", score.map(double_text))
+            }
+            Element::Field { name, value, deadline_ms } => {
+                self.bytes("name", name)?;
+                self.bytes("value", value)?;
+                self.maybe("deadline_ms", deadline_ms)
+            }
+            Element::Deadline { name, deadline_ms } => {
+                self.bytes("name", name)?;
+                self.put("deadline_ms", deadline_ms)
+            }
+            Element::Entry(entry) => {
+                self.put("kind", "entry")?;
+                self.put("id", entry.id.to_string())?;
+                let field = |(name, value)| Element::Field { name, value, deadline_ms: None };
+                match entry.values_without_names() {
+                    Some(values) => self.bytes("packed", values),
+                    None => self.put("fields", Vec::from_iter(entry.fields().map(field))),
+                }
+            }
+            Element::LastId(id) => {
+                self.put("kind", "last-id")?;
+                self.put("id", id.to_string())
+            }
+            Element::Group { name, group } => {
+                self.put("kind", "group")?;
+                self.bytes("name", name)?;
+                self.put("last_id", group.last_id.to_string())?;
+                self.maybe("entries_read", group.entries_read)
+            }
+            Element::Consumer { name, group, consumer } => {
+                self.put("kind", "consumer")?;
+                self.bytes("name", name)?;
+                group.map_or(Ok(()), |group| self.bytes("group", group))?;
+                self.put("seen_ms", consumer.seen_ms)
+            }
+            Element::Pending { owner, pending } => {
+                self.put("kind", "pending")?;
+                self.put("id", pending.id.to_string())?;
+                if let Some((group, consumer)) = owner {
+                    self.bytes("group", group)?;
+                    self.bytes("consumer", consumer)?;
+                }
+                self.put("delivered_ms", pending.delivered_ms)?;
+                self.put("deliveries", pending.deliveries)
+            }
+        }
+    }
+
+    fn put(&mut self, name: &str, value: impl Serialize) -> Result<(), M::Error> {
+        self.0.serialize_entry(name, &value)
+    }
+
+    fn maybe(&mut self, name: &str, value: Option<impl Serialize>) -> Result<(), M::Error> {
+        value.map_or(Ok(()), |value| self.put(name, value))
+    }
+
+    fn bytes(&mut self, name: &str, bytes: &[u8]) -> Result<(), M::Error> {
+        match str::from_utf8(bytes) {
+            Ok(text) => self.put(name, text),
+            Err(_) => self.put(&format!("{name}_hex"), hex_text(bytes)),
+        }
+    }
+}

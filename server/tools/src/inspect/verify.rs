@@ -1,0 +1,489 @@
+//! Checks every byte of a server's files, without changing any.
+//!
+//! This takes no lock, so the server may be running. Parts that it is just writing are left out,
+//! and damage only counts once it was seen twice.
+
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use base::os::files::beside;
+use raft::Index;
+use serde::Serialize;
+use storage::backup_file::{self, Opened};
+use storage::files::File;
+use storage::identity::{Folder, FolderError, Identity};
+use storage::keystore_file::{self, KeystoreFileError};
+use storage::log_file::{self, LogArchive, LogEnd, LogError};
+use storage::recovery::Damage;
+use storage::replay::{self, OfflineError};
+
+/// The condition of a file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Health {
+    /// Every checksum holds.
+    Well,
+    /// Bytes have changed or are gone.
+    Damaged,
+    /// It does not exist, but should.
+    Missing,
+    /// It is a file of another kind.
+    Foreign,
+    /// A later version of this program wrote it.
+    Newer,
+    /// The operating system reported an error.
+    Unreadable,
+}
+
+/// The result of checking a file.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+pub struct Finding {
+    /// The file or folder.
+    pub file: PathBuf,
+    /// Its condition.
+    pub health: Health,
+    /// The offset at which the first bad byte may be, in a damaged file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub offset: Option<u64>,
+    /// The first and last index of the affected log entries.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub entries: Option<(u64, u64)>,
+    /// The contents, or the damage and what to do.
+    pub what: String,
+}
+
+impl Finding {
+    pub(crate) fn new(file: &Path, health: Health, what: impl Into<String>) -> Finding {
+        Finding { file: file.to_owned(), health, offset: None, entries: None, what: what.into() }
+    }
+}
+
+/// Checks a server's identity, log-file and keystore-file. `running`: the server's process may be
+/// writing them.
+pub fn server(dir: &Path, log_file: &Path, keystore_file: &Path, running: bool) -> Vec<Finding> {
+    let mut findings = identities(dir);
+    let identity = Folder::look(dir).ok().flatten();
+    let told = identity.as_ref().and_then(|identity| identity.log);
+    // The log comes first: a checkpoint that is written meanwhile is only newer.
+    let (mut found, range) = log(log_file, told, running);
+    if identity.is_some_and(|identity| identity.is_from_format0()) {
+        // That format has no high-water files. The identity names a real position once there are.
+        let is_due = told.is_some_and(LogEnd::is_behind_records);
+        found.retain(|finding| is_due || !is_missing_mark(finding));
+    }
+    findings.extend(found);
+    findings.extend(checkpoint(keystore_file, range.as_ref()));
+    findings.extend(members(&beside(keystore_file, ".members")));
+    findings
+}
+
+fn identities(dir: &Path) -> Vec<Finding> {
+    let copies = Folder::look_at_copies(dir);
+    let known = Folder::look(dir).ok().flatten();
+    copies.into_iter().map(|(file, found)| identity(&file, found, known.as_ref())).collect()
+}
+
+fn identity(
+    file: &Path,
+    found: Result<Option<Identity>, FolderError>,
+    newer: Option<&Identity>,
+) -> Finding {
+    let error = match found {
+        Ok(Some(identity)) if newer != Some(&identity) => {
+            let what = "it is older than the other copy, which counts; the next start repairs it";
+            return Finding::new(file, Health::Damaged, what);
+        }
+        Ok(Some(identity)) => {
+            let what = match (identity.cluster, identity.server) {
+                (Some(cluster), Some(id)) => {
+                    format!("{}, server {id} of cluster {cluster}", identity.name)
+                }
+                _ => format!("{}, in no cluster yet", identity.name),
+            };
+            return Finding::new(file, Health::Well, what);
+        }
+        Ok(None) => {
+            let what = match newer {
+                Some(_) => "it is not there; the other copy is, the next start repairs it",
+                None => "it is not there",
+            };
+            return Finding::new(file, Health::Missing, what);
+        }
+        Err(error) => error,
+    };
+    let health = match &error {
+        FolderError::Damaged { .. } => Health::Damaged,
+        FolderError::NewerVersion { .. } => Health::Newer,
+        FolderError::Lock(_) | FolderError::Io { .. } => Health::Unreadable,
+    };
+    let repair = match (health, newer) {
+        (Health::Damaged, Some(_)) => "; the other copy is well, the next start repairs this one",
+        _ => "",
+    };
+    Finding::new(file, health, format!("{error}{repair}"))
+}
+
+/// The first and last index of a log.
+struct Range {
+    first: u64,
+    last: u64,
+}
+
+/// Reads the log twice if the server is `running`, because it may write between two reads. Real
+/// damage is still there the second time.
+fn log(path: &Path, told: Option<LogEnd>, running: bool) -> (Vec<Finding>, Option<Range>) {
+    if !path.exists() {
+        return (vec![Finding::new(path, Health::Missing, "it is not there")], None);
+    }
+    let (mut findings, range) = log_once(path, told);
+    if running && findings.iter().any(|finding| finding.health != Health::Well) {
+        let (again, range) = log_once(path, told);
+        findings.retain(|finding| again.contains(finding));
+        if findings.is_empty() {
+            let what = "it was written while it was read";
+            findings.push(Finding::new(path, Health::Well, what));
+        }
+        return (findings, range);
+    }
+    (findings, range)
+}
+
+fn log_once(path: &Path, told: Option<LogEnd>) -> (Vec<Finding>, Option<Range>) {
+    let (scan, torn) = match log_file::verify(path, told) {
+        Ok(found) => found,
+        Err(error) => return (vec![log_finding(path, &error)], None),
+    };
+    let mut findings: Vec<_> = scan.damage.iter().map(damage_finding).collect();
+    let pairs = scan.stretches.iter().zip(scan.stretches.iter().skip(1));
+    let gaps = pairs.filter(|(before, behind)| behind.first > before.last + 1);
+    let gaps: Vec<_> = gaps.map(|(before, behind)| (before.last + 1, behind.first - 1)).collect();
+    // If the end of the log is damaged, the number of lost entries may be unknown.
+    let is_known = scan.end.index < Index::MAX;
+    let hidden = scan.end.index.saturating_sub(scan.stretches.last().map_or(0, |s| s.last));
+    if let ([finding], [gap]) = (findings.as_mut_slice(), gaps.as_slice()) {
+        finding.entries = Some(*gap);
+    } else if let (Some(finding), true) = (findings.last_mut(), hidden > 0 && is_known) {
+        finding.entries = Some((scan.end.index - hidden + 1, scan.end.index));
+    }
+    let Some(first) = scan.stretches.first().map(|stretch| stretch.first) else {
+        if findings.is_empty() {
+            findings.push(Finding::new(path, Health::Well, "it holds no entry"));
+        }
+        return (findings, None);
+    };
+    let last = scan.stretches.last().map_or(0, |stretch| stretch.last);
+    let commit = scan.stretches.iter().map(|stretch| stretch.commit).max().unwrap_or(0);
+    if findings.is_empty() {
+        findings.push(readable(path, first, last, commit, torn.is_some()));
+        findings.extend(archive(path));
+        findings.extend(log_file::stale_marks(path).iter().map(mark_finding));
+    } else if !gaps.is_empty() || hidden > 0 {
+        let mut what = format!("entries {first} to {last} are there");
+        for (from, to) in &gaps {
+            what.push_str(&format!(", but for {from} to {to}"));
+        }
+        if hidden > 0 {
+            what.push_str("; there may have been more");
+        }
+        if hidden > 0 && is_known {
+            what.push_str(&format!(", up to {}", scan.end.index));
+        }
+        findings.push(Finding::new(path, Health::Damaged, what));
+    }
+    (findings, Some(Range { first, last }))
+}
+
+/// Checks that the entries of a log contain commands, after all its checksums were right.
+fn readable(path: &Path, first: u64, last: u64, commit: u64, torn: bool) -> Finding {
+    if first > last {
+        return Finding::new(path, Health::Well, format!("no entries behind {last}"));
+    }
+    let mut commands = 0u64;
+    let read = log_file::look(path).map_err(OfflineError::from).and_then(|(reader, _)| {
+        // The server may have removed or added entries meanwhile.
+        let (begin, end) = reader.range();
+        let (from, to) = (first.max(begin), last.min(end));
+        replay::each(&reader, from, to, |entry| -> Result<(), OfflineError> {
+            if let raft::Body::Command(payload) = &entry.body {
+                replay::command(entry.index, payload)?;
+                commands += 1;
+            }
+            Ok(())
+        })
+    });
+    match read {
+        Ok(()) => {
+            let torn = if torn { "; behind them a write that never finished" } else { "" };
+            let what = format!(
+                "entries {first} to {last} ({commands} commands), committed up to {commit}{torn}"
+            );
+            Finding::new(path, Health::Well, what)
+        }
+        Err(OfflineError::Log(error)) => log_finding(path, &error),
+        Err(OfflineError::Command { index, source }) => Finding {
+            entries: Some((index, index)),
+            ..Finding::new(path, Health::Damaged, format!("entry {index}: {source}"))
+        },
+        Err(error) => Finding::new(path, Health::Damaged, error.to_string()),
+    }
+}
+
+/// Checks the archive of old segments, if there is one.
+fn archive(log_file: &Path) -> Vec<Finding> {
+    let path = log_file.join("archive");
+    if !path.exists() {
+        return Vec::new();
+    }
+    let archive = match LogArchive::open(log_file) {
+        Ok(archive) => archive,
+        Err(error) => return vec![log_finding(&path, &error)],
+    };
+    let mut findings: Vec<_> = archive.damage().iter().map(damage_finding).collect();
+    let (first, last) = archive.range();
+    let error = archive.entries(first..=last).find_map(Result::err);
+    findings.extend(error.map(|error| log_finding(&path, &error)));
+    if findings.is_empty() {
+        let what = format!("together with the log, entries {first} to {last}");
+        findings.push(Finding::new(&path, Health::Well, what));
+    }
+    findings
+}
+
+/// The result for one of the two files that record the end of the log.
+fn mark_finding(damage: &Damage) -> Finding {
+    let finding = damage_finding(damage);
+    let what = format!("{}; the next start writes it anew", finding.what);
+    Finding { what, ..finding }
+}
+
+fn is_missing_mark(finding: &Finding) -> bool {
+    finding.health == Health::Missing
+        && finding.file.file_stem().is_some_and(|name| name == "high-water")
+}
+
+fn damage_finding(damage: &Damage) -> Finding {
+    if !damage.file.exists() {
+        return Finding::new(&damage.file, Health::Missing, damage.what.as_str());
+    }
+    let what = match damage.bytes {
+        0 => damage.what.clone(),
+        bytes => format!("{} ({bytes} bytes)", damage.what),
+    };
+    let finding = Finding::new(&damage.file, Health::Damaged, what);
+    Finding { offset: Some(damage.offset), ..finding }
+}
+
+fn log_finding(path: &Path, error: &LogError) -> Finding {
+    match error {
+        LogError::Damaged { file, offset, what, .. } => {
+            let finding = Finding::new(file, Health::Damaged, what.as_str());
+            Finding { offset: Some(*offset), ..finding }
+        }
+        LogError::MissingSegment { file, what, .. } => {
+            Finding::new(file, Health::Missing, what.as_str())
+        }
+        LogError::Foreign { file, what } => Finding::new(file, Health::Foreign, what.as_str()),
+        LogError::NewerVersion { file, version, .. } => {
+            Finding::new(file, Health::Newer, format!("format version {version}"))
+        }
+        LogError::Io { path, source, .. } | LogError::NoRoom { path, source } => {
+            Finding::new(path, Health::Unreadable, source.to_string())
+        }
+        _ => Finding::new(path, Health::Damaged, error.to_string()),
+    }
+}
+
+fn checkpoint(path: &Path, range: Option<&Range>) -> Vec<Finding> {
+    let file = match File::open(path).and_then(|file| Ok((file.len()?, file))) {
+        Ok(file) => file,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return vec![Finding::new(path, Health::Missing, "it is not there")];
+        }
+        Err(error) => return vec![Finding::new(path, Health::Unreadable, error.to_string())],
+    };
+    let mut items = 0;
+    let read = keystore_file::read_in_parts(path, file.1, file.0, &mut |part| items += part.len());
+    let meta = match read {
+        Ok(meta) => meta,
+        Err(first) => return all_flaws(path, first),
+    };
+    let what = format!("{items} items as of entry {} of term {}", meta.index, meta.term);
+    vec![match range {
+        Some(range) if range.first > meta.index + 1 => {
+            let gap = (meta.index + 1, range.first - 1);
+            let what = format!("{what}; entries {} to {} are in neither file", gap.0, gap.1);
+            Finding { entries: Some(gap), ..Finding::new(path, Health::Damaged, what) }
+        }
+        Some(range) if range.last < meta.index => {
+            let what = format!("{what}; the log ends before, at {}", range.last);
+            Finding::new(path, Health::Well, what)
+        }
+        _ => Finding::new(path, Health::Well, what),
+    }]
+}
+
+/// All damage in a checkpoint, after reading it has ended at the `first`.
+fn all_flaws(path: &Path, first: KeystoreFileError) -> Vec<Finding> {
+    let opened = File::open(path).and_then(|file| Ok((file.len()?, file)));
+    let flaws = opened.map(|(size, file)| keystore_file::examine(path, file, size).flaws);
+    let flaws = flaws.ok().filter(|flaws| !flaws.is_empty()).unwrap_or_else(|| vec![first]);
+    flaws.iter().map(|flaw| keystore_finding(path, flaw)).collect()
+}
+
+/// Checks the list of members for a server that lost its checkpoint. It is only a copy.
+fn members(path: &Path) -> Vec<Finding> {
+    match path.exists() {
+        true => checkpoint(path, None),
+        false => Vec::new(),
+    }
+}
+
+fn keystore_finding(path: &Path, error: &KeystoreFileError) -> Finding {
+    let (health, offset, what) = match error {
+        KeystoreFileError::Io { source, .. } => (Health::Unreadable, None, source.to_string()),
+        KeystoreFileError::Damaged { offset, what, .. } => {
+            (Health::Damaged, Some(*offset), (*what).to_owned())
+        }
+        KeystoreFileError::Truncated { offset, .. } => {
+            (Health::Damaged, Some(*offset), "it ends before it is complete".to_owned())
+        }
+        KeystoreFileError::Foreign { what, .. } => (Health::Foreign, None, format!("it {what}")),
+        KeystoreFileError::NewerVersion { version, .. } => {
+            (Health::Newer, None, format!("format version {version}"))
+        }
+    };
+    Finding { offset, ..Finding::new(path, health, what) }
+}
+
+/// Checks a backup.
+pub fn backup_file(path: &Path) -> Vec<Finding> {
+    opened_backup(path, Opened::open(path))
+}
+
+/// Checks a backup, or says why it cannot be opened. `path` is only for messages.
+pub(crate) fn opened_backup<R: Read>(
+    path: &Path,
+    opened: Result<Opened<R>, KeystoreFileError>,
+) -> Vec<Finding> {
+    let opened = match opened {
+        Ok(opened) => opened,
+        Err(error) => return vec![keystore_finding(path, &error)],
+    };
+    let Opened { about, rest, head_bytes, size } = opened;
+    let checked = keystore_file::examine(path, rest, size - head_bytes);
+    let flaws = checked.flaws.into_iter().map(|flaw| backup_file::shifted(flaw, head_bytes));
+    let mut findings: Vec<_> = flaws.map(|flaw| keystore_finding(path, &flaw)).collect();
+    let described = checked.meta.is_some_and(|meta| {
+        (meta.index, meta.term, checked.items) == (about.index, about.term, about.items)
+    });
+    if findings.is_empty() && !described {
+        let what = "its head describes other contents";
+        findings.push(Finding { offset: Some(0), ..Finding::new(path, Health::Damaged, what) });
+    } else if findings.is_empty() {
+        let cluster = about.cluster.map_or("an unknown cluster".to_owned(), |c| c.to_string());
+        let (items, index, term) = (about.visible_items(), about.index, about.term);
+        let what = format!(
+            "backup of cluster {cluster}: {items} items as of entry {index} of term {term}"
+        );
+        findings.push(Finding::new(path, Health::Well, what));
+    }
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use model::operation::{Operation, Store, StoreVerb};
+    use raft::{Membership, NodeId};
+    use state::command::Command;
+    use state::keystore::{Keystore, KeystoreLimits};
+    use storage::backup_file::BackupMeta;
+    use storage::keystore_file::CheckpointMeta;
+
+    use super::*;
+
+    fn keystore(items: u64) -> (Keystore, CheckpointMeta) {
+        let mut keystore = Keystore::new(KeystoreLimits::default());
+        for index in 1..=items {
+            let key = format!("key-{index}");
+            let (verb, key, value) = (StoreVerb::Set, key.as_bytes(), b"value".as_slice());
+            let operation = Operation::Store(Store { verb, key, flags: 0, exptime: 0, value });
+            keystore.apply(index, &Command::write(index, None, operation));
+        }
+        let membership = Membership::of_voters([(NodeId(1), b"there".as_slice().into())]);
+        let meta = CheckpointMeta { index: items, term: 3, membership };
+        (keystore, meta)
+    }
+
+    /// Offsets of the findings, all of which must be damage.
+    fn offsets(findings: &[Finding]) -> Vec<u64> {
+        let damaged = |finding: &Finding| {
+            assert_eq!(finding.health, Health::Damaged, "{finding:?}");
+            finding.offset.unwrap()
+        };
+        findings.iter().map(damaged).collect()
+    }
+
+    fn flip(path: &Path, places: &[usize]) {
+        let mut bytes = fs::read(path).unwrap();
+        for place in places {
+            bytes[*place] ^= 0x10;
+        }
+        fs::write(path, bytes).unwrap();
+    }
+
+    #[test]
+    fn each_bad_block_of_a_checkpoint_and_of_a_backup_is_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let (keystore, meta) = keystore(2000);
+        let checkpoint_file = dir.path().join("keystore-file");
+        keystore_file::write(&checkpoint_file, &keystore.freeze(), &meta).unwrap();
+        let backup = dir.path().join("backup");
+        let about = BackupMeta::new(&keystore.freeze(), &meta, 5);
+        let bytes = backup_file::write_to(Vec::new(), &keystore.freeze(), &meta, &about).unwrap();
+        fs::write(&backup, bytes).unwrap();
+        let size = fs::metadata(&checkpoint_file).unwrap().len();
+        let head = fs::metadata(&backup).unwrap().len() - size;
+
+        let well = checkpoint(&checkpoint_file, None);
+        assert!(well[0].what.contains("2000 items as of entry 2000 of term 3"), "{well:?}");
+        assert_eq!(backup_file(&backup)[0].health, Health::Well);
+
+        // Inside of items: what is wrong with a block's length hides what follows.
+        let bytes = fs::read(&checkpoint_file).unwrap();
+        let places = [10_000, 20_000, 60_000].map(|from| {
+            from + bytes[from..].windows(5).position(|bytes| bytes == b"value").unwrap()
+        });
+        flip(&checkpoint_file, &places);
+        flip(&backup, &places.map(|place| place + head as usize));
+        let bad = offsets(&checkpoint(&checkpoint_file, None));
+        assert_eq!(bad.len(), 3, "{bad:?}");
+        // A block holds a group, a few items each.
+        for (offset, place) in bad.iter().zip(places) {
+            assert!((place as u64 - 1000..=place as u64).contains(offset), "{offset} for {place}");
+        }
+        let shifted: Vec<_> = bad.iter().map(|offset| offset + head).collect();
+        assert_eq!(offsets(&backup_file(&backup)), shifted);
+    }
+
+    #[test]
+    fn the_first_block_the_footer_and_a_lost_end_are_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let (keystore, meta) = keystore(50);
+        let path = dir.path().join("keystore-file");
+        let written = keystore_file::write(&path, &keystore.freeze(), &meta).unwrap();
+        let whole = fs::read(&path).unwrap();
+        for place in [12, 30, written.bytes as usize - 1] {
+            fs::write(&path, &whole).unwrap();
+            flip(&path, &[place]);
+            assert_eq!(offsets(&checkpoint(&path, None)).len(), 1, "{place}");
+        }
+        fs::write(&path, &whole[..whole.len() - 1]).unwrap();
+        assert_eq!(offsets(&checkpoint(&path, None)), [written.bytes - 1]);
+        fs::remove_file(&path).unwrap();
+        assert_eq!(checkpoint(&path, None)[0].health, Health::Missing);
+        fs::write(&path, b"something else").unwrap();
+        assert_ne!(checkpoint(&path, None)[0].health, Health::Well);
+    }
+}

@@ -1,0 +1,263 @@
+//! Who may use the port: the pages of which sites, and the token of administrators.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use axum::extract::{Extension, Request, State};
+use axum::http::header::{
+    ACCEPT_LANGUAGE, AUTHORIZATION, HOST, HeaderMap, ORIGIN, WWW_AUTHENTICATE,
+};
+use axum::http::uri::Authority;
+use axum::http::{StatusCode, Uri};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use base::telemetry::audit;
+use ring::digest::{Digest, SHA256, digest};
+
+// The token of administrators. Each of their requests has it in a header, which no page of another
+// site, no form and no link can set:
+//
+// ```text
+// Authorization: Bearer 5f1c0a...
+// ```
+
+/// The shortest token. Nobody guesses 16 random characters.
+const MIN_BYTES: usize = 16;
+
+/// A wrong token is answered after this time.
+const PENALTY: Duration = Duration::from_millis(500);
+
+/// Wrong tokens take one line of the log in this time, so that nobody fills it with them.
+const ONE_LINE_IN: Duration = Duration::from_secs(1);
+
+/// The file with the token.
+pub(crate) struct Token {
+    file: PathBuf,
+    wrong: Mutex<WrongTokens>,
+}
+
+/// The wrong tokens that the log does not have yet.
+#[derive(Default)]
+struct WrongTokens {
+    count: u64,
+    last_line: Option<Instant>,
+}
+
+impl Token {
+    /// The token in `file`.
+    pub(crate) fn of(file: PathBuf) -> Self {
+        Token { file, wrong: Mutex::default() }
+    }
+
+    /// Reads the file, which may have changed. Digests are compared instead of the tokens, so the
+    /// duration of a comparison reveals nothing about the token.
+    ///
+    /// # Errors
+    /// The file cannot be read, or its token could be guessed.
+    pub(crate) fn read(&self) -> io::Result<Digest> {
+        let file = self.file.display();
+        let text = base::input::text_file::read_decoded(&self.file)
+            .map_err(|error| io::Error::new(error.kind(), format!("{file}: {error}")))?;
+        let token = text.trim_ascii();
+        if token.len() < MIN_BYTES || !token.iter().all(u8::is_ascii_graphic) {
+            return Err(io::Error::other(format!(
+                "{file}: a token is one line of at least {MIN_BYTES} letters and digits; `openssl \
+                 rand -hex 32` makes one"
+            )));
+        }
+        Ok(digest(&SHA256, token))
+    }
+
+    /// Notes a wrong token in the audit log.
+    fn note_wrong(&self, from: SocketAddr) {
+        let mut wrong = self.wrong.lock().unwrap_or_else(PoisonError::into_inner);
+        wrong.count += 1;
+        if wrong.last_line.is_none_or(|last| last.elapsed() >= ONE_LINE_IN) {
+            audit::note("http", from, &format!("wrong token, {} since the last line", wrong.count));
+            *wrong = WrongTokens { count: 0, last_line: Some(Instant::now()) };
+        }
+    }
+}
+
+/// Lets only requests with the token pass.
+pub(crate) async fn demand_token(
+    State(token): State<Arc<Token>>,
+    Extension(from): Extension<SocketAddr>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let refuse = |why: &'static str| {
+        (StatusCode::UNAUTHORIZED, [(WWW_AUTHENTICATE, "Bearer")], why).into_response()
+    };
+    let Some(told) = bearer(request.headers()) else {
+        return refuse("This needs the token: Authorization: Bearer TOKEN\n");
+    };
+    match token.read() {
+        Ok(right) if right.as_ref() == digest(&SHA256, told).as_ref() => next.run(request).await,
+        Ok(_) => {
+            token.note_wrong(from);
+            tokio::time::sleep(PENALTY).await;
+            refuse("The token is wrong.\n")
+        }
+        Err(error) => {
+            tracing::error!(%error, "administrators cannot log in at the HTTP port");
+            let why = "The token cannot be read: see the log of this node.\n";
+            (StatusCode::SERVICE_UNAVAILABLE, why).into_response()
+        }
+    }
+}
+
+fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
+    headers.get(AUTHORIZATION)?.as_bytes().strip_prefix(b"Bearer ").map(<[u8]>::trim_ascii)
+}
+
+// Refuses what a page of another site asks for.
+//
+// A browser lets a page read only from its own site, which is its host name. But the owner of a
+// name can have it resolved to this port's address (DNS rebinding), and only the `Host` header
+// tells. So the dashboard must be opened by an IP address, by a name without dots, which no site on
+// the internet has, or by a name that the operator has allowed. The `Origin` header names the site
+// of a page that sends something.
+//
+// A proxy may speak TLS at another port than this one, and may change the `Host` header. So for the
+// pages of allowed names, only the name counts.
+
+/// Refuses requests of pages that another site has served. `allowed` are names of this one.
+pub(crate) async fn refuse_others(
+    State(allowed): State<Arc<[String]>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let headers = request.headers();
+    if !is_own_host(&allowed, headers, request.uri()) {
+        let why = "Open the dashboard by its IP address or by a name without dots. To open it by \
+                   another name, start this node with --http-host NAME.\n";
+        return (StatusCode::FORBIDDEN, why).into_response();
+    }
+    if !is_own_page(&allowed, headers) {
+        let why = "No other site may ask for this. If a proxy has served the page, start this node \
+                   with --http-host and the name of the page's site.\n";
+        return (StatusCode::FORBIDDEN, why).into_response();
+    }
+    next.run(request).await
+}
+
+/// Refuses the same pages, but no programs: these may know a node by any name, as Prometheus does. Only
+/// browsers say which languages somebody reads, and no page can keep them from that.
+pub(crate) async fn refuse_other_pages(
+    allowed: State<Arc<[String]>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    match request.headers().contains_key(ACCEPT_LANGUAGE) {
+        true => refuse_others(allowed, request, next).await,
+        false => next.run(request).await,
+    }
+}
+
+fn is_own_host(allowed: &[String], headers: &HeaderMap, uri: &Uri) -> bool {
+    let host = headers.get(HOST).and_then(|host| host.to_str().ok()?.parse::<Authority>().ok());
+    host.as_ref().or(uri.authority()).is_some_and(|authority| {
+        let name = authority.host().trim_start_matches('[').trim_end_matches(']');
+        let is_local = !name.contains('.') && !name.is_empty() || name.parse::<IpAddr>().is_ok();
+        is_local || is_allowed(allowed, authority)
+    })
+}
+
+/// Whether the page that asks is from this site, or none does.
+fn is_own_page(allowed: &[String], headers: &HeaderMap) -> bool {
+    headers.get(ORIGIN).is_none_or(|origin| {
+        let site = origin.to_str().ok().and_then(|origin| Some(origin.split_once("://")?.1));
+        site.is_some_and(|site| {
+            let is_here = headers.get(HOST).is_some_and(|host| host == site);
+            is_here || site.parse::<Authority>().is_ok_and(|site| is_allowed(allowed, &site))
+        })
+    })
+}
+
+fn is_allowed(allowed: &[String], authority: &Authority) -> bool {
+    allowed.iter().any(|name| name.eq_ignore_ascii_case(authority.host()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_that_could_be_guessed_is_refused() {
+        let file = std::env::temp_dir().join(format!("store-token-{}", std::process::id()));
+        let token = Token::of(file.clone());
+        assert!(token.read().unwrap_err().to_string().contains("store-token"), "there is no file");
+        for (text, is_good) in [
+            ("0123456789abcdef\n", true),
+            ("0123456789abcde\n", false),
+            ("", false),
+            ("one word and another\n", false),
+        ] {
+            std::fs::write(&file, text).unwrap();
+            assert_eq!(token.read().is_ok(), is_good, "{text:?}");
+        }
+        std::fs::remove_file(file).unwrap();
+    }
+
+    const ALLOWED: [&str; 2] = ["store.example.com", "other.example.com"];
+
+    fn allowed() -> Vec<String> {
+        ALLOWED.map(str::to_owned).into()
+    }
+
+    #[test]
+    fn other_sites_cannot_read_the_dashboard() {
+        let is_own = |host: &str, allowed: &[String]| {
+            let headers = HeaderMap::from_iter([(HOST, host.parse().unwrap())]);
+            is_own_host(allowed, &headers, &Uri::from_static("/"))
+        };
+        for host in ["127.0.0.1:5080", "localhost:5080", "lb", "[::1]:5080", "10.0.0.1"] {
+            assert!(is_own(host, &[]), "{host}");
+        }
+        for host in ["store.example.com", "Store.Example.com:8443", "other.example.com"] {
+            assert!(is_own(host, &allowed()) && !is_own(host, &[]), "{host}");
+        }
+        for host in [
+            "evil.example",
+            "127.0.0.1.evil.example:5080",
+            "localhost.evil.example",
+            "store.example.com.evil.example",
+            "evil.store.example.com",
+            "store.example.com@evil.example",
+            "example.com",
+            "",
+        ] {
+            assert!(!is_own(host, &allowed()), "{host}");
+        }
+        assert!(!is_own_host(&allowed(), &HeaderMap::new(), &Uri::from_static("/")), "no host");
+    }
+
+    #[test]
+    fn pages_of_other_sites_cannot_send_anything() {
+        let is_own = |origin: &str, host: &str| {
+            let headers = [(HOST, host), (ORIGIN, origin)];
+            let headers = headers.map(|(name, value)| (name, value.parse().unwrap()));
+            is_own_page(&allowed(), &HeaderMap::from_iter(headers))
+        };
+        assert!(is_own("http://lb:5080", "lb:5080") && is_own_page(&[], &HeaderMap::new()));
+        // Proxies pass the name on, leave out its port, or name this port.
+        for host in ["store.example.com", "127.0.0.1:5080"] {
+            assert!(is_own("https://store.example.com", host), "{host}");
+            assert!(is_own("https://store.example.com:8443", host), "{host}");
+        }
+        for origin in [
+            "http://evil.example",
+            "https://store.example.com.evil.example",
+            "http://lb",
+            "http://lb:80",
+            "null",
+            "",
+        ] {
+            assert!(!is_own(origin, "lb:5080"), "{origin}");
+        }
+    }
+}

@@ -1,0 +1,308 @@
+//! The dashboard of a load balancer: its page, and the data behind it.
+
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::middleware::from_fn_with_state;
+use axum::response::sse::{Event, Sse};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use base::os::time::unix_ms;
+use cluster::control::Backups;
+use cluster::health::{self, Finding};
+use cluster::samples::{Sample, Samples};
+use cluster::status::{ClusterEvent, Status};
+use futures_util::{Stream, StreamExt, stream};
+use serde::Serialize;
+use tokio::sync::broadcast;
+use tokio::time::{MissedTickBehavior, interval};
+
+use crate::auth;
+use crate::node::Node;
+
+/// The time between two updates.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// A browser that has lost the stream waits so long before it connects again.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// Most open pages. The port's other connections are for those who ask for metrics and health.
+const MAX_PAGES: usize = 48;
+
+/// A file of the page: path, media type, content.
+macro_rules! asset {
+    ($name:literal, $media_type:expr) => {
+        (concat!("/", $name), $media_type, include_str!(concat!("../assets/", $name)))
+    };
+}
+
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+
+const FILES: &[(&str, &str, &str)] = &[
+    ("/", "text/html; charset=utf-8", include_str!("../assets/index.html")),
+    asset!("style.css", "text/css; charset=utf-8"),
+    asset!("icon.svg", "image/svg+xml"),
+    asset!("administration.js", SCRIPT),
+    asset!("charts.js", SCRIPT),
+    asset!("cluster.js", SCRIPT),
+    asset!("dashboard.js", SCRIPT),
+    asset!("dom.js", SCRIPT),
+    asset!("elements.js", SCRIPT),
+    asset!("events.js", SCRIPT),
+    asset!("findings.js", SCRIPT),
+    asset!("format.js", SCRIPT),
+    asset!("items.js", SCRIPT),
+    asset!("keys.js", SCRIPT),
+    asset!("listing.js", SCRIPT),
+    asset!("load.js", SCRIPT),
+    asset!("queues.js", SCRIPT),
+    asset!("ranking.js", SCRIPT),
+    asset!("session.js", SCRIPT),
+    asset!("settings.js", SCRIPT),
+    asset!("traffic.js", SCRIPT),
+    asset!("watch.js", SCRIPT),
+];
+
+/// Has nginx pass each update on at once, instead of collecting some first.
+const UNBUFFERED: [(&str, &str); 1] = [("x-accel-buffering", "no")];
+
+/// The dashboard.
+pub(crate) struct Dashboard {
+    current: Mutex<Current>,
+    /// See [`HttpAccess::hosts`](crate::HttpAccess::hosts).
+    hosts: Arc<[String]>,
+}
+
+impl Dashboard {
+    /// The dashboard of `node`.
+    pub(crate) fn of(node: &Node) -> Self {
+        let current = Mutex::new(Current::new(node.token.is_some()));
+        Dashboard { current, hosts: Arc::clone(&node.hosts) }
+    }
+
+    /// Follows the state of the cluster. Never returns.
+    pub(crate) async fn follow(&self, node: &Node) {
+        let mut ticks = interval(INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            let status = node.status().await;
+            let events = node.data("json events", "events").await.unwrap_or_default();
+            self.current().update(status, events, unix_ms());
+        }
+    }
+
+    /// The paths of the page and its data.
+    pub(crate) fn paths(self: &Arc<Self>) -> Router {
+        let files = FILES.iter().fold(Router::new(), |router, (path, media_type, content)| {
+            router.route(path, get(([(CONTENT_TYPE, *media_type)], *content)))
+        });
+        let nothing = (StatusCode::NOT_FOUND, "There is nothing here. The dashboard is at /\n");
+        files
+            .route("/api/stream", get(open))
+            .with_state(Arc::clone(self))
+            .fallback(move || async move { nothing })
+            .layer(from_fn_with_state(Arc::clone(&self.hosts), auth::refuse_others))
+    }
+
+    fn current(&self) -> MutexGuard<'_, Current> {
+        // No panic within a critical section can leave the state half changed.
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Answers with a stream: first the whole state, then each second what is new.
+async fn open(State(dashboard): State<Arc<Dashboard>>) -> Response {
+    let mut current = dashboard.current();
+    if current.pages() >= MAX_PAGES {
+        let why = format!("{MAX_PAGES} dashboards are open already\n");
+        return (StatusCode::SERVICE_UNAVAILABLE, why).into_response();
+    }
+    (UNBUFFERED, Sse::new(updates(&mut current))).into_response()
+}
+
+/// The whole state, then all updates. A page that reads too slowly loses the stream, and connects
+/// again.
+fn updates(current: &mut Current) -> impl Stream<Item = Result<Event, Infallible>> + use<> {
+    let (whole, updates) = current.open();
+    let updates = stream::unfold(updates, |mut updates| async move {
+        Some((updates.recv().await.ok()?, updates))
+    });
+    let event = |json: Arc<str>| Ok(Event::default().retry(RETRY).data(json));
+    stream::iter([whole]).chain(updates).map(event)
+}
+
+// What the dashboard shows: the state of the cluster and its findings, its latest events, and the
+// load of the last minutes.
+
+/// Most updates that wait for a page.
+const MAX_WAITING: usize = 8;
+
+/// Most events that a page gets when it connects.
+const MAX_EVENTS: usize = 256;
+
+/// An event with its time.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+struct DatedEvent {
+    number: u64,
+    /// Unix time in milliseconds.
+    at_ms: u64,
+    is_warning: bool,
+    text: String,
+    is_failover: bool,
+    /// A page drops those of them that it has listed as events.
+    steps: Vec<DatedEvent>,
+}
+
+impl DatedEvent {
+    fn new(event: ClusterEvent, now_ms: u64) -> DatedEvent {
+        DatedEvent {
+            number: event.number,
+            at_ms: now_ms.saturating_sub(event.ago_ms),
+            is_warning: event.is_warning,
+            text: event.text,
+            is_failover: event.is_failover,
+            steps: event.steps.into_iter().map(|step| DatedEvent::new(step, now_ms)).collect(),
+        }
+    }
+}
+
+/// What a page gets at once, as JSON.
+#[derive(Serialize)]
+struct Update<'a> {
+    /// `null` if the load balancer does not answer.
+    status: Option<&'a Status>,
+    /// The health of the cluster, the worst first.
+    findings: Vec<Finding>,
+    /// `null` if there is no schedule.
+    backups: Option<Backups>,
+    /// New events, oldest first.
+    events: &'a [DatedEvent],
+    /// New samples, oldest first.
+    samples: Vec<&'a Sample>,
+    /// Whether there is a token with which administrators log in.
+    administered: bool,
+}
+
+/// The current state, and the pages that follow it.
+struct Current {
+    status: Option<Status>,
+    events: Vec<DatedEvent>,
+    samples: Samples,
+    administered: bool,
+    updates: broadcast::Sender<Arc<str>>,
+}
+
+impl Current {
+    /// Nothing is known yet. `administered`: whether administrators can log in.
+    fn new(administered: bool) -> Self {
+        Current {
+            status: None,
+            events: Vec::new(),
+            samples: Samples::default(),
+            administered,
+            updates: broadcast::Sender::new(MAX_WAITING),
+        }
+    }
+
+    /// How many pages are open.
+    fn pages(&self) -> usize {
+        self.updates.receiver_count()
+    }
+
+    /// The whole state for a new page, and the updates that follow.
+    fn open(&self) -> (Arc<str>, broadcast::Receiver<Arc<str>>) {
+        let samples = self.samples.list().iter().collect();
+        (self.to_json(&self.events, samples), self.updates.subscribe())
+    }
+
+    /// Takes what the load balancer says now, and tells the pages what is new.
+    fn update(&mut self, status: Option<Status>, events: Vec<ClusterEvent>, now_ms: u64) {
+        let last = self.events.last().map_or(0, |event| event.number);
+        let new = events.into_iter().filter(|event| event.number > last);
+        let new: Vec<_> = new.map(|event| DatedEvent::new(event, now_ms)).collect();
+        let sample = status.as_ref().map(|status| self.samples.add(status, now_ms));
+        self.status = status;
+        if self.pages() > 0 {
+            // Fails if the last page has just gone.
+            let _ = self.updates.send(self.to_json(&new, sample.iter().collect()));
+        }
+        let steps = || new.iter().flat_map(|event| &event.steps);
+        self.events.retain(|old| steps().all(|step| step.number != old.number));
+        self.events.extend(new);
+        let surplus = self.events.len().saturating_sub(MAX_EVENTS);
+        self.events.drain(..surplus);
+    }
+
+    /// An update with the current status.
+    fn to_json(&self, events: &[DatedEvent], samples: Vec<&Sample>) -> Arc<str> {
+        let status = self.status.as_ref();
+        let update = Update {
+            status,
+            findings: status.map_or_else(|| vec![health::no_answer()], health::findings),
+            backups: status.and_then(Status::backups),
+            events,
+            samples,
+            administered: self.administered,
+        };
+        // Always succeeds, because the fields are names, numbers and texts.
+        serde_json::to_string(&update).unwrap_or_default().into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::broadcast::error::TryRecvError;
+
+    use super::*;
+
+    fn event(number: u64) -> ClusterEvent {
+        ClusterEvent { number, ago_ms: 5, text: format!("event {number}"), ..Default::default() }
+    }
+
+    #[test]
+    fn a_page_gets_everything_and_then_what_is_new() {
+        let mut current = Current::new(false);
+        current.update(None, vec![event(1)], 1000);
+        let (whole, mut updates) = current.open();
+        assert!(whole.contains(r#""number":1,"at_ms":995"#), "{whole}");
+        current.update(None, vec![event(1), event(2)], 2000);
+        let update = updates.try_recv().unwrap();
+        assert!(update.contains("event 2") && !update.contains("event 1"), "{update}");
+    }
+
+    #[test]
+    fn a_failover_takes_the_place_of_its_steps() {
+        let mut current = Current::new(false);
+        current.update(None, vec![event(1), event(2)], 1000);
+        let failover = ClusterEvent { is_failover: true, steps: vec![event(2)], ..event(3) };
+        current.update(None, vec![event(1), failover], 2000);
+        let numbers: Vec<_> = current.events.iter().map(|event| event.number).collect();
+        assert_eq!(numbers, [1, 3]);
+        let (whole, _) = current.open();
+        assert!(whole.contains(r#""is_failover":true,"steps":[{"number":2,"#), "{whole}");
+    }
+
+    #[test]
+    fn a_load_balancer_that_does_not_answer_is_a_finding() {
+        let (whole, _) = Current::new(false).open();
+        assert!(whole.contains(r#""findings":[{"id":"no-answer""#), "{whole}");
+    }
+
+    #[test]
+    fn a_page_that_does_not_read_loses_the_stream() {
+        let mut current = Current::new(false);
+        let (_, mut updates) = current.open();
+        for _ in 0..=MAX_WAITING {
+            current.update(None, Vec::new(), 0);
+        }
+        assert_eq!(updates.try_recv(), Err(TryRecvError::Lagged(1)));
+        drop(updates);
+        assert_eq!(current.pages(), 0);
+    }
+}
