@@ -31,7 +31,7 @@ impl Finish for WayBack {
     fn finish(&self, finished: Finished) {
         assert!(finished.complete, "no batch is dropped");
         let mut frame = BytesMut::with_capacity(forward::HEAD_BYTES + finished.out.len());
-        forward::encode_done(self.0, finished.left(), finished.out, &mut frame);
+        finished.into_answer().encode(self.0, &mut frame);
         self.1.send(frame.freeze()).expect("the cluster listens");
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use base::os::sync::locked;
 use bytes::{Bytes, BytesMut};
-use cluster::forward::{EncodedWrites, Failure};
+use cluster::forward::{BatchAnswer, EncodedWrites, Failure};
 use model::limits::{
     LATE_CHANCE, LIST_DEADLINE, MAX_BATCH_BYTES, MAX_REPLY_BYTES, REQUEST_DEADLINE,
 };
@@ -16,7 +16,7 @@ use model::request::poll::{KeysAnswer, KeysPoll, Poll};
 use model::request::{Kind, Left, Request, TraceId, WriteIds};
 use model::response::{Refusal, Response};
 use model::transaction::Reply;
-use protocol::{Mark, Protocol, Replies, memcached};
+use protocol::{Mark, Protocol, Relayed, Replies, memcached};
 use tokio::sync::oneshot;
 
 pub use crate::rdb_source::RdbSource;
@@ -158,6 +158,13 @@ impl Finished {
             true => memcached::result_of_transaction(self.out),
             false => Err(Refusal::NoLeader),
         }
+    }
+
+    /// What goes back to the node that has forwarded the batch.
+    #[inline]
+    pub fn into_answer(self) -> BatchAnswer {
+        let has_causes = self.requests.iter().any(Request::wants_causes);
+        BatchAnswer { left: self.left(), replies: self.out, has_causes }
     }
 
     /// The requests that are not answered, for [`Batch::leave`] at the sender of the batch.
@@ -466,14 +473,14 @@ impl Batch {
 
     /// Appends replies that another node has encoded. If that node has left requests for later,
     /// [leave](Batch::leave) them afterwards.
-    pub fn relay(&mut self, mut replies: Bytes) {
+    pub fn relay(&mut self, mut replies: Relayed) {
         if self.rest.is_halved {
-            match self.protocol.without_end(&replies) {
-                Some(half) => replies = half,
+            match self.protocol.without_end(&replies.bytes) {
+                Some(half) => replies.bytes = half,
                 None => self.rest.drop_second_half(),
             }
         }
-        self.out.append(replies);
+        self.protocol.relay(replies, &mut self.out);
     }
 }
 

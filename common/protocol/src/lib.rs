@@ -24,7 +24,7 @@ pub use codec::{
     BatchEnd, Codec, CodecState, Login, Notice, Parsed, RdbFraming, RespState, Unauthenticated,
 };
 pub use node::{ClientState, Node};
-pub use replies::{Mark, Replies};
+pub use replies::{ErrorCause, Mark, Relayed, Replies};
 pub use subscription::{Change, Topic};
 pub use tracking::{Invalidation, TrackingMode, TrackingOptions};
 
@@ -79,6 +79,18 @@ impl Protocol {
     #[inline(always)]
     pub fn encode(self, request: &Request, response: Response<'_>, out: &mut Replies) {
         dispatch!(self, encode(request, response, out));
+    }
+
+    /// Appends the replies of another node. If that speaks a format before 6, their texts tell the
+    /// causes of their errors.
+    #[inline]
+    pub fn relay(self, Relayed { bytes, causes }: Relayed, out: &mut Replies) {
+        if self == Protocol::Resp {
+            for (offset, cause) in causes.unwrap_or_else(|| resp::released::causes_in(&bytes)) {
+                out.add_cause(offset, cause);
+            }
+        }
+        out.append(bytes);
     }
 
     /// See [`Codec::listed_bytes`].

@@ -5,7 +5,7 @@ use std::io::IoSlice;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use model::limits::SHARED_FROM_BYTES;
-use model::response::Hit;
+use model::response::{Hit, Refusal};
 
 /// Replies on their way to a client: text, and between its lines the large values.
 ///
@@ -23,6 +23,40 @@ pub struct Replies {
     taken: usize,
     value_bytes: usize,
     own_bytes: usize,
+    /// `None` while the store has answered none of these requests with an error of its own.
+    causes: Option<Box<Causes>>,
+}
+
+/// Why the store itself has answered with an error. The same text from a script has no cause.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ErrorCause {
+    /// The cluster could not answer. The reason says whether the request may have been executed.
+    Refused(Refusal),
+    /// The request has exceeded a limit, such as that of memory.
+    Limit,
+}
+
+/// The causes of errors, each with the offset at which its reply begins.
+#[derive(Clone, Default, Debug)]
+struct Causes {
+    by_offset: VecDeque<(usize, ErrorCause)>,
+    /// These offsets also count so many bytes that have left.
+    taken: usize,
+}
+
+/// Replies that another node has encoded.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Relayed {
+    /// The bytes for the client.
+    pub bytes: Bytes,
+    /// As [`Replies::causes`]. `None` if that node has not sent them: see [`Protocol::relay`](crate::Protocol::relay).
+    pub causes: Option<Vec<(usize, ErrorCause)>>,
+}
+
+impl From<Bytes> for Relayed {
+    fn from(bytes: Bytes) -> Self {
+        Relayed { bytes, causes: None }
+    }
 }
 
 /// A place in [`Replies`].
@@ -104,6 +138,50 @@ impl Replies {
         }
     }
 
+    /// Appends replies that were encoded apart.
+    pub fn join(&mut self, mut later: Replies) {
+        later.causes().for_each(|(offset, cause)| self.add_cause(offset, cause));
+        while later.has_remaining() {
+            self.append(later.copy_to_bytes(later.chunk().len()));
+        }
+    }
+
+    /// Notes the cause of the error that will begin `ahead` bytes after the current end.
+    #[cold]
+    pub(crate) fn add_cause(&mut self, ahead: usize, cause: ErrorCause) {
+        let offset = self.len() + ahead;
+        let causes = self.causes.get_or_insert_default();
+        causes.by_offset.push_back((causes.taken + offset, cause));
+    }
+
+    /// The store's own errors among these replies in RESP, in order, each with its offset.
+    pub fn causes(&self) -> impl Iterator<Item = (usize, ErrorCause)> {
+        self.causes
+            .iter()
+            .flat_map(|it| it.by_offset.iter().map(|(offset, cause)| (offset - it.taken, *cause)))
+    }
+
+    /// The number of [causes](Replies::causes).
+    #[inline]
+    pub fn count_causes(&self) -> usize {
+        self.causes.as_ref().map_or(0, |it| it.by_offset.len())
+    }
+
+    /// The cause of the reply at `offset`, if that is an error of the store.
+    pub fn cause_at(&self, offset: usize) -> Option<ErrorCause> {
+        let Causes { by_offset, taken } = self.causes.as_deref()?;
+        let found = by_offset.binary_search_by_key(&(taken + offset), |(offset, _)| *offset);
+        Some(by_offset[found.ok()?].1)
+    }
+
+    /// Forgets the causes within the next `count` bytes, which leave.
+    fn advance_causes(&mut self, count: usize) {
+        if let Some(Causes { by_offset, taken }) = self.causes.as_deref_mut() {
+            *taken += count;
+            by_offset.drain(..by_offset.partition_point(|(offset, _)| *offset < *taken));
+        }
+    }
+
     /// The number of bytes for the client.
     pub fn len(&self) -> usize {
         self.text.len() + self.value_bytes
@@ -147,6 +225,10 @@ impl Replies {
         for (_, value) in self.values.drain(values..) {
             self.value_bytes -= value.len();
             self.own_bytes -= REFERENCE_BYTES;
+        }
+        let length = self.len();
+        if let Some(Causes { by_offset, taken }) = self.causes.as_deref_mut() {
+            by_offset.retain(|(offset, _)| *offset < *taken + length);
         }
     }
 
@@ -192,6 +274,9 @@ impl Replies {
 
     /// Moves the next `count` bytes to the end of `to`. A large value is not copied.
     pub fn pass_on(&mut self, count: usize, to: &mut Replies) {
+        for (offset, cause) in self.causes().take_while(|(offset, _)| *offset < count) {
+            to.add_cause(offset, cause);
+        }
         match self.values.front_mut() {
             Some((place, value)) if *place == self.taken && value.len() >= count => {
                 match count < APPENDED_FROM {
@@ -234,6 +319,7 @@ impl Buf for Replies {
                 bytes
             }
             _ => {
+                self.advance_causes(count);
                 self.taken += count;
                 self.text.split_to(count).freeze()
             }
@@ -245,6 +331,7 @@ impl Buf for Replies {
         if count == self.len() {
             return self.clear();
         }
+        self.advance_causes(count);
         while count > 0 {
             let step = self.chunk().len().min(count);
             count -= step;
@@ -319,6 +406,26 @@ mod tests {
             let place = replies.chunk().as_ptr();
             assert_eq!(replies.copy_to_bytes(length).as_ptr(), place);
         }
+    }
+
+    #[test]
+    fn causes_stay_with_their_replies() {
+        let mut from = replies();
+        let (offset, mark) = (from.len(), from.mark());
+        from.add_cause(0, ErrorCause::Limit);
+        from.text.put_slice(b"-OOM");
+        for cut in 0..=offset {
+            let (mut rest, mut to) = (from.clone(), Replies::from(BytesMut::from("ab")));
+            rest.copy_to_bytes(cut);
+            assert_eq!(rest.cause_at(offset - cut), Some(ErrorCause::Limit));
+            rest.pass_on(rest.len() - 1, &mut to);
+            assert_eq!(rest.count_causes(), 0);
+            to.join(from.clone());
+            let offsets = Vec::from_iter(to.causes().map(|(offset, _)| offset));
+            assert_eq!(offsets, [2 + offset - cut, to.len() - 4]);
+        }
+        from.reset(mark);
+        assert_eq!(from.count_causes(), 0);
     }
 
     #[test]

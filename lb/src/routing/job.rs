@@ -10,6 +10,7 @@ use model::request::poll::{KeysAnswer, PollKind, WaiterStage};
 use model::request::{Kind, Left, Request};
 use model::response::Response;
 use model::transaction::Transaction;
+use protocol::Relayed;
 
 /// A batch with its progress. It is answered in slices: first what the load balancer answers
 /// itself, then a slice that a server answers, and so on.
@@ -238,7 +239,7 @@ impl Job {
 
     /// Completes the slice with a server's answer. If that leaves requests for later, so does the
     /// batch, with everything behind them.
-    pub(super) fn done(&mut self, replies: Bytes, left: Left) {
+    pub(super) fn done(&mut self, replies: Relayed, left: Left) {
         self.batch.relay(replies);
         if left.requests > 0 {
             let behind = self.batch.requests.len() - self.end;

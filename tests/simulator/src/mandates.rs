@@ -76,7 +76,7 @@ impl World {
         if self.mandates.outdated.remove(&(link, number))
             && let ForwardReply::Done(replies) | ForwardReply::DoneInPart(_, replies) = reply
         {
-            *replies = Bytes::from_static(MARK);
+            *replies = Bytes::from_static(MARK).into();
             self.mandates.has_marked = true;
         }
     }

@@ -208,7 +208,7 @@ impl Ports {
                 Origin::Forwarder(_) if !finished.complete => {}
                 Origin::Forwarder(ForwardId { from, number }) => {
                     tell(from, out, |frame| {
-                        forward::encode_done(number, finished.left(), finished.out, frame);
+                        finished.into_answer().encode(number, frame);
                     });
                 }
             }

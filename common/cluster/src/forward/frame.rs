@@ -14,6 +14,7 @@
 //! pace             9  stalled u64  queued u64  sync u64  majority u64  lossy u64
 //! progress        10  0 u64
 //! receipt         11  number u64  the answer of a poll, as a packed reply
+//! answered        12  number u64  requests u32  count u32  (offset u32  cause u8)*  replies
 //! reads           20  number u64  first_sequence u64  term u64  voters u64  requests
 //! question        21  number u64  term u64  voters u64
 //! confirmation    22  number u64  server u64
@@ -21,7 +22,8 @@
 //!
 //! Integers are little-endian. `requests` has the format of [`encode_requests`]. `replies` are the
 //! bytes for the client, in order. "Done in part" also says how many requests are left, and how
-//! many keys of the first of them ([`Left`]).
+//! many keys of the first of them ([`Left`]). Since version 6, Redis's clients get "answered" in place
+//! of both. It has the [causes](ErrorCause) of the errors among the replies.
 //!
 //! A *forwarder* (a load balancer, or a server that does not lead) numbers its sendings, and an
 //! answer carries the number of its sending. A batch that is sent again gets another number. So a
@@ -46,6 +48,7 @@ use model::response::Refusal;
 use model::transaction::Reply;
 use model::version::OLDEST;
 use protocol::memcached::result_of_write;
+use protocol::{ErrorCause, Relayed, Replies};
 
 use super::mandate::{Confirmation, Mandate};
 use super::requests::encode_requests;
@@ -124,10 +127,10 @@ pub struct Pace {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ForwardReply {
     /// The batch was executed, with these reply bytes.
-    Done(Bytes),
+    Done(Relayed),
     /// The beginning of the batch was executed, with these reply bytes. The rest was not, and is to
     /// be sent again.
-    DoneInPart(Left, Bytes),
+    DoneInPart(Left, Relayed),
     /// The batch was not executed, or not to its end.
     Refused(Rejection),
     /// The batch is the first poll of a [waiter](model::request::waiter), and stays at the leader. Its
@@ -138,14 +141,14 @@ pub enum ForwardReply {
 impl ForwardReply {
     /// Whether the reply says that a session was opened.
     pub fn is_ok(&self) -> bool {
-        matches!(self, ForwardReply::Done(replies) if result_of_write(replies).is_ok())
+        matches!(self, ForwardReply::Done(replies) if result_of_write(&replies.bytes).is_ok())
     }
 
     /// Why no session was opened, if the leader refuses all writes for that reason. It is also the
     /// answer to the writes that wait for the session.
     pub fn refusal_of_all_writes(&self) -> Option<Refusal> {
         let ForwardReply::Done(replies) = self else { return None };
-        let why = result_of_write(replies).err()?;
+        let why = result_of_write(&replies.bytes).err()?;
         matches!(why, Refusal::DiskFull | Refusal::NotLogged).then_some(why)
     }
 }
@@ -171,6 +174,9 @@ pub enum ForwardError {
     /// This version does not know the kind of the frame.
     #[error("a frame of the request lane has the unknown kind {0}; is the peer a newer version?")]
     UnknownKind(u8),
+    /// The cause of an error is unknown, or out of order.
+    #[error("an answer has an invalid cause of an error; is the peer a newer version?")]
+    Cause,
     /// Bytes follow the end of the frame.
     #[error("{0} bytes follow a frame of the request lane")]
     Trailing(usize),
@@ -190,12 +196,28 @@ const READS: u8 = 20;
 const QUESTION: u8 = 21;
 const CONFIRMATION: u8 = 22;
 const RECEIPT: u8 = 11;
+const ANSWERED: u8 = 12;
+
+/// By their codes in a frame. New ones go to the end.
+const CAUSES: [ErrorCause; 11] = [
+    ErrorCause::Limit,
+    ErrorCause::Refused(Refusal::NoLeader),
+    ErrorCause::Refused(Refusal::ShuttingDown),
+    ErrorCause::Refused(Refusal::DiskFull),
+    ErrorCause::Refused(Refusal::NotLogged),
+    ErrorCause::Refused(Refusal::DataDiffer),
+    ErrorCause::Refused(Refusal::Busy),
+    ErrorCause::Refused(Refusal::SessionUnknown),
+    ErrorCause::Refused(Refusal::TooManySessions),
+    ErrorCause::Refused(Refusal::OutcomeUnknown),
+    ErrorCause::Refused(Refusal::SessionOver),
+];
 
 /// The bytes of [`ForwardFrame::Progress`].
 pub const PROGRESS_FRAME: &[u8] = &[PROGRESS, 0, 0, 0, 0, 0, 0, 0, 0];
 
 /// The number of bytes before the requests of a [`ForwardFrame::Requests`]. This is the longest
-/// head of all frames.
+/// head of all frames, apart from causes.
 pub const HEAD_BYTES: usize = 1 + 4 * 8;
 
 /// Begins a [`ForwardFrame::Requests`]. The caller appends the encoded requests.
@@ -252,6 +274,47 @@ pub fn open_session(session: u64) -> Request {
 pub fn encode_open_session(number: u64, session: u64, out: &mut impl BufMut) {
     encode_requests_head(number, &WriteIds::default(), out);
     encode_requests(&[open_session(session)], OLDEST, out);
+}
+
+/// The replies to a forwarded batch, on their way back.
+#[derive(Default, Debug)]
+pub struct BatchAnswer {
+    /// The requests that are not answered.
+    pub left: Left,
+    /// The replies to the others.
+    pub replies: Replies,
+    /// See [`Request::wants_causes`].
+    pub has_causes: bool,
+}
+
+impl BatchAnswer {
+    /// An upper bound for the length of its frame.
+    pub fn frame_bytes(&self) -> usize {
+        HEAD_BYTES + 5 * self.replies.count_causes() + self.replies.len()
+    }
+
+    /// Encodes all that comes before the replies.
+    #[inline]
+    pub fn encode_head(&self, number: u64, out: &mut impl BufMut) {
+        if !self.has_causes {
+            return encode_done(number, self.left, &[][..], out);
+        }
+        put_head(ANSWERED, number, out);
+        out.put_u32_le(self.left.requests as u32);
+        out.put_u32_le(self.replies.count_causes() as u32);
+        for (offset, cause) in self.replies.causes() {
+            out.put_u32_le(offset as u32);
+            // The other refusals are limits.
+            out.put_u8(CAUSES.iter().position(|it| *it == cause).unwrap_or(0) as u8);
+        }
+    }
+
+    /// Encodes its frame, as the answer to the sending `number`.
+    #[inline]
+    pub fn encode(self, number: u64, out: &mut impl BufMut) {
+        self.encode_head(number, out);
+        out.put(self.replies);
+    }
 }
 
 /// Encodes [`ForwardReply::Done`], or [`ForwardReply::DoneInPart`] if something is left.
@@ -331,14 +394,15 @@ pub fn decode_forward(frame: &Bytes) -> Result<ForwardFrame, ForwardError> {
             ForwardFrame::Confirmation(Confirmation { number, by: ServerId(u64(&mut input)?) })
         }
         DONE => {
-            let reply = ForwardReply::Done(std::mem::take(&mut input));
+            let reply = ForwardReply::Done(std::mem::take(&mut input).into());
             ForwardFrame::Reply { number, reply }
         }
         DONE_IN_PART => {
             let left = Left { requests: u32(&mut input)?, keys: u32(&mut input)? };
-            let reply = ForwardReply::DoneInPart(left, std::mem::take(&mut input));
+            let reply = ForwardReply::DoneInPart(left, std::mem::take(&mut input).into());
             ForwardFrame::Reply { number, reply }
         }
+        ANSWERED => ForwardFrame::Reply { number, reply: answered(std::mem::take(&mut input))? },
         RECEIPT => ForwardFrame::Reply { number, reply: receipt(std::mem::take(&mut input))? },
         NOT_LEADER => refused(number, Rejection::NotLeader),
         SESSION_UNKNOWN => refused(number, Rejection::SessionUnknown),
@@ -358,6 +422,27 @@ pub fn decode_forward(frame: &Bytes) -> Result<ForwardFrame, ForwardError> {
         0 => Ok(decoded),
         more => Err(ForwardError::Trailing(more)),
     }
+}
+
+fn answered(mut input: Bytes) -> Result<ForwardReply, ForwardError> {
+    let left = Left { requests: u32(&mut input)?, keys: 0 };
+    let mut causes = Vec::new();
+    let mut least_bytes = 0;
+    for _ in 0..u32(&mut input)? {
+        let offset = u32(&mut input)?;
+        let code = input.try_get_u8().map_err(|_| ForwardError::Short)?;
+        let cause = CAUSES.get(usize::from(code)).filter(|_| offset >= least_bytes);
+        causes.push((offset, *cause.ok_or(ForwardError::Cause)?));
+        least_bytes = offset + 1;
+    }
+    if input.len() < least_bytes {
+        return Err(ForwardError::Short);
+    }
+    let replies = Relayed { bytes: input, causes: Some(causes) };
+    Ok(match left.requests {
+        0 => ForwardReply::Done(replies),
+        _ => ForwardReply::DoneInPart(left, replies),
+    })
 }
 
 fn receipt(input: Bytes) -> Result<ForwardReply, ForwardError> {
@@ -386,6 +471,41 @@ fn u32(input: &mut Bytes) -> Result<usize, ForwardError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn both_forms_of_an_answer_bring_its_causes() {
+        use model::response::Response;
+        use protocol::Protocol::Resp;
+
+        let mut replies = Replies::default();
+        for cause in CAUSES {
+            let why = if let ErrorCause::Refused(why) = cause { why } else { Refusal::OutOfMemory };
+            Resp.encode(
+                &Request::Quit,
+                Response::Replied(&Reply::error("UNKNOWN user")),
+                &mut replies,
+            );
+            Resp.encode(&Request::Quit, Response::Refused(why), &mut replies);
+        }
+        assert!(replies.causes().map(|(_, cause)| cause).eq(CAUSES));
+        for has_causes in [true, false] {
+            let left = Left { requests: 2, keys: 0 };
+            let answer = BatchAnswer { left, replies: replies.clone(), has_causes };
+            let (most_bytes, mut bytes) = (answer.frame_bytes(), Vec::new());
+            answer.encode(7, &mut bytes);
+            assert!(bytes.len() <= most_bytes);
+            let Ok(ForwardFrame::Reply { reply: ForwardReply::DoneInPart(rest, relayed), .. }) =
+                decode_forward(&bytes.into())
+            else {
+                panic!("no answer")
+            };
+            assert_eq!((rest, relayed.causes.is_some()), (left, has_causes));
+            let mut arrived = Replies::default();
+            Resp.relay(relayed, &mut arrived);
+            assert!(arrived.causes().eq(replies.causes()));
+            assert_eq!(arrived.text, replies.text);
+        }
+    }
     use crate::forward::decode_requests;
 
     fn frame(write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
@@ -423,13 +543,16 @@ mod tests {
         }
         let replies = [
             (frame(|out| encode_done(1, Left::default(), &b"STORED\r\n"[..], out)), {
-                ForwardReply::Done(Bytes::from_static(b"STORED\r\n"))
+                ForwardReply::Done(Bytes::from_static(b"STORED\r\n").into())
             }),
             (frame(|out| encode_done(1, Left::default(), &b""[..], out)), {
-                ForwardReply::Done(Bytes::new())
+                ForwardReply::Done(Bytes::new().into())
             }),
             (frame(|out| encode_done(1, Left { requests: 3, keys: 2 }, &b"V"[..], out)), {
-                ForwardReply::DoneInPart(Left { requests: 3, keys: 2 }, Bytes::from_static(b"V"))
+                ForwardReply::DoneInPart(
+                    Left { requests: 3, keys: 2 },
+                    Bytes::from_static(b"V").into(),
+                )
             }),
         ];
         let refusals = [Rejection::NotLeader, Rejection::SessionUnknown, Rejection::Lost]

@@ -227,13 +227,26 @@ fn go_redis_is_refused_before_it_would_repeat_a_write() {
 }
 
 #[test]
-fn a_script_cannot_pass_for_a_refusal() {
-    let mut driven = client("EVAL script 0\n");
-    let (mut batch, _) = driven.take();
-    let forged = Reply::error("TRYAGAIN no leader, not executed");
-    batch.responder(0).send(Response::Replied(&forged));
-    let out = std::mem::take(&mut batch.out);
-    assert!(protocol::resp::Refused::of(&batch.requests, out).is_err());
+fn the_error_of_a_script_reaches_its_client_as_it_is() {
+    for max_pause in [None, Some(MAX_PAUSE)] {
+        for text in [
+            "TRYAGAIN rate limited, not executed",
+            "TRYAGAIN no leader, not executed",
+            "UNKNOWN user",
+            "UNKNOWN timeout, outcome unknown",
+        ] {
+            let port = PortConfig { max_pause, ..PortConfig::default() };
+            let mut driven = client_at(&port, "INCR a\nEVAL script 0\nINCR b\n");
+            let (mut batch, back) = driven.take();
+            batch.responder(0).send(Response::Replied(&Reply::Integer(1)));
+            batch.responder(1).send(Response::Replied(&Reply::error(text)));
+            assert_eq!(batch.out.count_causes(), 0);
+            batch.responder(2).send(Response::Replied(&Reply::error("OOM full")));
+            batch.finish();
+            driven.connection.handle_finished(driven.now, returned(back), Delivery::HasRefusals);
+            assert_eq!(driven.replies(), format!(":1\r\n-{text}\r\n-OOM full\r\n"));
+        }
+    }
 }
 
 #[test]

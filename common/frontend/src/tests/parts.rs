@@ -56,7 +56,7 @@ async fn answer_gat(running: &Running) -> String {
     let keys = keys.join(" ");
     // This node answers some parts, and another node the others.
     if keys.starts_with('a') {
-        batch.relay(format!("({keys})END\r\n").into());
+        batch.relay(bytes::Bytes::from(format!("({keys})END\r\n")).into());
     } else {
         batch.out.text.extend_from_slice(format!("({keys})").as_bytes());
         batch.responder(0).send(Response::End);
@@ -86,7 +86,7 @@ async fn a_gat_is_cut_where_large_values_would_not_fit_into_an_answer() {
     expect(&mut client, ERROR).await;
     client.write_all(b"gats 9 a b c\r\n").await.expect("sent");
     let mut batch = running.service.take().await;
-    batch.relay(ERROR.into());
+    batch.relay(bytes::Bytes::from(ERROR).into());
     batch.finish();
     expect(&mut client, ERROR).await;
     client.write_all(b"gats 9 a b c\r\n").await.expect("sent");

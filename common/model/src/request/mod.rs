@@ -17,6 +17,7 @@ use bytes::{Bytes, BytesMut};
 use crate::limits::MAX_LINE_BYTES;
 use crate::operation::{Fetch, Operation, Refresh, Touch, pack_key, packed_keys};
 use crate::transaction::{ReplyForm, Transaction};
+use crate::version::ERROR_CAUSES;
 
 /// One request of a client. Keys and values are slices of the received bytes.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -230,6 +231,13 @@ impl Request {
     #[inline]
     pub fn transaction(&self) -> Option<&Transaction> {
         if let Request::Transaction(transaction) = self { Some(transaction) } else { None }
+    }
+
+    /// Whether it is a Redis client's, and all nodes on its way take the causes of errors as types.
+    #[inline]
+    pub fn wants_causes(&self) -> bool {
+        self.transaction()
+            .is_some_and(|it| it.form != ReplyForm::Packed && it.origin() >= ERROR_CAUSES)
     }
 
     /// Whether it may take long to answer. It then has a batch of its own, which is answered in

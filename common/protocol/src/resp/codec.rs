@@ -291,29 +291,23 @@ impl Codec for Resp {
 
     #[inline]
     fn count_refusals(replies: &Replies) -> u64 {
-        scan::count_errors(replies, usize::MAX).refusals
-    }
-
-    #[inline]
-    fn count_refusals_among(replies: &Replies, requests: usize) -> u64 {
-        scan::count_errors(replies, requests).refusals
+        replies.count_causes() as u64
     }
 
     #[inline]
     fn inspect(replies: &Replies, requests: usize, stats: &ErrorStats) -> u64 {
-        let errors = scan::count_errors(replies, requests);
-        if errors.all > 0 && errors.refusals == 0 {
-            scan::record_errors(replies, stats);
+        if replies.count_causes() == 0 {
+            scan::record_errors(replies, requests, stats);
         }
-        errors.refusals
+        replies.count_causes() as u64
     }
 
     fn record_errors(replies: &Replies, stats: &ErrorStats) {
-        scan::record_errors(replies, stats);
+        scan::record_errors(replies, usize::MAX, stats);
     }
 
     fn begins_with_refusal(replies: &Replies) -> bool {
-        scan::is_refusal(replies.chunk())
+        replies.cause_at(0).is_some()
     }
 
     /// No request is answered in halves.

@@ -17,6 +17,7 @@ use model::transaction::Shape;
 
 use super::dispatch::QUEUED;
 use super::scan;
+use crate::ErrorCause;
 use crate::replies::Replies;
 
 /// No error of a limit is longer.
@@ -28,11 +29,11 @@ pub(super) fn spread_errors(requests: &[Request], mut replies: Replies) -> Repli
     let is_queued = |it: &&&Request| matches!(it, Request::Replied(reply) if *reply == QUEUED);
     let requests: Vec<_> = requests.iter().filter(|it| !is_silent(it)).collect();
     let mut replacements: Vec<Option<Bytes>> = Vec::new();
-    scan::visit_replies(&replies, |_, line| {
+    scan::visit_replies(&replies, |offset, line| {
         let at = replacements.len();
         // A script may make up such an error, of any length.
         let line = &line[..line.len().min(MAX_ERROR_BYTES)];
-        let is_limit = scan::LIMITS.iter().any(|start| line.starts_with(start));
+        let is_limit = replies.cause_at(offset) == Some(ErrorCause::Limit);
         let parts = requests.get(at).and_then(|it| Some(it.transaction()?.parts()));
         let Some(exec) = parts.filter(|it| is_limit && it.shape == Shape::Exec) else {
             return replacements.push(None);

@@ -8,7 +8,8 @@ use model::request::Request;
 use model::response::{Refusal, Response};
 use model::transaction::{OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, ReplyForm};
 
-use super::scan;
+use super::released;
+use crate::ErrorCause;
 use crate::memcached;
 use crate::replies::Replies;
 
@@ -19,14 +20,22 @@ pub(super) const OK: &[u8] = b"+OK\r\n";
 pub(super) fn encode(request: &Request, response: Response<'_>, out: &mut Replies) {
     let form = request.transaction().map_or(ReplyForm::Resp2, |transaction| transaction.form);
     match response {
-        // A connection would take it for a refusal, and run the script again.
-        Response::Replied(Reply::Error(line)) if scan::own_refusal(line).is_some() => {
-            put_line(b'-', &[line, &b" (from a script)"[..]].concat(), &mut out.text);
-        }
+        Response::Replied(Reply::Error(line)) => put_error(request, line, out),
         Response::Replied(reply) => put_reply(reply, form, out),
-        Response::Refused(why) => put_reply(&refusal(why), form, out),
+        Response::Refused(why) => {
+            let has_failed = why.can_be_repeated()
+                || matches!(why, Refusal::OutcomeUnknown | Refusal::SessionOver);
+            out.add_cause(0, if has_failed { ErrorCause::Refused(why) } else { ErrorCause::Limit });
+            put_reply(&refusal(why), form, out);
+        }
         Response::Done => {
             if let Request::Replied(reply) = request {
+                // A session's own reply travels as bytes in all formats. No script can make one.
+                if let Some(error) = reply.strip_prefix(b"-")
+                    && let Some(cause) = released::cause_of(error.trim_ascii_end())
+                {
+                    out.add_cause(0, cause);
+                }
                 out.text.extend_from_slice(reply);
             }
         }
@@ -48,6 +57,21 @@ pub(super) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
         | Response::Unsupported
         | Response::BadArguments => debug_assert!(false, "no response to {request:?}"),
     }
+}
+
+/// Appends the error of a command or a script. The log keeps replies without their causes, so a limit
+/// is known by its code.
+#[cold]
+fn put_error(request: &Request, line: &[u8], out: &mut Replies) {
+    match released::cause_of(line) {
+        Some(ErrorCause::Limit) => out.add_cause(0, ErrorCause::Limit),
+        // The client's node would run the script again.
+        Some(ErrorCause::Refused(_)) if !request.wants_causes() => {
+            return put_line(b'-', &[line, released::FROM_A_SCRIPT].concat(), &mut out.text);
+        }
+        Some(ErrorCause::Refused(_)) | None => {}
+    }
+    put_line(b'-', line, &mut out.text);
 }
 
 /// A request that the connection answers with `reply`.

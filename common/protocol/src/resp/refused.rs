@@ -1,7 +1,7 @@
 //! Reads the refusals among the replies to a batch, and words them as Redis would.
 //!
-//! Nodes encode a refusal as `TRYAGAIN` or `UNKNOWN`, and send it to each other in that form. Most
-//! clients take these for a bug in their program. They know `LOADING` and `MISCONF`.
+//! A refusal is encoded as `TRYAGAIN` or `UNKNOWN`. Most clients take these for a bug in their
+//! program. They know `LOADING` and `MISCONF`.
 
 use bytes::{Buf, BufMut};
 use model::request::{Kind, Request};
@@ -9,6 +9,7 @@ use model::response::Refusal;
 use model::transaction::Shape;
 
 use super::scan;
+use crate::ErrorCause;
 use crate::memcached;
 use crate::replies::Replies;
 
@@ -56,8 +57,8 @@ impl Refused {
     /// Returns the replies if the cluster has refused none of these requests.
     pub fn of(requests: &[Request], replies: Replies) -> Result<Refused, Replies> {
         let mut lines = Vec::new();
-        scan::visit_replies(&replies, |_, line| {
-            lines.push((line.strip_prefix(b"-").and_then(scan::own_refusal), line == b"+QUEUED"));
+        scan::visit_replies(&replies, |offset, line| {
+            lines.push((refusal_at(&replies, offset), line == b"+QUEUED"));
         });
         let mut lines = lines.into_iter().zip(scan::lengths(&replies));
         let entry = |request: &Request| {
@@ -146,4 +147,46 @@ impl Refused {
         }
         worded
     }
+}
+
+fn refusal_at(replies: &Replies, offset: usize) -> Option<Refusal> {
+    match replies.cause_at(offset)? {
+        ErrorCause::Refused(why) => Some(why),
+        ErrorCause::Limit => None,
+    }
+}
+
+/// Whether one of the replies says that the cluster could not answer.
+pub fn has_failure(replies: &Replies) -> bool {
+    replies.causes().any(|(_, cause)| cause != ErrorCause::Limit)
+}
+
+/// Whether each write among these requests was refused, and can be repeated.
+pub fn are_writes_refused(requests: &[Request], replies: &Replies) -> bool {
+    let mut requests = requests.iter();
+    let mut are_refused = true;
+    scan::visit_replies(replies, |offset, _| {
+        are_refused &= requests.next().is_some_and(|it| !it.is_write())
+            || refusal_at(replies, offset).is_some_and(Refusal::can_be_repeated);
+    });
+    are_refused
+}
+
+/// The same replies with the code `ERR` in place of the store's `TRYAGAIN`.
+pub fn without_try_again(mut replies: Replies) -> Replies {
+    let length = replies.len();
+    let mut changed = replies.successor();
+    for (offset, cause) in Vec::from_iter(replies.causes()) {
+        if matches!(cause, ErrorCause::Refused(why) if why.can_be_repeated()) {
+            scan::pass_on(
+                offset.saturating_sub(length - replies.len()),
+                &mut replies,
+                &mut changed,
+            );
+            replies.advance("-TRYAGAIN".len().min(replies.len()));
+            changed.text.put_slice(b"-ERR");
+        }
+    }
+    scan::pass_on(replies.len(), &mut replies, &mut changed);
+    changed
 }

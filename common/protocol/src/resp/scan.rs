@@ -6,105 +6,27 @@ use model::commands::integer;
 use model::request::Request;
 use model::response::Refusal;
 
+use crate::ErrorCause;
 use crate::memcached;
 use crate::replies::Replies;
 
-const TRY_AGAIN: &[u8] = b"-TRYAGAIN ";
-const UNKNOWN: &[u8] = b"-UNKNOWN ";
-
-/// The starts of the errors for a transaction that a limit has dropped.
-pub(super) const LIMITS: [&[u8]; 2] = [b"-OOM ", b"-STORELIMIT "];
-
-/// The starts of the errors which say that the store has failed.
-const REFUSALS: [&[u8]; 4] = [TRY_AGAIN, UNKNOWN, LIMITS[0], LIMITS[1]];
-
-/// Whether `reply` begins with a refusal.
-pub(super) fn is_refusal(reply: &[u8]) -> bool {
-    REFUSALS.iter().any(|start| reply.starts_with(start))
-}
-
-/// The errors among some replies. A value or a part of an array is none.
-#[derive(Default)]
-pub(super) struct Errors {
-    pub(super) all: u64,
-    pub(super) refusals: u64,
-}
-
-/// Counts the errors among the first `most` replies.
-pub(super) fn count_errors(replies: &Replies, most: usize) -> Errors {
+/// Adds the errors among the first `most` replies to `stats`. A value or a part of an array is none.
+pub fn record_errors(replies: &Replies, most: usize, stats: &ErrorStats) {
     // Many small replies are searched faster than they are read. Large values are skipped.
-    let (text, is_whole) = (&replies.text[..], replies.len() == replies.text.len());
+    let text = &replies.text[..];
     let may_be_error = |at: usize| (at == 0 || text[at - 1] == b'\n') && is_error(&text[at..]);
-    let mut errors = Errors::default();
-    if !is_whole || memchr::memchr_iter(b'-', text).any(may_be_error) {
+    if replies.len() > text.len() || memchr::memchr_iter(b'-', text).any(may_be_error) {
         visit_first(replies, most, |_, line| {
             if is_error(line) {
-                errors.all += 1;
-                errors.refusals += u64::from(is_refusal(line));
+                stats.add(&line[1..]);
             }
         });
     }
-    errors
 }
 
 /// No code begins with a digit, so values that are negative numbers need no closer look.
 fn is_error(line: &[u8]) -> bool {
     line.starts_with(b"-") && !line.get(1).is_some_and(u8::is_ascii_digit)
-}
-
-/// Adds the errors among these replies to `stats`.
-#[cold]
-pub(super) fn record_errors(replies: &Replies, stats: &ErrorStats) {
-    visit_replies(replies, |_, line| {
-        if is_error(line) {
-            stats.add(&line[1..]);
-        }
-    });
-}
-
-/// Whether this is our own `TRYAGAIN`. A script may return another.
-fn is_try_again(line: &[u8]) -> bool {
-    line.starts_with(TRY_AGAIN) && line.ends_with(b"not executed")
-}
-
-/// The refusal that has exactly this text as an error.
-pub(super) fn own_refusal(error: &[u8]) -> Option<Refusal> {
-    let text = error.strip_prefix(&TRY_AGAIN[1..]).or_else(|| error.strip_prefix(&UNKNOWN[1..]))?;
-    memcached::known_refusal(text)
-}
-
-/// Whether one of the replies says that the cluster could not answer.
-pub fn has_failure(replies: &Replies) -> bool {
-    let mut has_failure = false;
-    visit_replies(replies, |_, line| {
-        has_failure |= is_try_again(line) || line.starts_with(UNKNOWN);
-    });
-    has_failure
-}
-
-/// Whether the reply to each write among these requests is `TRYAGAIN`.
-pub fn are_writes_refused(requests: &[Request], replies: &Replies) -> bool {
-    let mut requests = requests.iter();
-    let mut are_refused = true;
-    visit_replies(replies, |_, line| {
-        are_refused &= requests.next().is_some_and(|it| !it.is_write()) || is_try_again(line);
-    });
-    are_refused
-}
-
-/// The same replies with the code `ERR` in place of `TRYAGAIN`.
-pub fn without_try_again(mut replies: Replies) -> Replies {
-    let mut places = Vec::new();
-    visit_replies(&replies, |at, line| places.extend(is_try_again(line).then_some(at)));
-    let length = replies.len();
-    let mut changed = replies.successor();
-    for at in places {
-        pass_on(at - (length - replies.len()), &mut replies, &mut changed);
-        replies.advance(TRY_AGAIN.len());
-        changed.text.put_slice(b"-ERR ");
-    }
-    pass_on(replies.len(), &mut replies, &mut changed);
-    changed
 }
 
 /// The position of the last reply, if that is an array.
@@ -213,23 +135,13 @@ pub enum Popped {
 }
 
 impl Popped {
-    /// Neither nil nor a refusal is longer, so longer replies are not read.
-    const SHORT_BYTES: usize = 64;
-
     /// Classifies the reply.
     pub fn of(reply: Replies) -> Popped {
-        if reply.len() > Self::SHORT_BYTES {
-            return Popped::Replied(reply);
+        match reply.cause_at(0) {
+            Some(ErrorCause::Refused(why)) if why.can_be_repeated() => Popped::Refused(why),
+            Some(ErrorCause::Refused(_)) => Popped::Unknown(reply),
+            None if matches!(reply.chunk(), b"*-1\r\n" | b"$-1\r\n" | b"_\r\n") => Popped::Nothing,
+            Some(ErrorCause::Limit) | None => Popped::Replied(reply),
         }
-        let text = reply.into_text();
-        let line = text.trim_ascii_end();
-        if let b"*-1" | b"$-1" | b"_" = line {
-            return Popped::Nothing;
-        }
-        if line.starts_with(UNKNOWN) {
-            return Popped::Unknown(text.into());
-        }
-        let why = line.strip_prefix(TRY_AGAIN).and_then(memcached::known_refusal);
-        why.map_or_else(|| Popped::Replied(text.into()), Popped::Refused)
     }
 }

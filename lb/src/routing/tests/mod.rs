@@ -67,7 +67,8 @@ struct Seen {
     count: usize,
 }
 
-const OPENED: ForwardReply = ForwardReply::Done(Bytes::from_static(b"OK\r\n"));
+const OPENED: ForwardReply =
+    ForwardReply::Done(protocol::Relayed { bytes: Bytes::from_static(b"OK\r\n"), causes: None });
 const NOT_LEADER: ForwardReply = ForwardReply::Refused(Rejection::NotLeader);
 const SESSION_UNKNOWN: ForwardReply = ForwardReply::Refused(Rejection::SessionUnknown);
 const LOST: ForwardReply = ForwardReply::Refused(Rejection::Lost);
@@ -84,7 +85,7 @@ fn opens(frame: &ForwardFrame) -> Option<(u64, u64)> {
 }
 
 fn done(text: &'static str) -> ForwardReply {
-    ForwardReply::Done(Bytes::from_static(text.as_bytes()))
+    ForwardReply::Done(Bytes::from_static(text.as_bytes()).into())
 }
 
 impl World {

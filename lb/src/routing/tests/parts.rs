@@ -8,7 +8,8 @@ fn what_a_server_leaves_goes_back_to_the_connection_with_all_behind_it() {
     let client = world.ask("get a b\r\nget c\r\nget-servers\r\nget d\r\n");
     let asked = world.only(0);
     assert_eq!(asked.count, 2);
-    let part = ForwardReply::DoneInPart(Left { requests: 2, keys: 1 }, Bytes::from_static(b"(a)"));
+    let part =
+        ForwardReply::DoneInPart(Left { requests: 2, keys: 1 }, Bytes::from_static(b"(a)").into());
     world.reply(0, asked.number, part);
     assert_eq!(client.answer().as_deref(), Some("(a)"));
     assert_eq!(client.left(), Left { requests: 4, keys: 1 });

@@ -158,7 +158,8 @@ impl Forwarding {
         match reply {
             // The leader does not know that they are for an older load balancer.
             ForwardReply::Done(replies) | ForwardReply::DoneInPart(_, replies)
-                if job.batch.needs_one_frame && replies.len() + HEAD_BYTES > MAX_FRAME_BYTES =>
+                if job.batch.needs_one_frame
+                    && replies.bytes.len() + HEAD_BYTES > MAX_FRAME_BYTES =>
             {
                 job.fail(Failure { others: Refusal::ReplyTooLarge, ..Failure::UNKNOWN });
             }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use base::os::sync::locked;
 use bytes::{Buf, Bytes, BytesMut};
+use cluster::forward::BatchAnswer;
 use cluster::forward;
 use frontend::{Counters, Finish, Finished, Sender};
 use model::limits::SMALL_BYTES;
@@ -34,15 +35,15 @@ impl Finish for ForwardOrigin {
     fn finish(&self, finished: Finished) {
         // If the batch was dropped, the driver sends a refusal itself.
         if finished.complete {
-            let (left, took) = (finished.left(), self.arrived.elapsed());
+            let took = self.arrived.elapsed();
             if self.counters.slow().is_slow(took) {
                 let Finished { requests, waits, .. } = &finished;
                 let sender = Sender::Node(self.link.remote());
                 self.counters.slow().batch(sender, requests, waits, took);
             }
             match &self.lone_of {
-                Some(lb) => answer_lone(lb, self.number, left, finished.out),
-                None => answer(&self.link, self.number, left, finished.out),
+                Some(lb) => answer_lone(lb, self.number, finished.into_answer()),
+                None => answer(&self.link, self.number, finished.into_answer()),
             }
         }
     }
@@ -58,14 +59,14 @@ const ROOM_PAUSE: Duration = Duration::from_millis(20);
 
 /// Sends the replies to a forwarder's batch `number`. Large ones have their own lane. Otherwise, a
 /// client that asks for a counter would wait for all the megabytes that others have asked for.
-fn answer(link: &Link, number: u64, left: Left, replies: Replies) {
-    let (lane, sent) = if replies.len() <= SMALL_BYTES {
-        let encode = |out: &mut BytesMut| forward::encode_done(number, left, replies, out);
+fn answer(link: &Link, number: u64, answered: BatchAnswer) {
+    let (lane, sent) = if answered.replies.len() <= SMALL_BYTES {
+        let encode = |out: &mut BytesMut| answered.encode(number, out);
         (Lane::Request, link.send_with(Lane::Request, encode))
     } else {
         let mut head = BytesMut::with_capacity(forward::HEAD_BYTES);
-        forward::encode_done(number, left, Bytes::new(), &mut head);
-        (Lane::Large, link.send_long(Lane::Large, head.chain(replies)))
+        answered.encode_head(number, &mut head);
+        (Lane::Large, link.send_long(Lane::Large, head.chain(answered.replies)))
     };
     if let Err(error) = sent {
         refuse_later(link, lane, number, Rejection::Lost, error);
@@ -73,14 +74,14 @@ fn answer(link: &Link, number: u64, left: Left, replies: Replies) {
 }
 
 /// Sends the replies to a lone read, as a datagram if possible.
-fn answer_lone(lb: &LbLink, number: u64, left: Left, replies: Replies) {
-    let bytes = forward::HEAD_BYTES + replies.len();
+fn answer_lone(lb: &LbLink, number: u64, answered: BatchAnswer) {
+    let bytes = answered.frame_bytes();
     let mut read = locked(&lb.lone_read);
     if bytes > MAX_DATAGRAM_BYTES || !read.may_lose(number) {
-        return answer(&lb.link, number, left, replies);
+        return answer(&lb.link, number, answered);
     }
     let mut frame = BytesMut::with_capacity(bytes);
-    forward::encode_done(number, left, replies, &mut frame);
+    answered.encode(number, &mut frame);
     // A failure is like a loss: the load balancer repeats the read.
     let _ = lb.link.send_unreliably(Lane::Urgent, |out| out.extend_from_slice(&frame));
     read.keep(frame.freeze());
@@ -273,10 +274,10 @@ mod tests {
         answers
     }
 
-    fn replies(value: &Bytes) -> Replies {
-        let mut replies = Replies::default();
-        replies.share(value.clone());
-        replies
+    fn replies(bytes: &Bytes) -> BatchAnswer {
+        let mut answer = BatchAnswer::default();
+        answer.replies.share(bytes.clone());
+        answer
     }
 
     #[tokio::test]
@@ -288,7 +289,7 @@ mod tests {
             for bytes in [1 << 20, 1 << 10, 1] {
                 while to.send(lane, &vec![0; bytes]).is_ok() {}
             }
-            answer(&to, 7, Left::default(), replies(&vec![0; size].into()));
+            answer(&to, 7, replies(&vec![0; size].into()));
             assert_eq!(answers(&from, 1).await, [(7, ForwardReply::Refused(Rejection::Lost))]);
         }
     }
@@ -299,15 +300,15 @@ mod tests {
         let (to, from, _endpoints) = link().await;
         let (large, small) = (Bytes::from(vec![7; 1 << 20]), Bytes::from_static(b"STORED\r\n"));
         for number in 0..50 {
-            answer(&to, number, Left::default(), replies(&large));
+            answer(&to, number, replies(&large));
         }
-        answer(&to, 50, Left::default(), replies(&small));
+        answer(&to, 50, replies(&small));
         let answers = answers(&from, 51).await;
         // It may have to wait for what the lane has under way, but not for the queue.
         let place = answers.iter().position(|(number, _)| *number == 50).unwrap();
         assert!(place <= 4, "{place} large answers came first");
-        assert_eq!(answers[place].1, ForwardReply::Done(small));
-        let whole = ForwardReply::Done(large);
+        assert_eq!(answers[place].1, ForwardReply::Done(small.into()));
+        let whole = ForwardReply::Done(large.into());
         assert_eq!(answers.iter().filter(|(_, reply)| *reply == whole).count(), 43);
     }
 

@@ -111,7 +111,9 @@ impl Service {
                 Some(why) => batch.responder(position).send(Response::Refused(why)),
                 None => {
                     let value = vec![b'v'; if is_write { 0 } else { self.value_bytes }];
-                    batch.relay([b"+", &key[..], &value, b"\r\n"].concat().into());
+                    batch.relay(
+                        bytes::Bytes::from([b"+", &key[..], &value, b"\r\n"].concat()).into(),
+                    );
                 }
             }
         }

@@ -57,23 +57,6 @@ fn the_code_of_a_refusal_says_whether_it_may_have_been_executed() {
 }
 
 #[test]
-fn refusals_count_and_what_looks_like_them_does_not() {
-    let mut others: Vec<_> = kinds().into_iter().map(|(reply, ..)| reply).collect();
-    for large in [0, 10_000] {
-        others.push(Reply::bulk("-OOM x\r\n".repeat(large)));
-        for form in [ReplyForm::Resp2, ReplyForm::Resp3] {
-            assert_eq!(Resp::count_refusals(&encoded(&others, form)), 0);
-            let mixed = others.iter().flat_map(|other| [other.clone(), refusal(Refusal::Busy)]);
-            let mut replies = encoded(&mixed.collect::<Vec<_>>(), form);
-            assert_eq!(Resp::count_refusals(&replies), others.len() as u64);
-            // The same again, as another node sends them.
-            replies.append(replies.clone().into_text().freeze());
-            assert_eq!(Resp::count_refusals(&replies), 2 * others.len() as u64);
-        }
-    }
-}
-
-#[test]
 fn a_large_value_is_shared_and_counts_unless_something_else_holds_it() {
     let stored = Bytes::from(vec![b'v'; 1 << 20]);
     let shared = encoded(&[Reply::Bulk(stored.clone())], ReplyForm::Resp2);
@@ -112,14 +95,34 @@ fn a_forwarded_batch_is_answered_in_the_protocol_of_its_client() {
 }
 
 #[test]
-fn refusals_are_found_and_reworded_wherever_the_replies_are_cut() {
-    let others = "$28\r\n-TRYAGAIN busy, not executed\r\n*2\r\n:1\r\n-OOM x\r\n";
-    let with = |code| format!("{others}-{code} busy, not executed\r\n").repeat(2);
-    let whole = with("TRYAGAIN");
-    for length in 1..=whole.len() {
-        let mut replies = Replies::default();
-        whole.as_bytes().chunks(length).for_each(|it| replies.share(Bytes::copy_from_slice(it)));
-        assert_eq!([2, 3, 6].map(|it| Resp::count_refusals_among(&replies, it)), [0, 1, 2]);
-        assert_eq!(crate::resp::without_try_again(replies).into_text(), with("ERR"));
+fn the_refusals_of_an_earlier_release_are_found_and_what_looks_like_them_is_not() {
+    let relayed = |replies: &[Reply], form| {
+        let mut out = Replies::default();
+        Protocol::Resp.relay(encoded(replies, form).into_text().freeze().into(), &mut out);
+        out
+    };
+    let mut others: Vec<_> = kinds().into_iter().map(|(reply, ..)| reply).collect();
+    others.push(Reply::error("TRYAGAIN rate limited, not executed"));
+    for large in [0, 10_000] {
+        others.push(Reply::bulk("-TRYAGAIN busy, not executed\r\n".repeat(large)));
+        let with =
+            |error: Reply| Vec::from_iter(others.iter().flat_map(|it| [it.clone(), error.clone()]));
+        for form in [ReplyForm::Resp2, ReplyForm::Resp3] {
+            assert_eq!(relayed(&others, form).count_causes(), 0);
+            let replies = relayed(&with(refusal(Refusal::Busy)), form);
+            assert_eq!(replies.count_causes(), others.len());
+            let reworded = encoded(&with(Reply::error("ERR busy, not executed")), form);
+            assert!(crate::resp::without_try_again(replies).into_text() == reworded.into_text());
+        }
     }
+}
+
+#[test]
+fn a_script_cannot_pass_for_a_refusal_at_a_node_of_an_earlier_release() {
+    let body = Builder::default().body(Shape::Exec, 0);
+    let request =
+        Request::Transaction(Transaction::of_origin(5, body, ReplyForm::Resp2, 1).unwrap());
+    let mut out = Replies::default();
+    Protocol::Resp.encode(&request, Response::Replied(&refusal(Refusal::Busy)), &mut out);
+    assert_eq!(text(out), "-TRYAGAIN busy, not executed (from a script)");
 }

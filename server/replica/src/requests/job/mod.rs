@@ -415,13 +415,11 @@ impl Job {
     }
 
     /// Answers the transaction at the cursor with the reply that its task has encoded.
-    pub(super) fn answer_encoded(&mut self, mut reply: Replies) {
+    pub(super) fn answer_encoded(&mut self, reply: Replies) {
         if self.batch.out.is_empty() {
             self.batch.out = reply;
         } else {
-            while reply.has_remaining() {
-                self.batch.out.append(reply.copy_to_bytes(reply.chunk().len()));
-            }
+            self.batch.out.join(reply);
         }
         self.pass();
     }

@@ -143,7 +143,7 @@ fn answers_with_a_number_that_nobody_waits_for_are_ignored() {
 }
 
 fn done(replies: &'static str) -> ForwardReply {
-    ForwardReply::Done(Bytes::from_static(replies.as_bytes()))
+    ForwardReply::Done(Bytes::from_static(replies.as_bytes()).into())
 }
 
 #[test]

@@ -21,8 +21,7 @@ impl ForwardOrigin {
 impl Finish for ForwardOrigin {
     fn finish(&self, finished: Finished) {
         if finished.complete {
-            let left = finished.left();
-            self.send(|out| forward::encode_done(self.from.number, left, finished.out, out));
+            self.send(|out| finished.into_answer().encode(self.from.number, out));
         }
     }
 
