@@ -10,7 +10,7 @@ use cluster::health::{self, Kind};
 use cluster::status::Status;
 use transport::{ClusterKey, ConnectError};
 
-use super::cluster::{self, Clock};
+use super::cluster::{Clock, compare_clocks};
 use super::{Finding, LocalNode, shortest_timeout};
 use crate::data_dir::{DataDir, Settings};
 use crate::operator::{access, diagnosis, query};
@@ -131,7 +131,7 @@ pub(super) fn check(
         clocks.extend(reached.clock.map(|clock| (target.name.as_str(), clock)));
     }
     if judged.iter().all(|finding| finding.id != Kind::ClockOff) {
-        findings.extend(cluster::compare_clocks(&clocks));
+        findings.extend(compare_clocks(&clocks));
     }
     Ok(findings)
 }

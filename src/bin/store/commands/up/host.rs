@@ -203,7 +203,7 @@ pub(super) fn check_others(args: &UpArgs, data_dir: &DataDir) -> CommandResult {
         let theirs = hosts::status_at(data_dir, &[other])?.cluster.filter(|it| *it != own)?;
         Some(format!("{other} of --join has the cluster {theirs}, and this host has {own}"))
     };
-    let others = args.join.iter().map(|it| it.address()).filter(|it| Some(*it) != own(args));
+    let others = args.join.iter().map(|it| it.address()).filter(|it| Some(*it) != self::own(args));
     let found = std::thread::scope(|scope| {
         let asked = Vec::from_iter(others.map(|other| scope.spawn(move || difference(other))));
         asked.into_iter().find_map(|answer| answer.join().ok()?)
