@@ -11,11 +11,11 @@ use base::input::cluster_file::ClusterFile;
 use bytes::{Bytes, BytesMut};
 use cluster::control::{Hello, MemberInfo, ToLb, ToPeer, ToServer};
 use cluster::forward::{ForwardFrame, decode_forward, decode_requests, encode_requests};
+use frontend::commands::RedisDecoder;
 use model::limits::MAX_ITEM_BYTES;
 use model::operation::{Operation, Store, StoreVerb};
 use protocol::memcached::Parser;
-use protocol::resp::Resp;
-use protocol::{BatchEnd, Codec, Parsed, Protocol, Replies};
+use protocol::{BatchEnd, Decoder, Parsed, Protocol, Replies};
 use state::command::Command;
 use state::keystore::{Keystore, KeystoreLimits};
 use storage::identity::{Folder, Identity};
@@ -97,9 +97,11 @@ fn what_redis_clients_send() {
     let fixed = FIXED_BYTES + MAX_ITEM_BYTES;
     fuzz("resp::Resp", &corpus::resp_streams(), 30_000, fixed, |input| {
         let _ = Protocol::of_client(input);
-        let replies = Replies::from(BytesMut::from(input));
-        assert!(Resp::count_refusals(&replies) <= input.len() as u64);
-        let (mut codec, mut buffer, mut requests) = (Resp::before_login(), BytesMut::new(), 0);
+        let mut replies = Replies::default();
+        Protocol::Resp.relay(bytes::Bytes::copy_from_slice(input).into(), &mut replies);
+        assert!(Protocol::Resp.count_refusals(&replies) <= input.len() as u64);
+        let (mut codec, mut buffer, mut requests) =
+            (RedisDecoder::before_login(), BytesMut::new(), 0);
         if input.len() % 8 != 0 {
             codec.admit(1024);
         }
@@ -119,8 +121,8 @@ fn what_redis_clients_send() {
                 }
                 requests += 1;
                 assert!(requests <= input.len(), "the parser makes requests of nothing");
-                if let Some(framing) = codec.take_framing() {
-                    Resp::frame(&framing, 0, 0, &mut replies.clone());
+                if let Some(awaited) = codec.awaited() {
+                    awaited.read(&mut replies.clone());
                 }
                 if codec.ends_batch() == Some(BatchEnd::Closes) {
                     return;

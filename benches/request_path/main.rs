@@ -13,11 +13,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
+use base::telemetry::commands::ErrorStats;
 use clap::Parser;
-use frontend::connection::{Connection, Delivery, Step};
+use frontend::connection::Step;
+use frontend::session::{Delivery, Session};
 use frontend::{ClientAddress, Finish, Finished, PortConfig};
-use protocol::resp::Resp;
-use protocol::{Codec, Protocol, memcached};
+use protocol::Protocol;
 use replica::control::Input;
 
 use balancer::Balancer;
@@ -48,25 +49,27 @@ struct Options {
 fn main() -> anyhow::Result<()> {
     let options = Options::parse();
     match &options.command[..] {
-        "set" | "get" => play::<memcached::Memcached>(Protocol::Memcached, "set", &options),
-        "INCR" => play::<Resp>(Protocol::Resp, "INCR", &options),
-        _ => play::<Resp>(Protocol::Resp, "SET", &options),
+        "set" | "get" => play(Protocol::Memcached, "set", &options),
+        "INCR" => play(Protocol::Resp, "INCR", &options),
+        _ => play(Protocol::Resp, "SET", &options),
     }
 }
 
 /// Stores most keys by the command `fill`, then sends the load.
-fn play<C: Codec>(protocol: Protocol, fill: &str, options: &Options) -> anyhow::Result<()> {
+fn play(protocol: Protocol, fill: &str, options: &Options) -> anyhow::Result<()> {
     let cluster = Cluster::start(&options.dir)?;
     let balancer = (protocol == Protocol::Resp).then(|| Balancer::new(cluster.now()));
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
     let connect = |_| {
-        (
-            Connection::new(protocol, ClientAddress::Tcp(address), PortConfig::default()),
-            Arc::default(),
-        )
+        (Session::new(protocol, ClientAddress::Tcp(address), PortConfig::default()), Arc::default())
     };
-    let mut world =
-        World::<C> { cluster, balancer, clients: (0..CONNECTIONS).map(connect).collect() };
+    let mut world = World {
+        protocol,
+        errors: ErrorStats::default(),
+        cluster,
+        balancer,
+        clients: (0..CONNECTIONS).map(connect).collect(),
+    };
     world.send(Load::new(fill, options.value_bytes), options.pipeline, 2 * KEYS);
     world.measured(options);
     // Freeing the items would be counted, too.
@@ -84,13 +87,15 @@ impl Finish for Origin {
     }
 }
 
-struct World<C: Codec> {
+struct World {
+    protocol: Protocol,
+    errors: ErrorStats,
     cluster: Cluster,
     balancer: Option<Balancer>,
-    clients: Vec<(Connection<C>, Arc<Origin>)>,
+    clients: Vec<(Session, Arc<Origin>)>,
 }
 
-impl<C: Codec> World<C> {
+impl World {
     /// Valgrind counts from the function of this name on.
     #[inline(never)]
     fn measured(&mut self, options: &Options) {
@@ -104,9 +109,9 @@ impl<C: Codec> World<C> {
     /// In each round, all connections send a pipeline, and get its replies.
     fn send(&mut self, mut load: Load, pipeline: usize, requests: usize) {
         for _ in 0..requests.div_ceil(CONNECTIONS * pipeline) {
-            for (connection, _) in &mut self.clients {
-                let bytes = load.write(pipeline, connection.input_buffer());
-                connection.handle_input(self.cluster.now(), bytes);
+            for (session, _) in &mut self.clients {
+                let bytes = load.write(pipeline, session.connection_mut().input_buffer());
+                session.handle_input(self.cluster.now(), bytes);
             }
             let mut answered = self.poll_connections();
             while answered < CONNECTIONS * pipeline {
@@ -123,16 +128,17 @@ impl<C: Codec> World<C> {
     fn poll_connections(&mut self) -> usize {
         let now = self.cluster.now();
         let mut answered = 0;
-        for (connection, origin) in &mut self.clients {
+        for (session, origin) in &mut self.clients {
             if let Some(mut finished) = origin.0.lock().expect("no panic").take() {
-                let refusals = C::count_refusals_among(&finished.out, finished.requests.len());
+                let refusals =
+                    self.protocol.inspect(&finished.out, finished.requests.len(), &self.errors);
                 assert!(finished.complete && refusals == 0, "{:?}", finished.out);
                 answered += finished.requests.len();
                 finished.out.clear();
-                connection.handle_finished(now, finished, Delivery::Written);
+                session.handle_finished(now, finished, Delivery::Written);
             }
-            if let Step::Call(_) = connection.poll(now) {
-                let batch = connection.take_batch(now, origin.clone());
+            if let Step::Call(_) = session.poll(now) {
+                let batch = session.take_batch(now, origin.clone());
                 match &mut self.balancer {
                     Some(balancer) => balancer.call(now, batch),
                     None => self.cluster.tell_leader(Input::Client(batch)),

@@ -197,10 +197,10 @@ pub(crate) fn forwards() -> Vec<Bytes> {
     forward::encode_done(7, Left { requests: 1, keys: 2 }, &b"VALUE"[..], &mut frames[8]);
     let pace = Pace { stalled_us: 7, queued_us: 8, sync_us: 9, majority_us: 11, lossy_us: 13 };
     forward::encode_pace(pace, &mut frames[9]);
-let mut answer = forward::BatchAnswer { has_causes: true, ..Default::default() };
-let busy = model::response::Response::Refused(model::response::Refusal::Busy);
-protocol::Protocol::Resp.encode(&model::request::Request::Quit, busy, &mut answer.replies);
-answer.encode(7, &mut frames[10]);
+    let mut answer = forward::BatchAnswer { has_causes: true, ..Default::default() };
+    let busy = model::response::Response::Refused(model::response::Refusal::Busy);
+    protocol::Protocol::Resp.encode(&model::request::Request::Quit, busy, &mut answer.replies);
+    answer.encode(7, &mut frames[10]);
     frames.into_iter().map(Bytes::from).collect()
 }
 

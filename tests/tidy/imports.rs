@@ -26,7 +26,9 @@ const ORDER: &[(&str, &[&str])] = &[
         &[
             "listener",
             "task",
+            "session",
             "connection",
+            "commands",
             "config",
             "polls",
             "introspection",
@@ -96,11 +98,14 @@ const HOMES: [(&str, &str); 2] = [
 
 /// Folders whose files import each other in no circle. A file that takes a name from its `mod.rs`
 /// imports that file.
-const WITHOUT_CIRCLES: [&str; 5] = [
+const WITHOUT_CIRCLES: [&str; 8] = [
     "client/src/",
     "common/model/src/commands/",
     "common/base/src/auth/",
     "common/protocol/src/memcached/",
+    "common/protocol/src/resp/",
+    "common/frontend/src/commands/",
+    "common/frontend/src/session/",
     "common/transport/src/",
 ];
 

@@ -8,7 +8,7 @@
 //! 4. Write all replies at once.
 //!
 //! So each batch takes one read, one hand-over and one write. If the client does not take its
-//! replies, the connection reads on all the same. [`connection`] decides all that without IO, and
+//! replies, the connection reads on all the same. [`session`] decides all that without IO, and
 //! `task` runs it on a socket.
 //!
 //! The requests and the reply buffer travel with the batch and return with it. Both are used again,
@@ -27,8 +27,10 @@
 //! | `introspection` | counters, slow requests, the list of clients, and whether the node is isolated |
 //! | `polls` | requests that wait: watches, blocking commands, subscriptions and tracking |
 //! | `config` | the options, and the state that all connections share |
-//! | [`connection`] | one connection, without a socket or a clock |
-//! | `task` | runs a connection on a socket, or hands it to the next process |
+//! | [`commands`] | what a Redis client's commands leave for its later ones |
+//! | [`connection`] | the buffers of one client, and their flow control |
+//! | [`session`] | one client in its protocol, without a socket or a clock |
+//! | `task` | runs a session on a socket, or hands it to the next process |
 //! | `listener` | accepts clients |
 //!
 //! # Memory of a connection
@@ -53,13 +55,14 @@
 //! - Large requests wait for their turn in the sockets, and large answers in memory (`task/large_requests.rs`).
 //! - Some clients do not read their replies, or send half a request. While all of these together
 //!   take more memory than [`PortOptions::max_buffer_bytes`], those are cut off that have taken
-//!   longer than a second (`connection/flow.rs`).
+//!   longer than a second (`connection/mod.rs`).
 //! - Some clients never log in, or never complete their TLS handshake. They have ten seconds. If all
 //!   places are taken, the oldest of them gives way to the next client (`common/base/src/auth/unauthenticated.rs`).
 //!   Until the login, only short lines are read.
 
 mod access;
 mod batch;
+pub mod commands;
 mod config;
 pub mod connection;
 mod introspection;
@@ -67,6 +70,7 @@ mod isolation;
 mod listener;
 mod polls;
 mod rdb_source;
+pub mod session;
 mod task;
 #[cfg(test)]
 mod tests;

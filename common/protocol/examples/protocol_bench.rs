@@ -12,7 +12,7 @@ use model::operation::{ItemView, Marks, Outcome};
 use model::request::Request;
 use model::response::{Found, Hit, Response};
 use store_protocol::memcached::Memcached;
-use store_protocol::{Codec, Parsed, Replies};
+use store_protocol::{Decoder, Parsed, Replies};
 
 /// Requests that arrive together.
 const PIPELINE: usize = 64;
@@ -32,11 +32,15 @@ fn respond(request: &Request, out: &mut Replies) {
     let hit = Hit { found, share: &|| Bytes::from_static(&VALUE) };
     if request.is_write() {
         let (outcome, cas, item) = (Outcome::Stored, Some(cas), Some(hit));
-        return Memcached::encode(request, Response::Written { outcome, cas, item }, out);
+        return store_protocol::Protocol::Memcached.encode(
+            request,
+            Response::Written { outcome, cas, item },
+            out,
+        );
     }
-    Memcached::encode(request, Response::Item(hit), out);
+    store_protocol::Protocol::Memcached.encode(request, Response::Item(hit), out);
     if let Request::Get { .. } = request {
-        Memcached::encode(request, Response::End, out);
+        store_protocol::Protocol::Memcached.encode(request, Response::End, out);
     }
 }
 
@@ -72,22 +76,22 @@ fn binary(opcode: u8, extras: &[u8], value: &[u8]) -> Vec<u8> {
 /// The time for one request, in the fastest pipeline. So other work on the machine hardly counts.
 fn measure(request: &[u8]) -> Duration {
     let pipeline = request.repeat(PIPELINE);
-    let mut codec = Memcached::before_login();
-    codec.admit(DEFAULT_MAX_VALUE_BYTES);
+    let mut decoder = Memcached::before_login();
+    decoder.admit(DEFAULT_MAX_VALUE_BYTES);
     let (mut input, mut out) = (BytesMut::new(), Replies::default());
     let mut requests: Vec<Request> = Vec::new();
     let (mut fastest, began) = (Duration::MAX, Instant::now());
     while began.elapsed() < MEASURED {
         let since = Instant::now();
         input.extend_from_slice(&pipeline);
-        while let Parsed::Request(request) = codec.decode(&mut input) {
+        while let Parsed::Request(request) = decoder.decode(&mut input) {
             requests.push(request);
         }
         assert_eq!(requests.len(), PIPELINE, "all of them are understood");
         for request in &requests {
             respond(request, &mut out);
         }
-        if let Some(framing) = codec.take_framing() {
+        if let Some(framing) = decoder.take_framing() {
             Memcached::frame(&framing, 0, 0, &mut out);
         }
         requests.clear();

@@ -1,34 +1,33 @@
-//! The protocols of clients. Each is a [`Codec`] in a folder of its own, and only translates.
+//! The protocols of clients. Each has a folder of its own, and only translates between bytes and
+//! requests or responses.
 //! Pure: no IO, no clock.
 //!
-//! A new protocol needs its folder, a variant of [`Protocol`], and an arm where the port chooses the
-//! codec of a connection.
+//! A new protocol needs its folder, a variant of [`Protocol`], and a session in the crate
+//! `frontend`.
 
-mod codec;
+mod decoder;
 pub mod memcached;
-mod node;
+
 mod replies;
 pub mod resp;
 mod subscription;
 mod tracking;
 
+use base::telemetry::commands::ErrorStats;
 use bytes::Bytes;
 use model::request::{List, Request};
 use model::response::Response;
 use model::transaction::ReplyForm;
 
 use memcached::Memcached;
-use resp::Resp;
 
-pub use codec::{
-    BatchEnd, Codec, CodecState, Login, Notice, Parsed, RdbFraming, RespState, Unauthenticated,
-};
-pub use node::{ClientState, Node};
+pub use decoder::{BatchEnd, Decoder, Login, Notice, Parsed, RdbFraming, Unauthenticated};
+
 pub use replies::{ErrorCause, Mark, Relayed, Replies};
 pub use subscription::{Change, Topic};
 pub use tracking::{Invalidation, TrackingMode, TrackingOptions};
 
-/// The protocol of a batch. With it, code that is not generic reaches the batch's [`Codec`].
+/// The protocol of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Protocol {
     /// memcached's protocols: text, meta and binary. Nodes answer each other in it, too.
@@ -36,16 +35,6 @@ pub enum Protocol {
     Memcached,
     /// Redis's protocol, RESP2 and RESP3.
     Resp,
-}
-
-/// Calls a function of the codec of `$protocol`.
-macro_rules! dispatch {
-    ($protocol:expr, $function:ident($($argument:expr),*)) => {
-        match $protocol {
-            Protocol::Memcached => Memcached::$function($($argument),*),
-            Protocol::Resp => Resp::$function($($argument),*),
-        }
-    };
 }
 
 impl Protocol {
@@ -75,10 +64,54 @@ impl Protocol {
         }
     }
 
-    /// See [`Codec::encode`].
+    /// Appends a response to `request`.
     #[inline(always)]
     pub fn encode(self, request: &Request, response: Response<'_>, out: &mut Replies) {
-        dispatch!(self, encode(request, response, out));
+        match self {
+            Protocol::Memcached => Memcached::encode(request, response, out),
+            Protocol::Resp => resp::encode::encode(request, response, out),
+        }
+    }
+
+    /// The most bytes that an item with this key takes on a page of `list`. Only memcached's clients send
+    /// such lists.
+    pub fn listed_bytes(self, list: &List, key: &[u8]) -> usize {
+        Memcached::listed_bytes(list, key)
+    }
+
+    /// How many of these framed replies say that the store has failed, or that a limit is reached.
+    #[inline]
+    pub fn count_refusals(self, replies: &Replies) -> u64 {
+        match self {
+            Protocol::Memcached => Memcached::count_refusals(replies),
+            Protocol::Resp => replies.count_causes() as u64,
+        }
+    }
+
+    /// The same for the replies to so many requests. Replies without a refusal are final, so their errors
+    /// are added to `stats`, if the protocol has codes for them.
+    #[inline]
+    pub fn inspect(self, replies: &Replies, requests: usize, stats: &ErrorStats) -> u64 {
+        let refusals = self.count_refusals(replies);
+        if self == Protocol::Resp && refusals == 0 {
+            resp::scan::record_errors(replies, requests, stats);
+        }
+        refusals
+    }
+
+    /// Whether the first of these encoded replies is a refusal.
+    #[inline]
+    pub fn begins_with_refusal(self, replies: &Replies) -> bool {
+        match self {
+            Protocol::Memcached => Memcached::begins_with_refusal(replies),
+            Protocol::Resp => replies.cause_at(0).is_some(),
+        }
+    }
+
+    /// Another node has answered the first half of a request as if it were whole. Returns that answer
+    /// without its end, or `None` if it is a refusal. Only memcached's requests are halved.
+    pub fn without_end(self, relayed: &Bytes) -> Option<Bytes> {
+        Memcached::without_end(relayed)
     }
 
     /// Appends the replies of another node. If that speaks a format before 6, their texts tell the
@@ -91,20 +124,5 @@ impl Protocol {
             }
         }
         out.append(bytes);
-    }
-
-    /// See [`Codec::listed_bytes`].
-    pub fn listed_bytes(self, list: &List, key: &[u8]) -> usize {
-        dispatch!(self, listed_bytes(list, key))
-    }
-
-    /// See [`Codec::begins_with_refusal`].
-    pub fn begins_with_refusal(self, replies: &Replies) -> bool {
-        dispatch!(self, begins_with_refusal(replies))
-    }
-
-    /// See [`Codec::without_end`].
-    pub fn without_end(self, relayed: &Bytes) -> Option<Bytes> {
-        dispatch!(self, without_end(relayed))
     }
 }

@@ -267,7 +267,7 @@ impl Replies {
     }
 
     /// Empty replies for the same content in another form. They take as much memory.
-    pub(crate) fn successor(&self) -> Replies {
+    pub fn successor(&self) -> Replies {
         let text = BytesMut::with_capacity(self.text.len());
         Replies { text, own_bytes: self.own_bytes, ..Replies::default() }
     }

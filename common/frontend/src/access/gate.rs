@@ -1,4 +1,4 @@
-//! The gate between a connection's codec and the service. It lets no client pass before login, and
+//! The gate between a connection's decoder and the service. It lets no client pass before login, and
 //! lets each user do only what their rights allow.
 //!
 //! When the rules change, each gate reviews its client:
@@ -18,7 +18,7 @@ use base::auth::unauthenticated::PendingAuth;
 use model::limits::MAX_LINE_BYTES;
 use model::request::Request;
 use model::transaction::Scope;
-use protocol::{Codec, Login, Notice, Unauthenticated};
+use protocol::{Decoder, Login, Notice, Unauthenticated};
 
 use super::hashing::PasswordCheck;
 use super::in_force::Published;
@@ -164,18 +164,18 @@ impl Gate {
     ///
     /// # Errors
     /// The request is a login.
-    pub(crate) fn pass<C: Codec>(
+    pub(crate) fn pass<D: Decoder>(
         &self,
-        codec: &mut C,
+        decoder: &mut D,
         mut request: Request,
     ) -> Result<Request, Login> {
         if self.permits(&mut request) {
             return Ok(request);
         }
         if self.rights.is_some() {
-            return Ok(codec.answer(Notice::NotPermitted, request.noreply()));
+            return Ok(decoder.answer(Notice::NotPermitted, request.noreply()));
         }
-        match C::as_login(request) {
+        match D::as_login(request) {
             Unauthenticated::Login(login) => Err(login),
             Unauthenticated::Other(instead) => Ok(instead),
         }

@@ -6,40 +6,40 @@ use bytes::BytesMut;
 
 use crate::config::{INITIAL_BYTES, KEEP_BYTES};
 
-/// The codec's input, and the backlog behind it. The backlog is in chunks, so it is never moved as a
+/// The decoder's input, and the backlog behind it. The backlog is in chunks, so it is never moved as a
 /// whole, and frees its memory as it is decoded.
-pub(super) struct Inbox {
-    pub(super) input: BytesMut,
-    /// The codec has found no complete request in `input`.
-    pub(super) is_exhausted: bool,
+pub(crate) struct Inbox {
+    pub(crate) input: BytesMut,
+    /// The decoder has found no complete request in `input`.
+    pub(crate) is_exhausted: bool,
     backlog: VecDeque<BytesMut>,
     backlog_bytes: usize,
 }
 
 impl Inbox {
-    pub(super) fn new(input: BytesMut) -> Self {
+    pub(crate) fn new(input: BytesMut) -> Self {
         Inbox { is_exhausted: input.is_empty(), input, backlog: VecDeque::new(), backlog_bytes: 0 }
     }
 
     /// Whether no request can be decoded without more bytes. These then go straight to the input.
     #[inline]
-    pub(super) fn is_starved(&self) -> bool {
+    pub(crate) fn is_starved(&self) -> bool {
         self.is_exhausted && self.backlog_bytes == 0
     }
 
     #[inline]
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.input.is_empty() && self.backlog_bytes == 0
     }
 
     #[inline]
-    pub(super) fn backlog_bytes(&self) -> usize {
+    pub(crate) fn backlog_bytes(&self) -> usize {
         self.backlog_bytes
     }
 
     /// The buffer for the next bytes. A chunk of the backlog has room for some.
     #[inline]
-    pub(super) fn buffer(&mut self) -> &mut BytesMut {
+    pub(crate) fn buffer(&mut self) -> &mut BytesMut {
         if self.is_starved() {
             return &mut self.input;
         }
@@ -53,7 +53,7 @@ impl Inbox {
 
     /// Notes bytes that were appended to the [buffer](Inbox::buffer).
     #[inline]
-    pub(super) fn received(&mut self, bytes: usize) {
+    pub(crate) fn received(&mut self, bytes: usize) {
         match self.is_starved() {
             true => self.is_exhausted = false,
             false => self.backlog_bytes += bytes,
@@ -61,7 +61,7 @@ impl Inbox {
     }
 
     /// A copy of the first few kilobytes that are not decoded yet.
-    pub(super) fn peek(&self) -> BytesMut {
+    pub(crate) fn peek(&self) -> BytesMut {
         let mut copy = BytesMut::new();
         for chunk in std::iter::once(&self.input).chain(self.backlog.front()) {
             copy.extend_from_slice(&chunk[..chunk.len().min(INITIAL_BYTES - copy.len())]);
@@ -70,7 +70,7 @@ impl Inbox {
     }
 
     /// Moves the first chunk of the backlog to the input.
-    pub(super) fn refill(&mut self) {
+    pub(crate) fn refill(&mut self) {
         let Some(chunk) = self.backlog.pop_front() else { return };
         self.input.extend_from_slice(&chunk);
         self.backlog_bytes -= chunk.len();
@@ -82,7 +82,7 @@ impl Inbox {
 
     /// Gives up a large buffer, after requests of so many `bytes` were taken from it.
     #[inline]
-    pub(super) fn shrink(&mut self, bytes: usize) {
+    pub(crate) fn shrink(&mut self, bytes: usize) {
         if self.input.is_empty() && bytes.max(self.input.capacity()) > KEEP_BYTES {
             self.input = BytesMut::new();
         }

@@ -31,20 +31,22 @@ pub enum Written {
 /// A queue of whole replies. It knows nothing of requests, so a message that no request has asked
 /// for can be added between two batches.
 #[derive(Default)]
-pub(super) struct Outbox {
+pub(crate) struct Outbox {
     chunks: VecDeque<Chunk>,
     total: Size,
     /// The length of the replies that were added last.
     newest_bytes: usize,
     /// The socket has refused the last bytes.
-    pub(super) is_blocked: bool,
+    pub(crate) is_blocked: bool,
     /// Since when the first chunk is the first.
-    pub(super) since: Duration,
+    pub(crate) since: Duration,
     /// When the socket last took something.
-    pub(super) written_at: Duration,
+    pub(crate) written_at: Duration,
     probe: Probe,
     /// The number of chunks that are fences.
     fences: usize,
+    /// So many of these hold back the last reply.
+    pub(crate) fences_before_reply: usize,
 }
 
 /// How far [`Outbox::probe`] has come.
@@ -96,12 +98,12 @@ impl Size {
 
 impl Outbox {
     #[inline]
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.chunks.is_empty()
     }
 
     /// Adds the replies to so many bytes of `requests`.
-    pub(super) fn push(&mut self, now: Duration, replies: Replies, requests: usize, replaced: u64) {
+    pub(crate) fn push(&mut self, now: Duration, replies: Replies, requests: usize, replaced: u64) {
         if self.is_empty() {
             self.since = now;
             self.written_at = now;
@@ -124,7 +126,7 @@ impl Outbox {
     /// a pop. If it has closed, its system refuses that byte, the next write fails, and the element goes
     /// back. Returns the time until which the rest waits.
     #[cold]
-    pub(super) fn probe(&mut self, now: Duration) -> Option<Duration> {
+    pub(crate) fn probe(&mut self, now: Duration) -> Option<Duration> {
         let pop = self.chunks.front_mut().filter(|first| first.unacked.is_some())?;
         self.probe = match self.probe {
             Probe::Unsent if pop.replies.len() > 1 => {
@@ -141,7 +143,7 @@ impl Outbox {
     }
 
     /// Holds back all that is added from now on.
-    pub(super) fn push_fence(&mut self, now: Duration, fence: Fence, replaced: u64) {
+    pub(crate) fn push_fence(&mut self, now: Duration, fence: Fence, replaced: u64) {
         if self.is_empty() {
             self.since = now;
             self.written_at = now;
@@ -151,19 +153,20 @@ impl Outbox {
     }
 
     #[inline]
-    pub(super) fn fences(&self) -> usize {
+    pub(crate) fn fences(&self) -> usize {
         self.fences
     }
 
     /// The first fence, with its position.
-    pub(super) fn first_fence(&self) -> Option<(usize, Fence)> {
+    pub(crate) fn first_fence(&self) -> Option<(usize, Fence)> {
         let fences = self.chunks.iter().enumerate().filter_map(|(at, it)| Some((at, it.fence?)));
         fences.rev().nth(self.fences.checked_sub(1)?)
     }
 
     /// Replaces the fence at this position by its invalidations.
-    pub(super) fn open_fence(&mut self, at: usize, invalidations: BytesMut) {
+    pub(crate) fn open_fence(&mut self, at: usize, invalidations: BytesMut) {
         self.fences -= 1;
+        self.fences_before_reply = self.fences_before_reply.saturating_sub(1);
         let bytes = invalidations.len();
         if bytes == 0 {
             self.chunks.remove(at);
@@ -177,7 +180,7 @@ impl Outbox {
     }
 
     /// Notes that the last reply is that of a pop.
-    pub(super) fn ack_when_written(&mut self, unacked: Unacked) {
+    pub(crate) fn ack_when_written(&mut self, unacked: Unacked) {
         if let Some(last) = self.chunks.back_mut() {
             last.unacked = Some(unacked);
         }
@@ -185,7 +188,7 @@ impl Outbox {
 
     /// Adds messages. They join the last chunk, so that one write takes many. They count as their own
     /// requests, because no flood of them may keep a client from unsubscribing.
-    pub(super) fn push_mail(&mut self, now: Duration, mail: Mail, replaced: u64) {
+    pub(crate) fn push_mail(&mut self, now: Duration, mail: Mail, replaced: u64) {
         for piece in mail.pieces {
             if self.chunks.back().is_none_or(|last| !last.takes_more(QUANTUM_BYTES)) {
                 self.push(now, Replies::default(), 0, replaced);
@@ -208,24 +211,24 @@ impl Outbox {
         }
     }
 
-    pub(super) fn chunks(&self) -> usize {
+    pub(crate) fn chunks(&self) -> usize {
         self.chunks.len()
     }
 
     /// The length of all replies.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.total.replies
     }
 
     #[inline]
-    pub(super) fn first(&mut self) -> Option<&mut Replies> {
+    pub(crate) fn first(&mut self) -> Option<&mut Replies> {
         let first = self.chunks.front_mut()?;
         let waits = first.fence.is_some() || matches!(self.probe, Probe::WaitsUntil(_));
         (!waits).then_some(&mut first.replies)
     }
 
     /// Notes a turn of writing. Returns the length of the first chunk and its time, once it has left.
-    pub(super) fn written(&mut self, now: Duration, how: Written) -> Option<(usize, Duration)> {
+    pub(crate) fn written(&mut self, now: Duration, how: Written) -> Option<(usize, Duration)> {
         self.is_blocked = how == Written::Blocked;
         self.written_at = now;
         if how != Written::All {
@@ -242,17 +245,17 @@ impl Outbox {
     }
 
     /// By how many bytes the replies are longer than their requests.
-    pub(super) fn growth(&self) -> usize {
+    pub(crate) fn growth(&self) -> usize {
         self.total.replies.saturating_sub(self.total.requests)
     }
 
     /// The length without the newest replies, which the limits for one reply bound.
-    pub(super) fn earlier_bytes(&self) -> usize {
+    pub(crate) fn earlier_bytes(&self) -> usize {
         self.total.replies.saturating_sub(self.newest_bytes)
     }
 
     /// An upper bound for the memory. Values count once the keystore may have `replaced` them.
-    pub(super) fn held_bytes(&self, replaced: u64) -> usize {
+    pub(crate) fn held_bytes(&self, replaced: u64) -> usize {
         let Some(first) = self.chunks.front() else { return 0 };
         let dropped = replaced.wrapping_sub(first.replaced) as usize;
         self.total.own + dropped.min(self.total.replies.saturating_sub(self.total.own))

@@ -2,6 +2,7 @@
 //! command for data does not do.
 
 use std::os::fd::{AsRawFd, RawFd};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, Weak};
 use std::task::Waker;
@@ -10,12 +11,50 @@ use std::time::Duration;
 use base::os::sync::locked;
 use bytes::Bytes;
 use model::transaction::Scope;
-use protocol::{ClientState, Invalidation, TrackingMode};
+use protocol::{Invalidation, TrackingMode, TrackingOptions};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::access::ClientAddress;
+
+/// What a client has chosen for its connection.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct ClientState {
+    /// Its name.
+    pub(crate) name: Bytes,
+    /// The name of its library.
+    pub(crate) library: Bytes,
+    /// The version of that.
+    pub(crate) library_version: Bytes,
+    /// The version of RESP. 0 if the client has not spoken it.
+    pub(crate) resp: u8,
+    /// The selected database.
+    pub(crate) db: u8,
+    /// Whether it has chosen `CLIENT NO-TOUCH`.
+    pub(crate) peeks: bool,
+    /// The number of keys that it watches.
+    pub(crate) watched: usize,
+    /// The number of commands since `MULTI`.
+    pub(crate) queued: Option<usize>,
+    /// The memory for `MULTI` and `WATCH`.
+    pub(crate) queued_bytes: usize,
+    /// Whether it has sent `MONITOR`.
+    pub(crate) is_monitor: bool,
+    /// The numbers of its channels, patterns and shard channels.
+    pub(crate) subscriptions: [usize; 3],
+    /// Set while it tracks keys.
+    pub(crate) tracking: Option<Arc<TrackingOptions>>,
+    /// Whether the connection to which it redirects invalidations is gone.
+    pub(crate) has_broken_redirect: bool,
+}
+
+impl ClientState {
+    /// Whether it has any subscription.
+    pub(crate) fn is_subscribed(&self) -> bool {
+        self.subscriptions != [0; 3]
+    }
+}
 
 /// Reports a connection's last activity, from state that each batch updates anyway.
 pub(crate) trait Active: Send + Sync {

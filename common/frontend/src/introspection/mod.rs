@@ -18,7 +18,7 @@ pub mod stats;
 pub mod usage;
 
 pub use crate::isolation::{Isolation, Reach};
-pub(crate) use client::{Active, Client, Load};
+pub(crate) use client::{Active, Client, ClientState, Load};
 pub use counters::Counters;
 pub(crate) use node::Registration;
 pub use node::ShardSource;

@@ -98,6 +98,12 @@ impl Monitors {
         monitor.bytes = 0;
         Some(std::mem::take(&mut monitor.lines))
     }
+
+    /// Whether `client` is a monitor, with the user that it had then.
+    pub(super) fn has_same_user(&self, client: &Client) -> bool {
+        let user = client.user();
+        locked(&self.by_id).get(&client.id).is_some_and(|monitor| monitor.user == user)
+    }
 }
 
 impl Monitor {

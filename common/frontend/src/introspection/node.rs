@@ -10,11 +10,12 @@ use base::os::usage::processor_times;
 use bytes::Bytes;
 use model::commands::{NO_PERMISSION, Spec, help};
 use model::transaction::{Reply, Scope};
+use protocol::Invalidation;
 use protocol::resp::{CLUSTER_DISABLED, Shard};
-use protocol::{ClientState, Invalidation, Node};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
+use super::client::ClientState;
 use super::client::{Client, Details};
 use super::counters::Counters;
 use super::slow_log::histograms;
@@ -26,7 +27,7 @@ pub trait ShardSource: Debug + Send + Sync {
     fn shard(&self) -> Shard;
 }
 
-/// The port as the [`Node`] of one connection. The client is listed until it is dropped.
+/// The port as one session sees it. The client is listed until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Registration {
     pub(crate) client: Arc<Client>,
@@ -69,37 +70,23 @@ impl Registration {
         true
     }
 
-    /// The lines that wait for this monitor. `None` if its user or its rights have changed.
-    pub(crate) fn take_monitored(&self) -> Option<Vec<Bytes>> {
-        self.counters.monitors.take(&self.client)
-    }
-}
-
-impl Drop for Registration {
-    fn drop(&mut self) {
-        self.counters.connections.remove(&self.client);
-        self.stop_monitoring();
-    }
-}
-
-impl Node for Registration {
-    fn client_id(&self) -> u64 {
-        self.client.id
-    }
-
-    fn knows_users(&self) -> bool {
+    /// Whether the cluster's users are known. Until then, anybody may seem to have all rights.
+    pub(crate) fn knows_users(&self) -> bool {
         self.access.is_confirmed()
     }
 
-    fn is_cluster_enabled(&self) -> bool {
+    /// Whether it answers `CLUSTER`.
+    pub(crate) fn is_cluster_enabled(&self) -> bool {
         self.access.is_cluster_enabled()
     }
 
-    fn show(&self, state: ClientState) {
+    /// Takes what other clients may see of the connection.
+    pub(crate) fn show(&self, state: ClientState) {
         self.client.details().state = state;
     }
 
-    fn answer(&self, spec: &Spec, arguments: &[&[u8]]) -> Reply {
+    /// Runs a subcommand whose verb is [`Node`](model::commands::Verb::Node), with its arguments.
+    pub(crate) fn answer(&self, spec: &Spec, arguments: &[&[u8]]) -> Reply {
         let Counters { connections: clients, slow_requests: slow, commands, .. } = &*self.counters;
         let user = self.client.user();
         let answer = match spec.name {
@@ -134,32 +121,59 @@ impl Node for Registration {
         answer.unwrap_or_else(|error| error)
     }
 
-    fn is_monitored(&self) -> Arc<AtomicBool> {
+    /// A flag that is set while the node has monitors.
+    pub(crate) fn is_monitored(&self) -> Arc<AtomicBool> {
         self.counters.monitors.exist.clone()
     }
 
-    fn show_command(&self, db: u8, words: &mut dyn ExactSizeIterator<Item = &[u8]>) {
+    /// Shows a command of this connection to them.
+    pub(crate) fn show_command(&self, db: u8, words: &mut dyn ExactSizeIterator<Item = &[u8]>) {
         self.counters.monitors.show(&self.client, db, words);
     }
 
-    fn start_monitoring(&self) -> Result<(), Reply> {
+    /// Makes this connection a monitor.
+    ///
+    /// # Errors
+    /// The node has too many.
+    pub(crate) fn start_monitoring(&self) -> Result<(), Reply> {
         self.counters.monitors.add(&self.client)
     }
 
-    fn stop_monitoring(&self) {
+    /// Makes it an ordinary connection again.
+    pub(crate) fn stop_monitoring(&self) {
         self.counters.monitors.remove(&self.client);
     }
 
-    fn may_redirect_to(&self, id: u64) -> bool {
+    /// Whether there is a connection with this id, and this one may send it invalidations.
+    pub(crate) fn may_redirect_to(&self, id: u64) -> bool {
         self.counters.connections.within_reach(&self.client.user(), id).is_some()
     }
 
-    fn needs_server(&self, sections: &[&[u8]]) -> bool {
+    /// Whether these sections of `INFO` have any field that only a server knows.
+    pub(crate) fn needs_server(&self, sections: &[&[u8]]) -> bool {
         needs_server(sections)
     }
 
-    fn complete_info(&self, sections: &[&[u8]], of_server: &str) -> String {
+    /// Puts the node's own fields into what a server has answered to `INFO`.
+    pub(crate) fn complete_info(&self, sections: &[&[u8]], of_server: &str) -> String {
         complete_info(&self.counters, sections, of_server)
+    }
+
+    /// Whether this monitor still has the user and the rights with which it began.
+    pub(crate) fn is_same_monitor(&self) -> bool {
+        self.counters.monitors.has_same_user(&self.client)
+    }
+
+    /// The lines that wait for this monitor.
+    pub(crate) fn take_monitored(&self) -> Vec<Bytes> {
+        self.counters.monitors.take(&self.client).unwrap_or_default()
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        self.counters.connections.remove(&self.client);
+        self.stop_monitoring();
     }
 }
 

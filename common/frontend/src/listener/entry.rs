@@ -9,9 +9,7 @@ use base::telemetry::audit;
 use bytes::BytesMut;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use protocol::memcached::Memcached;
-use protocol::resp::Resp;
-use protocol::{Codec, CodecState, Protocol};
+use protocol::Protocol;
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio_util::sync::CancellationToken;
@@ -19,8 +17,8 @@ use tokio_util::sync::CancellationToken;
 use crate::access::{ClientAddress, Gate, TlsSession};
 use crate::batch::Service;
 use crate::config::{INITIAL_BYTES, PortConfig};
-use crate::connection::{Connection, Resumed};
 use crate::introspection::{Counters, Registration};
+use crate::session::{Resumed, Session};
 use crate::task::{Arrival, LargeRequests, Reader, ReplySide, RequestSide, Task};
 
 /// After this time without a packet, the system asks whether the client's machine is still there. With
@@ -41,7 +39,7 @@ struct Entered {
 }
 
 impl Entered {
-    fn serve<C: Codec>(
+    fn serve(
         self,
         reader: Option<Reader>,
         config: PortConfig,
@@ -51,18 +49,19 @@ impl Entered {
     ) -> impl Future<Output = bool> {
         let Entered { protocol, registration, read, write, session, gate, input, resumed } = self;
         let client = registration.client.origin();
-        let link = ReplySide::<C>::new(
+        let link = ReplySide::new(
+            protocol,
             write,
             registration.client.clone(),
             session,
             config.counters.clone(),
         );
-        let mut connection = Connection::admitted(protocol, client, gate, input, config);
-        connection.register(registration);
+        let mut admitted = Session::admitted(protocol, client, gate, input, config);
+        admitted.register(registration);
         if let Some(resumed) = resumed {
-            connection.resume(*resumed);
+            admitted.resume(*resumed);
         }
-        Box::new(Task::new((read, reader), link, connection, large, service)).serve(shutdown)
+        Box::new(Task::new((read, reader), link, admitted, large, service)).serve(shutdown)
     }
 }
 
@@ -113,12 +112,7 @@ pub(super) async fn serve_one(
     let entering = enter((socket, arrival), pending_auth, &mut config, &shutdown);
     let Some(entered) = reader.during(is_trusted, entering).await else { return };
     let reader = Some(reader).filter(|_| entered.protocol == Protocol::Resp);
-    let ends_process = match entered.protocol {
-        Protocol::Memcached => {
-            entered.serve::<Memcached>(reader, config, large, service, shutdown).await
-        }
-        Protocol::Resp => entered.serve::<Resp>(reader, config, large, service, shutdown).await,
-    };
+    let ends_process = entered.serve(reader, config, large, service, shutdown).await;
     if ends_process {
         audit::note("client", client, "shutdown");
         // The program ends as with any other SIGTERM. The call cannot fail.
@@ -182,9 +176,8 @@ async fn enter(
     config.counters.bytes_read.add(input.len() as u64);
     let session = session.map(Arc::new);
     let mut read = RequestSide::new(read, session.clone(), config.counters.clone());
-    let protocol = match resumed.as_ref().map(|resumed| &resumed.codec) {
-        Some(CodecState::Memcached) => Some(Protocol::Memcached),
-        Some(CodecState::Resp(_)) => Some(Protocol::Resp),
+    let protocol = match &resumed {
+        Some(resumed) => Some(resumed.protocol()),
         None => tokio::select! {
             biased;
             protocol = read.protocol(&mut input, gate.is_open()) => protocol,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use base::auth::unauthenticated::{PendingAuth, UnauthenticatedTasks};
 use base::os::handover;
 use bytes::BytesMut;
-use protocol::resp::{Sentinel, SentinelStep, SentinelView};
+use protocol::resp::SentinelView;
 use protocol::{Login, Notice};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::tcp::OwnedWriteHalf;
@@ -18,8 +18,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{ENTER_WITHIN, OverLimit, pause};
 use crate::access::{BACKLOG, ClientAddress, Gate, Review, TlsSession};
+use crate::commands::{Sentinel, SentinelStep};
 use crate::config::PortConfig;
-use crate::connection::{FAILED_LOGIN_PAUSE, LAST_CALL};
+use crate::session::{FAILED_LOGIN_PAUSE, LAST_CALL};
 use crate::task::{QUIET, RequestSide};
 
 /// What a sentinel says. Its clients wait while that is `None`.

@@ -1,4 +1,4 @@
-//! The task that runs a [`Connection`] on a socket. It decides nothing about the client: it does the
+//! The task that runs a [`Session`] on a socket. It decides nothing about the client: it does the
 //! IO, keeps the time, and waits for the connection's turn among the others.
 
 mod arrival;
@@ -17,16 +17,17 @@ use std::time::Duration;
 use base::os::handover;
 use model::limits::SMALL_BYTES;
 use model::transaction::Transaction;
-use protocol::{Codec, Replies};
+use protocol::Replies;
 use tokio::time::Sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::access::LINGER;
 use crate::batch::Service;
 use crate::config::KEEP_BYTES;
-use crate::connection::{Connection, Ending, Step};
+use crate::connection::{Ending, Step};
 use crate::introspection::Load;
 use crate::polls::{Asked, LastRead, Watcher};
+use crate::session::{RedisSession, Session};
 use large_requests::Permit;
 use publish_order::PublishOrder;
 
@@ -71,12 +72,12 @@ enum Break {
 }
 
 /// A connection with its devices.
-pub(crate) struct Task<C: Codec> {
-    connection: Connection<C>,
+pub(crate) struct Task {
+    session: Session,
     client: RequestSide,
     /// `None` in a protocol without channels.
     order: Option<PublishOrder>,
-    link: Arc<ReplySide<C>>,
+    link: Arc<ReplySide>,
     service: Arc<dyn Service>,
     large: Arc<LargeRequests>,
     is_on_worker: bool,
@@ -101,16 +102,16 @@ pub(crate) struct Task<C: Codec> {
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl<C: Codec> Task<C> {
+impl Task {
     pub(crate) fn new(
         (client, reader): (RequestSide, Option<Reader>),
-        link: ReplySide<C>,
-        connection: Connection<C>,
+        link: ReplySide,
+        session: Session,
         large: Arc<LargeRequests>,
         service: Arc<dyn Service>,
     ) -> Self {
         Task {
-            connection,
+            session,
             client,
             order: reader.map(PublishOrder::new),
             link: Arc::new(link),
@@ -138,10 +139,10 @@ impl<C: Codec> Task<C> {
     /// wants it.
     pub(crate) async fn serve(mut self: Box<Self>, shutdown: CancellationToken) -> bool {
         let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
-        self.connection.set_waker(waker.clone());
+        self.session.set_waker(waker.clone());
         self.order.iter().for_each(|order| order.reader.set_waker(&waker));
-        self.link.client().set_task(Arc::<ReplySide<C>>::downgrade(&self.link), waker.clone());
-        let _subscription = self.connection.config.access.subscribe(waker);
+        self.link.client().set_task(Arc::<ReplySide>::downgrade(&self.link), waker.clone());
+        let _subscription = self.session.connection().config.access.subscribe(waker);
         let mut stopped = pin!(shutdown.cancelled());
         let ending = loop {
             let turn = poll_fn(|cx| {
@@ -149,9 +150,9 @@ impl<C: Codec> Task<C> {
                 self.order.iter_mut().for_each(|order| order.reader.begin());
                 if stopped.as_mut().poll(cx).is_ready() {
                     match self.link.client().is_killed() {
-                        true => self.connection.handle_kill(now),
-                        false if self.connection.config.drains => self.drain(cx, now),
-                        false => self.connection.handle_stop(now),
+                        true => self.session.connection_mut().handle_kill(now),
+                        false if self.session.connection().config.drains => self.drain(cx, now),
+                        false => self.session.connection_mut().handle_stop(now),
                     }
                 }
                 let turn = self.turn(cx, now);
@@ -162,7 +163,7 @@ impl<C: Codec> Task<C> {
                 Break::Yield(_permit) => tokio::task::yield_now().await,
                 Break::Decode => {
                     let decoded = tokio::task::spawn_blocking(move || {
-                        self.connection.decode();
+                        self.session.decode();
                         self
                     });
                     let Ok(back) = decoded.await else { return false };
@@ -172,9 +173,9 @@ impl<C: Codec> Task<C> {
             }
         };
         self.log(ending);
-        let ends_process = self.connection.ends_process();
-        let moved = self.connection.take_moved();
-        let was_busy = self.connection.was_busy_in_drain();
+        let ends_process = self.session.ends_process();
+        let moved = self.session.take_moved();
+        let was_busy = self.session.connection().was_busy_in_drain();
         let (mut client, link) = self.into_socket();
         if let Some((resumed, input)) = moved {
             let known =
@@ -195,33 +196,38 @@ impl<C: Codec> Task<C> {
 
     #[cold]
     fn drain(&mut self, cx: &mut Context<'_>, now: Duration) {
-        self.connection.handle_drain(now, handover::has_successor() && !self.client.has_tls());
+        self.session
+            .connection_mut()
+            .handle_drain(now, handover::has_successor() && !self.client.has_tls());
         // Read before checking for silence: bytes may be waiting in the socket.
         let _ = self.read(cx, now);
     }
 
     /// Drops the connection and all permits.
-    fn into_socket(self) -> (RequestSide, Arc<ReplySide<C>>) {
+    fn into_socket(self) -> (RequestSide, Arc<ReplySide>) {
         (self.client, self.link)
     }
 
     fn turn(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<Break> {
         for _ in 0..STEPS_PER_TURN {
-            if self.connection.is_batch_out() {
+            if self.session.is_batch_out() {
                 self.take_back(cx, now);
             }
             if self.read_permit.is_some() {
-                self.connection.handle_permit(self.large.has_waiting_readers());
+                self.session.connection_mut().handle_permit(self.large.has_waiting_readers());
             }
-            let step = self.connection.poll(now);
-            if (self.connection.has_load() || self.load.is_some()) && self.show_load(now) {
+            let step = self.session.poll(now);
+            if (self.session.connection().has_load() || self.load.is_some()) && self.show_load(now)
+            {
                 continue;
             }
             if self.order.as_ref().is_some_and(PublishOrder::is_awaited) && self.read_now(cx, now) {
                 continue;
             }
             self.cancel_all_but(step);
-            if (step == Step::Ask || self.connection.is_subscribed()) && !self.has_short_keepalive {
+            if (step == Step::Ask || self.session.redis().is_some_and(RedisSession::is_subscribed))
+                && !self.has_short_keepalive
+            {
                 self.has_short_keepalive = true;
                 self.client.shorten_keepalive();
             }
@@ -242,7 +248,7 @@ impl<C: Codec> Task<C> {
             }
             // In this order, so that no pop begins for a client whose close has arrived.
             if self.read(cx, now).is_pending() && self.receive_answer(cx, now).is_pending() {
-                let Some(at) = self.connection.timeout() else { return Poll::Pending };
+                let Some(at) = self.session.connection().timeout() else { return Poll::Pending };
                 ready!(self.sleep_until(cx, at));
                 break;
             }
@@ -253,7 +259,7 @@ impl<C: Codec> Task<C> {
     /// Updates the list of clients. Returns true if another client has unblocked this one.
     #[inline(never)]
     fn show_load(&mut self, now: Duration) -> bool {
-        let load = self.connection.load();
+        let load = self.session.connection().load(self.session.is_waiting());
         if load != self.load.unwrap_or_default() {
             self.link.client().set_load(load);
             self.load = Some(load).filter(|load| *load != Load::default());
@@ -262,17 +268,19 @@ impl<C: Codec> Task<C> {
         let Some(as_error) = order else { return false };
         self.watch.0 = None;
         self.load = Some(Load { is_blocked: false, ..load });
-        self.connection.handle_unblock(now, as_error);
+        if let Some(redis) = self.session.redis_mut() {
+            redis.handle_unblock(now, as_error);
+        }
         true
     }
 
     /// Reads for the sake of publishers that wait for this client. Returns whether there was something.
     #[cold]
     fn read_now(&mut self, cx: &mut Context<'_>, now: Duration) -> bool {
-        let reads_soon = self.connection.reads_soon();
+        let reads_soon = self.session.redis().is_some_and(RedisSession::reads_soon);
         let has_read = reads_soon && self.read(cx, now).is_ready();
         if has_read {
-            self.connection.poll(now);
+            self.session.poll(now);
         }
         self.order.iter_mut().for_each(|order| order.release(reads_soon && !has_read));
         has_read
@@ -287,20 +295,25 @@ impl<C: Codec> Task<C> {
 
     #[inline]
     fn call(&mut self, cx: &mut Context<'_>, now: Duration, bytes: usize) -> Poll<()> {
-        if let Some(order) = self.order.as_mut().filter(|it| it.holds(&self.connection)) {
-            return order.await_others(cx, &mut self.connection);
+        if let Some(order) = self.order.as_mut().filter(|it| it.holds(&self.session)) {
+            return order.await_others(cx, &mut self.session);
         }
         if bytes > SMALL_BYTES {
             self.call_permit = ready!(self.to_call.poll(cx, || self.large.to_call(bytes)));
         }
         self.watch.0 = None;
         self.order.iter_mut().for_each(PublishOrder::handle_sent);
-        let is_counted = self.connection.is_repeating();
-        let batch = self.connection.take_batch(now, self.link.clone());
+        let is_counted = self.session.redis().is_some_and(RedisSession::is_repeating);
+        let batch = self.session.take_batch(now, self.link.clone());
         let requests =
             if is_counted { 0 } else { batch.requests.len() + batch.rest.requests.len() };
-        let may_write = self.connection.may_write_at_once();
-        self.link.begins(requests, self.connection.tally(), now, may_write);
+        let may_write = self.session.may_write_at_once();
+        self.link.begins(
+            requests,
+            self.session.redis_mut().map(RedisSession::tally),
+            now,
+            may_write,
+        );
         if self.is_on_worker {
             let service = Arc::clone(&self.service);
             self.batch.0 = Some(Box::pin(batch.finish_here(move |batch| service.call(batch))));
@@ -314,29 +327,29 @@ impl<C: Codec> Task<C> {
     #[inline]
     fn take_back(&mut self, cx: &mut Context<'_>, now: Duration) {
         let _ = self.batch.resume(cx);
-        let Task { connection, link, client, call_permit, read_permit, .. } = self;
+        let Task { session, link, client, call_permit, read_permit, .. } = self;
         let back = link.poll_back(cx, |cx| {
             if client.poll_ready(cx).is_ready() {
-                connection.handle_readable();
+                session.connection_mut().handle_readable();
             }
-            connection.awaits_batch() || call_permit.is_some() || read_permit.is_some()
+            session.awaits_batch() || call_permit.is_some() || read_permit.is_some()
         });
         if let Poll::Ready((finished, delivery)) = back {
             // However slowly the client reads the answer, others may go on.
             self.call_permit = None;
             self.read_permit = None;
-            self.connection.handle_finished(now, finished, delivery);
+            self.session.handle_finished(now, finished, delivery);
             // The batch may have been a `CLIENT KILL` of its own client.
             if self.link.client().is_killed() {
-                self.connection.handle_kill(now);
+                self.session.connection_mut().handle_kill(now);
             }
         }
     }
 
     #[cold]
     fn watch(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<()> {
-        self.link.begins_waiting(self.connection.tally(), now);
-        let transaction = self.connection.watch().expect("the step says so");
+        self.link.begins_waiting(self.session.redis_mut().map(RedisSession::tally), now);
+        let transaction = self.session.watch().expect("the step says so");
         if let Some(last) = self.watched.replace(transaction.clone()) {
             let has_other_keys = last.scope.prefix != transaction.scope.prefix;
             self.last_read.take_if(|_| has_other_keys);
@@ -346,22 +359,26 @@ impl<C: Codec> Task<C> {
         let (out, last_read) = ready!(self.watch.poll(cx, || {
             Watcher::new(
                 self.service.clone(),
-                (self.connection.config.answer_within, self.connection.max_pause()),
+                (
+                    self.session.connection().config.answer_within,
+                    self.session.redis().and_then(RedisSession::max_pause),
+                ),
                 self.last_read.take(),
             )
             .answer(transaction.clone())
         }));
         self.last_read = last_read;
-        self.connection.handle_watched(now, out);
+        self.session.handle_watched(now, out);
         Poll::Ready(())
     }
 
     fn ask(&mut self, now: Duration) -> Poll<()> {
-        self.link.begins_waiting(self.connection.tally(), now);
+        self.link.begins_waiting(self.session.redis_mut().map(RedisSession::tally), now);
         self.read_permit = None;
-        let call = self.connection.take_call().expect("the step says so");
+        let call = self.session.take_call().expect("the step says so");
         let wants_answer = call.wants_answer();
-        let answer = Asked::submit(call, &*self.service, self.connection.config.answer_within);
+        let answer =
+            Asked::submit(call, &*self.service, self.session.connection().config.answer_within);
         if wants_answer {
             self.answer = Some(answer);
         }
@@ -372,26 +389,26 @@ impl<C: Codec> Task<C> {
     fn receive_answer(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<()> {
         let Some(asked) = &mut self.answer else { return Poll::Pending };
         if let Some(receipt) = asked.poll_receipt(cx) {
-            self.connection.handle_receipt(&receipt);
+            self.session.handle_receipt(&receipt);
             return Poll::Ready(());
         }
         let finished = ready!(Pin::new(&mut asked.answer).poll(cx));
         self.answer = None;
-        self.connection.handle_answer(now, finished);
+        self.session.handle_answer(now, finished);
         Poll::Ready(())
     }
 
     #[cold]
     fn hash(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let Some(check) = self.connection.password_check() else { return Poll::Ready(()) };
+        let Some(check) = self.session.password_check() else { return Poll::Ready(()) };
         self.hash.poll(cx, || check.run_in_turn())
     }
 
     /// Writes one quantum. Returns the permit that a large one has needed.
     #[inline]
     fn write(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<Option<Permit>> {
-        let is_blocked = self.connection.is_blocked();
-        let Some(out) = self.connection.output() else {
+        let is_blocked = self.session.connection().is_blocked();
+        let Some(out) = self.session.output() else {
             self.to_write.0 = None;
             return Poll::Pending;
         };
@@ -405,8 +422,8 @@ impl<C: Codec> Task<C> {
             _ => ready!(self.to_write.poll(cx, || self.large.to_write())),
         };
         match self.link.write_quantum(out) {
-            Ok(how) => self.connection.handle_written(now, how),
-            Err(_) => self.connection.handle_broken(),
+            Ok(how) => self.session.connection_mut().handle_written(now, how),
+            Err(_) => self.session.handle_broken(),
         }
         Poll::Ready(permit)
     }
@@ -414,21 +431,21 @@ impl<C: Codec> Task<C> {
     /// Reads once, if the connection wants that. A large value first waits for its permit.
     #[inline]
     fn read(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<()> {
-        if !self.connection.wants_input() {
+        if !self.session.wants_input() {
             self.to_read.0 = None;
             return Poll::Pending;
         }
-        let missing = self.connection.missing_bytes();
-        let is_trusted = !self.connection.awaits_login();
-        let buffer = self.connection.input_buffer();
+        let missing = self.session.missing_bytes();
+        let is_trusted = self.session.connection().is_trusted;
+        let buffer = self.session.connection_mut().input_buffer();
         if let Some(missing) = missing.filter(|it| *it > KEEP_BYTES && self.read_permit.is_none()) {
             let bytes = buffer.len() + missing;
             self.read_permit = ready!(self.to_read.poll(cx, || self.large.to_read(bytes)));
             return Poll::Ready(());
         }
         match ready!(self.client.poll_read(cx, buffer, missing != Some(0), is_trusted)) {
-            Ok(bytes) => self.connection.handle_input(now, bytes),
-            Err(_) => self.connection.handle_broken(),
+            Ok(bytes) => self.session.handle_input(now, bytes),
+            Err(_) => self.session.handle_broken(),
         }
         Poll::Ready(())
     }
@@ -454,14 +471,14 @@ impl<C: Codec> Task<C> {
                 %client,
                 "closed a connection whose client does not read: its waiting requests and replies \
                  exceed {} MiB. Send shorter pipelines, or read while sending",
-                self.connection.config.max_pipeline_bytes >> 20
+                self.session.connection().config.max_pipeline_bytes >> 20
             ),
             Ending::OverPortsBound => tracing::warn!(
                 %client,
-                held_bytes = self.connection.held_bytes(),
+                held_bytes = self.session.connection().held_bytes(),
                 "closed the connection of a slow client: unread replies and waiting requests of all \
                  clients exceed {} MiB. Raise --client-buffers if there is memory for more",
-                self.connection.config.max_buffer_bytes >> 20
+                self.session.connection().config.max_buffer_bytes >> 20
             ),
         }
     }

@@ -13,11 +13,10 @@ use std::time::Duration;
 use base::os::sync::locked;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Token};
-use protocol::Codec;
 use tokio::sync::oneshot;
 
 use super::Awaited;
-use crate::connection::Connection;
+use crate::session::{RedisSession, Session};
 
 /// A connection's part in the [sweeps](self) of its port.
 pub(super) struct PublishOrder {
@@ -34,25 +33,21 @@ impl PublishOrder {
 
     /// Whether the next batch must [wait](PublishOrder::await_others) first.
     #[inline]
-    pub(super) fn holds<C: Codec>(&self, connection: &Connection<C>) -> bool {
-        !self.has_waited && connection.follows_unread()
+    pub(super) fn holds(&self, session: &Session) -> bool {
+        !self.has_waited && session.redis().is_some_and(RedisSession::follows_unread)
     }
 
     /// Only a thread that is stuck makes this take long. It then ends after the time of a request.
     #[inline(never)]
-    pub(super) fn await_others<C: Codec>(
-        &mut self,
-        cx: &mut Context<'_>,
-        connection: &mut Connection<C>,
-    ) -> Poll<()> {
+    pub(super) fn await_others(&mut self, cx: &mut Context<'_>, session: &mut Session) -> Poll<()> {
         if self.others.0.is_some() {
             ready!(self.others.resume(cx));
         } else if let Some(done) = self.reader.await_others() {
-            let done = tokio::time::timeout(connection.config.answer_within, done);
+            let done = tokio::time::timeout(session.connection().config.answer_within, done);
             ready!(self.others.poll(cx, || async { drop(done.await) }));
         }
         self.has_waited = true;
-        connection.handle_others_read();
+        session.redis_mut().into_iter().for_each(RedisSession::handle_others_read);
         Poll::Ready(())
     }
 

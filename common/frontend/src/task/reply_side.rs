@@ -1,7 +1,7 @@
 //! The half of a socket to which a connection and its finished batches write.
 
 use std::io::{self, IoSlice};
-use std::marker::PhantomData;
+
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -10,15 +10,17 @@ use base::os::sync::locked;
 use base::telemetry::commands::Tally;
 use bytes::{Buf, BytesMut};
 use model::request::Request;
-use protocol::{Codec, Replies};
+use protocol::memcached::Memcached;
+use protocol::{Protocol, Replies};
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::time::Instant;
 
 use crate::access::{LINGER, TlsSession};
 use crate::batch::{Finish, Finished};
 use crate::config::{INITIAL_BYTES, KEEP_BYTES, QUANTUM_BYTES};
-use crate::connection::{Delivery, Written};
+use crate::connection::Written;
 use crate::introspection::{Active, Client, Counters, Sender};
+use crate::session::Delivery;
 
 /// The most pieces in one write.
 const PIECES: usize = 32;
@@ -32,7 +34,7 @@ const PIECES: usize = 32;
 ///
 /// Two writers never meet. The service has at most one batch of a connection, and that writes only if
 /// the task had nothing left to write when it began.
-pub(crate) struct ReplySide<C> {
+pub(crate) struct ReplySide {
     socket: OwnedWriteHalf,
     client: Arc<Client>,
     /// Encrypts the replies, if the port speaks TLS.
@@ -40,7 +42,7 @@ pub(crate) struct ReplySide<C> {
     counters: Arc<Counters>,
     opened: Instant,
     slot: Mutex<Slot>,
-    codec: PhantomData<C>,
+    protocol: Protocol,
 }
 
 struct Tls {
@@ -67,8 +69,9 @@ struct Slot {
     began: Duration,
 }
 
-impl<C> ReplySide<C> {
+impl ReplySide {
     pub(crate) fn new(
+        protocol: Protocol,
         socket: OwnedWriteHalf,
         client: Arc<Client>,
         tls: Option<Arc<TlsSession>>,
@@ -82,7 +85,7 @@ impl<C> ReplySide<C> {
             counters,
             opened: Instant::now(),
             slot: Mutex::default(),
-            codec: PhantomData,
+            protocol,
         }
     }
 
@@ -245,14 +248,14 @@ impl<C> ReplySide<C> {
     }
 }
 
-impl<C: Codec> Active for ReplySide<C> {
+impl Active for ReplySide {
     fn activity(&self) -> (Duration, Option<&'static str>) {
         let slot = locked(&self.slot);
         (self.now().saturating_sub(slot.began), slot.tally.last())
     }
 }
 
-impl<C: Codec> Finish for ReplySide<C> {
+impl Finish for ReplySide {
     fn finish(&self, mut finished: Finished) {
         // A service answers one page of a dump at a time. The next one is asked for once the client
         // has read this one, so no dump takes more memory than a page.
@@ -260,10 +263,16 @@ impl<C: Codec> Finish for ReplySide<C> {
             && list.is_dump()
             && finished.complete
         {
-            finished.rest.requests.extend(C::next_page(list, &mut finished.out).map(Request::List));
+            finished
+                .rest
+                .requests
+                .extend(Memcached::next_page(list, &mut finished.out).map(Request::List));
         }
-        let refusals =
-            C::inspect(&finished.out, finished.requests.len(), &self.counters.error_stats);
+        let refusals = self.protocol.inspect(
+            &finished.out,
+            finished.requests.len(),
+            &self.counters.error_stats,
+        );
         let mut slot = locked(&self.slot);
         // The task writes large replies, because it can wait for its turn. It also reports write errors.
         let writes = slot.may_write && finished.complete && finished.out.len() <= QUANTUM_BYTES;

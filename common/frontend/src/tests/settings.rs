@@ -2,34 +2,33 @@
 
 use bytes::BytesMut;
 use model::settings::{Change, ClusterSettings, MAX_ITEM_SIZE, Source};
-use protocol::memcached::Memcached;
-use protocol::resp::Resp;
-use protocol::{Codec, Protocol};
+use protocol::Protocol;
 
 use super::*;
-use crate::connection::{Connection, Step};
+use crate::connection::Step;
+use crate::session::Session;
 
-fn early<C: Codec>(protocol: Protocol, input: &str) -> (Connection<C>, PortConfig) {
+fn early(protocol: Protocol, input: &str) -> (Session, PortConfig) {
     let port = PortConfig::default();
     port.access.set_settings(&Arc::default(), false);
     let (client, gate) = (ClientAddress::Unix { uid: None, pid: None }, port.access.gate());
-    (Connection::admitted(protocol, client, gate, BytesMut::from(input), port.clone()), port)
+    (Session::admitted(protocol, client, gate, BytesMut::from(input), port.clone()), port)
 }
 
 /// The first request that the service gets, once the cluster's limit is known.
-fn under_limit<C: Codec>(protocol: Protocol, input: &str, limit: usize) -> Request {
-    let (mut connection, port) = early::<C>(protocol, input);
-    assert_eq!(connection.poll(Duration::ZERO), Step::Wait);
+fn under_limit(protocol: Protocol, input: &str, limit: usize) -> Request {
+    let (mut session, port) = early(protocol, input);
+    assert_eq!(session.poll(Duration::ZERO), Step::Wait);
     let mut settings = ClusterSettings::default();
     settings.apply(1, Change::of(Source::Options, MAX_ITEM_SIZE, Some(limit.to_string())));
     port.access.set_settings(&Arc::new(settings), true);
-    assert!(matches!(connection.poll(Duration::ZERO), Step::Call(_)));
-    connection.take_batch(Duration::ZERO, return_channel().0).requests.remove(0)
+    assert!(matches!(session.poll(Duration::ZERO), Step::Call(_)));
+    session.take_batch(Duration::ZERO, return_channel().0).requests.remove(0)
 }
 
 #[test]
 fn a_transaction_obeys_the_clusters_limit() {
-    let request = under_limit::<Resp>(Protocol::Resp, "SETRANGE a 2048 x\r\n", 2048);
+    let request = under_limit(Protocol::Resp, "SETRANGE a 2048 x\r\n", 2048);
     assert_eq!(request.transaction().unwrap().max_value_bytes, 2048);
 }
 
@@ -38,7 +37,7 @@ fn an_item_obeys_the_clusters_limit() {
     for verb in ["set", "add"] {
         for (bytes, limit) in [(3000, 2048), ((1 << 20) + 1, 2 << 20)] {
             let input = format!("{verb} a 0 0 {bytes}\r\n{}\r\n", "v".repeat(bytes));
-            let request = under_limit::<Memcached>(Protocol::Memcached, &input, limit);
+            let request = under_limit(Protocol::Memcached, &input, limit);
             let stores =
                 matches!(request, Request::Write { operation: Operation::Store { .. }, .. });
             assert_eq!(stores, bytes <= limit, "{verb} of {bytes} bytes");
@@ -48,6 +47,6 @@ fn an_item_obeys_the_clusters_limit() {
 
 #[test]
 fn a_probe_does_not_wait_for_the_limit() {
-    let (mut connection, _) = early::<Memcached>(Protocol::Memcached, "version\r\nmn\r\n");
-    assert!(matches!(connection.poll(Duration::ZERO), Step::Call(_)));
+    let (mut session, _) = early(Protocol::Memcached, "version\r\nmn\r\n");
+    assert!(matches!(session.poll(Duration::ZERO), Step::Call(_)));
 }

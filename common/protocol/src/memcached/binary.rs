@@ -29,7 +29,7 @@ use model::response::Refusal;
 
 use super::refusals::TOO_LARGE;
 use super::texts::{BAD_FORMAT, ERROR, SASL_MECHANISMS};
-use crate::codec::{Login, Parsed};
+use crate::decoder::{Login, Parsed};
 use crate::memcached::refusals::{SERVER_ERROR, line_of, refusal_of};
 use crate::memcached::status::{
     DONE, EXISTS, INTERNAL_ERROR, INVALID, NO_MEMORY, NOT_ALLOWED, NOT_FOUND, Status,
@@ -53,7 +53,7 @@ const READ_SLACK_BYTES: usize = 256;
 #[derive(Default, Debug)]
 pub(super) struct Frames {
     /// The requests whose answers are still to come.
-    asked: Vec<Asked>,
+    asked: Vec<RequestHead>,
     /// Remaining bytes of a body to skip.
     pub(super) swallow: usize,
     /// Number of bytes that the next step needs.
@@ -76,7 +76,7 @@ impl Frames {
             return Parsed::Incomplete;
         }
         let header = Header::read(input);
-        let mut asked = Asked::new(&header);
+        let mut asked = RequestHead::new(&header);
         let refused = match asked.command {
             // The lengths contradict each other, so the start of the next frame is unknown, too.
             _ if header.key().end > header.frame_bytes() => Some((ERROR, true)),
@@ -121,7 +121,7 @@ impl Frames {
     fn refuse(
         &mut self,
         header: &Header,
-        asked: Asked,
+        asked: RequestHead,
         request: Request,
         input: &mut BytesMut,
     ) -> Parsed {
@@ -132,7 +132,7 @@ impl Frames {
     }
 
     /// The requests since the last call, for their answers.
-    pub(super) fn take_asked(&mut self) -> Vec<Asked> {
+    pub(super) fn take_asked(&mut self) -> Vec<RequestHead> {
         std::mem::take(&mut self.asked)
     }
 
@@ -243,7 +243,7 @@ enum Command {
 
 /// A request that needs its answer in a frame.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Asked {
+pub struct RequestHead {
     opcode: u8,
     opaque: u32,
     /// `None` for an unknown opcode.
@@ -254,7 +254,7 @@ pub struct Asked {
     key: Option<Bytes>,
 }
 
-impl Asked {
+impl RequestHead {
     /// Whether widespread clients take an error for a miss. libmemcached does so after a get that is
     /// quiet or repeats the key. It ends quiet ones with a `Noop`.
     pub(super) fn hides_errors(&self) -> bool {
@@ -300,15 +300,15 @@ impl Asked {
             0x21 | 0x22 => (Command::LogIn, false, false),
             0x23 => (Command::GetAndTouch, false, true),
             0x24 => (Command::GetAndTouch, true, true),
-            _ => return Asked { command: None, ..Asked::as_text(header) },
+            _ => return RequestHead { command: None, ..RequestHead::as_text(header) },
         };
         let key = with_key.then(Bytes::new);
-        Asked { command: Some(command), quiet, key, ..Asked::as_text(header) }
+        RequestHead { command: Some(command), quiet, key, ..RequestHead::as_text(header) }
     }
 
     fn as_text(header: &Header) -> Self {
         let Header { opcode, opaque, .. } = *header;
-        Asked { opcode, opaque, command: None, quiet: false, key: None }
+        RequestHead { opcode, opaque, command: None, quiet: false, key: None }
     }
 }
 
@@ -408,7 +408,7 @@ pub(super) fn put_outcome(outcome: Outcome, cas: Option<u64>, out: &mut impl Buf
 }
 
 /// Takes the answers to `asked` from the front of `from`, and converts them into frames.
-pub(super) fn write_replies(asked: &[Asked], from: &mut Replies) -> Replies {
+pub(super) fn write_replies(asked: &[RequestHead], from: &mut Replies) -> Replies {
     let mut out = from.successor();
     for asked in asked {
         let mut reply = Reply { asked, out: &mut out };
@@ -447,7 +447,7 @@ fn skip(from: &mut Replies, bytes: usize) {
 }
 
 struct Reply<'a> {
-    asked: &'a Asked,
+    asked: &'a RequestHead,
     out: &'a mut Replies,
 }
 
@@ -645,7 +645,7 @@ mod tests {
     }
 
     /// The requests in `input`, which arrives in pieces of `size` bytes.
-    fn parse(input: &[u8], size: usize) -> (Vec<Request>, Vec<Asked>, bool) {
+    fn parse(input: &[u8], size: usize) -> (Vec<Request>, Vec<RequestHead>, bool) {
         let mut parser = Parser::new(MAX_VALUE_BYTES);
         let (mut buffer, mut requests) = (BytesMut::new(), Vec::new());
         for piece in input.chunks(size) {
@@ -662,7 +662,7 @@ mod tests {
         (requests, parser.take_asked().unwrap_or_default(), false)
     }
 
-    fn parse_one(input: &[u8]) -> (Request, Vec<Asked>) {
+    fn parse_one(input: &[u8]) -> (Request, Vec<RequestHead>) {
         let (mut requests, asked, _) = parse(input, input.len());
         assert_eq!((requests.len(), asked.len()), (1, 1));
         assert_eq!(parse(input, 1).0, requests, "byte by byte");

@@ -1,11 +1,11 @@
-//! memcached's protocols as a [`Codec`].
+//! memcached's protocols: the decoder of a connection, and what frames its replies.
 
 use bytes::{Buf, Bytes, BytesMut};
 use model::operation::{Operation, StoreVerb};
 use model::request::{Form, Kind, List, Request, WriteIds};
 use model::response::Response;
 
-use super::binary::{Asked, write_replies};
+use super::binary::{RequestHead, write_replies};
 use super::parse::Parser;
 use super::refusals::{SERVER_ERROR, TOO_LARGE, line_of};
 use super::texts::{
@@ -13,29 +13,21 @@ use super::texts::{
     NO_SHUTDOWN, NOT_PERMITTED, SASL_MECHANISMS, STORED, UNAUTHENTICATED,
 };
 use super::{encode, failed, list};
-use crate::codec::{Codec, CodecState, Login, Notice, Parsed, Unauthenticated};
+use crate::decoder::{Decoder, Login, Notice, Parsed, Unauthenticated};
 use crate::replies::Replies;
 
 /// The codec of a connection that speaks one of memcached's protocols. Its first byte says which.
 #[derive(Debug)]
 pub struct Memcached(Parser);
 
-impl Codec for Memcached {
-    /// The heads of the frames, in the binary protocol.
-    type Framing = Vec<Asked>;
-
-    const FAILED_LOGIN_LOGS_OUT: bool = true;
-
-    fn before_login() -> Self {
-        Memcached(Parser::before_login())
+impl Memcached {
+    /// Whether another process could go on with the same input.
+    pub fn can_move(&self) -> bool {
+        !self.0.is_skipping()
     }
 
-    #[inline]
-    fn admit(&mut self, max_value_bytes: usize) {
-        self.0.logged_in(max_value_bytes);
-    }
-
-    fn needs_limit(&self, mut undecoded: BytesMut) -> bool {
+    /// Whether the limit for values must be known before these bytes are decoded.
+    pub fn needs_limit(&self, mut undecoded: BytesMut) -> bool {
         // With this limit, the head of a write is enough to decode it.
         let mut parser = Parser::new(0);
         while let Parsed::Request(request) = parser.next(&mut undecoded)
@@ -47,6 +39,89 @@ impl Codec for Memcached {
             }
         }
         false
+    }
+
+    /// The framing for the requests since the last call. `None` if replies leave as they are encoded.
+    #[inline]
+    pub fn take_framing(&mut self) -> Option<Vec<RequestHead>> {
+        self.0.take_asked()
+    }
+
+    /// Frames the encoded replies to a batch, except for the `earlier` and `later` requests, which
+    /// are answered at another time.
+    pub fn frame(asked: &Vec<RequestHead>, earlier: usize, later: usize, out: &mut Replies) {
+        let answered = asked.get(earlier..asked.len().saturating_sub(later));
+        *out = write_replies(answered.unwrap_or_default(), out);
+    }
+
+    /// Whether widespread clients take an error for a miss after these requests, and wait for nothing
+    /// but items. `earlier` requests of the batch are answered already.
+    /// libmemcached takes an error after a `get` for a miss, and PHP and Python with it.
+    /// docs/memcached.md has the others.
+    #[inline]
+    pub fn hides_errors(
+        asked: Option<&Vec<RequestHead>>,
+        earlier: usize,
+        left: &[Request],
+    ) -> bool {
+        let is_text_get = |request: &Request| {
+            matches!(request, Request::Get { form: Form::Lines | Form::LinesWithCas, .. })
+        };
+        match asked {
+            Some(asked) => asked.iter().skip(earlier).all(RequestHead::hides_errors),
+            None => left.iter().all(|request| is_text_get(request) || request.noreply()),
+        }
+    }
+
+    /// Prepares a page of a dump for its client, and returns the request for the next page.
+    pub fn next_page(list: &List, page: &mut Replies) -> Option<List> {
+        // A page from another server is one large piece.
+        let mut text = std::mem::take(page).into_text();
+        let next = list::next_page(list, &mut text);
+        *page = text.into();
+        next
+    }
+
+    /// The most bytes that an item with this key takes on a page of `list`.
+    pub(crate) fn listed_bytes(list: &List, key: &[u8]) -> usize {
+        list::line_bytes(list, key)
+    }
+
+    /// How many of these framed replies are refusals.
+    #[inline]
+    pub(crate) fn count_refusals(replies: &Replies) -> u64 {
+        failed::count_errors(replies)
+    }
+
+    /// Whether the first of these encoded replies is a refusal.
+    #[inline]
+    pub(crate) fn begins_with_refusal(replies: &Replies) -> bool {
+        replies.chunk().starts_with(SERVER_ERROR)
+    }
+
+    /// Another node has answered the first half of a request as if it were whole. Returns that answer
+    /// without its [`Response::End`], or `None` if it is a refusal.
+    pub(crate) fn without_end(relayed: &Bytes) -> Option<Bytes> {
+        relayed.strip_suffix(END_LINE).map(|items| relayed.slice(..items.len()))
+    }
+
+    /// Appends a response to `request`.
+    #[inline(always)]
+    pub(crate) fn encode(request: &Request, response: Response<'_>, out: &mut Replies) {
+        encode::encode(request, response, out);
+    }
+}
+
+impl Decoder for Memcached {
+    const FAILED_LOGIN_LOGS_OUT: bool = true;
+
+    fn before_login() -> Self {
+        Memcached(Parser::before_login())
+    }
+
+    #[inline]
+    fn admit(&mut self, max_value_bytes: usize) {
+        self.0.logged_in(max_value_bytes);
     }
 
     #[inline]
@@ -67,10 +142,6 @@ impl Codec for Memcached {
     #[inline]
     fn missing_bytes(&self, input: &BytesMut) -> usize {
         self.0.missing_bytes(input)
-    }
-
-    fn save(&mut self) -> Option<CodecState> {
-        (!self.0.is_skipping()).then_some(CodecState::Memcached)
     }
 
     /// As with memcached, the value of the first `set` is `name password`. What ends the connection
@@ -107,60 +178,6 @@ impl Codec for Memcached {
             Notice::Refused(why) => line_of(why),
         };
         Request::answered(reply, silent)
-    }
-
-    #[inline(always)]
-    fn encode(request: &Request, response: Response<'_>, out: &mut Replies) {
-        encode::encode(request, response, out);
-    }
-
-    fn listed_bytes(list: &List, key: &[u8]) -> usize {
-        list::line_bytes(list, key)
-    }
-
-    #[inline]
-    fn take_framing(&mut self) -> Option<Vec<Asked>> {
-        self.0.take_asked()
-    }
-
-    fn frame(asked: &Vec<Asked>, earlier: usize, later: usize, out: &mut Replies) {
-        let answered = asked.get(earlier..asked.len().saturating_sub(later));
-        *out = write_replies(answered.unwrap_or_default(), out);
-    }
-
-    /// libmemcached takes an error after a `get` for a miss, and PHP and Python with it.
-    /// docs/memcached.md has the others.
-    #[inline]
-    fn hides_errors(asked: Option<&Vec<Asked>>, earlier: usize, left: &[Request]) -> bool {
-        let is_text_get = |request: &Request| {
-            matches!(request, Request::Get { form: Form::Lines | Form::LinesWithCas, .. })
-        };
-        match asked {
-            Some(asked) => asked.iter().skip(earlier).all(Asked::hides_errors),
-            None => left.iter().all(|request| is_text_get(request) || request.noreply()),
-        }
-    }
-
-    fn next_page(list: &List, page: &mut Replies) -> Option<List> {
-        // A page from another server is one large piece.
-        let mut text = std::mem::take(page).into_text();
-        let next = list::next_page(list, &mut text);
-        *page = text.into();
-        next
-    }
-
-    #[inline]
-    fn count_refusals(replies: &Replies) -> u64 {
-        failed::count_errors(replies)
-    }
-
-    #[inline]
-    fn begins_with_refusal(replies: &Replies) -> bool {
-        replies.chunk().starts_with(SERVER_ERROR)
-    }
-
-    fn without_end(relayed: &Bytes) -> Option<Bytes> {
-        relayed.strip_suffix(END_LINE).map(|items| relayed.slice(..items.len()))
     }
 }
 

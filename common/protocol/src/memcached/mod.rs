@@ -17,6 +17,7 @@ mod texts;
 mod wording;
 mod words;
 
+pub use binary::RequestHead;
 pub use codec::Memcached;
 pub use ids::{write_open_session, write_token};
 pub use list::list;

@@ -15,7 +15,7 @@ use bytes::{Buf, BufMut, Bytes};
 use model::request::Request;
 use model::transaction::Shape;
 
-use super::dispatch::QUEUED;
+use super::encode::QUEUED;
 use super::scan;
 use crate::ErrorCause;
 use crate::replies::Replies;
@@ -24,7 +24,7 @@ use crate::replies::Replies;
 const MAX_ERROR_BYTES: usize = 200;
 
 /// The replies to these requests, with each dropped `EXEC` in one of those forms.
-pub(super) fn spread_errors(requests: &[Request], mut replies: Replies) -> Replies {
+pub fn spread_errors(requests: &[Request], mut replies: Replies) -> Replies {
     let is_silent = |it: &&Request| matches!(it, Request::Replied(reply) if reply.is_empty());
     let is_queued = |it: &&&Request| matches!(it, Request::Replied(reply) if *reply == QUEUED);
     let requests: Vec<_> = requests.iter().filter(|it| !is_silent(it)).collect();

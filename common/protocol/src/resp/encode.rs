@@ -2,8 +2,10 @@
 
 use std::sync::OnceLock;
 
+use bytes::BufMut;
 use bytes::{Bytes, BytesMut};
 use model::commands::describe;
+use model::operation::{Audience, Message};
 use model::request::Request;
 use model::response::{Refusal, Response};
 use model::transaction::{OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, ReplyForm};
@@ -13,11 +15,18 @@ use crate::ErrorCause;
 use crate::memcached;
 use crate::replies::Replies;
 
-pub(super) const OK: &[u8] = b"+OK\r\n";
+/// The channel on which RESP2 has invalidations. Any user may subscribe, and hears only of its own keys.
+pub const INVALIDATIONS: &[u8] = b"__redis__:invalidate";
 
-/// See [`Codec::encode`](crate::Codec::encode).
+/// The reply to a command within `MULTI`.
+pub const QUEUED: Bytes = Bytes::from_static(b"+QUEUED\r\n");
+
+/// The most frequent reply.
+pub const OK: &[u8] = b"+OK\r\n";
+
+/// Appends a response to `request`.
 #[inline]
-pub(super) fn encode(request: &Request, response: Response<'_>, out: &mut Replies) {
+pub(crate) fn encode(request: &Request, response: Response<'_>, out: &mut Replies) {
     let form = request.transaction().map_or(ReplyForm::Resp2, |transaction| transaction.form);
     match response {
         Response::Replied(Reply::Error(line)) => put_error(request, line, out),
@@ -75,7 +84,7 @@ fn put_error(request: &Request, line: &[u8], out: &mut Replies) {
 }
 
 /// A request that the connection answers with `reply`.
-pub(super) fn replied(reply: &Reply, form: ReplyForm) -> Request {
+pub fn replied(reply: &Reply, form: ReplyForm) -> Request {
     if *reply == Reply::OK {
         return Request::Replied(Bytes::from_static(OK));
     }
@@ -85,14 +94,14 @@ pub(super) fn replied(reply: &Reply, form: ReplyForm) -> Request {
 }
 
 /// The answered request for `COMMAND` alone. Some libraries send it at each new connection.
-pub(super) fn all_commands(form: ReplyForm) -> Request {
+pub fn all_commands(form: ReplyForm) -> Request {
     static ENCODED: [OnceLock<Request>; 2] = [const { OnceLock::new() }; 2];
     let encoded = &ENCODED[usize::from(form == ReplyForm::Resp3)];
     encoded.get_or_init(|| replied(&describe(&[]), form)).clone()
 }
 
 /// The error for a refusal. Its code says whether the command may have been executed.
-pub(super) fn refusal(why: Refusal) -> Reply {
+pub fn refusal(why: Refusal) -> Reply {
     let code = match why {
         Refusal::NoLeader
         | Refusal::ShuttingDown
@@ -110,7 +119,8 @@ pub(super) fn refusal(why: Refusal) -> Reply {
     Reply::error(memcached::line_of(why).replacen("SERVER_ERROR", code, 1))
 }
 
-pub(super) fn put_reply(reply: &Reply, form: ReplyForm, out: &mut Replies) {
+/// Appends a reply in this version of RESP.
+pub fn put_reply(reply: &Reply, form: ReplyForm, out: &mut Replies) {
     let text = &mut out.text;
     match (reply, form == ReplyForm::Resp3) {
         (Reply::Status(line), _) if **line == *b"OK" => text.extend_from_slice(OK),
@@ -162,9 +172,44 @@ fn put_line(kind: u8, line: &[u8], out: &mut BytesMut) {
     out.extend_from_slice(b"\r\n");
 }
 
+/// Appends a line with a type's first byte and a number.
 #[inline]
-pub(super) fn put_number(kind: u8, number: impl itoa::Integer, out: &mut BytesMut) {
+pub fn put_number(kind: u8, number: impl itoa::Integer, out: &mut BytesMut) {
     out.extend_from_slice(&[kind]);
     out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
     out.extend_from_slice(b"\r\n");
+}
+/// Appends a message up to its payload, for the subscribers of its channel or of a pattern.
+pub fn put_message_head(
+    message: &Message<'_>,
+    pattern: Option<&[u8]>,
+    is_resp3: bool,
+    out: &mut BytesMut,
+) {
+    match pattern {
+        Some(_) => put_push(4, "pmessage", is_resp3, out),
+        None if message.audience == Audience::Shard => put_push(3, "smessage", is_resp3, out),
+        None => put_push(3, "message", is_resp3, out),
+    }
+    pattern.into_iter().chain([message.channel]).for_each(|it| put_bulk(it, out));
+    put_number(b'$', message.payload.len(), out);
+}
+
+/// Begins a message of so many `parts`, of which `word` is the first.
+pub fn put_push(parts: usize, word: &str, is_resp3: bool, out: &mut BytesMut) {
+    put_number(if is_resp3 { b'>' } else { b'*' }, parts, out);
+    put_bulk(word.as_bytes(), out);
+}
+
+/// Appends a bulk string.
+pub fn put_bulk(bytes: &[u8], out: &mut BytesMut) {
+    put_number(b'$', bytes.len(), out);
+    out.put_slice(bytes);
+    out.put_slice(b"\r\n");
+}
+
+/// Appends a command as a client sends it.
+pub fn put_command<'a>(words: impl ExactSizeIterator<Item = &'a [u8]>, out: &mut BytesMut) {
+    put_number(b'*', words.len(), out);
+    words.for_each(|word| put_bulk(word, out));
 }

@@ -19,7 +19,7 @@ use model::version::NEWEST;
 
 use super::detect::ARRAY;
 use super::inline;
-use crate::codec::make_room;
+use crate::decoder::make_room;
 
 /// The longest line with a count or a length. No valid number needs more.
 const MAX_HEADER_BYTES: usize = 32;
@@ -32,7 +32,7 @@ const KEEP_WORDS: usize = 64;
 
 /// What a client may send.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Limits {
+pub struct Limits {
     /// A longer command is checked against the [`Sizes`] of `max_value_bytes`, or refused if that is 0.
     command_bytes: usize,
     max_value_bytes: usize,
@@ -43,7 +43,7 @@ pub(super) struct Limits {
 
 impl Limits {
     /// There is room for `HELLO` with a user, a password and the client's name.
-    pub(super) const BEFORE_LOGIN: Limits = Limits {
+    pub const BEFORE_LOGIN: Limits = Limits {
         command_bytes: 4 * MAX_LOGIN_BYTES,
         max_value_bytes: 0,
         line_bytes: 4 * MAX_LOGIN_BYTES,
@@ -51,20 +51,20 @@ impl Limits {
     };
 
     /// Lines are as long as with Redis.
-    pub(super) fn after_login(max_value_bytes: usize) -> Limits {
+    pub fn after_login(max_value_bytes: usize) -> Limits {
         let command_bytes = DEFAULT_MAX_VALUE_BYTES;
         Limits { command_bytes, max_value_bytes, line_bytes: 64 * 1024, awaits_login: false }
     }
 
     /// For a port that stores nothing.
-    pub(super) fn without_values(command_bytes: usize) -> Limits {
+    pub fn without_values(command_bytes: usize) -> Limits {
         Limits { command_bytes, ..Limits::after_login(0) }
     }
 }
 
 /// The result of a step of parsing.
 #[derive(PartialEq, Eq, Debug)]
-pub(super) enum Step {
+pub enum Step {
     /// [`Parser::command`] has a command, until [`Parser::remove`].
     Command,
     /// A command is over a limit. [`Parser::command`] has the words before it, which may be none.
@@ -78,7 +78,7 @@ pub(super) enum Step {
 
 /// The words of a command.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Command<'a> {
+pub struct Command<'a> {
     input: &'a [u8],
     words: &'a [Range<usize>],
 }
@@ -86,31 +86,31 @@ pub(super) struct Command<'a> {
 impl<'a> Command<'a> {
     /// The name, then the arguments.
     #[inline]
-    pub(super) fn words(self) -> impl ExactSizeIterator<Item = &'a [u8]> + Clone {
+    pub fn words(self) -> impl ExactSizeIterator<Item = &'a [u8]> + Clone {
         self.words.iter().map(move |word| &self.input[word.clone()])
     }
 
     /// The first word, in any case.
     #[inline]
-    pub(super) fn name(self) -> &'a [u8] {
+    pub fn name(self) -> &'a [u8] {
         self.words().next().unwrap_or_default()
     }
 
     /// The words after the name.
-    pub(super) fn arguments(self) -> Vec<&'a [u8]> {
+    pub fn arguments(self) -> Vec<&'a [u8]> {
         self.words().skip(1).collect()
     }
 
     /// Its length as it was sent.
     #[inline]
-    pub(super) fn bytes(self) -> usize {
+    pub fn bytes(self) -> usize {
         self.input.len()
     }
 }
 
 /// Converts a stream of bytes into commands. Each connection has its own parser.
 #[derive(Default, Debug)]
-pub(super) struct Parser {
+pub struct Parser {
     /// The complete words of the command at the front of the input.
     words: Vec<Range<usize>>,
     /// The input before this position is parsed, or is a part of a line without its end.
@@ -131,7 +131,7 @@ impl Parser {
     /// # Errors
     /// The reply to bytes that are no command. The start of the next one is unknown.
     #[inline]
-    pub(super) fn next(&mut self, limits: Limits, input: &mut BytesMut) -> Result<Step, Reply> {
+    pub fn next(&mut self, limits: Limits, input: &mut BytesMut) -> Result<Step, Reply> {
         loop {
             if self.skipped_bytes > 0 {
                 let now = self.skipped_bytes.min(input.len());
@@ -151,19 +151,19 @@ impl Parser {
     }
 
     /// Whether the next bytes belong to a command that is refused already.
-    pub(super) fn is_skipping(&self) -> bool {
+    pub fn is_skipping(&self) -> bool {
         self.skipped_bytes > 0 || (self.is_refused && self.left > 0)
     }
 
     /// The words that the last step has found.
     #[inline]
-    pub(super) fn command<'a>(&'a self, input: &'a [u8]) -> Command<'a> {
+    pub fn command<'a>(&'a self, input: &'a [u8]) -> Command<'a> {
         Command { input: &input[..self.at], words: &self.words }
     }
 
     /// Removes these words from the input.
     #[inline]
-    pub(super) fn remove(&mut self, input: &mut BytesMut) {
+    pub fn remove(&mut self, input: &mut BytesMut) {
         input.advance(std::mem::take(&mut self.at));
         self.words.clear();
         self.words.shrink_to(KEEP_WORDS);
@@ -172,13 +172,13 @@ impl Parser {
 
     /// How many bytes of a large word are still missing. `input` already has room for them.
     #[inline]
-    pub(super) fn missing_bytes(&self, input: &[u8]) -> usize {
+    pub fn missing_bytes(&self, input: &[u8]) -> usize {
         self.awaited_bytes.saturating_sub(input.len())
     }
 
     /// The memory for the places of the words.
     #[inline]
-    pub(super) fn held_bytes(&self) -> usize {
+    pub fn held_bytes(&self) -> usize {
         size_of_val(&self.words[..])
     }
 

@@ -5,6 +5,7 @@ use bytes::{Buf, BufMut, BytesMut};
 use model::commands::integer;
 use model::request::Request;
 use model::response::Refusal;
+use model::transaction::{Footprint, Tracked};
 
 use crate::ErrorCause;
 use crate::memcached;
@@ -30,7 +31,7 @@ fn is_error(line: &[u8]) -> bool {
 }
 
 /// The position of the last reply, if that is an array.
-pub(super) fn last_array(replies: &Replies) -> Option<usize> {
+pub fn last_array(replies: &Replies) -> Option<usize> {
     let mut last = None;
     visit_replies(replies, |at, line| {
         last = (line.starts_with(b"*") && line != b"*-1").then_some(at);
@@ -39,7 +40,7 @@ pub(super) fn last_array(replies: &Replies) -> Option<usize> {
 }
 
 /// The first line of an array, and its parts.
-pub(super) fn parts_of(array: &[u8]) -> (&[u8], Vec<&[u8]>) {
+pub fn parts_of(array: &[u8]) -> (&[u8], Vec<&[u8]>) {
     let (head, body) = array.split_at(memchr::memchr(b'\n', array).map_or(0, |at| at + 1));
     let mut starts = Vec::new();
     visit_replies(&BytesMut::from(body).into(), |at, _| starts.push(at));
@@ -48,14 +49,14 @@ pub(super) fn parts_of(array: &[u8]) -> (&[u8], Vec<&[u8]>) {
 }
 
 /// Removes and returns the bytes from position `at` on. Large values before it are not copied.
-pub(super) fn split_off(replies: &mut Replies, at: usize) -> BytesMut {
+pub fn split_off(replies: &mut Replies, at: usize) -> BytesMut {
     let mut before = replies.successor();
     pass_on(at, replies, &mut before);
     std::mem::replace(replies, before).into_text()
 }
 
 /// If `reply` is an array, passes on its first line, so that its parts are left.
-pub(super) fn pass_on_array_head(reply: &mut Replies, to: &mut Replies) -> bool {
+pub fn pass_on_array_head(reply: &mut Replies, to: &mut Replies) -> bool {
     let mut head = None;
     visit_first(reply, 1, |_, line| {
         head = (line.starts_with(b"*") && line != b"*-1").then_some(line.len() + 2);
@@ -64,14 +65,15 @@ pub(super) fn pass_on_array_head(reply: &mut Replies, to: &mut Replies) -> bool 
 }
 
 /// The length of each reply.
-pub(super) fn lengths(replies: &Replies) -> Vec<usize> {
+pub fn lengths(replies: &Replies) -> Vec<usize> {
     let mut starts = Vec::new();
     visit_replies(replies, |at, _| starts.push(at));
     starts.push(replies.len());
     starts.windows(2).map(|ends| ends[1] - ends[0]).collect()
 }
 
-pub(super) fn pass_on(mut bytes: usize, from: &mut Replies, to: &mut Replies) {
+/// Moves so many bytes, without copying large values.
+pub fn pass_on(mut bytes: usize, from: &mut Replies, to: &mut Replies) {
     while bytes > 0 {
         let piece = from.chunk().len().min(bytes);
         from.pass_on(piece, to);
@@ -80,7 +82,7 @@ pub(super) fn pass_on(mut bytes: usize, from: &mut Replies, to: &mut Replies) {
 }
 
 /// Visits the position and the first line of each reply, without its line end.
-pub(super) fn visit_replies(replies: &Replies, visit: impl FnMut(usize, &[u8])) {
+pub fn visit_replies(replies: &Replies, visit: impl FnMut(usize, &[u8])) {
     visit_first(replies, usize::MAX, visit);
 }
 
@@ -144,4 +146,34 @@ impl Popped {
             Some(ErrorCause::Limit) | None => Popped::Replied(reply),
         }
     }
+}
+
+/// Removes the footprints from the replies to these requests. `None` if one is malformed.
+pub fn take_footprints(requests: &[Request], replies: &mut Replies) -> Option<Vec<Footprint>> {
+    let mut footprints = Vec::new();
+    let mut bare = replies.successor();
+    let answered =
+        requests.iter().filter(|it| !matches!(it, Request::Replied(it) if it.is_empty()));
+    for (request, length) in answered.zip(lengths(replies)) {
+        let later_bytes = replies.len().checked_sub(length)?;
+        let is_tracked = request.transaction().is_some_and(|it| it.tracked() != Tracked::Nothing);
+        if is_tracked && replies.chunk().starts_with(b"*") {
+            take_count(replies).filter(|parts| *parts == 2)?;
+            let bytes = take_count(replies).filter(|bytes| bytes + 2 <= replies.len())?;
+            footprints.push(Footprint::decode(&replies.copy_to_bytes(bytes + 2))?);
+        }
+        pass_on(replies.len().checked_sub(later_bytes)?, replies, &mut bare);
+    }
+    pass_on(replies.len(), replies, &mut bare);
+    *replies = bare;
+    Some(footprints)
+}
+
+/// Takes the first line of an array or a bulk string, and returns its number.
+fn take_count(replies: &mut Replies) -> Option<usize> {
+    let line = std::iter::from_fn(|| replies.try_get_u8().ok()).take_while(|byte| *byte != b'\n');
+    let mut digits = line.filter(u8::is_ascii_digit).map(|digit| u32::from(digit - b'0'));
+    digits
+        .try_fold(0_u32, |count, digit| count.checked_mul(10)?.checked_add(digit))
+        .map(|it| it as usize)
 }

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use base::os::sync::locked;
 use bytes::{Buf, Bytes, BytesMut};
-use cluster::forward::BatchAnswer;
 use cluster::forward;
+use cluster::forward::BatchAnswer;
 use frontend::{Counters, Finish, Finished, Sender};
 use model::limits::SMALL_BYTES;
 use model::request::Left;

@@ -14,13 +14,12 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
-use frontend::connection::{Connection, Delivery, Ending, Step, Written};
+use frontend::connection::{Ending, Step, Written};
+use frontend::session::{Delivery, Session};
 use frontend::{ClientAddress, Finish, Finished, MAX_PAUSE, PortConfig};
 use model::limits::MAX_BATCH_REQUESTS;
 use model::settings::{Change, ClusterSettings, PasswordHash, Source, StoredUser};
-use protocol::memcached::Memcached;
-use protocol::resp::Resp;
-use protocol::{Codec, Protocol};
+use protocol::Protocol;
 
 use crate::oracle::Violation;
 use crate::rng::Rng;
@@ -43,8 +42,8 @@ const GIVES_UP_AFTER: Duration = Duration::from_secs(1);
 pub(crate) fn play(seed: u64) -> Result<Option<Ending>, Violation> {
     let mut rng = Rng::new(seed, STREAM);
     match rng.chance(700) {
-        true => Scene::<Resp>::new(Protocol::Resp, rng).play(),
-        false => Scene::<Memcached>::new(Protocol::Memcached, rng).play(),
+        true => Scene::new(Protocol::Resp, rng).play(),
+        false => Scene::new(Protocol::Memcached, rng).play(),
     }
 }
 
@@ -57,13 +56,14 @@ impl Finish for Origin {
     }
 }
 
-struct Scene<C: Codec> {
+struct Scene {
     rng: Rng,
     now: Duration,
     moved_at: Duration,
     config: PortConfig,
     settings: ClusterSettings,
-    connection: Connection<C>,
+    protocol: Protocol,
+    session: Session,
     client: Client,
     reads_from: Duration,
     has_left: bool,
@@ -76,7 +76,7 @@ struct Scene<C: Codec> {
     socket_bytes: usize,
 }
 
-impl<C: Codec> Scene<C> {
+impl Scene {
     fn new(protocol: Protocol, mut rng: Rng) -> Self {
         let max_pipeline_bytes = *rng.pick(&[4_000, 1 << 20, 1 << 20]);
         let max_pause = *rng.pick(&[None, None, Some(GIVES_UP_AFTER), Some(MAX_PAUSE)]);
@@ -89,7 +89,8 @@ impl<C: Codec> Scene<C> {
         Scene {
             now: Duration::ZERO,
             moved_at: Duration::ZERO,
-            connection: Connection::new(protocol, address, config.clone()),
+            protocol,
+            session: Session::new(protocol, address, config.clone()),
             config,
             settings,
             client: Client::new(protocol, rng.between(2, 8)),
@@ -115,7 +116,7 @@ impl<C: Codec> Scene<C> {
             }
             self.run_operator();
             // As in the product, only an event or its own timeout wakes the connection.
-            let is_due = self.connection.timeout().is_some_and(|at| self.now >= at);
+            let is_due = self.session.connection().timeout().is_some_and(|at| self.now >= at);
             if (is_due || self.moved_at == self.now)
                 && let Some(ending) = self.run_connection()?
             {
@@ -163,7 +164,7 @@ impl<C: Codec> Scene<C> {
             && self.now > self.moved_at + GIVES_UP_AFTER
             && self.client.unsent.is_empty()
             && self.requests.is_empty()
-            && self.connection.held_bytes() == 0
+            && self.session.connection().held_bytes() == 0
     }
 
     fn run_operator(&mut self) {
@@ -183,43 +184,43 @@ impl<C: Codec> Scene<C> {
     /// Does what the reply side of a socket does with a finished batch.
     fn take_back(&mut self, mut finished: Finished) {
         let fits = finished.out.len() + self.replies.len() <= self.socket_bytes;
-        let delivery = if C::count_refusals(&finished.out) > 0 {
+        let delivery = if self.protocol.count_refusals(&finished.out) > 0 {
             Delivery::HasRefusals
-        } else if fits && self.connection.may_write_at_once() {
+        } else if fits && self.session.may_write_at_once() {
             self.replies.put(&mut finished.out);
             Delivery::Written
         } else {
             Delivery::Pending
         };
         if !self.requests.is_empty() {
-            self.connection.handle_readable();
+            self.session.connection_mut().handle_readable();
         }
-        self.connection.handle_finished(self.now, finished, delivery);
+        self.session.handle_finished(self.now, finished, delivery);
         self.moved_at = self.now;
     }
 
     fn run_connection(&mut self) -> Result<Option<Ending>, Violation> {
         loop {
-            if self.connection.is_batch_out() && (self.has_left || !self.requests.is_empty()) {
-                self.connection.handle_readable();
+            if self.session.is_batch_out() && (self.has_left || !self.requests.is_empty()) {
+                self.session.connection_mut().handle_readable();
             }
-            match self.connection.poll(self.now) {
+            match self.session.poll(self.now) {
                 Step::Close(ending) => return Ok(Some(ending)),
                 Step::Call(_) if self.has_left => {
                     let rule = "no request is sent for a client that has given up";
                     return Err(Violation::new(rule, format!("at {:?}", self.now)));
                 }
                 Step::Call(_) => {
-                    let batch = self.connection.take_batch(self.now, self.origin.clone());
+                    let batch = self.session.take_batch(self.now, self.origin.clone());
                     self.service.call(self.now, batch, &mut self.rng)?;
                 }
-                Step::Hash => drop(self.connection.password_check().map(|check| check.run())),
-                Step::Decode => self.connection.decode(),
+                Step::Hash => drop(self.session.password_check().map(|check| check.run())),
+                Step::Decode => self.session.decode(),
                 Step::Watch | Step::Ask => unreachable!("this client never waits"),
                 Step::Wait if self.write() || self.read() => {}
                 Step::Wait => return Ok(None),
             }
-            let held = self.connection.held_bytes();
+            let held = self.session.connection().held_bytes();
             let batch_bytes = MAX_BATCH_REQUESTS * (self.service.value_bytes + 64);
             if held > 2 * (self.config.max_pipeline_bytes + self.socket_bytes + batch_bytes) {
                 return Err(Violation::new(
@@ -235,20 +236,20 @@ impl<C: Codec> Scene<C> {
             self.replies.clear();
         }
         let room = self.socket_bytes - self.replies.len();
-        let is_writable = room > 0 || !self.connection.is_blocked();
-        let Some(out) = self.connection.output().filter(|_| is_writable) else { return false };
+        let is_writable = room > 0 || !self.session.connection().is_blocked();
+        let Some(out) = self.session.output().filter(|_| is_writable) else { return false };
         self.replies.put(Buf::take(&mut *out, room));
         let how = if out.is_empty() { Written::All } else { Written::Blocked };
-        self.connection.handle_written(self.now, how);
+        self.session.connection_mut().handle_written(self.now, how);
         true
     }
 
     fn read(&mut self) -> bool {
         let bytes = self.requests.len();
-        let reads = (bytes > 0 || self.has_left) && self.connection.wants_input();
+        let reads = (bytes > 0 || self.has_left) && self.session.wants_input();
         if reads {
-            self.connection.input_buffer().put(self.requests.split());
-            self.connection.handle_input(self.now, bytes);
+            self.session.connection_mut().input_buffer().put(self.requests.split());
+            self.session.handle_input(self.now, bytes);
         }
         reads
     }

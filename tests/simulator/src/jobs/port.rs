@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 use frontend::channels::{Channels, HubRequest};
-use frontend::connection::{Connection, Delivery, Ending, Step, Written};
+use frontend::connection::{Ending, Step, Written};
+use frontend::session::{Delivery, Session};
 use frontend::{Acks, Batch, ClientAddress, Finish, Finished, PortConfig};
 use model::limits::{DEFAULT_MAX_VALUE_BYTES, LONGEST_FAILOVER};
 use model::request::Request;
@@ -18,8 +19,7 @@ use model::request::poll::{ChangesPoll, KeysAnswer, Poll, QueueTicket};
 use model::request::verdicts::Verdicts;
 use model::request::waiter::Blocking;
 use model::transaction::{Builder, ReplyForm, Shape, Transaction};
-use protocol::resp::Resp;
-use protocol::{Codec, Protocol};
+use protocol::Protocol;
 
 use super::DB;
 use super::client::Sending;
@@ -99,7 +99,7 @@ enum Purpose {
 struct Socket {
     /// `None` once it has hung up.
     client: Option<usize>,
-    connection: Connection<Resp>,
+    session: Session,
     signal: Arc<Signal>,
     input: BytesMut,
     /// A transaction that goes straight to the service.
@@ -167,12 +167,12 @@ impl Port {
 
     pub(super) fn accept(&mut self, client: usize) {
         let address = ClientAddress::Unix { uid: None, pid: None };
-        let mut connection = Connection::new(Protocol::Resp, address, self.config.clone());
+        let mut session = Session::new(Protocol::Resp, address, self.config.clone());
         let signal = Arc::<Signal>::default();
-        connection.set_waker(Arc::clone(&signal).into());
+        session.set_waker(Arc::clone(&signal).into());
         self.sockets.push(Socket {
             client: Some(client),
-            connection,
+            session,
             signal,
             input: BytesMut::new(),
             transaction: None,
@@ -191,12 +191,14 @@ impl Port {
 
     /// Whether the blocking command of this client waits for an element.
     pub(super) fn waits(&self, client: usize) -> bool {
-        self.sockets.iter().any(|it| it.client == Some(client) && it.connection.is_waiting())
+        self.sockets.iter().any(|it| it.client == Some(client) && it.session.is_waiting())
     }
 
     /// Whether the invalidations of this client wait to leave in front of a reply.
     pub(super) fn is_fenced(&self, client: usize) -> bool {
-        self.sockets.iter().any(|it| it.client == Some(client) && it.connection.is_fenced())
+        self.sockets
+            .iter()
+            .any(|it| it.client == Some(client) && it.session.connection().is_fenced())
     }
 
     /// Whether this client is connected here, and all that it has sent was read.
@@ -263,8 +265,8 @@ impl Port {
         if !std::mem::replace(&mut self.is_stopping, true) {
             for socket in &mut self.sockets {
                 match drains {
-                    true => socket.connection.handle_drain(now, false),
-                    false => socket.connection.handle_stop(now),
+                    true => socket.session.connection_mut().handle_drain(now, false),
+                    false => socket.session.connection_mut().handle_stop(now),
                 }
                 socket.signal.wake_by_ref();
             }
@@ -274,7 +276,7 @@ impl Port {
     pub(super) fn timeout(&self) -> Option<Duration> {
         self.sockets
             .iter()
-            .flat_map(|it| [it.connection.timeout(), it.busy_until])
+            .flat_map(|it| [it.session.connection().timeout(), it.busy_until])
             .flatten()
             .chain(self.hub_timeout)
             .min()
@@ -286,7 +288,7 @@ impl Port {
         let mut has_work = self.hub_signal.take() || is_due(self.hub_timeout);
         for socket in &mut self.sockets {
             let is_free = socket.busy_until.take_if(|until| *until <= now).is_some();
-            if socket.signal.take() || is_free || is_due(socket.connection.timeout()) {
+            if socket.signal.take() || is_free || is_due(socket.session.connection().timeout()) {
                 // The waiter of a client that has hung up right behind its command goes on.
                 self.has_met_outage |=
                     socket.left_at.is_some_and(|at| now >= at + LONGEST_FAILOVER * 3 / 4);
@@ -361,10 +363,10 @@ impl Socket {
         // A close that has arrived comes before a timeout.
         self.read(now);
         while !self.is_closed {
-            match self.connection.poll(now) {
+            match self.session.poll(now) {
                 Step::Call(_) => {
                     let origin = self.origin_for(Purpose::Batch);
-                    out.push(Output::Call(self.connection.take_batch(now, origin).into()));
+                    out.push(Output::Call(self.session.take_batch(now, origin).into()));
                 }
                 Step::Ask => out.push(self.ask()?),
                 Step::Close(ending) => self.close(ending, out),
@@ -387,7 +389,7 @@ impl Socket {
     }
 
     fn ask(&mut self) -> Result<Output, Violation> {
-        let call = self.connection.take_call().expect("the step says so");
+        let call = self.session.take_call().expect("the step says so");
         let wants_answer = call.wants_answer();
         let origin = Origin::new(&self.signal);
         let batch = call.into_batch(origin.clone());
@@ -411,25 +413,25 @@ impl Socket {
     }
 
     fn write(&mut self, now: Duration, out: &mut Vec<Output>) -> bool {
-        let Some(replies) = self.connection.output() else { return false };
+        let Some(replies) = self.session.output() else { return false };
         if self.is_reset {
-            self.connection.handle_broken();
+            self.session.handle_broken();
             return true;
         }
         let mut text = BytesMut::new();
         text.put(replies);
         self.is_reset |= self.client.is_none();
         out.extend(self.client.map(|client| Output::Written(client, text)));
-        self.connection.handle_written(now, Written::All);
+        self.session.connection_mut().handle_written(now, Written::All);
         true
     }
 
     fn read(&mut self, now: Duration) -> bool {
         let bytes = self.input.len();
-        let reads = (bytes > 0 || self.client.is_none()) && self.connection.wants_input();
+        let reads = (bytes > 0 || self.client.is_none()) && self.session.wants_input();
         if reads {
-            self.connection.input_buffer().put(self.input.split());
-            self.connection.handle_input(now, bytes);
+            self.session.connection_mut().input_buffer().put(self.input.split());
+            self.session.handle_input(now, bytes);
             self.left_at = (bytes == 0).then_some(now);
         }
         reads
@@ -441,7 +443,7 @@ impl Socket {
         let Some(receipt) = receipt else { return Ok(false) };
         self.check_ticket(Some(receipt.ticket))?;
         self.ticket = Some(receipt.ticket);
-        self.connection.handle_receipt(&receipt);
+        self.session.handle_receipt(&receipt);
         Ok(true)
     }
 
@@ -461,11 +463,11 @@ impl Socket {
             self.client.filter(|_| *purpose == Purpose::Pop && is_unknown).map(Output::Unknown),
         );
         match purpose {
-            Purpose::Poll | Purpose::Pop => self.connection.handle_answer(now, finished),
-            Purpose::Batch if Resp::count_refusals(&finished.out) > 0 => {
-                self.connection.handle_finished(now, finished, Delivery::HasRefusals);
+            Purpose::Poll | Purpose::Pop => self.session.handle_answer(now, finished),
+            Purpose::Batch if Protocol::Resp.count_refusals(&finished.out) > 0 => {
+                self.session.handle_finished(now, finished, Delivery::HasRefusals);
             }
-            Purpose::Batch => self.connection.handle_finished(now, finished, Delivery::Pending),
+            Purpose::Batch => self.session.handle_finished(now, finished, Delivery::Pending),
             Purpose::Library if finished.complete => {
                 out.extend(self.client.map(|it| Output::Written(it, finished.out.into_text())));
             }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::operation::{Delete, DeletePrefix, Flush, Operation, Store, StoreVerb};
 use model::request::{Form, Keys, Request};
-use protocol::Codec as _;
+use protocol::Decoder as _;
 use protocol::memcached::Memcached;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::pki_types::ServerName;
@@ -94,9 +94,9 @@ fn only_who_may_write_can_win_a_stale_item() {
             exptime: 0,
             value: format!("{name} {word}").into(),
         });
-        let mut codec = Memcached::before_login();
-        gate.log_in(&gate.pass(&mut codec, write(login)).unwrap_err(), true);
-        let passed = gate.pass(&mut codec, get.clone()).unwrap();
+        let mut decoder = Memcached::before_login();
+        gate.log_in(&gate.pass(&mut decoder, write(login)).unwrap_err(), true);
+        let passed = gate.pass(&mut decoder, get.clone()).unwrap();
         assert!(matches!(passed, Request::MetaGet { claims, .. } if claims == wins), "{name}");
     }
 }

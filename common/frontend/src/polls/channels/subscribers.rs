@@ -13,7 +13,7 @@ use model::commands::draft::subject;
 use model::commands::glob;
 use model::limits::{MAX_ITEM_BYTES, MAX_PORT_SUBSCRIBED_BYTES, MAX_UNREAD_MESSAGE_BYTES};
 use model::operation::{Audience, EventId, Message, Messages, Omission, TopicKind};
-use protocol::resp::put_message_head;
+use protocol::resp::encode::put_message_head;
 use protocol::{Change, Topic};
 use serde::{Deserialize, Serialize};
 

@@ -24,9 +24,9 @@ use model::version::NEWEST;
 
 use self::block::{Header, Line};
 use self::line::parse_line;
-use super::binary::{Asked, Frames, REQUEST};
+use super::binary::{Frames, REQUEST, RequestHead};
 use super::texts::LINE_TOO_LONG;
-use crate::codec::{Parsed, make_room};
+use crate::decoder::{Parsed, make_room};
 
 /// The first byte of a client that speaks TLS, which begins with a handshake record.
 pub const TLS_HANDSHAKE: u8 = 22;
@@ -180,7 +180,7 @@ impl Parser {
     }
 
     /// In the binary protocol: the requests since the last call, for their answers.
-    pub fn take_asked(&mut self) -> Option<Vec<Asked>> {
+    pub fn take_asked(&mut self) -> Option<Vec<RequestHead>> {
         self.binary.as_mut().map(Frames::take_asked)
     }
 

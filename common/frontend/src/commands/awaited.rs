@@ -1,0 +1,192 @@
+//! Replies that a session reads or completes before they leave: those to `WATCH` and `EXEC`, and those
+//! to *questions*. These are commands that the node answers, such as `CLIENT LIST` and `INFO`.
+//!
+//! A question has a batch of its own, and so has an `EXEC` with any of them. The node is asked
+//! when that batch returns, and its answers replace placeholders. So it sees the effects of all
+//! earlier commands, and a `CLIENT KILL` in a transaction that does not run kills nobody.
+
+use std::sync::{Arc, OnceLock};
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use model::commands::REDIS_VERSION;
+use model::commands::{Spec, Verb, integer};
+use model::transaction::{Reply, ReplyForm};
+use protocol::Replies;
+use protocol::resp::encode::{OK, put_reply};
+use protocol::resp::parse::Command;
+use protocol::resp::scan;
+
+use crate::introspection::{ClientState, Registration};
+
+/// Most of these commands in one transaction. Each answer may take megabytes.
+const MAX_QUESTIONS: usize = 16;
+
+/// The longest of them, in bytes.
+const MAX_QUESTION_BYTES: usize = 64 * 1024;
+
+/// The commands for the node in one request.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Questions {
+    all: Vec<Question>,
+    bytes: usize,
+}
+
+#[derive(Clone, Debug)]
+struct Question {
+    node: Arc<Registration>,
+    /// Its place in a transaction.
+    place: Option<usize>,
+    spec: &'static Spec,
+    arguments: Vec<Bytes>,
+    /// The connection as the commands before it leave it.
+    state: ClientState,
+}
+
+impl Questions {
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    pub(super) fn held_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Adds a checked command, which has this `place` if it is in a transaction.
+    pub(super) fn add(
+        &mut self,
+        node: Arc<Registration>,
+        place: Option<usize>,
+        command: Command<'_>,
+        state: ClientState,
+    ) -> Result<(), Reply> {
+        if self.all.len() >= MAX_QUESTIONS || command.bytes() > MAX_QUESTION_BYTES {
+            return Err(Reply::error(format!(
+                "STORELIMIT a command like INFO or CLIENT LIST may have {MAX_QUESTION_BYTES} bytes, and a \
+                 transaction {MAX_QUESTIONS} of them: split it"
+            )));
+        }
+        let spec = Spec::of(command.words()).expect("it was checked");
+        let arguments = command.words().skip(spec.name.split('|').count());
+        let arguments = arguments.map(Bytes::copy_from_slice).collect();
+        self.bytes += command.bytes() + command.words().len() * size_of::<Bytes>();
+        self.all.push(Question { node, place, spec, arguments, state });
+        Ok(())
+    }
+
+    /// The reply to a single `INFO` that no server answers. It has no role, so that a proxy which checks
+    /// that takes another node.
+    pub(super) fn info_without_cluster(&self) -> Option<Replies> {
+        let is_info = |it: &&Question| it.place.is_none() && it.spec.verb == Some(Verb::Info);
+        let info = self.all.first().filter(is_info)?;
+        let is_named =
+            |name: &str| info.arguments.iter().any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
+        let wants_all =
+            info.arguments.is_empty() || ["all", "default", "everything"].into_iter().any(is_named);
+        let mode = if info.node.is_cluster_enabled() { "cluster" } else { "standalone" };
+        let server = format!("# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:{mode}\r\n");
+        let sections =
+            [("server", server.as_str()), ("persistence", "# Persistence\r\nloading:1\r\n")];
+        let wanted = sections.into_iter().filter(|(name, _)| wants_all || is_named(name));
+        let text = wanted.map(|(_, text)| text).collect::<Vec<_>>().join("\r\n");
+        let mut out = Replies::default();
+        // Until the users are known, nobody may see the node's own figures.
+        match info.node.knows_users() {
+            true => info.answer(text.as_bytes(), &mut out),
+            false => put_reply(&Reply::Text(text.into()), info.form(), &mut out),
+        }
+        Some(out)
+    }
+
+    /// Puts the node's answers into the reply to the request, unless that has not run.
+    pub(super) fn answer(&self, reply: &mut Replies) {
+        let Some(first) = self.all.first() else { return };
+        let mut out = reply.successor();
+        if first.place.is_some() && !scan::pass_on_array_head(reply, &mut out) {
+            return;
+        }
+        for (place, length) in scan::lengths(reply).into_iter().enumerate() {
+            match self.all.iter().find(|question| question.place.unwrap_or(0) == place) {
+                Some(question) if !reply.chunk().starts_with(b"-") => {
+                    question.answer(&reply.copy_to_bytes(length), &mut out);
+                }
+                _ => scan::pass_on(length, reply, &mut out),
+            }
+        }
+        *reply = out;
+    }
+}
+
+impl Question {
+    fn answer(&self, placeholder: &[u8], out: &mut Replies) {
+        let arguments: Vec<_> = self.arguments.iter().map(|argument| &argument[..]).collect();
+        self.node.show(self.state.clone());
+        let answer = if self.spec.verb == Some(Verb::Info) {
+            let text = String::from_utf8_lossy(placeholder);
+            let sections = text.find('#').map_or("", |start| &text[start..]);
+            Reply::Text(self.node.complete_info(&arguments, sections).into())
+        } else {
+            self.node.answer(self.spec, &arguments)
+        };
+        put_reply(&answer, self.form(), out);
+    }
+
+    fn form(&self) -> ReplyForm {
+        if self.state.resp == 3 { ReplyForm::Resp3 } else { ReplyForm::Resp2 }
+    }
+}
+
+/// The reply to the last request of a batch, on which the next commands depend. The thread that
+/// finishes the batch reads it for the connection.
+#[derive(Clone, Debug)]
+pub struct Awaited {
+    is_watch: bool,
+    pub(super) questions: Questions,
+    /// Set if the reply is an array. For `WATCH`, it has the array's numbers.
+    array: Arc<OnceLock<Vec<i64>>>,
+    /// The place for an array that its client gets later, in another form.
+    withheld: Option<Arc<OnceLock<BytesMut>>>,
+}
+
+impl Awaited {
+    pub(super) fn new(is_watch: bool) -> Self {
+        Awaited { is_watch, questions: Questions::default(), array: Arc::default(), withheld: None }
+    }
+
+    /// For an `EXEC` whose array must not leave.
+    pub(super) fn withholding() -> Self {
+        Awaited { withheld: Some(Arc::default()), ..Awaited::new(false) }
+    }
+
+    /// That array.
+    pub(super) fn withheld(&self) -> Option<&BytesMut> {
+        self.withheld.as_ref()?.get()
+    }
+
+    /// The same, for a request with commands that the node answers.
+    pub(super) fn asking(self, questions: Questions) -> Self {
+        Awaited { questions, ..self }
+    }
+
+    /// Reads the last of these replies. The client of a `WATCH` gets `OK` in its place.
+    pub fn read(&self, replies: &mut Replies) {
+        self.questions.answer(replies);
+        let Some(at) = scan::last_array(replies) else { return };
+        if let Some(withheld) = &self.withheld {
+            withheld.get_or_init(|| scan::split_off(replies, at));
+        }
+        self.array.get_or_init(|| {
+            if !self.is_watch {
+                return Vec::new();
+            }
+            let array = scan::split_off(replies, at);
+            replies.text.put_slice(OK);
+            let lines = array[..].split(|byte| *byte == b'\n');
+            lines.filter_map(|line| integer(line.strip_prefix(b":")?.trim_ascii_end())).collect()
+        });
+    }
+
+    /// `None` if the request was refused, or was an `EXEC` that has not run.
+    pub(super) fn array(&self) -> Option<&[i64]> {
+        self.array.get().map(Vec::as_slice)
+    }
+}

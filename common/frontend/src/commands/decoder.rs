@@ -1,0 +1,379 @@
+//! The decoder of a Redis client, and what its session reads of the state of its commands.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use base::telemetry::commands::Tally;
+use bytes::{BufMut, BytesMut};
+use model::commands::NO_PERMISSION;
+use model::commands::draft::longer_than;
+use model::request::Request;
+use model::transaction::{Reply, ReplyForm, Scope};
+use protocol::resp::encode::{INVALIDATIONS, put_bulk, put_number, put_push, refusal, replied};
+use protocol::resp::parse::{Limits, Parser, Step};
+use protocol::{
+    BatchEnd, Change, Decoder, Invalidation, Notice, Parsed, RdbFraming, Replies, Topic,
+    TrackingOptions, Unauthenticated, resp,
+};
+use serde::{Deserialize, Serialize};
+
+use super::awaited::Awaited;
+use super::dispatch::Dispatcher;
+use super::login::{NO_AUTH, NO_PASSWORD, WRONG_PASSWORD};
+use super::multi::{WatchedKey, Watches};
+use super::profile::Replying;
+use super::subscriptions::next_topics;
+use super::tracking::Tracking;
+use crate::introspection::Registration;
+
+/// Turns the commands of one Redis client into requests.
+#[derive(Debug)]
+pub struct RedisDecoder {
+    pub(super) parser: Parser,
+    pub(super) state: Dispatcher,
+}
+
+/// What a Redis client has chosen for its connection, and what it watches.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct SavedCommands {
+    is_resp3: bool,
+    is_muted: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    peeks: bool,
+    db: u8,
+    name: Vec<u8>,
+    library: Vec<u8>,
+    library_version: Vec<u8>,
+    /// `None` if a `WATCH` has failed.
+    watched: Option<Vec<WatchedKey>>,
+    /// With whether `CLIENT CACHING` was the last command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tracking: Option<Box<(TrackingOptions, bool)>>,
+}
+
+impl Decoder for RedisDecoder {
+    const FAILED_LOGIN_LOGS_OUT: bool = false;
+
+    fn before_login() -> Self {
+        RedisDecoder { parser: Parser::default(), state: Dispatcher::new() }
+    }
+
+    #[inline]
+    fn admit(&mut self, max_value_bytes: usize) {
+        self.state.max_value_bytes = Some(max_value_bytes);
+    }
+
+    #[inline]
+    fn awaits_login(&self) -> bool {
+        self.state.max_value_bytes.is_none()
+    }
+
+    fn set_user(&mut self, scope: Scope) {
+        self.state.scope = Some(scope);
+    }
+
+    fn clear_user(&mut self) {
+        self.state.scope = None;
+    }
+
+    fn apply_limit(request: &mut Request, max_value_bytes: usize) {
+        if let Request::Transaction(transaction) = request
+            && transaction.max_value_bytes != max_value_bytes
+            && let Ok(limited) = transaction.with_limit(max_value_bytes)
+        {
+            *transaction = limited;
+        }
+    }
+
+    fn decode(&mut self, input: &mut BytesMut) -> Parsed {
+        let RedisDecoder { parser, state } = self;
+        if state.pending.is_some() {
+            state.settle();
+        }
+        let limits = state.max_value_bytes.map_or(Limits::BEFORE_LOGIN, Limits::after_login);
+        let step = if state.is_paused { Ok(Step::Command) } else { parser.next(limits, input) };
+        let mut parsed = match step {
+            Ok(Step::Incomplete) => return Parsed::Incomplete,
+            Ok(Step::Command) => state.handle(parser.command(input)),
+            Ok(Step::TooLarge) => Parsed::Request(state.refuse_large(parser.command(input))),
+            Ok(Step::LongerThan(most)) => {
+                Parsed::Request(state.refuse(parser.command(input), &longer_than(most as usize)))
+            }
+            Err(error) => {
+                state.is_closed = true;
+                let mut request = state.reply(&error);
+                state.defer(&mut request);
+                return Parsed::Request(request);
+            }
+        };
+        state.is_paused = matches!(parsed, Parsed::Incomplete);
+        if state.is_paused {
+            return parsed;
+        }
+        if let (Some(tracking), None) = (&mut state.tracking, &state.queue) {
+            tracking.track(parser.command(input), &mut parsed);
+        }
+        parser.remove(input);
+        if let (Some(subscriptions), Parsed::Request(request)) =
+            (&mut state.subscriptions, &mut parsed)
+        {
+            subscriptions.peek(input);
+            state.defer(request);
+        }
+        parsed
+    }
+
+    #[inline]
+    fn is_paused(&self) -> bool {
+        self.state.is_paused
+    }
+
+    #[inline]
+    fn ends_batch(&self) -> Option<BatchEnd> {
+        match self.state.is_closed {
+            true => Some(BatchEnd::Closes),
+            false if self.state.subscriptions.as_ref().is_some_and(|it| it.ends_batch()) => {
+                Some(BatchEnd::AwaitsReply)
+            }
+            false if self.state.replying.skips() => Some(BatchEnd::AwaitsReply),
+            false => self.state.pending.as_ref().map(|_| BatchEnd::AwaitsReply),
+        }
+    }
+
+    #[inline]
+    fn missing_bytes(&self, input: &BytesMut) -> usize {
+        self.parser.missing_bytes(input)
+    }
+
+    #[inline]
+    fn held_bytes(&self) -> usize {
+        self.parser.held_bytes() + self.state.held_bytes()
+    }
+
+    /// Before the login, [`RedisDecoder::decode`] has answered all that is no login.
+    fn as_login(request: Request) -> Unauthenticated {
+        match matches!(request, Request::Replied(_)) {
+            true => Unauthenticated::Other(request),
+            false => Unauthenticated::Other(replied(&NO_AUTH, ReplyForm::Resp2)),
+        }
+    }
+
+    fn answer(&mut self, notice: Notice, _: bool) -> Request {
+        let state = &mut self.state;
+        // Redis without a password has one user. Any password is right if the client names it.
+        let is_anyone = notice == Notice::NoLogins && state.names_default_user;
+        let notice = if is_anyone { Notice::LoggedIn } else { notice };
+        let reply = match notice {
+            Notice::LoggedIn => std::mem::take(&mut state.greeting).apply(&mut state.profile),
+            Notice::LoggedOut => Reply::status("RESET"),
+            Notice::NoLogins if !state.greeting.names_user() => NO_PASSWORD,
+            Notice::LoginFailed | Notice::LoginMethods | Notice::NoLogins => WRONG_PASSWORD,
+            Notice::NotPermitted | Notice::NoShutdown | Notice::BadShutdown => NO_PERMISSION,
+            Notice::Refused(why) => refusal(why),
+        };
+        let mut request = state.reply(&reply);
+        if let Notice::LoggedIn | Notice::LoggedOut = notice {
+            state.defer(&mut request);
+            state.show();
+        }
+        request
+    }
+}
+
+impl RedisDecoder {
+    /// Notes which node the connection belongs to.
+    pub(crate) fn set_node(&mut self, node: Arc<Registration>) {
+        self.state.profile.id = node.client.id;
+        self.state.is_monitored = node.is_monitored();
+        self.state.node = Some(node);
+        self.state.show();
+    }
+
+    /// Tells that node what the last requests have changed in the connection.
+    #[inline]
+    pub(crate) fn show_changes(&mut self) {
+        if self.state.has_changed {
+            self.state.show();
+        }
+    }
+
+    /// Whether the client is better served by a pause than by an error, during an outage.
+    /// go-redis repeats a write after three seconds without its reply, and after a close. Only an early
+    /// error keeps it from counting twice.
+    #[inline]
+    pub(crate) fn may_pause(&self) -> bool {
+        !self.state.profile.library.starts_with(b"go-redis")
+    }
+
+    /// The replies to these requests, with the errors of limits in a form that this client notices.
+    pub(crate) fn word_limits(&self, requests: &[Request], replies: Replies) -> Replies {
+        match self.state.profile.library.is_empty() {
+            true => resp::spread_errors(requests, replies),
+            false => replies,
+        }
+    }
+
+    /// The reply to the last batch, if that asks for a report that tools need in an outage.
+    pub(crate) fn info_without_cluster(&self) -> Option<Replies> {
+        self.state.pending.as_ref()?.0.questions.info_without_cluster()
+    }
+
+    /// Whether the client wants no replies to this batch.
+    #[inline]
+    pub(crate) fn is_muted(&self) -> bool {
+        self.state.replying != Replying::On
+    }
+
+    /// Notes that such a batch is answered.
+    pub(crate) fn end_muted_batch(&mut self) {
+        self.state.replying = self.state.replying.next();
+    }
+
+    /// Whether the client gets the commands of the others.
+    #[inline]
+    pub(crate) fn is_monitor(&self) -> bool {
+        self.state.is_monitor
+    }
+
+    /// Set if the client's last request asks for an RDB file.
+    pub(crate) fn wanted_rdb(&self) -> Option<RdbFraming> {
+        self.state.replica_options.wanted()
+    }
+
+    /// Whether the client has subscriptions, or has asked to change them.
+    #[inline]
+    pub(crate) fn has_subscriptions(&self) -> bool {
+        self.state.subscriptions.is_some()
+    }
+
+    /// Notes that the client has lost its subscriptions.
+    pub(crate) fn forget_subscriptions(&mut self) {
+        self.state.subscriptions = None;
+        self.state.show();
+    }
+
+    /// Set while the client tracks keys. It holds for a whole batch.
+    #[inline]
+    pub(crate) fn tracking(&self) -> Option<&Arc<TrackingOptions>> {
+        self.state.tracking.as_ref().map(|it| &it.options)
+    }
+
+    /// Whether the client has begun a transaction that takes several requests.
+    pub(crate) fn is_in_transaction(&self) -> bool {
+        self.state.queue.is_some() || self.state.held_bytes() > 0
+    }
+
+    /// The commands that are decoded, and not counted yet.
+    #[inline]
+    pub(crate) fn tally(&mut self) -> &mut Tally {
+        &mut self.state.tally
+    }
+
+    /// Whether the client is between `MULTI` and `EXEC`.
+    pub(crate) fn is_queuing(&self) -> bool {
+        self.state.queue.is_some()
+    }
+
+    /// Set if the next commands depend on the reply to the last request.
+    #[inline]
+    pub fn awaited(&self) -> Option<&Awaited> {
+        self.state.pending.as_ref().map(|(awaited, _)| awaited)
+    }
+
+    /// What the last requests change in the client's subscriptions. They must be answered.
+    #[cold]
+    pub(crate) fn take_change(&mut self) -> Option<Change> {
+        let state = &mut self.state;
+        state.settle();
+        let change = state.subscriptions.as_mut()?.take_change(state.profile.is_resp3());
+        state.subscriptions.take_if(|it| it.bytes() == 0);
+        change
+    }
+
+    /// The topics that the client subscribes to next: by the change that was not taken yet, and by
+    /// the commands with which its `undecoded` bytes begin.
+    pub(crate) fn next_topics(&self, undecoded: BytesMut) -> BTreeSet<Topic> {
+        let mut next =
+            next_topics(undecoded, &self.state.prefix(), self.state.subscribed_bytes(true));
+        next.extend(self.state.subscriptions.iter().flat_map(|it| it.added()));
+        next
+    }
+
+    /// Appends an invalidation, if the client can tell that from a reply.
+    pub(crate) fn put_invalidation(
+        &mut self,
+        it: &Invalidation,
+        is_redirected: bool,
+        out: &mut BytesMut,
+    ) {
+        let is_resp3 = self.state.profile.form == ReplyForm::Resp3;
+        if let Invalidation::Undeliverable(id) = it {
+            self.state.tracking.iter_mut().for_each(|it| it.has_broken_redirect = true);
+            if is_resp3 {
+                put_push(2, "tracking-redir-broken", true, out);
+                put_number(b':', *id, out);
+            }
+            return self.state.show();
+        }
+        if is_resp3 {
+            put_push(2, "invalidate", true, out);
+        } else if is_redirected && self.state.subscription_counts() != [0; 3] {
+            put_push(3, "message", false, out);
+            put_bulk(INVALIDATIONS, out);
+        } else {
+            return;
+        }
+        if let Invalidation::Keys(keys) = it {
+            put_number(b'*', keys.len(), out);
+            keys.iter().for_each(|key| put_bulk(key, out));
+        } else {
+            out.put_slice(if is_resp3 { b"_\r\n" } else { b"$-1\r\n" });
+        }
+    }
+
+    /// What another process needs to go on with the same input. All requests must be answered. `None`
+    /// while a command or a reply is skipped, or subscriptions change.
+    pub(crate) fn save(&mut self) -> Option<SavedCommands> {
+        let RedisDecoder { parser, state } = self;
+        state.settle();
+        let is_changing = state.subscriptions.as_ref().is_some_and(|it| it.is_changing());
+        let tracking = state.tracking.as_ref();
+
+        (!is_changing && !parser.is_skipping() && !state.replying.skips()).then(|| SavedCommands {
+            is_resp3: state.profile.form == ReplyForm::Resp3,
+            is_muted: state.replying == Replying::Off,
+            db: state.profile.db,
+            peeks: state.profile.peeks,
+            name: state.profile.name.to_vec(),
+            library: state.profile.library.to_vec(),
+            library_version: state.profile.library_version.to_vec(),
+            watched: state.watches.saved(),
+            tracking: tracking.map(|it| Box::new(((*it.options).clone(), it.is_exception))),
+        })
+    }
+
+    /// Goes on with what another process has saved.
+    pub(crate) fn restore(&mut self, saved: SavedCommands) {
+        let state = &mut self.state;
+        state.profile.form = if saved.is_resp3 { ReplyForm::Resp3 } else { ReplyForm::Resp2 };
+        state.replying = if saved.is_muted { Replying::Off } else { Replying::On };
+        state.profile.db = saved.db;
+        state.profile.peeks = saved.peeks;
+        state.profile.name = saved.name.into();
+        state.profile.library = saved.library.into();
+        state.profile.library_version = saved.library_version.into();
+        state.watches = Watches::restored(saved.watched);
+        state.tracking = saved.tracking.map(|it| Tracking::new(it.0, it.1));
+        state.show();
+    }
+
+    /// Notes the subscriptions that the client has brought along, after [`RedisDecoder::restore`].
+    pub(crate) fn restore_subscriptions(&mut self, topics: impl Iterator<Item = Topic>) {
+        let own = self.state.subscriptions.get_or_insert_default();
+        topics.for_each(|topic| own.set(topic, true));
+        // The port knows them.
+        self.take_change();
+        self.state.show();
+    }
+}

@@ -1,0 +1,672 @@
+//! Converts each command of a connection to one request.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use base::telemetry::commands::Tally;
+use bytes::{Bytes, BytesMut};
+use model::commands;
+use model::commands::{NO_PERMISSION, NOT_IN_A_TRANSACTION, Spec, Verb, quoting, wrong_arity};
+use model::limits::Sizes;
+use model::limits::{MAX_COMMANDS, MAX_WORDS};
+use model::operation::TopicKind;
+use model::request::Request;
+use model::response::Refusal;
+use model::transaction::{Reply, ReplyForm, Scope, Transaction, put_single};
+use model::version::NEWEST;
+use protocol::resp::CLUSTER_DISABLED;
+use protocol::resp::encode::{QUEUED, all_commands, refusal, replied};
+use protocol::resp::parse::Command;
+use protocol::{Login, Parsed};
+
+use super::awaited::{Awaited, Questions};
+use super::login::{Greeting, HELLO_NEEDS_AUTH, NO_AUTH, auth, hello};
+use super::multi::{Queue, WATCH_BYTES, Watches};
+use super::profile::{DEFAULT_USER, Mode, Profile, Replying};
+use super::replconf::ReplicaOptions;
+use super::subscriptions::{Subscribing, Subscriptions};
+use super::tracking::{Tracking, caching};
+use crate::introspection::{ClientState, Registration};
+
+/// The size of the buffer that the bodies of small transactions share.
+const BODIES_BYTES: usize = 4 * 1024;
+
+const NO_ACLS: &str = "'. This store has ACL WHOAMI, USERS and LIST. Its users are managed on the \
+    command line, as with `store user add NAME`";
+
+/// Holds all that a client's commands leave for its later ones.
+#[derive(Debug)]
+pub(super) struct Dispatcher {
+    pub(super) profile: Profile,
+    /// `None` until the client is admitted.
+    pub(super) max_value_bytes: Option<usize>,
+    /// The rights of the user. `None` if nobody has ever logged in.
+    pub(super) scope: Option<Scope>,
+    /// What the last login does if it succeeds.
+    pub(super) greeting: Greeting,
+    /// Whether the login under way has `default` as the name of its user.
+    pub(super) names_default_user: bool,
+    /// The last request, if the next commands depend on its reply.
+    pub(super) pending: Option<(Awaited, Pending)>,
+    /// Whether the last request ends the connection.
+    pub(super) is_closed: bool,
+    /// `None` while there are none.
+    pub(super) subscriptions: Option<Box<Subscriptions>>,
+    pub(super) queue: Option<Queue>,
+    pub(super) node: Option<Arc<Registration>>,
+    pub(super) tally: Tally,
+    /// Whether the node may lack the newest [`ClientState`].
+    pub(super) has_changed: bool,
+    /// A command is parsed, and waits for the next batch.
+    pub(super) is_paused: bool,
+    /// Whether the node has any monitor, and whether this connection is one.
+    pub(super) is_monitored: Arc<AtomicBool>,
+    pub(super) is_monitor: bool,
+    pub(super) replying: Replying,
+    pub(super) replica_options: ReplicaOptions,
+
+    pub(super) tracking: Option<Tracking>,
+    pub(super) watches: Watches,
+    bodies: BytesMut,
+}
+
+/// What a request changes in its connection if it succeeds.
+#[derive(Debug)]
+pub(super) enum Pending {
+    Nothing,
+    Watch(Vec<Box<[u8]>>),
+    Exec(Profile, Vec<(usize, Subscribing)>),
+}
+
+impl Dispatcher {
+    pub(super) fn new() -> Self {
+        Dispatcher {
+            names_default_user: false,
+            profile: Profile::new(),
+            max_value_bytes: None,
+            scope: None,
+            greeting: Greeting::Auth,
+            pending: None,
+            is_closed: false,
+            subscriptions: None,
+            queue: None,
+            node: None,
+            tally: Tally::default(),
+            has_changed: false,
+            is_paused: false,
+            is_monitored: Arc::default(),
+            is_monitor: false,
+            replying: Replying::On,
+            replica_options: ReplicaOptions::default(),
+            tracking: None,
+            watches: Watches::default(),
+            bodies: BytesMut::new(),
+        }
+    }
+
+    /// The memory for `MULTI` and `WATCH`.
+    #[inline]
+    pub(super) fn held_bytes(&self) -> usize {
+        let pending = match &self.pending {
+            Some((_, Pending::Watch(keys))) => keys.len() * WATCH_BYTES,
+            _ => 0,
+        };
+        pending + self.queue.as_ref().map_or(0, Queue::held_bytes) + self.watches.held_bytes()
+    }
+
+    /// Lets the last request take effect, now that it is answered.
+    pub(super) fn settle(&mut self) {
+        let Some((awaited, pending)) = self.pending.take() else { return };
+        match (pending, awaited.array()) {
+            (Pending::Watch(keys), Some(reply)) => self.watches.add(self.profile.db, keys, reply),
+            (Pending::Watch(_), None) => self.watches.fail(),
+            (Pending::Exec(profile, subscribing), Some(_)) => {
+                self.profile = profile;
+                if let Some(reply) = awaited.withheld() {
+                    let prefix = self.prefix();
+                    let subscriptions = self.subscriptions.get_or_insert_default();
+                    subscriptions.run_after_exec(
+                        subscribing,
+                        reply,
+                        self.profile.is_resp3(),
+                        &prefix,
+                    );
+                }
+            }
+            (Pending::Exec(..), None) | (Pending::Nothing, _) => {}
+        }
+        self.show();
+    }
+
+    /// The request for a command.
+    #[inline(always)]
+    pub(super) fn handle(&mut self, command: Command<'_>) -> Parsed {
+        if self.subscriptions.is_some()
+            && let Some(reply) = self.subscribers_reply(command)
+        {
+            return Parsed::Request(self.refuse(command, &reply));
+        }
+        let request = match commands::check(command.words()) {
+            Err(_) if is_http(command.name()) => return Parsed::Broken,
+            Err(error) => Err(self.explain_unknown(command, error)),
+            Ok(spec) if self.max_value_bytes.is_none() && !spec.needs_no_login() => Err(NO_AUTH),
+            Ok(Spec { verb: Some(verb), .. }) if self.must_pause(*verb) => {
+                return Parsed::Incomplete;
+            }
+            Ok(spec) => match self.count(spec, command) {
+                None if self.queue.is_none() => {
+                    let body = self.body_of(command.words(), command.bytes());
+                    let (form, limit) = (self.profile.form, self.max_value_bytes.unwrap_or(0));
+                    match Transaction::of_command((spec, command.words()), body, form, limit) {
+                        Ok(mut single) => {
+                            single.peeks = self.profile.peeks;
+                            return Parsed::Request(Request::Transaction(single));
+                        }
+                        Err(_) => Err(self.too_large()),
+                    }
+                }
+                None => self.enqueue(None, command),
+                Some(verb @ (Verb::Auth | Verb::Hello)) => match self.log_in(verb, command) {
+                    Ok(parsed) => return parsed,
+                    Err(error) => Err(error),
+                },
+                Some(Verb::Reset) => return self.reset(),
+                Some(verb) => self.run(verb, command),
+            },
+        };
+        Parsed::Request(request.unwrap_or_else(|error| self.refuse(command, &error)))
+    }
+
+    /// Counts a command that is let in, and returns its verb.
+    #[inline(always)]
+    fn count(&mut self, spec: &'static Spec, command: Command<'_>) -> Option<Verb> {
+        if self.is_monitored.load(Ordering::Relaxed) {
+            self.show_to_monitors(spec, command);
+        }
+        self.tally.count(spec);
+        if spec.verb.is_some() || self.queue.is_some() {
+            self.has_changed = true;
+        }
+        spec.verb
+    }
+
+    /// The request for the start of a command that is over a limit.
+    pub(super) fn refuse_large(&mut self, command: Command<'_>) -> Request {
+        if self.max_value_bytes.is_none() {
+            return self.reply(&NO_AUTH);
+        }
+        if verb_of(command) == Some(Verb::Watch) {
+            self.watches.fail();
+        }
+        self.refuse(command, &self.too_large())
+    }
+
+    /// A request that the connection answers with `reply`.
+    pub(super) fn reply(&self, reply: &Reply) -> Request {
+        replied(reply, self.profile.form)
+    }
+
+    /// Refuses a command. That aborts a `MULTI`, and a refused `EXEC` also ends it.
+    pub(super) fn refuse(&mut self, command: Command<'_>, error: &Reply) -> Request {
+        if let Some(queue) = &mut self.queue {
+            queue.abort();
+        }
+        let (Some(Verb::Exec), Reply::Error(why)) = (verb_of(command), error) else {
+            return self.reply(error);
+        };
+        self.discard();
+        let why = why.strip_prefix(b"ERR ").unwrap_or(why);
+        self.reply(&Reply::error([b"EXECABORT Transaction discarded because of: ", why].concat()))
+    }
+
+    /// # Errors
+    /// The command is refused. Other errors are replies, and do not abort a `MULTI`.
+    fn run(&mut self, verb: Verb, command: Command<'_>) -> Result<Request, Reply> {
+        let reply = match (verb, self.queue.is_some()) {
+            (Verb::Quit, _) => {
+                self.is_closed = true;
+                Reply::OK
+            }
+            (Verb::Multi, false) => {
+                self.queue = Some(Queue::new(self.profile.clone()));
+                Reply::OK
+            }
+            (Verb::Multi, true) => Reply::fixed_error("ERR MULTI calls can not be nested"),
+            (Verb::Exec, _) => return self.exec(),
+            (Verb::Discard, false) => Reply::fixed_error("ERR DISCARD without MULTI"),
+            (Verb::Discard, true) | (Verb::Unwatch, false) => {
+                self.discard();
+                Reply::OK
+            }
+            (Verb::Watch, false) => {
+                return self.watch(command).inspect_err(|_| self.watches.fail());
+            }
+            (Verb::Watch, true) => Reply::fixed_error("ERR WATCH inside MULTI is not allowed"),
+            (Verb::Subscribe(kind) | Verb::Unsubscribe(kind), is_queued) => {
+                let adds = verb == Verb::Subscribe(kind);
+                let prefix = self.prefix();
+                let subscribing = Subscribing::check(
+                    (kind, adds),
+                    command,
+                    &prefix,
+                    self.subscribed_bytes(adds),
+                )?;
+                if !is_queued {
+                    self.subscriptions.get_or_insert_default().run(
+                        subscribing,
+                        self.profile.is_resp3(),
+                        &prefix,
+                    );
+                    return Ok(Request::Replied(Bytes::new()));
+                }
+                if let Some(queue) = &mut self.queue
+                    && verb != Verb::Subscribe(TopicKind::Shard)
+                {
+                    queue.push_subscribing(subscribing);
+                }
+                return self.enqueue(Some(verb), command);
+            }
+            (Verb::Info | Verb::Node | Verb::ResetStats, _) => return self.ask_node(verb, command),
+            (Verb::Monitor | Verb::Replconf | Verb::Sync | Verb::Reply | Verb::Tracking, true) => {
+                return Err(NOT_IN_A_TRANSACTION);
+            }
+            (Verb::Monitor, false) => self.start_monitoring()?,
+            (Verb::Replconf, false) => self.replica_options.replconf(command)?,
+            (Verb::Sync, false) if self.subscriptions.is_some() => {
+                return Err(Reply::fixed_error(
+                    "ERR SYNC needs a connection without subscriptions",
+                ));
+            }
+            (Verb::Sync, false) => {
+                self.replica_options.sync()?;
+                self.is_closed = true;
+                return Ok(Request::Replied(Bytes::new()));
+            }
+            (Verb::Reply, false) => self.replying.set(command)?,
+            (Verb::Tracking, false) => {
+                self.tracking =
+                    Tracking::switch(self.tracking.as_ref(), command, self.node.as_deref())?;
+                Reply::OK
+            }
+            (Verb::Caching, false) => caching(self.tracking.as_mut(), command, false),
+            (Verb::Command, false) if command.words().len() == 1 => {
+                return Ok(all_commands(self.profile.form));
+            }
+            (_, false) => answer(verb, command, &mut self.profile),
+            (_, true) => return self.enqueue(Some(verb), command),
+        };
+        Ok(self.reply(&reply))
+    }
+
+    fn discard(&mut self) {
+        (self.queue, self.watches) = (None, Watches::default());
+    }
+
+    /// The transaction of one command, whose words were sent in `bytes`.
+    pub(super) fn single<'a>(
+        &mut self,
+        words: impl ExactSizeIterator<Item = &'a [u8]>,
+        bytes: usize,
+    ) -> Result<Transaction, Reply> {
+        let body = self.body_of(words, bytes);
+        self.transaction(body)
+    }
+
+    #[inline(always)]
+    fn body_of<'a>(
+        &mut self,
+        words: impl ExactSizeIterator<Item = &'a [u8]>,
+        bytes: usize,
+    ) -> Bytes {
+        let (mut own, bytes) = (BytesMut::new(), bytes + 16);
+        let buffer = if bytes > BODIES_BYTES { &mut own } else { &mut self.bodies };
+        if buffer.capacity() < bytes {
+            buffer.reserve(bytes.max(BODIES_BYTES));
+        }
+        put_single(self.profile.db, words, buffer);
+        buffer.split().freeze()
+    }
+
+    #[inline]
+    fn transaction(&self, body: Bytes) -> Result<Transaction, Reply> {
+        let new = Transaction::new(body, self.profile.form, self.max_value_bytes.unwrap_or(0));
+        let mut transaction = new.map_err(|_| self.too_large())?;
+        transaction.peeks = self.profile.peeks;
+        Ok(transaction)
+    }
+
+    /// The length of the longest transaction.
+    fn most_bytes(&self) -> usize {
+        Sizes::of(self.max_value_bytes.unwrap_or(0), NEWEST).transaction
+    }
+
+    fn too_large(&self) -> Reply {
+        let most_bytes = self.most_bytes();
+        Reply::error(format!(
+            "STORELIMIT the command or transaction is too large, not executed: split it. The limits are \
+             {MAX_COMMANDS} commands, {MAX_WORDS} arguments and {most_bytes} bytes"
+        ))
+    }
+
+    pub(super) fn enqueue(
+        &mut self,
+        verb: Option<Verb>,
+        command: Command<'_>,
+    ) -> Result<Request, Reply> {
+        if let Some(scope) = &self.scope
+            && Spec::of(command.words()).is_some_and(|it| !it.is_allowed(command.words(), scope))
+        {
+            return Err(NO_PERMISSION);
+        }
+        let most_bytes = self.most_bytes();
+        let mut constant = Vec::new();
+        if verb == Some(Verb::Caching) {
+            let has_queued = self.queue.as_ref().is_some_and(|it| it.commands() > 0);
+            caching(self.tracking.as_mut(), command, has_queued).encode(&mut constant);
+        }
+        let queue = self.queue.as_mut().expect("only commands within MULTI are queued");
+        let words = match verb {
+            Some(Verb::Caching) => vec![&b"item.echo"[..], &constant],
+            Some(
+                verb @ (Verb::Client
+                | Verb::Command
+                | Verb::Node
+                | Verb::ReadMode
+                | Verb::Unwatch
+                | Verb::Subscribe(_)
+                | Verb::Unsubscribe(_)),
+            ) => {
+                answer(verb, command, &mut queue.profile).encode(&mut constant);
+                vec![&b"item.echo"[..], &constant]
+            }
+            Some(verb @ Verb::Select) => {
+                // The server gives the same reply, and selects for the commands after it.
+                answer(verb, command, &mut queue.profile);
+                command.words().collect()
+            }
+            _ => command.words().collect(),
+        };
+        match queue.push(&words, &self.watches, most_bytes) {
+            true => Ok(Request::Replied(QUEUED)),
+            false => Err(self.too_large()),
+        }
+    }
+
+    fn exec(&mut self) -> Result<Request, Reply> {
+        let Some(mut queue) = self.queue.take() else {
+            return Ok(self.reply(&Reply::fixed_error("ERR EXEC without MULTI")));
+        };
+        let watches = std::mem::take(&mut self.watches);
+        if queue.is_aborted() {
+            let error = "EXECABORT Transaction discarded because of previous errors.";
+            return Ok(self.reply(&Reply::fixed_error(error)));
+        }
+        if watches.have_failed() {
+            return Ok(self.reply(&Reply::NilArray));
+        }
+        let transaction = self.transaction(queue.body(&watches, self.profile.db))?;
+        if !queue.subscribing.is_empty() {
+            self.subscriptions.get_or_insert_default();
+            self.pending = Some((
+                Awaited::withholding().asking(queue.questions),
+                Pending::Exec(queue.profile, queue.subscribing),
+            ));
+        } else if queue.profile != self.profile || !queue.questions.is_empty() {
+            self.pending = Some((
+                Awaited::new(false).asking(queue.questions),
+                Pending::Exec(queue.profile, Vec::new()),
+            ));
+        }
+        Ok(Request::Transaction(transaction))
+    }
+
+    fn watch(&mut self, command: Command<'_>) -> Result<Request, Reply> {
+        let keys = command.arguments();
+        if !self.watches.have_room(&keys, self.most_bytes()) {
+            return Err(self.too_large());
+        }
+        let words = [&[&b"item.watch"[..]], &keys[..]].concat();
+        let transaction = self.single(words.into_iter(), command.bytes())?;
+        let keys = keys.into_iter().map(Box::from).collect();
+        self.pending = Some((Awaited::new(true), Pending::Watch(keys)));
+        Ok(Request::Transaction(transaction))
+    }
+
+    /// `AUTH` and `HELLO`. Within `MULTI`, they would change the user or the form of the replies in
+    /// the middle of a transaction.
+    fn log_in(&mut self, verb: Verb, command: Command<'_>) -> Result<Parsed, Reply> {
+        if self.queue.is_some() {
+            return Err(NOT_IN_A_TRANSACTION);
+        }
+        if self.profile.mode != Mode::Sentinel {
+            self.profile.mode =
+                if self.is_cluster_enabled() { Mode::Cluster } else { Mode::Standalone };
+        }
+        let (arguments, awaits_login) = (command.arguments(), self.max_value_bytes.is_none());
+        let (greeting, credentials) = match verb {
+            Verb::Auth => auth(&arguments)?,
+            _ => hello(&arguments)?,
+        };
+        match credentials {
+            Some((name, password)) => {
+                self.names_default_user = name == DEFAULT_USER && greeting.names_user();
+                self.greeting = greeting;
+                let [name, password] = [name, password].map(Bytes::copy_from_slice);
+                Ok(Parsed::Login(Login::Password { name, password }))
+            }
+            None if awaits_login => Err(HELLO_NEEDS_AUTH),
+            None => {
+                let reply = greeting.apply(&mut self.profile);
+                Ok(Parsed::Request(self.reply(&reply)))
+            }
+        }
+    }
+
+    fn reset(&mut self) -> Parsed {
+        self.discard();
+        self.subscriptions.iter_mut().for_each(|it| it.clear());
+        self.stop_monitoring();
+        self.profile.reset();
+        self.tracking = None;
+        self.replying = Replying::On;
+        if self.scope.is_some() {
+            self.max_value_bytes = None;
+        }
+        Parsed::Login(Login::End)
+    }
+
+    /// Whether a command must wait until the earlier ones are answered.
+    fn must_pause(&self, verb: Verb) -> bool {
+        let begins_batch = match (verb, &self.queue) {
+            (Verb::Info | Verb::Node | Verb::Reply | Verb::ResetStats | Verb::Tracking, None) => {
+                true
+            }
+            (Verb::Exec, Some(queue)) => !queue.questions.is_empty(),
+            (Verb::Reset, _) => self.replying != Replying::On || self.tracking.is_some(),
+            _ => false,
+        };
+        begins_batch && !self.is_paused
+    }
+
+    fn node(&self) -> Result<Arc<Registration>, Reply> {
+        self.node.clone().ok_or(Reply::fixed_error("ERR this connection belongs to no node"))
+    }
+
+    fn is_cluster_enabled(&self) -> bool {
+        self.node.as_ref().is_some_and(|node| node.is_cluster_enabled())
+    }
+
+    /// A more helpful `error` for some subcommands that the store lacks.
+    #[cold]
+    fn explain_unknown(&self, command: Command<'_>, error: Reply) -> Reply {
+        match (Spec::of(command.words()).map(|spec| spec.name), command.words().nth(1)) {
+            (Some("acl"), Some(name)) => quoting("ERR unknown subcommand '", name, NO_ACLS),
+            (Some("cluster"), Some(_)) if !self.is_cluster_enabled() => CLUSTER_DISABLED,
+            _ => error,
+        }
+    }
+
+    /// The request for one of the `Questions`.
+    #[cold]
+    fn ask_node(&mut self, verb: Verb, command: Command<'_>) -> Result<Request, Reply> {
+        let node = self.node()?;
+        let state = self.client_state();
+        if let Some(queue) = &mut self.queue {
+            let ClientState { subscriptions, tracking, .. } = state;
+            let state = ClientState { subscriptions, tracking, ..queue.profile.shown() };
+            queue.questions.add(node, Some(queue.commands()), command, state)?;
+            return self.enqueue(Some(verb), command);
+        }
+        let mut questions = Questions::default();
+        questions.add(node.clone(), None, command, state)?;
+        let needs_server = verb == Verb::ResetStats
+            || verb == Verb::Info && node.needs_server(&command.arguments());
+        let request = if needs_server {
+            Request::Transaction(self.single(command.words(), command.bytes())?)
+        } else if node.knows_users() {
+            self.reply(&Reply::OK)
+        } else if command.name().eq_ignore_ascii_case(b"cluster") {
+            // Clients choose their mode by the reply. So it waits for the settings, as any read does.
+            Request::Transaction(self.single([&b"ping"[..]].into_iter(), command.bytes())?)
+        } else {
+            return Err(refusal(Refusal::NoLeader));
+        };
+        self.pending = Some((Awaited::new(false).asking(questions), Pending::Nothing));
+        Ok(request)
+    }
+
+    /// `MONITOR`
+    #[cold]
+    fn start_monitoring(&mut self) -> Result<Reply, Reply> {
+        if !self.is_monitor {
+            self.node()?.start_monitoring()?;
+            self.is_monitor = true;
+        }
+        Ok(Reply::OK)
+    }
+
+    fn stop_monitoring(&mut self) {
+        if std::mem::take(&mut self.is_monitor) {
+            self.node.iter().for_each(|node| node.stop_monitoring());
+        }
+    }
+
+    /// Shows a checked command to the monitors, without passwords. The other commands that may have
+    /// one, such as `ACL SETUSER` and `MIGRATE`, do not pass the check.
+    #[cold]
+    fn show_to_monitors(&self, spec: &Spec, command: Command<'_>) {
+        let Some(node) = &self.node else { return };
+        let is_allowed = self.scope.as_ref().is_none_or(|it| spec.is_allowed(command.words(), it));
+        if !is_allowed || matches!(spec.first_word(), "config" | "monitor") {
+            return;
+        }
+        let plain_words = match (spec.verb, command.words().nth(1)) {
+            (Some(Verb::Hello), Some(b"2" | b"3")) => 2,
+            (Some(Verb::Hello | Verb::Auth), _) => 1,
+            _ => usize::MAX,
+        };
+        let words = command.words().enumerate();
+        let mut words = words.map(|(at, word)| if at < plain_words { word } else { b"(redacted)" });
+        let profile = self.queue.as_ref().map_or(&self.profile, |queue| &queue.profile);
+        node.show_command(profile.db, &mut words);
+    }
+
+    /// The reply to a command if the subscriptions give it another meaning. In RESP2, a subscriber
+    /// could not tell most replies from messages.
+    #[cold]
+    fn subscribers_reply(&mut self, command: Command<'_>) -> Option<Reply> {
+        let spec = commands::check(command.words()).ok()?;
+        if self.profile.form == ReplyForm::Resp3 || self.subscription_counts() == [0; 3] {
+            let own = self.subscriptions.as_mut().filter(|_| self.queue.is_none())?;
+            own.await_own_message(spec, command);
+            return None;
+        }
+        match spec.verb {
+            Some(Verb::Ping) if command.words().len() <= 2 => {
+                self.tally.count(spec);
+                let text = command.words().nth(1).unwrap_or_default();
+                Some(Reply::Array(vec![Reply::bulk("pong"), Reply::bulk(text)]))
+            }
+            Some(Verb::Subscribe(_) | Verb::Unsubscribe(_)) => None,
+            Some(Verb::Ping | Verb::Quit | Verb::Reset) => None,
+            _ => Some(Reply::error(format!(
+                "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / \
+                 RESET are allowed in this context",
+                spec.name
+            ))),
+        }
+    }
+
+    /// Tells the node what has changed.
+    #[inline(never)]
+    pub(super) fn show(&mut self) {
+        self.has_changed = false;
+        if let Some(node) = &self.node {
+            node.show(self.client_state());
+        }
+    }
+
+    fn client_state(&self) -> ClientState {
+        ClientState {
+            queued: self.queue.as_ref().map(Queue::commands),
+            watched: self.watches.count(),
+            is_monitor: self.is_monitor,
+            queued_bytes: self.held_bytes(),
+            subscriptions: self.subscription_counts(),
+            tracking: self.tracking.as_ref().map(|it| Arc::clone(&it.options)),
+            has_broken_redirect: self.tracking.as_ref().is_some_and(|it| it.has_broken_redirect),
+            ..self.profile.shown()
+        }
+    }
+
+    /// The numbers of its channels, patterns and shard channels.
+    pub(super) fn subscription_counts(&self) -> [usize; 3] {
+        self.subscriptions.as_ref().map_or([0; 3], |it| it.counts())
+    }
+
+    pub(super) fn prefix(&self) -> Bytes {
+        self.scope.as_ref().map(|scope| scope.prefix.clone()).unwrap_or_default()
+    }
+
+    /// The bytes that count towards the limit for a command that `adds` subscriptions, or removes them.
+    pub(super) fn subscribed_bytes(&self, adds: bool) -> usize {
+        let held = self.subscriptions.as_ref().filter(|_| adds).map_or(0, |it| it.bytes());
+        held + self.queue.as_ref().map_or(0, |queue| queue.subscribing_bytes)
+    }
+
+    /// See [`Subscriptions::defer`].
+    pub(super) fn defer(&mut self, request: &mut Request) {
+        if let Some(subscriptions) = &mut self.subscriptions {
+            subscriptions.defer(request, self.profile.is_resp3());
+        }
+    }
+}
+
+fn verb_of(command: Command<'_>) -> Option<Verb> {
+    Spec::named(command.name())?.verb
+}
+
+/// The reply to a command that needs only the connection.
+fn answer(verb: Verb, command: Command<'_>, profile: &mut Profile) -> Reply {
+    let arguments = command.arguments();
+    let result = match (verb, &arguments[..]) {
+        (Verb::Ping, []) => Ok(Reply::status("PONG")),
+        (Verb::Ping | Verb::Echo, [text]) => Ok(Reply::bulk(text)),
+        (Verb::Ping, _) => Err(wrong_arity("ping")),
+        (Verb::Select, [db]) => profile.select(db),
+        (Verb::Client, _) => profile.client(&arguments),
+        (Verb::Command, _) => Ok(commands::describe(&arguments)),
+        (Verb::Subscribe(TopicKind::Shard), _) => {
+            Err(Reply::fixed_error("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client"))
+        }
+        // `UNWATCH` within `MULTI` and `READONLY` change nothing. The others get a placeholder.
+        _ => Ok(Reply::OK),
+    };
+    result.unwrap_or_else(|error| error)
+}
+
+/// Whether a browser has sent this, perhaps for a malicious page. The next lines may look like
+/// commands.
+pub(super) fn is_http(name: &[u8]) -> bool {
+    name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:")
+}

@@ -1,0 +1,168 @@
+//! What a connection keeps for `EXEC`: the commands since `MULTI`, and what `WATCH` has seen.
+//!
+//! Together they stay within the limits of one transaction. No server knows of them before `EXEC`,
+//! so a failover in between changes nothing.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use model::limits::{MAX_COMMANDS, MAX_WORDS};
+use model::transaction::{Builder, Condition, Shape, Test};
+use serde::{Deserialize, Serialize};
+
+use super::awaited::Questions;
+use super::profile::Profile;
+use super::subscriptions::Subscribing;
+
+/// The memory for a watched key, besides its bytes.
+pub(super) const WATCH_BYTES: usize = 64;
+
+/// The commands since `MULTI`.
+#[derive(Debug)]
+pub(super) struct Queue {
+    builder: Builder,
+    commands: usize,
+    words: usize,
+    /// Whether a command was refused, so that `EXEC` must be.
+    is_aborted: bool,
+    /// The profile as these commands leave it.
+    pub(super) profile: Profile,
+    pub(super) questions: Questions,
+    /// The commands that subscribe or unsubscribe, each with its place. They run after the others.
+    pub(super) subscribing: Vec<(usize, Subscribing)>,
+    pub(super) subscribing_bytes: usize,
+}
+
+impl Queue {
+    pub(super) fn new(profile: Profile) -> Self {
+        Queue {
+            builder: Builder::default(),
+            commands: 0,
+            words: 0,
+            is_aborted: false,
+            profile,
+            questions: Questions::default(),
+            subscribing: Vec::new(),
+            subscribing_bytes: 0,
+        }
+    }
+
+    /// Adds a command. Returns false if the transaction then exceeds a limit.
+    pub(super) fn push(&mut self, words: &[&[u8]], watches: &Watches, most_bytes: usize) -> bool {
+        if self.is_aborted {
+            return true;
+        }
+        self.builder.then(words);
+        (self.commands, self.words) = (self.commands + 1, self.words + words.len());
+        self.commands <= MAX_COMMANDS
+            && self.words + watches.keys.len() <= MAX_WORDS
+            && self.builder.bytes() + watches.bytes <= most_bytes
+    }
+
+    /// Notes that the next command is only a placeholder for this one.
+    pub(super) fn push_subscribing(&mut self, subscribing: Subscribing) {
+        self.subscribing_bytes += size_of::<Subscribing>() + subscribing.bytes;
+        self.subscribing.push((self.commands, subscribing));
+    }
+
+    /// Makes `EXEC` fail. No command is kept from now on.
+    pub(super) fn abort(&mut self) {
+        (self.builder, self.is_aborted) = (Builder::default(), true);
+    }
+
+    pub(super) fn commands(&self) -> usize {
+        self.commands
+    }
+
+    pub(super) fn is_aborted(&self) -> bool {
+        self.is_aborted
+    }
+
+    pub(super) fn held_bytes(&self) -> usize {
+        self.builder.bytes() + self.subscribing_bytes + self.questions.held_bytes()
+    }
+
+    /// The body of the transaction, whose commands begin in the database `db`.
+    pub(super) fn body(&mut self, watches: &Watches, db: u8) -> Bytes {
+        for ((db, key), test) in &watches.keys {
+            self.builder.when(Condition { db: *db, key, test: *test });
+        }
+        self.builder.body(Shape::Exec, db)
+    }
+}
+
+/// The watched keys.
+#[derive(Default, Debug)]
+pub(super) struct Watches {
+    /// By database and key.
+    keys: BTreeMap<(u8, Box<[u8]>), Test<'static>>,
+    bytes: usize,
+    /// Whether a `WATCH` was refused. Nobody knows then whether its keys have changed.
+    has_failed: bool,
+}
+
+impl Watches {
+    pub(super) fn count(&self) -> usize {
+        self.keys.len()
+    }
+
+    /// Whether there is room for these keys, too.
+    pub(super) fn have_room(&self, keys: &[&[u8]], most_bytes: usize) -> bool {
+        self.bytes + keys.iter().map(|key| key.len() + WATCH_BYTES).sum::<usize>() <= most_bytes
+            && self.keys.len() + keys.len() <= MAX_WORDS
+    }
+
+    /// Adds keys with the reply of `item.watch` to them. A key keeps its first `WATCH`.
+    pub(super) fn add(&mut self, db: u8, keys: Vec<Box<[u8]>>, reply: &[i64]) {
+        let Some((since, existed)) = reply.split_first().filter(|_| reply.len() > keys.len())
+        else {
+            return self.fail();
+        };
+        for (key, existed) in keys.into_iter().zip(existed) {
+            let bytes = key.len() + WATCH_BYTES;
+            self.keys.entry((db, key)).or_insert_with(|| {
+                self.bytes += bytes;
+                Test::Unchanged { since: since.cast_unsigned(), existed: *existed != 0 }
+            });
+        }
+    }
+
+    /// The keys for another process. `None` if `EXEC` must fail.
+    pub(super) fn saved(&self) -> Option<Vec<WatchedKey>> {
+        let keys = self.keys.iter().map(|((db, key), test)| {
+            let Test::Unchanged { since, existed } = *test else { return None };
+            Some(WatchedKey { db: *db, key: key.clone(), since, existed })
+        });
+        if self.has_failed { None } else { keys.collect() }
+    }
+
+    pub(super) fn restored(saved: Option<Vec<WatchedKey>>) -> Self {
+        let mut watches = Watches { has_failed: saved.is_none(), ..Watches::default() };
+        for WatchedKey { db, key, since, existed } in saved.into_iter().flatten() {
+            watches.add(db, vec![key], &[since.cast_signed(), existed.into()]);
+        }
+        watches
+    }
+
+    /// Makes `EXEC` fail as if a key had changed.
+    pub(super) fn fail(&mut self) {
+        *self = Watches { has_failed: true, ..Watches::default() };
+    }
+
+    pub(super) fn have_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    pub(super) fn held_bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
+/// A key as `WATCH` has seen it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct WatchedKey {
+    db: u8,
+    key: Box<[u8]>,
+    since: u64,
+    existed: bool,
+}

@@ -1,0 +1,168 @@
+//! What a client has chosen for its connection, and `CLIENT`, which tells of it.
+
+use bytes::Bytes;
+use model::commands::{SYNTAX_ERROR, database, help, quoting};
+use model::transaction::{Reply, ReplyForm};
+use protocol::resp::parse::Command;
+
+use crate::introspection::ClientState;
+
+/// The longest name of a client or of its library, in bytes.
+const MAX_NAME_BYTES: usize = 1024;
+
+/// The user of `AUTH` without a name, and of a port without users.
+pub(super) const DEFAULT_USER: &[u8] = b"default";
+
+/// The state of a connection, apart from `MULTI` and `WATCH`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Profile {
+    /// The node assigns it.
+    pub(super) id: u64,
+    pub(super) form: ReplyForm,
+    pub(super) db: u8,
+    /// `CLIENT NO-TOUCH`.
+    pub(super) peeks: bool,
+    pub(super) name: Bytes,
+    pub(super) library: Bytes,
+    pub(super) library_version: Bytes,
+    /// What `HELLO` says of its node.
+    pub(super) mode: Mode,
+}
+
+/// The kinds of Redis that a node can appear as.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Mode {
+    Standalone,
+    Cluster,
+    Sentinel,
+}
+
+impl Profile {
+    /// The profile of a new connection.
+    pub(super) fn new() -> Self {
+        Profile {
+            id: 0,
+            form: ReplyForm::Resp2,
+            db: 0,
+            peeks: false,
+            name: Bytes::new(),
+            library: Bytes::new(),
+            library_version: Bytes::new(),
+            mode: Mode::Standalone,
+        }
+    }
+
+    /// `RESET`. The library stays the same.
+    pub(super) fn reset(&mut self) {
+        self.peeks = false;
+        (self.form, self.db, self.name) = (ReplyForm::Resp2, 0, Bytes::new());
+    }
+
+    /// `SELECT`.
+    pub(super) fn select(&mut self, db: &[u8]) -> Result<Reply, Reply> {
+        self.db = database(db)?;
+        Ok(Reply::OK)
+    }
+
+    /// A checked `CLIENT`.
+    pub(super) fn client(&mut self, arguments: &[&[u8]]) -> Result<Reply, Reply> {
+        match (&arguments[0].to_ascii_lowercase()[..], &arguments[1..]) {
+            (b"id", _) => return Ok(Reply::count(self.id)),
+            (b"getname", _) if self.name.is_empty() => return Ok(Reply::Nil),
+            (b"getname", _) => return Ok(Reply::Bulk(self.name.clone())),
+            (b"no-touch", [word]) if word.eq_ignore_ascii_case(b"on") => self.peeks = true,
+            (b"no-touch", [word]) if word.eq_ignore_ascii_case(b"off") => self.peeks = false,
+            (b"no-touch", _) => return Err(SYNTAX_ERROR),
+            (b"setname", [name]) => self.name = client_name(name)?,
+            (b"setinfo", [what, value]) => {
+                let field = match &what.to_ascii_lowercase()[..] {
+                    b"lib-name" => &mut self.library,
+                    b"lib-ver" => &mut self.library_version,
+                    _ => return Err(quoting("ERR Unrecognized option '", what, "'")),
+                };
+                *field = valid_name(value, &String::from_utf8_lossy(what))?;
+            }
+            _ => return Ok(help("client")),
+        }
+        Ok(Reply::OK)
+    }
+
+    pub(super) fn is_resp3(&self) -> bool {
+        self.form == ReplyForm::Resp3
+    }
+
+    /// The number of the protocol's version.
+    pub(super) fn version(&self) -> u8 {
+        if self.form == ReplyForm::Resp3 { 3 } else { 2 }
+    }
+
+    /// What other clients may see of it.
+    pub(super) fn shown(&self) -> ClientState {
+        let Profile { name, library, library_version, db, .. } = self.clone();
+        ClientState {
+            name,
+            library,
+            library_version,
+            db,
+            peeks: self.peeks,
+            resp: self.version(),
+            ..ClientState::default()
+        }
+    }
+}
+
+/// Checks the name of a client.
+pub(super) fn client_name(name: &[u8]) -> Result<Bytes, Reply> {
+    valid_name(name, "Client names")
+}
+
+fn valid_name(name: &[u8], what: &str) -> Result<Bytes, Reply> {
+    let flaw = if !name.iter().all(u8::is_ascii_graphic) {
+        "contain spaces, newlines or special characters.".to_owned()
+    } else if name.len() > MAX_NAME_BYTES {
+        format!("be longer than {MAX_NAME_BYTES} bytes.")
+    } else {
+        return Ok(Bytes::copy_from_slice(name));
+    };
+    Err(Reply::error(format!("ERR {what} cannot {flaw}")))
+}
+
+/// The mode of `CLIENT REPLY`. It holds for whole batches, so a change of it begins one.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(super) enum Replying {
+    #[default]
+    On,
+    Off,
+    /// Neither this command nor the next gets a reply. Each has a batch of its own.
+    SkipsTwo,
+    SkipsOne,
+}
+
+impl Replying {
+    #[inline]
+    pub(super) fn skips(self) -> bool {
+        matches!(self, Replying::SkipsTwo | Replying::SkipsOne)
+    }
+
+    /// `CLIENT REPLY ON | OFF | SKIP`
+    #[cold]
+    pub(super) fn set(&mut self, command: Command<'_>) -> Result<Reply, Reply> {
+        let mode = command.words().last().unwrap_or_default().to_ascii_lowercase();
+        *self = match (&mode[..], *self) {
+            (b"on", _) => Replying::On,
+            (b"off", _) | (b"skip", Replying::Off) => Replying::Off,
+            (b"skip", _) => Replying::SkipsTwo,
+            _ => return Err(SYNTAX_ERROR),
+        };
+        Ok(Reply::OK)
+    }
+
+    /// The mode of the next batch.
+    pub(super) fn next(self) -> Self {
+        match self {
+            Replying::On | Replying::SkipsOne => Replying::On,
+            Replying::Off => Replying::Off,
+            Replying::SkipsTwo => Replying::SkipsOne,
+        }
+    }
+}

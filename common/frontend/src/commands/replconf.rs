@@ -1,0 +1,53 @@
+//! `REPLCONF` and `SYNC`, as far as `redis-cli --rdb` and its like need them. No writes follow the
+//! file, so a replica is turned away: it would fetch the file again and again.
+
+use model::commands::SYNTAX_ERROR;
+use model::transaction::Reply;
+use protocol::RdbFraming;
+use protocol::resp::parse::Command;
+
+const NO_REPLICAS: Reply =
+    Reply::fixed_error("ERR this store feeds no replicas: fetch a file with redis-cli --rdb");
+
+/// What a client has said with these commands.
+#[derive(Default, Debug)]
+pub(super) struct ReplicaOptions {
+    framing: RdbFraming,
+    is_replica: bool,
+    is_asked: bool,
+}
+
+impl ReplicaOptions {
+    pub(super) fn wanted(&self) -> Option<RdbFraming> {
+        self.is_asked.then_some(self.framing)
+    }
+
+    /// `REPLCONF [option value]...`
+    #[cold]
+    pub(super) fn replconf(&mut self, command: Command<'_>) -> Result<Reply, Reply> {
+        let arguments = command.arguments();
+        let (pairs, []) = arguments.as_chunks() else { return Err(SYNTAX_ERROR) };
+
+        for [option, value] in pairs {
+            match &option.to_ascii_lowercase()[..] {
+                b"capa" if value.eq_ignore_ascii_case(b"eof") => self.framing = RdbFraming::Mark,
+                b"capa" | b"rdb-only" => {}
+                b"listening-port" => {
+                    self.is_replica = true;
+                    return Err(NO_REPLICAS);
+                }
+                _ => {
+                    let shown = option[..option.len().min(128)].escape_ascii();
+                    return Err(Reply::error(format!("ERR Unrecognized REPLCONF option: {shown}")));
+                }
+            }
+        }
+        Ok(Reply::OK)
+    }
+
+    /// `SYNC`. The session checks the rights, and sends the file.
+    pub(super) fn sync(&mut self) -> Result<(), Reply> {
+        self.is_asked = !self.is_replica;
+        if self.is_replica { Err(NO_REPLICAS) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,156 @@
+//! Redis Sentinel's protocol, as far as clients use it to find their master.
+//!
+//! Logins, `CLIENT` and subscriptions work as at the client port, by the same code. Source: a running
+//! Sentinel 7.4, and what redis-py, ioredis, go-redis, redis-rb, Jedis, Lettuce and Redisson ask of it.
+
+use bytes::{BufMut, BytesMut};
+use model::commands;
+use model::commands::{Verb, glob, quoting, wrong_arity};
+use model::request::Request;
+use model::transaction::{Reply, ReplyForm, Scope};
+use protocol::Decoder;
+use protocol::resp::SentinelView;
+use protocol::resp::encode::{put_bulk, put_push};
+use protocol::resp::parse::{Command, Limits, Step};
+use protocol::{Login, Notice, Parsed};
+
+use super::decoder::RedisDecoder;
+use super::dispatch::{Dispatcher, is_http};
+use super::login::NO_AUTH;
+use super::profile::Mode;
+
+/// The longest command after the login.
+const MAX_COMMAND_BYTES: usize = 4 * 1024;
+
+/// A connection with so many subscriptions gets no more. Sentinel has about fifty channels.
+const MAX_SUBSCRIPTIONS: usize = 128;
+
+/// What a connection to a sentinel needs next.
+pub(crate) enum SentinelStep {
+    /// Nothing: a command was answered.
+    Answered,
+    /// More bytes from the client.
+    Read,
+    /// Check this, and [tell the outcome](Sentinel::handle_login).
+    Login(Login),
+    /// Write the rest of the output, and close.
+    Close,
+}
+
+/// The state of one connection to a sentinel.
+pub(crate) struct Sentinel {
+    resp: RedisDecoder,
+    /// The bytes for the client.
+    pub(crate) out: BytesMut,
+}
+
+impl Sentinel {
+    /// A connection with this `CLIENT ID`, before its login.
+    pub(crate) fn new(id: u64) -> Self {
+        let mut resp = RedisDecoder::before_login();
+        resp.state.profile.id = id;
+        resp.state.profile.mode = Mode::Sentinel;
+        Sentinel { resp, out: BytesMut::new() }
+    }
+
+    /// Lets the client ask. Every user may ask and hear all, whatever their keys are.
+    pub(crate) fn admit(&mut self, is_user: bool) {
+        self.resp.admit(0);
+        self.resp.state.scope = is_user.then(Scope::default);
+    }
+
+    /// Handles the command at the front of `input`.
+    pub(crate) fn next(&mut self, input: &mut BytesMut, view: &SentinelView) -> SentinelStep {
+        let limits = match self.resp.awaits_login() {
+            true => Limits::BEFORE_LOGIN,
+            false => Limits::without_values(MAX_COMMAND_BYTES),
+        };
+        let RedisDecoder { parser, state } = &mut self.resp;
+        let outcome = match parser.next(limits, input) {
+            Ok(Step::Incomplete) => return SentinelStep::Read,
+            Ok(Step::Command) => Ok(handle(state, parser.command(input), view)),
+            Ok(Step::TooLarge | Step::LongerThan(_)) => {
+                Err(Reply::fixed_error("ERR too long a command for a sentinel"))
+            }
+            Err(error) => Err(error),
+        };
+        match outcome {
+            Ok(_) => parser.remove(input),
+            Err(_) => state.is_closed = true,
+        }
+        match outcome.unwrap_or_else(|error| Parsed::Request(state.reply(&error))) {
+            Parsed::Request(request) => self.put(&request),
+            Parsed::Login(login) => return SentinelStep::Login(login),
+            _ => return SentinelStep::Close,
+        }
+        if self.resp.state.is_closed { SentinelStep::Close } else { SentinelStep::Answered }
+    }
+
+    /// Answers the login that the port has checked.
+    pub(crate) fn handle_login(&mut self, outcome: Notice) {
+        let request = self.resp.answer(outcome, false);
+        self.put(&request);
+    }
+
+    /// Whether the client listens to any channel or pattern.
+    pub(crate) fn is_subscribed(&self) -> bool {
+        self.resp.state.subscription_counts().iter().any(|count| *count > 0)
+    }
+
+    /// Tells a subscriber what has changed since the view `old`.
+    pub(crate) fn handle_change(&mut self, old: &SentinelView, view: &SentinelView) {
+        let Some(subscriptions) = &self.resp.state.subscriptions else { return };
+        let [channels, patterns, _] = &subscriptions.names;
+        let is_resp3 = self.resp.state.profile.form == ReplyForm::Resp3;
+        let mut push = |kind, parts: &[&[u8]]| {
+            put_push(1 + parts.len(), kind, is_resp3, &mut self.out);
+            parts.iter().for_each(|part| put_bulk(part, &mut self.out));
+        };
+        for (channel, text) in view.events_since(old) {
+            let channel = channel.as_bytes();
+            if channels.contains(channel) {
+                push("message", &[channel, text.as_bytes()]);
+            }
+            for pattern in patterns.iter().filter(|it| glob::matches(it, channel)) {
+                push("pmessage", &[pattern, channel, text.as_bytes()]);
+            }
+        }
+    }
+
+    fn put(&mut self, request: &Request) {
+        if let Some(change) = self.resp.take_change() {
+            self.out.extend_from_slice(&change.replies);
+        }
+        if let Request::Replied(reply) = request {
+            self.out.extend_from_slice(reply);
+        }
+    }
+}
+
+fn handle(state: &mut Dispatcher, command: Command<'_>, view: &SentinelView) -> Parsed {
+    let name = command.name().to_ascii_lowercase();
+    let verb = commands::check(command.words()).map(|spec| spec.verb);
+    let is_full = state.subscription_counts().iter().sum::<usize>() >= MAX_SUBSCRIPTIONS;
+    let reply = match (&name[..], &command.arguments()[..], verb) {
+        _ if is_http(&name) => return Parsed::Broken,
+        (b"sentinel" | b"role" | b"info", ..) if state.max_value_bytes.is_none() => NO_AUTH,
+        (b"sentinel", [], _) => wrong_arity("sentinel"),
+        (b"sentinel", [subcommand, rest @ ..], _) => view.answer(subcommand, rest),
+        (b"info", sections, _) => view.info(sections),
+        (b"role", [], _) => {
+            Reply::Array(vec![Reply::bulk("sentinel"), Reply::Array(vec![Reply::bulk(&view.name)])])
+        }
+        (.., Err(error)) => error,
+        (.., Ok(Some(Verb::Subscribe(_)))) if is_full => Reply::fixed_error(
+            "ERR too many subscriptions: only +switch-master and +sentinel have messages",
+        ),
+        (.., Ok(Some(Verb::Subscribe(_) | Verb::Unsubscribe(_) | Verb::Client)))
+        | (b"auth" | b"hello" | b"ping" | b"quit" | b"reset", ..) => {
+            let parsed = state.handle(command);
+            state.tally = Default::default();
+            return parsed;
+        }
+        _ => quoting("ERR unknown command '", &name, "': a sentinel only tells where to connect"),
+    };
+    Parsed::Request(state.reply(&reply))
+}

@@ -1,0 +1,242 @@
+//! The commands that subscribe, and what a subscribed connection may do.
+//!
+//! Their replies must come behind all earlier messages, and before all later ones. So these replies
+//! are *deferred*: the request is answered with nothing, and its reply travels with the [`Change`].
+//! A change ends its batch, unless the next command can join it.
+
+use std::collections::BTreeSet;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use model::commands::check;
+use model::commands::draft::may_subscribe;
+use model::commands::{Spec, Verb, check_channel, glob};
+use model::limits::{MAX_BATCH_BYTES, MAX_SUBSCRIBED_BYTES, SUBSCRIPTION_OVERHEAD_BYTES};
+use model::operation::TopicKind;
+use model::request::Request;
+use model::transaction::Reply;
+use protocol::resp::encode::{INVALIDATIONS, put_bulk, put_number, put_push};
+use protocol::resp::parse::{Command, Limits, Parser, Step};
+use protocol::resp::scan;
+use protocol::{Change, Topic};
+
+const NO_CHANNEL: Reply = Reply::fixed_error("NOPERM No permissions to access a channel");
+
+/// The subscriptions of a connection, as its decoded commands leave them.
+#[derive(Default, Debug)]
+pub(super) struct Subscriptions {
+    /// By their kinds.
+    pub(super) names: [BTreeSet<Bytes>; 3],
+    bytes: usize,
+    /// What the port does not know yet.
+    change: Option<Change>,
+    /// Whether the next command can join that.
+    is_continued: bool,
+    /// Whether the port sends messages in RESP3.
+    is_resp3: bool,
+}
+
+/// A checked command that subscribes or unsubscribes.
+#[derive(Debug)]
+pub(super) struct Subscribing {
+    kind: TopicKind,
+    adds: bool,
+    names: Vec<Bytes>,
+    /// What its names count towards the limit.
+    pub(super) bytes: usize,
+}
+
+impl Subscribing {
+    /// Checks a command that subscribes, if it `adds`, or unsubscribes. Its client has a user with this
+    /// `prefix`, and subscriptions of `used_bytes`.
+    pub(super) fn check(
+        (kind, adds): (TopicKind, bool),
+        command: Command<'_>,
+        prefix: &Bytes,
+        used_bytes: usize,
+    ) -> Result<Subscribing, Reply> {
+        let names = || command.words().skip(1);
+        let bytes = names().map(|name| name.len() + SUBSCRIPTION_OVERHEAD_BYTES).sum();
+
+        if used_bytes + bytes > MAX_SUBSCRIBED_BYTES {
+            return Err(Reply::error(format!(
+                "STORELIMIT the subscriptions of this connection would take more than {} MiB, not \
+                 executed: unsubscribe, or use a pattern",
+                MAX_SUBSCRIBED_BYTES >> 20
+            )));
+        }
+
+        names().filter(|_| adds).try_for_each(|name| match kind {
+            TopicKind::Pattern => glob::check(name),
+            _ if !may_subscribe(prefix, name) && name != INVALIDATIONS => Err(NO_CHANNEL),
+            TopicKind::Channel | TopicKind::Shard => check_channel(name),
+        })?;
+        Ok(Subscribing { kind, adds, names: names().map(Bytes::copy_from_slice).collect(), bytes })
+    }
+}
+
+impl Subscriptions {
+    /// The numbers of channels, patterns and shard channels.
+    pub(super) fn counts(&self) -> [usize; 3] {
+        self.names.each_ref().map(BTreeSet::len)
+    }
+
+    /// What they count towards the limit.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Runs the commands of a `MULTI`. Their replies replace the parts at their places in that of `EXEC`.
+    pub(super) fn run_after_exec(
+        &mut self,
+        queued: Vec<(usize, Subscribing)>,
+        reply: &[u8],
+        is_resp3: bool,
+        prefix: &Bytes,
+    ) {
+        let mut queued = queued.into_iter().peekable();
+        let (head, parts) = scan::parts_of(reply);
+        self.replies().put_slice(head);
+        for (place, part) in parts.into_iter().enumerate() {
+            match queued.next_if(|(at, _)| *at == place) {
+                Some((_, subscribing)) => self.run(subscribing, is_resp3, prefix),
+                None => self.replies().put_slice(part),
+            }
+        }
+    }
+
+    /// Ends all subscriptions without a reply.
+    pub(super) fn clear(&mut self) {
+        for (kind, names) in TopicKind::ALL.into_iter().zip(self.names.clone()) {
+            names.into_iter().for_each(|name| self.set(Topic { kind, name }, false));
+        }
+    }
+
+    /// Defers the reply of a request if a change is under way, or if it has changed the protocol.
+    #[cold]
+    pub(super) fn defer(&mut self, request: &mut Request, is_resp3: bool) {
+        if let Request::Replied(reply) = request
+            && (self.change.is_some() || self.is_resp3 != is_resp3)
+        {
+            let change = self.change.get_or_insert_default();
+            change.replies.put(std::mem::take(reply));
+            change.commands += 1;
+        }
+    }
+
+    /// If a command publishes to this very client, an empty change brings its message before the next reply.
+    pub(super) fn await_own_message(&mut self, spec: &Spec, command: Command<'_>) {
+        if self.hears(spec, command) {
+            self.change.get_or_insert_default();
+        }
+    }
+
+    pub(super) fn take_change(&mut self, is_resp3: bool) -> Option<Change> {
+        self.is_resp3 = is_resp3;
+        self.change.take().map(|change| Change { is_resp3, ..change })
+    }
+
+    /// The topics that the change under way adds.
+    pub(super) fn added(&self) -> impl Iterator<Item = Topic> {
+        let topics = self.change.iter().flat_map(|change| &change.topics);
+        topics.filter(|(_, adds)| **adds).map(|(topic, _)| topic.clone())
+    }
+
+    /// Whether nothing may be decoded until the port has made the change.
+    pub(super) fn ends_batch(&self) -> bool {
+        let is_long = |change: &Change| change.replies.len() > MAX_BATCH_BYTES;
+        self.change.as_ref().is_some_and(|change| !self.is_continued || is_long(change))
+    }
+
+    /// Whether there is something that the port does not know yet.
+    pub(super) fn is_changing(&self) -> bool {
+        self.change.is_some()
+    }
+
+    /// Looks whether `input` begins with a command that subscribes or unsubscribes.
+    pub(super) fn peek(&mut self, input: &[u8]) {
+        let start = input[..input.len().min(40)].strip_prefix(b"*").unwrap_or_default();
+        let name = start.split(|byte| *byte == b'\n').nth(2).and_then(|it| it.strip_suffix(b"\r"));
+        let verb = name.and_then(Spec::named).and_then(|spec| spec.verb);
+        self.is_continued = matches!(verb, Some(Verb::Subscribe(_) | Verb::Unsubscribe(_)));
+    }
+
+    pub(super) fn set(&mut self, topic: Topic, is_subscribed: bool) {
+        let names = &mut self.names[topic.kind as usize];
+        match is_subscribed {
+            true if names.insert(topic.name.clone()) => self.bytes += topic.bytes(),
+            false if names.remove(&topic.name) => self.bytes -= topic.bytes(),
+            true | false => return,
+        }
+        self.change.get_or_insert_default().topics.insert(topic, is_subscribed);
+    }
+
+    pub(super) fn run(&mut self, subscribing: Subscribing, is_resp3: bool, prefix: &Bytes) {
+        let Subscribing { kind, adds, mut names, .. } = subscribing;
+        self.change.get_or_insert_default().prefix = prefix.clone();
+        if names.is_empty() {
+            names.extend(self.names[kind as usize].iter().cloned());
+        }
+        let start = ["", "p", "s"][kind as usize];
+        let word = [start, if adds { "subscribe" } else { "unsubscribe" }].concat();
+        let nothing = names.is_empty().then_some(None);
+        for name in names.into_iter().map(Some).chain(nothing) {
+            if let Some(name) = name.clone() {
+                self.set(Topic { kind, name }, adds);
+            }
+            let [channels, patterns, shards] = self.counts();
+            let out = self.replies();
+            put_push(3, &word, is_resp3, out);
+            match name {
+                Some(name) => put_bulk(&name, out),
+                None => out.put_slice(if is_resp3 { b"_\r\n" } else { b"$-1\r\n" }),
+            }
+            let count = if kind == TopicKind::Shard { shards } else { channels + patterns };
+            put_number(b':', count, out);
+        }
+    }
+
+    fn replies(&mut self) -> &mut BytesMut {
+        &mut self.change.get_or_insert_default().replies
+    }
+
+    /// Whether a command publishes to this very connection.
+    fn hears(&self, spec: &Spec, command: Command<'_>) -> bool {
+        let [channels, patterns, shards] = &self.names;
+        let channel = command.words().nth(1).unwrap_or_default();
+        let matches = |pattern: &Bytes| glob::matches(pattern, channel);
+        // With many patterns, a needless wait is cheaper than a search.
+        match spec.name {
+            "publish" => {
+                channels.contains(channel)
+                    || patterns.len() > 16
+                    || (channel.len() <= 256 && patterns.iter().any(matches))
+            }
+            name => name == "spublish" && shards.contains(channel),
+        }
+    }
+}
+
+/// The topics of the subscribing commands with which `undecoded` begins. See [`Subscribing::check`].
+pub(super) fn next_topics(
+    mut undecoded: BytesMut,
+    prefix: &Bytes,
+    used_bytes: usize,
+) -> BTreeSet<Topic> {
+    let mut next = BTreeSet::new();
+    let limits = Limits::after_login(undecoded.len());
+    let mut parser = Parser::default();
+    while parser.next(limits, &mut undecoded) == Ok(Step::Command) {
+        let command = parser.command(&undecoded);
+        match check(command.words()).ok().and_then(|spec| spec.verb) {
+            Some(Verb::Unsubscribe(_) | Verb::Ping) => {}
+            Some(Verb::Subscribe(kind)) => {
+                let allowed = Subscribing::check((kind, true), command, prefix, used_bytes);
+                let names = allowed.into_iter().flat_map(|it| it.names);
+                next.extend(names.map(|name| Topic { kind, name }));
+            }
+            _ => break,
+        }
+        parser.remove(&mut undecoded);
+    }
+    next
+}

@@ -1,0 +1,239 @@
+//! Collects the next batch: decodes requests, and lets them pass the gate.
+
+use std::sync::Arc;
+
+use base::telemetry::{audit, log_levels};
+use bytes::Bytes;
+use model::limits::{MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, MAX_PLAIN_TRANSACTION_BYTES};
+use model::request::{Kind, Request, WriteIds};
+use protocol::{BatchEnd, Decoder, Login, Notice, Parsed};
+
+use crate::access::{ClientAddress, Gate};
+use crate::config::PortConfig;
+use crate::connection::{Ending, Inbox};
+use crate::introspection::Registration;
+
+/// A session's decoder and gate, with the requests that have passed both.
+pub(super) struct Batcher<D> {
+    pub(super) decoder: D,
+    pub(super) gate: Gate,
+    client: ClientAddress,
+    pub(super) registration: Option<Arc<Registration>>,
+    pub(super) requests: Vec<Request>,
+    /// Their size.
+    pub(super) bytes: usize,
+    /// Their ids, if the client has assigned them; session 0 if not.
+    pub(super) ids: WriteIds,
+    /// A login behind the requests. The batch is complete once that is answered.
+    pub(super) login: Option<Login>,
+    /// How the connection ends after these requests, if it does.
+    pub(super) ending: Option<Ending>,
+    /// A request that was decoded already, and begins the next batch.
+    deferred: Option<Deferred>,
+    /// The client has sent a `shutdown`, and may do that.
+    ends_process: bool,
+}
+
+/// A request that does not belong to the batch before it.
+struct Deferred {
+    request: Request,
+    ids: Option<WriteIds>,
+    bytes: usize,
+}
+
+impl<D: Decoder> Batcher<D> {
+    pub(super) fn new(client: ClientAddress, gate: Gate, config: &PortConfig) -> Self {
+        let mut decoder = D::before_login();
+        if gate.is_open() {
+            decoder.admit(config.value_limit());
+        }
+        Batcher {
+            decoder,
+            gate,
+            client,
+            registration: None,
+            requests: Vec::new(),
+            bytes: 0,
+            ids: WriteIds::default(),
+            login: None,
+            ending: None,
+            deferred: None,
+            ends_process: false,
+        }
+    }
+
+    /// Whether a request is decoded, and not answered yet.
+    #[inline]
+    pub(super) fn has_requests(&self) -> bool {
+        !self.requests.is_empty() || self.deferred.is_some() || self.login.is_some()
+    }
+
+    /// Decodes complete requests, up to the size of a batch.
+    pub(super) fn decode(&mut self, inbox: &mut Inbox, config: &PortConfig) {
+        self.bytes = 0;
+        self.ids = WriteIds::default();
+        if !self.decoder.awaits_login() {
+            self.decoder.admit(config.value_limit());
+        }
+        if let Some(deferred) = self.deferred.take()
+            && !self.add(deferred.request, deferred.ids, deferred.bytes)
+        {
+            return;
+        }
+        while self.requests.len() < MAX_BATCH_REQUESTS && self.bytes < MAX_BATCH_BYTES {
+            let before = inbox.input.len();
+            let passed = match self.decoder.decode(&mut inbox.input) {
+                Parsed::Incomplete => {
+                    inbox.is_exhausted = !self.decoder.is_paused();
+                    return;
+                }
+                Parsed::Broken => {
+                    self.ending = Some(Ending::Orderly);
+                    return;
+                }
+                Parsed::Request(request) if self.gate.is_open() => Ok(request),
+                Parsed::Request(request) => self.gate.pass(&mut self.decoder, request),
+                Parsed::Login(login) => Err(login),
+                Parsed::Shutdown { understood } => self.shut_down(understood, config),
+            };
+            let request = match passed {
+                Ok(request) => request,
+                Err(login) => {
+                    self.login = Some(login);
+                    return;
+                }
+            };
+            let bytes = (before - inbox.input.len()).max(made_bytes(&request));
+            if !self.add(request, self.decoder.ids(), bytes) {
+                return;
+            }
+            if let Some(end) = self.decoder.ends_batch() {
+                self.ending = (end == BatchEnd::Closes).then_some(Ending::Lingering);
+                return;
+            }
+        }
+    }
+
+    /// Answers the login. Returns whether its password was refused.
+    pub(super) fn log_in(&mut self, config: &PortConfig) -> bool {
+        let Some(login) = self.login.take() else { return false };
+        let notice = self.gate.log_in(&login, D::FAILED_LOGIN_LOGS_OUT);
+        let answer = self.decoder.answer(notice, false);
+        self.add(answer, None, 0);
+        if let Notice::LoggedIn | Notice::LoginFailed = notice {
+            config.counters.logged_in(notice == Notice::LoggedIn);
+        }
+        self.publish_user(config);
+        if self.gate.must_close_after_login() {
+            self.ending = Some(Ending::Lingering);
+        }
+        notice == Notice::LoginFailed
+    }
+
+    /// Checks the decoded requests again, after a change of the rules.
+    pub(super) fn check_again(&mut self, config: &PortConfig) {
+        self.publish_user(config);
+        let deferred = self.deferred.as_mut().map(|deferred| &mut deferred.request);
+        for request in self.requests.iter_mut().chain(deferred) {
+            if request.kind() != Kind::Local && !self.gate.permits(request) {
+                *request = self.decoder.answer(Notice::NotPermitted, request.noreply());
+            }
+            D::apply_limit(request, config.value_limit());
+        }
+        self.ends_process &= self.gate.allows_all();
+    }
+
+    /// The prefix of the keys and channels that the client may use. `None` if it must log in first.
+    pub(super) fn prefix(&self) -> Option<Bytes> {
+        self.gate.user().map(|(_, it)| it.prefix).or(self.gate.is_open().then(Bytes::new))
+    }
+
+    /// Whether the client has ended its connection in order to end this process.
+    pub(super) fn ends_process(&self) -> bool {
+        self.ends_process
+    }
+
+    fn publish_user(&mut self, config: &PortConfig) {
+        if let Some(registration) = &self.registration {
+            registration.client.set_user(self.gate.user());
+        }
+        match self.gate.user() {
+            Some((_, scope)) => self.decoder.set_user(scope),
+            None if self.gate.is_open() => self.decoder.clear_user(),
+            None => return,
+        }
+        self.decoder.admit(config.value_limit());
+    }
+
+    /// Handles a `shutdown`. It takes effect at the end of the connection, after the requests before
+    /// it were answered.
+    fn shut_down(&mut self, understood: bool, config: &PortConfig) -> Result<Request, Login> {
+        let refusal = match understood {
+            _ if !config.allow_shutdown => Notice::NoShutdown,
+            false => Notice::BadShutdown,
+            true if self.gate.allows_all() => {
+                self.ends_process = true;
+                return Ok(Request::Quit);
+            }
+            true => Notice::NotPermitted,
+        };
+        let request = self.decoder.answer(refusal, false);
+        self.gate.pass(&mut self.decoder, request)
+    }
+
+    /// Whether a request with these ids may follow the others. Either all requests of a batch are
+    /// writes with consecutive ids, or none has an id.
+    #[inline]
+    fn continues_ids(&self, ids: Option<&WriteIds>) -> bool {
+        let Some(ids) = ids else { return self.ids.session == 0 };
+        let sequence = self.ids.first_sequence + self.requests.len() as u64;
+        (ids.session, ids.first_sequence, ids.again) == (self.ids.session, sequence, self.ids.again)
+    }
+
+    /// Adds a request to this batch, or defers it to the next. Returns whether more may follow. A
+    /// long request has a batch of its own.
+    #[inline(always)]
+    fn add(&mut self, request: Request, ids: Option<WriteIds>, bytes: usize) -> bool {
+        let is_long = request.is_long();
+        if !self.requests.is_empty() && (is_long || !self.continues_ids(ids.as_ref())) {
+            self.deferred = Some(Deferred { request, ids, bytes });
+            return false;
+        }
+        if let Some(ids) = ids {
+            if self.requests.is_empty() {
+                self.ids = ids;
+            }
+            self.ids.done_below = self.ids.done_below.max(ids.done_below);
+        }
+        if let Request::Quit = request {
+            self.ending = Some(Ending::Orderly);
+        } else if let Request::Answered { close: true, .. } = request {
+            self.ending = Some(Ending::Lingering);
+        } else if let Request::Verbosity { level: Some(level), .. } = request {
+            self.set_verbosity(level);
+        }
+        self.bytes += bytes.min(MAX_PLAIN_TRANSACTION_BYTES);
+        self.requests.push(request);
+        !is_long && self.ending.is_none()
+    }
+
+    fn set_verbosity(&self, level: u8) {
+        if self.gate.allows_all() && log_levels::set_verbosity(level) {
+            audit::note("client", self.client, &format!("verbosity {}", log_levels::verbosity()));
+        }
+    }
+}
+
+/// The bytes that a decoder has made for a request. For `EXEC`, they are many more than were read.
+#[inline]
+fn made_bytes(request: &Request) -> usize {
+    if let Request::Replied(reply) = request {
+        return reply.len();
+    }
+    request.transaction().map_or(0, |transaction| transaction.body().len())
+}
+
+/// Whether only a server can answer the request.
+pub(super) fn needs_data(request: &Request) -> bool {
+    matches!(request.kind(), Kind::Read | Kind::Write)
+}

@@ -1,0 +1,405 @@
+//! What the sessions of both protocols do alike: they decode a batch, send it to the service, and take
+//! it back. The service may answer it in several parts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use model::request::Request;
+use model::response::Refusal;
+use model::transaction::Transaction;
+use protocol::{Decoder, Notice, Replies};
+
+use super::batcher::{Batcher, needs_data};
+use super::resumed::Resumed;
+use crate::access::Gate;
+use crate::batch::{Batch, Finish, Rest};
+use crate::config::{INITIAL_BYTES, KEEP_BYTES};
+use crate::connection::{Connection, Ending, Step};
+use crate::polls::watch;
+
+/// With a request of more bytes than this, a step of decoding may take many milliseconds.
+const LONG_DECODING_BYTES: usize = 2 * 1024 * 1024;
+
+/// What the origin of a batch has done with its replies.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Delivery {
+    /// It has written all of them, which it may do if none is a refusal.
+    Written,
+    /// It leaves some or all to the connection.
+    Pending,
+    /// It leaves them and their requests as they are, because there is a refusal among them.
+    HasRefusals,
+}
+
+/// The state of the current batch.
+#[derive(Default)]
+pub(super) struct Exchange {
+    /// The service has it.
+    pub(super) is_out: bool,
+    /// It begins with the second half of a request.
+    pub(super) is_second_half: bool,
+    /// It is what the service has left of an earlier one.
+    pub(super) is_rest: bool,
+    /// Its last request has no reply, so a failure may not show.
+    is_silent: bool,
+    /// The requests that earlier parts have answered.
+    pub(super) earlier: usize,
+    /// The requests of this part.
+    count: usize,
+    /// When the service got it.
+    pub(super) began: Duration,
+    /// The node's count of replaced bytes at that time.
+    replaced: u64,
+
+    /// The buffer for the next replies.
+    out: BytesMut,
+}
+
+/// How a session departs from the usual flow control.
+#[derive(Clone, Copy)]
+pub(super) struct Flow {
+    /// It reads although its requests wait, to notice that its client leaves.
+    pub(super) reads_on: bool,
+    /// Its requests run although their replies cannot leave yet.
+    pub(super) runs_on: bool,
+}
+
+/// A connection, its next batch, and the batch that the service has.
+pub(super) struct Core<D> {
+    pub(super) connection: Connection,
+    pub(super) batcher: Batcher<D>,
+    pub(super) exchange: Exchange,
+    /// The cluster's settings are known to admit this client.
+    pub(super) is_confirmed: bool,
+    /// The port's newest pending subscription when the batch was decoded, or 0 once it need not wait.
+    pub(super) behind_subscription: u64,
+    /// Set once the session moves to the next process, with the command that it was blocked in.
+    pub(super) moved: Option<Box<(Resumed, BytesMut)>>,
+}
+
+impl<D: Decoder> Core<D> {
+    pub(super) fn new(connection: Connection, gate: Gate) -> Self {
+        let batcher = Batcher::new(connection.client, gate, &connection.config);
+        let mut core = Core {
+            connection,
+            batcher,
+            exchange: Exchange::default(),
+            is_confirmed: false,
+            behind_subscription: 0,
+            moved: None,
+        };
+        core.update_trust();
+        core
+    }
+
+    /// Tells the connection whether its client is logged in, after that may have changed.
+    #[inline]
+    pub(super) fn update_trust(&mut self) {
+        self.connection.is_trusted = !self.batcher.decoder.awaits_login();
+    }
+
+    /// Whether the port has new access rules, which must be applied before anything else.
+    #[inline]
+    pub(super) fn has_new_rules(&mut self) -> bool {
+        // In this order: settings are in force before they count as confirmed.
+        self.is_confirmed = self.connection.config.access.is_confirmed();
+        self.batcher.gate.is_outdated()
+    }
+
+    /// Whether the port stops, and the client's pipeline is answered or has had its time.
+    #[inline]
+    pub(super) fn must_stop(&mut self, now: Duration) -> bool {
+        self.connection
+            .stops_at
+            .is_some_and(|at| !self.has_more() || self.connection.is_due(now, at))
+    }
+
+    /// Whether the requests in the input have waited for as long as a request may take.
+    pub(super) fn is_overdue(&mut self, now: Duration) -> bool {
+        self.connection.is_due(now, self.connection.read_at + self.connection.config.answer_within)
+    }
+
+    /// Gives the decoder the next bytes of the backlog, if it needs them.
+    #[inline]
+    pub(super) fn refill(&mut self, now: Duration) {
+        if self.connection.inbox.is_exhausted {
+            self.connection.inbox.refill();
+            self.connection.read_at = now;
+        }
+    }
+
+    /// Whether decoding needs a [step](Step::Decode) of its own.
+    #[inline]
+    pub(super) fn is_long_to_decode(&self) -> bool {
+        self.undecoded_bytes() > LONG_DECODING_BYTES
+    }
+
+    #[inline]
+    pub(super) fn decode(&mut self) {
+        let Connection { inbox, config, .. } = &mut self.connection;
+        self.batcher.decode(inbox, config);
+        self.behind_subscription = config.pending_subscriptions.newest();
+        self.update_trust();
+    }
+
+    /// Whether the batch waits for the cluster's settings.
+    #[inline]
+    pub(super) fn awaits_settings(&mut self, now: Duration) -> bool {
+        !self.is_confirmed && self.batcher.requests.iter().any(needs_data) && !self.is_overdue(now)
+    }
+
+    /// Whether the batch waits for another client's subscription with a number up to `newest`. A batch
+    /// that may publish waits until `is_late`, and is then refused. Any other runs once it is overdue.
+    #[cold]
+    pub(super) fn awaits_subscription(
+        &mut self,
+        now: Duration,
+        newest: u64,
+        is_late: impl FnOnce(&mut Self) -> bool,
+    ) -> bool {
+        let Connection { config, waker, .. } = &self.connection;
+        let pending = &config.pending_subscriptions;
+        let transactions = || self.batcher.requests.iter().filter_map(Request::transaction);
+        let is_blocked = transactions().any(|it| pending.blocks(it, newest, waker));
+        if is_blocked && transactions().any(Transaction::may_publish) {
+            return !is_late(self);
+        }
+        let waits = is_blocked && !self.is_overdue(now);
+        if !waits {
+            self.behind_subscription = 0;
+        }
+        waits
+    }
+
+    /// The step of a watch, if that is the next batch.
+    #[inline]
+    pub(super) fn watch(&self) -> Option<&Transaction> {
+        let [only] = &self.batcher.requests[..] else { return None };
+        only.transaction().filter(|it| it.is_standalone())
+    }
+
+    /// Decides about a step of a watch. While that waits for events, the connection reads on, to notice
+    /// that its client leaves.
+    ///
+    /// # Errors
+    /// The reply to the step, if the connection cannot read on.
+    #[cold]
+    pub(super) fn offer_watch(&mut self) -> Result<Option<Step>, Replies> {
+        let Some(waiting) = self.watch().filter(|it| watch::may_wait(it)) else {
+            return Ok(Some(Step::Watch));
+        };
+        if !self.connection.may_read_ahead() {
+            return Err(watch::encode(waiting, &Err(Refusal::Busy)));
+        }
+        if self.connection.has_input_ended || self.connection.is_stopping() {
+            return Ok(self.connection.end(Ending::Orderly));
+        }
+        self.connection.is_parked = true;
+        Ok(Some(Step::Watch))
+    }
+
+    /// Takes the requests of a watch or a blocking command, which have just got their answer.
+    pub(super) fn take_polled(&mut self, now: Duration) -> Vec<Request> {
+        self.exchange.began = now;
+        self.exchange.replaced = self.connection.config.counters.replaced_bytes();
+        self.connection.read_at = now;
+        std::mem::take(&mut self.batcher.requests)
+    }
+
+    /// The batch for the service. If it `is_refused`, its requests for data are answered at once.
+    #[inline]
+    pub(super) fn take_batch(
+        &mut self,
+        now: Duration,
+        origin: Arc<dyn Finish>,
+        is_refused: bool,
+    ) -> Batch {
+        let Core { exchange, batcher, connection, .. } = self;
+        let config = &connection.config;
+        if !exchange.is_rest {
+            connection.inbox.shrink(batcher.bytes);
+        }
+        let requests = std::mem::take(&mut batcher.requests);
+        exchange.is_out = true;
+        exchange.is_silent = requests.last().is_some_and(Request::noreply);
+        exchange.count = requests.len();
+        exchange.began = if self.is_confirmed { now } else { connection.read_at };
+        exchange.replaced = config.counters.replaced_bytes();
+        let mut batch =
+            Batch::new(requests, std::mem::take(&mut exchange.out), batcher.bytes, origin)
+                .named(batcher.ids)
+                .after(now.saturating_sub(connection.read_at))
+                .within(config.answer_within)
+                .with_items(config.items_in_an_answer());
+        if is_refused || !self.is_confirmed || self.behind_subscription != 0 {
+            refuse_data(&mut batcher.decoder, &mut batch);
+        }
+        batch
+    }
+
+    /// Notes what the service has left of a batch. That becomes the next one.
+    #[inline]
+    pub(super) fn handle_rest(&mut self, now: Duration, rest: Rest, delivery: Delivery) {
+        self.exchange.is_rest = !rest.requests.is_empty();
+        self.exchange.is_second_half = rest.is_halved;
+        if self.exchange.is_rest {
+            let answered = self.exchange.count.saturating_sub(rest.requests.len());
+            self.batcher.ids.first_sequence += answered as u64;
+            self.batcher.requests = rest.requests;
+            self.exchange.earlier += answered;
+        }
+        // Each part has the whole time of a request, and so has a batch in a queue that moves.
+        if self.exchange.is_rest || (delivery != Delivery::HasRefusals && !self.exchange.is_silent)
+        {
+            self.connection.read_at = now;
+        }
+    }
+
+    /// Keeps the memory of answered requests for the next batch.
+    #[inline]
+    pub(super) fn recycle(&mut self, mut requests: Vec<Request>) {
+        if !self.exchange.is_rest {
+            requests.clear();
+            self.batcher.requests = requests;
+        }
+    }
+
+    /// Notes that requests are answered. Returns their replies, unless these are written already.
+    #[inline]
+    pub(super) fn handle_replies(
+        &mut self,
+        now: Duration,
+        out: Replies,
+        delivery: Delivery,
+    ) -> Option<Replies> {
+        self.connection.handle_answered(now, || self.batcher.decoder.held_bytes());
+        if delivery != Delivery::Written {
+            return Some(out);
+        }
+        if out.text.capacity() <= KEEP_BYTES {
+            self.exchange.out = out.text;
+        }
+        None
+    }
+
+    /// Adds replies to the output.
+    pub(super) fn queue(&mut self, now: Duration, out: Replies) {
+        // The requests of a batch count once, with its last part.
+        let requests = if self.exchange.is_rest { 0 } else { self.batcher.bytes };
+        self.connection.outbox.push(now, out, requests, self.exchange.replaced);
+    }
+
+    /// Whether the session has something to do when its batch returns with its replies written.
+    /// If not, that may wait until the client sends more.
+    #[inline]
+    pub(super) fn awaits_batch(&self) -> bool {
+        !self.connection.inbox.is_starved()
+            || self.connection.is_readable
+            || self.connection.has_input_ended
+            || self.undecoded_bytes() > INITIAL_BYTES
+            || self.connection.stops_at.is_some()
+            || self.connection.draining.is_some()
+            || self.connection.config.idle_timeout.is_some()
+            || self.batcher.gate.is_outdated()
+    }
+
+    /// Whether the client has sent something that is not answered yet, besides the service's batch.
+    #[inline]
+    pub(super) fn has_more(&self) -> bool {
+        !self.connection.inbox.is_empty()
+            || self.connection.is_readable
+            || self.batcher.has_requests()
+    }
+
+    /// Whether this process must end now, because the client wants it.
+    pub(super) fn ends_process(&self) -> bool {
+        self.batcher.ends_process() && self.connection.ending != Some(Ending::Revoked)
+    }
+
+    /// Whether to read from the socket.
+    #[inline]
+    pub(super) fn wants_input(&self, flow: Flow) -> bool {
+        if self.connection.has_input_ended {
+            return false;
+        }
+        if flow.reads_on {
+            return self.connection.may_read_ahead();
+        }
+        if self.exchange.is_out {
+            return false;
+        }
+        if self.connection.ending.is_none()
+            && self.connection.may_run(flow.runs_on)
+            && !self.connection.is_parked
+        {
+            return self.connection.inbox.is_starved() && !self.batcher.has_requests();
+        }
+        (self.connection.outbox.is_blocked
+            || self.connection.is_parked
+            || self.connection.is_fenced())
+            && self.connection.may_read_ahead()
+    }
+
+    /// How many bytes of a value are missing, for which the buffer has room. `None` if the next bytes
+    /// go to the backlog.
+    #[inline]
+    pub(super) fn missing_bytes(&self) -> Option<usize> {
+        self.connection
+            .inbox
+            .is_starved()
+            .then(|| self.batcher.decoder.missing_bytes(&self.connection.inbox.input))
+    }
+
+    /// The memory for the input and for requests that are still incomplete.
+    #[inline]
+    pub(super) fn undecoded_bytes(&self) -> usize {
+        self.connection.inbox.input.len() + self.batcher.decoder.held_bytes()
+    }
+
+    /// Counts what is held for the client. Returns the reason to cut it off, if there is one.
+    #[inline]
+    pub(super) fn account_memory(&mut self, now: Duration, flow: Flow) -> Option<Ending> {
+        let undecoded = self.undecoded_bytes();
+        if self.connection.count_if_little(undecoded) {
+            return None;
+        }
+        let missing = self.missing_bytes().filter(|_| self.wants_input(flow));
+        let ending = self.connection.check_slow_client(now, undecoded, missing)?;
+        self.connection.config.counters.cut_off_connections.add(1);
+        Some(ending)
+    }
+
+    /// Whether all that is left to do is in the input.
+    pub(super) fn is_between_batches(&self) -> bool {
+        !self.batcher.has_requests()
+            && !self.batcher.decoder.is_paused()
+            && self.batcher.ending.is_none()
+            && !self.connection.has_input_ended
+    }
+
+    /// What the next process needs, with the input, if the connection has ended in order to move.
+    pub(super) fn take_moved(&mut self) -> Option<(Resumed, BytesMut)> {
+        let is_wanted = !self.connection.has_input_ended && self.connection.killed_at.is_none();
+        let (resumed, mut input) = *self.moved.take().filter(|_| is_wanted)?;
+        while self.connection.inbox.backlog_bytes() > 0 {
+            self.connection.inbox.refill();
+        }
+        input.extend_from_slice(&self.connection.inbox.input);
+        Some((resumed, input))
+    }
+}
+
+/// Answers the requests for data as if no leader had taken them.
+fn refuse_data(decoder: &mut impl Decoder, batch: &mut Batch) {
+    let why = if batch.ids.again { Refusal::OutcomeUnknown } else { Refusal::NoLeader };
+    for request in &mut batch.requests {
+        if needs_data(request) {
+            *request = decoder.answer(Notice::Refused(why), request.noreply());
+        }
+    }
+    // The refusal of a first half answers the whole request.
+    if batch.rest.is_halved {
+        batch.rest.drop_second_half();
+    }
+}

@@ -1,0 +1,195 @@
+//! The session of a memcached client. It keeps nothing between two requests but its login.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use protocol::memcached::{Memcached, RequestHead};
+use protocol::{Protocol, Replies};
+
+use super::core::{Core, Delivery, Flow};
+use super::logins::Logins;
+use super::resumed::{Resumed, SavedDecoder};
+use crate::batch::{Batch, Finish, Finished};
+use crate::connection::{Ending, Step};
+
+/// The origin of a batch in the binary protocol, whose replies get their frames before they leave.
+struct Framing {
+    origin: Arc<dyn Finish>,
+    heads: Arc<Vec<RequestHead>>,
+    /// The requests that earlier parts of the batch have answered.
+    earlier: usize,
+}
+
+impl Finish for Framing {
+    fn finish(&self, mut finished: Finished) {
+        if finished.complete {
+            let later = finished.rest.requests.len();
+            Memcached::frame(&self.heads, self.earlier, later, &mut finished.out);
+        }
+        self.origin.finish(finished);
+    }
+}
+
+/// A client that speaks one of memcached's protocols.
+pub struct MemcachedSession {
+    pub(super) core: Core<Memcached>,
+    logins: Logins,
+    /// The heads of the current batch's frames, in the binary protocol.
+    heads: Option<Arc<Vec<RequestHead>>>,
+}
+
+impl MemcachedSession {
+    pub(super) fn new(core: Core<Memcached>) -> Self {
+        MemcachedSession { core, logins: Logins::default(), heads: None }
+    }
+
+    #[inline]
+    pub(super) fn flow(&self) -> Flow {
+        Flow { reads_on: false, runs_on: self.withholds_replies() }
+    }
+
+    #[inline]
+    pub(super) fn withholds_replies(&self) -> bool {
+        self.core.connection.withholds_for_drain()
+    }
+
+    #[inline]
+    pub(super) fn poll(&mut self, now: Duration) -> Step {
+        self.core.connection.begin_poll(now);
+        loop {
+            let step = if self.core.exchange.is_out { Some(Step::Wait) } else { self.advance(now) };
+            match step {
+                None => {}
+                Some(step @ Step::Close(_)) => return step,
+                Some(step) => match self.core.account_memory(now, self.flow()) {
+                    Some(ending) => self.core.connection.abort(ending),
+                    None => return step,
+                },
+            }
+        }
+    }
+
+    /// Makes one transition while the service has no batch. `None` if another may follow.
+    #[inline]
+    fn advance(&mut self, now: Duration) -> Option<Step> {
+        let core = &mut self.core;
+        if let Some(ending) = core.connection.ending {
+            return Some(core.connection.close(now, ending, false));
+        }
+        if core.has_new_rules() {
+            return self.logins.review_between_batches(now, core, false);
+        }
+        if core.connection.has_successor()
+            && core.is_between_batches()
+            && core.batcher.decoder.can_move()
+        {
+            let resumed = Resumed::new(SavedDecoder::Memcached, &core.batcher.gate);
+            core.moved = Some(Box::new((resumed, BytesMut::new())));
+            return core.connection.end(Ending::Orderly);
+        }
+        if core.must_stop(now) {
+            return core.connection.end(Ending::Orderly);
+        }
+        if !core.connection.may_run(core.connection.withholds_for_drain()) {
+            return Some(Step::Wait);
+        }
+        if core.batcher.login.is_some() {
+            return self.logins.log_in(now, core);
+        }
+        if !core.batcher.requests.is_empty() {
+            return self.offer_batch(now);
+        }
+        if let Some(ending) = core.batcher.ending {
+            return core.connection.end(ending);
+        }
+        if core.connection.inbox.is_starved() {
+            return core.connection.await_input(now, false);
+        }
+        core.refill(now);
+        // The cluster's limit for values may differ from this node's own.
+        if !core.is_confirmed
+            && core.connection.is_trusted
+            && core.batcher.decoder.needs_limit(core.connection.inbox.peek())
+            && !core.is_overdue(now)
+        {
+            return Some(Step::Wait);
+        }
+        if core.is_long_to_decode() {
+            return Some(Step::Decode);
+        }
+        core.decode();
+        None
+    }
+
+    #[inline]
+    fn offer_batch(&mut self, now: Duration) -> Option<Step> {
+        let core = &mut self.core;
+        let newest = core.behind_subscription;
+        if self.logins.is_paused(now, &mut core.connection)
+            || (newest != 0 && core.awaits_subscription(now, newest, |core| core.is_overdue(now)))
+            || core.awaits_settings(now)
+        {
+            return Some(Step::Wait);
+        }
+        if core.is_confirmed && core.watch().is_some() {
+            return core.offer_watch().unwrap_or_else(|refusal| {
+                self.handle_watched(now, refusal);
+                None
+            });
+        }
+        Some(Step::Call(core.batcher.bytes))
+    }
+
+    #[inline]
+    pub(super) fn take_batch(&mut self, now: Duration, mut origin: Arc<dyn Finish>) -> Batch {
+        let Core { exchange, batcher, .. } = &mut self.core;
+        if !exchange.is_rest {
+            self.heads = batcher.decoder.take_framing().map(Arc::new);
+            exchange.earlier = 0;
+        }
+        // An error behind the first values would look like a value.
+        let breaks = exchange.is_second_half
+            || Memcached::hides_errors(self.heads.as_deref(), exchange.earlier, &batcher.requests);
+        if let Some(heads) = self.heads.clone() {
+            origin = Arc::new(Framing { origin, heads, earlier: exchange.earlier });
+        }
+        let mut batch = self.core.take_batch(now, origin, false);
+        batch.breaks_on_error = breaks;
+        batch
+    }
+
+    #[inline]
+    pub(super) fn handle_finished(
+        &mut self,
+        now: Duration,
+        finished: Finished,
+        delivery: Delivery,
+    ) {
+        let Finished { requests, out, rest, complete, .. } = finished;
+        let core = &mut self.core;
+        core.exchange.is_out = false;
+        if delivery == Delivery::HasRefusals {
+            core.connection.config.counters.failed(Protocol::Memcached.count_refusals(&out));
+        }
+        if !complete || core.connection.ending.is_some() {
+            // Unread requests would cause a reset, which libmemcached takes for a miss.
+            core.connection.ending.get_or_insert(Ending::Lingering);
+            return;
+        }
+        core.handle_rest(now, rest, delivery);
+        if let Some(out) = core.handle_replies(now, out, delivery) {
+            core.queue(now, out);
+        }
+        core.recycle(requests);
+    }
+
+    pub(super) fn handle_watched(&mut self, now: Duration, out: Replies) {
+        let core = &mut self.core;
+        core.take_polled(now);
+        core.connection.config.counters.failed(Protocol::Memcached.count_refusals(&out));
+        if let Some(out) = core.handle_replies(now, out, Delivery::Pending) {
+            core.queue(now, out);
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! A session whose next request is a blocking command. It reads on meanwhile, to notice that its
+//! client leaves.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::request::waiter::Blocking;
+use model::response::Refusal;
+use model::transaction::Transaction;
+use protocol::Replies;
+
+use super::outage::HALF_CLOSE_WITHIN;
+use crate::commands::RedisDecoder;
+use crate::config::PortConfig;
+use crate::connection::{Ending, Step};
+use crate::introspection::Counters;
+use crate::polls::{Call, Unacked, Waiter, WaiterStep};
+use crate::session::core::Core;
+use crate::session::logins::review;
+
+/// A blocking command that has begun.
+pub(super) struct Blocked {
+    waiter: Waiter,
+    /// What [`Step::Ask`] is about.
+    pub(super) call: Option<Call>,
+    /// Set once it counts as a waiter there.
+    counters: Option<Arc<Counters>>,
+}
+
+impl Drop for Blocked {
+    fn drop(&mut self) {
+        if let Some(counters) = &self.counters {
+            counters.waiters.sub(1);
+        }
+    }
+}
+
+/// What follows from one transition of a blocking command.
+pub(super) enum WaiterOutcome {
+    /// It goes on: with this step, or with another transition.
+    Pending(Option<Step>),
+    /// It has this reply, which may have an element.
+    Replied(Replies, Option<Unacked>),
+    /// It has no reply, because its client has left or its port stops. The next process may go on with this
+    /// rest of it.
+    Interrupted(Option<Blocking>),
+    /// It has no reply. Unless the connection ends, it begins anew under other rights.
+    Cancelled,
+}
+
+/// The next batch, if that is a command which may block.
+#[inline]
+pub(super) fn blocking(core: &Core<RedisDecoder>) -> Option<&Transaction> {
+    let [only] = &core.batcher.requests[..] else { return None };
+    only.transaction().filter(|it| it.may_block())
+}
+
+impl Blocked {
+    pub(super) fn new(waiter: Waiter) -> Box<Self> {
+        Box::new(Blocked { waiter, call: None, counters: None })
+    }
+
+    pub(super) fn waiter(&self) -> &Waiter {
+        &self.waiter
+    }
+
+    /// Whether it waits for an element.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.counters.is_some() && !self.waiter.is_ending()
+    }
+
+    /// Gives its waiter an input, and shares with the port what that shows about an outage.
+    pub(super) fn tell(&mut self, config: &PortConfig, tell: impl FnOnce(&mut Waiter)) {
+        let was_in_outage = self.waiter.is_in_outage();
+        tell(&mut self.waiter);
+        if self.waiter.is_in_outage() != was_in_outage {
+            config.isolation.set_outage(!was_in_outage);
+        }
+    }
+
+    /// Makes one transition. The command `is_first` of its pipeline, or follows others.
+    pub(super) fn advance(
+        &mut self,
+        core: &mut Core<RedisDecoder>,
+        now: Duration,
+        is_first: bool,
+    ) -> WaiterOutcome {
+        let stops = core.connection.is_stopping();
+        // After a close, the client would repeat the commands before this one.
+        let unblocks =
+            !is_first && core.connection.draining.as_ref().is_some_and(|it| !it.may_move);
+        let Blocked { waiter, call, counters } = self;
+        core.connection.is_parked = true;
+        if call.is_some() {
+            return WaiterOutcome::Pending(Some(Step::Ask));
+        }
+        // Only a client that has closed right behind its command may still be reading. As at Redis, it
+        // gets an element that is there. That is safe if the pop can be undone.
+        let has_given_up = core.connection.has_input_ended
+            && core.connection.active_at > waiter.began() + HALF_CLOSE_WITHIN;
+        let may_read_on = !has_given_up && !waiter.has_waited() && waiter.can_requeue();
+        let has_left =
+            (core.connection.has_input_ended && !may_read_on) || core.connection.ending.is_some();
+        if has_left {
+            waiter.handle_close();
+        } else if unblocks {
+            // Nil is only true once it has found its keys empty.
+            if waiter.has_waited() {
+                waiter.unblock(false);
+            }
+        } else if stops {
+            waiter.interrupt(None);
+        } else if !core.connection.may_read_ahead() {
+            waiter.interrupt(Some(&Err(Refusal::Busy)));
+        } else if core.batcher.gate.is_outdated() && !waiter.has_run() {
+            let before = blocking(core).cloned();
+            let step = review(core);
+            if blocking(core) != before.as_ref() {
+                waiter.interrupt(None);
+            }
+            return WaiterOutcome::Pending(step);
+        }
+        match waiter.poll(now) {
+            WaiterStep::Call(next) => {
+                *call = Some(next);
+                WaiterOutcome::Pending(Some(Step::Ask))
+            }
+            WaiterStep::Wait(until) => {
+                if waiter.is_queued() && counters.is_none() {
+                    counters.insert(core.connection.config.counters.clone()).waiters.add(1);
+                }
+                until.into_iter().for_each(|at| core.connection.wake_at(at));
+                WaiterOutcome::Pending(Some(Step::Wait))
+            }
+            WaiterStep::Done(reply) => {
+                core.connection.is_parked = false;
+                let unacked = waiter.take_unacked();
+                match reply {
+                    _ if core.connection.ending.is_some() => WaiterOutcome::Cancelled,
+                    Some(_) if has_given_up && unacked.is_some() => {
+                        core.connection.end(Ending::Orderly);
+                        WaiterOutcome::Cancelled
+                    }
+                    Some(reply) => WaiterOutcome::Replied(reply, unacked),
+                    None if has_left || stops => {
+                        WaiterOutcome::Interrupted(stops.then(|| waiter.rest(now)))
+                    }
+                    None => WaiterOutcome::Cancelled,
+                }
+            }
+        }
+    }
+}

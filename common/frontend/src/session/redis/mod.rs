@@ -1,0 +1,848 @@
+//! The session of a Redis client. It owns all that the client is in the middle of, and decides the order
+//! in which these parts work. [`commands`](crate::commands) has what its decoder keeps, such as `MULTI`.
+//!
+//! | file | part |
+//! | --- | --- |
+//! | `states` | the table: what an outage, a restart and a changed login do in each state |
+//! | `outage`, `arrivals` | the pause during an outage |
+//! | `pipeline` | refusals for clients that get no pause |
+//! | `blocked` | a blocking command |
+//! | `subscription` | channels |
+//! | `caching` | invalidations, and the fences that keep them in order |
+//! | `sync` | an RDB file |
+//!
+//! Invariants, which the simulator checks:
+//!
+//! - No reply invites a client to repeat what may have been executed.
+//! - An outage is a pause, and no request is sent after its client has left.
+
+mod arrivals;
+mod blocked;
+mod caching;
+mod outage;
+mod pipeline;
+mod states;
+mod subscription;
+mod sync;
+
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Duration;
+
+use base::telemetry::commands::Tally;
+use bytes::{Bytes, BytesMut};
+use model::request::Request;
+use model::request::waiter::Blocking;
+use protocol::resp::Refused;
+use protocol::resp::encode::put_command;
+use protocol::{Invalidation, Login, Protocol, Replies};
+
+use super::core::{Core, Delivery, Flow};
+use super::logins::Logins;
+use super::resumed::{Resumed, SavedDecoder};
+use crate::batch::{Batch, Finish, Finished};
+use crate::commands::{Awaited, RedisDecoder};
+use crate::config::KEEP_BYTES;
+use crate::connection::{Ending, Step};
+use crate::polls::channels::{Dismissal, Mail};
+use crate::polls::{Call, Unacked, Waiter, unblocked, watch};
+use blocked::{Blocked, WaiterOutcome, blocking};
+use caching::{Caching, Invalidator, Shown, is_target};
+use outage::{Outage, Pause, max_pause};
+use pipeline::Pipeline;
+use states::{OnLogin, OnOutage, OnRestart, Rules, SessionState};
+use subscription::Subscription;
+use sync::RdbTransfer;
+
+/// What has the session's attention.
+enum Activity {
+    /// Batches of commands.
+    Commands,
+    Blocked(Box<Blocked>),
+    /// `SYNC` is the last command of its session.
+    Syncing(Box<RdbTransfer>),
+}
+
+/// The origin of a batch whose last reply the session needs.
+struct Reading {
+    origin: Arc<dyn Finish>,
+    awaited: Awaited,
+}
+
+impl Finish for Reading {
+    fn finish(&self, mut finished: Finished) {
+        if finished.complete && finished.rest.requests.is_empty() {
+            self.awaited.read(&mut finished.out);
+        }
+        self.origin.finish(finished);
+    }
+}
+
+/// A client that speaks RESP.
+pub struct RedisSession {
+    pub(super) core: Core<RedisDecoder>,
+    logins: Logins,
+    activity: Activity,
+    pause: Pause,
+    pipeline: Pipeline,
+    subscription: Subscription,
+    caching: Option<Box<Caching>>,
+    /// What the replies to the current batch show, if the client gets invalidations.
+    shown: Option<Shown>,
+    /// The last blocking command did not have to wait, so the next probably need not either.
+    is_eager: bool,
+    /// The time for the first blocking command, if another process has begun it.
+    wait_left: Option<Duration>,
+}
+
+// Inputs and outputs.
+impl RedisSession {
+    pub(super) fn new(core: Core<RedisDecoder>) -> Self {
+        let mut pipeline = Pipeline::default();
+        pipeline.bytes = core.connection.inbox.input.len();
+        RedisSession {
+            logins: Logins::default(),
+            activity: Activity::Commands,
+            pause: Pause::new(&core.connection.config),
+            pipeline,
+            subscription: Subscription::default(),
+            caching: None,
+            shown: None,
+            is_eager: false,
+            wait_left: None,
+            core,
+        }
+    }
+
+    /// Goes on where the process before this one has stopped.
+    pub(super) fn resume(&mut self, resumed: Resumed) {
+        if let SavedDecoder::Resp(saved) = resumed.decoder {
+            self.core.batcher.decoder.restore(saved);
+        }
+        if let Some((departure, subscriber)) = resumed.subscriptions.zip(resumed.subscriber) {
+            self.subscription.resume(&mut self.core, &departure, subscriber);
+        }
+        if let Some(node) = self.core.batcher.registration.as_ref().filter(|_| resumed.is_target) {
+            node.client.redirected.add(vec![Invalidation::Everything]);
+        }
+        self.wait_left = resumed.wait_left;
+        // What that process has executed may be the start of the same pipeline.
+        self.pipeline.batches = 1;
+    }
+
+    pub(super) fn set_waker(&self, waker: &Waker) {
+        self.subscription.set_waker(waker);
+    }
+
+    #[inline]
+    pub(super) fn poll(&mut self, now: Duration) -> Step {
+        self.core.connection.begin_poll(now);
+        self.pause.reads_on = None;
+        if self.pipeline.withheld_until.is_some() {
+            self.release_withheld(now);
+        }
+        if self.is_in(SessionState::Tracking) {
+            self.invalidator().take_invalidations(now);
+        }
+        if self.has_redirected() {
+            self.invalidator().take_redirected(now);
+        }
+        loop {
+            let step = match self.core.exchange.is_out {
+                true => Some(self.pause.await_batch(&mut self.core, now)),
+                false => self.advance(now),
+            };
+            let Some(step) = step else { continue };
+            if let Step::Close(_) = step {
+                self.invalidator().end_tracking();
+                return step;
+            }
+            if self.core.connection.is_fenced() && self.invalidator().open_fences(now) {
+                continue;
+            }
+            if let Some(ending) = self.core.account_memory(now, self.flow()) {
+                self.abort(ending);
+                continue;
+            }
+            let connection = &mut self.core.connection;
+            if connection.has_input_ended
+                && let Some(until) = connection.outbox.probe(now)
+            {
+                connection.wake_at(until);
+            }
+            return step;
+        }
+    }
+
+    /// Notes so many new bytes, before the connection does.
+    #[inline]
+    pub(super) fn handle_input(&mut self, now: Duration, bytes: usize) {
+        let Core { connection, batcher, exchange, .. } = &self.core;
+        let was_empty = connection.inbox.is_starved() && connection.inbox.input.len() == bytes;
+        let was_idle =
+            was_empty && !connection.is_readable && !batcher.has_requests() && !exchange.is_out;
+        let had_replies = connection.outbox.is_empty() && self.pipeline.withheld_until.is_none();
+        if was_idle && had_replies && !batcher.decoder.is_muted() {
+            self.pipeline.end();
+        }
+        self.pause.handle_input(now, bytes);
+        self.pipeline.bytes += bytes;
+    }
+
+    #[inline]
+    pub(super) fn decode(&mut self) {
+        self.core.decode();
+        self.follow_decoder();
+    }
+
+    #[inline]
+    pub(super) fn take_batch(&mut self, now: Duration, mut origin: Arc<dyn Finish>) -> Batch {
+        if let Some(awaited) = self.core.batcher.decoder.awaited() {
+            origin = Arc::new(Reading { origin, awaited: awaited.clone() });
+        }
+        if let Some(caching) = &mut self.caching {
+            origin = caching.send(now, &mut self.core.batcher.requests, origin);
+        }
+        let mut batch = self.core.take_batch(now, origin, self.pipeline.refuses_rest());
+        batch.protocol = Protocol::Resp;
+        if self.gets_invalidations() {
+            self.shown = Shown::by(&batch.requests);
+        }
+        self.pause.lend_patience(&self.core, now, &mut batch);
+        batch
+    }
+
+    /// The batch is back.
+    #[inline]
+    pub(super) fn handle_finished(
+        &mut self,
+        now: Duration,
+        finished: Finished,
+        delivery: Delivery,
+    ) {
+        let Finished { mut requests, mut out, mut rest, complete, waits } = finished;
+        if (waits.has_lacked_leader || self.pause.has_begun()) && max_pause(&self.core).is_some() {
+            self.pause.note_wait(now, self.core.exchange.began);
+        }
+        if let Some(shown) = self.shown.take() {
+            self.invalidator().fence_replies(now, shown, delivery);
+        }
+        self.core.exchange.is_out = false;
+        let goes_on = complete && self.core.connection.ending.is_none();
+        if delivery == Delivery::HasRefusals {
+            let refusals = Protocol::Resp.count_refusals(&out);
+            out = self.core.batcher.decoder.word_limits(&requests, out);
+            if goes_on {
+                let Err(plain) = self.outage().pause_refused(now, (&mut requests, &mut rest), out)
+                else {
+                    return;
+                };
+                out = plain;
+            }
+            self.core.connection.config.counters.failed(refusals);
+        }
+        if !goes_on {
+            self.core.connection.ending.get_or_insert(Ending::Orderly);
+            return;
+        }
+        self.pause.end();
+        self.core.handle_rest(now, rest, delivery);
+        self.pipeline.deliver(now, &mut self.core, (&requests, out), delivery);
+        self.core.recycle(requests);
+    }
+
+    /// The answer to a [`Step::Watch`], or the reply to a blocking command. These have had their pause.
+    pub(super) fn handle_watched(&mut self, now: Duration, mut out: Replies) {
+        let refusals =
+            Protocol::Resp.inspect(&out, 1, &self.core.connection.config.counters.error_stats);
+        self.pause.end();
+        let requests = self.core.take_polled(now);
+        if self.gets_invalidations() {
+            self.invalidator().fence_unblocked(now, &requests, &out);
+        }
+        // A client that has sent too much behind its command has met no outage.
+        if refusals > 0 && max_pause(&self.core).is_some() && self.core.connection.may_read_ahead()
+        {
+            match Refused::of(&requests, out) {
+                Ok(refused) => return self.outage().give_up(now, refused),
+                Err(plain) => out = plain,
+            }
+        }
+        self.core.connection.config.counters.failed(refusals);
+        let delivery = if refusals > 0 { Delivery::HasRefusals } else { Delivery::Pending };
+        self.pipeline.deliver(now, &mut self.core, (&requests, out), delivery);
+    }
+
+    pub(super) fn take_call(&mut self) -> Option<Call> {
+        let Activity::Blocked(blocked) = &mut self.activity else { return None };
+        blocked.call.take()
+    }
+
+    pub(super) fn tell_waiter(&mut self, tell: impl FnOnce(&mut Waiter)) {
+        if let Activity::Blocked(blocked) = &mut self.activity {
+            blocked.tell(&self.core.connection.config, tell);
+        }
+    }
+
+    /// `CLIENT UNBLOCK`, of a blocking command or a watch.
+    pub(crate) fn handle_unblock(&mut self, now: Duration, as_error: bool) {
+        self.tell_waiter(|waiter| waiter.unblock(as_error));
+        if let Some(watch) = self.core.watch().filter(|_| self.core.connection.is_parked) {
+            self.handle_watched(now, watch::encode(watch, &Ok(unblocked(as_error))));
+        }
+    }
+
+    /// The other connections have read what they had received before this one's batch.
+    pub(crate) fn handle_others_read(&mut self) {
+        self.core.behind_subscription = self.core.connection.config.pending_subscriptions.newest();
+    }
+
+    /// Ends the session without its remaining replies.
+    pub(super) fn abort(&mut self, ending: Ending) {
+        self.core.connection.abort(ending);
+        self.pipeline = Pipeline::default();
+        self.pause.abandon();
+    }
+
+    /// Its commands that are not counted yet.
+    #[inline]
+    pub(crate) fn tally(&mut self) -> &mut Tally {
+        self.core.batcher.decoder.tally()
+    }
+}
+
+// Its state.
+impl RedisSession {
+    #[inline]
+    fn is_in(&self, state: SessionState) -> bool {
+        let decoder = &self.core.batcher.decoder;
+        match state {
+            SessionState::Commands => true,
+            SessionState::Queuing => decoder.is_queuing(),
+            SessionState::Blocked => matches!(self.activity, Activity::Blocked(_)),
+            SessionState::Watching => self.core.watch().is_some_and(watch::may_wait),
+            SessionState::Subscribed => self.subscription.is_subscribed(),
+            SessionState::Tracking => self.caching.is_some() || decoder.tracking().is_some(),
+            SessionState::Monitoring => decoder.is_monitor(),
+            SessionState::Syncing => matches!(self.activity, Activity::Syncing(_)),
+        }
+    }
+
+    /// The rules of all states that it is in.
+    fn rules(&self) -> impl Iterator<Item = Rules> {
+        SessionState::ALL.into_iter().filter(|state| self.is_in(*state)).map(SessionState::rules)
+    }
+
+    /// Whether a changed login ends the session. Each state asks this before it passes anything on.
+    fn is_revoked_in(&self, state: SessionState) -> bool {
+        let batcher = &self.core.batcher;
+        match state.rules().login {
+            OnLogin::CheckAgain => false,
+            OnLogin::CloseIfOtherPrefix => self.subscription.has_other_prefix(batcher.prefix()),
+            OnLogin::CloseIfOtherUser => {
+                batcher.registration.as_ref().is_none_or(|it| !it.is_same_monitor())
+            }
+            OnLogin::CloseIfRestricted => !batcher.gate.allows_all(),
+        }
+    }
+
+    /// Whether the client has subscriptions, or waits for its first.
+    #[inline]
+    pub(crate) fn is_subscribed(&self) -> bool {
+        self.is_in(SessionState::Subscribed)
+    }
+
+    /// Whether a blocking command waits for an element, or a watch for an event.
+    pub(super) fn is_waiting(&self) -> bool {
+        match &self.activity {
+            Activity::Blocked(blocked) => blocked.is_waiting(),
+            Activity::Commands | Activity::Syncing(_) => {
+                self.core.connection.is_parked && self.core.watch().is_some()
+            }
+        }
+    }
+
+    /// The longest pause for this client. `None` if it gets refusals as they come.
+    pub(crate) fn max_pause(&self) -> Option<Duration> {
+        max_pause(&self.core)
+    }
+
+    #[inline]
+    pub(super) fn flow(&self) -> Flow {
+        Flow {
+            reads_on: self.pause.reads_on.is_some(),
+            runs_on: self.pipeline.refuses_rest() || self.withholds_for_drain(),
+        }
+    }
+
+    #[inline]
+    pub(super) fn withholds_replies(&self) -> bool {
+        self.pipeline.withheld_until.is_some() || self.withholds_for_drain()
+    }
+
+    /// Replies within a transaction are not withheld, because the client may need them to complete it.
+    #[inline]
+    fn withholds_for_drain(&self) -> bool {
+        self.core.connection.withholds_for_drain() && !self.core.batcher.decoder.is_in_transaction()
+    }
+
+    /// Whether replies must pass the session: to be dropped, or to leave with their invalidations.
+    #[inline]
+    pub(super) fn filters_replies(&self) -> bool {
+        self.core.batcher.decoder.is_muted() || self.gets_invalidations()
+    }
+
+    /// Whether the client gets more than replies, which waits while the service has a batch.
+    #[inline]
+    pub(super) fn gets_mail(&self) -> bool {
+        let decoder = &self.core.batcher.decoder;
+        decoder.has_subscriptions() || decoder.is_monitor() || self.has_redirected()
+    }
+
+    /// Whether its client has a cache, or listens for one.
+    #[inline]
+    fn gets_invalidations(&self) -> bool {
+        self.caching.is_some() || is_target(&self.core)
+    }
+
+    /// Whether other connections have invalidations for this one.
+    #[inline]
+    fn has_redirected(&self) -> bool {
+        self.core.batcher.registration.as_ref().is_some_and(|it| !it.client.redirected.is_empty())
+    }
+
+    /// Whether the decoded requests were sent before, and refused.
+    #[inline]
+    pub(crate) fn is_repeating(&self) -> bool {
+        self.pause.has_begun() && self.core.exchange.is_rest
+    }
+
+    /// Whether the next batch must not overtake a subscription that the port has only received.
+    #[inline]
+    pub(crate) fn follows_unread(&self) -> bool {
+        let pending = &self.core.connection.config.pending_subscriptions;
+        let mut transactions = self.core.batcher.requests.iter().filter_map(Request::transaction);
+        transactions.any(|it| it.may_publish() || pending.may_name_channel(it))
+    }
+
+    /// Whether a subscription in the socket would be read soon, so that publishers can wait for that.
+    pub(crate) fn reads_soon(&self) -> bool {
+        let is_blocked = self.is_in(SessionState::Blocked)
+            || self.core.watch().is_some()
+            || self.core.connection.outbox.is_blocked;
+        if is_blocked
+            || !self.core.connection.is_trusted
+            || self.core.undecoded_bytes() > KEEP_BYTES
+        {
+            return false;
+        }
+        // The batch of a subscriber is usually its last `SUBSCRIBE`, which is back in a moment.
+        let is_sent = self.core.exchange.is_out || self.core.batcher.has_requests();
+        let waits = self.core.behind_subscription != 0 || self.follows_unread();
+        let is_subscribing = is_sent && !waits && self.core.batcher.decoder.has_subscriptions();
+        self.core.wants_input(self.flow()) || is_subscribing
+    }
+
+    fn outage(&mut self) -> Outage<'_> {
+        let is_plain = self.core.batcher.decoder.awaited().is_none() && self.caching.is_none();
+        Outage {
+            core: &mut self.core,
+            pause: &mut self.pause,
+            pipeline: &mut self.pipeline,
+            is_plain,
+        }
+    }
+
+    fn invalidator(&mut self) -> Invalidator<'_> {
+        Invalidator {
+            is_popping: matches!(&self.activity, Activity::Blocked(it) if it.waiter().has_run()),
+            has_settled_subscriptions: !self.subscription.is_changing()
+                && self.is_subscribed() == self.core.batcher.decoder.has_subscriptions(),
+            core: &mut self.core,
+            caching: &mut self.caching,
+        }
+    }
+}
+
+// Transitions. Each returns the next step, or `None` if another transition may follow.
+impl RedisSession {
+    /// Makes one transition while the service has no batch.
+    #[inline]
+    fn advance(&mut self, now: Duration) -> Option<Step> {
+        if self.core.connection.config.isolation.period().is_some() {
+            self.check_isolation();
+        }
+        if self.subscription.is_in_use() || self.core.batcher.decoder.has_subscriptions() {
+            self.take_mail(now);
+            self.update_pending_subscriptions();
+        }
+        if self.is_in(SessionState::Blocked) {
+            return self.advance_blocked(now);
+        }
+        if let Some(ending) = self.core.connection.ending {
+            return Some(self.core.connection.close(
+                now,
+                ending,
+                self.pipeline.withheld_until.is_some(),
+            ));
+        }
+        if self.core.has_new_rules() {
+            let step = self.logins.review_between_batches(
+                now,
+                &mut self.core,
+                self.subscription.is_subscribed(),
+            );
+            self.follow_decoder();
+            return step;
+        }
+        let may_move = self.core.connection.has_successor()
+            && self.core.is_between_batches()
+            && !self.pipeline.refuses_rest()
+            && !self.pause.refuses_rest();
+        if (may_move && self.try_to_move(now, None)) || self.core.must_stop(now) {
+            return self.core.connection.end(Ending::Orderly);
+        }
+        let batcher = &mut self.core.batcher;
+        if batcher.decoder.has_subscriptions()
+            && !batcher.has_requests()
+            && let Some(change) = batcher.decoder.take_change()
+        {
+            self.subscription.change(&mut self.core, now, change);
+        }
+        if self.subscription.is_changing() {
+            return self.await_change(now);
+        }
+        if !self.core.connection.may_run(self.flow().runs_on) {
+            return Some(Step::Wait);
+        }
+        if self.core.batcher.login.is_some() {
+            return self.log_in(now);
+        }
+        if !self.core.batcher.requests.is_empty() {
+            return self.offer_batch(now);
+        }
+        if let Some(ending) = self.core.batcher.ending {
+            return self.end_after_rdb(now, ending);
+        }
+        if self.core.connection.inbox.is_starved() {
+            return self.await_input(now);
+        }
+        self.core.refill(now);
+        if self.core.is_long_to_decode() {
+            return Some(Step::Decode);
+        }
+        self.decode();
+        None
+    }
+
+    /// Tells the node and the tracker what the decoded commands have changed.
+    #[inline]
+    fn follow_decoder(&mut self) {
+        self.core.batcher.decoder.show_changes();
+        if self.is_in(SessionState::Tracking) {
+            self.invalidator().update_tracking();
+        }
+    }
+
+    #[inline]
+    fn await_input(&mut self, now: Duration) -> Option<Step> {
+        self.pause.arrivals = None;
+        // Nothing marks the end of the pipeline that has got `LOADING`.
+        if self.pause.refuses_rest() {
+            return self.core.connection.end(Ending::Lingering);
+        }
+        let drains =
+            self.core.connection.draining.is_some() && !self.core.connection.has_input_ended;
+        if drains && self.core.batcher.decoder.is_in_transaction() {
+            return Some(Step::Wait);
+        }
+        if !drains && self.is_in(SessionState::Monitoring) {
+            return self.pass_on_monitored(now);
+        }
+        self.core.connection.await_input(now, self.subscription.is_subscribed())
+    }
+
+    #[inline]
+    fn offer_batch(&mut self, now: Duration) -> Option<Step> {
+        if self.logins.is_paused(now, &mut self.core.connection) {
+            return Some(Step::Wait);
+        }
+        if self.pause.may_hold_batch(&self.core)
+            && let Some(held) = self.outage().hold_batch(now)
+        {
+            return held;
+        }
+        let core = &mut self.core;
+        if core.behind_subscription != 0 {
+            let newest = self.subscription.before_own(core.behind_subscription);
+            let since = core.connection.read_at;
+            if core.awaits_subscription(now, newest, |core| {
+                self.pause.has_waited_in_vain(core, now, since)
+            }) {
+                return Some(Step::Wait);
+            }
+        }
+        if core.connection.outbox.fences_before_reply > 0
+            || self.caching.as_ref().is_some_and(|it| it.must_wait())
+        {
+            return Some(Step::Wait);
+        }
+        if self.pipeline.refuses_rest() {
+            return Some(Step::Call(0));
+        }
+        if core.awaits_settings(now) {
+            return Some(Step::Wait);
+        }
+        if core.is_confirmed && core.watch().is_some() {
+            return core.offer_watch().unwrap_or_else(|refusal| {
+                self.handle_watched(now, refusal);
+                None
+            });
+        }
+        if core.is_confirmed && blocking(core).is_some() && self.block(now) {
+            return None;
+        }
+        Some(Step::Call(self.core.batcher.bytes))
+    }
+
+    /// Answers a login. Redis clients give up when their password is refused. So that waits for the
+    /// cluster's settings, as a request for data does.
+    #[cold]
+    fn log_in(&mut self, now: Duration) -> Option<Step> {
+        let since = self.logins.began(now);
+        let is_password = matches!(self.core.batcher.login, Some(Login::Password { .. }));
+        let lacks_users = !self.core.is_confirmed && self.core.batcher.gate.is_open();
+        if is_password && lacks_users {
+            let is_late = self.pause.has_waited_in_vain(&mut self.core, now, since);
+            return if is_late {
+                self.core.connection.end(Ending::Lingering)
+            } else {
+                Some(Step::Wait)
+            };
+        }
+        self.logins.log_in(now, &mut self.core)
+    }
+
+    /// Begins the command that may block. Returns false if it is an ordinary batch after all.
+    fn block(&mut self, now: Duration) -> bool {
+        let Some(transaction) = blocking(&self.core) else { return false };
+        match Blocking::of(transaction) {
+            None => return false,
+            Some(Err(error)) => self.handle_watched(now, watch::encode(transaction, &Ok(error))),
+            Some(Ok(mut command)) => {
+                command.timeout = self.wait_left.take().unwrap_or(command.timeout);
+                if self.pause.has_begun() {
+                    self.pause.note_wait(now, now);
+                }
+                let behind = self.core.connection.inbox.input.len()
+                    + self.core.connection.inbox.backlog_bytes();
+                let delay =
+                    self.pause.arrivals.as_ref().map_or(Duration::ZERO, |it| it.delay(behind));
+                let waiter = Waiter::new(
+                    now,
+                    command,
+                    self.is_eager,
+                    self.core.connection.config.answer_within,
+                )
+                .pausing(max_pause(&self.core))
+                .in_outage(self.core.connection.config.isolation.is_outage())
+                .acked_by(&self.core.connection.config.acks)
+                .delayed(delay, self.pipeline.batches == 0);
+                self.activity = Activity::Blocked(Blocked::new(waiter));
+            }
+        }
+        true
+    }
+
+    fn advance_blocked(&mut self, now: Duration) -> Option<Step> {
+        let Activity::Blocked(blocked) = &mut self.activity else { return None };
+        let outcome = blocked.advance(&mut self.core, now, self.pipeline.batches == 0);
+        if !matches!(outcome, WaiterOutcome::Pending(_)) {
+            self.is_eager = !blocked.waiter().has_waited();
+            self.activity = Activity::Commands;
+        }
+        match outcome {
+            WaiterOutcome::Pending(step) => step,
+            WaiterOutcome::Cancelled => None,
+            WaiterOutcome::Replied(reply, unacked) => {
+                self.reply_to_waiter(now, reply, unacked);
+                None
+            }
+            WaiterOutcome::Interrupted(rest) => {
+                if SessionState::Blocked.rules().restart == OnRestart::Move {
+                    self.try_to_move(now, rest.as_ref());
+                }
+                self.core.connection.end(Ending::Orderly)
+            }
+        }
+    }
+
+    fn reply_to_waiter(&mut self, now: Duration, reply: Replies, unacked: Option<Unacked>) {
+        let is_muted = self.core.batcher.decoder.is_muted();
+        self.handle_watched(now, reply);
+        match unacked {
+            // Its client has asked for no reply.
+            Some(unacked) if is_muted => unacked.ack(),
+            Some(unacked) => self.core.connection.outbox.ack_when_written(unacked),
+            None => {}
+        }
+    }
+
+    /// A change of subscriptions waits for a leader until the end of a pause, or without a limit if the
+    /// client gets none. The connection reads on, to notice that its client leaves. A client that has
+    /// only closed its own half gets the time of a request.
+    #[cold]
+    fn await_change(&mut self, now: Duration) -> Option<Step> {
+        let cannot_read =
+            self.core.connection.has_input_ended || !self.core.connection.may_read_ahead();
+        if cannot_read && self.core.is_overdue(now) {
+            return self.core.connection.end(Ending::Orderly);
+        }
+        if max_pause(&self.core).is_some_and(|most| {
+            self.core.connection.is_due(now, self.core.connection.read_at + most)
+        }) {
+            return self.core.connection.end(Ending::Lingering);
+        }
+        self.core.connection.is_parked = true;
+        Some(Step::Wait)
+    }
+
+    /// Moves the messages for a subscriber to the output.
+    #[inline(never)]
+    fn take_mail(&mut self, now: Duration) {
+        if !self.subscription.expects_mail(&self.core) {
+            return;
+        }
+        if self.is_revoked_in(SessionState::Subscribed) {
+            self.subscription.leave();
+            self.core.connection.end(Ending::Revoked);
+            return;
+        }
+        // With RESP2, an invalidation must not come before the reply to the first `SUBSCRIBE`.
+        let may_fence = !self.subscription.is_changing() || self.caching.is_some();
+        match self.subscription.take_mail(&mut self.core, now) {
+            Ok(None) => {}
+            Ok(Some(mail)) => {
+                if may_fence && self.gets_invalidations() {
+                    self.invalidator().fence(now, None);
+                }
+                self.core.connection.push_mail(now, mail);
+            }
+            Err(why) => self.dismiss(now, why),
+        }
+    }
+
+    fn update_pending_subscriptions(&mut self) {
+        let connection = &self.core.connection;
+        let is_stuck = connection.ending.is_some()
+            || self.is_in(SessionState::Blocked)
+            || self.core.watch().is_some()
+            || (connection.is_blocked() && !connection.may_run(self.flow().runs_on));
+        self.subscription.update_pending(&self.core, is_stuck);
+    }
+
+    #[cold]
+    fn dismiss(&mut self, now: Duration, why: Dismissal) {
+        let commands = self.subscription.leave();
+        self.core.batcher.decoder.forget_subscriptions();
+        match why {
+            Dismissal::NotUpgraded if commands > 0 => {}
+            Dismissal::NotUpgraded | Dismissal::PortFull | Dismissal::TooManyPrefixes => {
+                self.core.connection.ending = Some(Ending::Dismissed(why));
+            }
+            Dismissal::Behind | Dismissal::PortBehind | Dismissal::Flooded => {
+                self.core.connection.config.counters.cut_off_connections.add(1);
+                return self.abort(Ending::Dismissed(why));
+            }
+        }
+        let errors = format!("-STORELIMIT {why}\r\n").repeat(commands);
+        self.core.queue(now, BytesMut::from(errors.as_str()).into());
+    }
+
+    /// Moves the other clients' commands to the output of a monitor.
+    #[cold]
+    fn pass_on_monitored(&mut self, now: Duration) -> Option<Step> {
+        // Until the cluster's users are known, anybody may seem to have all rights.
+        if self.core.is_confirmed && self.core.connection.outbox.is_empty() {
+            if self.is_revoked_in(SessionState::Monitoring) {
+                return self.core.connection.end(Ending::Revoked);
+            }
+            let pieces = self
+                .core
+                .batcher
+                .registration
+                .as_ref()
+                .map(|it| it.take_monitored())
+                .unwrap_or_default();
+            let share_bytes = pieces.iter().map(Bytes::len).sum();
+            let mail = Mail { pieces, share_bytes, ..Mail::default() };
+            self.core.connection.push_mail(now, mail);
+        }
+        self.core.connection.await_input(now, true)
+    }
+
+    /// Ends the session after its last request. If that is `SYNC`, the file comes first.
+    #[cold]
+    fn end_after_rdb(&mut self, now: Duration, ending: Ending) -> Option<Step> {
+        let is_revoked = self.is_revoked_in(SessionState::Syncing);
+        let core = &mut self.core;
+        match (&mut self.activity, core.batcher.decoder.wanted_rdb()) {
+            (_, None) => core.connection.end(ending),
+            (Activity::Syncing(_), _) if is_revoked => core.connection.end(Ending::Revoked),
+            (Activity::Syncing(transfer), _) => transfer.advance(core, now, ending),
+            // Until the cluster's users are known, anybody may seem to have all rights.
+            _ if !core.is_confirmed && !core.is_overdue(now) => Some(Step::Wait),
+            (activity, Some(framing)) => {
+                *activity = Activity::Syncing(RdbTransfer::begin(core, now, framing)?.into());
+                None
+            }
+        }
+    }
+
+    /// Closes a listening client of an isolated port, so that it looks for another one.
+    #[cold]
+    fn check_isolation(&mut self) {
+        let listens = self.rules().any(|rules| rules.outage == OnOutage::CloseIfIsolated);
+        // A client that gets no pause would repeat the earlier commands of its pipeline.
+        let may_close =
+            self.max_pause().is_some() || self.pipeline.batches == 0 || self.is_subscribed();
+        if listens && may_close && !self.pause.may_stay(&self.core.connection.config) {
+            self.core.connection.ending.get_or_insert(Ending::Lingering);
+        }
+    }
+
+    /// Prepares the move, with a command that still `waits`. Returns whether the session can move.
+    fn try_to_move(&mut self, now: Duration, waits: Option<&Blocking>) -> bool {
+        let may_move = self.core.connection.has_successor()
+            && self.rules().all(|rules| rules.restart == OnRestart::Move);
+        let Some(saved) = may_move.then(|| self.core.batcher.decoder.save()).flatten() else {
+            return false;
+        };
+        let subscriptions = self.subscription.depart(&mut self.core, now);
+        if self.is_subscribed() {
+            return false;
+        }
+        let mut input = BytesMut::new();
+        if let Some(words) = waits.and_then(|it| it.transaction.parts().commands().next()) {
+            put_command(words, &mut input);
+        }
+        let resumed = Resumed {
+            wait_left: waits.map(|it| it.timeout).or(self.wait_left),
+            subscriptions,
+            is_target: is_target(&self.core),
+            ..Resumed::new(SavedDecoder::Resp(saved), &self.core.batcher.gate)
+        };
+        self.core.moved = Some(Box::new((resumed, input)));
+        true
+    }
+
+    #[cold]
+    fn release_withheld(&mut self, now: Duration) {
+        if let Some(replies) = self.pipeline.poll(now, self.core.has_more()) {
+            self.core.queue(now, replies);
+        }
+        if let Some(until) = self.pipeline.withheld_until {
+            self.core.connection.wake_at(until);
+        }
+    }
+}

@@ -1,0 +1,419 @@
+//! What a Redis client sees of an outage: a pause, and at worst what it knows from a Redis that is down.
+//!
+//! The service refuses a batch after a few seconds without a leader. The session keeps that from its
+//! client, and sends what was not executed again. Only writes that may have been executed stay with
+//! their forwarder, which repeats them under their ids ([`Batch::overtime`]).
+//!
+//! | the pause ends, because | the client gets |
+//! | --- | --- |
+//! | there is a leader | its replies |
+//! | the client leaves | nothing, and none of its requests is sent any more |
+//! | its time is up, or the port stops | `LOADING` if nothing of the pipeline took effect; otherwise the connection closes |
+//! | the port is [isolated](crate::Isolation), and there is another | a closed connection |
+//!
+//! Invariant, which the simulator checks: after `LOADING`, nothing of the same pipeline runs. So a client
+//! may repeat all of it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use cluster::forward::Failure;
+use model::limits::{LONGEST_FAILOVER, SMALL_BYTES};
+use model::request::Request;
+use model::response::Refusal;
+use model::transaction::Shape;
+use protocol::resp::encode::put_command;
+use protocol::resp::{Refused, scan};
+use protocol::{Protocol, Replies};
+
+use super::arrivals::Arrivals;
+use super::pipeline::Pipeline;
+use crate::batch::{Batch, Rest};
+use crate::commands::RedisDecoder;
+use crate::config::PortConfig;
+use crate::connection::{Ending, Inbox, Step, UNSPLIT_BYTES};
+use crate::introspection::Reach;
+use crate::session::batcher::needs_data;
+use crate::session::core::{Core, Delivery};
+
+/// The least time from one sending of a refused batch to the next.
+const REPEAT_AFTER: Duration = Duration::from_millis(100);
+
+/// Once its batch has been away for this long, a connection reads on, to notice that its client leaves.
+const READS_ON_AFTER: Duration = Duration::from_millis(100);
+
+/// With a backlog of so many bytes, it first waits for the time of a short failover.
+const LONG_BACKLOG: (usize, Duration) = (1024 * 1024, Duration::from_secs(1));
+
+/// A client that closes its side within this time of its request has only said that it sends no more.
+/// One that closes later has given up.
+pub(super) const HALF_CLOSE_WITHIN: Duration = Duration::from_millis(250);
+
+/// The longest pause for a client. `None` if it gets refusals as they come.
+#[inline]
+pub(super) fn max_pause(core: &Core<RedisDecoder>) -> Option<Duration> {
+    core.connection.config.max_pause.filter(|_| core.batcher.decoder.may_pause())
+}
+
+/// What a session knows about its client's patience.
+pub(super) struct Pause {
+    /// Forwarders send the client's batches while this lives. `None` once the client has left, or must.
+    presence: Option<Arc<()>>,
+    /// Since when the decoded requests wait for the cluster, if they were held back or refused.
+    since: Option<Duration>,
+    repeat_at: Duration,
+    /// The pipeline has got `LOADING`, and may have more requests.
+    refuses_rest: bool,
+    /// Set by a poll that reads on for the sake of waiting requests: since when these wait.
+    pub(super) reads_on: Option<Duration>,
+    /// When the next input arrived, if that was while the service had a batch.
+    readable_at: Option<Duration>,
+    last_bytes_at: Duration,
+    /// The port's isolation when the client connected.
+    opened_in: Option<u64>,
+    pub(super) arrivals: Option<Box<Arrivals>>,
+}
+
+impl Pause {
+    pub(super) fn new(config: &PortConfig) -> Self {
+        Pause {
+            presence: Some(Arc::new(())),
+            since: None,
+            repeat_at: Duration::ZERO,
+            refuses_rest: false,
+            reads_on: None,
+            readable_at: None,
+            last_bytes_at: Duration::ZERO,
+            opened_in: config.isolation.period(),
+            arrivals: None,
+        }
+    }
+
+    /// So many bytes were read. 0 says that the client will send no more.
+    #[inline]
+    pub(super) fn handle_input(&mut self, now: Duration, bytes: usize) {
+        let arrived = self.readable_at.take().unwrap_or(now);
+        if bytes > 0 {
+            self.last_bytes_at = now;
+            if self.reads_on.is_some() || self.arrivals.is_some() {
+                self.arrivals.get_or_insert_default().handle_input(now, bytes);
+            }
+        } else if let Some(since) = self.reads_on
+            && arrived >= since.max(self.last_bytes_at) + HALF_CLOSE_WITHIN
+        {
+            self.abandon();
+        }
+    }
+
+    /// Requests that were last sent at `sent_at` have waited for a leader until now.
+    #[cold]
+    pub(super) fn note_wait(&mut self, now: Duration, sent_at: Duration) {
+        let since = self.since.unwrap_or(sent_at);
+        if now >= since + LONGEST_FAILOVER {
+            self.arrivals.get_or_insert_default().handle_outage(since..now);
+        }
+    }
+
+    /// No request of the client is sent any more.
+    pub(super) fn abandon(&mut self) {
+        self.presence = None;
+    }
+
+    /// Requests were answered, so the next ones have the whole time.
+    #[inline]
+    pub(super) fn end(&mut self) {
+        self.since = None;
+    }
+
+    #[inline]
+    pub(super) fn has_begun(&self) -> bool {
+        self.since.is_some()
+    }
+
+    #[inline]
+    pub(super) fn refuses_rest(&self) -> bool {
+        self.refuses_rest
+    }
+
+    /// Lets forwarders keep the batch through an outage, while its client waits.
+    #[inline]
+    pub(super) fn lend_patience(
+        &self,
+        core: &Core<RedisDecoder>,
+        now: Duration,
+        batch: &mut Batch,
+    ) {
+        if let (Some(most), Some(presence)) = (max_pause(core), &self.presence) {
+            let left = self.since.map_or(most, |since| (since + most).saturating_sub(now));
+            batch.set_patience(presence, left);
+        }
+    }
+
+    /// Watches the client while the service has its batch.
+    #[inline]
+    pub(super) fn await_batch(&mut self, core: &mut Core<RedisDecoder>, now: Duration) -> Step {
+        if max_pause(core).is_none() {
+            return Step::Wait;
+        }
+        if core.connection.config.isolation.reach() == Reach::OthersMay {
+            self.abandon();
+        }
+        if core.connection.is_readable {
+            self.readable_at.get_or_insert(now);
+            let since = self.since.unwrap_or(core.exchange.began);
+            let (most_bytes, longer) = LONG_BACKLOG;
+            let after = if core.connection.inbox.backlog_bytes() < most_bytes {
+                READS_ON_AFTER
+            } else {
+                longer
+            };
+            self.reads_on = core.connection.is_due(now, since + after).then_some(since);
+        }
+        Step::Wait
+    }
+
+    /// Whether [`Outage::hold_batch`] has anything to decide.
+    #[inline]
+    pub(super) fn may_hold_batch(&self, core: &Core<RedisDecoder>) -> bool {
+        self.has_begun()
+            || self.presence.is_none()
+            || self.refuses_rest
+            || !core.is_confirmed
+            || core.batcher.bytes > SMALL_BYTES
+            || core.connection.config.isolation.period().is_some()
+    }
+
+    /// Waits for the cluster on behalf of a request that no service has. Returns whether the time that
+    /// began at `since` is up, or the client has left.
+    #[cold]
+    pub(super) fn has_waited_in_vain(
+        &mut self,
+        core: &mut Core<RedisDecoder>,
+        now: Duration,
+        since: Duration,
+    ) -> bool {
+        let Some(most) = max_pause(core) else {
+            return core.connection.is_due(now, since + core.connection.config.answer_within);
+        };
+        self.reads_on = Some(since);
+        self.presence.is_none()
+            || core.connection.config.isolation.reach() == Reach::OthersMay
+            || core.connection.is_due(now, since + most)
+    }
+
+    /// Whether a client that listens may stay at an isolated port. Unless clients can surely find another
+    /// port, those may stay that have come back.
+    pub(super) fn may_stay(&self, config: &PortConfig) -> bool {
+        let isolation = &config.isolation;
+        config.max_pause.is_none()
+            || (isolation.reach() != Reach::OthersMay && self.opened_in == isolation.period())
+    }
+}
+
+/// Decides about requests that an outage holds up, or has refused. It borrows these parts of a session.
+pub(super) struct Outage<'a> {
+    pub(super) core: &'a mut Core<RedisDecoder>,
+    pub(super) pause: &'a mut Pause,
+    pub(super) pipeline: &'a mut Pipeline,
+    /// The session does not read the replies to its current batch, so another process could send that.
+    pub(super) is_plain: bool,
+}
+
+impl Outage<'_> {
+    /// Decides about the decoded requests. `None` lets them go to the service. Otherwise it has the
+    /// result of this transition.
+    #[inline(never)]
+    pub(super) fn hold_batch(&mut self, now: Duration) -> Option<Option<Step>> {
+        let most = max_pause(self.core)?;
+        if self.pause.presence.is_none() {
+            return Some(self.core.connection.end(Ending::Lingering));
+        }
+        if !self.core.batcher.requests.iter().any(needs_data) {
+            return None;
+        }
+        let reach = self.core.connection.config.isolation.reach();
+        if reach != Reach::Leader && self.answer_info(now) {
+            return Some(None);
+        }
+        if reach == Reach::OthersMay {
+            return Some(self.core.connection.end(Ending::Lingering));
+        }
+        if self.pause.refuses_rest {
+            self.refuse_decoded(now);
+            return Some(None);
+        }
+        if self.core.is_confirmed && !self.pause.has_begun() {
+            // A large batch may have to wait for its turn. Further requests stay in the socket.
+            self.pause.reads_on =
+                self.core.connection.inbox.is_empty().then_some(self.core.connection.read_at);
+            return None;
+        }
+        let since = *self.pause.since.get_or_insert(self.core.connection.read_at);
+        self.pause.reads_on = Some(since);
+        if !self.core.is_confirmed {
+            if self.core.connection.is_due(now, since + self.core.connection.config.answer_within)
+                && self.answer_info(now)
+            {
+                return Some(None);
+            }
+            if self.core.connection.is_due(now, since + most)
+                || !self.core.connection.may_read_ahead()
+            {
+                self.refuse_decoded(now);
+                return Some(None);
+            }
+        }
+        if !self.core.is_confirmed || !self.core.connection.is_due(now, self.pause.repeat_at) {
+            return Some(Some(Step::Wait));
+        }
+        self.core.connection.read_at = now;
+        None
+    }
+
+    /// Takes a batch that has come back with refusals.
+    ///
+    /// # Errors
+    /// Returns the replies if the client gets them as they are.
+    #[cold]
+    pub(super) fn pause_refused(
+        &mut self,
+        now: Duration,
+        (requests, rest): (&mut Vec<Request>, &mut Rest),
+        out: Replies,
+    ) -> Result<(), Replies> {
+        let Some(most) = max_pause(self.core) else { return Err(out) };
+        let refused = Refused::of(requests, out)?;
+        if self.answer_info(now) {
+            return Ok(());
+        }
+        let repeatable =
+            refused.repeatable_from().filter(|_| refused.reasons().all(Refusal::is_outage));
+        if repeatable > Some(0) {
+            self.pause.end();
+        }
+        let since = *self.pause.since.get_or_insert(self.core.exchange.began);
+        let stops = self.core.connection.stops_at.is_some()
+            || refused.reasons().any(|it| it == Refusal::ShuttingDown);
+        let waits = now < since + most && !stops && self.core.connection.may_read_ahead();
+        let moves = self.may_move_with(requests) && rest.requests.is_empty();
+        let Some(from) = repeatable.filter(|_| waits || moves) else {
+            self.keep_rest(std::mem::take(&mut rest.requests));
+            self.give_up(now, refused);
+            return Ok(());
+        };
+        requests.drain(..from);
+        requests.append(&mut rest.requests);
+        self.keep_rest(std::mem::take(requests));
+        self.pause.repeat_at = self.core.exchange.began + REPEAT_AFTER;
+        if from > 0 {
+            self.deliver_worded(now, refused.into_answered());
+        }
+        if moves {
+            self.undecode();
+        }
+        Ok(())
+    }
+
+    /// Ends the pause of requests that are not sent again.
+    #[cold]
+    pub(super) fn give_up(&mut self, now: Duration, refused: Refused) {
+        self.pause.end();
+        self.core.connection.config.counters.failed(refused.reasons().count() as u64);
+        let is_first = self.pipeline.batches == 0 || self.pause.refuses_rest;
+        let is_of_disk = refused.reasons().all(|why| why.can_be_repeated() && !why.is_outage());
+        let is_harmless =
+            is_first && !refused.may_have_effect() && !self.core.batcher.decoder.is_muted();
+        let stays = self.pause.presence.is_some()
+            && self.core.connection.config.isolation.reach() != Reach::OthersMay;
+        if !(is_of_disk || (is_harmless && stays)) || (refused.has_lone_exec() && !is_first) {
+            if let Some(why) = refused.reasons().next().filter(|_| stays) {
+                let client = self.core.connection.client;
+                tracing::info!(%client, ?why, "closed a connection whose requests have no answer");
+            }
+            self.deliver_worded(now, refused.into_answered());
+            self.core.connection.ending.get_or_insert(Ending::Lingering);
+            return;
+        }
+        if refused.has_lone_exec() {
+            self.core.connection.ending.get_or_insert(Ending::Lingering);
+        }
+        // No client repeats anything after `MISCONF`.
+        self.pause.refuses_rest |=
+            !is_of_disk && (self.core.has_more() || self.pipeline.bytes > UNSPLIT_BYTES);
+        self.deliver_worded(
+            now,
+            refused.into_worded(if is_of_disk { "MISCONF" } else { "LOADING" }),
+        );
+    }
+
+    /// Answers `INFO` with what the node knows by itself. Returns false for any other batch.
+    fn answer_info(&mut self, now: Duration) -> bool {
+        let Some(info) = self.core.batcher.decoder.info_without_cluster() else { return false };
+        self.pause.end();
+        self.core.batcher.requests.clear();
+        self.core.exchange.is_rest = false;
+        self.deliver_worded(now, info);
+        // ioredis would stay until the loading has ended.
+        if self.core.connection.config.isolation.reach() == Reach::OthersMay {
+            self.core.connection.ending.get_or_insert(Ending::Lingering);
+        }
+        true
+    }
+
+    /// Refuses the decoded requests without sending them.
+    fn refuse_decoded(&mut self, now: Duration) {
+        let mut batch = Batch::unheard(std::mem::take(&mut self.core.batcher.requests));
+        batch.protocol = Protocol::Resp;
+        batch.fail(0..batch.requests.len(), Failure::not_executed(Refusal::NoLeader));
+        self.core.exchange.is_rest = false;
+        match Refused::of(&batch.requests, std::mem::take(&mut batch.out)) {
+            Ok(refused) => self.give_up(now, refused),
+            Err(replies) => self.deliver_worded(now, replies),
+        }
+    }
+
+    /// Makes these requests the next batch, if there are any.
+    fn keep_rest(&mut self, requests: Vec<Request>) {
+        self.core.exchange.is_rest = !requests.is_empty();
+        self.core.batcher.requests = requests;
+    }
+
+    /// Whether the next process could take over these requests: they are plain commands, and nothing
+    /// behind them is decoded.
+    fn may_move_with(&self, requests: &[Request]) -> bool {
+        let is_plain =
+            |it: &Request| it.transaction().is_some_and(|it| it.parts().shape == Shape::Single);
+        self.core.connection.has_successor()
+            && self.is_plain
+            && self.core.connection.inbox.is_empty()
+            && !self.core.batcher.has_requests()
+            && !self.core.batcher.decoder.is_muted()
+            && self.pause.presence.is_some()
+            && requests.iter().all(is_plain)
+    }
+
+    /// Puts plain commands back into the input, which moves with the connection.
+    fn undecode(&mut self) {
+        let mut input = BytesMut::new();
+        for request in self.core.batcher.requests.drain(..) {
+            let commands = request.transaction().into_iter().flat_map(|it| it.parts().commands());
+            commands.for_each(|words| put_command(words, &mut input));
+        }
+        self.core.connection.inbox = Inbox::new(input);
+        self.core.exchange.is_rest = false;
+    }
+
+    /// Delivers replies whose refusals are as the client may see them.
+    fn deliver_worded(&mut self, now: Duration, out: Replies) {
+        self.core.connection.read_at = now;
+        if !out.is_empty() {
+            scan::record_errors(
+                &out,
+                usize::MAX,
+                &self.core.connection.config.counters.error_stats,
+            );
+            self.pipeline.deliver(now, self.core, (&[], out), Delivery::Pending);
+        }
+    }
+}

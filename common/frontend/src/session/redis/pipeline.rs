@@ -1,0 +1,115 @@
+//! Keeps refusals from making a Redis client repeat what was executed.
+//!
+//! This is for clients that get no pause in an outage (`outage.rs`).
+//!
+//! go-redis sends a whole pipeline again if its first reply is `TRYAGAIN`, or if its replies take
+//! three seconds. Nothing in RESP marks the end of a pipeline. So there are two rules:
+//!
+//! - `TRYAGAIN` is said only if the batch is the whole pipeline, and none of its writes may have
+//!   taken effect. Otherwise the code is `ERR`, on which no client acts.
+//! - If a batch fails after a long wait, the rest of its pipeline is refused at once. It would
+//!   otherwise wait, too, and run after its client has given up and sent it again.
+//!
+//! For both, replies may be withheld for a moment. What arrives meanwhile was sent without waiting for
+//! them, so it belongs to the same pipeline.
+
+use std::time::Duration;
+
+use model::request::Request;
+use protocol::resp::scan;
+use protocol::{Replies, resp};
+
+use crate::commands::RedisDecoder;
+use crate::connection::{Connection, UNSPLIT_BYTES, WITHHOLD};
+use crate::session::core::{Core, Delivery};
+
+/// What a client has sent since it last had all of its replies.
+#[derive(Default)]
+pub(super) struct Pipeline {
+    pub(super) bytes: usize,
+    pub(super) batches: usize,
+    /// No reply leaves before this time.
+    pub(super) withheld_until: Option<Duration>,
+    /// The refusal of one long command, until it is known whether another follows.
+    undecided: Option<Replies>,
+    refuses_rest: bool,
+}
+
+impl Pipeline {
+    /// The client has all of its replies, and has sent nothing more.
+    #[inline]
+    pub(super) fn end(&mut self) {
+        self.bytes = 0;
+        self.batches = 0;
+    }
+
+    /// Whether requests for data must be refused now.
+    #[inline]
+    pub(super) fn refuses_rest(&self) -> bool {
+        self.refuses_rest
+    }
+
+    /// Passes the replies to these requests on, unless the client wants none.
+    #[inline]
+    pub(super) fn deliver(
+        &mut self,
+        now: Duration,
+        core: &mut Core<RedisDecoder>,
+        (requests, out): (&[Request], Replies),
+        delivery: Delivery,
+    ) {
+        self.batches += 1;
+        let Some(out) = core.handle_replies(now, out, delivery) else { return };
+        if core.batcher.decoder.is_muted() {
+            if !core.exchange.is_rest {
+                core.batcher.decoder.end_muted_batch();
+            }
+        } else if delivery == Delivery::HasRefusals {
+            let Connection { config, read_at, .. } = &core.connection;
+            scan::record_errors(&out, usize::MAX, &config.counters.error_stats);
+            let is_late = now - core.exchange.began.min(*read_at) >= config.answer_within / 2;
+            if let Some(out) = self.refused(now, (requests, out), core.has_more(), is_late) {
+                core.queue(now, out);
+            }
+        } else {
+            core.queue(now, out);
+        }
+    }
+
+    /// Takes replies with a refusal among them. Returns them as the client may see them, or leaves
+    /// that to [`Pipeline::poll`].
+    fn refused(
+        &mut self,
+        now: Duration,
+        (requests, replies): (&[Request], Replies),
+        has_more: bool,
+        is_late: bool,
+    ) -> Option<Replies> {
+        if !resp::has_failure(&replies) {
+            return Some(replies);
+        }
+        let is_whole = !has_more && self.bytes <= UNSPLIT_BYTES;
+        if is_late && !is_whole {
+            self.withheld_until.get_or_insert(now + WITHHOLD);
+            self.refuses_rest = true;
+        }
+        let is_harmless = self.batches == 1 && resp::are_writes_refused(requests, &replies);
+        if is_harmless && is_whole {
+            return Some(replies);
+        }
+        if is_harmless && !has_more && requests.len() == 1 {
+            self.withheld_until = Some(now + WITHHOLD);
+            self.undecided = Some(replies);
+            return None;
+        }
+        Some(resp::without_try_again(replies))
+    }
+
+    /// Ends the withholding in time. Returns the undecided refusal once it is decided.
+    pub(super) fn poll(&mut self, now: Duration, has_more: bool) -> Option<Replies> {
+        let is_over = self.withheld_until.take_if(|until| now >= *until).is_some();
+        self.refuses_rest &= !is_over;
+        let replies = self.undecided.take_if(|_| is_over || has_more)?;
+        Some(if has_more { resp::without_try_again(replies) } else { replies })
+    }
+}

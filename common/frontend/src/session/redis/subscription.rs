@@ -1,0 +1,223 @@
+//! A session with subscriptions. Its mail joins the output while the service has no batch, so a
+//! message never comes before the reply to the command that has published it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Duration;
+
+use bytes::Bytes;
+use model::limits::{LARGE_MESSAGES_BYTES, MAX_ITEM_BYTES, MAX_UNREAD_MESSAGE_BYTES};
+use protocol::{Change, Topic};
+
+use crate::commands::RedisDecoder;
+use crate::config::KEEP_BYTES;
+use crate::introspection::Counters;
+use crate::polls::channels::pending::PendingSubscription;
+use crate::polls::channels::{Departure, Dismissal, Mail, Subscriber};
+use crate::session::core::Core;
+
+/// The hub is in the middle of a message only for moments.
+const DEPART_AGAIN_AFTER: Duration = Duration::from_millis(1);
+
+/// A client that counts as a subscriber of its port until this is dropped.
+struct Subscribed {
+    subscriber: Subscriber,
+    counters: Arc<Counters>,
+    /// The prefix by which its messages are chosen.
+    prefix: Bytes,
+    /// The number of commands that wait for a change, if one is under way.
+    changing: Option<usize>,
+    /// False until this process has checked the rights of a client that has moved here.
+    is_admitted: bool,
+    /// The bytes of large messages that its client may not have read yet.
+    large_bytes: usize,
+}
+
+impl Subscribed {
+    fn new(subscriber: Subscriber, prefix: Bytes, counters: &Arc<Counters>) -> Box<Self> {
+        counters.subscribers.add(1);
+        let counters = Arc::clone(counters);
+        Box::new(Subscribed {
+            subscriber,
+            counters,
+            prefix,
+            changing: None,
+            is_admitted: true,
+            large_bytes: 0,
+        })
+    }
+}
+
+impl Drop for Subscribed {
+    fn drop(&mut self) {
+        self.counters.subscribers.sub(1);
+    }
+}
+
+/// A session's place at the hub of its port.
+#[derive(Default)]
+pub(super) struct Subscription {
+    subscribed: Option<Box<Subscribed>>,
+    /// The topics that the client is subscribing to.
+    subscribing: BTreeMap<Topic, PendingSubscription>,
+}
+
+impl Subscription {
+    /// `waker` is woken when messages have come.
+    pub(super) fn set_waker(&self, waker: &Waker) {
+        self.subscribed.iter().for_each(|it| it.subscriber.set_waker(waker.clone()));
+    }
+
+    /// Whether the client has subscriptions, or others wait for one of its own.
+    #[inline]
+    pub(super) fn is_in_use(&self) -> bool {
+        self.is_subscribed() || !self.subscribing.is_empty()
+    }
+
+    /// Other clients may wait for this one's subscriptions. So of those up to `newest`, it waits only for
+    /// the ones before its own.
+    pub(super) fn before_own(&self, newest: u64) -> u64 {
+        self.subscribing.values().map(|it| it.number - 1).fold(newest, u64::min)
+    }
+
+    /// Whether the client has subscriptions, or waits for its first.
+    #[inline]
+    pub(super) fn is_subscribed(&self) -> bool {
+        self.subscribed.is_some()
+    }
+
+    #[inline]
+    pub(super) fn is_changing(&self) -> bool {
+        self.subscribed.as_ref().is_some_and(|it| it.changing.is_some())
+    }
+
+    /// Begins the change that the last batch has asked for.
+    #[cold]
+    pub(super) fn change(&mut self, core: &mut Core<RedisDecoder>, now: Duration, change: Change) {
+        if self.subscribed.is_none() && change.topics.is_empty() {
+            return core.queue(now, change.replies.into());
+        }
+        let subscribed = self.subscribed.get_or_insert_with(|| {
+            let subscriber = core
+                .connection
+                .config
+                .channels
+                .join(change.prefix.clone(), core.connection.waker.clone());
+            Subscribed::new(subscriber, change.prefix.clone(), &core.connection.config.counters)
+        });
+        subscribed.changing = Some(change.commands);
+        subscribed.subscriber.change(change);
+    }
+
+    /// Tells the port which topics this client is subscribing to. Nobody must wait for one that `is_stuck`.
+    #[inline(never)]
+    pub(super) fn update_pending(&mut self, core: &Core<RedisDecoder>, is_stuck: bool) {
+        if is_stuck {
+            return self.subscribing.clear();
+        }
+        let next = core.batcher.decoder.next_topics(core.connection.inbox.peek());
+        if !self.is_changing() {
+            self.subscribing.retain(|topic, _| next.contains(topic));
+        }
+        let pending = &core.connection.config.pending_subscriptions;
+        for topic in next {
+            self.subscribing.entry(topic).or_insert_with_key(|it| pending.add(it));
+        }
+    }
+
+    /// Takes the subscriptions out of the hub, for the next process. If the client is still subscribed
+    /// afterwards, it cannot move yet.
+    pub(super) fn depart(
+        &mut self,
+        core: &mut Core<RedisDecoder>,
+        now: Duration,
+    ) -> Option<Departure> {
+        let subscribed = self.subscribed.as_ref()?;
+        let is_settled = subscribed.is_admitted && subscribed.changing.is_none();
+        let Some((mail, departure)) = is_settled.then(|| subscribed.subscriber.depart())? else {
+            core.connection.wake_at(now + DEPART_AGAIN_AFTER);
+            return None;
+        };
+        self.subscribed = None;
+        if !mail.pieces.is_empty() {
+            core.connection.push_mail(now, mail);
+        }
+        Some(departure)
+    }
+
+    /// Goes on with the subscriptions from the process before this one.
+    pub(super) fn resume(
+        &mut self,
+        core: &mut Core<RedisDecoder>,
+        departure: &Departure,
+        subscriber: Subscriber,
+    ) {
+        core.batcher.decoder.restore_subscriptions(departure.topics());
+        let mut subscribed =
+            Subscribed::new(subscriber, departure.prefix(), &core.connection.config.counters);
+        subscribed.is_admitted = false;
+        self.subscribed = Some(subscribed);
+    }
+
+    /// Whether mail may be taken: the client stays, and its rights are known.
+    pub(super) fn expects_mail(&mut self, core: &Core<RedisDecoder>) -> bool {
+        let has_quit = core.batcher.ending.is_some() && !core.batcher.has_requests();
+        self.subscribed
+            .take_if(|it| core.connection.ending.is_some() || (has_quit && it.changing.is_none()));
+        // In this order: settings are in force before they count as confirmed.
+        self.subscribed
+            .as_ref()
+            .is_some_and(|it| it.is_admitted || core.connection.config.access.is_confirmed())
+            && !core.batcher.gate.is_outdated()
+    }
+
+    /// Whether its messages are chosen by another `prefix` than that of the client's user.
+    pub(super) fn has_other_prefix(&self, prefix: Option<Bytes>) -> bool {
+        self.subscribed
+            .as_ref()
+            .is_some_and(|it| prefix.map_or(!it.is_admitted, |prefix| prefix != it.prefix))
+    }
+
+    /// Leaves the hub. Returns the number of commands that have waited for a change.
+    pub(super) fn leave(&mut self) -> usize {
+        self.subscribed.take().and_then(|it| it.changing).unwrap_or(0)
+    }
+
+    /// The next messages, with the replies to a change among them.
+    ///
+    /// # Errors
+    /// The client would miss a message.
+    pub(super) fn take_mail(
+        &mut self,
+        core: &mut Core<RedisDecoder>,
+        now: Duration,
+    ) -> Result<Option<Mail>, Dismissal> {
+        let Some(subscribed) = &mut self.subscribed else { return Ok(None) };
+        subscribed.is_admitted = true;
+        let mail = subscribed.subscriber.take()?;
+        if subscribed.changing.take_if(|_| !mail.is_changing).is_some() {
+            core.connection.read_at = now;
+            self.subscribed.take_if(|_| !mail.is_subscribed);
+        }
+        if mail.pieces.is_empty() {
+            return Ok(None);
+        }
+        let counters = &core.connection.config.counters;
+        let most_bytes =
+            if counters.is_over_budget() { KEEP_BYTES } else { MAX_UNREAD_MESSAGE_BYTES };
+        let mut large_bytes = 0;
+        if let Some(subscribed) = &mut self.subscribed {
+            large_bytes = subscribed
+                .large_bytes
+                .min(core.connection.outbox.bytes())
+                .min(LARGE_MESSAGES_BYTES);
+            let large = mail.pieces.iter().map(Bytes::len).filter(|bytes| *bytes > MAX_ITEM_BYTES);
+            subscribed.large_bytes = large_bytes + large.sum::<usize>();
+        }
+        if core.connection.outbox.bytes() > most_bytes + large_bytes {
+            return Err(Dismissal::Behind);
+        }
+        Ok(Some(mail))
+    }
+}

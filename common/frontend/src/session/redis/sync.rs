@@ -1,0 +1,83 @@
+//! Passes an RDB file on to a client that has sent `SYNC`, and then ends the connection.
+//!
+//! The next piece is taken only when the last one has left, so the client sets the pace. Whatever
+//! ends a connection also ends its file, and the client sees that by the framing.
+
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use base::telemetry::audit;
+use bytes::Bytes;
+use protocol::{RdbFraming, Replies};
+use tokio::sync::mpsc::Receiver;
+
+use crate::commands::RedisDecoder;
+use crate::connection::{Ending, Step};
+use crate::session::core::Core;
+
+/// Until the reply begins, the client gets a line feed so often, as from Redis.
+const KEEP_ALIVE: Duration = Duration::from_secs(1);
+
+/// An RDB file on its way to a client.
+pub(super) struct RdbTransfer {
+    pieces: Receiver<Bytes>,
+    has_begun: bool,
+}
+
+impl RdbTransfer {
+    /// Begins the transfer. Otherwise the client gets an error, and its connection ends.
+    pub(super) fn begin(
+        core: &mut Core<RedisDecoder>,
+        now: Duration,
+        framing: RdbFraming,
+    ) -> Option<Self> {
+        let gate = &core.batcher.gate;
+        let error = match &core.connection.config.rdb_source {
+            None => "-ERR this port sends no RDB files\r\n",
+            _ if !core.is_confirmed => "-NOMASTERLINK this node has no leader: try again\r\n",
+            _ if !gate.allows_all() => "-NOPERM SYNC needs a user with all rights\r\n",
+            Some(source) => {
+                let user = gate.user().map_or(&b"client"[..], |(name, _)| name);
+                audit::note(&String::from_utf8_lossy(user), core.connection.client, "sync");
+                let pieces = source.reply(framing);
+                return Some(RdbTransfer { pieces, has_begun: false });
+            }
+        };
+        queue_piece(core, now, error.into());
+        core.connection.end(Ending::Lingering);
+        None
+    }
+
+    /// Makes one transition. After the last piece, the connection has this `ending`.
+    pub(super) fn advance(
+        &mut self,
+        core: &mut Core<RedisDecoder>,
+        now: Duration,
+        ending: Ending,
+    ) -> Option<Step> {
+        if !core.connection.outbox.is_empty() {
+            return Some(Step::Wait);
+        }
+        match self.pieces.poll_recv(&mut Context::from_waker(&core.connection.waker)) {
+            Poll::Ready(None) => return core.connection.end(ending),
+            Poll::Ready(Some(piece)) => {
+                self.has_begun = true;
+                queue_piece(core, now, piece);
+            }
+            Poll::Pending => {
+                if !self.has_begun
+                    && core.connection.is_due(now, core.connection.active_at + KEEP_ALIVE)
+                {
+                    queue_piece(core, now, "\n".into());
+                }
+            }
+        }
+        Some(Step::Wait)
+    }
+}
+
+fn queue_piece(core: &mut Core<RedisDecoder>, now: Duration, piece: Bytes) {
+    let mut out = Replies::default();
+    out.append(piece);
+    core.queue(now, out);
+}

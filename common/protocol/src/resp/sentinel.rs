@@ -1,0 +1,155 @@
+//! What a sentinel says of its master and of other sentinels.
+
+use std::net::SocketAddr;
+
+use model::commands::{REDIS_VERSION, quoting, wrong_arity};
+use model::transaction::Reply;
+use ring::digest::{SHA256, digest};
+
+const NO_SUCH_MASTER: Reply = Reply::fixed_error("ERR No such master with that name");
+
+const NOT_MANAGED: Reply = Reply::fixed_error(
+    "ERR a load balancer is not managed by SENTINEL: stop it to move its clients to another one",
+);
+
+/// The subcommands, with their numbers of arguments. The one argument is the master's name.
+const SUBCOMMANDS: [(&str, usize); 9] = [
+    ("ckquorum", 1),
+    ("get-master-addr-by-name", 1),
+    ("help", 0),
+    ("master", 1),
+    ("masters", 0),
+    ("myid", 0),
+    ("replicas", 1),
+    ("sentinels", 1),
+    ("slaves", 1),
+];
+
+/// What a sentinel knows.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SentinelView {
+    /// The name by which clients ask for the master.
+    pub name: String,
+    /// The sentinel's own address.
+    pub own: SocketAddr,
+    /// Where clients should connect.
+    pub master: SocketAddr,
+    /// How often a master was named.
+    pub epoch: u64,
+    /// Whether they should ask another sentinel instead.
+    pub is_down: bool,
+    /// Whether it closes all connections but those of subscribers, so that clients ask another.
+    pub turns_away: bool,
+    /// The other sentinels.
+    pub others: Vec<SocketAddr>,
+}
+
+impl SentinelView {
+    /// `SENTINEL subcommand [name]`
+    pub fn answer(&self, subcommand: &[u8], arguments: &[&[u8]]) -> Reply {
+        let lower = String::from_utf8_lossy(subcommand).to_ascii_lowercase();
+        match (SUBCOMMANDS.iter().find(|(name, _)| *name == lower), &*lower) {
+            (Some((_, count)), _) if *count == arguments.len() => {}
+            (Some(_), _) => return wrong_arity(&format!("sentinel|{lower}")),
+            (None, "config" | "failover" | "monitor" | "remove" | "reset" | "set") => {
+                return NOT_MANAGED;
+            }
+            (None, _) => {
+                return quoting("ERR unknown subcommand '", subcommand, "'. Try SENTINEL HELP.");
+            }
+        }
+        let is_known = arguments.iter().all(|name| *name == self.name.as_bytes());
+        let usage = |(name, count): (&str, usize)| {
+            Reply::Status((name.to_uppercase() + &" <master-name>".repeat(count)).into())
+        };
+        match &*lower {
+            "get-master-addr-by-name" if !is_known || self.is_down => Reply::NilArray,
+            _ if !is_known => NO_SUCH_MASTER,
+            "get-master-addr-by-name" => Reply::Array(words(self.master).map(Reply::bulk).into()),
+            "master" => self.master(),
+            "masters" => Reply::Array(vec![self.master()]),
+            "sentinels" => {
+                let each = |at: &SocketAddr| instance(&id(*at), *at, "sentinel", &[]);
+                Reply::Array(self.others.iter().map(each).collect())
+            }
+            "replicas" | "slaves" => Reply::Array(Vec::new()),
+            "myid" => Reply::bulk(id(self.own)),
+            "ckquorum" if self.is_down => {
+                Reply::fixed_error("NOQUORUM this load balancer reaches no leader")
+            }
+            "ckquorum" => {
+                let count = self.others.len() + 1;
+                let rest = "Quorum and failover authorization can be reached";
+                Reply::Status(format!("OK {count} usable Sentinels. {rest}").into())
+            }
+            _ => Reply::Array(SUBCOMMANDS.map(usage).into()),
+        }
+    }
+
+    fn master(&self) -> Reply {
+        let more = [
+            ("role-reported", "master"),
+            ("config-epoch", &self.epoch.to_string()),
+            ("num-slaves", "0"),
+            ("num-other-sentinels", &self.others.len().to_string()),
+            ("quorum", "1"),
+        ];
+        let flags = if self.is_down { "s_down,master" } else { "master" };
+        instance(&self.name, self.master, flags, &more)
+    }
+
+    /// `INFO [section ...]`
+    pub fn info(&self, asked: &[&[u8]]) -> Reply {
+        let SentinelView { name, own, master, .. } = self;
+        let server = format!(
+            "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:sentinel\r\nrun_id:{}\r\n\
+             tcp_port:{}\r\n",
+            id(*own),
+            own.port()
+        );
+        let sentinel = format!(
+            "# Sentinel\r\nsentinel_masters:1\r\nsentinel_tilt:0\r\n\
+             master0:name={name},status={},address={},slaves=0,sentinels={}\r\n",
+            if self.is_down { "sdown" } else { "ok" },
+            words(*master).join(":"),
+            self.others.len() + 1
+        );
+        let has = |name: &str| asked.iter().any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
+        let wants_all = asked.is_empty() || ["all", "default", "everything"].into_iter().any(has);
+        let all = [("server", server), ("sentinel", sentinel)].into_iter();
+        let wanted = all.filter(|(name, _)| wants_all || has(name)).map(|(_, text)| text);
+        Reply::Text(wanted.collect::<Vec<_>>().join("\r\n").into())
+    }
+
+    /// What has happened since the view `old`, as channels and messages.
+    pub fn events_since(&self, old: &SentinelView) -> Vec<(&'static str, String)> {
+        let (name, master) = (&self.name, words(self.master).join(" "));
+        let switch = (old.master != self.master).then(|| {
+            ("+switch-master", format!("{name} {} {master}", words(old.master).join(" ")))
+        });
+        // Lettuce then subscribes at the sentinels that were down when it started.
+        let joined = self.others.iter().filter(|at| !old.others.contains(at)).map(|at| {
+            let address = words(*at).join(" ");
+            ("+sentinel", format!("sentinel {} {address} @ {name} {master}", id(*at)))
+        });
+        switch.into_iter().chain(joined).collect()
+    }
+}
+
+fn words(address: SocketAddr) -> [String; 2] {
+    [address.ip().to_string(), address.port().to_string()]
+}
+
+/// Forty digits, as with Redis. All sentinels give an address the same.
+pub(super) fn id(address: SocketAddr) -> String {
+    let hash = digest(&SHA256, address.to_string().as_bytes());
+    hash.as_ref()[..20].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn instance(name: &str, address: SocketAddr, flags: &str, more: &[(&str, &str)]) -> Reply {
+    let [ip, port] = words(address);
+    let first =
+        [("name", name), ("ip", &ip), ("port", &port), ("runid", &id(address)), ("flags", flags)];
+    let fields = first.iter().chain(more);
+    Reply::Map(fields.map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))).collect())
+}

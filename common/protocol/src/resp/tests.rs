@@ -1,0 +1,120 @@
+//! Replies to bytes, and what the connection reads in these.
+
+use bytes::Bytes;
+use model::request::Request;
+use model::response::{Refusal, Response};
+use model::transaction::{Builder, Reply, ReplyForm, Shape, Transaction};
+
+use super::encode::{put_reply, refusal};
+
+use crate::Protocol;
+use crate::Replies;
+
+fn encoded(replies: &[Reply], form: ReplyForm) -> Replies {
+    let mut out = Replies::default();
+    replies.iter().for_each(|reply| put_reply(reply, form, &mut out));
+    out
+}
+
+/// Replies of all kinds, with their text in RESP2 and in RESP3.
+fn kinds() -> Vec<(Reply, &'static str, &'static str)> {
+    vec![
+        (Reply::OK, "+OK", "+OK"),
+        (Reply::Error("ERR a\n+b".into()), "-ERR a +b", "-ERR a +b"),
+        (Reply::Integer(i64::MIN), ":-9223372036854775808", ":-9223372036854775808"),
+        (Reply::bulk(""), "$0", "$0"),
+        (Reply::bulk("\r\n-OOM x"), "$8  -OOM x", "$8  -OOM x"),
+        (Reply::Nil, "$-1", "_"),
+        (Reply::NilArray, "*-1", "_"),
+        (Reply::Boolean(true), ":1", "#t"),
+        (Reply::Boolean(false), ":0", "#f"),
+        (Reply::Double("1.5".into()), "$3 1.5", ",1.5"),
+        (Reply::Text("hi".into()), "$2 hi", "=6 txt:hi"),
+        (Reply::Array(vec![Reply::error("OOM x"), numbers(&[])]), "*2 -OOM x *0", "*2 -OOM x *0"),
+        (Reply::Set(vec![Reply::OK]), "*1 +OK", "~1 +OK"),
+        (Reply::Map(vec![(Reply::bulk("a"), numbers(&[1]))]), "*2 $1 a *1 :1", "%1 $1 a *1 :1"),
+    ]
+}
+
+#[test]
+fn each_reply_has_a_form_in_both_versions() {
+    for (reply, resp2, resp3) in kinds() {
+        let replies = [reply];
+        assert_eq!(text(encoded(&replies, ReplyForm::Resp2)), resp2);
+        assert_eq!(text(encoded(&replies, ReplyForm::Resp3)), resp3);
+    }
+}
+
+#[test]
+fn the_code_of_a_refusal_says_whether_it_may_have_been_executed() {
+    for (why, line) in [
+        (Refusal::NoLeader, "-TRYAGAIN no leader, not executed"),
+        (Refusal::OutcomeUnknown, "-UNKNOWN timeout, outcome unknown"),
+        (Refusal::SessionOver, "-UNKNOWN session unknown, outcome unknown"),
+        (Refusal::OutOfMemory, "-OOM command not allowed when used memory > 'maxmemory'."),
+    ] {
+        assert_eq!(text(encoded(&[refusal(why)], ReplyForm::Resp2)), line);
+    }
+}
+
+#[test]
+fn a_large_value_is_shared_and_counts_unless_something_else_holds_it() {
+    let stored = Bytes::from(vec![b'v'; 1 << 20]);
+    let shared = encoded(&[Reply::Bulk(stored.clone())], ReplyForm::Resp2);
+    assert!(shared.len() > stored.len() && shared.own_bytes() < 200);
+    let own = encoded(&[Reply::bulk(&stored)], ReplyForm::Resp2);
+    assert!(own.text.len() < 200 && own.own_bytes() > stored.len());
+}
+
+#[test]
+fn a_forwarded_batch_is_answered_in_the_protocol_of_its_client() {
+    let of = |form| {
+        let body = Builder::default().body(Shape::Exec, 0);
+        let transaction = Request::Transaction(Transaction::new(body, form, 1).unwrap());
+        Protocol::of_requests(&[Request::Replied("+OK\r\n".into()), transaction])
+    };
+    assert_eq!([ReplyForm::Resp2, ReplyForm::Resp3].map(of), [Protocol::Resp; 2]);
+    assert_eq!(of(ReplyForm::Packed), Protocol::Memcached);
+    assert_eq!(Protocol::of_requests(&[Request::Version]), Protocol::Memcached);
+}
+
+#[test]
+fn the_refusals_of_an_earlier_release_are_found_and_what_looks_like_them_is_not() {
+    let relayed = |replies: &[Reply], form| {
+        let mut out = Replies::default();
+        Protocol::Resp.relay(encoded(replies, form).into_text().freeze().into(), &mut out);
+        out
+    };
+    let mut others: Vec<_> = kinds().into_iter().map(|(reply, ..)| reply).collect();
+    others.push(Reply::error("TRYAGAIN rate limited, not executed"));
+    for large in [0, 10_000] {
+        others.push(Reply::bulk("-TRYAGAIN busy, not executed\r\n".repeat(large)));
+        let with =
+            |error: Reply| Vec::from_iter(others.iter().flat_map(|it| [it.clone(), error.clone()]));
+        for form in [ReplyForm::Resp2, ReplyForm::Resp3] {
+            assert_eq!(relayed(&others, form).count_causes(), 0);
+            let replies = relayed(&with(refusal(Refusal::Busy)), form);
+            assert_eq!(replies.count_causes(), others.len());
+            let reworded = encoded(&with(Reply::error("ERR busy, not executed")), form);
+            assert!(crate::resp::without_try_again(replies).into_text() == reworded.into_text());
+        }
+    }
+}
+
+#[test]
+fn a_script_cannot_pass_for_a_refusal_at_a_node_of_an_earlier_release() {
+    let body = Builder::default().body(Shape::Exec, 0);
+    let request =
+        Request::Transaction(Transaction::of_origin(5, body, ReplyForm::Resp2, 1).unwrap());
+    let mut out = Replies::default();
+    Protocol::Resp.encode(&request, Response::Replied(&refusal(Refusal::Busy)), &mut out);
+    assert_eq!(text(out), "-TRYAGAIN busy, not executed (from a script)");
+}
+
+fn numbers(numbers: &[i64]) -> Reply {
+    Reply::Array(numbers.iter().copied().map(Reply::Integer).collect())
+}
+
+fn text(replies: Replies) -> String {
+    String::from_utf8_lossy(&replies.into_text()).replace("\r\n", " ").trim_end().to_owned()
+}
