@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::os::dns::Remote;
-use cluster::control::{MemberRecord, Role, Waiting};
+use cluster::control::MemberRecord;
 use cluster::ids::{ClusterId, FolderId, ServerId};
 use frontend::PortOptions;
 use model::limits::{DEFAULT_HISTORY_BYTES, DEFAULT_MAX_VALUE_BYTES};

@@ -13,6 +13,7 @@ use cluster::forward::{self, Pace, Rejection, WriteIds, encode_requests};
 use cluster::ids::{ClusterId, FolderId, ServerId};
 use model::operation::{Arithmetic, Delete, Delta, OpenSession, Operation, Store, StoreVerb};
 use model::request::Left;
+use model::request::poll::{ChangesPoll, EventsPoll, KeysPoll, MessagesPoll, Poll};
 use raft::{Body, Entry, Envelope, Member, Membership, Message, NodeId, SnapshotMeta, Suffrage};
 use state::command::{Action, Command, Payload, RequestId};
 
@@ -178,7 +179,18 @@ pub(crate) fn batches() -> Vec<Vec<u8>> {
             out
         })
     };
-    streams().into_iter().chain(txn_streams()).flat_map(parse).collect()
+    let after = model::operation::EventId { revision: 9, number: 1 };
+    let words = vec!["brpop".into(), "jobs".into(), "0".into()];
+    let (wait, stay) = Default::default();
+    let polls = [
+        Poll::Events(EventsPoll { prefixes: vec!["a/".into()], ..EventsPoll::default() }),
+        Poll::Keys(KeysPoll { ticket: None, wait, stay, tag: 7, db: 1, words }),
+        Poll::Messages(MessagesPoll { port: "p".into(), origin: 6, after }),
+        Poll::Changes(ChangesPoll { after: Some(after) }),
+    ];
+    let mut typed = Vec::new();
+    encode_requests(&polls.map(Into::into), model::version::NEWEST, &mut typed);
+    streams().into_iter().chain(txn_streams()).flat_map(parse).chain([typed]).collect()
 }
 
 pub(crate) fn forwards() -> Vec<Bytes> {

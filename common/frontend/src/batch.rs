@@ -7,12 +7,12 @@ use std::task;
 use std::time::Duration;
 
 use base::os::sync::locked;
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use cluster::forward::{BatchAnswer, EncodedWrites, Failure};
 use model::limits::{
     LATE_CHANCE, LIST_DEADLINE, MAX_BATCH_BYTES, MAX_REPLY_BYTES, REQUEST_DEADLINE,
 };
-use model::request::poll::{KeysAnswer, KeysPoll, Poll};
+use model::request::poll::{KeysAnswer, Poll};
 use model::request::{Kind, Left, Request, TraceId, WriteIds};
 use model::response::{Refusal, Response};
 use model::transaction::Reply;
@@ -180,13 +180,18 @@ impl Finished {
 }
 
 impl Batch {
-    /// Creates a batch that returns to `origin`.
+    /// Creates a batch that returns to `origin`. A poll in its released form gets its type here.
     pub fn new(
-        requests: Vec<Request>,
+        mut requests: Vec<Request>,
         out: BytesMut,
         bytes: usize,
         origin: Arc<dyn Finish>,
     ) -> Self {
+        if let [only] = &mut requests[..]
+            && let Some(poll) = only.transaction().and_then(Poll::of)
+        {
+            *only = poll.map_or_else(|error| answered(only, &error), Request::from);
+        }
         Batch {
             protocol: Protocol::of_requests(&requests),
             requests,
@@ -237,14 +242,13 @@ impl Batch {
     /// Otherwise, each batch of a deep pipeline could wait in vain for the full time, one after the
     /// other.
     pub fn time_left(&self) -> Duration {
-        let alone = self.requests.first().filter(|_| self.requests.len() == 1);
-        let deadline = match alone.and_then(Request::transaction) {
-            Some(only) if only.is_standalone() => {
-                Poll::wait_of(only).map_or(LIST_DEADLINE, |wait| self.answer_within + wait)
+        let deadline = match &self.requests[..] {
+            [Request::Poll(poll)] => self.answer_within + poll.wait(),
+            [Request::Transaction(only)] if only.is_standalone() || only.lists_keys() => {
+                LIST_DEADLINE
             }
-            Some(only) if only.lists_keys() => LIST_DEADLINE,
-            None if matches!(alone, Some(Request::List(_))) => LIST_DEADLINE,
-            Some(_) | None => self.answer_within,
+            [Request::List(_)] => LIST_DEADLINE,
+            [..] => self.answer_within,
         };
         deadline.saturating_sub(self.waited)
     }
@@ -354,8 +358,9 @@ impl Batch {
     /// becomes a poll with this ticket, so that it keeps its place if it is sent again. Its
     /// [time](Batch::time_left) begins anew.
     pub fn pass_receipt(&mut self, receipt: &KeysAnswer) -> bool {
-        let [Request::Transaction(poll)] = &mut self.requests[..] else { return false };
-        let Some(next) = KeysPoll::after_receipt(poll, receipt) else { return false };
+        let [Request::Poll(poll)] = &mut self.requests[..] else { return false };
+        let Poll::Keys(poll) = &mut **poll else { return false };
+        let Some(next) = poll.after_receipt(receipt) else { return false };
         *poll = next;
         self.origin.as_ref().is_some_and(|origin| origin.take_receipt(receipt))
     }
@@ -382,6 +387,14 @@ impl Batch {
             });
         }
     }
+}
+
+/// The request whose answer is the `error` of a packed transaction.
+#[cold]
+fn answered(request: &Request, error: &Reply) -> Request {
+    let mut out = Replies::default();
+    Protocol::Memcached.encode(request, Response::Replied(error), &mut out);
+    Request::Replied(out.into_text().freeze())
 }
 
 impl Drop for Batch {

@@ -1,8 +1,8 @@
 //! Takes over a new cluster key while a process runs. `docs/security.md` has the steps.
 
 use std::path::PathBuf;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
 use base::auth::cluster_key::ClusterKey;
 use base::os::reload;

@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use cluster::forward::{Attempt, Failure, Pending, WriteIds};
 use frontend::{Batch, Responder, Waits};
 use model::limits::LONGEST_FAILOVER;
-use model::request::poll::{KeysAnswer, PollKind, WaiterStage};
+use model::request::poll::{KeysAnswer, Poll, WaiterStage};
 use model::request::{Kind, Left, Request};
 use model::response::Response;
-use model::transaction::Transaction;
 use protocol::Relayed;
 
 /// A batch with its progress. It is answered in slices: first what the load balancer answers
@@ -155,12 +153,12 @@ impl Job {
 
     /// Whether a server of this version would take the slice for a malformed one.
     pub(super) fn exceeds(&self, version: u32) -> bool {
-        self.slice().iter().filter_map(Request::transaction).any(|it| it.least_version() > version)
+        self.slice().iter().any(|it| it.least_version() > version)
     }
 
     /// Whether the slice is a poll, which waits at its server on purpose.
     pub(super) fn is_poll(&self) -> bool {
-        self.only_transaction().and_then(PollKind::of).is_some()
+        self.poll().is_some()
     }
 
     /// Whether the slice only reads, and its replies can be dropped without harm. Polls, listings and
@@ -168,24 +166,23 @@ impl Job {
     pub(super) fn is_plain_read(&self) -> bool {
         let is_plain = |request: &Request| match request.transaction() {
             Some(it) => !(it.is_standalone() || it.lists_keys() || it.needs_leader()),
-            None => !matches!(request, Request::List(_)),
+            None => !matches!(request, Request::List(_) | Request::Poll(_)),
         };
         !self.is_write && self.slice().iter().all(is_plain)
     }
 
     /// Whether the slice must stay behind the jobs that are parked.
     pub(super) fn keeps_its_place(&self) -> bool {
-        self.only_transaction().and_then(WaiterStage::of) == Some(WaiterStage::Leaves)
+        self.poll().and_then(Poll::waiter_stage) == Some(WaiterStage::Leaves)
     }
 
     /// Whether only the leader can answer the slice.
     pub(super) fn needs_leader(&self) -> bool {
-        self.is_write
-            || self.only_transaction().and_then(PollKind::of).is_some_and(PollKind::needs_leader)
+        self.is_write || self.poll().is_some_and(Poll::needs_leader)
     }
 
-    fn only_transaction(&self) -> Option<&Transaction> {
-        if let [only] = self.slice() { only.transaction() } else { None }
+    fn poll(&self) -> Option<&Poll> {
+        if let [only] = self.slice() { only.poll() } else { None }
     }
 
     /// See [`Batch::is_abandoned`].

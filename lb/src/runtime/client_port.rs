@@ -182,6 +182,7 @@ impl ClientPort {
             | Request::List(_)
             | Request::Write { .. }
             | Request::Transaction(_)
+            | Request::Poll(_)
             | Request::Replied(_)
             | Request::Version
             | Request::Verbosity { .. }

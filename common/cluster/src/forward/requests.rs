@@ -19,6 +19,7 @@
 //! transaction with origin   origin:u8, then as above. The origin is the newest version of the node
 //!              that has taken it from its client. Bit 7: a delivery tag:u64 follows
 //!              max_value_bytes. Bit 7 of the form: it peeks. Since version 5
+//! poll       its binary form as a value. Since version 6; before, it is a transaction
 //! replied    the bytes as a value. Since version 3
 //! stats      what as a value
 //! answered   close:u8, reply as a value
@@ -31,9 +32,11 @@
 use bytes::{Buf, BufMut, Bytes};
 use model::limits::{MAX_BATCH_REQUESTS, SHARED_FROM_BYTES, Sizes};
 use model::operation::{Operation, OperationError, check_packed, pack_key, put_fields};
+use model::request::poll::Poll;
 use model::request::{Confirm, Form, Keys, List, ListForm, Request};
+use model::response::Refusal;
 use model::transaction::{Needs, ReplyForm, Scope, Transaction, TransactionError};
-use model::version::{COLLECTIONS, DELIVERY_TAGS, NEWEST, NUMBERED_ORIGIN, TRANSACTIONS};
+use model::version::{COLLECTIONS, DELIVERY_TAGS, NEWEST, NUMBERED_ORIGIN, POLLS, TRANSACTIONS};
 use protocol::{Replies, memcached};
 
 /// `noreply` of a request, or `silent` of an answered one.
@@ -68,6 +71,7 @@ const CACHEDUMP: u8 = 21;
 const TRANSACTION: u8 = 22;
 const REPLIED: u8 = 23;
 const TRANSACTION_WITH_ORIGIN: u8 = 24;
+const POLL: u8 = 25;
 
 /// [`Transaction::peeks`], in the byte of the form.
 const PEEKS: u8 = 0x80;
@@ -107,6 +111,12 @@ pub enum DecodeError {
         u32,
         /// The error.
         TransactionError,
+    ),
+    /// An invalid poll.
+    #[error("request {0} of a batch is a malformed poll")]
+    Poll(
+        /// The number of the request, from 0.
+        u32,
     ),
     /// Bytes after the last request.
     #[error("{0} bytes follow the last request of a batch")]
@@ -195,6 +205,16 @@ fn encode(request: &Request, version: u32, out: &mut impl BufMut) {
         Request::Transaction(transaction) => {
             put_transaction_head(transaction, version, out);
             out.put_slice(transaction.body());
+        }
+        Request::Poll(poll) if version >= POLLS => {
+            let mut encoded = Vec::with_capacity(poll.bytes());
+            poll.encode(&mut encoded);
+            out.put_u8(POLL);
+            put_value(&encoded, out);
+        }
+        Request::Poll(poll) => {
+            let too_large = |_| Request::answered(memcached::line_of(Refusal::TooLarge), false);
+            encode(&poll.transaction().map_or_else(too_large, Request::Transaction), version, out);
         }
         Request::Replied(reply) => {
             out.put_u8(REPLIED);
@@ -331,6 +351,7 @@ impl Decoder<'_> {
             kind @ (TRANSACTION | TRANSACTION_WITH_ORIGIN) => {
                 Request::Transaction(self.transaction(kind)?)
             }
+            POLL => Poll::decode(&self.value()?).ok_or(DecodeError::Poll(self.index))?.into(),
             REPLIED => Request::Replied(self.value()?),
             VERSION => Request::Version,
             STATS => Request::Stats { what: self.value()? },

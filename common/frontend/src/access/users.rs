@@ -244,6 +244,8 @@ impl Rights {
                 let first = what.split(|byte| *byte == b' ').find(|word| !word.is_empty());
                 self.prefix.is_empty() || first != Some(b"conns")
             }
+            // No decoder makes one: a client sends a poll as a transaction.
+            Request::Poll(_) => false,
             Request::Replied(_)
             | Request::Discover { .. }
             | Request::Version

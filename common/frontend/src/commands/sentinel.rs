@@ -3,7 +3,7 @@
 //! Logins, `CLIENT` and subscriptions work as at the client port, by the same code. Source: a running
 //! Sentinel 7.4, and what redis-py, ioredis, go-redis, redis-rb, Jedis, Lettuce and Redisson ask of it.
 
-use bytes::{BufMut, BytesMut};
+use bytes::BytesMut;
 use model::commands;
 use model::commands::{Verb, glob, quoting, wrong_arity};
 use model::request::Request;

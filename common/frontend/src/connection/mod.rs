@@ -25,7 +25,6 @@ use bytes::BytesMut;
 use crate::access::ClientAddress;
 use crate::config::{INITIAL_BYTES, KEEP_BYTES, PortConfig};
 use crate::introspection::Load;
-use crate::polls::Call;
 use crate::polls::channels::{Dismissal, Mail};
 
 use draining::Draining;

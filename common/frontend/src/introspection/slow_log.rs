@@ -20,7 +20,6 @@ use base::telemetry::commands::{Calls, CommandStats};
 use model::commands::draft::Answer;
 use model::commands::{integer, wrong_arity};
 use model::operation::{Description, packed_keys};
-use model::request::poll::PollKind;
 use model::request::{Kind, Request};
 use model::transaction::{Reply, ReplyForm, Shape};
 
@@ -91,7 +90,7 @@ impl SlowLog {
     /// Logs a batch that [is slow](Self::is_slow).
     pub fn batch(&self, sender: Sender, requests: &[Request], waits: &Waits, took: Duration) {
         // A poll waits on purpose.
-        if matches!(requests, [Request::Transaction(only)] if PollKind::of(only).is_some()) {
+        if matches!(requests, [Request::Poll(_)]) {
             return;
         }
         // Writes take the longest, and the rest of the batch waits for them.
@@ -164,6 +163,7 @@ pub(super) fn describe(request: &Request) -> (&'static str, Option<&[u8]>, Optio
         Request::Stats { .. } => ("stats", None, None),
         Request::Verbosity { .. } => ("verbosity", None, None),
         Request::Discover { .. } => ("get-servers", None, None),
+        Request::Poll(_) => ("poll", None, None),
         Request::Quit => ("quit", None, None),
         Request::Transaction(transaction) => {
             let key = transaction.keys().next().map(|(_, key)| key);

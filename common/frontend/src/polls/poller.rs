@@ -15,7 +15,7 @@ use bytes::BytesMut;
 use model::request::Request;
 use model::request::poll::{Answer, KeysAnswer, PollKind};
 use model::response::Refusal;
-use model::transaction::{Reply, Transaction};
+use model::transaction::Reply;
 use tokio::sync::oneshot;
 
 use crate::batch::{Batch, Finish, Finished, Returning, Service, return_channel};
@@ -29,7 +29,7 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(800);
 /// A request that the port makes on behalf of its clients.
 #[derive(Debug)]
 pub struct Call {
-    pub(super) transaction: Transaction,
+    pub(super) request: Request,
     /// Set by a waiter that wants the answer. Forwarders repeat the call while this lives.
     pub(super) interest: Option<Weak<()>>,
     /// See [`Batch::lapses_at`].
@@ -37,8 +37,8 @@ pub struct Call {
 }
 
 impl Call {
-    pub(super) fn new(transaction: Transaction) -> Self {
-        Call { transaction, interest: None, lapses_after: None }
+    pub(super) fn new(request: impl Into<Request>) -> Self {
+        Call { request: request.into(), interest: None, lapses_after: None }
     }
     /// Whether a waiter wants its answer, and no longer those to its earlier calls.
     pub fn wants_answer(&self) -> bool {
@@ -49,9 +49,13 @@ impl Call {
     pub fn into_batch(self, origin: Arc<dyn Finish>) -> Batch {
         // A pop shares the bytes that its connection holds. If they counted, the large batches of
         // other clients could leave it no room to wait for the next leader.
-        let is_pop = self.interest.is_some() && self.transaction.needs().entry;
-        let bytes = if is_pop { 0 } else { self.transaction.body().len() };
-        let requests = vec![Request::Transaction(self.transaction)];
+        let is_pop = self.interest.is_some() && self.request.is_write();
+        let bytes = match self.request.transaction() {
+            Some(_) if is_pop => 0,
+            Some(transaction) => transaction.body().len(),
+            None => self.request.poll().map_or(0, |poll| poll.bytes()),
+        };
+        let requests = vec![self.request];
         let mut batch = Batch::new(requests, BytesMut::new(), bytes, origin);
         batch.interest = self.interest;
         batch.lapses_after = self.lapses_after;
@@ -116,9 +120,9 @@ impl Poller {
         self.due_at.is_none()
     }
 
-    pub(super) fn send(&mut self, transaction: Transaction) -> Call {
+    pub(super) fn send(&mut self, request: impl Into<Request>) -> Call {
         self.due_at = None;
-        Call::new(transaction)
+        Call::new(request)
     }
 
     /// Decodes the outcome of the call under way, and schedules the next.

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::limits::LONGEST_FAILOVER;
-use model::request::poll::{Answer, KeysAnswer, KeysPoll, PollKind, QueueTicket};
+use model::request::poll::{Answer, KeysAnswer, KeysPoll, Poll, PollKind, QueueTicket};
 use model::request::waiter::Blocking;
 use model::response::Refusal;
 use model::transaction::Reply;
@@ -252,8 +252,8 @@ impl Waiter {
         if let Some(ticket) = self.ticket.filter(|_| leaves)
             && std::mem::take(&mut self.must_leave)
         {
-            let transaction = KeysPoll::leaving(&self.command, ticket);
-            return WaiterStep::Call(Call::new(transaction));
+            let poll = KeysPoll::leaving(&self.command, ticket);
+            return WaiterStep::Call(Call::new(Poll::Keys(poll)));
         }
         let mut call = match &mut self.state {
             State::Polling if self.poller.is_due(now) => {
@@ -262,9 +262,9 @@ impl Waiter {
                 self.ticket_due_at = self.ticket.is_none().then(|| now + TICKET_WITHIN);
                 let wait = self.deadline().saturating_sub(now);
                 let mut poll = KeysPoll::waiting(&self.command, self.ticket, wait);
-                poll.delivery_tag = self.take_tag();
-                self.next_tag = Some(poll.delivery_tag);
-                self.poller.send(poll)
+                poll.tag = self.take_tag();
+                self.next_tag = Some(poll.tag);
+                self.poller.send(Poll::Keys(poll))
             }
             State::Polling => {
                 return WaiterStep::Wait(self.poller.due_at().or(self.times_out_at()));

@@ -71,7 +71,7 @@ impl Watcher {
             },
             (Some(Err(error)), _) | (_, Some(Err(error))) => Outcome::Replied(error),
             (None, Some(Ok(Poll::Events(poll)))) => self.poll(&poll).await,
-            (None, _) => self.ask(Ok(step.clone())).await,
+            (None, _) => self.ask(Ok(step.clone().into())).await,
         };
         (encode(&step, &outcome.into_result()), self.last_read)
     }
@@ -81,8 +81,11 @@ impl Watcher {
         if let Some(mut listing) = read.listing() {
             let mut permit = None;
             loop {
-                let answer =
-                    self.ask(listing.request()).await.into_result().map_err(Outcome::Refused)?;
+                let answer = self
+                    .ask(listing.request().map(Request::from))
+                    .await
+                    .into_result()
+                    .map_err(Outcome::Refused)?;
                 if let Some(entries) = listing.handle(answer).map_err(Outcome::Replied)? {
                     return Ok(entries);
                 }
@@ -124,36 +127,40 @@ impl Watcher {
     /// Sends a poll. If a failover has used up its time, one that does not wait takes its place.
     async fn poll(&mut self, poll: &EventsPoll) -> Outcome {
         if !poll.wait.is_zero()
-            && let waiting = self.ask_once(poll.transaction())
+            && let waiting = self.ask_once(request_of(poll.clone()))
             && let Ok(answer) = tokio::time::timeout(poll.wait + OVERDUE_AFTER, waiting).await
             && answer != Outcome::Refused(Refusal::NoLeader)
             && (self.max_pause.is_zero() || !answer.is_outage())
         {
             return answer;
         }
-        self.ask(EventsPoll { wait: Duration::ZERO, ..poll.clone() }.transaction()).await
+        self.ask(request_of(EventsPoll { wait: Duration::ZERO, ..poll.clone() })).await
     }
 
-    /// Sends a transaction, also again during an outage.
-    async fn ask(&mut self, transaction: Result<Transaction, Reply>) -> Outcome {
+    /// Sends a request, also again during an outage.
+    async fn ask(&mut self, request: Result<Request, Reply>) -> Outcome {
         let until = self.began.elapsed() + self.max_pause;
         loop {
-            let outcome = self.ask_once(transaction.clone()).await;
+            let outcome = self.ask_once(request.clone()).await;
             let again = self.poller.due_at().filter(|at| outcome.is_outage() && *at < until);
             let Some(again) = again else { return outcome };
             tokio::time::sleep(again.saturating_sub(self.began.elapsed())).await;
         }
     }
 
-    /// Sends a transaction, unless there is an error in its place.
-    async fn ask_once(&mut self, transaction: Result<Transaction, Reply>) -> Outcome {
-        let call = match transaction {
-            Ok(transaction) => self.poller.send(transaction),
+    /// Sends a request, unless there is an error in its place.
+    async fn ask_once(&mut self, request: Result<Request, Reply>) -> Outcome {
+        let call = match request {
+            Ok(request) => self.poller.send(request),
             Err(error) => return Outcome::Replied(error),
         };
         let finished = call.submit(&*self.service, self.answer_within).await;
         self.poller.handle_answer(self.began.elapsed(), finished)
     }
+}
+
+fn request_of(poll: EventsPoll) -> Result<Request, Reply> {
+    Ok(Poll::Events(poll.within_limits()?).into())
 }
 
 /// The bytes for the client of a transaction.

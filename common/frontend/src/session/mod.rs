@@ -36,7 +36,6 @@ use std::time::Duration;
 use bytes::BytesMut;
 use model::request::poll::KeysAnswer;
 use model::transaction::Transaction;
-use protocol::memcached::Memcached;
 use protocol::{Protocol, Replies};
 
 use crate::access::{ClientAddress, Gate, PasswordCheck};

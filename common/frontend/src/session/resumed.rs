@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use protocol::Protocol;
-use protocol::memcached::Memcached;
 use serde::{Deserialize, Serialize};
 
 use crate::access::Gate;

@@ -17,7 +17,8 @@ use bytes::{Bytes, BytesMut};
 use crate::limits::MAX_LINE_BYTES;
 use crate::operation::{Fetch, Operation, Refresh, Touch, pack_key, packed_keys};
 use crate::transaction::{ReplyForm, Transaction};
-use crate::version::ERROR_CAUSES;
+use crate::version::{ERROR_CAUSES, TRANSACTIONS};
+use poll::Poll;
 
 /// One request of a client. Keys and values are slices of the received bytes.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -53,6 +54,8 @@ pub enum Request {
     },
     /// Conditions and commands, which may read and write several keys.
     Transaction(Transaction),
+    /// A read that waits at a server. It has a batch of its own.
+    Poll(Box<Poll>),
     /// A request that its connection has answered itself, with these bytes.
     Replied(Bytes),
     /// `version`.
@@ -198,6 +201,18 @@ pub enum Kind {
     Local,
 }
 
+impl From<Poll> for Request {
+    fn from(poll: Poll) -> Self {
+        Request::Poll(Box::new(poll))
+    }
+}
+
+impl From<Transaction> for Request {
+    fn from(transaction: Transaction) -> Self {
+        Request::Transaction(transaction)
+    }
+}
+
 impl Request {
     /// A request with this answer: see [`Request::Answered`].
     pub fn answered(reply: &'static str, silent: bool) -> Self {
@@ -210,7 +225,7 @@ impl Request {
         match self {
             Request::Write { .. } => Kind::Write,
             Request::Transaction(transaction) if transaction.needs().entry => Kind::Write,
-            Request::Transaction(_) => Kind::Read,
+            Request::Transaction(_) | Request::Poll(_) => Kind::Read,
             Request::Get { .. } | Request::MetaGet { .. } | Request::List(_) => Kind::Read,
             Request::Stats { .. } | Request::Discover { .. } => Kind::Cluster,
             Request::Version
@@ -233,6 +248,22 @@ impl Request {
         if let Request::Transaction(transaction) = self { Some(transaction) } else { None }
     }
 
+    /// The poll, if it is one.
+    #[inline]
+    pub fn poll(&self) -> Option<&Poll> {
+        if let Request::Poll(poll) = self { Some(poll) } else { None }
+    }
+
+    /// The oldest version whose servers can read it.
+    #[inline]
+    pub fn least_version(&self) -> u32 {
+        match self.transaction() {
+            Some(transaction) => transaction.least_version(),
+            None if self.poll().is_some() => TRANSACTIONS,
+            None => 0,
+        }
+    }
+
     /// Whether it is a Redis client's, and all nodes on its way take the causes of errors as types.
     #[inline]
     pub fn wants_causes(&self) -> bool {
@@ -245,7 +276,7 @@ impl Request {
     #[inline]
     pub fn is_long(&self) -> bool {
         match self {
-            Request::List(_) => true,
+            Request::List(_) | Request::Poll(_) => true,
             Request::Get { keys: Keys::Many(packed), .. } => packed.len() > MAX_LINE_BYTES,
             Request::Write { .. } => self.touched_items() > 1,
             // The writes of a batch are all transactions, or none is.
@@ -276,7 +307,8 @@ impl Request {
             Request::Get { keys, .. } => (Some(keys), None),
             Request::MetaGet { key, .. } => (None, Some(&key[..])),
             Request::Transaction(transaction) => (None, transaction.likely_key()),
-            Request::List(_)
+            Request::Poll(_)
+            | Request::List(_)
             | Request::Write { .. }
             | Request::Version
             | Request::Stats { .. }
@@ -336,6 +368,7 @@ impl Request {
             | Request::Version
             | Request::Stats { .. }
             | Request::Discover { .. }
+            | Request::Poll(_)
             | Request::Transaction(_)
             | Request::Replied(_)
             | Request::Quit => false,

@@ -22,7 +22,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::commands::{Demand, NO_PERMISSION, Origin, Spec};
 use crate::limits::{MAX_AWAITED_BYTES, MAX_AWAITED_KEYS};
-use crate::transaction::{Reply, ReplyForm, Transaction, Words, put_single};
+use crate::transaction::{Reply, Transaction, Words, put_single};
 
 /// A blocking command with valid arguments.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -53,24 +53,36 @@ impl Blocking {
 
     /// Replaces the ids of an `XREAD` by [those of the leader](super::poll::KeysAnswer::ids).
     pub fn set_ids(&mut self, ids: &[Bytes]) {
-        if ids.len() < self.words.len() && !self.words.ends_with(ids) {
-            self.words.truncate(self.words.len() - ids.len());
-            self.words.extend_from_slice(ids);
+        if replace_ids(&mut self.words, ids) {
             let words: Vec<_> = self.words.iter().map(|word| &word[..]).collect();
-            self.transaction = self.in_same_scope(&words, self.transaction.form);
+            self.transaction = self.in_same_scope(&words);
         }
     }
 
     /// Another command of the same client, in the same database.
-    pub(super) fn in_same_scope(&self, words: &[&[u8]], form: ReplyForm) -> Transaction {
+    fn in_same_scope(&self, words: &[&[u8]]) -> Transaction {
         let mut body = BytesMut::with_capacity(64 + self.transaction.body().len());
         put_single(self.transaction.parts().db, words.iter().copied(), &mut body);
-        let mut single = Transaction::new(body.freeze(), form, self.transaction.max_value_bytes)
-            .expect("a command that waits is far below the limits");
+        let mut single = Transaction::new(
+            body.freeze(),
+            self.transaction.form,
+            self.transaction.max_value_bytes,
+        )
+        .expect("a command that waits is far below the limits");
         single.peeks = self.transaction.peeks;
         single.scope = self.transaction.scope.clone();
         single
     }
+}
+
+/// Puts `ids` in place of the last words. Returns whether that has changed them.
+pub(super) fn replace_ids(words: &mut Vec<Bytes>, ids: &[Bytes]) -> bool {
+    let differs = ids.len() < words.len() && !words.ends_with(ids);
+    if differs {
+        words.truncate(words.len() - ids.len());
+        words.extend_from_slice(ids);
+    }
+    differs
 }
 
 /// The words of a command within this transaction, and what they wait for.

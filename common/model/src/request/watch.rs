@@ -9,25 +9,19 @@
 //! To list and then follow, a client asks for [`Page`]s of items, and applies the events since the
 //! first page to them. Once it is past the last page's revision, it has the items of one revision.
 //!
-//! Both requests are transactions of one internal command, which a server answers in steps.
-//!
 //! One event of an unknown type spoils a whole reply. So a watcher gets only
-//! [what it knows](crate::operation::Event::in_format). It tells its format by the case of the command's
-//! name, which servers of any format accept: `changes` for 3, `CHANGES` for 4, `Changes` for 5.
+//! [what it knows](crate::operation::Event::in_format).
 
 use bytes::{Bytes, BytesMut};
 
 use crate::commands::NO_PERMISSION;
 use crate::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_LONG_KEY_BYTES};
 use crate::operation::{EventFormat, Events};
-use crate::transaction::{Reply, ReplyForm, Scope, Transaction, Words, put_single};
+use crate::transaction::{Reply, ReplyForm, Scope, Transaction, put_single};
 
 pub(super) const MALFORMED: Reply = Reply::fixed_error("ERR the request of a watch is malformed");
 
-/// This spelling of the name asks to leave out the values.
-const WITHOUT_VALUES: &[u8] = b"CHANGES.list";
-
-/// Asks for a page of the items of a prefix, of all types: `changes.list PREFIX [AFTER]`.
+/// Asks for a page of the items of a prefix, of all types.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct ListItems {
     /// The database.
@@ -40,43 +34,6 @@ pub struct ListItems {
     pub format: EventFormat,
     /// Whether only keys and types are wanted. A server of format 3 sends the values all the same.
     pub skips_values: bool,
-}
-
-impl ListItems {
-    /// The listing that a transaction asks for, within its scope. `None` if it is none.
-    pub fn of(transaction: &Transaction) -> Option<Result<ListItems, Reply>> {
-        let words = transaction.standalone("changes.list")?;
-        let skips_values = { words }.next() == Some(WITHOUT_VALUES);
-        // Without values, the pages of formats 4 and 5 are the same.
-        let format = if skips_values { EventFormat::V5 } else { format_of(words) };
-        let mut words = words.skip(1);
-        let (prefix, after) = (words.next(), words.next().map(Bytes::copy_from_slice));
-        let prefix = prefix.filter(|_| words.next().is_none()).ok_or(MALFORMED);
-        let prefix = prefix.and_then(|prefix| narrow(prefix, &transaction.scope));
-        Some(prefix.map(|prefix| ListItems {
-            db: transaction.parts().db,
-            prefix,
-            after,
-            format,
-            skips_values,
-        }))
-    }
-
-    /// The transaction that asks for it.
-    ///
-    /// # Errors
-    /// The reply if the prefix is far beyond its limit.
-    pub fn transaction(&self) -> Result<Transaction, Reply> {
-        let name = match self {
-            ListItems { format: EventFormat::V3, .. } => b"changes.list",
-            ListItems { skips_values: true, .. } => WITHOUT_VALUES,
-            ListItems { format: EventFormat::V4, .. } => b"CHANGES.LIST",
-            ListItems { format: EventFormat::V5, .. } => b"Changes.list",
-        };
-        let mut words = vec![name, &self.prefix];
-        words.extend(self.after.as_deref());
-        transaction(self.db, &words)
-    }
 }
 
 /// The answer to [`ListItems`].
@@ -124,15 +81,6 @@ pub fn narrow(prefix: &[u8], scope: &Scope) -> Result<Bytes, Reply> {
         )));
     }
     scope.narrow(prefix).map(Bytes::copy_from_slice).ok_or(NO_PERMISSION)
-}
-
-/// The format of the watcher that has sent these words.
-pub(super) fn format_of(mut words: Words<'_>) -> EventFormat {
-    match words.next() {
-        Some([b'c', ..]) => EventFormat::V3,
-        Some([b'C', b'h', ..]) => EventFormat::V5,
-        _ => EventFormat::V4,
-    }
 }
 
 /// # Errors

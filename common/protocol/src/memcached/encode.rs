@@ -167,6 +167,7 @@ fn done(request: &Request, out: &mut BytesMut) {
         | Request::MetaGet { .. }
         | Request::List(_)
         | Request::Transaction(_)
+        | Request::Poll(_)
         | Request::Write { .. } => put_line(OK, out),
     }
 }

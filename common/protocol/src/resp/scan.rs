@@ -1,14 +1,13 @@
 //! Finds the replies among encoded bytes, which may come from another node.
 
 use base::telemetry::commands::ErrorStats;
-use bytes::{Buf, BufMut, BytesMut};
+use bytes::{Buf, BytesMut};
 use model::commands::integer;
 use model::request::Request;
 use model::response::Refusal;
 use model::transaction::{Footprint, Tracked};
 
 use crate::ErrorCause;
-use crate::memcached;
 use crate::replies::Replies;
 
 /// Adds the errors among the first `most` replies to `stats`. A value or a part of an array is none.

@@ -7,7 +7,6 @@
 //! Once the first byte has left, no other server can take over, as its file would be of another
 //! moment. The reply then ends without its end, which clients take for a failure.
 
-use std::fmt;
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;

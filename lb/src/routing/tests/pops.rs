@@ -59,10 +59,11 @@ fn it_is_not_repeated_for_a_client_that_has_left() {
 fn its_waiter_leaves_behind_it_even_if_it_waits_for_a_session() {
     let mut world = World::new(Policy::Leader);
     world.now += SESSION_RENEWED_AFTER;
-    for transaction in
-        [blocking().transaction, KeysPoll::leaving(&blocking(), QueueTicket { term: 1, number: 7 })]
+    let leaving = KeysPoll::leaving(&blocking(), QueueTicket { term: 1, number: 7 });
+    for request in
+        [Request::from(blocking().transaction), model::request::poll::Poll::Keys(leaving).into()]
     {
-        let requests = vec![Request::Transaction(transaction)];
+        let requests = vec![request];
         let batch = Batch::new(requests, BytesMut::new(), 0, Arc::new(Client::default()));
         world.proceed(Some(Job::new(batch, world.now + REQUEST_DEADLINE)));
     }

@@ -114,6 +114,7 @@ impl PendingMember {
                 | Request::MetaGet { .. }
                 | Request::List(_)
                 | Request::Transaction(_)
+                | Request::Poll(_)
                 | Request::Write { .. } => to.send(Response::Refused(why)),
                 Request::Discover { elasticache: true } => {
                     to.send(Response::Voters { version: 0, servers: &[] });

@@ -93,7 +93,9 @@ impl Forwarding {
         if job.batch.stays_here {
             return job.give_up(Refusal::NoLeader);
         }
-        if job.has_transactions && !local.versions.may_share(leader, TRANSACTIONS) {
+        if (job.has_transactions || job.poll().is_some())
+            && !local.versions.may_share(leader, TRANSACTIONS)
+        {
             return job.give_up(Refusal::NotUpgraded);
         }
         let version = local.versions.shared_with(leader);

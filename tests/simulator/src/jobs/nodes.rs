@@ -190,7 +190,12 @@ impl World {
         self.fingerprint(13, batch.requests.len());
         self.out.watch.trace.note(|| {
             let transactions = batch.requests.iter().filter_map(|it| it.transaction());
-            format!("{node} calls {:?}", Vec::from_iter(transactions.map(|it| it.body())))
+            match batch.requests.iter().find_map(|it| it.poll()) {
+                Some(poll) => format!("{node} calls {poll:?}"),
+                None => {
+                    format!("{node} calls {:?}", Vec::from_iter(transactions.map(|it| it.body())))
+                }
+            }
         });
         let rng = &mut Rng::new(self.plan.seed, self.now);
         if batch.needs_outcome() && rng.chance(60) {

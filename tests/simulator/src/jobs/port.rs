@@ -337,8 +337,8 @@ impl Port {
         if let Some(call) = tracker.poll(now) {
             let origin = Arc::clone(self.tracker_request.insert(Origin::new(&self.hub_signal)));
             let batch = call.into_batch(origin);
-            let poll = batch.requests[0].transaction().and_then(Poll::of);
-            if let Some(Ok(Poll::Changes(ChangesPoll { after: Some(after) }))) = poll {
+            let poll = batch.requests[0].poll();
+            if let Some(Poll::Changes(ChangesPoll { after: Some(after) })) = poll {
                 self.tracked_through = after.whole_revision();
             }
             out.push(Output::Call(batch.into()));
@@ -394,12 +394,12 @@ impl Socket {
         let origin = Origin::new(&self.signal);
         let batch = call.into_batch(origin.clone());
         let pops = batch.requests.iter().any(Request::is_write);
-        let transaction = batch.requests[0].transaction().expect("a waiter sends no other");
-        if let Some(Ok(Poll::Keys(poll))) = Poll::of(transaction) {
+        if let Some(Poll::Keys(poll)) = batch.requests[0].poll() {
             self.check_ticket(poll.ticket)?;
         }
-        let can_be_undone = transaction.delivery_tag != 0
-            && matches!(Blocking::of(transaction), Some(Ok(pop)) if pop.needs_ack());
+        let can_be_undone = batch.requests[0].transaction().is_some_and(|it| {
+            it.delivery_tag != 0 && matches!(Blocking::of(it), Some(Ok(pop)) if pop.needs_ack())
+        });
         if pops && !can_be_undone && self.client.is_none() {
             return Err(Violation::new(
                 "no pop that cannot be undone begins after a close",

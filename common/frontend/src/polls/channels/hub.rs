@@ -7,9 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::operation::{Audience, EventId, Messages};
 use model::request::channels::Registration;
-use model::request::poll::{Answer, MessagesPoll, PollKind};
+use model::request::poll::{Answer, MessagesPoll, Poll, PollKind};
 use model::response::Refusal;
 use model::transaction::{Reply, Transaction};
+use model::version::NEWEST;
 
 use super::subscribers::{Departure, Dismissal, Mail, STEP_BYTES, Subscribers};
 use crate::batch::Finished;
@@ -150,8 +151,8 @@ impl Hub {
         }
         let cursor =
             self.cursor.as_mut().filter(|it| it.undelivered.is_empty() && it.poller.is_due(now))?;
-        let poll = MessagesPoll { port: self.port.clone(), after: cursor.after };
-        Some((HubRequest::Poll, cursor.poller.send(poll.transaction())))
+        let poll = MessagesPoll { port: self.port.clone(), after: cursor.after, origin: NEWEST };
+        Some((HubRequest::Poll, cursor.poller.send(Poll::Messages(poll))))
     }
 
     pub(super) fn timeout(&self) -> Option<Duration> {

@@ -35,7 +35,11 @@ impl World {
     fn run(&mut self) {
         self.now += Duration::from_secs(1);
         while let Some((_, call)) = self.channels.poll(self.now) {
-            let transaction = call.transaction.clone();
+            let transaction = call
+                .request
+                .transaction()
+                .cloned()
+                .unwrap_or_else(|| call.request.poll().unwrap().transaction().unwrap());
             if let Some(words) = transaction.single("channels.register") {
                 let words = Vec::from_iter(words.skip(2).map(String::from_utf8_lossy));
                 self.registration = Some((call, words.join(" ")));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::operation::EventId;
-use model::request::poll::{Answer, Changed, ChangesAnswer, ChangesPoll, PollKind};
+use model::request::poll::{Answer, Changed, ChangesAnswer, ChangesPoll, Poll, PollKind};
 use model::response::Refusal;
 
 use super::caches::Caches;
@@ -70,7 +70,7 @@ impl Cursor {
         }
         let has_more = self.last.as_ref().is_some_and(|last| !last.encoded.is_empty());
         let poll = ChangesPoll { after: self.last.as_ref().map(|last| last.through) };
-        (!has_more && self.poller.is_due(now)).then(|| self.poller.send(poll.transaction()))
+        (!has_more && self.poller.is_due(now)).then(|| self.poller.send(Poll::Changes(poll)))
     }
 
     pub(super) fn handle_answer(&mut self, now: Duration, finished: Finished, caches: &mut Caches) {
@@ -178,7 +178,7 @@ impl Fences {
         self.waiting = waiting;
         (self.passed == self.sent && !self.waiting.is_empty()).then(|| {
             self.sent += 1;
-            Call::new(ChangesPoll { after: None }.transaction())
+            Call::new(Poll::Changes(ChangesPoll { after: None }))
         })
     }
 

@@ -8,20 +8,25 @@
 //! | `Changes` | a port's clients with caches | a change of any key | the leader |
 //!
 //! A poll changes no data, and says itself where to resume. So it can be lost, repeated, or sent to
-//! another server. It travels as a transaction, and its [`Answer`] as a reply. Only `wire.rs` knows
-//! these encodings.
+//! another server. `codec.rs` has its form between nodes, `released.rs` that of earlier releases, and
+//! `answers.rs` that of its [`Answer`].
 
+mod answers;
+mod codec;
+mod released;
 #[cfg(test)]
 mod tests;
-mod wire;
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use collections::packing::{put_bytes, put_number, take_bytes, take_number, take_u8};
 
-use crate::commands::Demand;
+use super::waiter::{Blocking, replace_ids};
+use crate::commands::{Demand, Spec};
+use crate::limits::{MAX_POLL_WAIT, MAX_WATCHED_BYTES, MAX_WATCHED_PREFIXES};
 use crate::operation::{Event, EventFormat, EventId, Events};
+use crate::transaction::Reply;
 
 /// The leader keeps the poll of a port for this long if there is nothing new.
 const PORT_WAIT: Duration = Duration::from_secs(1);
@@ -40,6 +45,32 @@ pub enum Poll {
 }
 
 impl Poll {
+    /// Whether only the leader answers it.
+    pub fn needs_leader(&self) -> bool {
+        !matches!(self, Poll::Events(_))
+    }
+
+    /// Its stage, if it is the poll of a waiter.
+    pub fn waiter_stage(&self) -> Option<WaiterStage> {
+        let Poll::Keys(poll) = self else { return None };
+        Some(match poll.ticket {
+            _ if poll.words.is_empty() => WaiterStage::Leaves,
+            None => WaiterStage::Joins,
+            Some(_) => WaiterStage::Waits,
+        })
+    }
+
+    /// About the length of its binary form.
+    pub fn bytes(&self) -> usize {
+        let list = match self {
+            Poll::Events(poll) => &poll.prefixes[..],
+            Poll::Keys(poll) => &poll.words[..],
+            Poll::Messages(poll) => std::slice::from_ref(&poll.port),
+            Poll::Changes(_) => &[],
+        };
+        32 + list.iter().map(|bytes| 4 + bytes.len()).sum::<usize>()
+    }
+
     /// How long a server may keep it.
     pub fn wait(&self) -> Duration {
         match self {
@@ -69,7 +100,7 @@ pub enum Answer {
     Changes(ChangesAnswer),
 }
 
-/// The variant of a [`Poll`]. Forwarders route by it, without parsing the arguments.
+/// The variant of a [`Poll`]. It says how to read the answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PollKind {
     /// [`Poll::Events`].
@@ -80,13 +111,6 @@ pub enum PollKind {
     Messages,
     /// [`Poll::Changes`].
     Changes,
-}
-
-impl PollKind {
-    /// Whether such polls go to the leader.
-    pub fn needs_leader(self) -> bool {
-        self != PollKind::Events
-    }
 }
 
 /// Asks for the events of some prefixes.
@@ -101,13 +125,28 @@ pub struct EventsPoll {
     /// The answer ends with the transaction in which it reaches so many events; 0 for no limit.
     pub count: u32,
     /// How long the server may wait for an event, up to
-    /// [`MAX_POLL_WAIT`](crate::limits::MAX_POLL_WAIT). It may answer earlier.
+    /// [`MAX_POLL_WAIT`]. It may answer earlier.
     pub wait: Duration,
     /// The events that the watcher can read.
     pub format: EventFormat,
 }
 
 impl EventsPoll {
+    /// The same poll.
+    ///
+    /// # Errors
+    /// The reply if it has too many prefixes, or too long ones.
+    pub fn within_limits(self) -> Result<Self, Reply> {
+        let limit = if self.prefixes.len() > MAX_WATCHED_PREFIXES {
+            format!("{MAX_WATCHED_PREFIXES} prefixes")
+        } else if self.prefixes.iter().map(Bytes::len).sum::<usize>() > MAX_WATCHED_BYTES {
+            format!("{MAX_WATCHED_BYTES} bytes of prefixes")
+        } else {
+            return Ok(self);
+        };
+        Err(Reply::error(format!("ERR a watch has at most {limit}")))
+    }
+
     /// Whether an event concerns one of its prefixes.
     #[inline]
     pub fn matches(&self, event: Event<'_>) -> bool {
@@ -160,8 +199,43 @@ pub struct KeysPoll {
     pub tag: u64,
     /// The database.
     pub db: u8,
-    /// `None` if the waiter leaves.
-    pub demand: Option<Demand>,
+    /// Those of its blocking command. Empty if the waiter leaves.
+    pub words: Vec<Bytes>,
+}
+
+impl KeysPoll {
+    /// Asks for the turn of `command`, and waits for up to `time`.
+    pub fn waiting(command: &Blocking, ticket: Option<QueueTicket>, time: Duration) -> Self {
+        let time = Duration::from_millis(time.min(MAX_POLL_WAIT).as_micros().div_ceil(1000) as u64);
+        let wait = if ticket.is_some() { time } else { Duration::ZERO };
+        let db = command.transaction.parts().db;
+        KeysPoll { ticket, wait, stay: time - wait, tag: 0, db, words: command.words.clone() }
+    }
+
+    /// Gives up a ticket.
+    pub fn leaving(command: &Blocking, ticket: QueueTicket) -> Self {
+        KeysPoll { words: Vec::new(), ..KeysPoll::waiting(command, Some(ticket), Duration::ZERO) }
+    }
+
+    /// The poll that repeats this one after its receipt. `None` if this is no first poll.
+    pub fn after_receipt(&self, receipt: &KeysAnswer) -> Option<Self> {
+        self.ticket.is_none().then(|| {
+            let mut words = self.words.clone();
+            replace_ids(&mut words, &receipt.ids);
+            KeysPoll {
+                ticket: Some(receipt.ticket),
+                wait: self.stay,
+                stay: Duration::ZERO,
+                words,
+                ..*self
+            }
+        })
+    }
+
+    /// What its command waits for. `None` if the waiter leaves.
+    pub fn demand(&self) -> Option<Demand> {
+        Spec::of(self.words.iter().map(|word| &word[..]))?.demand(&self.words)
+    }
 }
 
 /// What a [`KeysPoll`] does to the queues of its keys.
@@ -206,6 +280,8 @@ pub struct KeysAnswer {
 pub struct MessagesPoll {
     /// The port that asks.
     pub port: Bytes,
+    /// The newest format of that port.
+    pub origin: u32,
     /// The last message that it has.
     pub after: EventId,
 }

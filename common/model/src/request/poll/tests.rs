@@ -25,32 +25,46 @@ fn parse(transaction: &Transaction) -> Option<Result<EventsPoll, Reply>> {
 }
 
 #[test]
-fn polls_have_their_released_words() {
+fn polls_survive_their_binary_form_and_their_released_words() {
     use EventFormat::{V3, V4, V5};
-    use PollKind::{Events, Keys, Messages};
+
     use WaiterStage::{Joins, Leaves, Waits};
     let body = transaction(0, &[b"brpop", b"jobs", b"0"]).unwrap().body().clone();
     let pop = Transaction::new(body, ReplyForm::Resp2, 100).unwrap();
     assert_eq!(Poll::of(&pop), None);
     let pop = Blocking::of(&pop).unwrap().unwrap();
     let ticket = QueueTicket { term: 2, number: 7 };
-    let waiting = |ticket| KeysPoll::waiting(&pop, ticket, Duration::from_micros(4_001));
+    let waiting = |ticket| {
+        Poll::Keys(KeysPoll {
+            tag: 3,
+            ..KeysPoll::waiting(&pop, ticket, Duration::from_micros(4_001))
+        })
+    };
     let after = EventId { revision: 9, number: 1 };
-    let events = |format| EventsPoll { after, format, ..poll(&["a/"]) };
-    let messages = MessagesPoll { port: "p".into(), after };
-    for (sent, text, kind, stage) in [
-        (events(V3).transaction().unwrap(), "changes.poll 9-1 7 1500 a/", Events, None),
-        (events(V5).transaction().unwrap(), "Changes.poll 9-1 7 1500 a/", Events, None),
-        (events(V4).transaction().unwrap(), "CHANGES.POLL 9-1 7 1500 a/", Events, None),
-        (waiting(None), "waiters.poll 5 0 0 brpop jobs 0", Keys, Some(Joins)),
-        (waiting(Some(ticket)), "waiters.poll 2 7 5 brpop jobs 0", Keys, Some(Waits)),
-        (KeysPoll::leaving(&pop, ticket), "waiters.poll 2 7 0", Keys, Some(Leaves)),
-        (messages.transaction(), "channels.poll p 9-1", Messages, None),
+    let events = |format| Poll::Events(EventsPoll { after, format, ..poll(&["a/"]) });
+    for (poll, text, stage) in [
+        (events(V3), "changes.poll 9-1 7 1500 a/", None),
+        (events(V5), "Changes.poll 9-1 7 1500 a/", None),
+        (events(V4), "CHANGES.POLL 9-1 7 1500 a/", None),
+        (waiting(None), "waiters.poll 5 0 0 brpop jobs 0", Some(Joins)),
+        (waiting(Some(ticket)), "waiters.poll 2 7 5 brpop jobs 0", Some(Waits)),
+        (Poll::Keys(KeysPoll::leaving(&pop, ticket)), "waiters.poll 2 7 0", Some(Leaves)),
+        (
+            Poll::Messages(MessagesPoll { port: "p".into(), after, origin: 4 }),
+            "channels.poll p 9-1",
+            None,
+        ),
+        (Poll::Changes(ChangesPoll { after: None }), "changes.keys", None),
+        (Poll::Changes(ChangesPoll { after: Some(after) }), "changes.keys 9-1", None),
     ] {
+        let sent = poll.transaction().unwrap();
         let words: Vec<_> = sent.parts().commands().flatten().collect();
         assert_eq!(words.join(&b' '), text.as_bytes(), "{text}");
-        assert_eq!((PollKind::of(&sent), WaiterStage::of(&sent)), (Some(kind), stage), "{text}");
-        assert_eq!(Poll::wait_of(&sent), Some(Poll::of(&sent).unwrap().unwrap().wait()), "{text}");
+        assert_eq!(poll.waiter_stage(), stage, "{text}");
+        let mut encoded = Vec::new();
+        poll.encode(&mut encoded);
+        assert_eq!(Poll::decode(&encoded.into()).as_ref(), Some(&poll));
+        assert_eq!(Poll::of(&sent), Some(Ok(poll)));
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster::forward::{ForwardReply, Mandate, Rejection, WriteIds};
 use frontend::{Batch, Wait};
-use model::request::poll::{PollKind, WaiterStage};
+use model::request::poll::{Poll, WaiterStage};
 use model::request::{Kind, Request};
 use model::response::Refusal;
 use model::transaction::Transaction;
@@ -153,8 +153,9 @@ impl Driver {
 
     fn route_read(&mut self, now: Now, mut job: Box<Job>) -> Step {
         let Driver { local, forwarding, polls, reads, .. } = self;
-        let needs_leader = |it: &Transaction| {
-            it.needs_leader() || PollKind::of(it).is_some_and(PollKind::needs_leader)
+        let needs_leader = |job: &Job| {
+            job.transactions().any(Transaction::needs_leader)
+                || job.poll().is_some_and(Poll::needs_leader)
         };
         match waiter_stage(&job) {
             // It must not overtake the waiter's pop, which may be parked.
@@ -168,7 +169,7 @@ impl Driver {
             Some(WaiterStage::Joins) => {}
             Some(_) => return polls.take(now, local, job).map_or_else(|step| step, Step::Retry),
             None if local.other_leader().is_some()
-                && (!local.can_read() || job.transactions().any(needs_leader))
+                && (!local.can_read() || needs_leader(&job))
                 && !job.is_about_this_server() =>
             {
                 return Step::Forward(job);

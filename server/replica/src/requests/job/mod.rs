@@ -7,12 +7,13 @@ pub(super) mod prefetch;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use cluster::forward::{Attempt, Failure, Mandate, Pending, WriteIds};
 use cluster::status::CURRENT;
 use frontend::{Batch, Waits};
 use model::limits::{MAX_FORWARDED_REPLY_BYTES, MAX_KEYS, MAX_READ_REPLY_BYTES, REPLY_PART_BYTES};
 use model::operation::{Fetch, Operation};
+use model::request::poll::Poll;
 use model::request::{Keys, Kind, Left, Request};
 use model::response::{Found, Items, Missing, Prefetcher, Refusal, Response};
 use model::transaction::{Reply, Transaction};
@@ -328,6 +329,12 @@ impl Job {
         self.batch.finish_after(self.waits);
     }
 
+    /// Its request, if that is a poll.
+    #[inline]
+    pub(super) fn poll(&self) -> Option<&Poll> {
+        if let [only] = &self.batch.requests[..] { only.poll() } else { None }
+    }
+
     /// Its request, if that is a single transaction.
     #[inline]
     pub(super) fn only_transaction(&self) -> Option<&Transaction> {
@@ -525,6 +532,7 @@ fn split_point(
             }
             Request::Write { .. }
             | Request::Transaction(_)
+            | Request::Poll(_)
             | Request::Replied(_)
             | Request::List(_)
             | Request::Version
@@ -546,6 +554,7 @@ mod tests {
     use std::cell::RefCell;
 
     use model::request::Form;
+
     use model::response::PREFETCH_KEYS;
 
     use super::*;

@@ -12,7 +12,7 @@ use model::commands::PORTS;
 use model::limits::REPLY_PART_BYTES;
 use model::operation::{CHANNELS_DB, EventId, Messages};
 use model::request::channels::{LEASE, dropping};
-use model::request::poll::{Answer, MessagesAnswer, MessagesPoll};
+use model::request::poll::{Answer, MessagesAnswer, MessagesPoll, Poll};
 use model::version::OMISSIONS;
 use raft::{Term, Time};
 
@@ -94,7 +94,7 @@ impl Channels {
             // The poll is confirmed, so a cursor in the future is one of another log.
             let is_known = after.revision <= local.keystore.applied();
             // A port of an earlier release would overlook an omission.
-            let is_older = job.only_transaction().is_some_and(|it| it.origin() < OMISSIONS);
+            let is_older = matches!(job.poll(), Some(Poll::Messages(it)) if it.origin < OMISSIONS);
             let misses = |it: &[u8]| is_older && Messages(it).any(|it| it.omission().is_some());
             let encoded = ring.read(after, ANSWER_BYTES).filter(|it| is_known && !misses(it));
             bytes += encoded.as_ref().map_or(0, Bytes::len);

@@ -27,7 +27,7 @@ use super::job::{Job, Jobs, Step};
 use super::local::{LocalState, Now};
 use changes::Changes;
 use channels::Channels;
-use waiters::{Waiters, waiter_stage};
+use waiters::Waiters;
 use watches::Watches;
 
 #[derive(Default)]
@@ -47,18 +47,17 @@ impl Polls {
         local: &LocalState,
         job: Box<Job>,
     ) -> Result<Box<Job>, Step> {
-        let Some(poll) = job.only_transaction().and_then(Poll::of) else { return Ok(job) };
+        let Some(poll) = job.poll().cloned() else { return Ok(job) };
         let serves_waiters = local.node.is_leader() && !local.obstacles.stopping;
-        if !serves_waiters && waiter_stage(&job).is_some() {
+        if !serves_waiters && poll.waiter_stage().is_some() {
             return Err(Step::Retry(job));
         }
-        let deadline = now.mono_us + poll.as_ref().map_or(0, |it| it.wait().as_micros() as Time);
+        let deadline = now.mono_us + poll.wait().as_micros() as Time;
         match poll {
-            Ok(Poll::Events(poll)) => self.watches.add(job, poll, deadline),
-            Ok(Poll::Keys(poll)) => self.waiters.add(now, local, job, poll, deadline),
-            Ok(Poll::Messages(poll)) => self.channels.add(job, &poll, deadline),
-            Ok(Poll::Changes(poll)) => self.changes.add(job, poll, deadline),
-            Err(error) => job.finish_with(&error),
+            Poll::Events(poll) => self.watches.add(job, poll, deadline),
+            Poll::Keys(poll) => self.waiters.add(now, local, job, &poll, deadline),
+            Poll::Messages(poll) => self.channels.add(job, &poll, deadline),
+            Poll::Changes(poll) => self.changes.add(job, poll, deadline),
         }
         Err(Step::Done)
     }

@@ -83,12 +83,14 @@ impl Waiters {
         now: Now,
         local: &LocalState,
         job: Box<Job>,
-        poll: KeysPoll,
+        poll: &KeysPoll,
         deadline: Time,
     ) {
-        let KeysPoll { ticket, db, demand, stay, tag, .. } = poll;
+        let KeysPoll { ticket, db, stay, tag, .. } = *poll;
         ticket.into_iter().for_each(|ticket| self.queues.remove(ticket));
-        let Some(mut demand) = demand else { return job.finish_with(&Answer::Left.into_reply()) };
+        let Some(mut demand) = poll.demand() else {
+            return job.finish_with(&Answer::Left.into_reply());
+        };
         let mut answer = match ticket {
             Some(ticket) => KeysAnswer { ticket, ..KeysAnswer::default() },
             None => self.first_answer(local, db, &mut demand),
@@ -179,7 +181,7 @@ impl Waiters {
 /// The stage of a batch that is the poll of a waiter.
 #[inline]
 pub(crate) fn waiter_stage(job: &Job) -> Option<WaiterStage> {
-    WaiterStage::of(job.only_transaction()?)
+    job.poll()?.waiter_stage()
 }
 
 /// Reads items of this database. The rights to them are checked with the poll.
@@ -250,7 +252,7 @@ struct Terms {
 }
 
 fn bytes_of(job: &Job) -> usize {
-    job.only_transaction().map_or(0, |poll| poll.body().len())
+    job.poll().map_or(0, |poll| poll.bytes())
 }
 
 fn answer(Parked { job, poll, .. }: Parked<Waiter>, is_ready: bool) {

@@ -83,7 +83,7 @@ impl Watches {
 
     pub(crate) fn add(&mut self, job: Box<Job>, request: EventsPoll, deadline: Time) {
         let Some(mut job) = self.waiting.table.admit(job, MAX_POLLS) else { return };
-        let bytes = job.batch.bytes.max(job.only_transaction().map_or(0, |it| it.body().len()));
+        let bytes = job.batch.bytes.max(job.poll().map_or(0, |it| it.bytes()));
         job.batch.bytes = bytes;
         let deadline = if request.prefixes.is_empty() { 0 } else { deadline };
         let poll = Watch { cursor: request.after, request };

@@ -90,7 +90,7 @@ pub(crate) fn answer_each(
                 local.telemetry.counts.add_read(to.request, &lookups);
             }
             // It has a batch of its own, and `reads/lists.rs` answers that.
-            Request::List(_) => to.send(Response::Unsupported),
+            Request::List(_) | Request::Poll(_) => to.send(Response::Unsupported),
             Request::Stats { .. } => return true,
             Request::Discover { elasticache } => answer_discovery(local, *elasticache, to),
             Request::Version

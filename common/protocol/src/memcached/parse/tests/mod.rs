@@ -19,7 +19,7 @@ fn show(request: &Request) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).escape_debug().to_string();
     let quiet = if request.noreply() { " noreply" } else { "" };
     match request {
-        Request::Transaction(_) | Request::Replied(_) => format!("{request:?}"),
+        Request::Transaction(_) | Request::Poll(_) | Request::Replied(_) => format!("{request:?}"),
         Request::Get { keys, form } => {
             let keys: Vec<String> = keys.iter().map(text).collect();
             format!("{} {}", if *form == Form::Lines { "get" } else { "gets" }, keys.join(" "))

@@ -1,0 +1,143 @@
+//! The answers to polls as packed replies, which is their form in all formats. A reader ignores further
+//! elements at the end.
+//!
+//! ```text
+//! events    [events, through, is_current, at_risk_before, cluster]
+//! keys      [term, number, is_ready, was_empty, ids, knows_pop if it is true], or OK after leaving
+//! messages  [messages, cluster]
+//! changes   [changes, through, log, newest]
+//! ```
+
+use super::{
+    Answer, Changed, ChangesAnswer, EventsAnswer, KeysAnswer, MessagesAnswer, PollKind,
+    QueueTicket, TooOld,
+};
+use crate::operation::{EventId, Messages};
+use crate::request::watch;
+use crate::transaction::Reply::{self, Array, Boolean, Bulk, Integer};
+
+const MISSED: Reply = Reply::fixed_error("TOOOLD the messages after this place are gone");
+
+impl Answer {
+    /// Encodes the answer.
+    pub fn into_reply(self) -> Reply {
+        match self {
+            Answer::Events(answer) => Array(vec![
+                Bulk(answer.encoded),
+                id_reply(answer.through),
+                Boolean(answer.is_current),
+                id_reply(answer.at_risk_before),
+                Bulk(answer.cluster),
+            ]),
+            Answer::TooOld(TooOld { oldest }) => Reply::error(format!(
+                "TOOOLD {oldest} is the oldest id that a watch can resume after: list the items \
+                 again, or raise the setting history-size"
+            )),
+            Answer::Keys(answer) => {
+                let parts = [
+                    Reply::count(answer.ticket.term),
+                    Reply::count(answer.ticket.number),
+                    Boolean(answer.is_ready),
+                    Boolean(answer.was_empty),
+                    Array(answer.ids.into_iter().map(Bulk).collect()),
+                ];
+                Array(parts.into_iter().chain(answer.knows_pop.then_some(Boolean(true))).collect())
+            }
+            Answer::Left => Reply::OK,
+            Answer::Messages(answer) => Array(vec![Bulk(answer.encoded), Bulk(answer.cluster)]),
+            Answer::Missed => MISSED,
+            Answer::Changes(it) => {
+                let mut parts = vec![Bulk(it.encoded), id_reply(it.through), Bulk(it.log)];
+                parts.extend(it.newest.map(id_reply));
+                Array(parts)
+            }
+        }
+    }
+
+    /// Decodes the reply to a poll of this kind. `None` if it is another error, or malformed.
+    pub fn of(kind: PollKind, reply: &Reply) -> Option<Answer> {
+        match (kind, reply) {
+            (PollKind::Events, Array(_)) => EventsAnswer::of(reply).map(Answer::Events),
+            (PollKind::Events, _) => TooOld::of(reply).map(Answer::TooOld),
+            (PollKind::Keys, Array(parts)) => keys_answer(parts).map(Answer::Keys),
+            (PollKind::Keys, _) => (*reply == Reply::OK).then_some(Answer::Left),
+            (PollKind::Messages, Array(parts)) => messages_answer(parts).map(Answer::Messages),
+            (PollKind::Messages, _) => (*reply == MISSED).then_some(Answer::Missed),
+            (PollKind::Changes, _) => changes_answer(reply).map(Answer::Changes),
+        }
+    }
+}
+
+impl EventsAnswer {
+    /// Reads a reply. `None` if it is an error, such as [`TooOld`], or malformed.
+    pub fn of(reply: &Reply) -> Option<EventsAnswer> {
+        let Array(parts) = reply else { return None };
+        let [events, through, Boolean(is_current), at_risk, Bulk(cluster), ..] = &parts[..] else {
+            return None;
+        };
+        Some(EventsAnswer {
+            encoded: watch::events_of(events)?,
+            through: id_of(through)?,
+            is_current: *is_current,
+            at_risk_before: id_of(at_risk)?,
+            cluster: cluster.clone(),
+        })
+    }
+}
+
+impl TooOld {
+    /// Reads a reply. `None` if it is another one.
+    pub fn of(reply: &Reply) -> Option<TooOld> {
+        let Reply::Error(text) = reply else { return None };
+        let oldest = text.strip_prefix(b"TOOOLD ")?.split(|byte| *byte == b' ').next()?;
+        Some(TooOld { oldest: EventId::parse(oldest)? })
+    }
+}
+
+fn keys_answer(parts: &[Reply]) -> Option<KeysAnswer> {
+    let [Integer(term), Integer(number), Boolean(is_ready), Boolean(was_empty), Array(ids), ..] =
+        parts
+    else {
+        return None;
+    };
+    let id = |id: &Reply| if let Bulk(id) = id { Some(id.clone()) } else { None };
+    Some(KeysAnswer {
+        ticket: QueueTicket { term: term.cast_unsigned(), number: number.cast_unsigned() },
+        is_ready: *is_ready,
+        was_empty: *was_empty,
+        ids: ids.iter().map(id).collect::<Option<_>>()?,
+        knows_pop: parts.get(5) == Some(&Boolean(true)),
+    })
+}
+
+fn messages_answer(parts: &[Reply]) -> Option<MessagesAnswer> {
+    let [Bulk(encoded), Bulk(cluster), ..] = parts else { return None };
+    let answer = MessagesAnswer { encoded: encoded.clone(), cluster: cluster.clone() };
+    Messages(encoded).are_whole().then_some(answer)
+}
+
+fn changes_answer(reply: &Reply) -> Option<ChangesAnswer> {
+    let Array(parts) = reply else { return None };
+    let [Bulk(encoded), through, Bulk(log), ..] = &parts[..] else { return None };
+    let mut rest = &encoded[..];
+    while !rest.is_empty() {
+        Changed::take(&mut rest)?;
+    }
+    Some(ChangesAnswer {
+        encoded: encoded.clone(),
+        through: id_of(through)?,
+        log: log.clone(),
+        newest: parts.get(3).and_then(id_of),
+    })
+}
+
+fn id_reply(id: EventId) -> Reply {
+    Reply::bulk([&id.revision.to_le_bytes()[..], &id.number.to_le_bytes()].concat())
+}
+
+fn id_of(reply: &Reply) -> Option<EventId> {
+    let Bulk(bytes) = reply else { return None };
+    let (revision, number) = bytes.split_first_chunk()?;
+    let number = u32::from_le_bytes(number.try_into().ok()?);
+    Some(EventId { revision: u64::from_le_bytes(*revision), number })
+}

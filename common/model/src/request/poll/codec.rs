@@ -1,0 +1,133 @@
+//! Polls in frames between nodes, since format 6.
+//!
+//! ```text
+//! events    0  after:place  db:u8 format:u8  count:number  wait_ms:number  prefixes:list
+//! keys      1  db:u8  term:number ticket:number  wait_ms:number stay_ms:number  tag:number  words:list
+//! messages  2  after:place  origin:number  port:bytes
+//! changes   3  [after:place]
+//! place     revision:number number:number
+//! list      (length:u32 bytes)*, up to the end
+//! ```
+
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use collections::packing::{put_bytes, put_number, take_bytes, take_number, take_u8};
+
+use super::{ChangesPoll, EventsPoll, KeysPoll, MessagesPoll, Poll, QueueTicket};
+use crate::limits::MAX_POLL_WAIT;
+use crate::operation::{DATABASES, EventFormat, EventId};
+
+impl Poll {
+    /// Appends its binary form.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Poll::Events(EventsPoll { db, prefixes, after, count, wait, format }) => {
+                out.push(0);
+                put_place(*after, out);
+                let format = match format {
+                    EventFormat::V3 => 3,
+                    EventFormat::V4 => 4,
+                    EventFormat::V5 => 5,
+                };
+                out.extend([*db, format]);
+                put_number(u64::from(*count), out);
+                put_number(wait.as_millis() as u64, out);
+                put_list(prefixes, out);
+            }
+            Poll::Keys(KeysPoll { ticket, wait, stay, tag, db, words }) => {
+                out.extend([1, *db]);
+                let QueueTicket { term, number } = ticket.unwrap_or_default();
+                for field in [term, number, wait.as_millis() as u64, stay.as_millis() as u64, *tag]
+                {
+                    put_number(field, out);
+                }
+                put_list(words, out);
+            }
+            Poll::Messages(MessagesPoll { port, after, origin }) => {
+                out.push(2);
+                put_place(*after, out);
+                put_number(u64::from(*origin), out);
+                put_bytes(port, out);
+            }
+            Poll::Changes(ChangesPoll { after }) => {
+                out.push(3);
+                after.iter().for_each(|after| put_place(*after, out));
+            }
+        }
+    }
+
+    /// Reads that form. Keys and prefixes are slices of `encoded`. `None` if it is malformed.
+    pub fn decode(encoded: &Bytes) -> Option<Poll> {
+        let input = &mut &encoded[..];
+        let poll = match take_u8(input)? {
+            0 => Poll::Events(EventsPoll {
+                after: take_place(input)?,
+                db: take_db(input)?,
+                format: match take_u8(input)? {
+                    3 => EventFormat::V3,
+                    4 => EventFormat::V4,
+                    5 => EventFormat::V5,
+                    _ => return None,
+                },
+                count: take_number(input)?.try_into().ok()?,
+                wait: take_time(input)?,
+                prefixes: take_list(encoded, input)?,
+            }),
+            1 => Poll::Keys(KeysPoll {
+                db: take_db(input)?,
+                ticket: Some(QueueTicket {
+                    term: take_number(input)?,
+                    number: take_number(input)?,
+                })
+                .filter(|ticket| ticket.number != 0),
+                wait: take_time(input)?,
+                stay: take_time(input)?,
+                tag: take_number(input)?,
+                words: take_list(encoded, input)?,
+            }),
+            2 => Poll::Messages(MessagesPoll {
+                after: take_place(input)?,
+                origin: take_number(input)?.try_into().ok()?,
+                port: encoded.slice_ref(take_bytes(input)?),
+            }),
+            3 if input.is_empty() => Poll::Changes(ChangesPoll { after: None }),
+            3 => Poll::Changes(ChangesPoll { after: Some(take_place(input)?) }),
+            _ => return None,
+        };
+        input.is_empty().then_some(poll)
+    }
+}
+
+fn put_place(place: EventId, out: &mut Vec<u8>) {
+    put_number(place.revision, out);
+    put_number(u64::from(place.number), out);
+}
+
+fn take_place(input: &mut &[u8]) -> Option<EventId> {
+    Some(EventId { revision: take_number(input)?, number: take_number(input)?.try_into().ok()? })
+}
+
+fn take_db(input: &mut &[u8]) -> Option<u8> {
+    take_u8(input).filter(|db| *db < DATABASES)
+}
+
+fn take_time(input: &mut &[u8]) -> Option<Duration> {
+    Some(Duration::from_millis(take_number(input)?).min(MAX_POLL_WAIT))
+}
+
+fn put_list(list: &[Bytes], out: &mut Vec<u8>) {
+    for bytes in list {
+        out.extend((bytes.len() as u32).to_le_bytes());
+        out.extend_from_slice(bytes);
+    }
+}
+
+fn take_list(encoded: &Bytes, input: &mut &[u8]) -> Option<Vec<Bytes>> {
+    let mut list = Vec::new();
+    while !input.is_empty() {
+        let length = input.try_get_u32_le().ok()? as usize;
+        list.push(encoded.slice_ref(input.split_off(..length)?));
+    }
+    Some(list)
+}

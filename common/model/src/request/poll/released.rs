@@ -1,0 +1,216 @@
+//! Polls and listings as internal commands. Nodes before format 6 send and expect these, and so does the
+//! client library. No byte may change.
+//!
+//! ```text
+//! changes.poll AFTER COUNT WAIT_MS PREFIX*
+//! changes.list PREFIX [AFTER]
+//! waiters.poll TERM NUMBER WAIT_MS WORD*    with a ticket; without words, it leaves
+//! waiters.poll STAY_MS 0 0 WORD+            a first poll; format 4 ignores STAY_MS
+//! channels.poll PORT AFTER
+//! changes.keys [AFTER]
+//! ```
+//!
+//! A watcher tells the format of its events by the case of the name, which servers of any format accept:
+//! `changes` for 3, `CHANGES` for 4, `Changes` for 5.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{ChangesPoll, EventsPoll, KeysPoll, MessagesPoll, Poll, QueueTicket};
+use crate::commands::integer;
+use crate::limits::{MAX_POLL_WAIT, MAX_WATCHED_PREFIXES};
+use crate::operation::{EventFormat, EventId};
+use crate::request::waiter::{self};
+use crate::transaction::Reply::{self};
+use crate::transaction::{ReplyForm, Transaction, Words};
+
+use crate::request::watch::{ListItems, MALFORMED, narrow, transaction};
+
+const EVENTS: &str = "changes.poll";
+const KEYS: &str = "waiters.poll";
+const MESSAGES: &str = "channels.poll";
+const CHANGES: &str = "changes.keys";
+
+const MALFORMED_WAITER: Reply = Reply::fixed_error("ERR the poll of a waiter is malformed");
+
+/// This spelling of the name asks to leave out the values.
+const WITHOUT_VALUES: &[u8] = b"CHANGES.list";
+
+impl Poll {
+    /// The poll that a transaction stands for, within its client's scope. `None` if it is an ordinary one.
+    #[inline]
+    pub fn of(transaction: &Transaction) -> Option<Result<Poll, Reply>> {
+        if !transaction.is_standalone() || transaction.form != ReplyForm::Packed {
+            return None;
+        }
+        if let Some(words) = transaction.single(EVENTS) {
+            Some(EventsPoll::parse(transaction, words).map(Poll::Events))
+        } else if let Some(words) = transaction.single(KEYS) {
+            Some(KeysPoll::parse(transaction, words).map(Poll::Keys))
+        } else if let Some(words) = transaction.single(MESSAGES) {
+            Some(Ok(Poll::Messages(MessagesPoll::parse(transaction, words)?)))
+        } else {
+            Some(Ok(Poll::Changes(ChangesPoll::parse(transaction, transaction.single(CHANGES)?)?)))
+        }
+    }
+
+    /// The transaction that stands for it.
+    ///
+    /// # Errors
+    /// The reply if it is far beyond its limits.
+    pub fn transaction(&self) -> Result<Transaction, Reply> {
+        match self {
+            Poll::Events(poll) => poll.transaction(),
+            Poll::Keys(poll) => poll.transaction(),
+            Poll::Messages(MessagesPoll { port, after, origin }) => {
+                let own =
+                    transaction(0, &[MESSAGES.as_bytes(), port, after.to_string().as_bytes()])?;
+                Transaction::of_origin(*origin, own.body().clone(), own.form, own.max_value_bytes)
+                    .map_err(|_| MALFORMED)
+            }
+            Poll::Changes(ChangesPoll { after: None }) => transaction(0, &[CHANGES.as_bytes()]),
+            Poll::Changes(ChangesPoll { after: Some(after) }) => {
+                transaction(0, &[CHANGES.as_bytes(), after.to_string().as_bytes()])
+            }
+        }
+    }
+}
+
+impl EventsPoll {
+    /// The transaction that asks for it.
+    ///
+    /// # Errors
+    /// The reply if the prefixes are far beyond their limits.
+    pub fn transaction(&self) -> Result<Transaction, Reply> {
+        let wait_ms = self.wait.min(MAX_POLL_WAIT).as_millis();
+        let numbers = [self.after.to_string(), self.count.to_string(), wait_ms.to_string()];
+        let name = match self.format {
+            EventFormat::V3 => EVENTS,
+            EventFormat::V4 => "CHANGES.POLL",
+            EventFormat::V5 => "Changes.poll",
+        };
+        let mut words = vec![name.as_bytes()];
+        words.extend(numbers.iter().map(String::as_bytes));
+        words.extend(self.prefixes.iter().map(|prefix| &prefix[..]));
+        transaction(self.db, &words)
+    }
+
+    fn parse(transaction: &Transaction, words: Words<'_>) -> Result<Self, Reply> {
+        let format = format_of(words);
+        let mut words = words.skip(1);
+        let after = words.next().and_then(EventId::parse).ok_or(MALFORMED)?;
+        let mut number = || u32::try_from(integer(words.next()?)?).ok();
+        let (count, wait_ms) = number().zip(number()).ok_or(MALFORMED)?;
+
+        let prefixes =
+            words.take(MAX_WATCHED_PREFIXES + 1).map(|prefix| narrow(prefix, &transaction.scope));
+        let prefixes = prefixes.collect::<Result<Vec<Bytes>, _>>()?;
+
+        let wait = Duration::from_millis(wait_ms.into()).min(MAX_POLL_WAIT);
+        EventsPoll { db: transaction.parts().db, prefixes, after, count, wait, format }
+            .within_limits()
+    }
+}
+
+impl KeysPoll {
+    fn transaction(&self) -> Result<Transaction, Reply> {
+        let QueueTicket { term, number } =
+            self.ticket.unwrap_or(QueueTicket { term: self.stay.as_millis() as u64, number: 0 });
+        let numbers = [term, number, self.wait.as_millis() as u64].map(|number| number.to_string());
+        let mut words = vec![KEYS.as_bytes()];
+        words.extend(numbers.iter().map(String::as_bytes));
+        words.extend(self.words.iter().map(|word| &word[..]));
+        let mut poll = transaction(self.db, &words)?;
+        poll.delivery_tag = self.tag;
+        Ok(poll)
+    }
+
+    fn parse(transaction: &Transaction, mut words: Words<'_>) -> Result<Self, Reply> {
+        words.next();
+        let mut next = || u64::try_from(integer(words.next()?)?).ok();
+        let [Some(term), Some(number), Some(wait_ms)] = [next(), next(), next()] else {
+            return Err(MALFORMED_WAITER);
+        };
+        let time = |ms| Duration::from_millis(ms).min(MAX_POLL_WAIT);
+        Ok(KeysPoll {
+            ticket: (number != 0).then_some(QueueTicket { term, number }),
+            wait: time(wait_ms),
+            stay: time(if number == 0 { term } else { 0 }),
+            tag: transaction.delivery_tag,
+            db: transaction.parts().db,
+            words: match words.len() {
+                0 => Vec::new(),
+                _ => waiter::parse(transaction, words).ok_or(MALFORMED_WAITER)??.0,
+            },
+        })
+    }
+}
+
+impl MessagesPoll {
+    /// `None` if it is invalid. It then gets its error from the table of commands.
+    fn parse(transaction: &Transaction, mut words: Words<'_>) -> Option<Self> {
+        let port = transaction.body().slice_ref(words.nth(1)?);
+        let after = EventId::parse(words.next()?)?;
+        // A port of an earlier release lets anybody send this command.
+        transaction.scope.prefix.is_empty().then_some(MessagesPoll {
+            port,
+            after,
+            origin: transaction.origin(),
+        })
+    }
+}
+
+impl ChangesPoll {
+    /// As [`MessagesPoll::parse`].
+    fn parse(transaction: &Transaction, mut words: Words<'_>) -> Option<Self> {
+        let after = words.nth(1).map_or(Some(None), |word| EventId::parse(word).map(Some))?;
+        transaction.scope.prefix.is_empty().then_some(ChangesPoll { after })
+    }
+}
+
+impl ListItems {
+    /// The listing that a transaction asks for, within its scope. `None` if it is none.
+    pub fn of(transaction: &Transaction) -> Option<Result<ListItems, Reply>> {
+        let words = transaction.standalone("changes.list")?;
+        let skips_values = { words }.next() == Some(WITHOUT_VALUES);
+        // Without values, the pages of formats 4 and 5 are the same.
+        let format = if skips_values { EventFormat::V5 } else { format_of(words) };
+        let mut words = words.skip(1);
+        let (prefix, after) = (words.next(), words.next().map(Bytes::copy_from_slice));
+        let prefix = prefix.filter(|_| words.next().is_none()).ok_or(MALFORMED);
+        let prefix = prefix.and_then(|prefix| narrow(prefix, &transaction.scope));
+        Some(prefix.map(|prefix| ListItems {
+            db: transaction.parts().db,
+            prefix,
+            after,
+            format,
+            skips_values,
+        }))
+    }
+
+    /// The transaction that asks for it.
+    ///
+    /// # Errors
+    /// The reply if the prefix is far beyond its limit.
+    pub fn transaction(&self) -> Result<Transaction, Reply> {
+        let name = match self {
+            ListItems { format: EventFormat::V3, .. } => b"changes.list",
+            ListItems { skips_values: true, .. } => WITHOUT_VALUES,
+            ListItems { format: EventFormat::V4, .. } => b"CHANGES.LIST",
+            ListItems { format: EventFormat::V5, .. } => b"Changes.list",
+        };
+        let mut words = vec![name, &self.prefix];
+        words.extend(self.after.as_deref());
+        transaction(self.db, &words)
+    }
+}
+
+/// The format of the watcher that has sent these words.
+fn format_of(mut words: Words<'_>) -> EventFormat {
+    match words.next() {
+        Some([b'c', ..]) => EventFormat::V3,
+        Some([b'C', b'h', ..]) => EventFormat::V5,
+        _ => EventFormat::V4,
+    }
+}
