@@ -274,12 +274,12 @@ fn log_segments() {
 /// The snapshots of real servers, and each of their values as a payload with the right checksum.
 #[test]
 fn snapshots_and_payloads_of_redis() {
-    use model::rdb::{Error, Payload, Piece, Section, Snapshot, crc64};
+    use model::rdb::{Element, Error, Payload, Section, Snapshot, crc64};
 
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/rdb");
     let names = ["redis-6.2", "redis-7.0", "redis-7.4", "redis-8.8", "valkey-9.1", "extras"];
     let files = names.map(|name| fs::read(folder.join(format!("{name}.rdb"))).unwrap());
-    let mut ignore = |_: Piece<'_>| Ok(());
+    let mut ignore = |_: Element<'_>| Ok(());
     // Returns each key as a snapshot of its own, without an end, and each value without its code.
     let mut split = |file: &[u8]| {
         let mut snapshot = Snapshot::open(file)?;

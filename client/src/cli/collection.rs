@@ -19,7 +19,7 @@ use super::exit::Stop;
 use super::text::{ItemLine, shown};
 use crate::api::transaction::{Content, Found, Op};
 use crate::transfer::lines::Line;
-use crate::transfer::{Contents, Element, PART_BYTES, Page};
+use crate::transfer::{Contents, DumpedElement, PART_BYTES, Page};
 
 /// The command that counts the elements of a type, and the words for one of them and for several.
 fn names(item_type: ItemType) -> (&'static str, &'static str, &'static str) {
@@ -90,8 +90,9 @@ impl Printer<'_, '_> {
             };
             has_changed = *first_token.get_or_insert(token) != token;
             // The consumer groups of a stream follow its entries.
-            if let Some(end) =
-                elements.iter().position(|it| matches!(it, Element::Group(_) | Element::Past(_)))
+            if let Some(end) = elements
+                .iter()
+                .position(|it| matches!(it, DumpedElement::Group(_) | DumpedElement::Past(_)))
             {
                 elements.truncate(end);
                 next = None;
@@ -136,11 +137,11 @@ fn print_element(parts: &[impl AsRef<[u8]>], out: &mut dyn Write) -> io::Result<
 }
 
 /// A value or a member. Or a field, a member or an id, followed by what belongs to it.
-fn words(element: &Element) -> Vec<&[u8]> {
+fn words(element: &DumpedElement) -> Vec<&[u8]> {
     let mut words = Vec::from_iter(element.texts().into_iter().map(|text| &text[..]));
     match element {
-        Element::Scored(_, score) => words.push(score.as_bytes()),
-        Element::Entry(entry) => words.insert(0, entry.id.as_bytes()),
+        DumpedElement::Scored(_, score) => words.push(score.as_bytes()),
+        DumpedElement::Entry(entry) => words.insert(0, entry.id.as_bytes()),
         _ => {}
     }
     words

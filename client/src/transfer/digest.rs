@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use model::operation::ItemType;
 
-use super::element::Element;
+use super::element::DumpedElement;
 
 /// The clocks of two stores and of this machine may differ by this much.
 pub(super) const CLOCK_SKEW_MS: u64 = 2000;
@@ -31,28 +31,30 @@ pub(super) struct Digest {
 }
 
 impl Digest {
-    pub(super) fn add_element(&mut self, item_type: ItemType, element: &Element) {
+    pub(super) fn add_element(&mut self, item_type: ItemType, element: &DumpedElement) {
         match element {
             _ if item_type == ItemType::List => self.add(("list", self.count, element)),
-            Element::Member(_) | Element::Entry(_) | Element::Field(.., None) => self.add(element),
-            Element::Field(name, value, Some(at_ms)) => {
+            DumpedElement::Member(_) | DumpedElement::Entry(_) | DumpedElement::Field(.., None) => {
+                self.add(element)
+            }
+            DumpedElement::Field(name, value, Some(at_ms)) => {
                 self.expiring.insert(fingerprint((name, value)), *at_ms);
             }
             // Versions write the same score in several ways. The sum makes -0 a 0.
-            Element::Scored(member, score) => {
+            DumpedElement::Scored(member, score) => {
                 let score = score.parse::<f64>().map(|score| (score + 0.0).to_bits());
                 self.add(("score", member, score.ok()));
             }
-            Element::Consumer(it) => self.add_detail((&it.group, &it.name)),
-            Element::Group(it) => {
+            DumpedElement::Consumer(it) => self.add_detail((&it.group, &it.name)),
+            DumpedElement::Group(it) => {
                 self.add(("group", &it.name, &it.last_id));
                 self.add_detail(it);
             }
-            Element::Pending(it) => {
+            DumpedElement::Pending(it) => {
                 self.add(("pending", &it.group, &it.id, &it.consumer));
                 self.add_detail((&it.group, &it.id, it.deliveries));
             }
-            Element::Past(it) => {
+            DumpedElement::Past(it) => {
                 self.add(("past", &it.last_id));
                 self.add_detail(it);
             }

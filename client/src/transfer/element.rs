@@ -2,6 +2,8 @@
 //!
 //! Scores and ids stay the texts that their store has given, and the next store checks them.
 
+use model::collections::types::Element;
+use model::commands::double_text;
 use model::operation::ItemType;
 use serde::{Deserialize, Serialize};
 
@@ -11,9 +13,10 @@ use crate::api::transaction::Op;
 /// What an element counts for besides its texts.
 const ELEMENT_BYTES: usize = 16;
 
-/// A piece of a collection. Those of a stream come in this order, or group by group.
+/// An [`Element`] as a dump has it: with texts for numbers, and without what its source does not
+/// tell. Those of a stream come in this order, or group by group.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Element {
+pub(crate) enum DumpedElement {
     /// Of a list or a set.
     Member(Text),
     /// A member of a sorted set with its score.
@@ -74,7 +77,52 @@ pub(crate) struct Past {
     pub(super) max_deleted_id: Option<String>,
 }
 
-impl Element {
+impl DumpedElement {
+    /// A copy of `element`. `expiry_here` gives what the cluster gets in place of an expiry.
+    pub(super) fn of(element: Element<'_>, expiry_here: fn(u64) -> u64) -> Self {
+        let text = |bytes: &[u8]| Text(bytes.to_vec());
+        match element {
+            Element::Member(member) => DumpedElement::Member(text(member)),
+            Element::Scored(member, score) => {
+                DumpedElement::Scored(text(member), double_text(score))
+            }
+            Element::Field(name, value, expires_ms) => {
+                DumpedElement::Field(text(name), text(value), expires_ms.map(expiry_here))
+            }
+            Element::Entry(id, fields) => DumpedElement::Entry(StreamEntry {
+                id: id.to_string(),
+                fields: Pairs::of(fields.as_flattened().iter().copied().map(text)),
+            }),
+            Element::Group { name, last_id, entries_read } => DumpedElement::Group(Group {
+                name: text(name),
+                last_id: last_id.to_string(),
+                entries_read,
+            }),
+            Element::Consumer { group, name, seen_ms, active_ms } => {
+                DumpedElement::Consumer(Consumer {
+                    group: text(group),
+                    name: text(name),
+                    seen_ms: Some(seen_ms),
+                    active_ms,
+                })
+            }
+            Element::Pending { group, consumer, id, delivered_ms, deliveries } => {
+                DumpedElement::Pending(Pending {
+                    group: text(group),
+                    id: id.to_string(),
+                    consumer: text(consumer),
+                    delivered_ms: Some(delivered_ms),
+                    deliveries,
+                })
+            }
+            Element::Past { last_id, entries_added, max_deleted_id } => DumpedElement::Past(Past {
+                last_id: last_id.to_string(),
+                entries_added: Some(entries_added),
+                max_deleted_id: Some(max_deleted_id.to_string()),
+            }),
+        }
+    }
+
     /// About its size in a request.
     pub(super) fn bytes(&self) -> usize {
         ELEMENT_BYTES + self.texts().iter().map(|text| text.len()).sum::<usize>()
@@ -83,26 +131,30 @@ impl Element {
     /// Its names and values.
     pub(crate) fn texts(&self) -> Vec<&Text> {
         match self {
-            Element::Member(one) | Element::Scored(one, _) => vec![one],
-            Element::Field(name, value, _) => vec![name, value],
-            Element::Entry(entry) => entry.fields.0.iter().flat_map(|(a, b)| [a, b]).collect(),
-            Element::Group(group) => vec![&group.name],
-            Element::Consumer(consumer) => vec![&consumer.group, &consumer.name],
-            Element::Pending(pending) => vec![&pending.group, &pending.consumer],
-            Element::Past(_) => Vec::new(),
+            DumpedElement::Member(one) | DumpedElement::Scored(one, _) => vec![one],
+            DumpedElement::Field(name, value, _) => vec![name, value],
+            DumpedElement::Entry(entry) => {
+                entry.fields.0.iter().flat_map(|(a, b)| [a, b]).collect()
+            }
+            DumpedElement::Group(group) => vec![&group.name],
+            DumpedElement::Consumer(consumer) => vec![&consumer.group, &consumer.name],
+            DumpedElement::Pending(pending) => vec![&pending.group, &pending.consumer],
+            DumpedElement::Past(_) => Vec::new(),
         }
     }
 
-    /// As [`Element::texts`].
+    /// As [`DumpedElement::texts`].
     pub(super) fn texts_mut(&mut self) -> Vec<&mut Text> {
         match self {
-            Element::Member(one) | Element::Scored(one, _) => vec![one],
-            Element::Field(name, value, _) => vec![name, value],
-            Element::Entry(entry) => entry.fields.0.iter_mut().flat_map(|(a, b)| [a, b]).collect(),
-            Element::Group(group) => vec![&mut group.name],
-            Element::Consumer(consumer) => vec![&mut consumer.group, &mut consumer.name],
-            Element::Pending(pending) => vec![&mut pending.group, &mut pending.consumer],
-            Element::Past(_) => Vec::new(),
+            DumpedElement::Member(one) | DumpedElement::Scored(one, _) => vec![one],
+            DumpedElement::Field(name, value, _) => vec![name, value],
+            DumpedElement::Entry(entry) => {
+                entry.fields.0.iter_mut().flat_map(|(a, b)| [a, b]).collect()
+            }
+            DumpedElement::Group(group) => vec![&mut group.name],
+            DumpedElement::Consumer(consumer) => vec![&mut consumer.group, &mut consumer.name],
+            DumpedElement::Pending(pending) => vec![&mut pending.group, &mut pending.consumer],
+            DumpedElement::Past(_) => Vec::new(),
         }
     }
 
@@ -111,28 +163,30 @@ impl Element {
         let digits = |it: Option<u64>| it.map_or("-1".into(), |it| it.to_string()).into_bytes();
         let command = |words: &[&[u8]]| Some(Op::command(words));
         match self {
-            Element::Member(_) | Element::Scored(..) | Element::Field(.., None) => None,
-            Element::Field(name, _, at_ms) => {
+            DumpedElement::Member(_)
+            | DumpedElement::Scored(..)
+            | DumpedElement::Field(.., None) => None,
+            DumpedElement::Field(name, _, at_ms) => {
                 command(&[b"hpexpireat", key, &digits(*at_ms), b"fields", b"1", name])
             }
-            Element::Entry(entry) => {
+            DumpedElement::Entry(entry) => {
                 let mut words = vec![b"xadd", key, entry.id.as_bytes()];
                 words.extend(self.texts().into_iter().map(|text| &text[..]));
                 command(&words)
             }
-            Element::Group(Group { name, last_id, entries_read }) => {
+            DumpedElement::Group(Group { name, last_id, entries_read }) => {
                 let (id, read) = (last_id.as_bytes(), digits(*entries_read));
                 command(&[b"xgroup", b"create", key, name, id, b"entriesread", &read])
             }
-            Element::Consumer(Consumer { group, name, seen_ms, active_ms }) => {
+            DumpedElement::Consumer(Consumer { group, name, seen_ms, active_ms }) => {
                 let [seen, active] = [*seen_ms, *active_ms].map(digits);
                 command(&[b"stream.consumer", key, group, name, &seen, &active])
             }
-            Element::Pending(Pending { group, id, consumer, delivered_ms, deliveries }) => {
+            DumpedElement::Pending(Pending { group, id, consumer, delivered_ms, deliveries }) => {
                 let [time, count] = [*delivered_ms, Some(*deliveries)].map(digits);
                 command(&[b"stream.pending", key, group, consumer, id.as_bytes(), &time, &count])
             }
-            Element::Past(Past { last_id, entries_added, max_deleted_id }) => {
+            DumpedElement::Past(Past { last_id, entries_added, max_deleted_id }) => {
                 let mut words = vec![b"xsetid", key, last_id.as_bytes()];
                 let added = entries_added.map(|count| count.to_string());
                 for (name, word) in [("entriesadded", &added), ("maxdeletedid", max_deleted_id)] {
@@ -156,7 +210,7 @@ pub(super) fn begin(key: &[u8], item_type: ItemType) -> Vec<Op> {
 }
 
 /// The operations that add elements to the collection under `key`.
-pub(super) fn add(key: &[u8], item_type: ItemType, elements: &[Element]) -> Vec<Op> {
+pub(super) fn add(key: &[u8], item_type: ItemType, elements: &[DumpedElement]) -> Vec<Op> {
     let name = match item_type {
         ItemType::Hash => Some("hset"),
         ItemType::List => Some("rpush"),
@@ -167,7 +221,7 @@ pub(super) fn add(key: &[u8], item_type: ItemType, elements: &[Element]) -> Vec<
     let for_all = name.map(|name| {
         let mut words = vec![name.as_bytes(), key];
         for element in elements {
-            if let Element::Scored(_, score) = element {
+            if let DumpedElement::Scored(_, score) = element {
                 words.push(score.as_bytes());
             }
             words.extend(element.texts().into_iter().map(|text| &text[..]));

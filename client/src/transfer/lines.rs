@@ -34,7 +34,7 @@ use base64::engine::general_purpose::STANDARD;
 use model::operation::{DATABASES, ItemType};
 use serde::{Deserialize, Serialize};
 
-use super::element::Element;
+use super::element::DumpedElement;
 use super::record::{Contents, Entry, Extended, Part, Record};
 use super::text::{Pairs, Text};
 use crate::api::meta::check_any_key;
@@ -105,7 +105,8 @@ impl<'a> Line<'a> {
             (line.value, line.value_base64) = texts(value);
         } else if let Content::Hash(fields) = content {
             let fields = fields.iter().cloned();
-            let fields = fields.map(|(name, value)| Element::Field(Text(name), Text(value), None));
+            let fields =
+                fields.map(|(name, value)| DumpedElement::Field(Text(name), Text(value), None));
             line.set_elements(ItemType::Hash, fields.collect());
         }
         line
@@ -135,7 +136,7 @@ impl<'a> Line<'a> {
         line
     }
 
-    fn set_elements(&mut self, item_type: ItemType, elements: Vec<Element>) {
+    fn set_elements(&mut self, item_type: ItemType, elements: Vec<DumpedElement>) {
         fn either<T>(is_base64: bool, member: T) -> (Option<T>, Option<T>) {
             if is_base64 { (None, Some(member)) } else { (Some(member), None) }
         }
@@ -429,11 +430,11 @@ struct Sorted {
 
 impl Sorted {
     /// As text if all names and values are UTF-8, otherwise all in base64.
-    fn of(mut elements: Vec<Element>) -> Sorted {
+    fn of(mut elements: Vec<DumpedElement>) -> Sorted {
         let is_base64 =
-            elements.iter().flat_map(Element::texts).any(|it| str::from_utf8(it).is_err());
+            elements.iter().flat_map(DumpedElement::texts).any(|it| str::from_utf8(it).is_err());
         if is_base64 {
-            for text in elements.iter_mut().flat_map(Element::texts_mut) {
+            for text in elements.iter_mut().flat_map(DumpedElement::texts_mut) {
                 text.0 = STANDARD.encode(&text.0).into_bytes();
             }
         }
@@ -442,19 +443,19 @@ impl Sorted {
         sorted
     }
 
-    fn push(&mut self, element: Element) {
+    fn push(&mut self, element: DumpedElement) {
         match element {
-            Element::Member(member) => self.members.push(member),
-            Element::Scored(member, score) => self.scores.push((member, Score::Text(score))),
-            Element::Field(name, value, expires_ms) => {
+            DumpedElement::Member(member) => self.members.push(member),
+            DumpedElement::Scored(member, score) => self.scores.push((member, Score::Text(score))),
+            DumpedElement::Field(name, value, expires_ms) => {
                 self.expiries.extend(expires_ms.map(|at_ms| (name.clone(), at_ms)));
                 self.fields.push((name, value));
             }
-            Element::Entry(entry) => self.stream.entries.get_or_insert_default().push(entry),
-            Element::Group(group) => self.stream.groups.push(group),
-            Element::Consumer(consumer) => self.stream.consumers.push(consumer),
-            Element::Pending(pending) => self.stream.pending.push(pending),
-            Element::Past(past) => {
+            DumpedElement::Entry(entry) => self.stream.entries.get_or_insert_default().push(entry),
+            DumpedElement::Group(group) => self.stream.groups.push(group),
+            DumpedElement::Consumer(consumer) => self.stream.consumers.push(consumer),
+            DumpedElement::Pending(pending) => self.stream.pending.push(pending),
+            DumpedElement::Past(past) => {
                 self.stream.last_id = Some(past.last_id);
                 self.stream.entries_added = past.entries_added;
                 self.stream.max_deleted_id = past.max_deleted_id;
@@ -464,27 +465,30 @@ impl Sorted {
 }
 
 /// Turns the texts of these elements from base64 into bytes.
-fn decode_collection(elements: &mut [Element]) -> Result<(), base64::DecodeError> {
-    for text in elements.iter_mut().flat_map(Element::texts_mut) {
+fn decode_collection(elements: &mut [DumpedElement]) -> Result<(), base64::DecodeError> {
+    for text in elements.iter_mut().flat_map(DumpedElement::texts_mut) {
         text.0 = STANDARD.decode(&text.0)?;
     }
     Ok(())
 }
 
-fn of_members(members: Vec<Text>) -> Vec<Element> {
-    members.into_iter().map(Element::Member).collect()
+fn of_members(members: Vec<Text>) -> Vec<DumpedElement> {
+    members.into_iter().map(DumpedElement::Member).collect()
 }
 
-fn of_scores(scores: Pairs<Score>) -> Vec<Element> {
+fn of_scores(scores: Pairs<Score>) -> Vec<DumpedElement> {
     let element = |(member, score)| match score {
-        Score::Text(score) => Element::Scored(member, score),
-        Score::Number(score) => Element::Scored(member, score.to_string()),
+        Score::Text(score) => DumpedElement::Scored(member, score),
+        Score::Number(score) => DumpedElement::Scored(member, score.to_string()),
     };
     scores.0.into_iter().map(element).collect()
 }
 
 /// An error says why they are no hash.
-fn of_fields(fields: Pairs<Text>, expiries: Option<Pairs<u64>>) -> Result<Vec<Element>, String> {
+fn of_fields(
+    fields: Pairs<Text>,
+    expiries: Option<Pairs<u64>>,
+) -> Result<Vec<DumpedElement>, String> {
     let mut names = HashSet::new();
     if let Some((name, _)) = fields.0.iter().find(|(name, _)| !names.insert(name)) {
         return Err(format!("the hash has the field `{}` twice", name.escape_ascii()));
@@ -495,23 +499,24 @@ fn of_fields(fields: Pairs<Text>, expiries: Option<Pairs<u64>>) -> Result<Vec<El
     }
     let element = |(name, value): (Text, Text)| {
         let expires_ms = expiries.get(&name).copied();
-        Element::Field(name, value, expires_ms)
+        DumpedElement::Field(name, value, expires_ms)
     };
     Ok(fields.0.into_iter().map(element).collect())
 }
 
 /// An error says why it is no stream.
-fn of_stream(stream: Stream) -> Result<Vec<Element>, String> {
+fn of_stream(stream: Stream) -> Result<Vec<DumpedElement>, String> {
     let Stream { entries_added, max_deleted_id, .. } = stream;
     if stream.last_id.is_none() && (entries_added.is_some() || max_deleted_id.is_some()) {
         return Err("`entries_added` and `max_deleted_id` need a `last_id`".into());
     }
     let past = stream.last_id.map(|last_id| Past { last_id, entries_added, max_deleted_id });
-    let mut elements: Vec<_> = stream.entries.into_iter().flatten().map(Element::Entry).collect();
-    elements.extend(stream.groups.into_iter().map(Element::Group));
-    elements.extend(stream.consumers.into_iter().map(Element::Consumer));
-    elements.extend(stream.pending.into_iter().map(Element::Pending));
-    elements.extend(past.map(Element::Past));
+    let mut elements: Vec<_> =
+        stream.entries.into_iter().flatten().map(DumpedElement::Entry).collect();
+    elements.extend(stream.groups.into_iter().map(DumpedElement::Group));
+    elements.extend(stream.consumers.into_iter().map(DumpedElement::Consumer));
+    elements.extend(stream.pending.into_iter().map(DumpedElement::Pending));
+    elements.extend(past.map(DumpedElement::Past));
     Ok(elements)
 }
 

@@ -50,7 +50,7 @@ mod written;
 
 pub(crate) use batch::{Batch, WAITING};
 pub use batch::{Batches, channel};
-pub(crate) use element::Element;
+pub(crate) use element::DumpedElement;
 pub(crate) use evictions::{Copied, MemoryStats};
 pub(crate) use mirror::mirror;
 pub(crate) use pages::Page;

@@ -8,7 +8,7 @@ use model::collections::Entries;
 use model::operation::ItemType;
 
 use super::digest::{CLOCK_SKEW_MS, Digest};
-use super::element::{Consumer, Element, Group, Past, Pending, StreamEntry};
+use super::element::{Consumer, DumpedElement, Group, Past, Pending, StreamEntry};
 use super::record::{Contents, Extended};
 use super::text::{Pairs, Text};
 use super::whole::{Gathered, PART_BYTES, Purpose, STRING_PART_BYTES, Whole};
@@ -219,8 +219,9 @@ fn get(key: &[u8], most_bytes: usize) -> Op {
 }
 
 fn contents(item_type: ItemType, value: Reply) -> Option<Contents> {
-    let field =
-        |(name, value): (&[u8], &[u8])| Element::Field(Text(name.into()), Text(value.into()), None);
+    let field = |(name, value): (&[u8], &[u8])| {
+        DumpedElement::Field(Text(name.into()), Text(value.into()), None)
+    };
     let elements = match value {
         Reply::Bytes(value) if item_type == ItemType::String => {
             return Some(Contents::String(value));
@@ -234,7 +235,7 @@ fn contents(item_type: ItemType, value: Reply) -> Option<Contents> {
     Some(Contents::Collection(item_type, elements))
 }
 
-fn element(item_type: ItemType, parts: Reply) -> Option<Element> {
+fn element(item_type: ItemType, parts: Reply) -> Option<DumpedElement> {
     let Reply::Array(mut parts) = parts else { return None };
     let numbers = parts.split_off(parts.partition_point(|it| matches!(it, Reply::Bytes(_))));
     let nth = |at: usize| number(numbers.get(at)?);
@@ -242,31 +243,31 @@ fn element(item_type: ItemType, parts: Reply) -> Option<Element> {
     let word = |text: Option<Text>| String::from_utf8(text?.0).ok();
     let first = texts.next()?;
     Some(match (item_type, &*first) {
-        (ItemType::List | ItemType::Set, _) => Element::Member(first),
-        (ItemType::SortedSet, _) => Element::Scored(first, word(texts.next())?),
-        (ItemType::Hash, _) => Element::Field(first, texts.next()?, nth(0)),
+        (ItemType::List | ItemType::Set, _) => DumpedElement::Member(first),
+        (ItemType::SortedSet, _) => DumpedElement::Scored(first, word(texts.next())?),
+        (ItemType::Hash, _) => DumpedElement::Field(first, texts.next()?, nth(0)),
         (_, b"entry") => {
-            Element::Entry(StreamEntry { id: word(texts.next())?, fields: Pairs::of(texts) })
+            DumpedElement::Entry(StreamEntry { id: word(texts.next())?, fields: Pairs::of(texts) })
         }
-        (_, b"group") => Element::Group(Group {
+        (_, b"group") => DumpedElement::Group(Group {
             name: texts.next()?,
             last_id: word(texts.next())?,
             entries_read: nth(0),
         }),
-        (_, b"consumer") => Element::Consumer(Consumer {
+        (_, b"consumer") => DumpedElement::Consumer(Consumer {
             group: texts.next()?,
             name: texts.next()?,
             seen_ms: nth(0),
             active_ms: nth(1),
         }),
-        (_, b"pending") => Element::Pending(Pending {
+        (_, b"pending") => DumpedElement::Pending(Pending {
             group: texts.next()?,
             id: word(texts.next())?,
             consumer: texts.next()?,
             delivered_ms: nth(0),
             deliveries: nth(1)?,
         }),
-        (_, b"past") => Element::Past(Past {
+        (_, b"past") => DumpedElement::Past(Past {
             last_id: word(texts.next())?,
             max_deleted_id: word(texts.next()),
             entries_added: nth(0),
@@ -325,7 +326,7 @@ mod tests {
         else {
             panic!("the second attempt has not counted");
         };
-        let elements = ["a", "b"].map(|it| Element::Member(Text(it.into())));
+        let elements = ["a", "b"].map(|it| DumpedElement::Member(Text(it.into())));
         assert_eq!(item.last.contents, Contents::Collection(ItemType::List, elements.into()));
         let always = PAGE_BYTES.iter().flat_map(|_| torn());
         assert!(matches!(read(ItemType::List, always.collect()).await, Seen::Unfinished(_)));

@@ -7,7 +7,7 @@ use base::os::time::unix_ms;
 use model::limits::MAX_LONG_KEY_BYTES;
 use model::operation::ItemType;
 
-use super::element::{self, Element};
+use super::element::{self, DumpedElement};
 use super::evictions::Copied;
 use super::record::{Contents, Extended, Part, exist};
 use super::text::Text;
@@ -200,7 +200,11 @@ impl Staging {
             contents if !self.has_begun => {
                 let mut contents = contents.clone();
                 if let Contents::Collection(ItemType::Hash, fields) = &mut contents {
-                    fields.push(Element::Field(Text(self.suffix.clone()), Text(Vec::new()), None));
+                    fields.push(DumpedElement::Field(
+                        Text(self.suffix.clone()),
+                        Text(Vec::new()),
+                        None,
+                    ));
                 }
                 Extended { contents, flags: part.flags, ..Extended::new(self.db, key.clone()) }
                     .put()

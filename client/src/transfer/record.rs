@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use base::os::time::unix_ms;
 use model::operation::ItemType;
 
-use super::element::{self, Element};
+use super::element::{self, DumpedElement};
 use crate::api::cluster::Cluster;
 use crate::api::transaction::{Condition, Expiry, Op, Transaction, TransactionError};
 use crate::connection::Value;
@@ -43,7 +43,7 @@ pub(crate) struct Extended {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Contents {
     String(Vec<u8>),
-    Collection(ItemType, Vec<Element>),
+    Collection(ItemType, Vec<DumpedElement>),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -117,7 +117,7 @@ impl Extended {
     pub(super) fn bytes(&self) -> usize {
         match &self.contents {
             Contents::String(value) => value.len(),
-            Contents::Collection(_, elements) => elements.iter().map(Element::bytes).sum(),
+            Contents::Collection(_, elements) => elements.iter().map(DumpedElement::bytes).sum(),
         }
     }
 
@@ -131,7 +131,7 @@ impl Extended {
             return self.expires_ms;
         };
         let last_ms = fields.iter().try_fold(0, |last_ms, field| match field {
-            Element::Field(.., at_ms) => Some(last_ms.max((*at_ms)?)),
+            DumpedElement::Field(.., at_ms) => Some(last_ms.max((*at_ms)?)),
             _ => None,
         });
         self.expires_ms.into_iter().chain(last_ms).min()
@@ -150,7 +150,7 @@ impl Extended {
             Contents::String(value) => vec![put(ItemType::String, value)],
             Contents::Collection(ItemType::Hash, fields) => {
                 let mut packed = Vec::new();
-                for text in fields.iter().flat_map(Element::texts) {
+                for text in fields.iter().flat_map(DumpedElement::texts) {
                     model::collections::packing::put_bytes(text, &mut packed);
                 }
                 let expiries = fields.iter().filter_map(|field| field.own_command(key));

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 
 use super::batch::Batch;
 use super::digest::Digest;
-use super::element::Element;
+use super::element::DumpedElement;
 use super::lines;
 use super::record::{Contents, Extended, Part, Record};
 use super::spool::{Spool, Spooled, spool_failed};
@@ -67,7 +67,7 @@ impl Gathered {
     }
 
     /// Adds an element to a collection.
-    pub(super) fn push(&mut self, element: Element) -> Result<(), Error> {
+    pub(super) fn push(&mut self, element: DumpedElement) -> Result<(), Error> {
         self.make_room(element.bytes())?;
         if let Contents::Collection(item_type, elements) = &mut self.last {
             self.digest.add_element(*item_type, &element);

@@ -10,7 +10,7 @@ use std::io::{self, BufRead};
 
 use crate::checksum::crc64;
 use crate::error::{Error, Result, require};
-use crate::piece::{Piece, Visitor};
+use crate::visitor::{Element, Visitor};
 
 /// Most bytes of a packed node, as in Redis. That ends one at 8 KiB, unless one element is larger.
 const MAX_NODE_BYTES: usize = 1024 * 1024 * 1024;
@@ -217,8 +217,8 @@ impl<R: BufRead> Reading<'_, R> {
         Ok(string)
     }
 
-    pub(crate) fn visit(&mut self, piece: Piece<'_>) -> Result {
-        piece.for_each_text(|text| self.fits &= text.len() <= self.limit);
-        if self.fits { self.visitor.piece(piece) } else { Ok(()) }
+    pub(crate) fn visit(&mut self, element: Element<'_>) -> Result {
+        element.for_each_text(|text| self.fits &= text.len() <= self.limit);
+        if self.fits { self.visitor.element(element) } else { Ok(()) }
     }
 }

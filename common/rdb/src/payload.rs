@@ -7,9 +7,9 @@
 use crate::checksum::crc64;
 use crate::error::{Result, require};
 use crate::input::Input;
-use crate::piece::{ValueType, Visitor};
 use crate::snapshot::LIBRARY;
 use crate::value::{self, Dialect};
+use crate::visitor::{ValueType, Visitor};
 
 /// A payload with the right checksum.
 #[derive(Clone, Copy, Debug)]

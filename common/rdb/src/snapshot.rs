@@ -8,8 +8,8 @@ use std::io::BufRead;
 
 use crate::error::{Error, Result, require};
 use crate::input::Input;
-use crate::piece::{Piece, ValueType, Visitor};
 use crate::value::{self, Dialect, Layout};
+use crate::visitor::{Element, ValueType, Visitor};
 
 /// In Valkey's dialect, this is an import of slots.
 const KEY_METADATA: u8 = 243;
@@ -96,7 +96,7 @@ impl<R: BufRead> Snapshot<R> {
 
     /// The next section, or `None` after the checksum. A value that was not read is skipped.
     pub fn section(&mut self) -> Result<Option<Section>> {
-        self.value(0, &mut |_: Piece<'_>| Ok(()))?;
+        self.value(0, &mut |_: Element<'_>| Ok(()))?;
         let input = &mut self.input;
         let mut expires_ms = None;
         loop {

@@ -16,7 +16,7 @@ use collections::types::StreamId;
 use crate::error::{Error, Result, require};
 use crate::input::{Input, Reading};
 use crate::packed::{Node, Packing};
-use crate::piece::Piece;
+use crate::visitor::Element;
 
 /// The flags of an entry.
 const DELETED: u64 = 1;
@@ -65,7 +65,7 @@ pub(crate) fn read(value: &mut Reading<'_, impl BufRead>, version: u8) -> Result
     if version >= 4 {
         skip_producers(value.input)?;
     }
-    value.visit(Piece::Past { last_id, entries_added, max_deleted_id })
+    value.visit(Element::Past { last_id, entries_added, max_deleted_id })
 }
 
 /// The `entries-read` that later servers give a group of Redis 5 or 6, which has got `read_id` of a
@@ -124,7 +124,7 @@ fn entries(
             true => names.iter().zip(&own).map(|(name, text)| [&**name, &**text]).collect(),
             false => own.as_chunks().0.iter().map(|[name, text]| [&**name, &**text]).collect(),
         };
-        value.visit(Piece::Entry(id, &fields))?;
+        value.visit(Element::Entry(id, &fields))?;
     }
     require(!node.has_more()?, BAD_ENTRIES)
 }
@@ -134,11 +134,11 @@ fn group(
     version: u8,
     estimate: impl Fn(StreamId) -> Option<u64>,
 ) -> Result {
-    let name = value.element()?;
+    let group = &value.element()?;
     let last_id = id(value.input)?;
     let read = if version >= 2 { Some(value.input.number()?) } else { estimate(last_id) };
     let entries_read = read.filter(|read| read.cast_signed() >= 0);
-    value.visit(Piece::Group { name: &name, last_id, entries_read })?;
+    value.visit(Element::Group { name: group, last_id, entries_read })?;
     let mut pending = Vec::new();
     for _ in 0..value.input.number()? {
         let id = raw_id(value.input.array()?);
@@ -149,26 +149,30 @@ fn group(
         let name = value.element()?;
         let seen_ms = value.input.time()?.unwrap_or(0);
         let active_ms = if version >= 3 { value.input.time()? } else { Some(seen_ms) };
-        value.visit(Piece::Consumer { name: &name, seen_ms, active_ms })?;
-        (0..value.input.number()?).try_for_each(|_| own(value, &mut pending))?;
+        value.visit(Element::Consumer { group, name: &name, seen_ms, active_ms })?;
+        (0..value.input.number()?).try_for_each(|_| own(value, (group, &name), &mut pending))?;
     }
     // What `XNACK` has released has no owner. Redis shows an empty name in its place.
     if version >= 5
         && let released @ 1.. = value.input.number()?
     {
-        value.visit(Piece::Consumer { name: b"", seen_ms: 0, active_ms: None })?;
-        (0..released).try_for_each(|_| own(value, &mut pending))?;
+        value.visit(Element::Consumer { group, name: b"", seen_ms: 0, active_ms: None })?;
+        (0..released).try_for_each(|_| own(value, (group, b""), &mut pending))?;
     }
     require(pending.iter().all(|(_, delivery)| delivery.is_none()), BAD_PENDING)
 }
 
 /// Reads the id of an entry that is pending for the latest consumer.
-fn own(value: &mut Reading<'_, impl BufRead>, pending: &mut Unowned) -> Result {
+fn own(
+    value: &mut Reading<'_, impl BufRead>,
+    (group, consumer): (&[u8], &[u8]),
+    pending: &mut Unowned,
+) -> Result {
     let id = raw_id(value.input.array()?);
     let found = pending.binary_search_by_key(&id, |(id, _)| *id).ok();
     let delivery = found.and_then(|at| pending[at].1.take());
     let (delivered_ms, deliveries) = delivery.ok_or(Error::Damaged(BAD_PENDING))?;
-    value.visit(Piece::Pending { id, delivered_ms, deliveries })
+    value.visit(Element::Pending { group, consumer, id, delivered_ms, deliveries })
 }
 
 /// Skips what Redis 8.6 remembers for `XADD IDMP`, an option that the store lacks.

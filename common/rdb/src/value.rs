@@ -6,8 +6,8 @@ use crate::error::{Error, Result, require};
 use crate::input::{Input, Reading};
 use crate::packed::Packing::{Intset, Listpack, Ziplist};
 use crate::packed::{Node, Packing};
-use crate::piece::{Piece, ValueType, Visitor};
 use crate::stream;
+use crate::visitor::{Element, ValueType, Visitor};
 
 const BAD_SCORE: &str = "a score is no number";
 
@@ -141,7 +141,7 @@ fn row(value: &mut Reading<'_, impl BufRead>, row: Row, earliest_ms: Option<u64>
     let later_ms = if row == Row::RedisField { value.input.number()?.checked_sub(1) } else { None };
     let name = value.element()?;
     match row {
-        Row::Member => value.visit(Piece::Member(&name)),
+        Row::Member => value.visit(Element::Member(&name)),
         Row::TextScore => {
             let score = match value.input.byte()? {
                 253 => return Err(Error::Damaged(BAD_SCORE)),
@@ -149,12 +149,12 @@ fn row(value: &mut Reading<'_, impl BufRead>, row: Row, earliest_ms: Option<u64>
                 255 => f64::NEG_INFINITY,
                 length => score(&value.input.raw(length.into(), true)?.unwrap_or_default())?,
             };
-            value.visit(Piece::Scored(&name, score))
+            value.visit(Element::Scored(&name, score))
         }
         Row::BinaryScore => {
             let score = f64::from_le_bytes(value.input.array()?);
             require(!score.is_nan(), BAD_SCORE)?;
-            value.visit(Piece::Scored(&name, score))
+            value.visit(Element::Scored(&name, score))
         }
         Row::Field | Row::RedisField | Row::ValkeyField => {
             let content = value.element()?;
@@ -162,7 +162,7 @@ fn row(value: &mut Reading<'_, impl BufRead>, row: Row, earliest_ms: Option<u64>
                 Row::ValkeyField => value.input.time()?,
                 _ => later_ms.map(|ms| ms.saturating_add(earliest_ms.unwrap_or(0))),
             };
-            value.visit(Piece::Field(&name, &content, expires_ms))
+            value.visit(Element::Field(&name, &content, expires_ms))
         }
     }
 }
@@ -173,14 +173,18 @@ fn node(value: &mut Reading<'_, impl BufRead>, packing: Packing, row: Row) -> Re
     while node.has_more()? {
         let name = node.text()?;
         match row {
-            Row::Member => value.visit(Piece::Member(&name)),
+            Row::Member => value.visit(Element::Member(&name)),
             Row::TextScore | Row::BinaryScore => {
-                value.visit(Piece::Scored(&name, score(&node.text()?)?))
+                value.visit(Element::Scored(&name, score(&node.text()?)?))
             }
-            Row::Field => value.visit(Piece::Field(&name, &node.text()?, None)),
+            Row::Field => value.visit(Element::Field(&name, &node.text()?, None)),
             Row::RedisField | Row::ValkeyField => {
                 let content = node.text()?;
-                value.visit(Piece::Field(&name, &content, Some(node.count()?).filter(|ms| *ms > 0)))
+                value.visit(Element::Field(
+                    &name,
+                    &content,
+                    Some(node.count()?).filter(|ms| *ms > 0),
+                ))
             }
         }?;
     }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use model::rdb::{Error, Piece, Snapshot};
+use model::rdb::{Element, Error, Snapshot};
 
 use super::payloads::{ask_with, bulk, sealed};
 use super::{Original, VALKEY, emptied, migrate, play};
@@ -49,7 +49,7 @@ fn a_pass_that_skips_values_finds_all_damage_that_would_end_a_copy() {
     let read = |file: &[u8], limit| {
         let mut snapshot = Snapshot::open(file)?;
         while snapshot.section()?.is_some() {
-            snapshot.value(limit, &mut |_: Piece<'_>| Ok(()))?;
+            snapshot.value(limit, &mut |_: Element<'_>| Ok(()))?;
         }
         Ok::<_, Error>(())
     };

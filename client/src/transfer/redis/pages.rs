@@ -13,7 +13,7 @@ use super::replies::{self, MAX_PAGE_BYTES, elements, values};
 use super::report::Reason;
 use crate::error::Error;
 use crate::transfer::digest::{CLOCK_SKEW_MS, Digest};
-use crate::transfer::element::Element;
+use crate::transfer::element::DumpedElement;
 use crate::transfer::listing::Known;
 use crate::transfer::record::Contents;
 use crate::transfer::text::Text;
@@ -173,9 +173,9 @@ impl<'p, 'a> Pass<'p, 'a> {
     }
 
     /// Returns whether the elements are a full page, after which there may be another.
-    fn add(&mut self, elements: Vec<Element>) -> Result<bool, Stop> {
+    fn add(&mut self, elements: Vec<DumpedElement>) -> Result<bool, Stop> {
         let limit = self.pages.limit;
-        if elements.iter().flat_map(Element::texts).any(|text| text.len() > limit) {
+        if elements.iter().flat_map(DumpedElement::texts).any(|text| text.len() > limit) {
             return Err(Stop::Left(Reason::TooLarge(limit)));
         }
         let is_full = elements.len() >= self.count;
@@ -239,7 +239,7 @@ impl<'p, 'a> Pass<'p, 'a> {
         }
     }
 
-    async fn add_expiries(&mut self, fields: &mut Vec<Element>) -> Result<(), Stop> {
+    async fn add_expiries(&mut self, fields: &mut Vec<DumpedElement>) -> Result<(), Stop> {
         if fields.is_empty() {
             return Ok(());
         }
@@ -248,7 +248,7 @@ impl<'p, 'a> Pass<'p, 'a> {
         words.extend(fields.iter().map(|field| &field.texts()[0][..]));
         let mut times = self.ask("HPEXPIRETIME", &words).await?.into_iter();
         fields.retain_mut(|field| match (field, times.next()) {
-            (Element::Field(.., expires_ms), Some(Reply::Integer(at_ms @ -1..))) => {
+            (DumpedElement::Field(.., expires_ms), Some(Reply::Integer(at_ms @ -1..))) => {
                 *expires_ms = at_ms.try_into().ok();
                 true
             }
@@ -277,7 +277,7 @@ impl<'p, 'a> Pass<'p, 'a> {
         self.add(vec![stream.past]).map(drop)
     }
 
-    async fn pending(&mut self, group: &Text, from: &[u8]) -> Result<Vec<Element>, Stop> {
+    async fn pending(&mut self, group: &Text, from: &[u8]) -> Result<Vec<DumpedElement>, Stop> {
         let count = self.count.to_string();
         let all = self.ask("XPENDING", &[group, from, b"+", count.as_bytes()]).await?;
         let now_ms = unix_ms();
@@ -286,7 +286,7 @@ impl<'p, 'a> Pass<'p, 'a> {
     }
 
     /// Adds a page of elements with ids. Returns the id at which the next page begins, if any.
-    fn add_until(&mut self, page: Vec<Element>) -> Result<Option<Vec<u8>>, Stop> {
+    fn add_until(&mut self, page: Vec<DumpedElement>) -> Result<Option<Vec<u8>>, Stop> {
         let after = |id: &str| {
             let (ms, sequence) = id.split_once('-')?;
             let next =
@@ -294,8 +294,8 @@ impl<'p, 'a> Pass<'p, 'a> {
             Some(next.to_string().into_bytes())
         };
         let next = match page.last() {
-            Some(Element::Entry(entry)) => after(&entry.id),
-            Some(Element::Pending(pending)) => after(&pending.id),
+            Some(DumpedElement::Entry(entry)) => after(&entry.id),
+            Some(DumpedElement::Pending(pending)) => after(&pending.id),
             _ => None,
         };
         let is_full = self.add(page)?;

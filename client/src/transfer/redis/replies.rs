@@ -5,7 +5,7 @@ use model::operation::ItemType;
 use model::rdb::estimate_entries_read;
 
 use super::link::{Reply, SourceError};
-use crate::transfer::element::{Consumer, Element, Group, Past, Pending, StreamEntry};
+use crate::transfer::element::{Consumer, DumpedElement, Group, Past, Pending, StreamEntry};
 use crate::transfer::text::{Pairs, Text};
 
 /// Most bytes of a page of keys or elements, or of the reply to `INFO`.
@@ -29,32 +29,32 @@ pub(super) fn values(parts: Vec<Reply>, command: &str) -> Result<Vec<Vec<u8>>, S
 }
 
 /// The elements of a collection that is no stream, from the values of a reply.
-pub(super) fn elements(item_type: ItemType, values: Vec<Vec<u8>>) -> Vec<Element> {
+pub(super) fn elements(item_type: ItemType, values: Vec<Vec<u8>>) -> Vec<DumpedElement> {
     let texts = values.into_iter().map(Text);
     let pair = |(first, second): (Text, Text)| match item_type {
-        ItemType::Hash => Element::Field(first, second, None),
-        _ => Element::Scored(first, String::from_utf8_lossy(&second).into_owned()),
+        ItemType::Hash => DumpedElement::Field(first, second, None),
+        _ => DumpedElement::Scored(first, String::from_utf8_lossy(&second).into_owned()),
     };
     match item_type {
         ItemType::Hash | ItemType::SortedSet => Pairs::of(texts).0.into_iter().map(pair).collect(),
-        _ => texts.map(Element::Member).collect(),
+        _ => texts.map(DumpedElement::Member).collect(),
     }
 }
 
 /// The reply to `XINFO STREAM FULL`.
 pub(super) struct StreamInfo {
     /// The first ones.
-    pub(super) entries: Vec<Element>,
+    pub(super) entries: Vec<DumpedElement>,
     pub(super) groups: Vec<GroupInfo>,
-    pub(super) past: Element,
+    pub(super) past: DumpedElement,
 }
 
 pub(super) struct GroupInfo {
     pub(super) name: Text,
     /// The group itself, then its consumers.
-    pub(super) with_consumers: Vec<Element>,
+    pub(super) with_consumers: Vec<DumpedElement>,
     /// The first ones.
-    pub(super) pending: Vec<Element>,
+    pub(super) pending: Vec<DumpedElement>,
 }
 
 /// `None`, here and below, if the reply has another form. Before Redis 7, the counters are missing.
@@ -70,7 +70,7 @@ pub(super) fn stream(info: &[Reply]) -> Option<StreamInfo> {
             .iter()
             .map(|it| group(it, info))
             .collect::<Option<_>>()?,
-        past: Element::Past(past),
+        past: DumpedElement::Past(past),
     })
 }
 
@@ -96,14 +96,14 @@ fn entries_read(group: &[Reply], stream: &[Reply]) -> Option<u64> {
 fn group(info: &Reply, stream: &[Reply]) -> Option<GroupInfo> {
     let info = parts(info)?;
     let name = text(named(info, "name")?)?;
-    let mut with_consumers = vec![Element::Group(Group {
+    let mut with_consumers = vec![DumpedElement::Group(Group {
         name: name.clone(),
         last_id: word(named(info, "last-delivered-id")?)?,
         entries_read: entries_read(info, stream),
     })];
     for consumer in parts(named(info, "consumers")?)? {
         let consumer = parts(consumer)?;
-        with_consumers.push(Element::Consumer(Consumer {
+        with_consumers.push(DumpedElement::Consumer(Consumer {
             group: name.clone(),
             name: text(named(consumer, "name")?)?,
             seen_ms: named(consumer, "seen-time").and_then(number),
@@ -114,11 +114,11 @@ fn group(info: &Reply, stream: &[Reply]) -> Option<GroupInfo> {
     Some(GroupInfo { name, with_consumers, pending })
 }
 
-pub(super) fn entries(all: &[Reply]) -> Option<Vec<Element>> {
+pub(super) fn entries(all: &[Reply]) -> Option<Vec<DumpedElement>> {
     let entry = |entry| {
         let [id, fields] = parts(entry)? else { return None };
         let fields = Pairs::of(parts(fields)?.iter().map(text).collect::<Option<Vec<_>>>()?);
-        Some(Element::Entry(StreamEntry { id: word(id)?, fields }))
+        Some(DumpedElement::Entry(StreamEntry { id: word(id)?, fields }))
     };
     all.iter().map(entry).collect()
 }
@@ -128,10 +128,10 @@ pub(super) fn pending(
     group: &Text,
     all: &[Reply],
     unix_ms: impl Fn(u64) -> u64,
-) -> Option<Vec<Element>> {
+) -> Option<Vec<DumpedElement>> {
     let pending = |pending| {
         let [id, consumer, time, deliveries] = parts(pending)? else { return None };
-        Some(Element::Pending(Pending {
+        Some(DumpedElement::Pending(Pending {
             group: group.clone(),
             id: word(id)?,
             consumer: text(consumer)?,

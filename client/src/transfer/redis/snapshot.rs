@@ -6,7 +6,7 @@ use std::io::{BufReader, Seek};
 use model::commands::double_text;
 use model::limits::{MAX_LONG_KEY_BYTES, MAX_SCRIPTS_BYTES};
 use model::operation::{DATABASES, ItemType};
-use model::rdb::{self, Key, Piece, Section, Snapshot, ValueType};
+use model::rdb::{self, Element, Key, Section, Snapshot, ValueType};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
@@ -17,7 +17,7 @@ use super::report::{CopyError, Left, Reason, Report};
 use super::target::Limit;
 use crate::api::cluster::Cluster;
 use crate::error::Error;
-use crate::transfer::element::{Consumer, Element, Group, Past, Pending, StreamEntry};
+use crate::transfer::element::{Consumer, DumpedElement, Group, Past, Pending, StreamEntry};
 use crate::transfer::record::{Contents, Extended};
 use crate::transfer::text::{Pairs, Text};
 use crate::transfer::whole::{Gathered, Outlet, Purpose, STRING_PART_BYTES, Whole};
@@ -211,14 +211,14 @@ impl Loader {
         let Some((item_type, head)) = self.head(key, left) else { return Ok(None) };
         let limit = self.limit.bytes(item_type);
         let mut gathered = Gathered::new(item_type, purpose);
-        let mut pieces = Pieces::new(self.expiry_here);
+
         let mut spooled = Ok(());
-        let fits = sections.0.value(limit, &mut |piece: Piece<'_>| {
-            spooled = match piece {
-                Piece::Member(value) if item_type == ItemType::String => value
+        let fits = sections.0.value(limit, &mut |element: Element<'_>| {
+            spooled = match element {
+                Element::Member(value) if item_type == ItemType::String => value
                     .chunks(STRING_PART_BYTES)
                     .try_for_each(|part| gathered.add(Contents::String(part.into()))),
-                piece => gathered.push(pieces.element(piece)),
+                element => gathered.push(DumpedElement::of(element, self.expiry_here)),
             };
             if spooled.is_ok() { Ok(()) } else { Err(rdb::Error::Stopped) }
         });
@@ -255,69 +255,5 @@ impl Loader {
         }
         let expires_ms = key.expires_ms.map(self.expiry_here);
         Some((item_type, Extended { expires_ms, ..Extended::new(db, key.name?) }))
-    }
-}
-
-// Turns the pieces of a value in RDB into elements.
-
-pub(super) struct Pieces {
-    /// What the cluster gets in place of an expiry.
-    expiry_here: fn(u64) -> u64,
-    /// The latest ones.
-    group: Text,
-    consumer: Text,
-}
-
-fn text(bytes: &[u8]) -> Text {
-    Text(bytes.to_vec())
-}
-
-impl Pieces {
-    pub(super) fn new(expiry_here: fn(u64) -> u64) -> Self {
-        Pieces { expiry_here, group: text(b""), consumer: text(b"") }
-    }
-
-    pub(super) fn element(&mut self, piece: Piece<'_>) -> Element {
-        match piece {
-            Piece::Member(member) => Element::Member(text(member)),
-            Piece::Scored(member, score) => Element::Scored(text(member), double_text(score)),
-            Piece::Field(name, value, expires_ms) => {
-                Element::Field(text(name), text(value), expires_ms.map(self.expiry_here))
-            }
-            Piece::Entry(id, fields) => Element::Entry(StreamEntry {
-                id: id.to_string(),
-                fields: Pairs::of(fields.as_flattened().iter().copied().map(text)),
-            }),
-            Piece::Group { name, last_id, entries_read } => {
-                self.group = text(name);
-                Element::Group(Group {
-                    name: text(name),
-                    last_id: last_id.to_string(),
-                    entries_read,
-                })
-            }
-            Piece::Consumer { name, seen_ms, active_ms } => {
-                self.consumer = text(name);
-                let group = self.group.clone();
-                Element::Consumer(Consumer {
-                    group,
-                    name: text(name),
-                    seen_ms: Some(seen_ms),
-                    active_ms,
-                })
-            }
-            Piece::Pending { id, delivered_ms, deliveries } => Element::Pending(Pending {
-                group: self.group.clone(),
-                id: id.to_string(),
-                consumer: self.consumer.clone(),
-                delivered_ms: Some(delivered_ms),
-                deliveries,
-            }),
-            Piece::Past { last_id, entries_added, max_deleted_id } => Element::Past(Past {
-                last_id: last_id.to_string(),
-                entries_added: Some(entries_added),
-                max_deleted_id: Some(max_deleted_id.to_string()),
-            }),
-        }
     }
 }

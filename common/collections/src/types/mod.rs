@@ -1,6 +1,7 @@
 //! The types of collections. Each file says what the entries of its type are, in both forms. That is
 //! a part of the format of logs and checkpoints.
 
+mod element;
 mod hash;
 mod hashed;
 mod list;
@@ -11,6 +12,7 @@ mod string;
 
 use crate::collection::Collection;
 
+pub use element::Element;
 pub use hash::{FieldDeadlines, Hash, HashBuilder};
 pub use list::{End, List};
 pub use set::Set;

@@ -4,7 +4,7 @@
 //! But each expiry is [held](held_ms), and newer forms become those of format 4 where it has any. A
 //! Redis sends a command only if it had an effect, so a condition on the whole command can be dropped.
 
-use rdb::{Payload, Piece, ValueType};
+use rdb::{Element, Payload, ValueType};
 
 use super::{Spec, held_ms, integer};
 use crate::limits::MAX_ELEMENT_BYTES;
@@ -226,8 +226,8 @@ fn restore(key: &[u8], bytes: &[u8]) -> Option<Vec<Words>> {
     let mut commands = vec![join(&[b"restore", key, b"0", bytes, b"replace"], &[])];
     let payload = Payload::open(bytes)?;
     if payload.value_type().ok()? == ValueType::Hash {
-        let read = payload.value(MAX_ELEMENT_BYTES, &mut |piece: Piece<'_>| {
-            if let Piece::Field(name, value, Some(at_ms)) = piece {
+        let read = payload.value(MAX_ELEMENT_BYTES, &mut |element: Element<'_>| {
+            if let Element::Field(name, value, Some(at_ms)) = element {
                 let lifetime = join(&[b"pxat", held_ms(at_ms).to_string().as_bytes()], &[]);
                 commands.extend(set_fields(key, &join(&[name, value], &[]), &lifetime));
             }

@@ -48,6 +48,7 @@ mod item;
 mod message;
 mod meta;
 mod outcome;
+mod pager;
 mod refresh;
 mod session;
 mod store;
@@ -76,6 +77,7 @@ pub use item::{
 pub use message::{Audience, Message, Messages, Omission, TopicKind};
 pub use meta::{Meta, Plain, Terms};
 pub use outcome::Outcome;
+pub use pager::{PageCursor, PageSink, read_page};
 pub use refresh::Refresh;
 pub use session::OpenSession;
 pub use store::{Store, StoreVerb};

@@ -7,7 +7,7 @@ use collections::Collection;
 use collections::types::{
     Consumer, End, Group, Hash, HashBuilder, List, Set, SortedSet, Stream, StreamId, Type,
 };
-use rdb::{Error, Key, Payload, Piece, Snapshot, Value, ValueType, Visitor};
+use rdb::{Element, Error, Key, Payload, Snapshot, Value, ValueType, Visitor};
 
 use crate::commands::arguments::{is, number};
 use crate::commands::draft::{Answer, BYTES_PER_ITEM, Draft, Item, Reply, longer_than};
@@ -136,12 +136,12 @@ fn options(mut words: &[Bytes]) -> Result<(bool, Unit), Reply> {
 
 // Makes an item of a payload, which anybody may have written.
 //
-// A first pass checks the form and counts the size, and keeps nothing. The second adds each piece
+// A first pass checks the form and counts the size, and keeps nothing. The second adds each element
 // by the methods that other commands use, so no byte of the payload becomes a structure of ours.
 
 const BAD_FORMAT: Reply = Reply::fixed_error("ERR Bad data format");
 
-/// What a piece takes in a collection besides its texts, about.
+/// What an element takes in a collection besides its texts, about.
 const PIECE_BYTES: usize = 16;
 
 /// The item without an expiry. `None` for a hash whose fields have all expired.
@@ -158,7 +158,8 @@ fn item_of(draft: &mut Draft<'_>, payload: Payload<'_>) -> Result<Option<Item>, 
         Ok(true) if !is_empty => {}
         Ok(true) | Err(_) => return Err(BAD_FORMAT),
     }
-    let mut add = |piece: Piece<'_>| value.add(draft, piece).then_some(()).ok_or(Error::Stopped);
+    let mut add =
+        |element: Element<'_>| value.add(draft, element).then_some(()).ok_or(Error::Stopped);
     payload.value(limit, &mut add).map_err(|_| BAD_FORMAT)?;
     Ok(value.into_item())
 }
@@ -183,11 +184,11 @@ pub(crate) fn load_key(
     let name = Bytes::copy_from_slice(key.name.as_ref().ok_or("its name is too long")?);
     let mut value = Restored::empty(&key.value_type)?;
     let limit = value.limit(draft);
-    let mut add = |mut piece: Piece<'_>| {
-        if let Piece::Field(_, _, Some(ms)) = &mut piece {
+    let mut add = |mut element: Element<'_>| {
+        if let Element::Field(_, _, Some(ms)) = &mut element {
             *ms = hold(*ms);
         }
-        value.add(draft, piece).then_some(()).ok_or(Error::Damaged("an element comes twice"))
+        value.add(draft, element).then_some(()).ok_or(Error::Damaged("an element comes twice"))
     };
     if !snapshot.value(limit, &mut add).map_err(|error| error.to_string())? {
         return Err(format!("an element has more than {limit} bytes"));
@@ -206,16 +207,16 @@ struct Measure<'d, 'a> {
 }
 
 impl Visitor for Measure<'_, '_> {
-    fn piece(&mut self, piece: Piece<'_>) -> Result<(), Error> {
+    fn element(&mut self, element: Element<'_>) -> Result<(), Error> {
         let mut bytes = PIECE_BYTES;
-        piece.for_each_text(|text| bytes += 2 + text.len());
+        element.for_each_text(|text| bytes += 2 + text.len());
         self.bytes += bytes;
         let fits = self.bytes <= self.draft.budget().effects_bytes;
         let work_bytes = if fits { 4 * BYTES_PER_ITEM + 2 * bytes } else { usize::MAX / 4 };
         self.draft.spend(work_bytes).map_err(|_| Error::Stopped)
     }
 
-    /// Deleted entries of a stream take time, too, although they are no pieces.
+    /// Deleted entries of a stream take time, too, although they are no elements.
     fn expanding(&mut self, bytes: usize) -> Result<(), Error> {
         self.draft.spend(32 * bytes).map_err(|_| Error::Stopped)
     }
@@ -243,7 +244,7 @@ impl Restored {
         })
     }
 
-    /// The most bytes of one of its pieces.
+    /// The most bytes of one of its elements.
     fn limit(&self, draft: &Draft<'_>) -> usize {
         if matches!(self, Restored::String(_)) {
             draft.max_string_bytes()
@@ -253,17 +254,17 @@ impl Restored {
     }
 
     /// Returns `false` if it has that member or name already.
-    fn add(&mut self, draft: &Draft<'_>, piece: Piece<'_>) -> bool {
-        match (self, piece) {
-            (Restored::String(value), Piece::Member(bytes)) => {
+    fn add(&mut self, draft: &Draft<'_>, element: Element<'_>) -> bool {
+        match (self, element) {
+            (Restored::String(value), Element::Member(bytes)) => {
                 *value = Bytes::copy_from_slice(bytes)
             }
-            (Restored::List(list), Piece::Member(element)) => list.push(End::Right, &[element]),
-            (Restored::Set(set), Piece::Member(member)) => return set.insert(member),
-            (Restored::SortedSet(set), Piece::Scored(member, score)) => {
+            (Restored::List(list), Element::Member(element)) => list.push(End::Right, &[element]),
+            (Restored::Set(set), Element::Member(member)) => return set.insert(member),
+            (Restored::SortedSet(set), Element::Scored(member, score)) => {
                 return set.insert(member, score).is_none();
             }
-            (Restored::Hash(hash), Piece::Field(name, value, expires_ms)) => {
+            (Restored::Hash(hash), Element::Field(name, value, expires_ms)) => {
                 match expires_ms.map(|ms| ms.min(LATEST_MS.cast_unsigned()).cast_signed()) {
                     Some(last_ms) if last_ms <= draft.now_ms() => {}
                     _ if !hash.insert(name, value) => return false,
@@ -274,7 +275,7 @@ impl Restored {
                 }
             }
             (Restored::Stream(stream), _) => {
-                return stream.add(piece, draft.now_ms().cast_unsigned());
+                return stream.add(element, draft.now_ms().cast_unsigned());
             }
             _ => return false,
         }
@@ -306,15 +307,17 @@ struct StreamSoFar {
 
 impl StreamSoFar {
     /// As [`Restored::add`]. No time is left in the future.
-    fn add(&mut self, piece: Piece<'_>, now_ms: u64) -> bool {
+    fn add(&mut self, element: Element<'_>, now_ms: u64) -> bool {
         let stream = &mut self.stream;
-        match (piece, &self.group, &self.consumer) {
-            (Piece::Entry(id, fields), ..) => stream.add(id, fields),
-            (Piece::Group { name, last_id, entries_read }, ..) if stream.group(name).is_none() => {
+        match (element, &self.group, &self.consumer) {
+            (Element::Entry(id, fields), ..) => stream.add(id, fields),
+            (Element::Group { name, last_id, entries_read }, ..)
+                if stream.group(name).is_none() =>
+            {
                 stream.add_group(name, last_id, entries_read);
                 self.group = stream.group(name);
             }
-            (Piece::Consumer { name, seen_ms, active_ms }, Some(group), _)
+            (Element::Consumer { name, seen_ms, active_ms, .. }, Some(group), _)
                 if stream.consumer(group, name).is_none() =>
             {
                 let mut consumer = stream.see_consumer(group, name, seen_ms.min(now_ms));
@@ -322,11 +325,15 @@ impl StreamSoFar {
                 stream.store_consumer(group, name, &consumer);
                 self.consumer = Some(consumer);
             }
-            (Piece::Pending { id, delivered_ms, deliveries }, Some(group), Some(consumer)) => {
+            (
+                Element::Pending { id, delivered_ms, deliveries, .. },
+                Some(group),
+                Some(consumer),
+            ) => {
                 let pending = consumer.pending(id, delivered_ms.min(now_ms), deliveries);
                 stream.store_pending(group, &pending);
             }
-            (Piece::Past { last_id, entries_added, max_deleted_id }, ..) => {
+            (Element::Past { last_id, entries_added, max_deleted_id }, ..) => {
                 stream.set_past(last_id, entries_added, max_deleted_id);
             }
             _ => return false,

@@ -4,48 +4,23 @@
 //! read by itself, so it lacks what only the rest of a tree tells, such as a consumer's group.
 
 use model::collections::types::{
-    Consumer, FieldDeadlines, Group, Hash, List, Pending, Set, SortedSet, Stream, StreamEntry,
-    StreamId, StreamPart, Type,
+    Consumer, Element, FieldDeadlines, Group, Hash, List, Pending, Set, SortedSet, Stream,
+    StreamEntry, StreamId, StreamPart, Type,
 };
 use model::collections::{Collection, Entries, Entry, Splice};
-use model::operation::{ItemType, Stamp};
+use model::operation::{ItemType, PageCursor, Stamp, read_page};
 use model::transaction::{Base, Spliced};
 
 /// Something that a collection has. Deadlines are Unix milliseconds.
-pub(super) enum Element<'a> {
-    /// An element of a list, or a chunk of a string.
-    Value(&'a [u8]),
-    /// A member of a set, or of a sorted set.
-    Member {
-        member: &'a [u8],
-        score: Option<f64>,
-    },
-    Field {
-        name: &'a [u8],
-        value: &'a [u8],
-        deadline_ms: Option<u64>,
-    },
+#[derive(Clone, Copy)]
+pub(super) enum Printed<'a> {
+    /// An element of a collection of this type. The log does not tell the group of a consumer, or whose a
+    /// pending entry is.
+    Element { element: Element<'a>, item_type: ItemType, has_owners: bool },
     /// The log has a field's deadline apart from the field.
-    Deadline {
-        name: &'a [u8],
-        deadline_ms: u64,
-    },
-    Entry(StreamEntry<'a>),
-    LastId(StreamId),
-    Group {
-        name: &'a [u8],
-        group: Group,
-    },
-    Consumer {
-        name: &'a [u8],
-        group: Option<&'a [u8]>,
-        consumer: Consumer,
-    },
-    /// `owner` has the names of the group and the consumer.
-    Pending {
-        owner: Option<(&'a [u8], &'a [u8])>,
-        pending: Pending,
-    },
+    Deadline { name: &'a [u8], deadline_ms: u64 },
+    /// The values of a stream's entry whose names are elsewhere in its tree.
+    PackedEntry { id: StreamId, values: &'a [u8] },
 }
 
 /// Some elements of one type.
@@ -70,91 +45,95 @@ impl Elements<'_> {
         Elements { item_type, stamp, source: Source::Whole(collection) }
     }
 
-    pub(super) fn each<E>(&self, visit: impl FnMut(Element<'_>) -> Result<(), E>) -> Result<(), E> {
+    pub(super) fn each<E>(
+        &self,
+        mut visit: impl FnMut(Printed<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
         match &self.source {
-            Source::Whole(collection) => self.each_of_whole(collection.clone(), visit),
-            Source::Inserted { entries, common_names } => {
-                entries.filter_map(|entry| self.in_tree(entry, common_names)).try_for_each(visit)
-            }
+            Source::Whole(collection) => self.each_of_whole(collection, visit),
+            Source::Inserted { entries, common_names } => { *entries }.try_for_each(|entry| {
+                self.in_tree(entry, common_names, &mut visit).unwrap_or(Ok(()))
+            }),
         }
     }
 
     fn each_of_whole<E>(
         &self,
-        all: Collection,
-        mut visit: impl FnMut(Element<'_>) -> Result<(), E>,
+        all: &Collection,
+        mut visit: impl FnMut(Printed<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        match self.item_type {
-            ItemType::String => Ok(()),
-            ItemType::List => {
-                List::of(all).range(0..usize::MAX).map(Element::Value).try_for_each(visit)
+        let Elements { item_type, stamp, .. } = *self;
+        let mut visit =
+            |element: Element<'_>| visit(Printed::Element { element, item_type, has_owners: true });
+        // A stream's last id is printed before its groups.
+        let mut past = (item_type == ItemType::Stream).then(|| Stream::of(all.clone())).map(|it| {
+            Element::Past {
+                last_id: it.last_id(),
+                entries_added: it.entries_added(),
+                max_deleted_id: it.max_deleted_id(),
             }
-            ItemType::Set => Set::of(all)
-                .members()
-                .try_for_each(|member| visit(Element::Member { member, score: None })),
-            ItemType::SortedSet => SortedSet::of(all).members().try_for_each(|(member, score)| {
-                visit(Element::Member { member, score: Some(score) })
-            }),
-            ItemType::Hash => {
-                let mut hash = Hash::of(all);
-                hash.hide_expired(self.stamp.clock_ms);
-                hash.fields().try_for_each(|(name, value)| {
-                    let deadline_ms =
-                        hash.deadline_ms(name).map(|ms| self.stamp.deadline_in_unix_ms(ms));
-                    visit(Element::Field { name, value, deadline_ms })
-                })
+        });
+        let mut sink = |element: Element<'_>| match element {
+            Element::Field(name, value, ms) => {
+                visit(Element::Field(name, value, ms.map(|ms| stamp.deadline_in_unix_ms(ms))))
             }
-            ItemType::Stream => each_of_stream(&Stream::of(all), visit),
-        }
+            Element::Group { .. } => {
+                past.take().into_iter().chain([element]).try_for_each(&mut visit)
+            }
+            Element::Past { .. } => past.take().map_or(Ok(()), &mut visit),
+            _ => visit(element),
+        };
+        read_page((item_type, all.clone()), stamp.clock_ms, PageCursor::default(), &mut sink)
+            .map(drop)
     }
 
-    /// `None` for an entry of an index.
-    fn in_tree<'e>(&self, entry: Entry<'e>, common_names: &'e [u8]) -> Option<Element<'e>> {
-        Some(match self.item_type {
-            ItemType::String | ItemType::List => Element::Value(entry.value),
-            ItemType::Set => Element::Member { member: Set::member_in(entry), score: None },
+    /// Visits what one entry of a tree stands for. `None` for an entry of an index.
+    fn in_tree<T>(
+        &self,
+        entry: Entry<'_>,
+        common_names: &[u8],
+        visit: impl FnOnce(Printed<'_>) -> T,
+    ) -> Option<T> {
+        let fields: Vec<[&[u8]; 2]>;
+        let element = match self.item_type {
+            ItemType::String | ItemType::List => Element::Member(entry.value),
+            ItemType::Set => Element::Member(Set::member_in(entry)),
             ItemType::SortedSet => {
                 let (member, score) = SortedSet::member_in(entry)?;
-                Element::Member { member, score: Some(score) }
+                Element::Scored(member, score)
             }
             ItemType::Hash => match Hash::field_in(entry) {
-                Some((name, value)) => Element::Field { name, value, deadline_ms: None },
+                Some((name, value)) => Element::Field(name, value, None),
                 None => {
                     let (name, ms) = FieldDeadlines::deadline_in(entry)?;
-                    Element::Deadline { name, deadline_ms: self.stamp.deadline_in_unix_ms(ms) }
+                    return Some(visit(Printed::Deadline {
+                        name,
+                        deadline_ms: self.stamp.deadline_in_unix_ms(ms),
+                    }));
                 }
             },
             ItemType::Stream => match StreamPart::of(entry, common_names)? {
                 StreamPart::CommonNames(_) => return None,
-                StreamPart::Entry(entry) => Element::Entry(entry),
-                StreamPart::Group(name, group) => Element::Group { name, group },
-                StreamPart::Consumer(name, consumer) => {
-                    Element::Consumer { name, group: None, consumer }
+                StreamPart::Entry(entry) => {
+                    if let Some(values) = entry.values_without_names() {
+                        return Some(visit(Printed::PackedEntry { id: entry.id, values }));
+                    }
+                    fields = entry.fields().map(<[_; 2]>::from).collect();
+                    Element::Entry(entry.id, &fields)
                 }
-                StreamPart::Pending(pending) => Element::Pending { owner: None, pending },
+                StreamPart::Group(name, Group { last_id, entries_read, .. }) => {
+                    Element::Group { name, last_id, entries_read }
+                }
+                StreamPart::Consumer(name, Consumer { seen_ms, active_ms, .. }) => {
+                    Element::Consumer { group: &[], name, seen_ms, active_ms }
+                }
+                StreamPart::Pending(Pending { id, delivered_ms, deliveries, .. }) => {
+                    Element::Pending { group: &[], consumer: &[], id, delivered_ms, deliveries }
+                }
             },
-        })
+        };
+        Some(visit(Printed::Element { element, item_type: self.item_type, has_owners: false }))
     }
-}
-
-fn each_of_stream<E>(
-    stream: &Stream,
-    mut visit: impl FnMut(Element<'_>) -> Result<(), E>,
-) -> Result<(), E> {
-    let all = StreamId::MIN..=StreamId::MAX;
-    stream.range(all.clone()).map(Element::Entry).try_for_each(&mut visit)?;
-    visit(Element::LastId(stream.last_id()))?;
-    for (group_name, group) in stream.groups() {
-        visit(Element::Group { name: group_name, group })?;
-        for (name, consumer) in stream.consumers(&group) {
-            visit(Element::Consumer { name, group: Some(group_name), consumer })?;
-        }
-        for pending in stream.pending_range(&group, None, all.clone()) {
-            let owner = Some((group_name, stream.owner(&group, &pending)));
-            visit(Element::Pending { owner, pending })?;
-        }
-    }
-    Ok(())
 }
 
 /// A change of a large collection.

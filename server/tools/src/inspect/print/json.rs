@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 
+use model::collections::types::Element;
 use model::commands::double_text;
 use model::operation::{
     DATABASES, Description, ItemType, Operation, Stamp, any_packed_keys, deadline_ms,
@@ -18,7 +19,7 @@ use storage::replay::command;
 use super::elements::{Elements, ShownSplice, TreeEdits};
 use super::escapes::hex_text;
 use super::{PrintError, changes_nothing};
-use crate::inspect::print::elements::Element;
+use crate::inspect::print::elements::Printed;
 
 /// A line. Fields that an entry does not have are left out.
 #[derive(Serialize, Default)]
@@ -403,7 +404,7 @@ impl Serialize for ShownSplice<'_> {
     }
 }
 
-impl Serialize for Element<'_> {
+impl Serialize for Printed<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut object = Object(serializer.serialize_map(None)?);
         object.element(self)?;
@@ -414,57 +415,73 @@ impl Serialize for Element<'_> {
 struct Object<M>(M);
 
 impl<M: SerializeMap> Object<M> {
-    fn element(&mut self, element: &Element<'_>) -> Result<(), M::Error> {
-        match *element {
-            Element::Value(value) => self.bytes("value", value),
-            Element::Member { member, score } => {
+    fn element(&mut self, printed: &Printed<'_>) -> Result<(), M::Error> {
+        let (element, item_type, has_owners) = match *printed {
+            Printed::Element { element, item_type, has_owners } => (element, item_type, has_owners),
+            Printed::Deadline { name, deadline_ms } => {
+                self.bytes("name", name)?;
+                return self.put("deadline_ms", deadline_ms);
+            }
+            Printed::PackedEntry { id, values } => {
+                self.put("kind", "entry")?;
+                self.put("id", id.to_string())?;
+                return self.bytes("packed", values);
+            }
+        };
+        match element {
+            Element::Member(member) if item_type == ItemType::Set => self.bytes("member", member),
+            Element::Member(value) => self.bytes("value", value),
+            Element::Scored(member, score) => {
                 self.bytes("member", member)?;
                 // A string, because JSON's numbers have no infinity.
-                self.maybe("score", score.map(double_text))
+                self.put("score", double_text(score))
             }
-            Element::Field { name, value, deadline_ms } => {
+            Element::Field(name, value, deadline_ms) => {
                 self.bytes("name", name)?;
                 self.bytes("value", value)?;
                 self.maybe("deadline_ms", deadline_ms)
             }
-            Element::Deadline { name, deadline_ms } => {
-                self.bytes("name", name)?;
-                self.put("deadline_ms", deadline_ms)
-            }
-            Element::Entry(entry) => {
+
+            Element::Entry(id, fields) => {
                 self.put("kind", "entry")?;
-                self.put("id", entry.id.to_string())?;
-                let field = |(name, value)| Element::Field { name, value, deadline_ms: None };
-                match entry.values_without_names() {
-                    Some(values) => self.bytes("packed", values),
-                    None => self.put("fields", Vec::from_iter(entry.fields().map(field))),
-                }
+                self.put("id", id.to_string())?;
+                let fields = fields.iter().map(|[name, value]| Element::Field(name, value, None));
+                self.put(
+                    "fields",
+                    Vec::from_iter(fields.map(|element| Printed::Element {
+                        element,
+                        item_type,
+                        has_owners,
+                    })),
+                )
             }
-            Element::LastId(id) => {
+            Element::Past { last_id: id, .. } => {
                 self.put("kind", "last-id")?;
                 self.put("id", id.to_string())
             }
-            Element::Group { name, group } => {
+            Element::Group { name, last_id, entries_read } => {
                 self.put("kind", "group")?;
                 self.bytes("name", name)?;
-                self.put("last_id", group.last_id.to_string())?;
-                self.maybe("entries_read", group.entries_read)
+                self.put("last_id", last_id.to_string())?;
+                self.maybe("entries_read", entries_read)
             }
-            Element::Consumer { name, group, consumer } => {
+            Element::Consumer { name, group, seen_ms, .. } => {
                 self.put("kind", "consumer")?;
                 self.bytes("name", name)?;
-                group.map_or(Ok(()), |group| self.bytes("group", group))?;
-                self.put("seen_ms", consumer.seen_ms)
+                if has_owners {
+                    self.bytes("group", group)?;
+                }
+                self.put("seen_ms", seen_ms)
             }
-            Element::Pending { owner, pending } => {
+            Element::Pending { group, consumer, id, delivered_ms, deliveries } => {
                 self.put("kind", "pending")?;
-                self.put("id", pending.id.to_string())?;
-                if let Some((group, consumer)) = owner {
+                self.put("id", id.to_string())?;
+                if has_owners {
                     self.bytes("group", group)?;
                     self.bytes("consumer", consumer)?;
                 }
-                self.put("delivered_ms", pending.delivered_ms)?;
-                self.put("deliveries", pending.deliveries)
+                self.put("delivered_ms", delivered_ms)?;
+                self.put("deliveries", deliveries)
             }
         }
     }

@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 
+use model::collections::types::Element;
 use model::commands::double_text;
 use model::operation::{
     CHANNELS_DB, Description, ItemType, Operation, SCRIPTS_DB, Stamp, any_packed_keys, packed_keys,
@@ -12,7 +13,7 @@ use state::command::{Action, Command, Payload, change_of};
 use state::keystore::ItemView;
 use storage::replay::command;
 
-use super::elements::{Element, Elements, ShownSplice, TreeEdit, TreeEdits};
+use super::elements::{Elements, Printed, ShownSplice, TreeEdit, TreeEdits};
 use super::escapes::{put_key, put_quoted, put_value};
 use super::{PrintError, changes_nothing};
 
@@ -267,48 +268,52 @@ fn put_tree_edit(out: &mut Vec<u8>, item_type: ItemType, edit: TreeEdit<'_>) -> 
 }
 
 /// A blank and an element.
-fn put_element(out: &mut Vec<u8>, element: &Element<'_>) -> io::Result<()> {
-    match *element {
-        Element::Value(value) => put_text(out, value),
-        Element::Member { member, score } => {
-            put_text(out, member);
-            score.map_or(Ok(()), |score| write!(out, " {}", double_text(score)))?;
+fn put_element(out: &mut Vec<u8>, printed: &Printed<'_>) -> io::Result<()> {
+    let (element, has_owners) = match *printed {
+        Printed::Element { element, has_owners, .. } => (element, has_owners),
+        Printed::Deadline { name, deadline_ms } => {
+            put_name(out, " (expire", name);
+            return write!(out, " {deadline_ms})");
         }
-        Element::Field { name, value, deadline_ms } => {
+        Printed::PackedEntry { id, values } => {
+            write!(out, " (entry {id} (packed")?;
+            put_text(out, values);
+            return write!(out, "))");
+        }
+    };
+    match element {
+        Element::Member(value) => put_text(out, value),
+        Element::Scored(member, score) => {
+            put_text(out, member);
+            write!(out, " {}", double_text(score))?;
+        }
+        Element::Field(name, value, deadline_ms) => {
             put_field(out, (name, value));
             deadline_ms.map_or(Ok(()), |ms| write!(out, " (expire {ms})"))?;
         }
-        Element::Deadline { name, deadline_ms } => {
-            put_name(out, " (expire", name);
-            write!(out, " {deadline_ms})")?;
-        }
-        Element::Entry(entry) => {
-            write!(out, " (entry {}", entry.id)?;
-            if let Some(values) = entry.values_without_names() {
-                write!(out, " (packed")?;
-                put_text(out, values);
-                out.push(b')');
-            }
-            entry.fields().for_each(|field| put_field(out, field));
+
+        Element::Entry(id, fields) => {
+            write!(out, " (entry {id}")?;
+            fields.iter().for_each(|field| put_field(out, (*field).into()));
             out.push(b')');
         }
-        Element::LastId(id) => write!(out, " (last-id {id})")?,
-        Element::Group { name, group } => {
+        Element::Past { last_id: id, .. } => write!(out, " (last-id {id})")?,
+        Element::Group { name, last_id, entries_read } => {
             put_name(out, " (group", name);
-            write!(out, " last-id {}", group.last_id)?;
-            group.entries_read.map_or(Ok(()), |read| write!(out, " read {read}"))?;
+            write!(out, " last-id {last_id}")?;
+            entries_read.map_or(Ok(()), |read| write!(out, " read {read}"))?;
             out.push(b')');
         }
-        Element::Consumer { name, group: _, consumer } => {
+        Element::Consumer { name, seen_ms, .. } => {
             put_name(out, " (consumer", name);
-            write!(out, " seen {})", consumer.seen_ms)?;
+            write!(out, " seen {seen_ms})")?;
         }
-        Element::Pending { owner, pending } => {
-            write!(out, " (pending {}", pending.id)?;
-            if let Some((_, consumer)) = owner {
+        Element::Pending { consumer, id, delivered_ms, deliveries, .. } => {
+            write!(out, " (pending {id}")?;
+            if has_owners {
                 put_name(out, " for", consumer);
             }
-            write!(out, " delivered {} times {})", pending.delivered_ms, pending.deliveries)?;
+            write!(out, " delivered {delivered_ms} times {deliveries})")?;
         }
     }
     Ok(())

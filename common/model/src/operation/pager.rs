@@ -1,0 +1,228 @@
+//! Goes through the elements of a collection of any type, at once or in pages.
+
+use collections::Collection;
+use collections::packing::{put_number, take_number};
+use collections::types::{Element, Group, Hash, List, Set, SortedSet, Stream, StreamId, Type};
+
+use super::item::ItemType;
+
+/// The work of passing over a group or a consumer, as the bytes that could be copied meanwhile.
+const SKIP_BYTES: usize = 8;
+
+/// Where a page begins. Only streams have sections and ids.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct PageCursor {
+    /// 0 for the entries. Then two for each group: itself with its consumers, and what is pending.
+    section: u64,
+    at: u64,
+    id: StreamId,
+}
+
+impl PageCursor {
+    pub(crate) fn decode(mut bytes: &[u8]) -> Option<PageCursor> {
+        let [section, at, ms, sequence] = [(); 4].map(|()| take_number(&mut bytes));
+        Some(PageCursor {
+            section: section?,
+            at: at?,
+            id: StreamId { ms: ms?, sequence: sequence? },
+        })
+    }
+
+    pub(crate) fn encode(self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        for number in [self.section, self.at, self.id.ms, self.id.sequence] {
+            put_number(number, &mut bytes);
+        }
+        bytes
+    }
+
+    fn rank(self) -> usize {
+        self.at.try_into().unwrap_or(usize::MAX)
+    }
+}
+
+/// Takes the elements of one page.
+pub trait PageSink {
+    /// What ends a page early.
+    type Error;
+
+    /// Takes the next element. The expiry of a field is its deadline on the replicated clock.
+    fn push(&mut self, element: Element<'_>) -> Result<(), Self::Error>;
+
+    /// Whether the page should end.
+    fn is_full(&self) -> bool {
+        false
+    }
+
+    /// Learns of work that brings no element.
+    fn spend(&mut self, _bytes: usize) -> Result<(), Self::Error> {
+        Ok(())
+    }
+}
+
+impl<E, F: FnMut(Element<'_>) -> Result<(), E>> PageSink for F {
+    type Error = E;
+
+    fn push(&mut self, element: Element<'_>) -> Result<(), E> {
+        self(element)
+    }
+}
+
+/// The next cursor, unless the collection has ended.
+type Next<S> = Result<Option<PageCursor>, <S as PageSink>::Error>;
+
+/// Gives `sink` the elements from a cursor on, without those that have expired at `clock_ms`. A stream
+/// has its entries, then each group with its consumers and what is pending, then its past.
+///
+/// # Errors
+/// That of the sink.
+pub fn read_page<S: PageSink>(
+    (item_type, collection): (ItemType, Collection),
+    clock_ms: u64,
+    from: PageCursor,
+    sink: &mut S,
+) -> Next<S> {
+    match item_type {
+        ItemType::String => Ok(None),
+        ItemType::Hash => {
+            let mut hash = Hash::of(collection);
+            hash.hide_expired(clock_ms);
+            of_hash(sink, &hash, from)
+        }
+        ItemType::List => {
+            let list = List::of(collection);
+            of_ranks(sink, list.range(from.rank()..list.len()).map(Element::Member), from)
+        }
+        ItemType::Set => {
+            let set = Set::of(collection);
+            of_ranks(sink, set.range(from.rank()..set.len()).map(Element::Member), from)
+        }
+        ItemType::SortedSet => {
+            let set = SortedSet::of(collection);
+            of_ranks(
+                sink,
+                set.range(from.rank()..set.len())
+                    .map(|(member, score)| Element::Scored(member, score)),
+                from,
+            )
+        }
+        ItemType::Stream => of_stream(sink, &Stream::of(collection), from),
+    }
+}
+
+fn of_ranks<'v, S: PageSink>(
+    sink: &mut S,
+    elements: impl Iterator<Item = Element<'v>>,
+    from: PageCursor,
+) -> Next<S> {
+    for (passed, element) in elements.enumerate() {
+        if sink.is_full() {
+            return Ok(Some(PageCursor { at: from.at + passed as u64, ..from }));
+        }
+        sink.push(element)?;
+    }
+    Ok(None)
+}
+
+/// Ranks would shift when a field expires, which leaves the token as it is.
+fn of_hash<S: PageSink>(sink: &mut S, hash: &Hash, mut from: PageCursor) -> Next<S> {
+    while !sink.is_full() {
+        sink.spend(hash.lookup_bytes())?;
+        let (fields, next) = hash.page(from.at, 1);
+        for (field, value) in fields {
+            sink.push(Element::Field(field, value, hash.deadline_ms(field)))?;
+        }
+        if next == 0 {
+            return Ok(None);
+        }
+        from.at = next;
+    }
+    Ok(Some(from))
+}
+
+fn of_stream<S: PageSink>(sink: &mut S, stream: &Stream, from: PageCursor) -> Next<S> {
+    for entry in stream.range(from.id..=StreamId::MAX).take_while(|_| from.section == 0) {
+        if sink.is_full() {
+            return Ok(Some(PageCursor { id: entry.id, ..from }));
+        }
+        sink.push(Element::Entry(entry.id, &Vec::from_iter(entry.fields().map(<[_; 2]>::from))))?;
+    }
+    let resumed = |section| match section == from.section {
+        true => from,
+        false => PageCursor { section, ..PageCursor::default() },
+    };
+    for ((name, group), section) in stream.groups().zip((1..).step_by(2)) {
+        sink.spend(SKIP_BYTES)?;
+        let mut next = None;
+        if section >= from.section {
+            next = of_group(sink, stream, (name, &group), resumed(section))?;
+        }
+        if next.is_none() && section + 1 >= from.section {
+            next = of_pending(sink, stream, (name, &group), resumed(section + 1))?;
+        }
+        if next.is_some() {
+            return Ok(next);
+        }
+    }
+    sink.push(Element::Past {
+        last_id: stream.last_id(),
+        entries_added: stream.entries_added(),
+        max_deleted_id: stream.max_deleted_id(),
+    })?;
+    Ok(None)
+}
+
+/// The group itself is at 0, and its consumers follow.
+fn of_group<S: PageSink>(
+    sink: &mut S,
+    stream: &Stream,
+    (name, group): (&[u8], &Group),
+    from: PageCursor,
+) -> Next<S> {
+    if sink.is_full() {
+        return Ok(Some(from));
+    }
+    if from.at == 0 {
+        sink.push(Element::Group {
+            name,
+            last_id: group.last_id,
+            entries_read: group.entries_read,
+        })?;
+    }
+    for ((own_name, consumer), at) in stream.consumers(group).zip(1..) {
+        if at < from.at {
+            sink.spend(SKIP_BYTES)?;
+        } else if sink.is_full() {
+            return Ok(Some(PageCursor { at, ..from }));
+        } else {
+            sink.push(Element::Consumer {
+                group: name,
+                name: own_name,
+                seen_ms: consumer.seen_ms,
+                active_ms: consumer.active_ms,
+            })?;
+        }
+    }
+    Ok(None)
+}
+
+fn of_pending<S: PageSink>(
+    sink: &mut S,
+    stream: &Stream,
+    (name, group): (&[u8], &Group),
+    from: PageCursor,
+) -> Next<S> {
+    for pending in stream.pending_range(group, None, from.id..=StreamId::MAX) {
+        if sink.is_full() {
+            return Ok(Some(PageCursor { id: pending.id, ..from }));
+        }
+        sink.push(Element::Pending {
+            group: name,
+            consumer: stream.owner(group, &pending),
+            id: pending.id,
+            delivered_ms: pending.delivered_ms,
+            deliveries: pending.deliveries,
+        })?;
+    }
+    Ok(None)
+}
