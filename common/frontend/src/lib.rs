@@ -84,6 +84,8 @@ pub use batch::{
     return_channel,
 };
 pub use config::{DRAIN_WITHIN, KEEP_BYTES, MAX_PAUSE, PortConfig, PortOptions};
-pub use introspection::{Counters, Isolation, Reach, Sender, ShardSource, SlowLog, stats, usage};
+pub use introspection::{
+    Counters, Isolation, Reach, Sender, ShardSource, SlowLog, statistics, stats, usage,
+};
 pub use listener::{Listener, OVER_LIMIT, WATCHING, serve_sentinel};
 pub use polls::{Acks, Call, Unacked, Waiter, WaiterStep, channels, tracking, unsent_acks};

@@ -13,6 +13,7 @@ use base::telemetry::vitals::Vitals;
 use cluster::control::{Backups, Queue, Report, Role, Trouble, WatchCounts, WrittenToDisk};
 use cluster::status::{Balancer, NodeKind, Said, Server, Status, Vote};
 use frontend::Counters;
+use frontend::statistics::{STATISTICS, Statistic};
 use model::transaction::{Backlog, Measured};
 
 use crate::node::Node;
@@ -81,31 +82,21 @@ fn ready(is_ready: bool, text: &mut Exposition) {
     text.gauge("store_ready", "Whether the node is ready, as at /ready.", u8::from(is_ready));
 }
 
+/// The rows of the table of statistics that are metrics, and have a value.
+fn statistics(value_of: impl Fn(&Statistic) -> Option<u64>, text: &mut Exposition) {
+    for statistic in STATISTICS {
+        if let Some((name, help)) = statistic.metric
+            && let Some(value) = value_of(statistic)
+        {
+            let kind = if statistic.is_total { Type::Counter } else { Type::Gauge };
+            text.each(name, kind, help, [([], value)]);
+        }
+    }
+}
+
 /// What servers and load balancers know of their ports for clients.
 fn port(counters: &Counters, text: &mut Exposition) {
-    let resident = counters.resident_bytes();
-    text.gauge("process_resident_memory_bytes", "Memory that the process takes.", resident);
-    text.gauge("store_connections", "Open connections of clients.", counters.current_connections());
-    text.gauge("store_connections_max", "Most open connections.", counters.max_connections());
-    for (name, help, value) in [
-        ("store_connections_accepted_total", "Connections served.", counters.total_connections()),
-        (
-            "store_connections_rejected_total",
-            "Connections turned away, because too many were open.",
-            counters.rejected_connections(),
-        ),
-        ("store_received_bytes_total", "Bytes read from clients.", counters.bytes_read()),
-        ("store_sent_bytes_total", "Bytes written to clients.", counters.bytes_written()),
-        ("store_errors_total", "Requests answered with SERVER_ERROR.", counters.errors()),
-        ("store_logins_total", "Logins tried.", counters.logins()),
-        (
-            "store_logins_failed_total",
-            "Logins with a wrong name or password.",
-            counters.failed_logins(),
-        ),
-    ] {
-        text.counter(name, help, value);
-    }
+    statistics(|it| it.of_port(counters), text);
     text.histogram(
         "store_request_duration_seconds",
         "Time from reading a request to its answer.",
@@ -114,43 +105,8 @@ fn port(counters: &Counters, text: &mut Exposition) {
 }
 
 fn server(report: &Report, counters: &Counters, text: &mut Exposition) {
-    let (driver, is_leader) = (&report.driver, report.role == Role::Leader);
-    let is_voter = report.member.is_some() && !matches!(report.role, Role::Learner | Role::Fresh);
-    for (name, help, value) in [
-        ("store_raft_leader", "Whether this server leads.", u64::from(is_leader)),
-        ("store_raft_voter", "Whether this server votes.", u64::from(is_voter)),
-        ("store_raft_term", "The Raft term.", report.term),
-        ("store_raft_last_index", "The last entry of the log.", report.last_index),
-        ("store_raft_commit_index", "The last committed entry.", report.commit_index),
-        ("store_raft_applied_index", "The last applied entry.", report.applied_index),
-        ("store_items", "Items held.", report.keys),
-        ("store_items_bytes", "Memory that the items take.", report.memory_bytes),
-        ("store_disk_bytes", "Disk space that the files take.", report.disk_bytes),
-    ] {
-        text.gauge(name, help, value);
-    }
-    for (name, help, value) in [
-        ("store_reads_total", "Keys read.", report.counts.of(Counted::CmdGet)),
-        ("store_read_hits_total", "Keys read that were found.", report.counts.of(Counted::GetHits)),
-        ("store_writes_total", "Writes executed.", report.counts.writes()),
-        (
-            "store_raft_messages_refused_total",
-            "Malformed messages of other servers.",
-            driver.refused_messages,
-        ),
-        (
-            "store_integrity_failures_total",
-            "Checks in which the data differed from those of a majority.",
-            driver.integrity_failures,
-        ),
-        (
-            "store_integrity_disagreements_total",
-            "Checks in which no majority had the same data.",
-            driver.integrity_disagreements,
-        ),
-    ] {
-        text.counter(name, help, value);
-    }
+    let driver = &report.driver;
+    statistics(|it| it.of_server(report), text);
     let waiting = [
         ([("for", "commit")], driver.waiting_proposed),
         ([("for", "read")], driver.waiting_reads),

@@ -90,8 +90,8 @@ macro_rules! counters {
             pub(super) started: Started,
             /// The addresses of the connected clients, each with its number of connections.
             pub(crate) clients: Mutex<BTreeMap<ClientAddress, usize>>,
-            stats_baseline: Baseline<6>,
-            pub(super) info_baseline: Baseline<6>,
+            pub(super) stats_baseline: Baseline,
+            pub(super) info_baseline: Baseline,
         }
 
         impl Counters {
@@ -302,28 +302,6 @@ impl Counters {
     /// The log of slow requests.
     pub fn slow(&self) -> &SlowLog {
         &self.slow
-    }
-
-    /// The totals that `stats reset` sets to 0, with their names in memcached.
-    fn resettable(&self) -> [(&'static str, u64); 6] {
-        [
-            ("total_connections", self.total_connections()),
-            ("rejected_connections", self.rejected_connections()),
-            ("auth_cmds", self.logins()),
-            ("auth_errors", self.failed_logins()),
-            ("bytes_read", self.bytes_read()),
-            ("bytes_written", self.bytes_written()),
-        ]
-    }
-
-    /// From now on, [`Counters::since_reset`] begins at 0. Everything else counts on.
-    pub(crate) fn reset(&self) {
-        self.stats_baseline.reset(self.resettable());
-    }
-
-    /// These totals since the last `stats reset`.
-    pub(super) fn since_reset(&self) -> [(&'static str, u64); 6] {
-        self.stats_baseline.since(self.resettable())
     }
 
     pub(crate) fn opened(&self, client: ClientAddress) {

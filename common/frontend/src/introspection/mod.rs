@@ -6,6 +6,7 @@
 //! | `client`, `clients` | the connections: `CLIENT LIST`, `KILL` and `UNBLOCK` |
 //! | `slow_log` | slow requests: in the log, and for `SLOWLOG` and `LATENCY` |
 //! | `monitors` | `MONITOR` and `ACL` |
+//! | `statistics` | the table of numbers for `INFO`, `stats` and the metrics |
 //! | `stats`, `node` | memcached's `stats`, and Redis's commands about the node |
 
 mod client;
@@ -14,6 +15,7 @@ pub(crate) mod counters;
 mod monitors;
 mod node;
 mod slow_log;
+pub mod statistics;
 pub mod stats;
 pub mod usage;
 

@@ -19,6 +19,7 @@ use super::client::ClientState;
 use super::client::{Client, Details};
 use super::counters::Counters;
 use super::slow_log::histograms;
+use super::statistics::named;
 use crate::access::{Access, ClientAddress};
 
 /// Knows the other nodes at which a port's clients can go on.
@@ -215,9 +216,9 @@ fn rule(name: &[u8], scope: &Scope) -> Vec<u8> {
 type Section = (&'static str, bool, fn(&Counters) -> Vec<String>);
 
 const SECTIONS: [Section; 6] = [
-    ("Server", true, server),
-    ("Clients", false, clients),
-    ("Stats", true, stats),
+    ("Server", true, |it| lines_of(it, "Server")),
+    ("Clients", false, |it| lines_of(it, "Clients")),
+    ("Stats", true, |it| lines_of(it, "Stats")),
     ("CPU", false, cpu),
     ("Commandstats", false, commands),
     ("Errorstats", false, errors),
@@ -257,56 +258,22 @@ fn is_wanted(title: &str, names: &[&[u8]]) -> bool {
         || title != "Commandstats" && (names.is_empty() || is_named("default"))
 }
 
-fn server(counters: &Counters) -> Vec<String> {
-    let uptime_s = counters.started.0.elapsed().as_secs();
-    lines(&[
-        ("process_id", std::process::id().into()),
-        ("tcp_port", counters.tcp_port()),
-        ("uptime_in_seconds", uptime_s),
-        ("uptime_in_days", uptime_s / (24 * 60 * 60)),
-    ])
-}
-
-/// The numbers are those of `CLIENT LIST`.
-fn clients(counters: &Counters) -> Vec<String> {
-    let clients = counters.connections.all();
-    let count = |is: fn(&Details) -> bool| clients.iter().filter(|it| is(&it.details())).count();
-    lines(&[
-        ("connected_clients", clients.len() as u64),
-        ("maxclients", counters.max_connections()),
-        ("blocked_clients", count(|it| it.load.is_blocked) as u64),
-        ("tracking_clients", count(|it| it.state.tracking.is_some()) as u64),
-        ("pubsub_clients", count(|it| it.state.is_subscribed()) as u64),
-    ])
-}
-
 /// The node's part of `CONFIG RESETSTAT`. What the metrics show counts on.
 pub(super) fn reset_statistics(counters: &Counters) {
-    counters.info_baseline.reset(totals(counters));
+    counters.info_baseline.reset(named(counters, |it| Some(it.info.filter(|_| it.is_total)?.1)));
     counters.forgotten_calls.add(counters.commands.reset());
     counters.error_stats.reset();
 }
 
-fn stats(counters: &Counters) -> Vec<String> {
-    let others = lines(&[
-        ("instantaneous_ops_per_sec", counters.requests_per_second()),
-        ("tracking_total_keys", counters.tracked_keys()),
-        ("tracking_total_items", counters.tracked_items()),
-        ("tracking_total_prefixes", counters.tracked_prefixes()),
-        ("total_error_replies", counters.error_stats.all().values().sum()),
-    ]);
-    [lines(&counters.info_baseline.since(totals(counters))), others].concat()
-}
-
-fn totals(counters: &Counters) -> [(&'static str, u64); 6] {
-    [
-        ("total_connections_received", counters.total_connections()),
-        ("total_commands_processed", counters.requests()),
-        ("total_net_input_bytes", counters.bytes_read()),
-        ("total_net_output_bytes", counters.bytes_written()),
-        ("rejected_connections", counters.rejected_connections()),
-        ("acl_access_denied_auth", counters.failed_logins()),
-    ]
+/// The lines that the table of statistics has for a section.
+fn lines_of(counters: &Counters, section: &str) -> Vec<String> {
+    let fields = named(counters, |it| Some(it.info.filter(|(title, _)| *title == section)?.1));
+    counters
+        .info_baseline
+        .since(fields)
+        .iter()
+        .map(|(name, value)| format!("{name}:{value}"))
+        .collect()
 }
 
 fn cpu(_: &Counters) -> Vec<String> {
@@ -329,8 +296,4 @@ fn commands(counters: &Counters) -> Vec<String> {
 fn errors(counters: &Counters) -> Vec<String> {
     let counts = counters.error_stats.all();
     counts.iter().map(|(code, count)| format!("errorstat_{code}:count={count}")).collect()
-}
-
-fn lines(fields: &[(&str, u64)]) -> Vec<String> {
-    fields.iter().map(|(name, value)| format!("{name}:{value}")).collect()
 }

@@ -10,6 +10,7 @@ use model::response::{Response, Statistics};
 use protocol::memcached::VERSION_REPLY;
 
 use super::counters::Counters;
+use super::statistics::named;
 use crate::batch::Responder;
 
 /// The names in `stats`, in memcached's order. Those without a value here are 0.
@@ -96,7 +97,9 @@ impl Stats<'_> {
             (b"conns", _) => self.conns(out),
             (b"detail", b"dump") => {}
             (b"reset", _) => {
-                self.connections.reset();
+                self.connections
+                    .stats_baseline
+                    .reset(named(self.connections, |it| it.stats.filter(|_| it.is_total)));
                 return to.send(Response::CountersReset);
             }
             (b"detail", b"on" | b"off") => return to.send(Response::Done),
@@ -113,8 +116,6 @@ impl Stats<'_> {
             ("uptime", self.uptime_s),
             ("time", self.time_s),
             ("pointer_size", usize::BITS.into()),
-            ("max_connections", connections.max_connections()),
-            ("curr_connections", connections.current_connections()),
             ("connection_structures", connections.current_connections()),
             ("limit_maxbytes", self.limit_bytes),
             ("accepting_conns", 1),
@@ -122,7 +123,7 @@ impl Stats<'_> {
             ("bytes", self.items_bytes),
             ("curr_items", self.items),
         ];
-        let totals = connections.since_reset();
+        let totals = connections.stats_baseline.since(named(connections, |it| it.stats));
         for name in GENERAL.split_ascii_whitespace() {
             let known = known.iter().chain(&totals).find(|(known, _)| *known == name);
             match (name, known) {

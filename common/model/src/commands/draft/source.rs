@@ -236,13 +236,10 @@ pub struct Facts {
     pub policy: EvictionPolicy,
     /// The memory of the scripts that may be evicted.
     pub cached_script_bytes: u64,
-    pub hits: u64,
-    pub misses: u64,
-    pub writes: u64,
-    pub evictions: u64,
-    pub expirations: u64,
+    /// The totals in the section Stats of `INFO`, with their names.
+    pub totals: Vec<(&'static str, u64)>,
     /// The totals of `INFO` at the last `CONFIG RESETSTAT`.
-    pub baseline: Baseline<5>,
+    pub baseline: Baseline,
     /// For each database; 0 if none of its items expires.
     pub mean_deadlines_ms: [u64; DATABASES as usize],
     pub is_log_failing: bool,
@@ -258,27 +255,24 @@ pub struct Facts {
 }
 
 /// The values of `N` named totals at their last reset. Clones share them.
-#[derive(Clone, Debug)]
-pub struct Baseline<const N: usize>(Arc<[AtomicU64; N]>);
+#[derive(Clone, Default, Debug)]
+pub struct Baseline(Arc<Mutex<Vec<(&'static str, u64)>>>);
 
-impl<const N: usize> Default for Baseline<N> {
-    fn default() -> Self {
-        Baseline(Arc::new([const { AtomicU64::new(0) }; N]))
-    }
-}
-
-impl<const N: usize> Baseline<N> {
-    /// From now on, these values count as 0.
-    pub fn reset(&self, totals: [(&str, u64); N]) {
-        self.0.iter().zip(totals).for_each(|(then, (_, now))| then.store(now, Relaxed));
+impl Baseline {
+    /// From now on, these totals count from 0.
+    pub fn reset(&self, totals: Vec<(&'static str, u64)>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = totals;
     }
 
-    /// By how much each total has grown since.
-    pub fn since<'a>(&self, mut totals: [(&'a str, u64); N]) -> [(&'a str, u64); N] {
-        for ((_, total), then) in totals.iter_mut().zip(self.0.iter()) {
-            *total = total.saturating_sub(then.load(Relaxed));
+    /// The same numbers, less what those of their names were at the last reset.
+    pub fn since<'a>(&self, mut numbers: Vec<(&'a str, u64)>) -> Vec<(&'a str, u64)> {
+        let at_reset = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        for (name, number) in &mut numbers {
+            let then =
+                at_reset.iter().find(|(total, _)| total == name).map_or(0, |(_, then)| *then);
+            *number = number.saturating_sub(then);
         }
-        totals
+        numbers
     }
 }
 
@@ -310,8 +304,6 @@ pub struct DumpStatus {
     pub error: Option<String>,
     /// Whether that folder has files of Redis that the store has neither loaded nor written.
     pub has_foreign_files: bool,
-    /// The number of writes that this server has executed.
-    pub writes: u64,
     /// Whether another server leads, and so gets the saves.
     pub follows: bool,
 }

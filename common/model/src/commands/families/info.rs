@@ -1,6 +1,7 @@
 //! `INFO`: the fields that clients and exporters read, where this store has a true value for them.
 //! A server tells of the data and of itself. The client's node then puts in what concerns its own
-//! process and clients.
+//! process and clients. Numbers that `stats` or the metrics have, too, come from the table in
+//! `common/frontend/src/introspection/statistics.rs`.
 
 use std::fmt::{Display, Write};
 
@@ -124,19 +125,8 @@ fn stats(draft: &mut Draft<'_>, facts: &Facts) -> String {
         ("pubsub_patterns", &patterns),
         ("pubsubshard_channels", &shards),
     ]);
-    let totals = facts.baseline.since(totals(facts));
-    totals.map(|(name, total)| lines(&[(name, &total)])).concat() + &topics
-}
-
-fn totals(facts: &Facts) -> [(&'static str, u64); 5] {
-    [
-        // A read of several keys counts once for each.
-        ("total_commands_processed", facts.hits + facts.misses + facts.writes),
-        ("expired_keys", facts.expirations),
-        ("evicted_keys", facts.evictions),
-        ("keyspace_hits", facts.hits),
-        ("keyspace_misses", facts.misses),
-    ]
+    let totals = facts.baseline.since(facts.totals.clone());
+    String::from_iter(totals.iter().map(|(name, total)| lines(&[(name, total)]))) + &topics
 }
 
 /// The server's part of `CONFIG RESETSTAT`.
@@ -145,7 +135,7 @@ pub(super) fn reset_stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
         return Err(NO_PERMISSION);
     }
     let facts = draft.facts();
-    facts.baseline.reset(totals(&facts));
+    facts.baseline.reset(facts.totals);
     Ok(Reply::OK)
 }
 

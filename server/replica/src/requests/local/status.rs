@@ -8,6 +8,7 @@ use cluster::discovery::ServerList;
 use cluster::ids::ServerId;
 use cluster::status::{CURRENT, json_statistics};
 use frontend::Responder;
+use frontend::statistics::STATISTICS;
 use frontend::stats::{Stats, resets};
 use model::collections::types::{Hash, Type};
 use model::commands::{HOLDS, abandoned_holds};
@@ -182,25 +183,16 @@ fn put_raft_stats(local: &LocalState, backlog: Backlog, out: &mut Statistics) {
     put("cluster", &local.process.cluster);
     put("raft_id", &status.id.0);
     put("raft_role", &format!("{:?}", local.roster().own_role()).to_lowercase());
-    put("raft_term", &status.term);
-    put("raft_leader", &status.leader.map_or(0, |id| id.0));
     put("election_timeout_ms", &(local.node.election_timeouts().1 / 1000));
-    put("raft_last_index", &status.last_index);
-    put("raft_commit", &status.commit);
-    put("raft_applied", &local.keystore.applied());
     put("raft_voters", &local.node.membership().voters().count());
     put("raft_members", &local.node.membership().members.len());
     put("format_version", &local.version());
     put("trouble", &local.trouble().map_or("-", Trouble::name));
-    put("clock_behind_ms", &local.clock.behind_ms());
-    put("clock_ahead_ms", &local.clock.ahead_ms());
-    put("raft_messages_refused", &status.rejected);
     put("integrity_agreed_index", &local.integrity.agreed_index);
-    put("integrity_failures", &local.integrity.failures);
-    put("integrity_disagreements", &local.integrity.disagreements);
-    put("waiting_proposed", &backlog.proposed);
-    put("waiting_reads", &backlog.reads);
-    put("waiting_parked", &backlog.parked);
+    let report = make_report(local, backlog, 0);
+    for (name, value) in STATISTICS.iter().filter_map(|it| it.stats.zip(it.of_server(&report))) {
+        put(name, &value);
+    }
 }
 
 // The servers that clients are told of: `get-servers` and `config get cluster`.

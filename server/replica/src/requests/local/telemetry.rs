@@ -55,7 +55,7 @@ pub(crate) struct Telemetry {
     /// The counts at the last `stats reset`.
     pub(super) counts_at_reset: Counts,
     /// The same for `CONFIG RESETSTAT`.
-    pub(crate) baseline: Baseline<5>,
+    pub(crate) baseline: Baseline,
     /// The seconds since the last use of the item that was evicted last.
     pub(crate) evicted_idle_s: u64,
     /// The blocking pops that no node has acknowledged in time.

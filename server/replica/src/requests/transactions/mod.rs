@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use base::telemetry::counts::Counted;
 use cluster::control::Trouble;
+use frontend::statistics::STATISTICS;
 use model::limits::{DEFAULT_SCRIPT_TIME, MAX_SCRIPT_TIME};
 use model::operation::Stamp;
 use model::settings::SCRIPT_TIME;
@@ -205,7 +206,8 @@ pub(super) fn script_time(local: &LocalState) -> Duration {
 
 fn facts(local: &LocalState) -> Facts {
     let LocalState { node, keystore, telemetry, obstacles, clock, process, .. } = local;
-    let counts = &telemetry.counts;
+    let totals =
+        STATISTICS.iter().filter_map(|it| Some((it.info?.1, it.of_requests(&telemetry.counts)?)));
     Facts {
         server_name: process.info.name.clone(),
         cluster: process.cluster.to_string(),
@@ -222,11 +224,7 @@ fn facts(local: &LocalState) -> Facts {
         memory_limit_bytes: keystore.limits().memory_bytes.unwrap_or(0),
         policy: keystore.limits().policy,
         cached_script_bytes: keystore.cached_script_bytes(),
-        hits: counts.of(Counted::GetHits),
-        misses: counts.of(Counted::GetMisses),
-        writes: counts.writes(),
-        evictions: counts.of(Counted::Evictions),
-        expirations: keystore.expired(),
+        totals: totals.chain([("expired_keys", keystore.expired())]).collect(),
         baseline: telemetry.baseline.clone(),
         mean_deadlines_ms: std::array::from_fn(|db| keystore.mean_deadline_ms(db)),
         is_log_failing: obstacles.to_commits().is_some(),
