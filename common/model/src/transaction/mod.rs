@@ -55,6 +55,8 @@ pub struct Transaction {
     needs: Needs,
     origin: u32,
     may_block: bool,
+    /// It only reads, and gets an entry all the same.
+    is_logged_read: bool,
     /// Whether it has a `PUBLISH` or an `SPUBLISH`. Only the node of its client needs to know.
     publishes: bool,
     /// Whether the items that it reads do not count as used: `CLIENT NO-TOUCH`.
@@ -190,6 +192,7 @@ impl Transaction {
             origin,
             may_block,
             publishes,
+            is_logged_read: false,
             peeks: false,
             form,
             max_value_bytes,
@@ -232,6 +235,7 @@ impl Transaction {
             origin: NEWEST,
             may_block,
             publishes: spec.publishes(),
+            is_logged_read: false,
             peeks: false,
             form,
             max_value_bytes,
@@ -264,6 +268,7 @@ impl Transaction {
             origin,
             may_block: false,
             publishes: false,
+            is_logged_read: false,
             peeks: false,
             form,
             max_value_bytes,
@@ -306,7 +311,14 @@ impl Transaction {
 
     /// Gives a transaction that only reads an entry, too. Then a repeat gets the same reply.
     pub fn log(&mut self) {
+        self.is_logged_read |= !self.needs.entry;
         self.needs.entry = true;
+    }
+
+    /// Whether it has a command that may write. A [logged](Transaction::log) read has none.
+    #[inline]
+    pub fn writes(&self) -> bool {
+        self.needs.entry && !self.is_logged_read
     }
 
     /// The first argument of a single command in database 0. It is mostly a key, and worth

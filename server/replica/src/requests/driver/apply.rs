@@ -342,14 +342,14 @@ impl Driver {
                     self.answer_reads(job, false);
                     debug_assert_eq!(job.cursor, position);
                     self.local.telemetry.counts.add_get(done.keys_read, done.hits);
-                    self.local.telemetry.counts.add(Counted::CmdSet, 1);
+                    self.local.telemetry.counts.add(Counted::CmdSet, job.is_at_write().into());
                     job.batch.responder(job.cursor).send(Response::Replied(&done.reply));
                     job.pass();
                 }
             }
             Results::Long => {
                 self.answer_reads(job, false);
-                self.local.telemetry.counts.add(Counted::CmdSet, 1);
+                self.local.telemetry.counts.add(Counted::CmdSet, job.is_at_write().into());
                 let reply = job.encoded_reply.take().expect("its task has left it");
                 job.answer_encoded(*reply);
             }

@@ -329,6 +329,12 @@ impl Job {
         self.batch.finish_after(self.waits);
     }
 
+    /// Whether the transaction at the cursor counts as a write.
+    #[inline]
+    pub(super) fn is_at_write(&self) -> bool {
+        self.batch.requests[self.cursor].transaction().is_some_and(Transaction::writes)
+    }
+
     /// Its request, if that is a poll.
     #[inline]
     pub(super) fn poll(&self) -> Option<&Poll> {

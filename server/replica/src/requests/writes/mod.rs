@@ -151,7 +151,10 @@ fn answer_effects(local: &mut LocalState, job: &mut Job, command: &Command<'_>, 
     let effects = if let Action::Effects(it) = &command.action { it } else { &Effects::default() };
     let stored = stored_by(effects);
     let counts = &mut local.telemetry.counts;
-    counts.add(if effects.flushes == 0 { Counted::CmdSet } else { Counted::CmdFlush }, 1);
+    counts.add(
+        if effects.flushes == 0 { Counted::CmdSet } else { Counted::CmdFlush },
+        job.is_at_write().into(),
+    );
     counts.add(Counted::TotalItems, stored as u64);
     if let Some(reply) = job.encoded_reply.take()
         && !local.keystore.has_skipped()
