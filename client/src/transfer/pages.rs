@@ -28,7 +28,7 @@ const SMALL_BYTES: usize = 4 * PART_BYTES;
 pub(super) const KEEPS_CHANGING: &str = "clients keep changing it; stop them";
 
 /// What a read has found under a key.
-pub(super) enum Seen {
+pub(super) enum FoundItem {
     Missing,
     /// An item with its cas token.
     Item(Box<Whole>, u64),
@@ -110,7 +110,10 @@ impl Items<'_> {
     }
 
     /// Reads the items under these keys, except for large ones.
-    pub(super) async fn read_small(self, keys: &[Vec<u8>]) -> Result<Vec<Seen>, TransactionError> {
+    pub(super) async fn read_small(
+        self,
+        keys: &[Vec<u8>],
+    ) -> Result<Vec<FoundItem>, TransactionError> {
         // Format 3 has no pages, and needs none.
         let mut all = self.heads(keys, SMALL_BYTES).await?;
         let is_open = |it: &Page| it.contents.is_none() && it.item_type != ItemType::String;
@@ -123,23 +126,29 @@ impl Items<'_> {
             }
         }
         let seen = |page| match page {
-            None => Ok(Seen::Missing),
+            None => Ok(FoundItem::Missing),
             Some(Page { item_type, contents: Some(all), head, token, next: None }) => {
                 let mut gathered = Gathered::new(item_type, self.purpose);
                 gathered.add(all)?;
-                Ok(gathered.finish(head)?.map_or(Seen::Missing, |it| Seen::Item(it.into(), token)))
+                Ok(gathered
+                    .finish(head)?
+                    .map_or(FoundItem::Missing, |it| FoundItem::Item(it.into(), token)))
             }
-            Some(page) => Ok(Seen::Unfinished(page.item_type)),
+            Some(page) => Ok(FoundItem::Unfinished(page.item_type)),
         };
         all.into_iter().map(seen).collect()
     }
 
-    /// Reads an item that is [unfinished](Seen::Unfinished). It stays so if it keeps changing.
+    /// Reads an item that is [unfinished](FoundItem::Unfinished). It stays so if it keeps changing.
     ///
     /// The removal of expired fields changes the token of a hash, too. Such a hash counts if two
     /// passes differ only by those.
-    pub(super) async fn finish(self, key: &[u8], seen: Seen) -> Result<Seen, TransactionError> {
-        let Seen::Unfinished(item_type) = seen else { return Ok(seen) };
+    pub(super) async fn finish(
+        self,
+        key: &[u8],
+        seen: FoundItem,
+    ) -> Result<FoundItem, TransactionError> {
+        let FoundItem::Unfinished(item_type) = seen else { return Ok(seen) };
         let mut before: Option<Digest> = None;
         'attempts: for bytes in PAGE_BYTES {
             let mut gathered = Gathered::new(item_type, self.purpose);
@@ -152,7 +161,7 @@ impl Items<'_> {
                         Page::of(self.db, key, self.run(read).await?.swap_remove(0))?
                     }
                 };
-                let Some(page) = page else { return Ok(Seen::Missing) };
+                let Some(page) = page else { return Ok(FoundItem::Missing) };
                 let token = *first_token.get_or_insert(page.token);
                 if page.item_type != item_type || token != page.token && item_type != ItemType::Hash
                 {
@@ -169,7 +178,7 @@ impl Items<'_> {
                     break;
                 }
                 let whole = gathered.finish(page.head)?;
-                return Ok(whole.map_or(Seen::Missing, |it| Seen::Item(it.into(), token)));
+                return Ok(whole.map_or(FoundItem::Missing, |it| FoundItem::Item(it.into(), token)));
             }
             before = Some(gathered.digest).filter(|it| !it.expiring.is_empty());
         }
@@ -305,7 +314,7 @@ mod tests {
         met([Raw::Array(parts)])
     }
 
-    async fn read(item_type: ItemType, acts: Vec<Act>) -> Seen {
+    async fn read(item_type: ItemType, acts: Vec<Act>) -> FoundItem {
         let mut acts = acts.into_iter();
         let store = Fake::start(move |_, body| match commands_of(body).is_empty() {
             true => met([]),
@@ -313,7 +322,7 @@ mod tests {
         });
         let cluster = Cluster::with_servers(vec![store.address], Options::default());
         let items = Items { store: &cluster, db: 0, purpose: Purpose::Copy };
-        items.finish(b"k", Seen::Unfinished(item_type)).await.unwrap()
+        items.finish(b"k", FoundItem::Unfinished(item_type)).await.unwrap()
     }
 
     #[tokio::test]
@@ -321,7 +330,7 @@ mod tests {
         clock::start();
         let torn = || [page("old", 1, false), page("new", 2, true)];
         let whole = [page("a", 2, false), Act::Close, page("b", 2, true)];
-        let Seen::Item(item, 2) =
+        let FoundItem::Item(item, 2) =
             read(ItemType::List, torn().into_iter().chain(whole).collect()).await
         else {
             panic!("the second attempt has not counted");
@@ -329,7 +338,7 @@ mod tests {
         let elements = ["a", "b"].map(|it| DumpedElement::Member(Text(it.into())));
         assert_eq!(item.last.contents, Contents::Collection(ItemType::List, elements.into()));
         let always = PAGE_BYTES.iter().flat_map(|_| torn());
-        assert!(matches!(read(ItemType::List, always.collect()).await, Seen::Unfinished(_)));
+        assert!(matches!(read(ItemType::List, always.collect()).await, FoundItem::Unfinished(_)));
     }
 
     #[tokio::test]
@@ -345,7 +354,7 @@ mod tests {
             };
             let seen =
                 read(ItemType::Hash, ["a", "b", "c", "d"].into_iter().flat_map(pass).collect());
-            assert_eq!(matches!(seen.await, Seen::Item(_, 1)), counts, "{at_ms}");
+            assert_eq!(matches!(seen.await, FoundItem::Item(_, 1)), counts, "{at_ms}");
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::api::cluster::Cluster;
 use crate::api::transaction::{Condition, Done, Op, Output, Transaction, TransactionError};
 use crate::error::Error;
 use crate::transfer::digest::CLOCK_SKEW_MS;
-use crate::transfer::pages::{Items, KEEPS_CHANGING, Seen, ask_token, token_in};
+use crate::transfer::pages::{FoundItem, Items, KEEPS_CHANGING, ask_token, token_in};
 use crate::transfer::record::expiry_at;
 use crate::transfer::scan::keys_at_once;
 use crate::transfer::whole::{Purpose, Whole};
@@ -366,10 +366,10 @@ impl<'a> Mover<'a> {
             all = vec![items.finish(key, all.remove(0)).await.map_err(|error| (at, error))?];
         }
         let found = |seen| match seen {
-            Seen::Missing => Some(None),
-            Seen::Item(whole, _) if whole.last.part.is_some() && keys.len() > 1 => None,
-            Seen::Item(whole, token) => Some(Some((whole, token))),
-            Seen::Unfinished(_) => None,
+            FoundItem::Missing => Some(None),
+            FoundItem::Item(whole, _) if whole.last.part.is_some() && keys.len() > 1 => None,
+            FoundItem::Item(whole, token) => Some(Some((whole, token))),
+            FoundItem::Unfinished(_) => None,
         };
         Ok(all.into_iter().map(found).collect())
     }

@@ -5,7 +5,7 @@ use model::operation::ItemType;
 use tokio::sync::mpsc;
 
 use super::listing::{Keys, Known, databases_in_use};
-use super::pages::{Items, KEEPS_CHANGING, Seen};
+use super::pages::{FoundItem, Items, KEEPS_CHANGING};
 use super::record::{MOST_KEYS, Record};
 use super::whole::{Outlet, Purpose, send_parts};
 use super::written::Written;
@@ -100,16 +100,16 @@ impl Scanner<'_> {
     }
 
     /// Sends the items that were found, and takes their sizes for those of the next ones.
-    async fn send(&mut self, keys: &[Vec<u8>], all: Vec<Seen>) -> Result<(), Error> {
+    async fn send(&mut self, keys: &[Vec<u8>], all: Vec<FoundItem>) -> Result<(), Error> {
         let mut bytes = 0;
         for (key, seen) in keys.iter().zip(all) {
             match self.items.finish(key, seen).await.map_err(Error::from) {
-                Ok(Seen::Missing) => {}
-                Ok(Seen::Item(whole, _)) => {
+                Ok(FoundItem::Missing) => {}
+                Ok(FoundItem::Item(whole, _)) => {
                     bytes += whole.bytes;
                     self.out.put(*whole).await;
                 }
-                Ok(Seen::Unfinished(_)) => {
+                Ok(FoundItem::Unfinished(_)) => {
                     let why = format!("{KEEPS_CHANGING}, or take a backup");
                     self.unread.refuse_key(key, 0, Error::ClientError(why));
                 }

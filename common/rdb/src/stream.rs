@@ -30,7 +30,7 @@ const BAD_PENDING: &str = "the pending entries of a stream do not fit its consum
 
 /// The entries so far.
 #[derive(Default)]
-struct Seen {
+struct EntriesSoFar {
     count: u64,
     first_id: Option<StreamId>,
     top_id: StreamId,
@@ -40,7 +40,7 @@ struct Seen {
 type Unowned = [(StreamId, Option<(u64, u64)>)];
 
 pub(crate) fn read(value: &mut Reading<'_, impl BufRead>, version: u8) -> Result {
-    let mut seen = Seen::default();
+    let mut seen = EntriesSoFar::default();
     for _ in 0..value.input.number()? {
         let base = value.input.string(16)?.and_then(|bytes| bytes.try_into().ok());
         let base = raw_id(base.ok_or(Error::Damaged(BAD_ENTRIES))?);
@@ -102,7 +102,7 @@ fn entries(
     value: &mut Reading<'_, impl BufRead>,
     mut node: Node<'_>,
     base: StreamId,
-    seen: &mut Seen,
+    seen: &mut EntriesSoFar,
 ) -> Result {
     let all = node.count()? + node.count()?;
     let names = node.count().and_then(|count| texts(&mut node, count))?;
@@ -119,7 +119,11 @@ fn entries(
             continue;
         }
         require(id > seen.top_id, BAD_ENTRIES)?;
-        *seen = Seen { count: seen.count + 1, first_id: seen.first_id.or(Some(id)), top_id: id };
+        *seen = EntriesSoFar {
+            count: seen.count + 1,
+            first_id: seen.first_id.or(Some(id)),
+            top_id: id,
+        };
         let fields: Vec<_> = match is_common {
             true => names.iter().zip(&own).map(|(name, text)| [&**name, &**text]).collect(),
             false => own.as_chunks().0.iter().map(|[name, text]| [&**name, &**text]).collect(),

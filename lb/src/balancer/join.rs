@@ -9,7 +9,7 @@ use cluster::ids::{FolderId, ServerId};
 use super::{Balancer, Output};
 use crate::cluster::bootstrap::{BOOTSTRAP_WAIT, Decision};
 use crate::cluster::events::Severity;
-use crate::cluster::registry::{Asked, Entry, LinkId};
+use crate::cluster::registry::{Entry, LinkId, RepeatedRequest};
 
 /// A request without visible effect is repeated after this time.
 const REPEAT_AFTER: Duration = Duration::from_millis(500);
@@ -169,7 +169,7 @@ impl Balancer {
         if before.is_none() {
             entry.leader_says = None;
         }
-        entry.asked = Some(Asked { at: now, over });
+        entry.asked = Some(RepeatedRequest { at: now, over });
         self.send(over, message);
     }
 

@@ -40,7 +40,7 @@ use model::version::NEWEST;
 use crate::cluster::discovery::{self, View};
 use crate::cluster::events::{Events, Kind, Severity};
 use crate::cluster::leader::known_leader;
-use crate::cluster::registration::{self, Verdict};
+use crate::cluster::registration::{self, Admission};
 use crate::cluster::registry::{Change, Entry, LinkId, Liveness, Registry};
 use crate::cluster::saved_state::SavedState;
 use crate::config::Policy;
@@ -268,9 +268,9 @@ impl Balancer {
             first_report,
         };
         match registration::judge(&context, link, &report) {
-            Verdict::Accept => {}
-            Verdict::Hold => return,
-            Verdict::Refuse(why) => return self.refuse(link, &who(), why),
+            Admission::Accept => {}
+            Admission::Hold => return,
+            Admission::Refuse(why) => return self.refuse(link, &who(), why),
         }
 
         if let Some((cluster, _)) = report.member {

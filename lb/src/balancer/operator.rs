@@ -27,7 +27,7 @@ const MAX_OPERATORS: usize = 64;
 pub(super) struct Operators {
     links: BTreeMap<LinkId, Operator>,
     next_number: u64,
-    asked: BTreeMap<u64, Asked>,
+    asked: BTreeMap<u64, PendingOrder>,
 }
 
 /// An operator's command.
@@ -44,7 +44,7 @@ struct Operator {
 
 /// An order that the leader has not answered yet.
 #[derive(Debug)]
-struct Asked {
+struct PendingOrder {
     operator: LinkId,
     /// The link that the order was sent over: the leader's, or that of a server that relays it.
     over: LinkId,
@@ -105,7 +105,7 @@ impl Balancer {
         }
         self.operators.next_number += 1;
         let number = self.operators.next_number;
-        let asked = Asked { operator: from, over, at: self.now, wanted: wanted.clone() };
+        let asked = PendingOrder { operator: from, over, at: self.now, wanted: wanted.clone() };
         self.operators.asked.insert(number, asked);
         let incarnation =
             |entry: &Entry| Some((entry.report.info.folder, entry.report.info.incarnation?));
@@ -147,7 +147,7 @@ impl Balancer {
         if asked.get(&number).is_none_or(|asked| asked.over != over) {
             return;
         }
-        let Some(Asked { operator, wanted, .. }) = asked.remove(&number) else { return };
+        let Some(PendingOrder { operator, wanted, .. }) = asked.remove(&number) else { return };
         let outcome = match (&wanted, outcome) {
             (Order::Remove { server, .. }, OrderOutcome::Unknown(why)) => {
                 match self.runs_though_dismissed(server) {
@@ -190,7 +190,7 @@ impl Balancer {
     }
 
     /// Tells operators that are still connected that their orders have no answer.
-    fn give_up(&mut self, why: &str, which: impl Fn(&Asked) -> bool) {
+    fn give_up(&mut self, why: &str, which: impl Fn(&PendingOrder) -> bool) {
         let lost = self.operators.asked.extract_if(.., |_, asked| which(asked));
         let waiting: Vec<_> = lost.map(|(_, asked)| asked.operator).collect();
         for operator in waiting {
@@ -203,7 +203,7 @@ impl Balancer {
 
     pub(super) fn close_overdue_operators(&mut self) {
         let now = self.now;
-        let unanswered = |asked: &Asked| now.saturating_sub(asked.at) >= UNANSWERED;
+        let unanswered = |asked: &PendingOrder| now.saturating_sub(asked.at) >= UNANSWERED;
         self.give_up("the leader has not answered", unanswered);
         let overdue =
             |_: &LinkId, operator: &mut Operator| now.saturating_sub(operator.since) >= OVERDUE;

@@ -29,7 +29,7 @@ const IN_FLIGHT: Duration = REPORT_INTERVAL.checked_div(2).expect("not divided b
 
 /// The decision about a report.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Verdict {
+pub(crate) enum Admission {
     /// The report counts.
     Accept,
     /// The report is ignored for now, because it contradicts a server that may be dead.
@@ -48,15 +48,15 @@ pub(crate) struct Context<'a> {
 }
 
 /// Decides about `report`, which came over `link`.
-pub(crate) fn judge(context: &Context<'_>, link: LinkId, report: &Report) -> Verdict {
+pub(crate) fn judge(context: &Context<'_>, link: LinkId, report: &Report) -> Admission {
     let registry = context.registry;
     if let Some(why) = malformed(&report.info) {
-        return Verdict::Refuse(why);
+        return Admission::Refuse(why);
     }
     if let (Some((cluster, _)), Some(ours)) = (report.member, context.cluster)
         && cluster != ours
     {
-        return Verdict::Refuse(format!(
+        return Admission::Refuse(format!(
             "{name} belongs to cluster {cluster}, this load balancer to cluster {ours}: register it \
              with a load balancer of its own cluster. If {name} was restored or recovered just now, \
              the load balancer is out of date: stop it, remove {MEMORY} and {MEMORY}.copy in its \
@@ -68,19 +68,19 @@ pub(crate) fn judge(context: &Context<'_>, link: LinkId, report: &Report) -> Ver
     if let (Some(heard_of), Some(ours)) = (report.heard_of, context.cluster)
         && heard_of != ours
     {
-        return Verdict::Refuse(format!(
+        return Admission::Refuse(format!(
             "{} is also registered with a load balancer of cluster {heard_of}, this one belongs to \
              cluster {ours}: name load balancers of one cluster only",
             report.info.name
         ));
     }
     if let Some(why) = id_of_another(report, context).or_else(|| stale_folder(report, context)) {
-        return Verdict::Refuse(why);
+        return Admission::Refuse(why);
     }
 
     let own = registry.get(report.info.folder);
     match own {
-        Some(own) if own.link == Some(link) => return Verdict::Accept,
+        Some(own) if own.link == Some(link) => return Admission::Accept,
         Some(own) if own.is_live() && own.report.info.peer != report.info.peer => {
             return contest(context, own, || {
                 format!(
@@ -93,7 +93,7 @@ pub(crate) fn judge(context: &Context<'_>, link: LinkId, report: &Report) -> Ver
             });
         }
         None if registry.len() >= MAX_SERVERS => {
-            return Verdict::Refuse(format!(
+            return Admission::Refuse(format!(
                 "this load balancer already knows {MAX_SERVERS} servers; \
                  those that are gone are forgotten after a minute"
             ));
@@ -104,17 +104,17 @@ pub(crate) fn judge(context: &Context<'_>, link: LinkId, report: &Report) -> Ver
         Some((other, what)) => contest(context, other, || {
             format!("{what} is taken by the live server {}: choose another one", other.name())
         }),
-        None => Verdict::Accept,
+        None => Admission::Accept,
     }
 }
 
 /// Decides between a new server and an older one. The older one proves that it is alive by
 /// reporting after the new one's first report.
-fn contest(context: &Context<'_>, older: &Entry, why: impl FnOnce() -> String) -> Verdict {
+fn contest(context: &Context<'_>, older: &Entry, why: impl FnOnce() -> String) -> Admission {
     if older.last_heard >= context.first_report + IN_FLIGHT {
-        Verdict::Refuse(why())
+        Admission::Refuse(why())
     } else {
-        Verdict::Hold
+        Admission::Hold
     }
 }
 

@@ -50,7 +50,7 @@ pub struct Entry {
     /// What the server waits for, as it was last told on this link; `None` before the first answer.
     pub(crate) told: Option<Option<Waiting>>,
     /// The last request that was made for this server.
-    pub(crate) asked: Option<Asked>,
+    pub(crate) asked: Option<RepeatedRequest>,
     /// The address that was probed, and whether the server answers there. Only for fresh servers.
     pub(crate) probed: Option<(SocketAddr, bool)>,
     /// How many clients were sent to this server since its last report.
@@ -64,7 +64,7 @@ pub struct Entry {
 
 /// A request that is repeated until it shows effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Asked {
+pub(crate) struct RepeatedRequest {
     /// The time of the last request.
     pub(crate) at: Duration,
     /// The link that it was sent over. A new leader is asked at once.

@@ -76,7 +76,8 @@ impl Reads {
             Some(mandate) => forward::encode_reads_head(number, &ids, mandate, out),
             None => forward::encode_requests_head(number, &ids, out),
         };
-        // The first of many reads is alone, too. Then the one before it was not.
+        // The first read of a burst also finds nothing under way. So a read counts as lone only if the
+        // read before it was alone, too.
         let is_lone = std::mem::replace(&mut self.was_alone, is_alone) && is_alone;
         let frame = &mut self.lone_frame;
         let mut fits = || {

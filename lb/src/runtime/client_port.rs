@@ -261,7 +261,7 @@ pub(super) struct ReachWatch {
     isolation: Isolation,
     counters: Arc<Counters>,
     had_leader_at: Duration,
-    /// As they were then.
+    /// The other load balancers, as they were listed at `had_leader_at`.
     others: Others,
 }
 

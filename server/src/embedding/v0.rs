@@ -49,11 +49,11 @@ pub struct Applied {
 /// A running replica of the state machine `M`. It stops when this is dropped.
 pub struct Replica<M: StateMachine> {
     replica: embedding::Replica<Watched<M>>,
-    seen: Arc<Seen>,
+    seen: Arc<Observations>,
 }
 
 /// What the replica's thread has seen.
-struct Seen {
+struct Observations {
     status: Mutex<Status>,
     applied_index: AtomicU64,
     applied: broadcast::Sender<Applied>,
@@ -62,7 +62,7 @@ struct Seen {
 /// A state machine that announces the commands that it applies.
 struct Watched<M> {
     machine: M,
-    seen: Arc<Seen>,
+    seen: Arc<Observations>,
 }
 
 impl<M: StateMachine> StateMachine for Watched<M> {
@@ -113,7 +113,7 @@ impl<M: StateMachine> Replica<M> {
             deadline,
             snapshot_entries,
         };
-        let seen = Arc::new(Seen {
+        let seen = Arc::new(Observations {
             status: Mutex::new(Status { state: State::Follower, term: 0, leader: None }),
             applied_index: AtomicU64::new(0),
             applied: broadcast::Sender::new(applied_buffer.max(1)),

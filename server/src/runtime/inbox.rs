@@ -13,7 +13,7 @@ use cluster::forward;
 use frontend::{Batch, Service};
 use raft::NodeId;
 use replica::control::Input;
-use tools::backup::serve::Asked;
+use tools::backup::serve::BackupRequest;
 use transport::{Lane, Link};
 
 use super::network::reply_path::LoneRead;
@@ -31,7 +31,7 @@ pub(crate) struct LbLink {
 #[derive(Clone)]
 pub(crate) enum Asker {
     /// An operator, over a link.
-    Operator(Asked),
+    Operator(BackupRequest),
     /// The repository of scheduled backups.
     Schedule,
 }

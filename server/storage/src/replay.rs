@@ -44,18 +44,18 @@ pub enum OfflineError {
 
 /// A state, to which entries can be applied.
 #[derive(Debug)]
-pub struct State {
+pub struct ReplayedState {
     /// The items, sessions and counters.
     pub keystore: Keystore,
     /// Index and term of the last applied entry, and the membership at that point.
     pub meta: CheckpointMeta,
 }
 
-impl State {
+impl ReplayedState {
     /// The state before the first entry.
-    pub fn empty() -> State {
+    pub fn empty() -> ReplayedState {
         let keystore = Keystore::new(KeystoreLimits::default());
-        State { keystore, meta: CheckpointMeta::default() }
+        ReplayedState { keystore, meta: CheckpointMeta::default() }
     }
 
     /// The state at the last committed entry, according to the files. The caller may know a higher
@@ -67,7 +67,7 @@ impl State {
         keystore_file: &Path,
         log_file: &Path,
         committed: Index,
-    ) -> Result<State, OfflineError> {
+    ) -> Result<ReplayedState, OfflineError> {
         // A running server may free a segment that is being read, once it has a newer checkpoint.
         // Real damage is still there at the second attempt.
         match Self::read_files(keystore_file, log_file, committed) {
@@ -80,12 +80,12 @@ impl State {
         keystore_file: &Path,
         log_file: &Path,
         committed: Index,
-    ) -> Result<State, OfflineError> {
+    ) -> Result<ReplayedState, OfflineError> {
         // The log comes first: a checkpoint that is written meanwhile is only newer.
         let (reader, commit) = look_up_to(log_file, committed)?;
         let mut state = match keystore_file::load(keystore_file)? {
-            Some((keystore, meta)) => State { keystore, meta },
-            None => State::empty(),
+            Some((keystore, meta)) => ReplayedState { keystore, meta },
+            None => ReplayedState::empty(),
         };
         let from = state.meta.index + 1;
         each(&reader, from, commit, |entry| state.apply(entry))?;
@@ -230,7 +230,7 @@ pub fn read_log(
 /// A state, and how far it is ahead of its checkpoint.
 #[derive(Debug)]
 pub struct Replaying {
-    state: State,
+    state: ReplayedState,
     /// The end of the checkpoint on the disk.
     checkpoint: Position,
     /// Size of the data in it.
@@ -245,7 +245,7 @@ pub struct Replaying {
 
 impl Replaying {
     /// The state of the checkpoint on the disk.
-    pub fn new(state: State, newest_bytes: u64) -> Self {
+    pub fn new(state: ReplayedState, newest_bytes: u64) -> Self {
         let checkpoint = Position { index: state.meta.index, term: state.meta.term };
         let data_bytes = state.keystore.memory_bytes();
         Replaying { state, checkpoint, data_bytes, newest_bytes, applied: 0, applied_bytes: 0 }
@@ -389,7 +389,7 @@ mod tests {
 
     /// A state that ends with entry 10, as does its checkpoint.
     fn at_ten(newest_bytes: u64) -> Replaying {
-        let mut state = State::empty();
+        let mut state = ReplayedState::empty();
         state.keystore.advance(10);
         let membership = Membership::of_voters([(NodeId(1), b"here".as_slice().into())]);
         state.meta = CheckpointMeta { index: 10, term: 1, membership };

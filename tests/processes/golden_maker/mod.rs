@@ -20,7 +20,7 @@ use storage::backup_file::{self, BackupMeta};
 use storage::identity::{Folder, Identity};
 use storage::keystore_file;
 use storage::log_file::{LogFile, LogOptions};
-use storage::replay::State;
+use storage::replay::ReplayedState;
 
 /// Small, so that there are several segments.
 const SEGMENT_BYTES: usize = 4096;
@@ -44,14 +44,14 @@ pub(crate) fn make(dir: &Path) -> anyhow::Result<()> {
         LogOptions { segment_bytes: SEGMENT_BYTES, keep: true },
         0,
     )?;
-    let mut state = State::empty();
+    let mut state = ReplayedState::empty();
     state.meta.membership = members[0].clone();
     let mut history = History { next: 1, term: 1, members, entries: Vec::new() };
     history.write(&mut log, &mut state)?;
 
     let checkpoint = server.join("keystore-file");
     let half = state.meta.index / 2;
-    let mut early = State::empty();
+    let mut early = ReplayedState::empty();
     early.meta.membership = history.members[0].clone();
     for entry in history.entries.iter().take_while(|entry| entry.index <= half) {
         early.apply(entry)?;
@@ -134,7 +134,7 @@ struct History {
 }
 
 impl History {
-    fn write(&mut self, log: &mut LogFile, state: &mut State) -> anyhow::Result<()> {
+    fn write(&mut self, log: &mut LogFile, state: &mut ReplayedState) -> anyhow::Result<()> {
         self.commit(log, state, vec![Body::Noop])?;
         for number in 1..=120 {
             self.commit(log, state, vec![numbered(number)])?;
@@ -185,7 +185,7 @@ impl History {
     fn commit(
         &mut self,
         log: &mut LogFile,
-        state: &mut State,
+        state: &mut ReplayedState,
         bodies: Vec<Body<Payload>>,
     ) -> anyhow::Result<()> {
         let begin = self.entries.len();

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 use storage::log_file::LogArchive;
-use storage::replay::State;
+use storage::replay::ReplayedState;
 use support::background::Background;
 use support::cluster::PATIENCE;
 use support::eventually;
@@ -160,10 +160,10 @@ impl Stored {
 }
 
 /// The state of the server in `dir` after the entry `index`, or its checkpoint if that is later.
-pub(super) fn state_at(dir: &Path, index: u64) -> State {
+pub(super) fn state_at(dir: &Path, index: u64) -> ReplayedState {
     let (keystore, meta) =
         storage::keystore_file::load(&dir.join("keystore-file")).unwrap().unwrap();
-    let mut state = State { keystore, meta };
+    let mut state = ReplayedState { keystore, meta };
     if state.meta.index < index {
         replay(&mut state, &dir.join("log-file"), Some(Until::Index(index))).unwrap();
     }

@@ -32,7 +32,7 @@ const PAGE_SCANS: usize = 50;
 /// A request to any of the three paths.
 #[derive(Deserialize, Default)]
 #[serde(default, deny_unknown_fields)]
-struct Asked {
+struct ItemQuery {
     db: u8,
     /// For a listing, the prefix.
     key: String,
@@ -50,10 +50,10 @@ struct Asked {
     ttl_ms: Option<u64>,
 }
 
-impl Asked {
+impl ItemQuery {
     /// The request and its key.
-    fn parse(body: &[u8]) -> Result<(Asked, Vec<u8>), Failure> {
-        let asked: Asked = serde_json::from_slice(body).map_err(invalid)?;
+    fn parse(body: &[u8]) -> Result<(ItemQuery, Vec<u8>), Failure> {
+        let asked: ItemQuery = serde_json::from_slice(body).map_err(invalid)?;
         check_database(asked.db)?;
         let key = STANDARD.decode(&asked.key).map_err(invalid)?;
         Ok((asked, key))
@@ -70,7 +70,7 @@ pub(super) fn pattern_of(text: &str) -> Result<Vec<u8>, Failure> {
 /// A page of keys, in no order: all that match a pattern, or those with a prefix that `ml` does not
 /// list. The last page has no cursor.
 pub(super) async fn keys(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
-    let (Asked { db, pattern, cursor, .. }, prefix) = Asked::parse(&body)?;
+    let (ItemQuery { db, pattern, cursor, .. }, prefix) = ItemQuery::parse(&body)?;
     let with_plain = pattern.is_some();
     let pattern = match pattern {
         Some(pattern) => pattern_of(&pattern)?,
@@ -132,7 +132,7 @@ async fn describe(
 
 /// An item, or `null`. A collection comes with a page of its elements.
 pub(super) async fn item(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
-    let (Asked { db, cursor, count, .. }, key) = Asked::parse(&body)?;
+    let (ItemQuery { db, cursor, count, .. }, key) = ItemQuery::parse(&body)?;
     check_length(&node, db, &key).await?;
     let mut questions = Builder::default();
     questions.then(&[&b"item.get"[..], &key]);
@@ -184,7 +184,7 @@ pub(super) async fn change(
     Extension(from): Extension<SocketAddr>,
     body: Bytes,
 ) -> Answer {
-    let (Asked { db, cas, value, ttl_ms, .. }, key) = Asked::parse(&body)?;
+    let (ItemQuery { db, cas, value, ttl_ms, .. }, key) = ItemQuery::parse(&body)?;
     let cas = cas.map(|cas| cas.parse()).transpose().map_err(invalid)?;
     let value = value.map(|value| STANDARD.decode(value)).transpose().map_err(invalid)?;
     let ttl_ms = ttl_ms.map(|ms| ms.to_string());

@@ -41,7 +41,7 @@ const MAX_KEYS: usize = 2000;
 
 #[derive(Deserialize, Default)]
 #[serde(default, deny_unknown_fields)]
-struct Asked {
+struct WatchQuery {
     db: u8,
     prefix: String,
     pattern: Option<String>,
@@ -53,7 +53,7 @@ struct Asked {
 
 /// Waits for changes, and answers with all that there are.
 pub(super) async fn step(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
-    let Asked { db, prefix, pattern, item, place } =
+    let WatchQuery { db, prefix, pattern, item, place } =
         serde_json::from_slice(&body).map_err(invalid)?;
     check_database(db)?;
     let decode = |text: String| STANDARD.decode(text).map(Bytes::from).map_err(invalid);

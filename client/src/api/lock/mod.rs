@@ -42,7 +42,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use super::cluster::{Cluster, Outcome};
 use crate::connection::Value;
 use crate::error::Error;
-use queue::{Lookout, Queue, Seen};
+use queue::{Lookout, Queue, QueueSnapshot};
 
 /// The pause between attempts to renew a lock.
 const RENEW_AGAIN: Duration = Duration::from_millis(20);
@@ -313,7 +313,7 @@ impl Contender {
             return Err(self.too_late());
         }
         self.queue.join(queue).await?;
-        self.lookout.seen = Some(Seen { held: held.cloned(), queue: queue.cloned() });
+        self.lookout.seen = Some(QueueSnapshot { held: held.cloned(), queue: queue.cloned() });
         Ok(None)
     }
 

@@ -155,7 +155,7 @@ const WAIT: Duration = Duration::from_secs(1);
 
 /// The lock and its queue at one moment.
 #[derive(Debug)]
-pub(super) struct Seen {
+pub(super) struct QueueSnapshot {
     pub(super) held: Option<Value>,
     pub(super) queue: Option<Value>,
 }
@@ -167,13 +167,13 @@ pub(super) struct Lookout {
     lock_key: String,
     /// The value of the lock if this client holds it.
     own_value: Vec<u8>,
-    state: State,
+    state: LookoutState,
     /// `None` if the last look has failed.
-    pub(super) seen: Option<Seen>,
+    pub(super) seen: Option<QueueSnapshot>,
 }
 
 #[derive(Debug)]
-enum State {
+enum LookoutState {
     /// There is no watch so far.
     Unused,
     /// `is_live` says whether the watch has begun, and its last request was answered.
@@ -184,27 +184,27 @@ enum State {
 
 impl Lookout {
     pub(super) fn new(cluster: Cluster, lock_key: String, own_value: Vec<u8>) -> Self {
-        Lookout { cluster, lock_key, own_value, state: State::Unused, seen: None }
+        Lookout { cluster, lock_key, own_value, state: LookoutState::Unused, seen: None }
     }
 
     /// Ends the watch, and lets its task return the connection, which has this client's session.
     pub(super) async fn stop(&mut self) {
-        self.state = State::Without;
+        self.state = LookoutState::Without;
         tokio::task::yield_now().await;
     }
 
     /// Waits until it is time for the next look.
     pub(super) async fn wait(&mut self, queue: &mut Queue) {
-        if let State::Unused = self.state
+        if let LookoutState::Unused = self.state
             && let Some(place) = self.cluster.place_to_wait()
         {
             let watch = Watch::of_keys(self.cluster.clone(), &[&self.lock_key, queue.key()], WAIT);
-            self.state = State::Watching { watch, is_live: false, _place: place };
+            self.state = LookoutState::Watching { watch, is_live: false, _place: place };
         }
         let mut look_at = Instant::now() + queue.next_look();
         loop {
             let is_settled = self.is_settled(queue);
-            let State::Watching { watch, is_live, .. } = &mut self.state else {
+            let LookoutState::Watching { watch, is_live, .. } = &mut self.state else {
                 return sleep_until(look_at).await;
             };
             let may_sleep = is_settled && *is_live;
@@ -227,7 +227,7 @@ impl Lookout {
                     }
                 }
                 Some(Ok(Update::Bookmark(_) | Update::Items(_))) => {}
-                Some(Err(_)) | None => self.state = State::Without,
+                Some(Err(_)) | None => self.state = LookoutState::Without,
             }
         }
     }

@@ -30,8 +30,8 @@ const LIST_EVERY: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub struct Mirror {
     shared: Arc<Shared>,
-    state: Receiver<State>,
-    /// [`State::changes`] at the last call of [`Mirror::changed`].
+    state: Receiver<MirrorState>,
+    /// [`MirrorState::changes`] at the last call of [`Mirror::changed`].
     seen: u64,
 }
 
@@ -39,12 +39,12 @@ pub struct Mirror {
 struct Shared {
     /// It has the caller's connections, for requests that do not wait.
     source: Source,
-    state: Sender<State>,
+    state: Sender<MirrorState>,
     _task: AbortOnDropHandle<()>,
 }
 
 #[derive(Debug)]
-struct State {
+struct MirrorState {
     snapshot: Snapshot,
     cluster_id: String,
     /// Counts the changes of the items.
@@ -61,7 +61,7 @@ impl Mirror {
         let source = Source::new(cluster.clone(), db, prefix)?;
         let (watch, snapshot) = list(&source).await?;
         let cluster_id = watch.cluster_id().to_owned();
-        let state = Sender::new(State { snapshot, cluster_id, changes: 0, error: None });
+        let state = Sender::new(MirrorState { snapshot, cluster_id, changes: 0, error: None });
         let task = AbortOnDropHandle::new(tokio::spawn(keep(source.clone(), watch, state.clone())));
         let receiver = state.subscribe();
         Ok(Mirror {
@@ -148,7 +148,7 @@ impl Mirror {
     }
 }
 
-impl State {
+impl MirrorState {
     fn note_current(&mut self, at: Option<Instant>) {
         self.snapshot.current_at =
             self.snapshot.current_at.max(at.unwrap_or(self.snapshot.current_at));
@@ -196,7 +196,7 @@ async fn list(source: &Source) -> Result<(Watch, Snapshot), WatchError> {
 }
 
 /// Applies the updates of a watch, and replaces it when it ends.
-async fn keep(source: Source, mut watch: Watch, state: Sender<State>) {
+async fn keep(source: Source, mut watch: Watch, state: Sender<MirrorState>) {
     let mut listed_at = Instant::now();
     loop {
         while let Some(update) = watch.next().await {

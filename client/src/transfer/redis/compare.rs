@@ -11,7 +11,7 @@ use super::reader::Reader;
 use super::report::{CopyError, place};
 use super::target::Limit;
 use crate::api::cluster::Cluster;
-use crate::transfer::pages::{Items, Seen};
+use crate::transfer::pages::{FoundItem, Items};
 use crate::transfer::whole::{Outlet, Purpose, Whole, Wholes};
 
 /// Expiries count as equal within this time. Those of the Redis are read as remaining times.
@@ -84,15 +84,15 @@ impl Comparer<'_> {
         Ok(comparison)
     }
 
-    fn difference(&self, wanted: &Whole, seen: Seen) -> Option<&'static str> {
+    fn difference(&self, wanted: &Whole, seen: FoundItem) -> Option<&'static str> {
         let here = self.expiry_here;
         let tolerance_ms = TOLERANCE_MS + self.slack_ms;
         // What expires before this time may be gone on one side.
         let soon_ms = unix_ms() + tolerance_ms;
         let found = match seen {
-            Seen::Item(found, _) => found,
-            Seen::Unfinished(_) => return Some("keeps changing in the cluster"),
-            Seen::Missing => {
+            FoundItem::Item(found, _) => found,
+            FoundItem::Unfinished(_) => return Some("keeps changing in the cluster"),
+            FoundItem::Missing => {
                 let mut ends = wanted.last.expires_ms.into_iter().chain(wanted.digest.end_ms());
                 return ends.all(|at_ms| at_ms > soon_ms).then_some("is missing in the cluster");
             }

@@ -18,7 +18,7 @@ const REPEAT_AFTER: Duration = Duration::from_millis(500);
 /// has ended. The cluster would have forgotten the session's writes, and might apply them again.
 #[derive(Debug)]
 pub struct Session<L> {
-    state: State<L>,
+    state: SessionPhase<L>,
     /// The id of the session that is open, or was asked for last.
     id: u64,
     /// The state of the generator for ids.
@@ -58,7 +58,7 @@ pub enum Unnamed {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum State<L> {
+enum SessionPhase<L> {
     Closed,
     /// `over` was asked to open it at `at`, with `number`.
     Opening {
@@ -74,7 +74,7 @@ impl<L: Copy + PartialEq> Session<L> {
     /// forwarders nor two lives of one may use the same ids.
     pub fn new(seed: u64) -> Self {
         Session {
-            state: State::Closed,
+            state: SessionPhase::Closed,
             id: 0,
             random: seed,
             next_sequence: 1,
@@ -87,19 +87,19 @@ impl<L: Copy + PartialEq> Session<L> {
     /// Whether the session can assign ids. A session that was not used for a long time counts as
     /// closed, because it might end while a write waits for an answer.
     pub fn is_open(&mut self, now: Duration) -> bool {
-        if self.state == State::Open && now >= self.used + SESSION_RENEWED_AFTER {
-            self.state = State::Closed;
+        if self.state == SessionPhase::Open && now >= self.used + SESSION_RENEWED_AFTER {
+            self.state = SessionPhase::Closed;
         }
-        self.state == State::Open
+        self.state == SessionPhase::Open
     }
 
     /// Returns the id of a new session to open now, if one is needed. The caller asks `over` for
     /// it, with `number`.
     pub fn open(&mut self, now: Duration, over: L, number: u64) -> Option<u64> {
         let waits = match self.state {
-            State::Closed => false,
-            State::Opening { at, .. } => now < at + REPEAT_AFTER,
-            State::Open => true,
+            SessionPhase::Closed => false,
+            SessionPhase::Opening { at, .. } => now < at + REPEAT_AFTER,
+            SessionPhase::Open => true,
         };
         if waits {
             return None;
@@ -107,14 +107,14 @@ impl<L: Copy + PartialEq> Session<L> {
         self.id = draw(&mut self.random);
         self.next_sequence = 1;
         self.unanswered.clear();
-        self.state = State::Opening { over, number, at: now };
+        self.state = SessionPhase::Opening { over, number, at: now };
         Some(self.id)
     }
 
     /// Notes that `link` is busy with long work. An open that waits there is not repeated, because
     /// each new one would go to the end of the queue.
     pub fn progressed(&mut self, now: Duration, link: L) {
-        if let State::Opening { over, at, .. } = &mut self.state
+        if let SessionPhase::Opening { over, at, .. } = &mut self.state
             && *over == link
         {
             *at = now;
@@ -123,31 +123,31 @@ impl<L: Copy + PartialEq> Session<L> {
 
     /// Whether this is the answer to the last open.
     pub fn is_opening(&self, by: L, answer: u64) -> bool {
-        matches!(self.state, State::Opening { over, number, .. } if (over, number) == (by, answer))
+        matches!(self.state, SessionPhase::Opening { over, number, .. } if (over, number) == (by, answer))
     }
 
     /// Whether `by` was asked to open this session, and has not answered yet.
     pub fn has_asked_for(&self, by: L, session: u64) -> bool {
-        self.id == session && matches!(self.state, State::Opening { over, .. } if over == by)
+        self.id == session && matches!(self.state, SessionPhase::Opening { over, .. } if over == by)
     }
 
     /// Handles the answer to the open: `is_open` says whether the session is open now.
     pub fn opened(&mut self, now: Duration, is_open: bool) {
-        self.state = if is_open { State::Open } else { State::Closed };
+        self.state = if is_open { SessionPhase::Open } else { SessionPhase::Closed };
         self.used = now;
     }
 
     /// Handles the loss of `link`, which will bring no more answers.
     pub fn link_lost(&mut self, link: L) {
-        if matches!(self.state, State::Opening { over, .. } if over == link) {
-            self.state = State::Closed;
+        if matches!(self.state, SessionPhase::Opening { over, .. } if over == link) {
+            self.state = SessionPhase::Closed;
         }
     }
 
     /// Forgets an open that was sent to another than `over`.
     pub fn ask_only(&mut self, over: L) {
-        if matches!(self.state, State::Opening { over: other, .. } if other != over) {
-            self.state = State::Closed;
+        if matches!(self.state, SessionPhase::Opening { over: other, .. } if other != over) {
+            self.state = SessionPhase::Closed;
         }
     }
 
@@ -201,14 +201,14 @@ impl<L: Copy + PartialEq> Session<L> {
     pub fn ended(&mut self, attempt: &mut Attempt, ended: Ended, has_writes: bool) -> Next {
         let is_over = matches!(ended, Ended::SessionUnknown | Ended::SessionOver);
         if is_over && self.gave(&attempt.ids) {
-            self.state = State::Closed;
+            self.state = SessionPhase::Closed;
         }
         attempt.on(ended, has_writes)
     }
 
     /// Whether `ids` belong to the open session.
     fn gave(&self, ids: &WriteIds) -> bool {
-        self.state == State::Open && ids.session == self.id
+        self.state == SessionPhase::Open && ids.session == self.id
     }
 
     fn assign(&mut self, now: Duration, requests: u64) -> Option<Attempt> {

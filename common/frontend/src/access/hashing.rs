@@ -43,7 +43,7 @@ impl Verifier {
     }
 
     /// Whether this is the user's secret, if that is known without a hash.
-    pub(super) fn verdict(&self, secret: &Secret) -> Option<bool> {
+    pub(super) fn known_result(&self, secret: &Secret) -> Option<bool> {
         let is_wrong = || locked(&self.wrong).contains(secret);
         self.right.get().map(|right| right == secret).or_else(|| is_wrong().then_some(false))
     }
@@ -73,7 +73,7 @@ impl PasswordCheck {
     /// Hashes the password on another thread, unless another connection does so first.
     pub(crate) async fn run_in_turn(self) {
         let users_turn = Arc::clone(&self.verifier.turn).lock_owned().await;
-        if self.verifier.verdict(&self.secret).is_some() {
+        if self.verifier.known_result(&self.secret).is_some() {
             return;
         }
         let turn = HASHING.lock().await;

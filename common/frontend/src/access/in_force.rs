@@ -64,11 +64,11 @@ impl InForce {
 pub(super) struct Published {
     /// The generation of the rules. A connection reads it before each batch.
     generation: AtomicU64,
-    state: Mutex<State>,
+    state: Mutex<RulesInForce>,
 }
 
 #[derive(Default)]
-struct State {
+struct RulesInForce {
     rules: InForce,
     wakers: HashMap<u64, Waker>,
     next: u64,
@@ -81,7 +81,7 @@ pub(crate) struct Subscription {
 }
 
 impl Published {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, RulesInForce> {
         locked(&self.state)
     }
 

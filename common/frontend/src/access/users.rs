@@ -165,8 +165,8 @@ impl Users {
     /// The next hash that [`Users::log_in`] needs to judge this password.
     pub(super) fn password_check(&self, name: &[u8], password: &[u8]) -> Option<PasswordCheck> {
         let secret = secret(name, password);
-        let mut verdicts = self.verifiers(name).map(|it| (it, it.verdict(&secret)));
-        let (verifier, None) = verdicts.find(|(_, verdict)| *verdict != Some(false))? else {
+        let mut results = self.verifiers(name).map(|it| (it, it.known_result(&secret)));
+        let (verifier, None) = results.find(|(_, result)| *result != Some(false))? else {
             return None;
         };
         Some(PasswordCheck { verifier: Arc::clone(verifier), secret, password: password.to_vec() })
@@ -185,7 +185,7 @@ impl Users {
         let secret = secret(name, password);
         let user = self.0.iter().find(|user| match &user.password {
             Password::Plain(_, own) => *own == secret,
-            Password::Hashed(verifier) => verifier.verdict(&secret) == Some(true),
+            Password::Hashed(verifier) => verifier.known_result(&secret) == Some(true),
         })?;
         Some(Arc::clone(&user.rights))
     }

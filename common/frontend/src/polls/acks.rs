@@ -1,5 +1,5 @@
 //! Tells the cluster what has become of the replies to a port's blocking pops.
-//! `model::request::verdicts` has the message.
+//! `model::request::settlements` has the message.
 //!
 //! Each attempt of a pop has an [`Unacked`], which travels with its reply as far as the socket. If it
 //! is dropped on the way, for whatever reason, the elements go back into their queue.
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use base::os::files::{Disk, FileSystem as _};
 use base::os::sync::locked;
-use model::request::verdicts::Verdicts;
+use model::request::settlements::Settlements;
 use model::response::Refusal;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use super::poller::{Call, Outcome, Poller};
 use crate::batch::{Finished, Service};
 
-/// Verdicts gather for this long, so that many share one entry of the log. If the node dies meanwhile,
+/// Settlements gather for this long, so that many share one entry of the log. If the node dies meanwhile,
 /// their pops are in doubt.
 ///
 /// They leave earlier beside a pop, to share its sync, if none have left for this long. Otherwise the
@@ -33,23 +33,23 @@ const GATHER: Duration = Duration::from_millis(2);
 /// Most tags of each kind in one request.
 const MOST_TAGS: usize = 1024;
 
-/// The file in a node's folder with the verdicts that its last process could not send.
+/// The file in a node's folder with the settlements that its last process could not send.
 const UNSENT_FILE: &str = "unsent-acks";
 
-/// The verdicts of a port, without a socket or a clock. Clones share them.
+/// The settlements of a port, without a socket or a clock. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Acks(Arc<Mutex<Queue>>);
 
 #[derive(Debug)]
 struct Queue {
     last_tag: u64,
-    waiting: Verdicts,
-    sent: Verdicts,
+    waiting: Settlements,
+    sent: Settlements,
     /// `None` while there is nothing to send.
     poller: Option<Poller>,
-    /// From then on, verdicts may leave beside a pop.
+    /// From then on, settlements may leave beside a pop.
     joins_pops_from: Duration,
-    /// Whether a pop has begun since the last poll, while verdicts gathered.
+    /// Whether a pop has begun since the last poll, while settlements gathered.
     has_pop: bool,
     waker: Waker,
 }
@@ -65,11 +65,11 @@ impl Unacked {
     /// The client has got the reply.
     pub fn ack(mut self) {
         if let Some(acks) = self.acks.take() {
-            acks.add(|verdicts| verdicts.acked.push(self.tag));
+            acks.add(|settlements| settlements.acked.push(self.tag));
         }
     }
 
-    /// Gives no verdict: the attempt has taken nothing, or nobody knows whether the reply has arrived.
+    /// Settles nothing: the attempt has taken nothing, or nobody knows whether the reply has arrived.
     pub fn forget(mut self) {
         self.acks = None;
     }
@@ -78,7 +78,7 @@ impl Unacked {
 impl Drop for Unacked {
     fn drop(&mut self) {
         if let Some(acks) = self.acks.take() {
-            acks.add(|verdicts| verdicts.requeued.push(self.tag));
+            acks.add(|settlements| settlements.requeued.push(self.tag));
         }
     }
 }
@@ -145,8 +145,8 @@ impl Acks {
         locked(&self.0).poller.as_ref()?.due_at()
     }
 
-    /// The verdicts that the cluster may not have yet.
-    pub fn unsent(&self) -> Verdicts {
+    /// The settlements that the cluster may not have yet.
+    pub fn unsent(&self) -> Settlements {
         let queue = locked(&self.0);
         let mut all = queue.sent.clone();
         all.extend(queue.waiting.clone());
@@ -154,8 +154,8 @@ impl Acks {
     }
 
     /// Takes over those of the node's last process.
-    pub fn inherit(&self, unsent: Verdicts) {
-        self.add(|verdicts| verdicts.extend(unsent));
+    pub fn inherit(&self, unsent: Settlements) {
+        self.add(|settlements| settlements.extend(unsent));
     }
 
     /// A tag for one attempt.
@@ -175,7 +175,7 @@ impl Acks {
         Unacked { tag, acks: Some(self.clone()) }
     }
 
-    fn add(&self, add: impl FnOnce(&mut Verdicts)) {
+    fn add(&self, add: impl FnOnce(&mut Settlements)) {
         let mut queue = locked(&self.0);
         if queue.waiting.is_empty() {
             queue.waker.wake_by_ref();
@@ -184,7 +184,7 @@ impl Acks {
     }
 }
 
-/// Takes the verdicts to the service, until `stop` is cancelled and none is left.
+/// Takes the settlements to the service, until `stop` is cancelled and none is left.
 pub(crate) async fn send_acks(
     acks: Acks,
     service: Arc<dyn Service>,
@@ -213,15 +213,15 @@ pub(crate) async fn send_acks(
     }
 }
 
-/// The verdicts that the last process on this folder has left to the next one. Without them, their pops
+/// The settlements that the last process on this folder has left to the next one. Without them, their pops
 /// are in doubt. So a file that cannot be read loses nothing.
-pub fn unsent_acks(dir: &Path) -> Verdicts {
+pub fn unsent_acks(dir: &Path) -> Settlements {
     let text = std::fs::read(dir.join(UNSENT_FILE)).unwrap_or_default();
     serde_json::from_slice(&text).unwrap_or_default()
 }
 
-/// Leaves verdicts to the next process on this folder, in place of any others.
-pub(crate) fn leave_acks(dir: &Path, unsent: &Verdicts) {
+/// Leaves settlements to the next process on this folder, in place of any others.
+pub(crate) fn leave_acks(dir: &Path, unsent: &Settlements) {
     let path = dir.join(UNSENT_FILE);
     let result = match unsent.is_empty() {
         true => std::fs::remove_file(&path),
@@ -241,7 +241,7 @@ mod tests {
     use crate::tests::calls::finish;
 
     #[test]
-    fn verdicts_leave_beside_the_next_pop_but_not_beside_each() {
+    fn settlements_leave_beside_the_next_pop_but_not_beside_each() {
         let acks = Acks::new(0);
         let pop = || acks.begin(acks.next_tag());
         pop().ack();

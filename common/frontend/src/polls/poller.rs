@@ -154,7 +154,7 @@ impl Poller {
 }
 
 /// A call of a waiter that is under way.
-pub(crate) struct Asked {
+pub(crate) struct PendingCall {
     receipt: Option<oneshot::Receiver<KeysAnswer>>,
     pub(crate) answer: Returning,
 }
@@ -174,13 +174,13 @@ impl Finish for Origin {
     }
 }
 
-impl Asked {
+impl PendingCall {
     pub(crate) fn submit(call: Call, service: &dyn Service, within: Duration) -> Self {
         let (back, answer) = return_channel();
         let (sender, receipt) = oneshot::channel();
         let origin = Origin { receipt: Some(sender).into(), answer: back };
         service.call(call.into_batch(Arc::new(origin)).within(within));
-        Asked { receipt: Some(receipt), answer }
+        PendingCall { receipt: Some(receipt), answer }
     }
 
     /// Its receipt, once that has come. Most calls get none.

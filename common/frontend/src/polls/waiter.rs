@@ -76,7 +76,7 @@ pub enum WaiterStep {
 }
 
 #[derive(Debug)]
-enum State {
+enum WaiterState {
     Polling,
     /// It makes an attempt next.
     Ready,
@@ -88,7 +88,7 @@ enum State {
 #[derive(Debug)]
 pub struct Waiter {
     command: Blocking,
-    state: State,
+    state: WaiterState,
     poller: Poller,
     ticket: Option<QueueTicket>,
     /// The leader may keep a poll or an element for this ticket.
@@ -128,7 +128,7 @@ impl Waiter {
     pub fn new(now: Duration, command: Blocking, is_eager: bool, answer_within: Duration) -> Self {
         Waiter {
             command,
-            state: if is_eager { State::Ready } else { State::Polling },
+            state: if is_eager { WaiterState::Ready } else { WaiterState::Polling },
             poller: Poller::new(now, Some(PollKind::Keys)),
             ticket: None,
             must_leave: false,
@@ -174,7 +174,7 @@ impl Waiter {
         {
             self.lapsed =
                 Some(self.encode(&if is_first { Err(Refusal::NoLeader) } else { Ok(LAPSED) }));
-            self.state = State::Polling;
+            self.state = WaiterState::Polling;
         }
         self.command.timeout = self.command.timeout.saturating_sub(delay);
         self
@@ -219,12 +219,12 @@ impl Waiter {
 
     /// Whether it will wait for no further element.
     pub fn is_ending(&self) -> bool {
-        self.interrupted.is_some() || matches!(self.state, State::Done(_))
+        self.interrupted.is_some() || matches!(self.state, WaiterState::Done(_))
     }
 
     /// Whether its command runs, or has run, so that it may have a reply that must not be lost.
     pub fn has_run(&self) -> bool {
-        matches!(self.state, State::Attempting | State::Done(Some(_)))
+        matches!(self.state, WaiterState::Attempting | WaiterState::Done(Some(_)))
     }
 
     /// Goes on as far as possible. It returns each call, and its reply, only once.
@@ -234,20 +234,23 @@ impl Waiter {
         }
         if !self.has_run() {
             if let Some(reply) = self.interrupted.take() {
-                self.state = State::Done(reply);
+                self.state = WaiterState::Done(reply);
             } else if self.times_out_at().is_some_and(|at| now >= at) {
-                self.state = if self.was_empty { self.timed_out() } else { State::Ready };
+                self.state = if self.was_empty { self.timed_out() } else { WaiterState::Ready };
             }
         }
-        if matches!(self.state, State::Ready) && self.lapsed.is_some() {
-            self.state =
-                if self.was_empty { self.timed_out() } else { State::Done(self.lapsed.take()) };
+        if matches!(self.state, WaiterState::Ready) && self.lapsed.is_some() {
+            self.state = if self.was_empty {
+                self.timed_out()
+            } else {
+                WaiterState::Done(self.lapsed.take())
+            };
         }
         let leaves = match self.state {
             // Behind an attempt, this reaches the leader when the element is taken.
-            State::Attempting => !self.pop_leaves,
-            State::Done(_) => true,
-            State::Polling | State::Ready => false,
+            WaiterState::Attempting => !self.pop_leaves,
+            WaiterState::Done(_) => true,
+            WaiterState::Polling | WaiterState::Ready => false,
         };
         if let Some(ticket) = self.ticket.filter(|_| leaves)
             && std::mem::take(&mut self.must_leave)
@@ -256,7 +259,7 @@ impl Waiter {
             return WaiterStep::Call(Call::new(Poll::Keys(poll)));
         }
         let mut call = match &mut self.state {
-            State::Polling if self.poller.is_due(now) => {
+            WaiterState::Polling if self.poller.is_due(now) => {
                 self.must_leave = self.ticket.is_some();
                 self.pop_leaves = false;
                 self.ticket_due_at = self.ticket.is_none().then(|| now + TICKET_WITHIN);
@@ -266,19 +269,19 @@ impl Waiter {
                 self.next_tag = Some(poll.tag);
                 self.poller.send(Poll::Keys(poll))
             }
-            State::Polling => {
+            WaiterState::Polling => {
                 return WaiterStep::Wait(self.poller.due_at().or(self.times_out_at()));
             }
-            State::Ready => {
-                self.state = State::Attempting;
+            WaiterState::Ready => {
+                self.state = WaiterState::Attempting;
                 let mut pop = self.command.transaction.clone();
                 pop.delivery_tag = self.take_tag();
                 let acks = self.acks.as_ref().filter(|_| self.can_requeue());
                 self.unacked = acks.map(|acks| acks.begin(pop.delivery_tag));
                 self.poller.send(pop)
             }
-            State::Attempting => return WaiterStep::Wait(None),
-            State::Done(reply) => return WaiterStep::Done(reply.take()),
+            WaiterState::Attempting => return WaiterStep::Wait(None),
+            WaiterState::Done(reply) => return WaiterStep::Done(reply.take()),
         };
         call.interest = Some(Arc::downgrade(self.interest.insert(Arc::new(()))));
         call.lapses_after = self.lapses_at().map(|at| at.saturating_sub(now));
@@ -289,13 +292,13 @@ impl Waiter {
     pub fn handle_answer(&mut self, now: Duration, finished: Finished) {
         self.ticket_due_at = None;
         self.state = match self.state {
-            State::Attempting if finished.complete => self.attempted(now, finished.out),
-            State::Attempting if self.command.transaction.needs().entry => {
+            WaiterState::Attempting if finished.complete => self.attempted(now, finished.out),
+            WaiterState::Attempting if self.command.transaction.needs().entry => {
                 self.unknown(now, self.encode(&Err(Refusal::OutcomeUnknown)))
             }
-            State::Attempting => self.refused(now, Refusal::NoLeader),
-            State::Polling => self.polled(now, finished),
-            State::Ready | State::Done(_) => return,
+            WaiterState::Attempting => self.refused(now, Refusal::NoLeader),
+            WaiterState::Polling => self.polled(now, finished),
+            WaiterState::Ready | WaiterState::Done(_) => return,
         };
     }
 
@@ -324,21 +327,21 @@ impl Waiter {
         }
     }
 
-    fn polled(&mut self, now: Duration, finished: Finished) -> State {
+    fn polled(&mut self, now: Duration, finished: Finished) -> WaiterState {
         let answer = match self.poller.handle_answer(now, finished) {
             Outcome::Answered(Answer::Keys(answer)) => answer,
             Outcome::Refused(why) if TRANSIENT.contains(&why) => return self.refused(now, why),
             // The command itself gets a clearer error, as from a server of an earlier release.
-            _ if !self.was_empty => return State::Ready,
+            _ if !self.was_empty => return WaiterState::Ready,
             error @ (Outcome::Answered(_) | Outcome::Replied(_) | Outcome::Refused(_)) => {
-                return State::Done(Some(self.encode(&error.into_result())));
+                return WaiterState::Done(Some(self.encode(&error.into_result())));
             }
         };
         self.heard_at = now;
         self.learn(&answer);
         self.must_leave = answer.is_ready && self.command.transaction.needs().entry;
         self.pop_leaves = answer.is_ready && answer.knows_pop;
-        if answer.is_ready { State::Ready } else { State::Polling }
+        if answer.is_ready { WaiterState::Ready } else { WaiterState::Polling }
     }
 
     fn learn(&mut self, answer: &KeysAnswer) {
@@ -353,7 +356,7 @@ impl Waiter {
         self.next_tag.take().unwrap_or_else(|| self.acks.as_ref().map_or(0, Acks::next_tag))
     }
 
-    fn attempted(&mut self, now: Duration, out: Replies) -> State {
+    fn attempted(&mut self, now: Duration, out: Replies) -> WaiterState {
         let popped = Popped::of(out);
         let is_empty = matches!(popped, Popped::Nothing | Popped::Refused(_));
         self.unacked.take_if(|_| is_empty).into_iter().for_each(Unacked::forget);
@@ -367,26 +370,26 @@ impl Waiter {
                 self.was_empty = true;
                 self.has_waited = true;
                 self.poller.repeat(now);
-                State::Polling
+                WaiterState::Polling
             }
             Popped::Refused(why) if TRANSIENT.contains(&why) => self.refused(now, why),
-            Popped::Refused(why) => State::Done(Some(self.encode(&Err(why)))),
+            Popped::Refused(why) => WaiterState::Done(Some(self.encode(&Err(why)))),
             Popped::Unknown(error) => self.unknown(now, error),
-            Popped::Replied(reply) => State::Done(Some(reply)),
+            Popped::Replied(reply) => WaiterState::Done(Some(reply)),
         }
     }
 
     /// The attempt may have been executed. It is undone if possible. Otherwise the client gets `error`.
-    fn unknown(&mut self, now: Duration, error: Replies) -> State {
+    fn unknown(&mut self, now: Duration, error: Replies) -> WaiterState {
         match self.unacked.take() {
             Some(_requeued) => self.refused(now, Refusal::NoLeader),
-            None => State::Done(Some(error)),
+            None => WaiterState::Done(Some(error)),
         }
     }
 
     /// However short its timeout is, it waits through a failover. One that pauses answers nil only if it
     /// has found its keys empty.
-    fn refused(&mut self, now: Duration, why: Refusal) -> State {
+    fn refused(&mut self, now: Duration, why: Refusal) -> WaiterState {
         self.has_waited = true;
         self.poller.back_off(now);
         let max_pause = self.max_pause.filter(|_| !self.was_empty);
@@ -394,12 +397,12 @@ impl Waiter {
         let lapses_at = self.lapses_at().filter(|_| why.is_outage() && why != Refusal::Busy);
         match max_pause {
             _ if now < lapses_at.unwrap_or(self.deadline().max(self.began + patience)) => {
-                State::Polling
+                WaiterState::Polling
             }
             Some(_) => {
                 // The call of a client that has left gets the same refusal, also beside a leader.
                 self.is_in_outage |= lapses_at.is_some() && self.interest.is_some();
-                State::Done(Some(self.encode(&Err(why))))
+                WaiterState::Done(Some(self.encode(&Err(why))))
             }
             None => self.timed_out(),
         }
@@ -427,14 +430,14 @@ impl Waiter {
     fn times_out_at(&self) -> Option<Duration> {
         match (&self.state, self.poller.due_at()) {
             _ if !self.was_empty && self.ticket.is_none() => None,
-            (State::Polling, Some(until)) => Some(self.deadline().max(until)),
-            (State::Polling, None) => self.deadline().checked_add(OVERDUE_AFTER),
-            (State::Ready | State::Attempting | State::Done(_), _) => None,
+            (WaiterState::Polling, Some(until)) => Some(self.deadline().max(until)),
+            (WaiterState::Polling, None) => self.deadline().checked_add(OVERDUE_AFTER),
+            (WaiterState::Ready | WaiterState::Attempting | WaiterState::Done(_), _) => None,
         }
     }
 
-    fn timed_out(&self) -> State {
-        State::Done(Some(self.encode(&Ok(Reply::NilArray))))
+    fn timed_out(&self) -> WaiterState {
+        WaiterState::Done(Some(self.encode(&Ok(Reply::NilArray))))
     }
 
     fn encode(&self, answer: &Result<Reply, Refusal>) -> Replies {

@@ -26,7 +26,7 @@ use crate::batch::Service;
 use crate::config::KEEP_BYTES;
 use crate::connection::{Ending, Step};
 use crate::introspection::Load;
-use crate::polls::{Asked, LastRead, Watcher};
+use crate::polls::{LastRead, PendingCall, Watcher};
 use crate::session::{RedisSession, Session};
 use large_requests::Permit;
 use publish_order::PublishOrder;
@@ -95,7 +95,7 @@ pub(crate) struct Task {
     watched: Option<Transaction>,
     last_read: LastRead,
     /// The answer to the last call of a waiter.
-    answer: Option<Asked>,
+    answer: Option<PendingCall>,
     has_short_keepalive: bool,
     /// What the list of clients shows, unless that is the default.
     load: Option<Load>,
@@ -377,8 +377,11 @@ impl Task {
         self.read_permit = None;
         let call = self.session.take_call().expect("the step says so");
         let wants_answer = call.wants_answer();
-        let answer =
-            Asked::submit(call, &*self.service, self.session.connection().config.answer_within);
+        let answer = PendingCall::submit(
+            call,
+            &*self.service,
+            self.session.connection().config.answer_within,
+        );
         if wants_answer {
             self.answer = Some(answer);
         }

@@ -6,7 +6,7 @@
 pub mod channels;
 pub mod hot_keys;
 pub mod poll;
-pub mod verdicts;
+pub mod settlements;
 pub mod waiter;
 pub mod watch;
 

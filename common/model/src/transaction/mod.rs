@@ -68,7 +68,7 @@ pub struct Transaction {
     /// What its client may do.
     pub scope: Scope,
     /// For a blocking pop: the tag under which the cluster keeps its elements, until it gets a
-    /// [verdict](crate::request::verdicts). The polls before it have the same. 0 for none.
+    /// [settlement](crate::request::settlements). The polls before it have the same. 0 for none.
     pub delivery_tag: u64,
 }
 

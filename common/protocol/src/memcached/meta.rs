@@ -28,7 +28,7 @@ pub fn meta_get(key: Bytes, flags: Bytes, debug: bool, claims: bool) -> Request 
 }
 
 /// The value that a flag has in an answer.
-enum Told {
+enum FlagValue {
     Number(u64),
     /// A time that never comes, written as -1.
     Never,
@@ -56,7 +56,7 @@ fn is_known(flags: &[u8], cas: u64) -> bool {
 
 /// Writes the flags that ask for data: the opaque one unchanged, the key, and the values from
 /// `told`.
-fn put_flags(flags: &[u8], key: &[u8], told: impl Fn(u8) -> Option<Told>, out: &mut BytesMut) {
+fn put_flags(flags: &[u8], key: &[u8], told: impl Fn(u8) -> Option<FlagValue>, out: &mut BytesMut) {
     for word in words(flags) {
         match word[0] {
             b'O' => {
@@ -76,27 +76,27 @@ fn put_flags(flags: &[u8], key: &[u8], told: impl Fn(u8) -> Option<Told>, out: &
                 let Some(told) = told(letter) else { continue };
                 out.put_slice(&[b' ', letter]);
                 match told {
-                    Told::Number(number) => put_number(out, number),
-                    Told::Never => out.put_slice(b"-1"),
+                    FlagValue::Number(number) => put_number(out, number),
+                    FlagValue::Never => out.put_slice(b"-1"),
                 }
             }
         }
     }
 }
 
-fn ttl(found: &Found<'_>) -> Told {
-    found.ttl_s.map_or(Told::Never, Told::Number)
+fn ttl(found: &Found<'_>) -> FlagValue {
+    found.ttl_s.map_or(FlagValue::Never, FlagValue::Number)
 }
 
 /// The value of a flag for an item.
-fn tell(found: &Found<'_>, letter: u8) -> Option<Told> {
+fn tell(found: &Found<'_>, letter: u8) -> Option<FlagValue> {
     Some(match letter {
-        b's' => Told::Number(found.item.string().len() as u64),
+        b's' => FlagValue::Number(found.item.string().len() as u64),
         b't' => ttl(found),
-        b'c' => Told::Number(found.item.cas),
-        b'f' => Told::Number(found.item.flags.into()),
-        b'h' => Told::Number(found.was_read.into()),
-        b'l' => Told::Number(found.idle_s),
+        b'c' => FlagValue::Number(found.item.cas),
+        b'f' => FlagValue::Number(found.item.flags.into()),
+        b'h' => FlagValue::Number(found.was_read.into()),
+        b'l' => FlagValue::Number(found.idle_s),
         _ => return None,
     })
 }
@@ -153,7 +153,7 @@ fn write_line(
     status: &str,
     flags: &[u8],
     key: &[u8],
-    told: impl Fn(u8) -> Option<Told>,
+    told: impl Fn(u8) -> Option<FlagValue>,
     out: &mut BytesMut,
 ) {
     out.put_slice(status.as_bytes());
@@ -218,10 +218,10 @@ pub(super) fn write_outcome<B: AsRef<[u8]>>(
         return write_line(status, flags, key, |_| None, out);
     };
     let told = |letter| match letter {
-        b'c' => Some(Told::Number(found.map_or(0, |found| found.item.cas))),
+        b'c' => Some(FlagValue::Number(found.map_or(0, |found| found.item.cas))),
         b's' => {
             let bytes = found.map_or(store.value.as_ref().len(), |found| found.item.string().len());
-            Some(Told::Number(bytes as u64))
+            Some(FlagValue::Number(bytes as u64))
         }
         _ => None,
     };
@@ -240,7 +240,7 @@ fn write_number(
     put_status(value.map(<[u8]>::len), out);
     let told = |letter| match (letter, &found) {
         (b't', Some(found)) => Some(ttl(found)),
-        (b'c', Some(found)) => Some(Told::Number(found.item.cas)),
+        (b'c', Some(found)) => Some(FlagValue::Number(found.item.cas)),
         _ => None,
     };
     put_flags(flags, key, told, out);

@@ -28,7 +28,7 @@ use state::command::{Command, Payload};
 use storage::identity::{Folder, Identity};
 use storage::log_file::{self, LogFile, take_membership};
 use storage::recovery::LogScan;
-use storage::replay::State;
+use storage::replay::ReplayedState;
 use storage::{files, keystore_file};
 
 use crate::config::{FixedCluster, ServerConfig};
@@ -68,8 +68,8 @@ pub(crate) fn convert(config: &ServerConfig, cluster: &FixedCluster) -> anyhow::
 }
 
 /// The state in the file `path`, or that before the first entry if there is no such file.
-fn read_snapshot(path: &Path, cluster: &FixedCluster) -> anyhow::Result<State> {
-    let mut state = State::empty();
+fn read_snapshot(path: &Path, cluster: &FixedCluster) -> anyhow::Result<ReplayedState> {
+    let mut state = ReplayedState::empty();
     let members = cluster.members.iter().map(|it| (NodeId(it.id.0), info_bytes(&it.info)));
     state.meta.membership = Membership::of_voters(members);
     let bytes = match files::read(path) {
@@ -88,7 +88,7 @@ fn read_snapshot(path: &Path, cluster: &FixedCluster) -> anyhow::Result<State> {
     Ok(state)
 }
 
-fn has_same_members(path: &Path, old: &Membership, state: &State) -> anyhow::Result<()> {
+fn has_same_members(path: &Path, old: &Membership, state: &ReplayedState) -> anyhow::Result<()> {
     ensure!(
         old.members.keys().eq(state.meta.membership.members.keys()),
         "{} belongs to a cluster with other members: use the network that it was made with",
@@ -107,7 +107,7 @@ fn decode_snapshot(mut bytes: Bytes) -> Option<(Position, Membership, Bytes)> {
 }
 
 /// The old log, with the entries that continue `state`.
-fn read_log(path: &Path, state: &State) -> anyhow::Result<LogScan<Payload>> {
+fn read_log(path: &Path, state: &ReplayedState) -> anyhow::Result<LogScan<Payload>> {
     let (index, term) = (state.meta.index, state.meta.term);
     let mut found = log_file::read_unconverted(path, index)?;
     let is_reached = found.stretches.iter().all(|log| log.first <= index + 1);
@@ -124,7 +124,7 @@ fn read_log(path: &Path, state: &State) -> anyhow::Result<LogScan<Payload>> {
 fn write(
     config: &ServerConfig,
     cluster: &FixedCluster,
-    state: &State,
+    state: &ReplayedState,
     found: LogScan<Payload>,
 ) -> anyhow::Result<()> {
     let mut folder = Folder::open(&config.dir)?;

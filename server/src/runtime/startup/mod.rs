@@ -25,7 +25,7 @@ use storage::identity::Folder;
 use storage::keystore_file::{self, CheckpointMeta, KeystoreFileError};
 use storage::log_file::{self, LogEnd, LogError, LogFile, LogOptions};
 use storage::recovery::{self, Damage, Decision, Found, FoundCheckpoint, FoundLog, Recovery};
-use storage::replay::{self, Replaying, State};
+use storage::replay::{self, ReplayedState, Replaying};
 
 use super::Resources;
 use crate::config::{Progress, ServerConfig};
@@ -220,14 +220,16 @@ pub(crate) fn read(
 
 /// Reads the checkpoint. Without a state in the result, it is lost. A damaged checkpoint is
 /// moved out of the way.
-fn read_checkpoint(config: &ServerConfig) -> anyhow::Result<(Option<State>, FoundCheckpoint)> {
+fn read_checkpoint(
+    config: &ServerConfig,
+) -> anyhow::Result<(Option<ReplayedState>, FoundCheckpoint)> {
     let path = &config.keystore_file;
     let damage = match keystore_file::read(path) {
         Ok(Some((mut keystore, meta))) => {
             // The limit holds while the log is replayed, too.
             keystore.limit_history(config.history_bytes);
             let found = FoundCheckpoint::Whole(meta.clone());
-            return Ok((Some(State { keystore, meta }), found));
+            return Ok((Some(ReplayedState { keystore, meta }), found));
         }
         Ok(None) => None,
         Err(KeystoreFileError::Damaged { offset, what, .. }) => Some((offset, what)),

@@ -38,7 +38,7 @@ pub enum Meaning {
 
 /// The reaction to an error, with advice.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Verdict {
+pub struct Diagnosis {
     /// What it takes for the error to pass.
     pub meaning: Meaning,
     /// The name of the problem in `store status`.
@@ -48,7 +48,7 @@ pub struct Verdict {
 }
 
 /// Judges the error of any call except a sync.
-pub fn judge(error: &io::Error) -> Verdict {
+pub fn judge(error: &io::Error) -> Diagnosis {
     use Meaning::{Refuse, Restart, Wait};
     let (meaning, trouble, advice) = match (error.kind(), error.raw_os_error()) {
         (ErrorKind::StorageFull | ErrorKind::WriteZero, _) => {
@@ -81,7 +81,7 @@ pub fn judge(error: &io::Error) -> Verdict {
         }
         _ => (Restart, Trouble::DiskFails, "check its disk"),
     };
-    Verdict { meaning, trouble, advice }
+    Diagnosis { meaning, trouble, advice }
 }
 
 #[cfg(test)]
@@ -110,8 +110,8 @@ mod tests {
             (122, Meaning::Wait, "over-quota"),
         ];
         for (errno, meaning, name) in expected {
-            let verdict = judge(&io::Error::from_raw_os_error(errno));
-            assert_eq!((verdict.meaning, verdict.trouble.name()), (meaning, name), "{errno}");
+            let diagnosis = judge(&io::Error::from_raw_os_error(errno));
+            assert_eq!((diagnosis.meaning, diagnosis.trouble.name()), (meaning, name), "{errno}");
         }
         assert_eq!(judge(&ErrorKind::WriteZero.into()).meaning, Meaning::Wait);
         assert_eq!(judge(&io::Error::other("what?")).meaning, Meaning::Restart);

@@ -69,11 +69,11 @@ pub(super) struct Watch(Option<(Arc<Root>, FileId)>);
 #[derive(Debug)]
 struct Root {
     dir: PathBuf,
-    state: Mutex<State>,
+    state: Mutex<WatchedFolder>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct WatchedFolder {
     journal: Journal,
     failures: Vec<Failure>,
     /// The file whose next sync fails.
@@ -98,7 +98,7 @@ static ROOTS: Mutex<Vec<Arc<Root>>> = Mutex::new(Vec::new());
 impl Faults {
     /// Watches the existing folder `dir` from now on.
     pub fn watch(dir: &Path) -> Faults {
-        let state = State { journal: Journal::begin(dir), ..State::default() };
+        let state = WatchedFolder { journal: Journal::begin(dir), ..WatchedFolder::default() };
         let root = Arc::new(Root { dir: dir.to_owned(), state: Mutex::new(state) });
         lock(&ROOTS).push(Arc::clone(&root));
         Faults { root }
@@ -140,7 +140,7 @@ impl Faults {
     pub fn heal(&self) {
         let mut state = lock(&self.root.state);
         let (journal, calls) = (std::mem::take(&mut state.journal), state.calls);
-        *state = State { journal, calls, ..State::default() };
+        *state = WatchedFolder { journal, calls, ..WatchedFolder::default() };
     }
 
     /// Number of calls of this kind, including failed ones.
@@ -184,7 +184,7 @@ fn refuse(errno: Errno) -> io::Result<()> {
     Err(io::Error::from_raw_os_error(errno as i32))
 }
 
-impl State {
+impl WatchedFolder {
     /// Counts a call, and fails it if the test wants that.
     fn admit(&mut self, kind: Kind) -> io::Result<()> {
         self.calls[kind as usize] += 1;

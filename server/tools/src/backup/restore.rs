@@ -30,7 +30,7 @@ use storage::log_file::{LogArchive, LogFile, LogOpener, LogOptions};
 use storage::recovery::{
     self, Damage, Decision, Found, FoundCheckpoint, FoundLog, LogRepair, Recovery,
 };
-use storage::replay::{self, Replaying, State, command};
+use storage::replay::{self, ReplayedState, Replaying, command};
 
 use super::repository::KeptLog;
 
@@ -72,12 +72,12 @@ pub struct Founder {
 ///
 /// # Errors
 /// When the folder exists, or the disk fails.
-pub fn found(dir: &Path, founder: &Founder, state: &State) -> anyhow::Result<ClusterId> {
+pub fn found(dir: &Path, founder: &Founder, state: &ReplayedState) -> anyhow::Result<ClusterId> {
     ensure!(!dir.exists(), "{} exists already: choose another folder", dir.display());
     fill(dir, founder, state).with_context(|| format!("cannot make the folder {}", dir.display()))
 }
 
-fn fill(dir: &Path, founder: &Founder, state: &State) -> anyhow::Result<ClusterId> {
+fn fill(dir: &Path, founder: &Founder, state: &ReplayedState) -> anyhow::Result<ClusterId> {
     let cluster = ClusterId(rand::random());
     let id = NodeId(1);
     let mut folder = Folder::open(dir)?;
@@ -109,7 +109,11 @@ fn fill(dir: &Path, founder: &Founder, state: &State) -> anyhow::Result<ClusterI
 ///
 /// # Errors
 /// When the log does not connect to the state, does not reach `until`, or is damaged.
-pub fn replay(state: &mut State, log_file: &Path, until: Option<Until>) -> anyhow::Result<u64> {
+pub fn replay(
+    state: &mut ReplayedState,
+    log_file: &Path,
+    until: Option<Until>,
+) -> anyhow::Result<u64> {
     let archive = LogArchive::open(log_file)?;
     let (first, commit) = archive.range();
     let begin = state.meta.index;
@@ -139,7 +143,7 @@ pub fn replay(state: &mut State, log_file: &Path, until: Option<Until>) -> anyho
 /// # Errors
 /// When the log does not reach `until`, or cannot be read.
 pub fn replay_kept(
-    state: &mut State,
+    state: &mut ReplayedState,
     log: &KeptLog<'_>,
     until: Option<Until>,
 ) -> anyhow::Result<u64> {
@@ -150,7 +154,7 @@ pub fn replay_kept(
 /// The last entry of `log` that a replay up to `until` may apply. `commit` is the last one that it
 /// has.
 fn last_entry(
-    state: &State,
+    state: &ReplayedState,
     until: Option<Until>,
     commit: Index,
     log: &dyn Display,
@@ -185,7 +189,7 @@ fn last_entry(
 
 /// Applies entries to `state` until one is later than `until`. Returns their number.
 fn apply(
-    state: &mut State,
+    state: &mut ReplayedState,
     entries: impl Iterator<Item = anyhow::Result<Entry<Payload>>>,
     until: Option<Until>,
 ) -> anyhow::Result<u64> {
@@ -369,7 +373,7 @@ impl Survivor {
         // A term above all others also ends the floor.
         let Restored { hard_state, floor, entries, .. } = &recovery.restored;
         let term = hard_state.term.max(last.term).max(floor.map_or(0, |floor| floor.term)) + 1;
-        let empty = State::empty();
+        let empty = ReplayedState::empty();
         let keystore = state.as_ref().map_or(&empty.keystore, Replaying::keystore);
         let first = first_entry(keystore, entries, term, unix_ms());
         if let Some(mut state) = state {
@@ -390,7 +394,7 @@ impl Survivor {
 }
 
 /// Reads the checkpoint at `path`. Without a state in the result, it is lost.
-fn checkpoint(path: &Path) -> anyhow::Result<(Option<State>, FoundCheckpoint)> {
+fn checkpoint(path: &Path) -> anyhow::Result<(Option<ReplayedState>, FoundCheckpoint)> {
     let damaged = |file, offset, what: &str| {
         let damage = Damage { file, offset, bytes: 0, what: what.to_owned() };
         Ok((None, FoundCheckpoint::Damaged(damage)))
@@ -398,7 +402,7 @@ fn checkpoint(path: &Path) -> anyhow::Result<(Option<State>, FoundCheckpoint)> {
     match keystore_file::read(path) {
         Ok(Some((keystore, meta))) => {
             let found = FoundCheckpoint::Whole(meta.clone());
-            Ok((Some(State { keystore, meta }), found))
+            Ok((Some(ReplayedState { keystore, meta }), found))
         }
         Ok(None) => Ok((None, FoundCheckpoint::Missing(path.to_owned()))),
         Err(KeystoreFileError::Damaged { file, offset, what, .. }) => damaged(file, offset, what),
@@ -457,18 +461,18 @@ pub(super) fn first_entry(
 mod tests {
     use model::operation::EventId;
     use model::request::poll::EventsPoll;
-    use storage::replay::State;
+    use storage::replay::ReplayedState;
 
     use super::*;
 
     #[test]
     fn old_places_are_too_old_after_each_recovery_even_if_the_clock_goes_back() {
-        let (mut state, mut log) = (State::empty(), Vec::new());
+        let (mut state, mut log) = (ReplayedState::empty(), Vec::new());
         for unix_ms in [1_800_000_000_000, 1_800_000_001_000, 5] {
             let kept = state.keystore.history_end();
             let lost = EventId::end_of(kept.revision + 100_000);
             let entry = first_entry(&state.keystore, &[], 1, unix_ms);
-            assert_eq!(entry, first_entry(&State::empty().keystore, &log, 1, unix_ms));
+            assert_eq!(entry, first_entry(&ReplayedState::empty().keystore, &log, 1, unix_ms));
             state.apply(&entry).unwrap();
             log.push(entry);
             let resumes = |place| state.keystore.excerpt(&EventsPoll::default(), place).is_ok();

@@ -32,7 +32,7 @@ const CHUNKS_AHEAD: usize = 4;
 
 /// An operator that asked for a backup.
 #[derive(Clone)]
-pub struct Asked {
+pub struct BackupRequest {
     link: Link,
     wanted: Wanted,
     room: Arc<Semaphore>,
@@ -45,12 +45,12 @@ pub struct Asked {
 pub fn listen(
     link: &Link,
     who: &str,
-    asked: impl Fn(Asked) + Send + Sync + 'static,
+    asked: impl Fn(BackupRequest) + Send + Sync + 'static,
     other: impl Fn(&[u8]) -> bool + Send + Sync + 'static,
 ) {
     let (room, began) = (Arc::new(Semaphore::new(0)), Arc::new(AtomicBool::new(false)));
     let receiver = OperatorReceiver {
-        asked: Asked { link: link.clone(), wanted: Wanted::Backup, room, began },
+        asked: BackupRequest { link: link.clone(), wanted: Wanted::Backup, room, began },
         who: who.to_owned(),
         tell: Box::new(asked),
         other: Box::new(other),
@@ -59,9 +59,9 @@ pub fn listen(
 }
 
 struct OperatorReceiver {
-    asked: Asked,
+    asked: BackupRequest,
     who: String,
-    tell: Box<dyn Fn(Asked) + Send + Sync>,
+    tell: Box<dyn Fn(BackupRequest) + Send + Sync>,
     other: Box<Other>,
 }
 
@@ -94,7 +94,7 @@ impl OperatorReceiver {
             && !self.asked.began.swap(true, Ordering::Relaxed)
         {
             audit::note(&self.who, self.asked.link.remote(), "backup");
-            (self.tell)(Asked { wanted, ..self.asked.clone() });
+            (self.tell)(BackupRequest { wanted, ..self.asked.clone() });
         }
         Ok(())
     }
@@ -114,7 +114,7 @@ impl Receive for OperatorReceiver {
     }
 }
 
-impl Asked {
+impl BackupRequest {
     /// Refuses the backup.
     pub fn refuse(&self, why: &str, again: bool) {
         self.began.store(false, Ordering::Relaxed);

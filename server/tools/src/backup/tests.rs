@@ -142,7 +142,7 @@ impl Served {
 }
 
 /// A server on its own thread that answers operators with `answer`.
-fn served(answer: impl Fn(serve::Asked) + Clone + Send + Sync + 'static) -> Served {
+fn served(answer: impl Fn(serve::BackupRequest) + Clone + Send + Sync + 'static) -> Served {
     let key = ClusterKey::generate();
     let own_key = key.clone();
     let was_asked = Arc::new(AtomicBool::new(false));

@@ -12,7 +12,7 @@ use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use model::rdb::Format;
 use storage::backup_file::{self, BackupMeta};
 use storage::identity::Folder;
-use storage::replay::State;
+use storage::replay::ReplayedState;
 use tools::backup::rdb::{self, Items};
 use transport::ClusterKey;
 use transport::backups::link::{AboutRdb, Wanted};
@@ -218,8 +218,8 @@ fn fetch<W: Write>(
 /// Makes a backup of the committed entries in a stopped server's files.
 fn of_files(files: &Files, format: Option<Format>, out: &mut dyn Write) -> CommandResult<Written> {
     let refused = |error: String| Failure::refused(error);
-    let state =
-        State::of_files(&files.keystore, &files.log, 0).map_err(|e| refused(e.to_string()))?;
+    let state = ReplayedState::of_files(&files.keystore, &files.log, 0)
+        .map_err(|e| refused(e.to_string()))?;
     let identity = Folder::look(&files.node.dir).map_err(|e| refused(e.to_string()))?;
     let frozen = state.keystore.freeze();
     let mut about = BackupMeta::new(&frozen, &state.meta, unix_ms());

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use indicatif::HumanBytes;
-use storage::replay::State;
+use storage::replay::ReplayedState;
 use tools::backup::redis_files::{self, Layout, Ledger, Loaded, Source};
 
 use crate::data_dir::DataDir;
@@ -64,7 +64,10 @@ impl FirstStart {
     }
 
     /// Loads the files, and lets `found` make the first server of their data, durably.
-    pub(super) fn load(mut self, found: impl FnOnce(&State) -> CommandResult) -> CommandResult {
+    pub(super) fn load(
+        mut self,
+        found: impl FnOnce(&ReplayedState) -> CommandResult,
+    ) -> CommandResult {
         let began = Instant::now();
         let loaded = read(&self.source, self.ledger.layout.aof_load_truncated).map_err(|failure| {
             let advice = "Nothing was loaded, and Redis's files are unchanged. To start without their \
@@ -141,8 +144,8 @@ pub(super) fn save_final(data_dir: &DataDir) -> CommandResult {
 }
 
 /// The state after the last entry in a server's log. The marks of commits lag behind after a kill.
-fn state_of(server: &Path) -> anyhow::Result<State> {
+fn state_of(server: &Path) -> anyhow::Result<ReplayedState> {
     let log_file = server.join("log-file");
     let (_, last) = storage::log_file::look(&log_file)?.0.range();
-    Ok(State::of_files(&server.join("keystore-file"), &log_file, last)?)
+    Ok(ReplayedState::of_files(&server.join("keystore-file"), &log_file, last)?)
 }

@@ -34,7 +34,7 @@ mod worker;
 
 use std::collections::BTreeMap;
 
-use model::request::verdicts::Verdicts;
+use model::request::settlements::Settlements;
 
 use crate::clients::When;
 use crate::faults::Fault;
@@ -122,7 +122,7 @@ pub(crate) struct Jobs {
     clients: Vec<Client>,
     ports: BTreeMap<Node, Port>,
     /// What the last port of each node has left in its folder.
-    unsent: BTreeMap<Node, Verdicts>,
+    unsent: BTreeMap<Node, Settlements>,
     /// The number of ports so far.
     opened: u64,
     /// Those that have a worker.

@@ -16,7 +16,7 @@ use frontend::{Acks, Batch, ClientAddress, Finish, Finished, PortConfig};
 use model::limits::{DEFAULT_MAX_VALUE_BYTES, LONGEST_FAILOVER};
 use model::request::Request;
 use model::request::poll::{ChangesPoll, KeysAnswer, Poll, QueueTicket};
-use model::request::verdicts::Verdicts;
+use model::request::settlements::Settlements;
 use model::request::waiter::Blocking;
 use model::transaction::{Builder, ReplyForm, Shape, Transaction};
 use protocol::Protocol;
@@ -245,15 +245,15 @@ impl Port {
         matches!(socket.out, Some((Purpose::Pop, _))) || (is_stopping && !socket.is_closed)
     }
 
-    /// Takes over the verdicts that the node's last process has left.
-    pub(super) fn inherit(&self, unsent: Verdicts) {
+    /// Takes over the settlements that the node's last process has left.
+    pub(super) fn inherit(&self, unsent: Settlements) {
         self.config.acks.inherit(unsent);
     }
 
-    /// Its process ends. Returns the verdicts for the next one, of which a crash leaves none.
-    pub(super) fn end(self) -> Verdicts {
+    /// Its process ends. Returns the settlements for the next one, of which a crash leaves none.
+    pub(super) fn end(self) -> Settlements {
         drop(self.sockets);
-        if self.is_stopping { self.config.acks.unsent() } else { Verdicts::default() }
+        if self.is_stopping { self.config.acks.unsent() } else { Settlements::default() }
     }
 
     /// Whether this tag is its own, and it has nothing more to say about any.

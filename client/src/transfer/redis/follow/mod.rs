@@ -33,7 +33,7 @@ use crate::api::cluster::Cluster;
 use crate::connection::access::Access;
 use hold::release;
 use obstacles::{check_primary, obstacles};
-use shared::{Shared, State};
+use shared::{FollowerProgress, Shared};
 
 pub use hold::repair;
 pub use shared::Event;
@@ -70,7 +70,7 @@ pub struct Follower {
 struct Level {
     info: Info,
     offset: u64,
-    /// See [`State::last_write`].
+    /// See [`FollowerProgress::last_write`].
     last_write: u64,
     /// The calls of the commands that a replica cannot tell from expiries.
     deletions: u64,
@@ -275,7 +275,10 @@ impl Follower {
     }
 
     /// Waits for a state, and returns the offset of its last write.
-    async fn until(&self, is_reached: impl Fn(&State) -> bool) -> Result<u64, CopyError> {
+    async fn until(
+        &self,
+        is_reached: impl Fn(&FollowerProgress) -> bool,
+    ) -> Result<u64, CopyError> {
         let mut states = self.shared.state.subscribe();
         let state = states.wait_for(|state| state.failure.is_some() || is_reached(state)).await;
         let state = state.expect("the follower has the sender");

@@ -29,7 +29,7 @@ pub enum Event {
 
 /// How far a follower is.
 #[derive(Clone, Default, Debug)]
-pub(super) struct State {
+pub(super) struct FollowerProgress {
     /// The id of the history that the offsets belong to.
     pub(super) history: Option<String>,
     /// The offset up to which the cluster has everything. `None` until it has the snapshot.
@@ -52,7 +52,7 @@ pub(super) struct Shared {
     pub(super) backlog: Backlog,
     /// Locked while a transaction with units is under way.
     pub(super) writing: Mutex<()>,
-    pub(super) state: watch::Sender<State>,
+    pub(super) state: watch::Sender<FollowerProgress>,
     pub(super) events: mpsc::UnboundedSender<Event>,
 }
 

@@ -54,10 +54,10 @@ pub use cursor::SILENCE;
 
 /// The tracker of a port. Clones share it. Its times count from any fixed moment.
 #[derive(Clone, Default)]
-pub struct Tracker(Arc<Mutex<State>>);
+pub struct Tracker(Arc<Mutex<TrackerState>>);
 
 #[derive(Default)]
-struct State {
+struct TrackerState {
     caches: Caches,
     /// `None` while nobody tracks.
     cursor: Option<Cursor>,
@@ -79,7 +79,7 @@ impl Tracker {
     /// Does a step of work, and returns the next poll for the service, if one is due. Call it after
     /// each answer and each new client, and at the [timeout](Tracker::timeout).
     pub fn poll(&self, now: Duration) -> Option<Call> {
-        self.change(|State { caches, cursor, fences, .. }| {
+        self.change(|TrackerState { caches, cursor, fences, .. }| {
             caches.table.free_some();
             if !caches.mailboxes.is_empty() {
                 return cursor.get_or_insert_with(|| Cursor::new(now)).poll(now, caches, fences);
@@ -94,7 +94,7 @@ impl Tracker {
 
     /// Takes the answer to the latest poll. Drop the answers to earlier ones.
     pub fn handle_answer(&self, now: Duration, finished: Finished) {
-        self.change(|State { caches, cursor, .. }| {
+        self.change(|TrackerState { caches, cursor, .. }| {
             if let Some(cursor) = cursor {
                 cursor.handle_answer(now, finished, caches);
             }
@@ -108,14 +108,14 @@ impl Tracker {
 
     /// Takes the answer to the latest probe. Drop the answers to earlier ones.
     pub fn handle_probed(&self, finished: Finished) {
-        self.change(|State { caches, cursor, fences, .. }| {
+        self.change(|TrackerState { caches, cursor, fences, .. }| {
             fences.handle_answer(finished, cursor.as_ref().map_or(&[], Cursor::log), caches);
         });
     }
 
     /// A fence behind the entry at `index`, or else behind all writes that were acknowledged by now.
     pub(crate) fn fence(&self, index: Option<u64>, waker: &Waker) -> Fence {
-        let State { caches, fences, waker: owner, .. } = &mut *locked(&self.0);
+        let TrackerState { caches, fences, waker: owner, .. } = &mut *locked(&self.0);
         let fence = fences.add(index, waker, caches);
         owner.iter().filter(|_| !fences.has_passed(fence, caches)).for_each(Waker::wake_by_ref);
         fence
@@ -183,7 +183,7 @@ impl Tracker {
         .await;
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+    fn change<T>(&self, change: impl FnOnce(&mut TrackerState) -> T) -> T {
         let mut state = locked(&self.0);
         let result = change(&mut state);
         state.counters.iter().for_each(|counters| state.caches.table.show(counters));
@@ -221,7 +221,7 @@ impl Cache {
 
     /// Takes the footprints of a batch that was sent in this epoch. Its replies must be in the output.
     pub(crate) fn handle_replies(&self, epoch: Option<u64>, footprints: &[Footprint]) {
-        self.tracker.change(|State { caches, .. }| {
+        self.tracker.change(|TrackerState { caches, .. }| {
             match epoch.is_some() && epoch == caches.epoch() {
                 true => caches.handle_footprints(self.id, footprints),
                 false => caches.mailboxes.post_everything(self.id),

@@ -8,8 +8,8 @@
 //! or the node has died                         keeps it: it is in doubt after ten seconds
 //! ```
 //!
-//! A tag names one attempt of one pop, and the first verdict removes it. So verdicts may be repeated.
-//! `INDOUBT` lists the pops in doubt, or gives the verdict in place of their node.
+//! A tag names one attempt of one pop, and the first settlement removes it. So settlements may be repeated.
+//! `INDOUBT` lists the pops in doubt, or settles them in place of their node.
 
 use std::cmp::Reverse;
 use std::ops::Range;

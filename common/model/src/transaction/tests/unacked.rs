@@ -1,8 +1,8 @@
-//! Blocking pops with a delivery tag, their verdicts, and `INDOUBT`.
+//! Blocking pops with a delivery tag, their settlements, and `INDOUBT`.
 
 use super::*;
 use crate::commands::IN_DOUBT_AFTER;
-use crate::request::verdicts::Verdicts;
+use crate::request::settlements::Settlements;
 
 impl Store {
     fn pop(&mut self, tag: u64, line: &str) -> String {
@@ -12,8 +12,8 @@ impl Store {
     }
 
     fn settle(&mut self, acked: &[u64], requeued: &[u64]) -> String {
-        let verdicts = Verdicts { acked: acked.into(), requeued: requeued.into() };
-        show(&self.run(&verdicts.transaction()).reply)
+        let settlements = Settlements { acked: acked.into(), requeued: requeued.into() };
+        show(&self.run(&settlements.transaction()).reply)
     }
 
     fn wait_for_doubt(&mut self) {
@@ -46,7 +46,7 @@ fn each_kind_of_pop_is_undone_once() {
 }
 
 #[test]
-fn the_first_verdict_counts_and_a_list_gets_its_order_back() {
+fn the_first_settlement_counts_and_a_list_gets_its_order_back() {
     let mut store = Store::new();
     store.ask("rpush l a b c d");
     (1..=3).for_each(|tag| drop(store.pop(tag, "blpop l 0")));

@@ -40,7 +40,7 @@ pub struct Parser {
     sizes: Sizes,
     /// Whether the client still has to log in.
     awaits_login: bool,
-    state: State,
+    state: ParserState,
     /// Nothing has been parsed yet. The first byte tells which protocol it is.
     fresh: bool,
     /// The state of the binary protocol, if the connection uses it.
@@ -53,7 +53,7 @@ pub struct Parser {
 }
 
 #[derive(Debug)]
-enum State {
+enum ParserState {
     /// At the start of a line. The first `scanned` bytes contain no line end.
     Line { scanned: usize },
     /// The line of a storage command is at the front of the input, and its data block is
@@ -70,7 +70,7 @@ impl Parser {
             // The protocol does not allow greater lengths.
             sizes: Sizes::of(max_value_bytes.min(u32::MAX as usize), NEWEST),
             awaits_login: false,
-            state: State::Line { scanned: 0 },
+            state: ParserState::Line { scanned: 0 },
             fresh: true,
             binary: None,
             ids: None,
@@ -92,7 +92,7 @@ impl Parser {
     /// Whether the next bytes may belong to a request that is answered already.
     pub(super) fn is_skipping(&self) -> bool {
         self.answered_early
-            || matches!(self.state, State::Swallow { .. })
+            || matches!(self.state, ParserState::Swallow { .. })
             || self.binary.as_ref().is_some_and(|frames| frames.swallow > 0)
     }
 
@@ -123,25 +123,25 @@ impl Parser {
         }
         loop {
             match &mut self.state {
-                State::Swallow { left } => {
+                ParserState::Swallow { left } => {
                     let now = (*left).min(input.len() as u64);
                     input.advance(now as usize);
                     *left -= now;
                     if *left > 0 {
                         return Parsed::Incomplete;
                     }
-                    self.state = State::Line { scanned: 0 };
+                    self.state = ParserState::Line { scanned: 0 };
                 }
-                State::Block(header) => {
+                ParserState::Block(header) => {
                     if input.len() < header.request_bytes() {
                         make_room(header.request_bytes(), input);
                         return Parsed::Incomplete;
                     }
                     let request = header.take(input);
-                    self.state = State::Line { scanned: 0 };
+                    self.state = ParserState::Line { scanned: 0 };
                     return Parsed::Request(request);
                 }
-                State::Line { scanned } => {
+                ParserState::Line { scanned } => {
                     let Some(found) = memchr::memchr(b'\n', &input[*scanned..]) else {
                         *scanned = input.len();
                         return self.without_line_end(input);
@@ -163,10 +163,10 @@ impl Parser {
                         Line::Request(request) => return Parsed::Request(request),
                         Line::Shutdown { understood } => return Parsed::Shutdown { understood },
                         Line::Refused { request, block_bytes } => {
-                            self.state = State::Swallow { left: block_bytes };
+                            self.state = ParserState::Swallow { left: block_bytes };
                             return Parsed::Request(request);
                         }
-                        Line::Block(header) => self.state = State::Block(header),
+                        Line::Block(header) => self.state = ParserState::Block(header),
                     }
                 }
             }
@@ -191,8 +191,8 @@ impl Parser {
             return frames.missing_bytes(input);
         }
         match &self.state {
-            State::Block(header) => header.request_bytes().saturating_sub(input.len()),
-            State::Line { .. } | State::Swallow { .. } => 0,
+            ParserState::Block(header) => header.request_bytes().saturating_sub(input.len()),
+            ParserState::Line { .. } | ParserState::Swallow { .. } => 0,
         }
     }
 
@@ -201,7 +201,7 @@ impl Parser {
     pub fn is_between_requests(&self) -> bool {
         match &self.binary {
             Some(frames) => frames.is_between_requests(),
-            None => !matches!(self.state, State::Swallow { .. }),
+            None => !matches!(self.state, ParserState::Swallow { .. }),
         }
     }
 
@@ -210,7 +210,7 @@ impl Parser {
         // Some clients send this command without a line end.
         if &input[..] == b"get-servers" {
             input.advance(input.len());
-            self.state = State::Line { scanned: 0 };
+            self.state = ParserState::Line { scanned: 0 };
             self.answered_early = true;
             return Parsed::Request(Request::Discover { elasticache: false });
         }
@@ -234,7 +234,7 @@ impl Parser {
     fn line_too_long(&mut self, input: &mut BytesMut) -> Parsed {
         let silent = is_get(input);
         input.clear();
-        self.state = State::Line { scanned: 0 };
+        self.state = ParserState::Line { scanned: 0 };
         Parsed::Request(Request::Answered { reply: LINE_TOO_LONG, silent, close: true })
     }
 }

@@ -4,14 +4,14 @@
 //!    that applies it notes the digest of its keystore at that entry.
 //! 2. The followers report their digests to the leader. The leader does not wait for them, and a
 //!    lost report does no harm.
-//! 3. When a majority of the voters has the same digest, the leader proposes it as the *verdict* on
+//! 3. When a majority of the voters has the same digest, the leader proposes it as the *settlement* on
 //!    that check. A replica whose own digest differs knows that its data are wrong: an
 //!    [`IntegrityFailure`]. If it leads, it hands leadership over. The loop stops serving and
 //!    fetches the data again.
 //! 4. If all voters have reported and no majority agrees, nobody can know which data are right. The
 //!    leader logs and counts that, and all replicas continue to serve.
 //!
-//! Checks and verdicts are in the log. Digests, reports and counts are only in memory: after a
+//! Checks and settlements are in the log. Digests, reports and counts are only in memory: after a
 //! restart, later checks replace them.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -27,7 +27,7 @@ use super::{Node, Now};
 const ALGORITHM: u8 = 3;
 
 /// The number of checks whose digests and reports are kept. An older check may stay without a
-/// verdict, because newer ones follow.
+/// settlement, because newer ones follow.
 const KEPT_CHECKS: usize = 8;
 
 /// The least time between two checks, however many commands are applied.
@@ -36,7 +36,7 @@ const LEAST_INTERVAL_US: Time = 1_000_000;
 /// The intervals between integrity checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct IntegrityOptions {
-    /// Time until the next check, in microseconds, if there are commands without a verdict.
+    /// Time until the next check, in microseconds, if there are commands without a settlement.
     pub interval_us: Time,
     /// Number of commands until the next check, if that comes sooner.
     pub commands: u64,
@@ -73,7 +73,7 @@ pub(crate) struct Integrity {
     pub(crate) options: IntegrityOptions,
     /// This replica's digests, oldest first.
     noted: VecDeque<DigestReport>,
-    /// Number of applied commands that no verdict covers yet.
+    /// Number of applied commands that no settlement covers yet.
     commands: u64,
     /// The newest check, and the number of those commands that it covers.
     newest: (Index, u64),
@@ -83,8 +83,8 @@ pub(crate) struct Integrity {
     reports: BTreeMap<Index, BTreeMap<NodeId, u64>>,
     /// The newest check that this server has decided or given up as leader.
     settled: Index,
-    /// The last verdict: it may be there before this replica has its own digest.
-    verdict: Option<DigestReport>,
+    /// The last settlement: it may be there before this replica has its own digest.
+    settlement: Option<DigestReport>,
     outgoing: Vec<(NodeId, DigestReport)>,
     failure: Option<IntegrityFailure>,
     /// The newest check at which this replica agreed with the majority.
@@ -98,7 +98,7 @@ pub(crate) struct Integrity {
 impl Integrity {
     /// Whether a check has found no majority, and no later one has.
     pub(crate) fn is_disputed(&self) -> bool {
-        self.disagreed_index > self.verdict.map_or(0, |verdict| verdict.index)
+        self.disagreed_index > self.settlement.map_or(0, |settlement| settlement.index)
     }
 
     /// Forgets the digests, because the keystore was replaced.
@@ -143,7 +143,7 @@ impl Integrity {
         Some(Action::Check { algorithm: ALGORITHM })
     }
 
-    /// Takes a voter's digest from a check. Returns the verdict to propose, if there is one now.
+    /// Takes a voter's digest from a check. Returns the settlement to propose, if there is one now.
     pub(crate) fn reported(
         &mut self,
         node: &Node,
@@ -160,7 +160,7 @@ impl Integrity {
         self.decide(node, report.index)
     }
 
-    /// Notes the command that was just applied. Returns the verdict to propose, if there is one
+    /// Notes the command that was just applied. Returns the settlement to propose, if there is one
     /// now.
     #[inline]
     pub(crate) fn applied(
@@ -181,12 +181,12 @@ impl Integrity {
             | Action::Configure { .. } => {}
             Action::Verdict { index, digest } => {
                 if self.newest.0 == index {
-                    // If a verdict is lost, that on a later check covers these commands.
+                    // If a settlement is lost, that on a later check covers these commands.
                     self.commands -= std::mem::take(&mut self.newest.1);
                 }
-                let verdict = DigestReport { index, digest };
-                self.verdict = Some(verdict);
-                self.judge(verdict);
+                let settlement = DigestReport { index, digest };
+                self.settlement = Some(settlement);
+                self.judge(settlement);
             }
             Action::Write(_)
             | Action::Format0(_)
@@ -201,7 +201,7 @@ impl Integrity {
     }
 
     /// Reports the digest of the last check once the keystore has it: at once, unless there are
-    /// items to be swept whose prefix was deleted. The verdict that is to be proposed, if there is
+    /// items to be swept whose prefix was deleted. The settlement that is to be proposed, if there is
     /// one.
     pub(crate) fn note(&mut self, node: &Node, keystore: &mut Keystore) -> Option<Action<'static>> {
         let (index, digest) = keystore.take_digest()?;
@@ -210,8 +210,8 @@ impl Integrity {
             self.noted.pop_front();
         }
         self.noted.push_back(report);
-        if let Some(verdict) = self.verdict.filter(|verdict| verdict.index == index) {
-            self.judge(verdict);
+        if let Some(settlement) = self.settlement.filter(|settlement| settlement.index == index) {
+            self.judge(settlement);
         }
         match node.leader()? {
             leader if leader == node.id() => self.reported(node, leader, report),
@@ -222,7 +222,7 @@ impl Integrity {
         }
     }
 
-    /// The verdict on the check at `index`, once the reports suffice.
+    /// The settlement on the check at `index`, once the reports suffice.
     fn decide(&mut self, node: &Node, index: Index) -> Option<Action<'static>> {
         let reports = self.reports.get(&index)?;
         let voters: Vec<NodeId> = node.membership().voters().collect();
@@ -247,7 +247,7 @@ impl Integrity {
         agreed.map(|digest| Action::Verdict { index, digest })
     }
 
-    /// Compares a verdict with this replica's digest, if that is there already.
+    /// Compares a settlement with this replica's digest, if that is there already.
     fn judge(&mut self, DigestReport { index, digest: agreed }: DigestReport) {
         let noted = self.noted.iter().find(|noted| noted.index == index);
         let Some(DigestReport { digest: own, .. }) = noted.copied() else { return };

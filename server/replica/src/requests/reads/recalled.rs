@@ -36,22 +36,22 @@ pub(crate) struct Recalled {
 struct Session {
     used_at: Duration,
     /// By their sequences.
-    writes: BTreeMap<u64, Seen>,
+    writes: BTreeMap<u64, RecalledItems>,
 }
 
 /// An item without its bytes, its value, and its chunks.
 type Kept = Result<(Found<'static>, Bytes, Option<Box<Tree>>), Missing>;
 
 /// What the reads before one write have seen.
-struct Seen {
+struct RecalledItems {
     packed_keys: Box<[u8]>,
     items: Vec<Kept>,
     bytes: usize,
 }
 
-impl Seen {
+impl RecalledItems {
     fn of(keys: &[u8], source: &impl Items) -> Self {
-        let mut bytes = size_of::<Seen>() + keys.len();
+        let mut bytes = size_of::<RecalledItems>() + keys.len();
         let mut items = Vec::with_capacity(packed_keys(keys).count());
         for key in packed_keys(keys) {
             bytes += size_of::<Kept>();
@@ -61,7 +61,7 @@ impl Seen {
                 (found, source.share(key), item.tree.cloned().map(Box::new))
             }));
         }
-        Seen { packed_keys: keys.into(), items, bytes }
+        RecalledItems { packed_keys: keys.into(), items, bytes }
     }
 }
 
@@ -84,7 +84,7 @@ impl Items for Past<'_> {
 }
 
 impl Recalled {
-    fn keep(&mut self, now: Duration, id: RequestId, seen: Seen) {
+    fn keep(&mut self, now: Duration, id: RequestId, seen: RecalledItems) {
         let session = self.sessions.entry(id.session).or_default();
         session.used_at = now;
         while let Some(first) = session.writes.first_entry()
@@ -119,7 +119,7 @@ impl Recalled {
     /// Keeps the items that were read before this write, which is about to be applied.
     pub(crate) fn keep_early_reads(&mut self, now: Now, local: &LocalState, command: &Command<'_>) {
         if let Some(id) = command.id.filter(|_| local.keystore.is_new(command)) {
-            self.keep(now.mono(), id, Seen::of(command.reads, &local.keystore));
+            self.keep(now.mono(), id, RecalledItems::of(command.reads, &local.keystore));
         }
     }
 
@@ -150,7 +150,8 @@ mod tests {
         let id = |session, sequence, done_below| RequestId { session, sequence, done_below };
         let ids = [id(1, 1, 1), id(2, 1, 1), id(2, 2, 1), id(2, 3, 2), id(2, 4, 2)];
         for (second, id) in (0..).zip(ids) {
-            let seen = Seen { packed_keys: [].into(), items: Vec::new(), bytes: MOST_BYTES / 3 };
+            let seen =
+                RecalledItems { packed_keys: [].into(), items: Vec::new(), bytes: MOST_BYTES / 3 };
             recalled.keep(Duration::from_secs(second), id, seen);
         }
         assert_eq!(ids.map(|id| recalled.before(id).is_some()), [false, false, true, true, true]);

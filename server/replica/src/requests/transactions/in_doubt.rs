@@ -13,7 +13,7 @@ use model::commands::{IN_DOUBT_AFTER, UNACKED, UnackedPop};
 use model::limits::{MAX_IN_DOUBT_BYTES, MAX_IN_DOUBT_POPS};
 use model::operation::CHANNELS_DB;
 use model::request::Request;
-use model::request::verdicts::Verdicts;
+use model::request::settlements::Settlements;
 use model::settings::{Prefixes, RETURN_IN_DOUBT};
 use raft::{Index, Term, Time};
 use state::keystore::Keystore;
@@ -34,12 +34,12 @@ pub(crate) struct InDoubt {
     term: Term,
     /// The applied index at each of the last checks at which this leader could take writes.
     applied: VecDeque<Index>,
-    /// Verdicts whose elements are too large for a turn. They take the way of a client's write.
+    /// Settlements whose elements are too large for a turn. They take the way of a client's write.
     pub(crate) long: Option<Batch>,
 }
 
 impl InDoubt {
-    /// Checks if that is due. Heartbeats bring the turns for it.
+    /// Looks at the pops if a second has passed. It needs no timer, as heartbeats cause enough turns.
     #[inline]
     pub(crate) fn tick(&mut self, now: Now, local: &mut LocalState, executor: &mut Executor) {
         if now.mono_us >= self.next_check {
@@ -64,18 +64,18 @@ impl InDoubt {
         let Some(stamp) = local.stamp_for_own_transaction(now) else { return };
         let Some(before) = self.overdue_before(local) else { return };
         let overdue = UnackedPop::all(&unacked).filter(|pop| pop.revision < before);
-        let (verdicts, bytes) = decide(overdue.collect(), &local.keystore);
+        let (settlements, bytes) = decide(overdue.collect(), &local.keystore);
         if bytes > 2 * MOST_BYTES {
-            self.long = Some(Batch::unheard(vec![Request::Transaction(verdicts.transaction())]));
-        } else if verdicts.is_empty()
-            || !executor.propose_own(now, local, stamp, &verdicts.transaction())
+            self.long = Some(Batch::unheard(vec![Request::Transaction(settlements.transaction())]));
+        } else if settlements.is_empty()
+            || !executor.propose_own(now, local, stamp, &settlements.transaction())
         {
             return;
         }
-        if let pops @ 1.. = verdicts.requeued.len() {
+        if let pops @ 1.. = settlements.requeued.len() {
             tracing::info!(pops, "returned elements in doubt to their queues");
         }
-        if let pops @ 1.. = verdicts.acked.len() {
+        if let pops @ 1.. = settlements.acked.len() {
             tracing::warn!(
                 pops,
                 "dropped the oldest elements in doubt, as there are too many: `INDOUBT RETURN` or \
@@ -95,8 +95,8 @@ impl InDoubt {
     }
 }
 
-/// The verdicts on pops whose nodes are silent, and the bytes that they put back.
-fn decide(mut overdue: Vec<UnackedPop<'_>>, keystore: &Keystore) -> (Verdicts, usize) {
+/// The settlements on pops whose nodes are silent, and the bytes that they put back.
+fn decide(mut overdue: Vec<UnackedPop<'_>>, keystore: &Keystore) -> (Settlements, usize) {
     let prefixes: Prefixes = keystore.settings().get(RETURN_IN_DOUBT).unwrap_or_default();
     let returns = |pop: &UnackedPop<'_>| {
         let has_its_type = || {
@@ -106,22 +106,22 @@ fn decide(mut overdue: Vec<UnackedPop<'_>>, keystore: &Keystore) -> (Verdicts, u
         prefixes.cover(pop.key) && has_its_type()
     };
     overdue.sort_unstable_by_key(|pop| std::cmp::Reverse(pop.revision));
-    let mut verdicts = Verdicts::default();
+    let mut settlements = Settlements::default();
     let (mut returned_bytes, mut kept_pops, mut kept_bytes) = (0, 0, 0);
     for pop in &overdue {
-        if verdicts.len() == MOST_POPS || returned_bytes > MOST_BYTES {
+        if settlements.len() == MOST_POPS || returned_bytes > MOST_BYTES {
             break;
         }
         if returns(pop) {
             returned_bytes += pop.bytes();
-            verdicts.requeued.push(pop.tag);
+            settlements.requeued.push(pop.tag);
             continue;
         }
         kept_pops += 1;
         kept_bytes += pop.bytes();
         if kept_pops > MAX_IN_DOUBT_POPS || kept_bytes > MAX_IN_DOUBT_BYTES {
-            verdicts.acked.push(pop.tag);
+            settlements.acked.push(pop.tag);
         }
     }
-    (verdicts, returned_bytes)
+    (settlements, returned_bytes)
 }

@@ -22,7 +22,7 @@ use state::command::{Action, Command, Payload, RequestId};
 use state::keystore::Keystore;
 
 use super::proposals::{Cost, Proposals, Span};
-use super::unlogged::{Results, Seen, Unlogged, may_go_unlogged};
+use super::unlogged::{ObservedState, Results, Unlogged, may_go_unlogged};
 use crate::requests::job::{Job, Jobs, Step, take_matching};
 use crate::requests::local::state::WriteLock;
 use crate::requests::local::{LocalState, Node, Now};
@@ -184,7 +184,7 @@ impl LongWrites {
         } else if ran.leaves_no_trace && may_go_unlogged(local, &write.job, write.stamp) {
             self.unlock(local);
             write.job.encoded_reply = Some(Box::new(ran.reply));
-            let seen = Seen::at_end(&local.node, write.stamp, Some(write.guard));
+            let seen = ObservedState::at_end(&local.node, write.stamp, Some(write.guard));
             return unlogged.wait(now, &mut local.node, write.job, Results::Long, seen);
         } else if admit(&mut local.keystore, ran.growth) || !ran.needs_room {
             if ran.entries.len() > 1 || ran.is_reply_unlogged {

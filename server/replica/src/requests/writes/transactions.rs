@@ -21,7 +21,7 @@ use state::keystore::sessions::Known;
 
 use super::Writes;
 use super::proposals::{Cost, Span};
-use super::unlogged::{Results, Seen, may_go_unlogged};
+use super::unlogged::{ObservedState, Results, may_go_unlogged};
 use crate::requests::job::early_reads::LoggedReads;
 use crate::requests::job::{Job, Step};
 use crate::requests::local::{LocalState, Node, Now};
@@ -135,7 +135,7 @@ impl Proposer<'_> {
         }
         if !proposed.unlogged.is_empty() {
             let guard = is_guarded.then(|| self.executor.lookahead.guard());
-            let seen = Seen::at_end(&self.local.node, stamp, guard);
+            let seen = ObservedState::at_end(&self.local.node, stamp, guard);
             let results = Results::Short(proposed.unlogged);
             self.writes.unlogged.wait(now, &mut self.local.node, job, results, seen);
             return Step::Done;

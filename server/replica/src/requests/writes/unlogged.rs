@@ -69,17 +69,22 @@ pub(crate) enum Results {
 
 /// The state on which they have run.
 #[derive(Clone, Copy)]
-pub(super) struct Seen {
+pub(super) struct ObservedState {
     term: Term,
     through: Index,
     guard: Option<u64>,
     clock_ms: u64,
 }
 
-impl Seen {
+impl ObservedState {
     /// The state at the end of this leader's log.
     pub(super) fn at_end(node: &Node, stamp: Stamp, guard: Option<u64>) -> Self {
-        Seen { term: node.term(), through: node.last_index(), guard, clock_ms: stamp.clock_ms }
+        ObservedState {
+            term: node.term(),
+            through: node.last_index(),
+            guard,
+            clock_ms: stamp.clock_ms,
+        }
     }
 
     fn is(&self, keystore: &Keystore) -> bool {
@@ -92,7 +97,7 @@ impl Seen {
 struct Waiting {
     job: Box<Job>,
     results: Results,
-    seen: Seen,
+    seen: ObservedState,
     request: u64,
 }
 
@@ -116,7 +121,7 @@ impl Unlogged {
         node: &mut Node,
         mut job: Box<Job>,
         results: Results,
-        seen: Seen,
+        seen: ObservedState,
     ) {
         self.asked += 1;
         let request = FIRST_REQUEST + self.asked;

@@ -14,7 +14,7 @@ use storage::files::faults::{Errno, Faults, Kind, Op};
 use storage::identity::Folder;
 use storage::keystore_file;
 use storage::log_file::{LogArchive, LogOptions};
-use storage::replay::State;
+use storage::replay::ReplayedState;
 use tempfile::TempDir;
 use tools::inspect::verify::{self, Health};
 
@@ -61,8 +61,8 @@ fn member(dir: &Path) -> Started {
     }
 }
 
-fn state(dir: &Path) -> State {
-    State::of_files(&dir.join("keystore-file"), &dir.join("log-file"), 0).unwrap()
+fn state(dir: &Path) -> ReplayedState {
+    ReplayedState::of_files(&dir.join("keystore-file"), &dir.join("log-file"), 0).unwrap()
 }
 
 fn history(dir: &Path) -> Vec<Entry<Payload>> {
@@ -95,7 +95,7 @@ fn convert(dir: &Path, written: impl FnOnce()) -> Option<()> {
     log.append(None, &[next_entry()], 0).and_then(|()| log.sync()).ok()?;
     written();
     log.settle();
-    let State { keystore, meta } = state(dir);
+    let ReplayedState { keystore, meta } = state(dir);
     keystore_file::write(&dir.join("keystore-file"), &keystore.freeze(), &meta).ok()?;
     log.compact(COMMIT + 1).and_then(|_| log.finish()).ok()?;
     log.settle();
@@ -190,7 +190,7 @@ fn reading_changes_nothing_and_a_start_keeps_the_originals() {
 #[test]
 fn the_log_gives_the_same_state_as_a_checkpoint_or_a_backup() {
     let dir = folder_with(&original());
-    let mut replayed = State::empty();
+    let mut replayed = ReplayedState::empty();
     history(dir.path()).iter().for_each(|entry| replayed.apply(entry).unwrap());
     let backup = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/golden_folders/v0/backup");
     let digest = replayed.keystore.digest();
@@ -263,7 +263,7 @@ fn a_member_with_an_empty_log_keeps_its_id() {
     files.retain(|name, _| !name.starts_with("log-file"));
     files.insert("log-file/0000000001.segment".into(), first);
     let dir = folder_with(&files);
-    let State { keystore, mut meta } = State::empty();
+    let ReplayedState { keystore, mut meta } = ReplayedState::empty();
     meta.membership = super::workload::membership();
     keystore_file::write(&dir.path().join("keystore-file"), &keystore.freeze(), &meta).unwrap();
     assert_eq!(member(dir.path()).hard_state, HardState::default());

@@ -154,10 +154,10 @@ impl Ring {
     fn admits(&mut self, keyspace: &Keyspace, message: Message<'_>) -> bool {
         let omission = Message { audience: Audience::Port, channel: b"", payload: b"", ..message };
         match self.burst.judge(keyspace, &message) {
-            Verdict::Keep => return true,
-            Verdict::Replace(payload) => self.push(Message { payload: &payload, ..omission }),
+            BurstDecision::Keep => return true,
+            BurstDecision::Replace(payload) => self.push(Message { payload: &payload, ..omission }),
             // Consecutive omissions become one, under the last id.
-            Verdict::Omit => {
+            BurstDecision::Omit => {
                 let at = self.omission_at.unwrap_or(self.tail.len());
                 self.tail.truncate(at);
                 self.push(omission);
@@ -236,7 +236,7 @@ const MATCHING_BYTES: usize = 256 * 1024;
 type Topic = (TopicKind, Vec<u8>);
 
 /// What the ring does with a message.
-pub(super) enum Verdict {
+pub(super) enum BurstDecision {
     Keep,
     /// No further subscriber misses something if it is omitted.
     Omit,
@@ -257,7 +257,7 @@ pub(super) struct Burst {
 }
 
 impl Burst {
-    pub(super) fn judge(&mut self, keyspace: &Keyspace, message: &Message<'_>) -> Verdict {
+    pub(super) fn judge(&mut self, keyspace: &Keyspace, message: &Message<'_>) -> BurstDecision {
         if self.index != message.id.revision {
             self.index = message.id.revision;
             self.entry_bytes = 0;
@@ -274,21 +274,21 @@ impl Burst {
             self.second_bytes <= CALM_BYTES && self.entry_bytes + bytes <= MAX_ENTRY_MESSAGE_BYTES;
         let may_omit = message.audience != Audience::Port && keyspace.position.version >= OMISSIONS;
         let topics = (!is_calm && may_omit).then(|| topics_of(keyspace, message)).flatten();
-        let verdict = topics.map_or(Verdict::Keep, |topics| self.judge_for(topics, bytes));
-        if let Verdict::Keep = verdict {
+        let decision = topics.map_or(BurstDecision::Keep, |topics| self.judge_for(topics, bytes));
+        if let BurstDecision::Keep = decision {
             self.entry_bytes += bytes;
         }
-        verdict
+        decision
     }
 
     #[cold]
-    fn judge_for(&mut self, mut topics: Vec<Topic>, bytes: usize) -> Verdict {
+    fn judge_for(&mut self, mut topics: Vec<Topic>, bytes: usize) -> BurstDecision {
         topics.retain(|topic| self.topics.get(topic) != Some(&None));
         if topics.is_empty() {
-            return Verdict::Omit;
+            return BurstDecision::Omit;
         }
         if self.entry_bytes + bytes <= MAX_ENTRY_MESSAGE_BYTES {
-            return Verdict::Keep;
+            return BurstDecision::Keep;
         }
         let mut is_wanted = false;
         for topic in &topics {
@@ -297,11 +297,11 @@ impl Burst {
             is_wanted |= *got <= TOPIC_BYTES;
         }
         if is_wanted {
-            return Verdict::Keep;
+            return BurstDecision::Keep;
         }
         let payload = Omission::flooded(&topics);
         self.topics.extend(topics.into_iter().map(|topic| (topic, None)));
-        Verdict::Replace(payload)
+        BurstDecision::Replace(payload)
     }
 }
 

@@ -34,7 +34,7 @@ const _: () = assert!(MAX_LONG_KEY_BYTES < u16::MAX as usize, "a leaf has two by
 
 #[derive(Default)]
 pub(crate) struct KeyIndex {
-    state: State,
+    state: IndexState,
     /// Only keys that begin with this are in the index.
     prefix: Box<[u8]>,
     /// Each leaf has the keys from its bound up to the next one. The first bound is empty.
@@ -46,7 +46,7 @@ pub(crate) struct KeyIndex {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-enum State {
+enum IndexState {
     #[default]
     Absent,
     /// It has the keys of the shards before this one, and all new keys.
@@ -60,24 +60,24 @@ enum State {
 impl KeyIndex {
     /// The prefix of its keys, if there is an index.
     pub(crate) fn prefix(&self) -> Option<&[u8]> {
-        (self.state != State::Absent).then_some(&self.prefix)
+        (self.state != IndexState::Absent).then_some(&self.prefix)
     }
 
     /// Whether it has all keys that begin with `prefix`.
     pub(crate) fn covers(&self, prefix: &[u8]) -> bool {
-        matches!(self.state, State::Complete { .. }) && prefix.starts_with(&self.prefix)
+        matches!(self.state, IndexState::Complete { .. }) && prefix.starts_with(&self.prefix)
     }
 
     /// Begins an index that will cover `prefix` and what this one covers, unless this is one.
     pub(crate) fn extend_to(&mut self, prefix: &[u8]) {
         let prefix = match self.state {
-            State::Absent | State::Outdated => prefix,
+            IndexState::Absent | IndexState::Outdated => prefix,
             _ if prefix.starts_with(&self.prefix) => return,
             _ => common_prefix(prefix, &self.prefix),
         };
         self.discard();
         self.leaves.insert(Box::default(), Leaf::default());
-        (self.prefix, self.state) = (prefix.into(), State::Building { next_shard: 0 });
+        (self.prefix, self.state) = (prefix.into(), IndexState::Building { next_shard: 0 });
     }
 
     /// Gives the index up. [`KeyIndex::free`] returns its memory.
@@ -85,7 +85,7 @@ impl KeyIndex {
         if !self.leaves.is_empty() {
             self.discarded.push(std::mem::take(&mut self.leaves).into_iter());
         }
-        (self.keys, self.state) = (0, State::Absent);
+        (self.keys, self.state) = (0, IndexState::Absent);
     }
 
     /// Frees a discarded leaf. Returns the cost in slots, or `None` if all are freed.
@@ -99,15 +99,15 @@ impl KeyIndex {
     /// Adds the keys of the next shard. Returns the cost in slots, or `None` if no index is being
     /// built.
     pub(crate) fn build(&mut self, keyspace: &Keyspace) -> Option<usize> {
-        let State::Building { next_shard } = self.state else { return None };
+        let IndexState::Building { next_shard } = self.state else { return None };
         let (passed, found) = keyspace.table.next_items(next_shard);
         let cost =
             found.map(|item| 1 + self.add(keyspace.table.db_of(item), item.key())).sum::<usize>();
         // So building it anew costs no more than a few slots for each key that was added.
         let most_keys = self.keys + LEAST_GROWTH.max(keyspace.len() as usize);
         self.state = match next_shard + passed {
-            SHARDS => State::Complete { most_keys },
-            next_shard => State::Building { next_shard },
+            SHARDS => IndexState::Complete { most_keys },
+            next_shard => IndexState::Building { next_shard },
         };
         Some(cost.max(1))
     }
@@ -116,8 +116,8 @@ impl KeyIndex {
     #[inline]
     pub(crate) fn add(&mut self, db: u8, key: &[u8]) -> usize {
         match self.state {
-            State::Absent | State::Outdated => 0,
-            State::Building { .. } | State::Complete { .. } => self.insert(db, key),
+            IndexState::Absent | IndexState::Outdated => 0,
+            IndexState::Building { .. } | IndexState::Complete { .. } => self.insert(db, key),
         }
     }
 
@@ -126,8 +126,8 @@ impl KeyIndex {
         if self.prefix.split_first().is_some_and(|(of, rest)| *of != db || !key.starts_with(rest)) {
             return 0;
         }
-        if matches!(self.state, State::Complete { most_keys } if self.keys >= most_keys) {
-            self.state = State::Outdated;
+        if matches!(self.state, IndexState::Complete { most_keys } if self.keys >= most_keys) {
+            self.state = IndexState::Outdated;
             return 0;
         }
         let key = &index_key(db, key);

@@ -24,7 +24,7 @@ use script::limits::Limits;
 use state::command::{Action, Command};
 use state::keystore::View;
 use storage::files::File;
-use storage::replay::State;
+use storage::replay::ReplayedState;
 
 use super::{Source, aof};
 
@@ -43,7 +43,7 @@ const STEP: u64 = 1024;
 #[derive(Debug)]
 pub struct Loaded {
     /// Its items and functions.
-    pub state: State,
+    pub state: ReplayedState,
     /// The format that this Redis reads.
     pub format: Format,
     /// Whether its AOF ended within a command or a transaction, which is left out.
@@ -138,7 +138,7 @@ struct Loader {
 
 impl Loader {
     fn new(is_aof: bool) -> Self {
-        let mut state = State::empty();
+        let mut state = ReplayedState::empty();
         state.keystore.limit_history(0);
         state.meta.term = 1;
         Loader {
@@ -166,7 +166,7 @@ impl Loader {
         progress: &mut dyn FnMut(u64),
     ) -> anyhow::Result<()> {
         let Loader { now, is_aof, .. } = *self;
-        let keystore = State::empty().keystore;
+        let keystore = ReplayedState::empty().keystore;
         let read = move || {
             let empty = View { keystore: &keystore, lookahead: None, now, facts: &Facts::default };
             let content =
@@ -279,7 +279,7 @@ impl Loader {
     }
 
     fn apply(&mut self, action: Action<'_>) {
-        let State { keystore, meta } = &mut self.loaded.state;
+        let ReplayedState { keystore, meta } = &mut self.loaded.state;
         meta.index += 1;
         keystore.apply(meta.index, &Command::new(self.now, None, action));
         if meta.index.is_multiple_of(STEP) {

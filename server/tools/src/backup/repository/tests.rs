@@ -9,7 +9,7 @@ use raft::{Body, Entry, Index, Membership, NodeId, Position};
 use state::command::{Command, Payload};
 use state::keystore::{Keystore, KeystoreLimits};
 use storage::log_file::{LogFile, LogOptions};
-use storage::replay::State;
+use storage::replay::ReplayedState;
 
 use super::*;
 use crate::backup::restore;
@@ -221,7 +221,7 @@ fn a_backup_is_not_continued_by_the_log_of_another_cluster() {
     let dir = tempfile::tempdir().unwrap();
     drop(log(dir.path(), 0));
     let replay = |term| {
-        let mut state = State::empty();
+        let mut state = ReplayedState::empty();
         (state.meta.index, state.meta.term) = (5, term);
         let error = restore::replay(&mut state, dir.path(), None).unwrap_err();
         error.to_string().contains("another cluster")

@@ -97,7 +97,7 @@ use raft::{Body, Entry, Index};
 use state::command::{Action, Command, Fragment, Part, Payload};
 use storage::keystore_file::KeystoreFileError;
 use storage::log_file::{LogError, LogReader};
-use storage::replay::{OfflineError, State, each, look_up_to};
+use storage::replay::{OfflineError, ReplayedState, each, look_up_to};
 
 /// The interval for reading a log that is followed.
 const FOLLOW_PAUSE: Duration = Duration::from_millis(50);
@@ -244,7 +244,7 @@ pub fn print_keystore_file(
     out: &mut dyn Write,
     options: &ItemOptions,
 ) -> Result<(), PrintError> {
-    let state = State::of_files(keystore_file, log_file, options.committed)?;
+    let state = ReplayedState::of_files(keystore_file, log_file, options.committed)?;
     let frozen = state.keystore.freeze();
     let wanted = |key: &[u8]| {
         options.from.as_deref().is_none_or(|from| key >= from)

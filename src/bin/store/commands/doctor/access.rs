@@ -1,6 +1,6 @@
 //! The files of users and certificates of the folder's nodes.
 
-use super::{Finding, State};
+use super::{Finding, Grade};
 use crate::data_dir::DataDir;
 use crate::operator::access;
 
@@ -27,5 +27,5 @@ pub(super) fn check(data_dir: &DataDir) -> Vec<Finding> {
 
 /// A warning says itself what to do.
 fn hint(warning: String) -> Finding {
-    Finding { state: State::Hint, ..Finding::ok(ABOUT, warning) }
+    Finding { state: Grade::Hint, ..Finding::ok(ABOUT, warning) }
 }

@@ -3,7 +3,7 @@
 use cluster::health;
 use cluster::status::{Balancer, Status};
 
-use super::{Finding, LocalNode, State, network};
+use super::{Finding, Grade, LocalNode, network};
 use crate::data_dir::{DataDir, Settings, last_exit};
 use crate::operator::{Cluster, query};
 use crate::options::command_line::ClusterArgs;
@@ -109,7 +109,7 @@ fn version(status: &Status) -> Option<Finding> {
     Some(match env!("CARGO_PKG_VERSION") {
         own if own == theirs => same,
         own => Finding {
-            state: State::Hint,
+            state: Grade::Hint,
             what: format!("{}, but this command has {own}", same.what),
             advice: Some("use the newer program for both: restart one node after the other".into()),
             ..same
@@ -176,7 +176,7 @@ mod tests {
     use cluster::control::{MemberInfo, MemberRecord, Report, Role};
     use cluster::ids::{ClusterId, FolderId, ServerId};
 
-    use super::super::State;
+    use super::super::Grade;
     use super::*;
 
     fn info(number: u16) -> MemberInfo {
@@ -229,10 +229,10 @@ mod tests {
         let at = |ahead_ms| Clock { ahead_ms };
         assert_eq!(
             compare_clocks(&[("srv-1", at(0)), ("srv-2", at(-999))]).unwrap().state,
-            State::Ok
+            Grade::Ok
         );
         let wrong = compare_clocks(&[("srv-1", at(0)), ("srv-2", at(-3_100))]).unwrap();
-        assert_eq!(wrong.state, State::Problem);
+        assert_eq!(wrong.state, Grade::Problem);
         assert!(wrong.what.ends_with("that of srv-2 is 3 s behind"), "{wrong:?}");
         assert_eq!(compare_clocks(&[]), None);
     }

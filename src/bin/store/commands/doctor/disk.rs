@@ -122,7 +122,7 @@ fn judge(times: &Times, election_timeout: Duration) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use super::super::State;
+    use super::super::Grade;
     use super::*;
 
     fn judged(times: &[u64]) -> Finding {
@@ -132,13 +132,13 @@ mod tests {
 
     #[test]
     fn a_disk_is_judged_by_what_elections_and_leaders_need() {
-        assert_eq!(judged(&[1, 2, 3]).state, State::Ok);
-        assert_eq!(judged(&[10, 10, 12]).state, State::Hint);
+        assert_eq!(judged(&[1, 2, 3]).state, Grade::Ok);
+        assert_eq!(judged(&[10, 10, 12]).state, Grade::Hint);
         let uneven = judged(&[1, 1, 1, 100]);
-        assert_eq!(uneven.state, State::Problem);
+        assert_eq!(uneven.state, Grade::Problem);
         assert!(uneven.what.contains("200ms"), "{uneven:?}");
         let slow = judged(&[50, 60, 60]);
-        assert!(slow.state == State::Problem && slow.what.contains("hands over"), "{slow:?}");
+        assert!(slow.state == Grade::Problem && slow.what.contains("hands over"), "{slow:?}");
     }
 
     #[test]

@@ -160,7 +160,7 @@ fn enough(free: u64, needed: u64) -> Finding {
 mod tests {
     use std::fs::{self, Permissions};
 
-    use super::super::State;
+    use super::super::Grade;
     use super::super::tests::stopped;
     use super::*;
 
@@ -174,12 +174,12 @@ mod tests {
         let data_dir = DataDir::create(&temp.path().join("data")).unwrap();
         let nodes = [stopped(&data_dir, "srv-1")];
         chmod(&nodes[0].node.dir, 0o755);
-        assert_eq!(permissions(&data_dir, &nodes).state, State::Ok);
+        assert_eq!(permissions(&data_dir, &nodes).state, Grade::Ok);
         chmod(data_dir.dir(), 0o755);
         let open = permissions(&data_dir, &nodes);
-        assert_eq!(open.state, State::Problem);
+        assert_eq!(open.state, Grade::Problem);
         assert!(open.what.ends_with("data/srv-1"), "{open:?}");
-        for (mode, state) in [(0o770, State::Problem), (0o2770, State::Ok), (0o700, State::Ok)] {
+        for (mode, state) in [(0o770, Grade::Problem), (0o2770, Grade::Ok), (0o700, Grade::Ok)] {
             chmod(&nodes[0].node.dir, mode);
             assert_eq!(permissions(&data_dir, &nodes).state, state, "{mode:o}");
         }
@@ -192,11 +192,11 @@ mod tests {
     fn the_key_is_there_whole_and_private() {
         let temp = tempfile::tempdir().unwrap();
         let data_dir = DataDir::create(temp.path()).unwrap();
-        assert_eq!(key(&data_dir, &[]).state, State::Ok);
+        assert_eq!(key(&data_dir, &[]).state, Grade::Ok);
         let nodes = [stopped(&data_dir, "srv-1")];
         assert!(key(&data_dir, &nodes).what.contains("missing"));
         ClusterKey::load_or_create(&data_dir.key_file()).unwrap();
-        assert_eq!(key(&data_dir, &nodes).state, State::Ok);
+        assert_eq!(key(&data_dir, &nodes).state, Grade::Ok);
         chmod(&data_dir.key_file(), 0o644);
         assert!(key(&data_dir, &nodes).advice.unwrap().contains("chmod 600"));
         fs::write(data_dir.key_file(), "no key").unwrap();
@@ -205,9 +205,9 @@ mod tests {
 
     #[test]
     fn a_checkpoint_needs_room_beside_the_last_one() {
-        assert_eq!(enough(1 << 30, 1 << 29).state, State::Ok);
+        assert_eq!(enough(1 << 30, 1 << 29).state, Grade::Ok);
         let full = enough(1 << 29, 1 << 30);
-        assert_eq!(full.state, State::Problem);
+        assert_eq!(full.state, Grade::Problem);
         assert!(full.what.contains("512M") && full.what.contains("1.0G"), "{full:?}");
     }
 }

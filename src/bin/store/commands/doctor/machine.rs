@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use model::limits::DEFAULT_MAX_CONNECTIONS;
 
-use super::{Finding, LocalNode, State};
+use super::{Finding, Grade, LocalNode};
 use crate::data_dir::Settings;
 use crate::node::sockets::{self, LB_PORTS, LOOPBACK, ListenAddresses};
 use crate::operator::access;
@@ -88,7 +88,7 @@ fn default_ports() -> Finding {
     match place.bind(None, sockets::choose_another, &[]) {
         Ok(_) => Finding::ok(PORTS, "5002 (TCP) and 5001 (UDP) are free for a load balancer"),
         // It only matters if a load balancer is to run here.
-        Err(failure) => Finding { state: State::Hint, ..Finding::failed(PORTS, failure.message) },
+        Err(failure) => Finding { state: Grade::Hint, ..Finding::failed(PORTS, failure.message) },
     }
 }
 
@@ -102,9 +102,9 @@ mod tests {
 
     #[test]
     fn the_limit_of_files_is_compared_with_the_clients() {
-        assert_eq!(few_files(&[("srv-1", 4224, 4096)]).state, State::Ok);
+        assert_eq!(few_files(&[("srv-1", 4224, 4096)]).state, Grade::Ok);
         let few = few_files(&[("srv-1", 4224, 4096), ("srv-2", 1024, 4096)]);
-        assert_eq!(few.state, State::Hint);
+        assert_eq!(few.state, Grade::Hint);
         assert!(few.what.contains("srv-2") && few.what.contains("896 clients"), "{few:?}");
         assert!(few.advice.unwrap().contains("ulimit -n 4224"));
     }
@@ -118,9 +118,9 @@ mod tests {
         let at = |peer| Some(Settings::Server(ServerSettings::new(client, peer, Vec::new())));
         let known = |peer| LocalNode { settings: at(peer), ..stopped(&data_dir, "srv-1") };
         let found = ports(&[known(taken.local_addr().unwrap())]);
-        assert_eq!((found.len(), found[0].state), (1, State::Problem), "{found:?}");
+        assert_eq!((found.len(), found[0].state), (1, Grade::Problem), "{found:?}");
         assert!(found[0].what.contains("is taken by"), "{found:?}");
-        assert_eq!(ports(&[known(client)])[0].state, State::Ok);
+        assert_eq!(ports(&[known(client)])[0].state, Grade::Ok);
         // Its own process has them.
         assert_eq!(ports(&[LocalNode { pid: Some(1), ..known(client) }]), []);
     }

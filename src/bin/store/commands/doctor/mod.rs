@@ -33,7 +33,7 @@ use crate::output::{CommandResult, Failure, emit, say, suggestions};
 /// How bad a finding is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
-enum State {
+enum Grade {
     /// All is well.
     Ok,
     /// It works, but could be better.
@@ -47,7 +47,7 @@ enum State {
 struct Finding {
     /// What was checked: a subject such as `disk`, or the name of a node.
     about: String,
-    state: State,
+    state: Grade,
     /// What was found.
     what: String,
     /// What to do about it.
@@ -60,7 +60,7 @@ impl From<health::Finding> for Finding {
     fn from(found: health::Finding) -> Finding {
         Finding {
             about: found.about().to_owned(),
-            state: if found.severity.is_problem() { State::Problem } else { State::Hint },
+            state: if found.severity.is_problem() { Grade::Problem } else { Grade::Hint },
             what: found.cause,
             advice: Some(found.advice),
             id: Some(found.id),
@@ -71,20 +71,20 @@ impl From<health::Finding> for Finding {
 impl Finding {
     fn ok(about: &str, what: impl Into<String>) -> Finding {
         let (about, what) = (about.to_owned(), what.into());
-        Finding { about, state: State::Ok, what, advice: None, id: None }
+        Finding { about, state: Grade::Ok, what, advice: None, id: None }
     }
 
     fn hint(about: &str, what: impl Into<String>, advice: impl Into<String>) -> Finding {
-        Finding { state: State::Hint, advice: Some(advice.into()), ..Finding::ok(about, what) }
+        Finding { state: Grade::Hint, advice: Some(advice.into()), ..Finding::ok(about, what) }
     }
 
     fn problem(about: &str, what: impl Into<String>, advice: impl Into<String>) -> Finding {
-        Finding { state: State::Problem, ..Finding::hint(about, what, advice) }
+        Finding { state: Grade::Problem, ..Finding::hint(about, what, advice) }
     }
 
     /// A problem whose text also says what to do.
     fn failed(about: &str, what: impl Into<String>) -> Finding {
-        Finding { state: State::Problem, ..Finding::ok(about, what) }
+        Finding { state: Grade::Problem, ..Finding::ok(about, what) }
     }
 
     /// With suggested commands ready to be typed.
@@ -120,7 +120,7 @@ pub(crate) fn run(args: &DoctorArgs) -> CommandResult {
     findings.extend(machine::ports(&nodes));
     findings.extend(cluster::check(&args.cluster, &data_dir, &nodes)?);
     let findings: Vec<_> = findings.into_iter().map(Finding::typeable).collect();
-    let problems = findings.iter().filter(|finding| finding.state == State::Problem).count();
+    let problems = findings.iter().filter(|finding| finding.state == Grade::Problem).count();
     if args.json {
         emit!("{}", json!({ "well": problems == 0, "checks": findings }));
     } else {
@@ -171,9 +171,9 @@ fn to_text(findings: &[Finding]) -> String {
     let mut text = String::new();
     for Finding { about, state, what, advice, .. } in findings {
         let state = match state {
-            State::Ok => "ok",
-            State::Hint => "hint",
-            State::Problem => "PROBLEM",
+            Grade::Ok => "ok",
+            Grade::Hint => "hint",
+            Grade::Problem => "PROBLEM",
         };
         text.push_str(&format!("{state:<7}  {about:<width$}  {what}\n"));
         if let Some(advice) = advice {
@@ -220,7 +220,7 @@ mod tests {
         assert_eq!(nodes.len(), 2);
         assert!(nodes[0].settings.is_some() && nodes[1].settings.is_none());
         let [finding] = findings.as_slice() else { panic!("{findings:?}") };
-        assert_eq!((&*finding.about, finding.state), ("srv-2", State::Problem));
+        assert_eq!((&*finding.about, finding.state), ("srv-2", Grade::Problem));
         assert!(finding.what.contains("damaged"), "{finding:?}");
     }
 }

@@ -247,7 +247,7 @@ fn missed(name: &str, peer: SocketAddr, way: &str, miss: &Miss) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use super::super::State;
+    use super::super::Grade;
     use super::super::tests::stopped;
     use super::*;
 
@@ -265,11 +265,11 @@ mod tests {
     fn both_ways_have_to_be_open_and_short() {
         let well = judged(Ok(1), Some(Ok(2)));
         assert_eq!(well.what, "it answers by TCP in 1.0ms, by UDP in 2.0ms");
-        assert_eq!((well.state, judged(Ok(1), None).state), (State::Ok, State::Ok));
+        assert_eq!((well.state, judged(Ok(1), None).state), (Grade::Ok, Grade::Ok));
         let closed = judged(Ok(1), Some(Err("no answer")));
-        assert_eq!(closed.state, State::Problem);
+        assert_eq!(closed.state, Grade::Problem);
         assert!(closed.advice.unwrap().contains("10.0.0.1:6001"));
-        assert_eq!(judged(Ok(60), Some(Ok(60))).state, State::Hint);
+        assert_eq!(judged(Ok(60), Some(Ok(60))).state, Grade::Hint);
     }
 
     #[test]

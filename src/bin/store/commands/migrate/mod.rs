@@ -57,7 +57,7 @@ pub(crate) fn run(args: &MigrateArgs) -> CommandResult {
     })?;
     show_refused(&written);
     say!("{written}.");
-    verdict(written.refused, evicted)
+    exit_result(written.refused, evicted)
 }
 
 /// Refuses the options that are for another kind of source.
@@ -92,7 +92,7 @@ fn target(args: &MigrateArgs) -> CommandResult<client::Cluster> {
 }
 
 /// Fails if items were not copied, or are gone again.
-fn verdict(not_copied: u64, evicted: u64) -> CommandResult {
+fn exit_result(not_copied: u64, evicted: u64) -> CommandResult {
     match (not_copied, evicted) {
         (0, 0) => Ok(()),
         (_, 0) => Err(Failure::refused(format!("{not_copied} items were not copied"))),

@@ -6,7 +6,7 @@ use client::is_about_access;
 use client::transaction::TransactionError;
 use client::transfer::redis::{CopyError, Forecast, Report, SourceError, Url};
 
-use super::{show_refused, verdict};
+use super::{exit_result, show_refused};
 use crate::output::{CommandResult, Failure, say};
 
 pub(super) const STAY: &str = "the items copied before that stay in the cluster";
@@ -28,7 +28,7 @@ pub(super) fn show_report(report: &Report) {
 /// Shows a report, and fails unless the copy is whole.
 pub(super) fn conclude(report: &Report) -> CommandResult {
     show_report(report);
-    verdict(report.written.refused + report.left.all(), report.evicted)?;
+    exit_result(report.written.refused + report.left.all(), report.evicted)?;
     report.flaw.as_ref().map_or(Ok(()), |flaw| Err(Failure::refused(flaw)))
 }
 

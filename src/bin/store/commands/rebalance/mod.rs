@@ -48,7 +48,7 @@ pub(crate) fn run(args: &RebalanceArgs) -> CommandResult {
         true => print_json(&plan, &report),
         false => print(&plan, &report),
     }
-    verdict(&report)
+    exit_result(&report)
 }
 
 /// A client for the address that the proxy uses.
@@ -100,7 +100,7 @@ fn print_json(plan: &Plan, report: &Report) {
 }
 
 /// Fails unless every item is at its owner, or would be.
-fn verdict(report: &Report) -> CommandResult {
+fn exit_result(report: &Report) -> CommandResult {
     let reasons = [
         (report.conflicts, "keys have two different items: choose with --prefer"),
         (report.failed, "items could not be moved"),

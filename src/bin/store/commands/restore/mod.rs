@@ -14,7 +14,7 @@ use indicatif::HumanBytes;
 use lb::cluster::saved_state::{self, SavedState};
 use storage::backup_file;
 use storage::keystore_file::KeystoreFileError;
-use storage::replay::State;
+use storage::replay::ReplayedState;
 use tools::backup::restore::{self, Founder};
 use transport::ClusterKey;
 
@@ -68,7 +68,7 @@ pub(crate) fn run(args: &RestoreArgs) -> CommandResult {
 pub(super) fn found(
     data_dir: &DataDir,
     founder: &Founder,
-    state: &State,
+    state: &ReplayedState,
     prepare: impl FnOnce(ClusterId) -> CommandResult,
 ) -> CommandResult<ClusterId> {
     let node = data_dir.node(&founder.name);
@@ -185,7 +185,7 @@ fn spool(data_dir: &DataDir) -> CommandResult<PathBuf> {
 }
 
 /// Reads the backup `file`.
-fn of_file(file: &Path, data_dir: &DataDir) -> CommandResult<(State, Option<ClusterId>)> {
+fn of_file(file: &Path, data_dir: &DataDir) -> CommandResult<(ReplayedState, Option<ClusterId>)> {
     let spooled = if file == Path::new("-") { Some(spool(data_dir)?) } else { None };
     let file = match &spooled {
         Some(spooled) => spooled.clone(),
@@ -210,13 +210,13 @@ fn of_file(file: &Path, data_dir: &DataDir) -> CommandResult<(State, Option<Clus
     Ok((scheduled::complete(&file, read), cluster))
 }
 
-fn state(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult<State> {
+fn state(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult<ReplayedState> {
     let mut state = match (&args.file, &args.from) {
         (None, Some(location)) => scheduled::state(location, args)?,
         (file, _) => {
             let (mut state, cluster) = match file {
                 Some(file) => of_file(file, data_dir)?,
-                None => (State::empty(), None),
+                None => (ReplayedState::empty(), None),
             };
             if let Some(dir) = &args.log {
                 replay::of_server(&mut state, cluster, dir, args)?.judge(&state, args)?;

@@ -11,7 +11,7 @@ use cluster::ids::ClusterId;
 use storage::identity::Folder;
 use storage::keystore_file::KeystoreFileError;
 use storage::log_file::LogArchive;
-use storage::replay::State;
+use storage::replay::ReplayedState;
 use tools::backup::repository::{self, KeptLog};
 use tools::backup::restore::{self, Until};
 
@@ -33,7 +33,7 @@ pub(super) struct Outcome {
 
 impl Outcome {
     /// Of a replay that has led to `state`, with a log whose last entry is `last`.
-    fn of(state: &State, last: u64, until: Option<Until>) -> Outcome {
+    fn of(state: &ReplayedState, last: u64, until: Option<Until>) -> Outcome {
         let is_reached = match until {
             None => false,
             Some(Until::Index(index)) => state.meta.index == index,
@@ -45,7 +45,7 @@ impl Outcome {
     }
 
     /// Fails if `state` may be older than the one that was asked for, unless that is allowed.
-    pub(super) fn judge(mut self, state: &State, args: &RestoreArgs) -> CommandResult {
+    pub(super) fn judge(mut self, state: &ReplayedState, args: &RestoreArgs) -> CommandResult {
         let index = state.meta.index;
         if self.is_reached || (self.lacks.is_empty() && args.until.is_none()) {
             return Ok(());
@@ -81,7 +81,7 @@ impl Outcome {
 }
 
 /// `until`, but no further than a log whose last entry is `last`.
-fn within(until: Option<Until>, state: &State, last: u64) -> Option<Until> {
+fn within(until: Option<Until>, state: &ReplayedState, last: u64) -> Option<Until> {
     match until {
         Some(Until::Index(index)) if index > last.max(state.meta.index) => None,
         until => until,
@@ -90,7 +90,7 @@ fn within(until: Option<Until>, state: &State, last: u64) -> Option<Until> {
 
 /// Applies the log beside the backups.
 pub(super) fn of_place(
-    state: &mut State,
+    state: &mut ReplayedState,
     log: &KeptLog<'_>,
     until: Option<Until>,
 ) -> CommandResult<Outcome> {
@@ -131,7 +131,7 @@ pub(super) fn unread(error: &KeystoreFileError) -> Failure {
 
 /// Applies the log of the server in `dir` to a backup of `cluster`.
 pub(super) fn of_server(
-    state: &mut State,
+    state: &mut ReplayedState,
     cluster: Option<ClusterId>,
     dir: &Path,
     args: &RestoreArgs,
@@ -156,7 +156,7 @@ pub(super) fn of_server(
 }
 
 /// Terms do not tell the logs of two clusters apart: both begin with term 1.
-fn refuse_other(state: &State, cluster: Option<ClusterId>, files: &Files) -> CommandResult {
+fn refuse_other(state: &ReplayedState, cluster: Option<ClusterId>, files: &Files) -> CommandResult {
     let Ok(Some(identity)) = Folder::look(&files.node.dir) else { return Ok(()) };
     let (Some(of_backup), Some(of_log)) = (cluster, identity.cluster) else { return Ok(()) };
     // After `store recover`, a member continues its log in a cluster with another id.

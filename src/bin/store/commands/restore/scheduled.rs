@@ -10,7 +10,7 @@ use std::path::Path;
 
 use storage::backup_file::{Backup, BackupMeta};
 use storage::keystore_file::KeystoreFileError;
-use storage::replay::State;
+use storage::replay::ReplayedState;
 use tools::backup::repository::{Generation, Kept, Listed, Location, Repository, is_damage};
 use tools::backup::restore::Until;
 
@@ -19,7 +19,7 @@ use crate::options::command_line::RestoreArgs;
 use crate::output::{CommandResult, Failure, complain, say, table, time};
 
 /// Loads the newest backup that has nothing later than `--until`, and applies the log behind it.
-pub(super) fn state(location: &Location, args: &RestoreArgs) -> CommandResult<State> {
+pub(super) fn state(location: &Location, args: &RestoreArgs) -> CommandResult<ReplayedState> {
     if let Location::Folder(dir) = location
         && dir.is_file()
     {
@@ -34,7 +34,7 @@ pub(super) fn state(location: &Location, args: &RestoreArgs) -> CommandResult<St
             && repository.log_behind(&generation, 0).last() > 0 =>
         {
             say!("{location} has no backup, but the log from the first entry on.");
-            (State::empty(), 0)
+            (ReplayedState::empty(), 0)
         }
         None => return Err(none_is_intact(location, &generation, args, &damaged)),
     };
@@ -172,7 +172,7 @@ fn row(generation: &Generation) -> Vec<String> {
 }
 
 /// Describes a backup that was read.
-pub(super) fn complete(file: &Path, read: Backup) -> State {
+pub(super) fn complete(file: &Path, read: Backup) -> ReplayedState {
     let items = read.about.visible_items();
     let BackupMeta { index, taken_ms, server, cluster, .. } = read.about;
     let cluster = cluster.map_or(String::new(), |cluster| format!(" of cluster {cluster}"));
@@ -181,5 +181,5 @@ pub(super) fn complete(file: &Path, read: Backup) -> State {
         "{} is complete: {items} items as of entry {index}, taken {taken} from {server}{cluster}.",
         file.display()
     );
-    State { keystore: read.keystore, meta: read.meta }
+    ReplayedState { keystore: read.keystore, meta: read.meta }
 }

@@ -75,13 +75,13 @@ async fn fill(client: &Cluster) -> Result<(), Error> {
 }
 
 /// What a client has seen.
-struct Seen {
+struct ClientRecord {
     requests: usize,
     median: Duration,
     longest: Duration,
 }
 
-impl std::fmt::Display for Seen {
+impl std::fmt::Display for ClientRecord {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let ms = |time: Duration| time.as_secs_f64() * 1e3;
         write!(
@@ -95,7 +95,7 @@ impl std::fmt::Display for Seen {
 }
 
 /// Writes and reads in turn for a while.
-async fn load(client: &Cluster) -> Result<Seen, Error> {
+async fn load(client: &Cluster) -> Result<ClientRecord, Error> {
     let began = Instant::now();
     let mut times = Vec::new();
     while began.elapsed() < PHASE {
@@ -110,7 +110,7 @@ async fn load(client: &Cluster) -> Result<Seen, Error> {
     }
     times.sort_unstable();
     let (requests, median) = (times.len(), times[times.len() / 2]);
-    Ok(Seen { requests, median, longest: times[requests - 1] })
+    Ok(ClientRecord { requests, median, longest: times[requests - 1] })
 }
 
 /// The leader's name.

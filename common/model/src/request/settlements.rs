@@ -8,14 +8,14 @@ use crate::transaction::Transaction;
 
 /// Delivery tags, by what has become of their replies. They may be sent more than once.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub struct Verdicts {
+pub struct Settlements {
     /// The client has got the reply, so the cluster forgets the elements.
     pub acked: Vec<u64>,
     /// No client has got it, so they go back into their queue.
     pub requeued: Vec<u64>,
 }
 
-impl Verdicts {
+impl Settlements {
     /// The number of tags.
     pub fn len(&self) -> usize {
         self.acked.len() + self.requeued.len()
@@ -27,7 +27,7 @@ impl Verdicts {
     }
 
     /// Adds those of `other`.
-    pub fn extend(&mut self, other: Verdicts) {
+    pub fn extend(&mut self, other: Settlements) {
         self.acked.extend(other.acked);
         self.requeued.extend(other.requeued);
     }
