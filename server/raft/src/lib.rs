@@ -213,12 +213,13 @@
 //!
 //! # How it is tested
 //!
-//! [`invariants`] is the list of what must always hold, as code. The fault test and the simulator
+//! The module `invariants`, behind that feature, is the list of what must always hold, as code. The fault test and the simulator
 //! check it after every step.
 #![no_std]
 
 mod election;
 mod interface;
+#[cfg(any(test, feature = "invariants"))]
 pub mod invariants;
 mod log;
 mod membership;

@@ -356,6 +356,7 @@ impl<P: Payload> Log<P> {
     }
 
     /// Checks what must hold for any log; for `invariants`.
+    #[cfg(any(test, feature = "invariants"))]
     pub(crate) fn check(&self) -> Result<(), &'static str> {
         let ascending = |pair: &[(Index, Term)]| pair[0].0 < pair[1].0 && pair[0].1 < pair[1].1;
         if !self.spans.windows(2).all(ascending) {

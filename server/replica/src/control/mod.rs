@@ -219,6 +219,7 @@ impl Replica {
     }
 
     /// The driver, for orders that do not come as messages.
+    #[cfg(any(test, feature = "simulation"))]
     pub fn driver_mut(&mut self) -> &mut Driver {
         &mut self.driver
     }
