@@ -1,5 +1,5 @@
 //! The way of requests from socket to socket, without a kernel, QUIC or encryption.
-//! `benches/instructions` counts what a request costs with it.
+//! `benches/run instructions` counts what a request costs with it.
 //!
 //! Connections, a load balancer's router and three replicas run in one thread. They exchange the
 //! frames that they would send over their links. All of that is the product's code.

@@ -7,7 +7,7 @@
 //!                   -> one follower has synced them, too -> execute -> answer
 //! ```
 //!
-//! So it shows about how much the product can still win. `benches/compare.sh --only floor,store`
+//! So it shows about how much the product can still win. `benches/run compare --only floor,store`
 //! measures both in turn.
 //!
 //! `cargo run --release -p store-server --example floor PORT FOLDER`

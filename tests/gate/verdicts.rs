@@ -11,11 +11,10 @@ use tempfile::NamedTempFile;
 use crate::{ROOT, Repository, outcome};
 
 /// The programs that the scripts call.
-const STEPS: [&str; 20] = [
+const STEPS: [&str; 19] = [
     ".ci/install",
     ".ci/lint",
-    "benches/instructions",
-    "benches/outages",
+    "benches/run",
     "target/debug/simulator",
     "target/tools/bin/cargo",
     "target/tools/bin/git",
@@ -164,7 +163,7 @@ fn the_gate_calls_the_readme_s_command_strictly_and_on_its_own_build() {
 #[test]
 fn faults_and_real_clients_get_the_release_build() {
     let Some(gate) = Gate::new() else { return };
-    let kinds = ["--test faults -- ", "--test shipping -- ", "clients/run", "benches/outages"];
+    let kinds = ["--test faults -- ", "--test shipping -- ", "clients/run", "benches/run outages"];
     let check = ("FAULT", "[[ $STORE_PROGRAMS == */target/release ]]");
     for script in SCRIPTS {
         let played = gate.steps(script);

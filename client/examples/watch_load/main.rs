@@ -1,4 +1,4 @@
-//! Measures the watches of the store and of etcd v3, for `benches/watch.sh`.
+//! Measures the watches of the store and of etcd v3, for `benches/run watch`.
 //!
 //! Both systems get the same loops (`loads.rs`) on one thread, and a connection for each writer and
 //! watcher. Their events are read in place. The report has this program's own CPU time, so that you

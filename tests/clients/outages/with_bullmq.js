@@ -1,4 +1,4 @@
-// BullMQ for benches/outages. With the argument `work`, this is a worker.
+// BullMQ for benches/run outages. With the argument `work`, this is a worker.
 
 const { createInterface } = require("node:readline");
 const { setTimeout: sleep } = require("node:timers/promises");

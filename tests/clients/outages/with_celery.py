@@ -1,4 +1,4 @@
-"""Celery for benches/outages."""
+"""Celery for benches/run outages."""
 
 import orders
 from celery import Celery, group

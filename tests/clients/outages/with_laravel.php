@@ -1,5 +1,5 @@
 <?php
-// Laravel's queue with phpredis for benches/outages. With the argument `work`, this is a worker.
+// Laravel's queue with phpredis for benches/run outages. With the argument `work`, this is a worker.
 
 use Illuminate\Bus;
 use Illuminate\Contracts;

@@ -1,4 +1,4 @@
-"""RQ for benches/outages. This is the worker's configuration, too."""
+"""RQ for benches/run outages. This is the worker's configuration, too."""
 
 from datetime import timedelta
 

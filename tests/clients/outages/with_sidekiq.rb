@@ -1,4 +1,4 @@
-# Sidekiq 6 and 7 for benches/outages.
+# Sidekiq 6 and 7 for benches/run outages.
 
 require "sidekiq"
 

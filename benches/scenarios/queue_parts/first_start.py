@@ -1,0 +1,85 @@
+"""Measures the time from the start of Valkey, and of the store, until each serves Valkey's files.
+
+  cargo build --release && tests/clients/install valkey && benches/run first_start
+
+It needs root, for a network of its own, and redis-cli. MIB is the size of each file (1024), and
+VALUE_BYTES that of its random strings (1000). STORE and REDIS_SERVER name other programs.
+"""
+
+import contextlib
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+from . import systems
+from .connection import Connection, Failed, check, encode
+from .systems import SINGLE_VALKEY, STORE, VALKEY
+
+VALUE_BYTES = int(os.environ.get("VALUE_BYTES", 1000))
+KEYS = int(os.environ.get("MIB", 1024)) * 2**20 // (VALUE_BYTES + 16)
+FORMS = {
+    "snapshot": ["--appendonly", "no"],
+    "AOF of commands": ["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"],
+}
+
+
+@contextlib.contextmanager
+def serving(program: list[str], folder: Path, flags: list[str], keys: int) -> Iterator[float]:
+    """Runs a server, and yields the seconds until its first answer, which must show all keys."""
+    os.sync()
+    began = time.monotonic()
+    command = [*program, "--bind", "127.0.0.1", "--save", "", "--dir", str(folder), *flags]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
+        try:
+            found: object = None
+            while not isinstance(found, int):
+                check(server.poll(), None)
+                time.sleep(0.02)
+                with contextlib.suppress(OSError, Failed):
+                    found = Connection(SINGLE_VALKEY).ask("DBSIZE")
+            check(found, keys)
+            yield time.monotonic() - began
+        finally:
+            server.terminate()
+
+
+def fill() -> None:
+    command = ["redis-cli", "--pipe"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL) as pipe:
+        assert pipe.stdin
+        for number in range(KEYS):
+            pipe.stdin.write(encode("SET", f"key:{number}", os.urandom(VALUE_BYTES // 2).hex()))
+    check(pipe.returncode, 0)
+
+
+def measure(name: str, flags: list[str], folder: Path) -> None:
+    with serving([VALKEY], folder, [*flags, "--rdbcompression", "no"], 0):
+        fill()
+        if "yes" not in flags:
+            Connection(SINGLE_VALKEY).ask("SAVE")
+    with serving([VALKEY], folder, flags, KEYS) as theirs:
+        pass
+    with serving([STORE, "redis-server"], folder, flags, KEYS) as ours:
+        stopped = time.monotonic()
+    stop = time.monotonic() - stopped
+    figures = f"{theirs:.1f} s | {ours:.1f} s | {ours / theirs:.1f} | {stop:.1f} s"
+    print(f"| {name} | {KEYS:,} | {figures} |", flush=True)
+
+
+def main() -> None:
+    if sys.argv[1:]:
+        sys.exit(__doc__)
+    systems.enter_own_network()
+    print("| file | keys | Valkey | the store | ratio | the store's stop |")
+    print("| --- | ---: | ---: | ---: | ---: | ---: |")
+    for name, flags in FORMS.items():
+        with tempfile.TemporaryDirectory(prefix="bench.") as folder:
+            measure(name, flags, Path(folder))
+
+
+if __name__ == "__main__":
+    main()
