@@ -59,7 +59,7 @@ pub(super) fn run(
 // It still deletes its keys, unless a second signal comes.
 
 /// Listens until the process ends.
-pub(super) fn listen_for_interrupts() -> io::Result<Arc<Ends>> {
+fn listen_for_interrupts() -> io::Result<Arc<Ends>> {
     let ends = Arc::new(Ends::new());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let mut signals = {

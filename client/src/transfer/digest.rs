@@ -35,7 +35,7 @@ impl Digest {
         match element {
             _ if item_type == ItemType::List => self.add(("list", self.count, element)),
             DumpedElement::Member(_) | DumpedElement::Entry(_) | DumpedElement::Field(.., None) => {
-                self.add(element)
+                self.add(element);
             }
             DumpedElement::Field(name, value, Some(at_ms)) => {
                 self.expiring.insert(fingerprint((name, value)), *at_ms);

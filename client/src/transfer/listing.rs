@@ -199,7 +199,7 @@ fn parse(line: &[u8]) -> Option<Listed> {
 }
 
 /// Receives the wanted keys. The inner error says why the listing broke off; another one may succeed.
-pub(super) async fn receive_metadump(
+async fn receive_metadump(
     cluster: &Cluster,
     is_wanted: impl Fn(&[u8]) -> bool,
 ) -> Result<Result<Spooled, String>, Error> {

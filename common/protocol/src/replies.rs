@@ -54,6 +54,7 @@ pub struct Relayed {
 }
 
 impl From<Bytes> for Relayed {
+    #[inline]
     fn from(bytes: Bytes) -> Self {
         Relayed { bytes, causes: None }
     }
@@ -75,6 +76,7 @@ const SHARED_THEN_FROM: usize = 256;
 const APPENDED_FROM: usize = 8 * 1024;
 
 impl From<BytesMut> for Replies {
+    #[inline]
     fn from(text: BytesMut) -> Self {
         Replies { text, ..Replies::default() }
     }
@@ -129,6 +131,7 @@ impl Replies {
     }
 
     /// Appends replies that came from another server.
+    #[inline]
     pub fn append(&mut self, replies: Bytes) {
         if replies.len() < APPENDED_FROM {
             self.text.put(replies);
@@ -175,6 +178,7 @@ impl Replies {
     }
 
     /// Forgets the causes within the next `count` bytes, which leave.
+    #[inline]
     fn advance_causes(&mut self, count: usize) {
         if let Some(Causes { by_offset, taken }) = self.causes.as_deref_mut() {
             *taken += count;
@@ -183,16 +187,19 @@ impl Replies {
     }
 
     /// The number of bytes for the client.
+    #[inline]
     pub fn len(&self) -> usize {
         self.text.len() + self.value_bytes
     }
 
     /// Whether there is nothing for the client.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// The approximate memory that the replies take, without values that others hold anyway.
+    #[inline]
     pub fn own_bytes(&self) -> usize {
         self.text.len() + self.own_bytes
     }
@@ -208,6 +215,7 @@ impl Replies {
     }
 
     /// Forgets everything, except the buffer of the text.
+    #[inline]
     pub fn clear(&mut self) {
         self.text.clear();
         *self = Replies::from(std::mem::take(&mut self.text));
@@ -292,10 +300,12 @@ impl Replies {
 
 /// The bytes for the client, in order.
 impl Buf for Replies {
+    #[inline]
     fn remaining(&self) -> usize {
         self.len()
     }
 
+    #[inline]
     fn chunk(&self) -> &[u8] {
         match self.values.front() {
             None => &self.text,

@@ -289,11 +289,11 @@ impl Questions {
     }
 
     /// Whether `quorum` differs at most in its followers.
-    pub(super) fn are_about(&self, quorum: &Quorum) -> bool {
+    fn are_about(&self, quorum: &Quorum) -> bool {
         (self.mandate, self.leader) == (quorum.mandate, quorum.leader)
     }
 
-    pub(super) fn set_followers(&mut self, quorum: &Quorum) {
+    fn set_followers(&mut self, quorum: &Quorum) {
         let follower = |&server| {
             let known = self.followers.iter().find(|known| known.server == server);
             Follower { server, confirmed: known.map_or(0, |it| it.confirmed), is_quick: true }
@@ -302,7 +302,7 @@ impl Questions {
     }
 
     /// Whether the leader needs followers, and enough of them can be asked.
-    pub(super) fn save_a_trip(&self) -> bool {
+    fn save_a_trip(&self) -> bool {
         (1..=self.followers.len()).contains(&self.needed)
     }
 
@@ -317,7 +317,7 @@ impl Questions {
     }
 
     /// Lets all followers compete for the next question.
-    pub(super) fn forget_quick(&mut self) {
+    fn forget_quick(&mut self) {
         self.followers.iter_mut().for_each(|follower| follower.is_quick = true);
     }
 
@@ -361,7 +361,7 @@ impl Questions {
     }
 
     /// Whether the last confirmation has taken one round trip.
-    pub(super) fn took_one_trip(&self) -> bool {
+    fn took_one_trip(&self) -> bool {
         !self.is_by_leader
     }
 }

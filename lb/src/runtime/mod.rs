@@ -137,7 +137,7 @@ async fn serve(
     let _reporting = AbortOnDropHandle::new(tokio::spawn(web::report_start(node())));
     let logins = access.clone();
     let rotating = key_rotation::follow(config.key_file, key, endpoint.clone(), move |key| {
-        logins.set_key(key)
+        logins.set_key(key);
     });
     let _rotating = AbortOnDropHandle::new(tokio::spawn(rotating));
     let reach = ReachWatch::new(&port_config);

@@ -218,7 +218,7 @@ impl Resources {
         usage::watch(files_of(&self.config), &counters);
         let rotating =
             key_rotation::follow(key_file.clone(), key, self.endpoint.clone(), move |key| {
-                access.set_key(key)
+                access.set_key(key);
             });
         let serving = Listener::serve(listener, port_config, service, self.close_port.clone());
         self.port = Some(spawn(serving));

@@ -195,7 +195,7 @@ fn decode(mut bytes: &[u8]) -> Option<Command<'_>> {
     let clock_ms = take_u64(bytes)?;
     let action = match op {
         10 => Action::Check { algorithm: bytes.try_get_u8().ok()? },
-        11 => Action::Diagnosis { index: take_u64(bytes)?, digest: take_u64(bytes)? },
+        11 => Action::Verdict { index: take_u64(bytes)?, digest: take_u64(bytes)? },
         16 => {
             let session = take_u64(bytes).filter(|session| *session != 0)?;
             Action::Write(Operation::OpenSession(OpenSession { session }))

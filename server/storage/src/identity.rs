@@ -373,7 +373,7 @@ fn parse(file: &Path, bytes: &[u8]) -> Result<Written, FolderError> {
     }
     match inner["format"].as_u64() {
         Some(version) if version == u64::from(format0::FORMAT) => {
-            format0::convert_identity(&mut inner)
+            format0::convert_identity(&mut inner);
         }
         Some(version) if version > u64::from(CONVERTED) => {
             return Err(FolderError::NewerVersion {

@@ -189,3 +189,21 @@ fn users_see_and_kill_by_their_rights() {
     stranger.expect(&[("AUTH admin pw", "+OK"), ("CLIENT KILL USER reader", ":1")]);
     assert!(reader.is_closed());
 }
+
+#[test]
+fn reads_before_a_write_count_as_reads() {
+    let cluster = TestCluster::start(1);
+    let server = cluster.client_address("srv-1");
+    let counts = || {
+        let stats = support::memcached::Connection::open(server).unwrap().stats().unwrap();
+        ["cmd_get", "cmd_set"].map(|name| stats[name].parse::<u64>().unwrap())
+    };
+    // The second write changes nothing, so its batch gets no entry.
+    for (write, reply) in [("SET b 1", "+OK"), ("DEL none", ":0")] {
+        let mut client = Redis::open(cluster.lb_client()).unwrap();
+        let [reads, writes] = counts();
+        client.send(pipeline(&format!("GET a; GET a; GET a; {write}"))).unwrap();
+        assert_eq!([(); 4].map(|()| client.reply()), ["nil", "nil", "nil", reply]);
+        assert_eq!(counts(), [reads + 3, writes + 1], "{write}");
+    }
+}

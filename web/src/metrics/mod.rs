@@ -8,7 +8,6 @@ use std::sync::{Arc, OnceLock};
 use axum::extract::State;
 use axum::http::header::{CONTENT_TYPE, HeaderName};
 use base::os::time::unix_ms;
-use base::telemetry::counts::Counted;
 use base::telemetry::vitals::Vitals;
 use cluster::control::{Backups, Queue, Report, Role, Trouble, WatchCounts, WrittenToDisk};
 use cluster::status::{Balancer, NodeKind, Said, Server, Status, Vote};

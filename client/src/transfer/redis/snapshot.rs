@@ -3,7 +3,6 @@
 use std::fs::File;
 use std::io::{BufReader, Seek};
 
-use model::commands::double_text;
 use model::limits::{MAX_LONG_KEY_BYTES, MAX_SCRIPTS_BYTES};
 use model::operation::{DATABASES, ItemType};
 use model::rdb::{self, Element, Key, Section, Snapshot, ValueType};
@@ -17,9 +16,8 @@ use super::report::{CopyError, Left, Reason, Report};
 use super::target::Limit;
 use crate::api::cluster::Cluster;
 use crate::error::Error;
-use crate::transfer::element::{Consumer, DumpedElement, Group, Past, Pending, StreamEntry};
+use crate::transfer::element::DumpedElement;
 use crate::transfer::record::{Contents, Extended};
-use crate::transfer::text::{Pairs, Text};
 use crate::transfer::whole::{Gathered, Outlet, Purpose, STRING_PART_BYTES, Whole};
 
 const BUFFER_BYTES: usize = 256 * 1024;

@@ -159,7 +159,7 @@ pub fn list(mut text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The length of the login with its `@`, in the text after a `://`. More may follow the URL.
-pub(super) fn login_bytes(text: &str) -> usize {
+fn login_bytes(text: &str) -> usize {
     let own = text.split("://").next().and_then(|own| own.lines().next());
     own.and_then(|own| own.rfind('@')).map_or(0, |at| at + 1)
 }

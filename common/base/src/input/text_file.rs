@@ -122,7 +122,7 @@ impl Encoding {
     }
 }
 
-/// Reads lines as [`decode`](decode) does, with two differences that keep values whole: a
+/// Reads lines as [`decode`] does, with two differences that keep values whole: a
 /// carriage return alone ends a line only if the text begins with such lines, and a line has a limit.
 pub struct Lines<R> {
     input: R,
@@ -236,7 +236,7 @@ mod tests {
     use super::*;
 
     /// `text` in each encoding, with each kind of line end.
-    pub(super) fn saved_forms(text: &str) -> Vec<Vec<u8>> {
+    fn saved_forms(text: &str) -> Vec<Vec<u8>> {
         let mut forms = Vec::new();
         for text in ["\n", "\r\n", "\r"].map(|end| text.replace('\n', end)) {
             let marked = format!("\u{feff}{text}");

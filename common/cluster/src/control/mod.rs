@@ -1,5 +1,5 @@
 //! The messages between servers and load balancers, sent over UDP as JSON frames on
-//! [`Lane::Control`](transport::Lane::Control). They are few and small, and easy to read in a
+//! `Lane::Control`. They are few and small, and easy to read in a
 //! trace.
 
 mod balancers;

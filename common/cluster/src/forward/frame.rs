@@ -1,6 +1,6 @@
-//! Frames on [`Lane::Request`](transport::Lane::Request): forwarded batches of requests, and the
+//! Frames on `Lane::Request`: forwarded batches of requests, and the
 //! answers to them. Large answers have the same form, and go on
-//! [`Lane::Large`](transport::Lane::Large).
+//! `Lane::Large`.
 //!
 //! ```text
 //! requests         1  number u64  session u64  first_sequence u64  done_below u64  requests
@@ -37,8 +37,8 @@
 //! Progress is for forwarders, since version 4: their batches wait in a queue that moves.
 //!
 //! Reads, questions and confirmations are for a [`Mandate`], since version 5. Between a load balancer
-//! and a server, short frames may then also arrive on [`Lane::Urgent`](transport::Lane::Urgent).
-//! A batch there is a lone read, and one on [`Lane::Large`](transport::Lane::Large) its repetition.
+//! and a server, short frames may then also arrive on `Lane::Urgent`.
+//! A batch there is a lone read, and one on `Lane::Large` its repetition.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use model::operation::{OpenSession, Operation};
@@ -228,7 +228,7 @@ pub fn encode_requests_head(number: u64, ids: &WriteIds, out: &mut impl BufMut) 
     out.put_u64_le(ids.done_below);
 }
 
-/// Whether a frame on [`Lane::Request`](transport::Lane) has requests of clients.
+/// Whether a frame on `Lane::Request` has requests of clients.
 pub fn is_requests(frame: &[u8]) -> bool {
     matches!(frame.first(), Some(&(REQUESTS | REQUESTS_AGAIN | READS)))
 }

@@ -348,11 +348,7 @@ impl Dispatcher {
         ))
     }
 
-    pub(super) fn enqueue(
-        &mut self,
-        verb: Option<Verb>,
-        command: Command<'_>,
-    ) -> Result<Request, Reply> {
+    fn enqueue(&mut self, verb: Option<Verb>, command: Command<'_>) -> Result<Request, Reply> {
         if let Some(scope) = &self.scope
             && Spec::of(command.words()).is_some_and(|it| !it.is_allowed(command.words(), scope))
         {

@@ -15,8 +15,8 @@ use protocol::resp::{CLUSTER_DISABLED, Shard};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
+use super::client::Client;
 use super::client::ClientState;
-use super::client::{Client, Details};
 use super::counters::Counters;
 use super::slow_log::histograms;
 use super::statistics::named;
@@ -179,7 +179,7 @@ impl Drop for Registration {
 }
 
 /// `ACL USERS`
-pub(super) fn acl_users(access: &Access) -> Reply {
+fn acl_users(access: &Access) -> Reply {
     match access.users() {
         None => sorted(["default"]),
         Some(users) => sorted(users.into_iter().map(|(name, _)| name)),
@@ -187,7 +187,7 @@ pub(super) fn acl_users(access: &Access) -> Reply {
 }
 
 /// `ACL LIST`
-pub(super) fn acl_list(access: &Access) -> Reply {
+fn acl_list(access: &Access) -> Reply {
     match access.users() {
         None => sorted(["user default on nopass ~* &* +@all"]),
         Some(users) => sorted(users.iter().map(|(name, scope)| rule(name, scope))),
@@ -259,7 +259,7 @@ fn is_wanted(title: &str, names: &[&[u8]]) -> bool {
 }
 
 /// The node's part of `CONFIG RESETSTAT`. What the metrics show counts on.
-pub(super) fn reset_statistics(counters: &Counters) {
+fn reset_statistics(counters: &Counters) {
     counters.info_baseline.reset(named(counters, |it| Some(it.info.filter(|_| it.is_total)?.1)));
     counters.forgotten_calls.add(counters.commands.reset());
     counters.error_stats.reset();

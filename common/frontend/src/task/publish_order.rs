@@ -252,7 +252,7 @@ impl Reader {
     }
 
     /// The same, unless its socket has bytes. The runtime may not know of these yet, and wakes it soon.
-    pub(super) fn release_if_idle(&mut self) {
+    fn release_if_idle(&mut self) {
         let mut table = locked(&self.table);
         for ((poll, _), socket) in table.kernel.iter().cycle().zip(&self.sockets) {
             // The kernel then reports it once more, if it is readable.

@@ -340,7 +340,7 @@ pub struct Description<'a> {
     pub name: &'static str,
     /// The key of its item, or the prefix of its items.
     pub key: Option<&'a [u8]>,
-    /// The keys of several items, packed: see [`packed_keys`](packed_keys).
+    /// The keys of several items, packed: see [`packed_keys`].
     pub keys: &'a [u8],
     /// The value.
     pub value: Option<&'a [u8]>,
@@ -352,7 +352,7 @@ pub struct Description<'a> {
     pub cas: Option<u64>,
     /// The change of a number.
     pub delta: Option<u64>,
-    /// The expiry, or the time of a flush: see [`deadline_ms`](deadline_ms).
+    /// The expiry, or the time of a flush: see [`deadline_ms`].
     pub exptime: Option<i64>,
     /// The session that is opened.
     pub session: Option<u64>,

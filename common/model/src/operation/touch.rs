@@ -15,7 +15,7 @@ use super::item::{Change, ItemView, Stamp, deadline_ms};
 use super::outcome::Outcome;
 
 pub(super) const TOUCH: u8 = 10;
-pub(super) const GAT: u8 = 11;
+const GAT: u8 = 11;
 pub(super) const GATS: u8 = 12;
 
 /// A change of the expiry of items.

@@ -49,7 +49,7 @@ impl Memcached {
 
     /// Frames the encoded replies to a batch, except for the `earlier` and `later` requests, which
     /// are answered at another time.
-    pub fn frame(asked: &Vec<RequestHead>, earlier: usize, later: usize, out: &mut Replies) {
+    pub fn frame(asked: &[RequestHead], earlier: usize, later: usize, out: &mut Replies) {
         let answered = asked.get(earlier..asked.len().saturating_sub(later));
         *out = write_replies(answered.unwrap_or_default(), out);
     }

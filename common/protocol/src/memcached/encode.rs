@@ -18,7 +18,7 @@ use crate::replies::Replies;
 /// Most bytes that a `VALUE` line has in addition to its key.
 const VALUE_LINE_BYTES: usize = 64;
 
-/// See [`Decoder::encode`](crate::Decoder::encode). It is inlined, because each caller has one
+/// See [`Protocol::encode`](crate::Protocol::encode). It is inlined, because each caller has one
 /// kind of response.
 #[inline(always)]
 pub(super) fn encode(request: &Request, response: Response<'_>, out: &mut Replies) {

@@ -51,6 +51,7 @@ impl Limits {
     };
 
     /// Lines are as long as with Redis.
+    #[inline]
     pub fn after_login(max_value_bytes: usize) -> Limits {
         let command_bytes = DEFAULT_MAX_VALUE_BYTES;
         Limits { command_bytes, max_value_bytes, line_bytes: 64 * 1024, awaits_login: false }

@@ -41,7 +41,7 @@ impl From<NeedsRestart> for Ending {
     }
 }
 
-/// The state in memory is no longer usable. [`run`](server::run) ends with this error. The caller
+/// The state in memory is no longer usable. `server::run` ends with this error. The caller
 /// may call it again: the server then starts from its disk and the other servers.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]

@@ -415,7 +415,7 @@ impl SharedSettings {
         *self.lock() = Settings::default();
     }
 
-    pub(super) fn add_functions(&self, cjson: &Library<'_>) -> Result<()> {
+    fn add_functions(&self, cjson: &Library<'_>) -> Result<()> {
         const MOST: usize = i32::MAX as usize;
         self.add(cjson, "encode_sparse_array", 3, |native, it| {
             Ok((

@@ -25,7 +25,7 @@ const QUEUED_BLOCKS: usize = 32;
 
 /// The size of the smallest item with its length, in bytes. It limits the number of items in a
 /// file.
-pub(super) const SMALLEST_ITEM_BYTES: u64 = 13;
+const SMALLEST_ITEM_BYTES: u64 = 13;
 
 /// Reads the checkpoint at `path` when a server starts, and removes an unfinished one. `None` if
 /// there is none. What the disk cannot read counts as damaged.

@@ -138,7 +138,7 @@ pub fn replay(
     apply(state, entries, until)
 }
 
-/// Like [`replay`], with the log that lies beside a scheduled backup.
+/// Like [`replay()`], with the log that lies beside a scheduled backup.
 ///
 /// # Errors
 /// When the log does not reach `until`, or cannot be read.

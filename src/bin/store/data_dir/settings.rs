@@ -263,7 +263,7 @@ const OPTIONS: [(&str, &str, &str, &str); 9] = [
 
 /// Gives settings of format 0 today's form: an option counts as typed unless it has its default.
 /// Other settings stay as they are.
-pub(super) fn convert_format0(settings: &mut Value) {
+fn convert_format0(settings: &mut Value) {
     let Some(fields) = settings.as_object_mut() else { return };
     if fields.contains_key("options") || !fields.contains_key("max_item_bytes") {
         return;

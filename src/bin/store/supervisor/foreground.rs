@@ -106,7 +106,7 @@ impl Foreground {
         self.outcome.get().is_some()
     }
 
-    pub(super) fn is_stopped_by_operator(&self, node: &Node) -> bool {
+    fn is_stopped_by_operator(&self, node: &Node) -> bool {
         locked(&self.stopped).contains(&node.name)
     }
 

@@ -211,7 +211,7 @@ impl Startup {
 // others have not. If none accepts it, the start is given up.
 
 /// A load balancer must answer within this time. Then the whole command fails within five seconds.
-pub(super) const REGISTRATION: Duration = Duration::from_millis(4500);
+const REGISTRATION: Duration = Duration::from_millis(4500);
 
 /// If all load balancers turn a known server away, the other servers have this long to accept it.
 const PEERS: Duration = Duration::from_millis(1500);
@@ -283,11 +283,11 @@ impl Registrations {
     }
 
     /// Whether this is the load balancer that may form a cluster with the server. Its answers decide.
-    pub(super) fn is_founder(&self, lb: SocketAddr) -> bool {
+    fn is_founder(&self, lb: SocketAddr) -> bool {
         founder(&self.lbs) == Some(lb)
     }
 
-    pub(super) fn has_vote(&self) -> bool {
+    fn has_vote(&self) -> bool {
         self.has_vote
     }
 

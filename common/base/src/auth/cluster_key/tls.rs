@@ -45,7 +45,7 @@ pub type Verifiers = (Arc<dyn ServerCertVerifier>, Arc<dyn ClientCertVerifier>);
 impl ClusterKey {
     /// The TLS configuration of a command that uses a port for clients. Both sides prove that they
     /// have the key, and neither learns it. The port expects the byte
-    /// [`PROVES_KEY`](protocol::memcached::PROVES_KEY) before the handshake.
+    /// `PROVES_KEY` before the handshake.
     pub fn dialling_tls(&self) -> Arc<rustls::ClientConfig> {
         Arc::new(over_tcp(self).0)
     }

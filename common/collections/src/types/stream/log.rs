@@ -273,7 +273,7 @@ impl<'a> StreamEntry<'a> {
     }
 }
 
-pub(super) fn encode_names(fields: &[[impl AsRef<[u8]>; 2]]) -> Vec<u8> {
+fn encode_names(fields: &[[impl AsRef<[u8]>; 2]]) -> Vec<u8> {
     let mut names = Vec::new();
     fields.iter().for_each(|[name, _]| put_bytes(name.as_ref(), &mut names));
     names

@@ -284,7 +284,7 @@ impl Table {
     }
 
     /// The next key that must make room, if one must.
-    pub(super) fn next_victim(&mut self) -> Option<Bytes> {
+    fn next_victim(&mut self) -> Option<Bytes> {
         if self.key_bytes + self.readers * READER_BYTES <= MOST_READ_BYTES {
             return None;
         }
@@ -294,12 +294,12 @@ impl Table {
     }
 
     /// Up to `most` keys with this prefix that somebody has read.
-    pub(super) fn keys_with(&self, prefix: &[u8], most: usize) -> Vec<Bytes> {
+    fn keys_with(&self, prefix: &[u8], most: usize) -> Vec<Bytes> {
         let later = self.reads.range::<[u8], _>((Included(prefix), Unbounded)).map(|(key, _)| key);
         later.take_while(|key| key.starts_with(prefix)).take(most).cloned().collect()
     }
 
-    pub(super) fn forget_reads(&mut self) {
+    fn forget_reads(&mut self) {
         self.garbage.push(std::mem::take(&mut self.reads).into_iter());
         self.key_bytes = 0;
         self.readers = 0;
@@ -315,7 +315,7 @@ impl Table {
     }
 
     /// Returns false if there is no room for them.
-    pub(super) fn add_prefixes(&mut self, id: u64, options: &TrackingOptions) -> bool {
+    fn add_prefixes(&mut self, id: u64, options: &TrackingOptions) -> bool {
         if self.prefix_bytes + options.bytes() > MOST_PREFIX_BYTES {
             return false;
         }
@@ -329,7 +329,7 @@ impl Table {
         true
     }
 
-    pub(super) fn remove_prefixes(&mut self, id: u64, options: &TrackingOptions) {
+    fn remove_prefixes(&mut self, id: u64, options: &TrackingOptions) {
         self.prefix_bytes -= options.bytes();
         for prefix in &options.prefixes {
             let alike = self.prefixes.entry(prefix.len()).or_default();

@@ -207,7 +207,7 @@ impl Fences {
     }
 
     /// Everything was invalidated, so no fence has anything to wait for.
-    pub(super) fn pass_all(&mut self) {
+    fn pass_all(&mut self) {
         self.sent += 1;
         self.passed = self.sent;
         self.awaited = None;

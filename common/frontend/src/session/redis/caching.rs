@@ -107,7 +107,7 @@ impl Caching {
     }
 
     /// A blocking command has got an element. It has no footprint, so all of its keys count as changed.
-    pub(super) fn handle_unblocked(&mut self, requests: &[Request]) {
+    fn handle_unblocked(&mut self, requests: &[Request]) {
         let writes = requests.iter().filter(|it| it.is_write()).filter_map(Request::transaction);
         self.popped.extend(writes.flat_map(Transaction::keys).map(|(_, key)| key.to_vec()));
     }

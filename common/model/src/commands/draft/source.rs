@@ -304,6 +304,8 @@ pub struct DumpStatus {
     pub error: Option<String>,
     /// Whether that folder has files of Redis that the store has neither loaded nor written.
     pub has_foreign_files: bool,
+    /// The number of writes that this server has executed.
+    pub writes: u64,
     /// Whether another server leads, and so gets the saves.
     pub follows: bool,
 }

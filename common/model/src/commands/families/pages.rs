@@ -16,9 +16,7 @@
 //! | | at the end: `past`, last id, highest deleted id, entries added |
 
 use bytes::Bytes;
-use collections::Collection;
-use collections::packing::{put_number, take_number};
-use collections::types::{Element, Group, Hash, List, Set, SortedSet, Stream, StreamId, Type};
+use collections::types::Element;
 
 use crate::commands::arguments::count_from;
 use crate::commands::double;

@@ -257,7 +257,7 @@ impl Restored {
     fn add(&mut self, draft: &Draft<'_>, element: Element<'_>) -> bool {
         match (self, element) {
             (Restored::String(value), Element::Member(bytes)) => {
-                *value = Bytes::copy_from_slice(bytes)
+                *value = Bytes::copy_from_slice(bytes);
             }
             (Restored::List(list), Element::Member(element)) => list.push(End::Right, &[element]),
             (Restored::Set(set), Element::Member(member)) => return set.insert(member),

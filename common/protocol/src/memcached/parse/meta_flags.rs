@@ -17,7 +17,7 @@ use crate::memcached::texts::{
 use crate::memcached::words::{Words, expiry, unsigned};
 
 /// Longest opaque flag, including its letter.
-pub(super) const MAX_OPAQUE_BYTES: usize = 32;
+const MAX_OPAQUE_BYTES: usize = 32;
 
 /// The flags that change what is done.
 #[derive(Default, Debug)]

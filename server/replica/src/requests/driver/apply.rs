@@ -324,7 +324,7 @@ fn most_at_once(local: &LocalState) -> usize {
 
 impl Driver {
     /// Answers those whose wait is over. What is left of their batches is routed again.
-    pub(super) fn answer_unlogged(&mut self, now: Now) {
+    fn answer_unlogged(&mut self, now: Now) {
         while let Some((mut job, results)) = self.writes.unlogged.take_due(&self.local) {
             if let Some(results) = results {
                 self.answer_with(&mut job, results);

@@ -63,7 +63,7 @@ pub(crate) fn check_expiry(
 }
 
 /// Whether the batch reads an item or a field that ends after `after_ms`, and up to `until_ms`.
-pub(super) fn reads_expiring(keystore: &Keystore, job: &Job, after_ms: u64, until_ms: u64) -> bool {
+fn reads_expiring(keystore: &Keystore, job: &Job, after_ms: u64, until_ms: u64) -> bool {
     let ends = |(db, key)| {
         keystore.end_of(db, key).is_some_and(|at| at > after_ms && at <= until_ms)
             || keystore.next_field_end(db, key, after_ms).is_some_and(|at| at <= until_ms)
@@ -75,7 +75,7 @@ pub(super) fn reads_expiring(keystore: &Keystore, job: &Job, after_ms: u64, unti
 }
 
 /// Whether its transactions may read other keys than those that they name.
-pub(super) fn reads_any_key(job: &Job) -> bool {
+fn reads_any_key(job: &Job) -> bool {
     job.transactions().any(|transaction| transaction.needs().any_key || transaction.is_large())
 }
 

@@ -12,7 +12,6 @@ pub(super) mod task;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use base::telemetry::counts::Counted;
 use cluster::control::Trouble;
 use frontend::statistics::STATISTICS;
 use model::limits::{DEFAULT_SCRIPT_TIME, MAX_SCRIPT_TIME};

@@ -247,7 +247,7 @@ impl Dataset {
 impl Dataset {
     /// Locks stay in database 0, with their tokens. The leader has made sure that they replace no item.
     #[cold]
-    pub(super) fn swap_databases(&mut self, swap: Swap) {
+    fn swap_databases(&mut self, swap: Swap) {
         let locks = if swap.origin(0) == 0 { Vec::new() } else { self.locks_with_prefix(b"") };
         for lock in &locks {
             self.remove(EventKind::Delete, self.keyspace.table.hash_of(lock), lock.key());

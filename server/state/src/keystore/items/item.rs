@@ -484,7 +484,7 @@ impl Eq for ByKey {}
 pub(super) const ORIGIN_S: u64 = 1_577_836_800;
 
 pub(super) const STALE: u8 = 1;
-pub(super) const CLAIMED: u8 = 2;
+const CLAIMED: u8 = 2;
 
 /// The bit in the type of an item that has a tree.
 pub(super) const TREE: u8 = 0x80;
@@ -497,11 +497,11 @@ impl Layout {
     pub(super) const FLAGS: u8 = 1 << 6;
     pub(super) const DEADLINE: u8 = 1 << 7;
 
-    pub(super) const INDEX_AT: usize = 2;
+    const INDEX_AT: usize = 2;
     /// The longest header, and what [`Header::number`] writes behind it.
     const MAX_HEADER_BYTES: usize = 36;
     /// The length of the last part of the header, which most plain items lack.
-    pub(super) const EXTENSION_BYTES: usize = 4;
+    const EXTENSION_BYTES: usize = 4;
 
     #[inline]
     pub(super) fn index_bytes(self) -> usize {
@@ -514,22 +514,22 @@ impl Layout {
     }
 
     #[inline]
-    pub(super) fn cas_at(self) -> usize {
+    fn cas_at(self) -> usize {
         Layout::INDEX_AT + self.index_bytes()
     }
 
     #[inline]
-    pub(super) fn flags_at(self) -> usize {
+    fn flags_at(self) -> usize {
         self.cas_at() + self.cas_bytes()
     }
 
     #[inline]
-    pub(super) fn deadline_at(self) -> usize {
+    fn deadline_at(self) -> usize {
         self.flags_at() + if self.0 & Layout::FLAGS == 0 { 0 } else { 5 }
     }
 
     #[inline]
-    pub(super) fn extension_at(self) -> usize {
+    fn extension_at(self) -> usize {
         match (self.0 & Layout::DEADLINE, self.1) {
             (0, _) => self.deadline_at(),
             (_, 0) => self.deadline_at() + 8,
@@ -662,7 +662,7 @@ pub(super) fn detached_value(tree: &Tree) -> Option<&[u8]> {
 }
 
 /// The length of a string whose tree has these totals, detached or in chunks.
-pub(super) fn detached_bytes(totals: Totals) -> usize {
+fn detached_bytes(totals: Totals) -> usize {
     if totals.len != 1 {
         return Chunks::string_bytes(totals.bytes);
     }

@@ -456,7 +456,7 @@ impl ShardSet {
     }
 
     /// Its first shard from `at` on.
-    pub(super) fn first_from(&self, at: usize) -> Option<usize> {
+    fn first_from(&self, at: usize) -> Option<usize> {
         let (first, rest) = self.0.get(at / 64..)?.split_first()?;
         let words = std::iter::once(first & (u64::MAX << (at % 64))).chain(rest.iter().copied());
         let (word, bits) = words.enumerate().find(|(_, bits)| *bits != 0)?;

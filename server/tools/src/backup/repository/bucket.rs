@@ -374,7 +374,7 @@ fn text_of<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// The code and the message of an error that a service has sent. The rest may repeat credentials.
-pub(super) fn error_in_listing(xml: &str) -> Option<String> {
+fn error_in_listing(xml: &str) -> Option<String> {
     let code = text_of(xml, "Code")?;
     Some(text_of(xml, "Message").map_or(code.to_owned(), |message| format!("{code}: {message}")))
 }

@@ -59,7 +59,7 @@ fn open_bucket(_: &str, _: &str, _: Duration) -> anyhow::Result<Box<dyn Files>> 
 }
 
 /// The answer of a program that cannot use buckets.
-pub(super) const WITHOUT_S3: &str = "this program was built without s3://: take one from a package, or build it \
+const WITHOUT_S3: &str = "this program was built without s3://: take one from a package, or build it \
                           with `cargo build --release --features s3`";
 
 /// The kind of error of a place that does not answer, or says that it fails.

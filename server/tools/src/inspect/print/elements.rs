@@ -4,8 +4,8 @@
 //! read by itself, so it lacks what only the rest of a tree tells, such as a consumer's group.
 
 use model::collections::types::{
-    Consumer, Element, FieldDeadlines, Group, Hash, List, Pending, Set, SortedSet, Stream,
-    StreamEntry, StreamId, StreamPart, Type,
+    Consumer, Element, FieldDeadlines, Group, Hash, Pending, Set, SortedSet, Stream, StreamId,
+    StreamPart, Type,
 };
 use model::collections::{Collection, Entries, Entry, Splice};
 use model::operation::{ItemType, PageCursor, Stamp, read_page};

@@ -165,7 +165,7 @@ struct Events<'a> {
 }
 
 /// The names of the pools, with their settings.
-pub(super) fn read_yaml(text: &str) -> Result<Vec<(String, Vec<Setting>)>, String> {
+fn read_yaml(text: &str) -> Result<Vec<(String, Vec<Setting>)>, String> {
     let mut events = Events { parser: Parser::new_from_str(text), line: 1 };
     let mut pools = Vec::new();
     events.expect_mapping("a pool, such as `sessions:` with its settings below")?;

@@ -22,11 +22,7 @@ pub(super) struct View {
 
 impl View {
     /// The server's report in the previous view, and the seconds since then.
-    pub(super) fn said_before<'a>(
-        &self,
-        before: Option<&'a View>,
-        name: &str,
-    ) -> Option<(&'a Said, f64)> {
+    fn said_before<'a>(&self, before: Option<&'a View>, name: &str) -> Option<(&'a Said, f64)> {
         let before = before?;
         let seconds = self.at.duration_since(before.at).as_secs_f64();
         let said = before.status.servers.get(name)?.said.as_ref()?;

@@ -217,7 +217,7 @@ pub(super) struct Collector {
 
 /// The collector that the variables name for the node `name`, and warnings about them. `get` reads a
 /// variable.
-pub(super) fn collector_of(
+fn collector_of(
     get: &dyn Fn(&str) -> Option<String>,
     name: &str,
 ) -> (Option<Collector>, Vec<String>) {

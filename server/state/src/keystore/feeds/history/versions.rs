@@ -17,12 +17,12 @@ use super::History;
 use crate::keystore::items::{Item, Table, hash};
 
 /// The first byte of a version. An undo goes on with the token of the next version.
-pub(super) const PACKED: u8 = 0;
+const PACKED: u8 = 0;
 const TREE: u8 = 1;
 /// Then `front:number back:number`, and the bytes between these ends of the next version.
-pub(super) const PACKED_UNDO: u8 = 2;
+const PACKED_UNDO: u8 = 2;
 /// Then splices.
-pub(super) const TREE_UNDO: u8 = 3;
+const TREE_UNDO: u8 = 3;
 
 /// A smaller tree is copied, because a clone of the history takes time for each shared one.
 const LEAST_SHARED_BYTES: usize = 16 * 1024;
@@ -84,7 +84,7 @@ impl Versions {
     }
 
     /// Adds a whole tree. Returns the length of what it has copied.
-    pub(super) fn insert_tree(&mut self, token: u64, tree: &Tree) -> usize {
+    fn insert_tree(&mut self, token: u64, tree: &Tree) -> usize {
         let (key, bytes) = (token.to_be_bytes(), tree.totals().bytes);
         if bytes < LEAST_SHARED_BYTES {
             return self.insert(token, &parts_of(tree));
