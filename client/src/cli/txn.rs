@@ -13,16 +13,14 @@ use tokio::runtime::Runtime;
 
 use super::commands::Executor;
 use super::console::Console;
-use super::database::Database;
+use super::database::{Database, expiry};
 use super::exit::{DONE, SAID_NO, Stop};
-use super::shell::line::{self, is_quoted, split_word, with_lower_case_command, words};
+use super::request::{GetArgs, NumberArgs, Request, StoreArgs, bytes};
+use super::shell::line::{self, Line, is_quoted, split_word, with_lower_case_command, words};
+use super::text::{ItemLine, bytes_json, content_text, reply_json, shown};
 use crate::api::transaction::{
     Condition, Done, Found, Op, Output, Reply, Transaction, TransactionError,
 };
-use crate::cli::database::expiry;
-use crate::cli::request::{GetArgs, NumberArgs, Request, StoreArgs, bytes};
-use crate::cli::shell::line::Line;
-use crate::cli::text::{ItemLine, bytes_json, content_text, reply_json, shown};
 use crate::transfer::lines;
 
 /// Longest line. It has room for the largest value.

@@ -15,11 +15,10 @@ use tokio::process::Command;
 
 use super::console::Console;
 use super::database::Database;
-use super::exit::{DONE, SAID_NO, Stop};
+use super::exit::{DONE, NOT_RUN, NOT_THERE, SAID_NO, Stop, code_of_command};
+use super::text::{ItemLine, content_text, shown};
 use crate::api::transaction::{Content, Found};
 use crate::api::watch::{Event, EventId, EventKind, Update, WatchError, WatchOptions};
-use crate::cli::exit::{NOT_RUN, NOT_THERE, code_of_command};
-use crate::cli::text::{ItemLine, content_text, shown};
 
 /// The reason why the watch ends.
 enum End {

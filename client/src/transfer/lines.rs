@@ -34,12 +34,11 @@ use base64::engine::general_purpose::STANDARD;
 use model::operation::{DATABASES, ItemType};
 use serde::{Deserialize, Serialize};
 
-use super::element::DumpedElement;
+use super::element::{Consumer, DumpedElement, Group, Past, Pending, StreamEntry};
 use super::record::{Contents, Entry, Extended, Part, Record};
 use super::text::{Pairs, Text};
 use crate::api::meta::check_any_key;
 use crate::api::transaction::Content;
-use crate::transfer::element::{Consumer, Group, Past, Pending, StreamEntry};
 
 /// The members of a line.
 #[derive(Serialize, Deserialize, Default)]

@@ -7,18 +7,18 @@ use std::collections::{BTreeMap, HashMap};
 
 use base::os::time::unix_ms;
 
+use super::digest::CLOCK_SKEW_MS;
 use super::evictions::Copied;
 use super::listing::{Keys, Known};
+use super::pages::{FoundItem, Items, KEEPS_CHANGING, ask_token, token_in};
 use super::parts::Staging;
 use super::progress::Progress;
+use super::record::expiry_at;
+use super::scan::keys_at_once;
+use super::whole::{Purpose, Whole};
 use crate::api::cluster::Cluster;
 use crate::api::transaction::{Condition, Done, Op, Output, Transaction, TransactionError};
 use crate::error::Error;
-use crate::transfer::digest::CLOCK_SKEW_MS;
-use crate::transfer::pages::{FoundItem, Items, KEEPS_CHANGING, ask_token, token_in};
-use crate::transfer::record::expiry_at;
-use crate::transfer::scan::keys_at_once;
-use crate::transfer::whole::{Purpose, Whole};
 
 impl Plan {
     /// Moves each item to the cluster whose index `owner` returns for its key.

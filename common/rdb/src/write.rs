@@ -334,7 +334,7 @@ pub fn payload_of_libraries<'a>(libraries: impl Iterator<Item = &'a [u8]>) -> Ve
     out.into_payload()
 }
 
-// Writes a stream, in version 2 or 3 of the grammar in `../stream.rs`.
+// Writes a stream, in version 2 or 3 of the grammar in `stream.rs`.
 
 /// A node ends with so many entries or bytes, as by Redis's defaults.
 const NODE_ENTRIES: usize = 100;

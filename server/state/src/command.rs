@@ -477,20 +477,18 @@ fn take_stamp(bytes: &mut &[u8]) -> Result<(Stamp, Option<RequestId>), CommandEr
     Ok((stamp, Some(RequestId { session, sequence, done_below })))
 }
 
-// The transactions of a batch share one entry, a *bundle*. It has one stamp, one id and one guard.
-//
-// ```text
-// bundle  has_guard:u8 [guard:u64] member, at least one
-// member  distance:number reply:bytes changes:bytes
-// ```
-//
-// A member's number in its session is that of the entry plus its distance.
-//
-// **Invariant.** A bundle does what its members would do as consecutive entries, except that they
-// have one index. Each is applied, skipped or outdated by itself. So a batch that is sent again may be
-// bundled in another way.
-
-/// See the top of this file.
+/// The transactions of a batch share one entry, a *bundle*. It has one stamp, one id and one guard.
+///
+/// ```text
+/// bundle  has_guard:u8 [guard:u64] member, at least one
+/// member  distance:number reply:bytes changes:bytes
+/// ```
+///
+/// A member's number in its session is that of the entry plus its distance.
+///
+/// **Invariant.** A bundle does what its members would do as consecutive entries, except that they
+/// have one index. Each is applied, skipped or outdated by itself. So a batch that is sent again may be
+/// bundled in another way.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Bundle<'a> {
     guard: Option<u64>,

@@ -6,9 +6,9 @@
 //!
 //! | file | format 0, if | converted by |
 //! | --- | --- | --- |
-//! | a segment | its start record has no length of the file | `command`, for each entry |
-//! | a checkpoint or backup | its position has no time of a flush | `checkpoint` |
-//! | the identity | its `format` is 2 | `identity` |
+//! | a segment | its start record has no length of the file | `convert_command`, for each entry |
+//! | a checkpoint or backup | its position has no time of a flush | `position` and `item` |
+//! | the identity | its `format` is 2 | `convert_identity` |
 //!
 //! The readers of these files convert what they read. So every command reads format 0, finds damage
 //! at its real offset, and needs no room for a copy.

@@ -139,16 +139,6 @@ fn lines(queue: &Value) -> Vec<String> {
     text.split_inclusive('\n').map(str::to_owned).collect()
 }
 
-// Lets a client that waits for a lock sleep until it has something to do.
-//
-// It watches the lock and its queue, and keeps what it knows of both up to date from the events.
-// While another client holds the lock and this one is in the queue, nothing else is sent. In every
-// other case the client looks at intervals, as it does without a watch.
-//
-// A watch only decides when the client looks, so it cannot cause two holders. It begins before the
-// look that a client sleeps after, so no change is missed. Events from before that look may set
-// the knowledge back, but only until the later ones arrive.
-
 /// How long a server may keep a poll. If it hangs, the waiting clients notice that at most so long
 /// after each other. So none of them is passed over: the first one may take a second, too.
 const WAIT: Duration = Duration::from_secs(1);
@@ -160,7 +150,15 @@ pub(super) struct QueueSnapshot {
     pub(super) queue: Option<Value>,
 }
 
-/// See the top of this file.
+/// Lets a client that waits for a lock sleep until it has something to do.
+///
+/// It watches the lock and its queue, and keeps what it knows of both up to date from the events.
+/// While another client holds the lock and this one is in the queue, nothing else is sent. In every
+/// other case the client looks at intervals, as it does without a watch.
+///
+/// A watch only decides when the client looks, so it cannot cause two holders. It begins before the
+/// look that a client sleeps after, so no change is missed. Events from before that look may set
+/// the knowledge back, but only until the later ones arrive.
 #[derive(Debug)]
 pub(super) struct Lookout {
     cluster: Cluster,

@@ -28,8 +28,7 @@ use std::{fmt, io};
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::text_file;
-use crate::input::Address;
+use super::{Address, text_file};
 use crate::os::dns::Remote;
 
 /// The distance from the port in a server's `url` to its default port for clients.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 
 use super::files::FILE_MODE;
-use crate::os::sync::locked;
+use super::sync::locked;
 
 /// The name of the locked file. It contains the process id.
 const LOCK: &str = "lock";

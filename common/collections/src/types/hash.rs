@@ -276,20 +276,6 @@ impl Hash {
     }
 }
 
-// The deadlines of a hash's fields. While a field has one, the tree begins with these sections:
-//
-// | key | value | purpose |
-// | --- | --- | --- |
-// | `A` | `shift:u64 item_time:u64` | the head |
-// | `D`, `time:u64`, the field | empty | the fields in the order of their deadlines |
-// | `E`, then the field as in `hashed` | `time:u64` | the deadline of each field |
-//
-// Numbers are big-endian. A deadline is a time plus the shift, in milliseconds on the replicated
-// clock. So one change postpones all deadlines.
-//
-// If all fields have deadlines, the item is stored with the last of them, and expires like any
-// other. The head keeps the deadline that clients have given the item itself; 0 is none.
-
 const HEAD: &[u8] = b"A";
 const BY_TIME: u8 = b'D';
 const BY_FIELD: u8 = b'E';
@@ -321,7 +307,21 @@ impl Head {
     }
 }
 
-/// See the top of this file. Each of its answers takes a lookup or two.
+/// The deadlines of a hash's fields. While a field has one, the tree begins with these sections:
+///
+/// | key | value | purpose |
+/// | --- | --- | --- |
+/// | `A` | `shift:u64 item_time:u64` | the head |
+/// | `D`, `time:u64`, the field | empty | the fields in the order of their deadlines |
+/// | `E`, then the field as in `hashed` | `time:u64` | the deadline of each field |
+///
+/// Numbers are big-endian. A deadline is a time plus the shift, in milliseconds on the replicated
+/// clock. So one change postpones all deadlines.
+///
+/// If all fields have deadlines, the item is stored with the last of them, and expires like any
+/// other. The head keeps the deadline that clients have given the item itself; 0 is none.
+///
+/// Each of its answers takes a lookup or two.
 #[derive(Clone, Copy, Debug)]
 pub struct FieldDeadlines<'a> {
     tree: &'a Tree,

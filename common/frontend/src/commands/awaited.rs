@@ -8,8 +8,7 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use model::commands::REDIS_VERSION;
-use model::commands::{Spec, Verb, integer};
+use model::commands::{REDIS_VERSION, Spec, Verb, integer};
 use model::transaction::{Reply, ReplyForm};
 use protocol::Replies;
 use protocol::resp::encode::{OK, put_reply};

@@ -8,11 +8,10 @@ use model::commands;
 use model::commands::{Verb, glob, quoting, wrong_arity};
 use model::request::Request;
 use model::transaction::{Reply, ReplyForm, Scope};
-use protocol::Decoder;
 use protocol::resp::SentinelView;
 use protocol::resp::encode::{put_bulk, put_push};
 use protocol::resp::parse::{Command, Limits, Step};
-use protocol::{Login, Notice, Parsed};
+use protocol::{Decoder, Login, Notice, Parsed};
 
 use super::decoder::RedisDecoder;
 use super::dispatch::{Dispatcher, is_http};

@@ -7,9 +7,8 @@
 use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use model::commands::check;
 use model::commands::draft::may_subscribe;
-use model::commands::{Spec, Verb, check_channel, glob};
+use model::commands::{Spec, Verb, check, check_channel, glob};
 use model::limits::{MAX_BATCH_BYTES, MAX_SUBSCRIBED_BYTES, SUBSCRIPTION_OVERHEAD_BYTES};
 use model::operation::TopicKind;
 use model::request::Request;

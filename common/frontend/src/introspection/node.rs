@@ -15,8 +15,7 @@ use protocol::resp::{CLUSTER_DISABLED, Shard};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
-use super::client::Client;
-use super::client::ClientState;
+use super::client::{Client, ClientState};
 use super::counters::Counters;
 use super::slow_log::histograms;
 use super::statistics::named;

@@ -27,18 +27,17 @@ use model::operation::{
 use model::request::{Confirm, Form, Keys, Request};
 use model::response::Refusal;
 
-use super::refusals::TOO_LARGE;
-use super::texts::{BAD_FORMAT, ERROR, SASL_MECHANISMS};
-use crate::decoder::{Login, Parsed};
-use crate::memcached::refusals::{SERVER_ERROR, line_of, refusal_of};
-use crate::memcached::status::{
+use super::refusals::{SERVER_ERROR, TOO_LARGE, line_of, refusal_of};
+use super::status::{
     DONE, EXISTS, INTERNAL_ERROR, INVALID, NO_MEMORY, NOT_ALLOWED, NOT_FOUND, Status,
     TEMPORARY_FAILURE, TOO_BIG, UNKNOWN_COMMAND,
 };
-use crate::memcached::texts::{
-    BAD_LOGIN, END, LOGIN_FAILED, NOT_PERMITTED, OK, RESET, STORED, UNAUTHENTICATED,
+use super::texts::{
+    BAD_FORMAT, BAD_LOGIN, END, ERROR, LOGIN_FAILED, NOT_PERMITTED, OK, RESET, SASL_MECHANISMS,
+    STORED, UNAUTHENTICATED,
 };
-use crate::memcached::wording::Wording;
+use super::wording::Wording;
+use crate::decoder::{Login, Parsed};
 use crate::replies::Replies;
 
 /// The first byte of a request.

@@ -2,8 +2,7 @@
 
 use std::sync::OnceLock;
 
-use bytes::BufMut;
-use bytes::{Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use model::commands::describe;
 use model::operation::{Audience, Message};
 use model::request::Request;
@@ -11,9 +10,8 @@ use model::response::{Refusal, Response};
 use model::transaction::{OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, ReplyForm};
 
 use super::released;
-use crate::ErrorCause;
-use crate::memcached;
 use crate::replies::Replies;
+use crate::{ErrorCause, memcached};
 
 /// The channel on which RESP2 has invalidations. Any user may subscribe, and hears only of its own keys.
 pub const INVALIDATIONS: &[u8] = b"__redis__:invalidate";

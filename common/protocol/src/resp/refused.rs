@@ -9,9 +9,8 @@ use model::response::Refusal;
 use model::transaction::Shape;
 
 use super::scan;
-use crate::ErrorCause;
-use crate::memcached;
 use crate::replies::Replies;
+use crate::{ErrorCause, memcached};
 
 /// What one request has got.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

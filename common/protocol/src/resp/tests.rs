@@ -7,8 +7,7 @@ use model::transaction::{Builder, Reply, ReplyForm, Shape, Transaction};
 
 use super::encode::{put_reply, refusal};
 
-use crate::Protocol;
-use crate::Replies;
+use crate::{Protocol, Replies};
 
 fn encoded(replies: &[Reply], form: ReplyForm) -> Replies {
     let mut out = Replies::default();

@@ -250,25 +250,23 @@ fn put_bulk(parts: &[&[u8]], out: &mut BytesMut) {
     out.extend_from_slice(b"\r\n");
 }
 
-// `XREAD` with the id `list`: one reply from any number of pages.
-//
-// The pages are of different revisions. So before each page, the reply has the events that have
-// changed the keys of the earlier ones:
-//
-// ```text
-// page at 40     events after 40, up to 45     page at 45     the end
-// set a, set b   delete a                      set c, set d   bookmark 45
-// ```
-//
-// **Invariant.** Applied in order, the entries up to a page give the items up to its last key, as of
-// its revision.
-
 const TOO_MANY_ITEMS: Reply = Reply::fixed_error(
     "STORELIMIT the items of this prefix are too large for one reply: list a longer prefix, or use `client \
      watch --list`",
 );
 
-/// See the top of this file.
+/// `XREAD` with the id `list`: one reply from any number of pages.
+///
+/// The pages are of different revisions. So before each page, the reply has the events that have
+/// changed the keys of the earlier ones:
+///
+/// ```text
+/// page at 40     events after 40, up to 45     page at 45     the end
+/// set a, set b   delete a                      set c, set d   bookmark 45
+/// ```
+///
+/// **Invariant.** Applied in order, the entries up to a page give the items up to its last key, as of
+/// its revision.
 #[derive(Debug)]
 pub struct Listing {
     read: Xread,

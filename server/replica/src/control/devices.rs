@@ -16,7 +16,7 @@ use state::command::Payload;
 use state::keystore::{Frozen, Keystore};
 use transport::{Lane, PathStats};
 
-use crate::control::progress::{Arriving, Progress};
+use super::progress::{Arriving, Progress};
 use crate::requests::{Driver, ForwardId, Forwarder, Node, Task};
 
 #[cfg(doc)]

@@ -99,7 +99,7 @@ impl Write for DirectWriter<'_> {
 
 // Writes a large file as fast as the disk can, and leaves it in the system's cache for its reader.
 //
-// That delays other syncs on the same disk. Beside a log, use `super::write_directly`.
+// That delays other syncs on the same disk. Beside a log, use `write_directly`.
 
 /// After so many bytes, a second thread begins to sync them.
 const CACHED_SYNC_BYTES: u64 = 16 * 1024 * 1024;

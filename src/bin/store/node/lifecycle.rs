@@ -9,9 +9,8 @@ use super::announce::{self, Announcement};
 use super::auto_restart;
 use crate::data_dir::{Node, last_exit};
 use crate::output::{CommandResult, Failure};
-use crate::process::logging;
 use crate::process::logging::writer::{self, LogFormat};
-use crate::process::{handover, lifeline, open_files, signals};
+use crate::process::{handover, lifeline, logging, open_files, signals};
 
 /// Runs a node in this process until it is asked to stop, or must stay down. The reason is logged,
 /// reported to the parent, and returned.

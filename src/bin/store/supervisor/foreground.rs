@@ -25,9 +25,8 @@ use crate::node::auto_restart::{CALM, pause_after};
 use crate::options::RawOptions;
 use crate::output::{CommandResult, Failure};
 use crate::process::lifeline::{self, Greeting};
-use crate::process::logging;
 use crate::process::logging::writer::{self, LogFormat};
-use crate::process::{spawn_without_signals, state};
+use crate::process::{logging, spawn_without_signals, state};
 
 /// A node that is asked to stop ends within five seconds, unless it hangs.
 const ENDS_WITHIN: Duration = Duration::from_secs(7);

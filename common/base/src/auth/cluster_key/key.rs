@@ -10,12 +10,10 @@
 //!
 //! Instead of keys, the file can name certificates: see `certificates.rs`.
 
-use std::fmt;
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
+use std::{fmt, fs, io};
 
 use nix::sys::statvfs::{FsFlags, statvfs};
 use nix::unistd::{AccessFlags, access};

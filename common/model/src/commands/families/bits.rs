@@ -6,11 +6,11 @@ use std::ops::{Range, RangeInclusive};
 use bytes::Bytes;
 use collections::types::StringView;
 
+use super::overlay::Overlay;
 use super::strings::{string, value_of};
 use crate::commands::arguments::{integer, is, number};
 use crate::commands::draft::{Answer, Draft, Item, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
-use crate::commands::families::overlay::Overlay;
 use crate::commands::spec::{DENY_OOM, FAST, Keys, ONE_KEY, Spec};
 use crate::operation::ItemType;
 

@@ -10,13 +10,12 @@ use collections::packing::{put_bytes, put_number, take_bytes, take_number};
 use collections::types::{Hash, Type};
 use rdb::{Payload, payload_of_libraries};
 
-use super::scripts::{Run, key_count, kill, run_with_flags};
+use super::scripts::{Run, ScriptFlags, key_count, kill, run_with_flags, sha_of};
 use crate::commands::arguments::{integer, is, is_flush_mode};
 use crate::commands::draft::{
     Aborted, Answer, BYTES_PER_ITEM, Draft, Interpreter, Open, Purpose, Reply, Scope, Script,
 };
 use crate::commands::errors::quoting;
-use crate::commands::families::scripts::{ScriptFlags, sha_of};
 use crate::commands::glob;
 use crate::commands::spec::{
     ANY_KEY, Access, DENY_OOM, FULL_RIGHTS, Keys, NO_KEY, NO_SCRIPT, READ_ONLY, Spec, since,

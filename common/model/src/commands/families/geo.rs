@@ -5,13 +5,12 @@ use std::ops::Range;
 use bytes::Bytes;
 use collections::types::SortedSet;
 
-use super::sorted_sets::{AddOptions, score_of};
+use super::counters::NOT_A_FLOAT;
+use super::sorted_sets::{AddOptions, score_of, store};
 use crate::commands::arguments::{is, number};
 use crate::commands::double;
 use crate::commands::draft::{Answer, BYTES_PER_ITEM, Draft, Reply};
 use crate::commands::errors::{SYNTAX_ERROR, quoting};
-use crate::commands::families::counters::NOT_A_FLOAT;
-use crate::commands::families::sorted_sets::store;
 use crate::commands::spec::{DENY_OOM, Keys, ONE_KEY, Spec, TWO_KEYS};
 
 const RADIUS_KEYS: &[Keys] = &[Keys::at(1), Keys::After("store", 6), Keys::After("storedist", 6)];

@@ -120,20 +120,6 @@ fn pfmerge(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.put_as("pfadd", &words[1], changed(old, target.into_changed())).map(|()| Reply::OK)
 }
 
-// The registers of a HyperLogLog, in Redis's format. Clients copy such strings between stores.
-//
-// ```text
-// sketch  "HYLL" is_sparse:u8 0 0 0 count:u64 registers    little-endian; its top bit: outdated
-// dense   6 bits for each register, from the lowest bit of each byte on
-// sparse  runs of equal registers:
-//         00llllll             l + 1 empty ones
-//         01llllll llllllll    l + 1 empty ones
-//         1rrrrrll             l + 1 with the rank r + 1
-// ```
-//
-// The same registers can be cut into runs in many ways. To get Redis's bytes, a change cuts and
-// joins runs exactly where Redis does.
-
 const MAGIC: &[u8] = b"HYLL";
 const IS_SPARSE_AT: usize = 4;
 const HEADER_BYTES: usize = 16;
@@ -218,7 +204,21 @@ fn raise_dense(sketch: &mut Overlay, register: usize, rank: u8) -> bool {
     was_lower
 }
 
-/// See the top of this file. Only its header is known to be valid.
+/// The registers of a HyperLogLog, in Redis's format. Clients copy such strings between stores.
+///
+/// ```text
+/// sketch  "HYLL" is_sparse:u8 0 0 0 count:u64 registers    little-endian; its top bit: outdated
+/// dense   6 bits for each register, from the lowest bit of each byte on
+/// sparse  runs of equal registers:
+///         00llllll             l + 1 empty ones
+///         01llllll llllllll    l + 1 empty ones
+///         1rrrrrll             l + 1 with the rank r + 1
+/// ```
+///
+/// The same registers can be cut into runs in many ways. To get Redis's bytes, a change cuts and
+/// joins runs exactly where Redis does.
+///
+/// Only its header is known to be valid.
 struct Sketch(Vec<u8>);
 
 impl Default for Sketch {

@@ -113,17 +113,6 @@ fn help(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Ok(Reply::Array(lines.map(Reply::status).into()))
 }
 
-// What a blocking pop has taken, as the cluster keeps it until its node acknowledges the delivery.
-//
-// All of these are the fields of one hash in `CHANNELS_DB`:
-//
-// ```text
-// field  the delivery tag:u64, big-endian
-// value  revision:number popped_ms:number expires_ms:number db:u8 origin:u8 key:bytes part:bytes*
-// ```
-//
-// The parts are the elements in the order of the reply, each member of a sorted set with its score.
-
 /// The key of that hash.
 pub static UNACKED: Bytes = Bytes::from_static(b"unacked");
 
@@ -170,7 +159,16 @@ impl Origin {
     }
 }
 
-/// See the top of this file.
+/// What a blocking pop has taken, as the cluster keeps it until its node acknowledges the delivery.
+///
+/// All of these are the fields of one hash in `CHANNELS_DB`:
+///
+/// ```text
+/// field  the delivery tag:u64, big-endian
+/// value  revision:number popped_ms:number expires_ms:number db:u8 origin:u8 key:bytes part:bytes*
+/// ```
+///
+/// The parts are the elements in the order of the reply, each member of a sorted set with its score.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct UnackedPop<'a> {
     /// Its delivery tag.

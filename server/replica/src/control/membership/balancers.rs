@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! load balancer   "I am live, and this is the newest list that I know"   to all servers
-//! leader          changes the list by the rules of `list.rs`, and tells its followers
+//! leader          changes the list by the rules below, and tells its followers
 //! each server     reports its newest list to all load balancers
 //! ```
 //!

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | it stops, or its data differ from those of the others | everything |
 //! | its log cannot be written, or those of too many followers | writes, if it leads |
-//! | it is cut off from the others | what would wait for a leader: see `cut_off.rs` |
+//! | it is cut off from the others | what would wait for a leader |
 
 use std::time::Duration;
 

@@ -26,10 +26,9 @@ use model::transaction::Reply;
 use raft::{NodeId, Time};
 use state::keystore::{Excerpt, Keystore, common_prefix};
 
-use super::table::Parked;
+use super::table::{Parked, Table};
 use crate::requests::job::{Job, Jobs};
 use crate::requests::local::{LocalState, Node, Now};
-use crate::requests::polls::table::Table;
 
 /// The work of one turn, as bytes that could be copied in that time. It is a fraction of a
 /// millisecond, so that watchers delay no write for longer.

@@ -210,12 +210,6 @@ fn opened_by(write: &Operation<Bytes>) -> Option<u64> {
     Some(*session)
 }
 
-// A leader evicts in steps, so that no turn takes long however much has to go.
-//
-// A write chooses its own victims while the turn has time. Otherwise it is admitted on credit, and
-// later turns pay that debt. Writes wait only while the debt is large, so they cannot outrun the
-// eviction. After the limit was lowered, the same steps go on until the keystore is within it.
-
 /// Writes wait while they owe more bytes. No more are saved up for them either.
 const MOST_DEBT_BYTES: i64 = 1 << 20;
 
@@ -225,7 +219,11 @@ const MOST_CHOSEN: usize = 16 * 1024;
 /// From one step to the next, in microseconds.
 const INTERVAL_US: Time = 1000;
 
-/// See the top of this file.
+/// A leader evicts in steps, so that no turn takes long however much has to go.
+///
+/// A write chooses its own victims while the turn has time. Otherwise it is admitted on credit, and
+/// later turns pay that debt. Writes wait only while the debt is large, so they cannot outrun the
+/// eviction. After the limit was lowered, the same steps go on until the keystore is within it.
 #[derive(Default)]
 pub(crate) struct Evictions {
     /// Chosen, and not yet proposed.

@@ -17,12 +17,11 @@ use model::transaction::Effects;
 use state::command::{Action, BundleBuilder, Command};
 use state::keystore::{Applied, AsWritten};
 
+use super::job::items::answer_write;
 use super::job::{Job, Step};
 use super::local::{LocalState, Now};
 use super::reads::answer::claim_stale;
-use super::transactions::task::Ran;
-use crate::requests::job::items::answer_write;
-use crate::requests::transactions::task::stored_by;
+use super::transactions::task::{Ran, stored_by};
 use admission::Admission;
 use long::LongWrites;
 use proposals::Proposals;

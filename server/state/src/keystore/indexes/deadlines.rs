@@ -1,4 +1,4 @@
-//! The items in the order of their deadlines, so that each expiry becomes an event in time.
+//! Items and hashes' fields in the order of their deadlines, so that each expiry becomes an event in time.
 //!
 //! **Invariant.** It has exactly the items of the table that have a deadline, dead ones included.
 //!

@@ -9,15 +9,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 
+use super::checkpoint::{Frozen, Program, Restorer, Sections};
+use super::dataset::digest::Digest;
+use super::dataset::eviction::Eviction;
+use super::dataset::series::Series;
+use super::dataset::{Dataset, KeystoreLimits};
+use super::indexes::Indexes;
+use super::items::{KeyHasher, Keyspace, Position, Sums, Table};
 use super::program::ProgramState;
-use crate::keystore::checkpoint::{Frozen, Program, Restorer, Sections};
-use crate::keystore::dataset::digest::Digest;
-use crate::keystore::dataset::eviction::Eviction;
-use crate::keystore::dataset::series::Series;
-use crate::keystore::dataset::{Dataset, KeystoreLimits};
-use crate::keystore::indexes::Indexes;
-use crate::keystore::items::{KeyHasher, Keyspace, Position, Sums, Table};
-use crate::keystore::sessions::{ReferringReply, Sessions};
+use super::sessions::{ReferringReply, Sessions};
 
 pub use apply::Applied;
 pub use queries::AsWritten;

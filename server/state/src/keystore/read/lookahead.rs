@@ -487,18 +487,16 @@ impl Keyed for WriteId {
     }
 }
 
-// A change of a tree that the lookahead has noted, but not computed.
-//
-// The lookahead shares a tree with the keystore, so it copies a path for each splice. That is in vain
-// unless a transaction reads the key before the entry is applied. So it waits for such a read.
-// Without one, the leader computes the change once and in place, as a follower does.
-//
-// **Invariant.** No earlier unapplied entry changes the key. So the keystore has either the item that
-// the splices are for, or their result. The cas token tells which.
-//
-// Nothing passes from here into the keystore, so a wrong guard or a lost entry cannot harm it.
-
-/// See the top of this file.
+/// A change of a tree that the lookahead has noted, but not computed.
+///
+/// The lookahead shares a tree with the keystore, so it copies a path for each splice. That is in vain
+/// unless a transaction reads the key before the entry is applied. So it waits for such a read.
+/// Without one, the leader computes the change once and in place, as a follower does.
+///
+/// **Invariant.** No earlier unapplied entry changes the key. So the keystore has either the item that
+/// the splices are for, or their result. The cas token tells which.
+///
+/// Nothing passes from here into the keystore, so a wrong guard or a lost entry cannot harm it.
 pub(crate) struct Deferred {
     /// The fields of the new item, with the splices in the place of its value.
     change: Item,

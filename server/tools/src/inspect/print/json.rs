@@ -16,10 +16,9 @@ use state::command::{Action, Command, Payload, change_of};
 use state::keystore::ItemView;
 use storage::replay::command;
 
-use super::elements::{Elements, ShownSplice, TreeEdits};
+use super::elements::{Elements, Printed, ShownSplice, TreeEdits};
 use super::escapes::hex_text;
 use super::{PrintError, changes_nothing};
-use crate::inspect::print::elements::Printed;
 
 /// A line. Fields that an entry does not have are left out.
 #[derive(Serialize, Default)]

@@ -29,8 +29,7 @@ use std::sync::{Mutex, PoisonError};
 use clap::{Arg, Args, Command, CommandFactory, Parser};
 
 use super::command_line::Cli;
-use super::{OF_ONE_NODE, Origin, RawOptions};
-use crate::options::Parsed;
+use super::{OF_ONE_NODE, Origin, Parsed, RawOptions};
 use crate::output::{CommandResult, Failure, complain};
 use crate::process::reexec;
 use config_file::ConfigFile;
