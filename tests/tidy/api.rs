@@ -15,7 +15,8 @@ use super::{assert_none, product, sources};
 const PUBLIC: [&str; 3] = ["client/src/", "embed/src/", "server/src/embedding/"];
 
 /// The interface of release b67f1a9, which gets nothing new.
-const EARLIER: [&str; 3] = ["client/src/v0/", "server/src/embedding/v0/", "client/src/bench/v0.rs"];
+const EARLIER: [&str; 3] =
+    ["client/src/v0.rs", "server/src/embedding/v0.rs", "client/src/bench/v0.rs"];
 
 /// The types that were released without `#[non_exhaustive]`. The programs in `tests/released/` fail
 /// to compile if one of them changes its shape. This list never grows.

@@ -19,7 +19,8 @@ use crate::access::{
     Access, AccessError, AccessFiles, Proxies, ProxyPlace, UnixSocket, UnixSocketFile,
 };
 use crate::batch::RdbSource;
-use crate::introspection::{Counters, Isolation, ShardSource};
+use crate::introspection::{Counters, ShardSource};
+use crate::isolation::Isolation;
 use crate::polls::Acks;
 use crate::polls::channels::Channels;
 use crate::polls::channels::pending::PendingSubscriptions;

@@ -24,7 +24,8 @@
 //! | --- | --- |
 //! | `batch` | what a [`Service`] gets, and how it answers |
 //! | `access` | who a client is and what it may do: addresses, TLS, users |
-//! | `introspection` | counters, slow requests, the list of clients, and whether the node is isolated |
+//! | `introspection` | counters, statistics, slow requests, the list of clients |
+//! | `isolation` | whether the node has long been without a leader |
 //! | `polls` | requests that wait: watches, blocking commands, subscriptions and tracking |
 //! | `config` | the options, and the state that all connections share |
 //! | [`commands`] | what a Redis client's commands leave for its later ones |
@@ -84,8 +85,7 @@ pub use batch::{
     return_channel,
 };
 pub use config::{DRAIN_WITHIN, KEEP_BYTES, MAX_PAUSE, PortConfig, PortOptions};
-pub use introspection::{
-    Counters, Isolation, Reach, Sender, ShardSource, SlowLog, statistics, stats, usage,
-};
+pub use introspection::{Counters, Sender, ShardSource, SlowLog, statistics, stats, usage};
+pub use isolation::{Isolation, Reach};
 pub use listener::{Listener, OVER_LIMIT, WATCHING, serve_sentinel};
 pub use polls::{Acks, Call, Unacked, Waiter, WaiterStep, channels, tracking, unsent_acks};

@@ -55,6 +55,7 @@ impl Memberships {
     }
 
     /// The number of uncommitted memberships.
+    #[cfg(any(test, feature = "invariants"))]
     pub(crate) fn uncommitted(&self, commit: Index) -> usize {
         self.0.iter().skip(1).filter(|(at, _)| *at > commit).count()
     }

@@ -77,6 +77,7 @@ impl Reads {
     }
 
     /// The newest round whose reads still wait.
+    #[cfg(any(test, feature = "invariants"))]
     pub(crate) fn newest_open(&self) -> Option<u64> {
         self.confirming.back().map(|(round, _)| round.number)
     }

@@ -19,7 +19,6 @@ pub mod statistics;
 pub mod stats;
 pub mod usage;
 
-pub use crate::isolation::{Isolation, Reach};
 pub(crate) use client::{Active, Client, ClientState, Load};
 pub use counters::Counters;
 pub(crate) use node::Registration;

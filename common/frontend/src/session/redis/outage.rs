@@ -33,7 +33,7 @@ use crate::batch::{Batch, Rest};
 use crate::commands::RedisDecoder;
 use crate::config::PortConfig;
 use crate::connection::{Ending, Inbox, Step, UNSPLIT_BYTES};
-use crate::introspection::Reach;
+use crate::isolation::Reach;
 use crate::session::batcher::needs_data;
 use crate::session::core::{Core, Delivery};
 
