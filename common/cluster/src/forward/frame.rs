@@ -41,7 +41,7 @@
 //! A batch there is a lone read, and one on `Lane::Large` its repetition.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use model::operation::{OpenSession, Operation};
+use model::operation::{OpenSession, Operation, put_fields};
 use model::request::poll::{Answer, KeysAnswer, PollKind};
 use model::request::{Confirm, Left, Request, WriteIds};
 use model::response::Refusal;
@@ -222,10 +222,12 @@ pub const HEAD_BYTES: usize = 1 + 4 * 8;
 
 /// Begins a [`ForwardFrame::Requests`]. The caller appends the encoded requests.
 pub fn encode_requests_head(number: u64, ids: &WriteIds, out: &mut impl BufMut) {
-    put_head(if ids.again { REQUESTS_AGAIN } else { REQUESTS }, number, out);
-    out.put_u64_le(ids.session);
-    out.put_u64_le(ids.first_sequence);
-    out.put_u64_le(ids.done_below);
+    put_fields::<HEAD_BYTES>(out, |out| {
+        put_head(if ids.again { REQUESTS_AGAIN } else { REQUESTS }, number, out);
+        out.put_u64_le(ids.session);
+        out.put_u64_le(ids.first_sequence);
+        out.put_u64_le(ids.done_below);
+    });
 }
 
 /// Whether a frame on `Lane::Request` has requests of clients.
@@ -240,10 +242,12 @@ pub fn number_of_requests(frame: &[u8]) -> Option<u64> {
 
 /// Begins a [`ForwardFrame::Reads`]. The caller appends the encoded requests.
 pub fn encode_reads_head(number: u64, ids: &WriteIds, mandate: Mandate, out: &mut impl BufMut) {
-    put_head(READS, number, out);
-    out.put_u64_le(ids.first_sequence);
-    out.put_u64_le(mandate.term);
-    out.put_u64_le(mandate.voters);
+    put_fields::<HEAD_BYTES>(out, |out| {
+        put_head(READS, number, out);
+        out.put_u64_le(ids.first_sequence);
+        out.put_u64_le(mandate.term);
+        out.put_u64_le(mandate.voters);
+    });
 }
 
 /// Encodes [`ForwardFrame::Question`].
@@ -299,9 +303,11 @@ impl BatchAnswer {
         if !self.has_causes {
             return encode_done(number, self.left, &[][..], out);
         }
-        put_head(ANSWERED, number, out);
-        out.put_u32_le(self.left.requests as u32);
-        out.put_u32_le(self.replies.count_causes() as u32);
+        put_fields::<17>(out, |out| {
+            put_head(ANSWERED, number, out);
+            out.put_u32_le(self.left.requests as u32);
+            out.put_u32_le(self.replies.count_causes() as u32);
+        });
         for (offset, cause) in self.replies.causes() {
             out.put_u32_le(offset as u32);
             // The other refusals are limits.
@@ -424,6 +430,7 @@ pub fn decode_forward(frame: &Bytes) -> Result<ForwardFrame, ForwardError> {
     }
 }
 
+#[inline]
 fn answered(mut input: Bytes) -> Result<ForwardReply, ForwardError> {
     let left = Left { requests: u32(&mut input)?, keys: 0 };
     let mut causes = Vec::new();

@@ -149,6 +149,7 @@ pub fn share_requests(requests: &[Request], version: u32, out: &mut Replies) {
     }
 }
 
+#[inline(always)]
 fn encode(request: &Request, version: u32, out: &mut impl BufMut) {
     let quiet = if request.noreply() { QUIET } else { 0 };
     match request {
@@ -206,16 +207,7 @@ fn encode(request: &Request, version: u32, out: &mut impl BufMut) {
             put_transaction_head(transaction, version, out);
             out.put_slice(transaction.body());
         }
-        Request::Poll(poll) if version >= POLLS => {
-            let mut encoded = Vec::with_capacity(poll.bytes());
-            poll.encode(&mut encoded);
-            out.put_u8(POLL);
-            put_value(&encoded, out);
-        }
-        Request::Poll(poll) => {
-            let too_large = |_| Request::answered(memcached::line_of(Refusal::TooLarge), false);
-            encode(&poll.transaction().map_or_else(too_large, Request::Transaction), version, out);
-        }
+        Request::Poll(poll) => put_poll(poll, version, out),
         Request::Replied(reply) => {
             out.put_u8(REPLIED);
             put_value(reply, out);
@@ -235,6 +227,23 @@ fn encode(request: &Request, version: u32, out: &mut impl BufMut) {
             put_value(reply.as_bytes(), out);
         }
     }
+}
+
+/// Writes a poll: for an earlier release, as the transaction that stands for it.
+#[inline(never)]
+fn put_poll(poll: &Poll, version: u32, out: &mut impl BufMut) {
+    if version < POLLS {
+        let too_large = |_| Request::answered(memcached::line_of(Refusal::TooLarge), false);
+        return encode(
+            &poll.transaction().map_or_else(too_large, Request::Transaction),
+            version,
+            out,
+        );
+    }
+    let mut encoded = Vec::with_capacity(poll.bytes());
+    poll.encode(&mut encoded);
+    out.put_u8(POLL);
+    put_value(&encoded, out);
 }
 
 /// Writes all that comes before the bytes of the body.
@@ -351,7 +360,9 @@ impl Decoder<'_> {
             kind @ (TRANSACTION | TRANSACTION_WITH_ORIGIN) => {
                 Request::Transaction(self.transaction(kind)?)
             }
-            POLL => Poll::decode(&self.value()?).ok_or(DecodeError::Poll(self.index))?.into(),
+            POLL => Request::Poll(Box::new(
+                Poll::decode(&self.value()?).ok_or(DecodeError::Poll(self.index))?,
+            )),
             REPLIED => Request::Replied(self.value()?),
             VERSION => Request::Version,
             STATS => Request::Stats { what: self.value()? },
@@ -368,6 +379,7 @@ impl Decoder<'_> {
         })
     }
 
+    #[inline(always)]
     fn transaction(&mut self, kind: u8) -> Result<Transaction, DecodeError> {
         let (origin, [form, bits, limit @ ..]) = if kind == TRANSACTION {
             let head = self.array::<6>()?;

@@ -28,6 +28,7 @@ use super::words::put_number;
 const MORE: &[u8] = b"EN C";
 
 /// The request for a page.
+#[inline]
 pub fn list(prefix: Bytes, after: Bytes, count: u32, form: ListForm) -> List {
     let may_end_early = match &form {
         ListForm::Keys(flags) => meta::has(flags, b'e'),

@@ -283,6 +283,9 @@ fn header(input: &[u8]) -> Option<(Option<i64>, usize)> {
         [_, tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
             Some((Some(10 * digit(tens) + digit(ones)), 5))
         }
+        [_, hundreds @ b'1'..=b'9', tens @ b'0'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
+            Some((Some(100 * digit(hundreds) + 10 * digit(tens) + digit(ones)), 6))
+        }
         _ => any_header(input),
     }
 }
