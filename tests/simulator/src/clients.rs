@@ -163,6 +163,7 @@ impl Clients {
     /// The next batch of `client`: its number and requests.
     pub(crate) fn next(&mut self, client: usize, when: When) -> (u64, Vec<Request>) {
         if let Some(session) = self.names.open(client, self.next_batch) {
+            self.history.client_sessions.push(session);
             return self.open_session(session);
         }
         let (is_named, first) = (self.names.names_next(client), self.history.ops.len() as OpId);

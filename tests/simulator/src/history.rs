@@ -205,6 +205,8 @@ pub(crate) struct History {
     pub(crate) has_wrong_clocks: bool,
     /// When servers have loaded a checkpoint or a snapshot, and its last entry.
     pub(crate) loads: Vec<(Moment, Index)>,
+    /// The sessions in which clients number their own writes.
+    pub(crate) client_sessions: Vec<u64>,
     pub(crate) watched: Record,
     pub(crate) jobs: crate::jobs::Record,
 }

@@ -86,11 +86,17 @@ impl Entries {
         }
     }
 
-    /// The operations that were repeated at least so many times.
-    pub(in crate::oracle) fn repeated(&self, times: u32) -> impl Iterator<Item = OpId> {
+    /// The operations of these `sessions` that were repeated at least so many times.
+    pub(in crate::oracle) fn repeated(
+        &self,
+        sessions: &[u64],
+        times: u32,
+    ) -> impl Iterator<Item = OpId> {
         self.firsts
-            .values()
-            .filter(move |first| first.repeats >= times)
-            .filter_map(|first| first.op)
+            .iter()
+            .filter(move |((session, _), first)| {
+                first.repeats >= times && sessions.contains(session)
+            })
+            .filter_map(|(_, first)| first.op)
     }
 }
