@@ -28,7 +28,9 @@ PARTS = {"every": costs.of_every_command, "strings": costs.of_strings, "expiry":
 
 def main() -> None:
     raw = argparse.RawDescriptionHelpFormatter
-    parser = argparse.ArgumentParser("benches/run commands", description=__doc__, formatter_class=raw)
+    parser = argparse.ArgumentParser(
+        "benches/run commands", description=__doc__, formatter_class=raw
+    )
     parser.add_argument("parts", nargs="*", metavar="PART", default=list(PARTS))
     parser.add_argument("--rounds", type=int, default=3, help="turns of each system (3)")
     parser.add_argument("--only", metavar="REGEX", default="", help="only the cases that begin so")

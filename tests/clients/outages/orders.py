@@ -1,4 +1,7 @@
-"""What the programs in Python share. benches/scenarios/queue_parts/outages/libraries.py has the orders."""
+"""What the programs in Python share.
+
+benches/scenarios/queue_parts/outages/libraries.py has the orders.
+"""
 
 import os
 import sys

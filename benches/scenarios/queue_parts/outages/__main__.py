@@ -39,7 +39,9 @@ Trials = dict[tuple[str, str], Callable[[], list[str]]]
 
 def read_options() -> argparse.Namespace:
     raw = argparse.RawDescriptionHelpFormatter
-    parser = argparse.ArgumentParser("benches/run outages", description=__doc__, formatter_class=raw)
+    parser = argparse.ArgumentParser(
+        "benches/run outages", description=__doc__, formatter_class=raw
+    )
     text = f"{', '.join(FAULTS)}; with --check: {', '.join(CASES)} (all)"
     parser.add_argument("faults", nargs="*", metavar="FAULT", help=text)
     text = "fail if a job is lost unseen or a worker ends, at the store alone"
