@@ -24,7 +24,9 @@ fn only_files_of_the_release_are_exempt() {
     }
     let list = fs::read_to_string(Path::new(ROOT).join(".ci/lint-exempt.txt")).unwrap();
     for name in list.lines().filter(|line| !line.starts_with('#')) {
-        assert!(old.lines().any(|line| line == name), "{name} is new, so it must pass the lints");
+        // The release had the scripts of the scenarios one folder higher.
+        let then = name.replace("benches/scenarios/", "benches/");
+        assert!(old.lines().any(|line| line == then), "{name} is new, so it must pass the lints");
     }
 }
 
