@@ -25,6 +25,8 @@ const CORRECTIONS: &[(&str, &[(&str, &str)])] = &[
             ("close_func(&lexstate);", "close_func(&lexstate); L->top--;"),
         ],
     ),
+    // Lua compares strings piece by piece between their zero bytes, which is up to 200 times as slow.
+    ("lvm.c", &[("int temp = strcoll(l, r);", COMPARE_BYTES)]),
     // CVE-2025-46817: the least index overflows.
     ("ltable.c", &[("cast(unsigned int, key-1) <", "cast(unsigned int, key)-1 <")]),
 ];
@@ -42,6 +44,11 @@ const HASH_ALL_BYTES: &str = "
     h = cast(unsigned int, sum);
   }
   else for (l1=l; l1>=step; l1-=step)";
+
+/// The same order as in the locale "C", which this program never leaves.
+const COMPARE_BYTES: &str = "
+    int temp = memcmp(l, r, ll < lr ? ll : lr);
+    if (temp == 0) return (ll > lr) - (ll < lr);";
 
 /// Set while this program looks for the sources: the link that it makes to them.
 const LINK: &str = "LINK_TO_LUA";

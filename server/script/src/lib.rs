@@ -16,11 +16,13 @@
 //! | --- | --- |
 //! | `limits`, `meter` | the limits; the time of a transaction; the checks during a run |
 //! | `machine`, `source` | the Lua state with its compiled scripts; what may be compiled |
+//! | `bytecode` | how a large source gets from the thread to the loop |
 //! | `sandbox.lua` | the globals that a script sees |
 //! | `functions.lua` | how a library registers its functions, and how one is called |
 //! | `native`, `libraries/` | the functions that are written in Rust |
 //! | `replies`, `numbers` | conversions between Lua's values and those of commands |
 
+mod bytecode;
 mod libraries;
 pub mod limits;
 mod machine;
@@ -42,11 +44,14 @@ use machine::Machine;
 use meter::Meter;
 use source::Kind;
 
+use crate::bytecode::Bytecodes;
+
 /// The interpreter of one server. It makes its Lua state for the first script.
 #[derive(Default)]
 pub struct Scripts {
     meter: Arc<Meter>,
     machine: Option<Machine>,
+    bytecodes: Bytecodes,
     /// Whether the current transaction has used the interpreter.
     is_timing: bool,
     has_exceeded: bool,
@@ -61,6 +66,11 @@ impl Scripts {
     /// Its limits.
     pub fn limits(&self) -> Limits {
         self.meter.limits
+    }
+
+    /// Takes over the large sources that `other` has compiled, so that they can run here from now on.
+    pub fn learn_from(&mut self, other: &mut Scripts) {
+        self.bytecodes.take_from(&mut other.bytecodes);
     }
 
     /// A new switch for the next transaction.
@@ -90,7 +100,7 @@ impl Scripts {
     fn within_limits<T>(
         &mut self,
         purpose: Purpose<'_>,
-        work: impl FnOnce(&mut Machine) -> mlua::Result<T>,
+        work: impl FnOnce(&mut Machine, &mut Bytecodes) -> mlua::Result<T>,
     ) -> Result<T, Aborted> {
         let failed = |error| failed(&error, &self.meter.limits);
         let machine = match &mut self.machine {
@@ -98,7 +108,7 @@ impl Scripts {
             none => none.insert(Machine::new(&self.meter).map_err(failed)?),
         };
         self.is_timing = true;
-        let result = machine.begin(purpose).and_then(|()| work(machine));
+        let result = machine.begin(purpose).and_then(|()| work(machine, &mut self.bytecodes));
         let aborted = self.meter.take_abort();
         let has_failed = result.is_err() && aborted.is_none();
         let result = match aborted {
@@ -125,8 +135,9 @@ fn failed(error: &mlua::Error, limits: &Limits) -> Aborted {
 
 impl Interpreter for Scripts {
     fn compile(&mut self, sha: &str, source: &[u8]) -> Result<(), Reply> {
-        let compiled =
-            self.within_limits(Purpose::Eval, |machine| machine.compile(Kind::Script, sha, source));
+        let compiled = self.within_limits(Purpose::Eval, |machine, bytecodes| {
+            machine.compile(Kind::Script, sha, source, bytecodes)
+        });
         compiled.map_err(|Aborted(error)| error)?.map(drop)
     }
 
@@ -136,8 +147,8 @@ impl Interpreter for Scripts {
 
     fn run(&mut self, script: Script<'_>, call: &mut Call<'_>) -> Result<Reply, Aborted> {
         let kind = Kind::of(script.purpose);
-        self.within_limits(script.purpose, |machine| {
-            match machine.compile(kind, script.sha, script.source)? {
+        self.within_limits(script.purpose, |machine, bytecodes| {
+            match machine.compile(kind, script.sha, script.source, bytecodes)? {
                 Ok(function) => machine.run(&function, script, call),
                 Err(error) => Ok(error),
             }

@@ -34,7 +34,7 @@ impl Limits {
         source_bytes: 64 * 1024,
         compiler_steps: 16_000_000,
         reply_bytes: 1024 * 1024,
-        interval: 16,
+        interval: 128,
     };
 
     /// Those on a thread of their own, with the time that the cluster's setting gives.
@@ -63,7 +63,7 @@ impl Default for Limits {
 
 /// Most memory of the Lua state between runs, in bytes. It is nearly all compiled scripts. Beyond
 /// it they are dropped, and each is compiled again when it is needed.
-pub const MAX_CACHE_BYTES: usize = 2 * 1024 * 1024;
+pub const MAX_CACHE_BYTES: usize = 8 * 1024 * 1024;
 
 /// Most tables within each other in JSON and MessagePack, and most choices that a pattern may have
 /// open. Each takes room on the thread's stack.

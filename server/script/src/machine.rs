@@ -13,7 +13,9 @@ use mlua::{
 };
 use model::transaction::{Call, Purpose, Reply, Script};
 
+use crate::bytecode::Bytecodes;
 use crate::libraries::{self, RunState, errors, redis};
+use crate::limits::Limits;
 use crate::meter::{Meter, lift_memory_limit};
 use crate::native::Native;
 use crate::replies;
@@ -111,6 +113,7 @@ impl Machine {
         kind: Kind,
         sha: &str,
         source: &[u8],
+        bytecodes: &mut Bytecodes,
     ) -> Result<std::result::Result<Function, Reply>> {
         let (sources, what) = match kind {
             Kind::Script => (&mut self.scripts, "script (new function)"),
@@ -119,14 +122,24 @@ impl Machine {
         if let Some(key) = sources.compiled.get(sha) {
             return self.lua.registry_value(key).map(Ok);
         }
-        source::check(source, &self.meter.limits).map_err(|limit| self.meter.abort(limit))?;
+        let (code, mode) = match bytecodes.get(kind, sha) {
+            Some(bytecode) => (bytecode, ChunkMode::Binary),
+            None => {
+                source::check(source, &self.meter.limits)
+                    .map_err(|limit| self.meter.abort(limit))?;
+                (source, ChunkMode::Text)
+            }
+        };
         self.meter.before_long_step(&self.lua)?;
         lift_memory_limit(&self.lua)?;
-        let chunk = self.lua.load(source).set_name(format!("@{}", kind.name()));
-        let chunk = chunk.set_mode(ChunkMode::Text).set_environment(sources.environment.clone());
+        let chunk = self.lua.load(code).set_name(format!("@{}", kind.name()));
+        let chunk = chunk.set_mode(mode).set_environment(sources.environment.clone());
         let compiled = chunk.into_function();
         let result = match compiled {
             Ok(function) => {
+                if mode == ChunkMode::Text && source::check(source, &Limits::TURN).is_err() {
+                    bytecodes.insert(kind, sha, function.dump(false));
+                }
                 let function: Function = sources.wrap.call(function)?;
                 sources.compiled.insert(sha.into(), self.lua.create_registry_value(&function)?);
                 Ok(Ok(function))

@@ -1,6 +1,6 @@
 //! Checks the time and memory of a running script, and collects its garbage.
 //!
-//! One instruction can take long: comparing two strings of 10 MB takes up to 80 ms. So the more
+//! One instruction can take long: joining two strings of 100 MB copies and hashes them. So the more
 //! memory a script has, the fewer instructions run between two checks.
 //!
 //! Lua's collector is stopped, and runs only from here. So no finalizer runs where an error of it

@@ -115,3 +115,23 @@ fn check(cases: &str) {
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
+
+#[test]
+fn a_large_source_runs_on_the_loop_once_a_thread_has_compiled_it() {
+    let source = "if not KEYS then return 0 end\n".repeat(5000) + "return missing";
+    let (mut on_loop, mut on_thread) =
+        (scripts(), Scripts::new(Limits::whole(std::time::Duration::from_secs(60))));
+    assert!(run(&mut on_loop, &source).contains("size limit"));
+    let reply = run(&mut on_thread, &source);
+    assert!(reply.contains("nonexistent global variable 'missing' @5001"), "{reply}");
+    on_loop.learn_from(&mut on_thread);
+    assert_eq!(run(&mut on_loop, &source), reply);
+}
+
+#[test]
+fn strings_with_zero_bytes_keep_their_order() {
+    let source = r"local t = {'', '\0', '\0\0', '\0a', 'a', 'a\0', 'a\0b', 'a\0c', 'ab', '\200'}
+        for i = 1, #t do for j = 1, #t do assert((t[i] < t[j]) == (i < j) and (t[i] <= t[j]) == (i <= j)) end end
+        return 'in order'";
+    assert!(run(&mut scripts(), source).contains("in order"));
+}

@@ -1,0 +1,34 @@
+//! The bytecode of sources that are too large for the loop's compiler. A thread compiles such a source once,
+//! and the loop loads the result, which takes only linear time. No bytecode ever comes from a client.
+
+use std::collections::VecDeque;
+
+use crate::limits::MAX_CACHE_BYTES;
+use crate::source::Kind;
+
+/// More takes too long to load on the loop.
+const MOST_BYTES: usize = MAX_CACHE_BYTES / 4;
+
+/// By kind and SHA-1, oldest first.
+#[derive(Default)]
+pub(crate) struct Bytecodes(VecDeque<(Kind, Box<str>, Vec<u8>)>);
+
+impl Bytecodes {
+    pub(crate) fn get(&self, kind: Kind, sha: &str) -> Option<&[u8]> {
+        self.0.iter().find(|it| (it.0, &*it.1) == (kind, sha)).map(|(.., code)| &code[..])
+    }
+
+    pub(crate) fn insert(&mut self, kind: Kind, sha: &str, code: Vec<u8>) {
+        if code.len() > MOST_BYTES || self.get(kind, sha).is_some() {
+            return;
+        }
+        self.0.push_back((kind, sha.into(), code));
+        while self.0.iter().map(|(.., code)| code.len()).sum::<usize>() > MAX_CACHE_BYTES {
+            self.0.pop_front();
+        }
+    }
+
+    pub(crate) fn take_from(&mut self, other: &mut Bytecodes) {
+        other.0.drain(..).for_each(|(kind, sha, code)| self.insert(kind, &sha, code));
+    }
+}
