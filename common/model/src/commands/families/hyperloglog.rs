@@ -78,10 +78,9 @@ fn pfcount(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         if item.is_none() {
             return Ok(Reply::Integer(0));
         }
-        // The work is counted as without the cache, which differs from thread to thread.
         let string = value_of(&item);
-        draft.spend(string.len() + PASS_BYTES)?;
-        return cached_count(string, || count(string)).map(Reply::Integer);
+        let count = || draft.spend(string.len() + PASS_BYTES).and_then(|()| count(string));
+        return cached_count(string, count).map(Reply::Integer);
     }
     let mut union = [0; REGISTERS];
     for key in &words[1..] {
