@@ -79,7 +79,8 @@ pub struct Memory {
 struct Version {
     /// Where the hierarchy is, below `/sys/fs/cgroup`.
     mount: &'static str,
-    limit: &'static str,
+    /// The lowest counts. Above `memory.high`, a process is slowed down until it is of no use.
+    limits: &'static [&'static str],
     usage: &'static str,
     /// The lines of `memory.stat` that count the cache of files.
     cache: [&'static str; 2],
@@ -87,14 +88,14 @@ struct Version {
 
 const V1: Version = Version {
     mount: "memory",
-    limit: "memory.limit_in_bytes",
+    limits: &["memory.limit_in_bytes"],
     usage: "memory.usage_in_bytes",
     cache: ["total_active_file", "total_inactive_file"],
 };
 
 const V2: Version = Version {
     mount: "",
-    limit: "memory.max",
+    limits: &["memory.max", "memory.high"],
     usage: "memory.current",
     cache: ["active_file", "inactive_file"],
 };
@@ -139,9 +140,15 @@ fn limits(own: &str, root: &Path) -> Vec<Memory> {
 fn read(dir: &Path, version: &Version) -> Option<Memory> {
     let text = |name: &str| fs::read_to_string(dir.join(name)).ok();
     let number = |name: &str| text(name)?.trim().parse::<u64>().ok();
-    let limit_bytes = number(version.limit).filter(|limit| (1..NO_LIMIT_BYTES).contains(limit))?;
     let stat = text("memory.stat")?;
     let lines = stat.lines().filter_map(|line| line.split_once(' '));
+    // Version 1 also tells of parents that a container cannot see.
+    let of_parents = lines
+        .clone()
+        .find(|(name, _)| *name == "hierarchical_memory_limit")
+        .and_then(|(_, bytes)| bytes.parse().ok());
+    let limits = version.limits.iter().filter_map(|name| number(name)).chain(of_parents);
+    let limit_bytes = limits.filter(|limit| (1..NO_LIMIT_BYTES).contains(limit)).min()?;
     let cache = lines.filter(|(name, _)| version.cache.contains(name));
     let cache: u64 = cache.filter_map(|(_, bytes)| bytes.parse::<u64>().ok()).sum();
     Some(Memory { used_bytes: number(version.usage)?.saturating_sub(cache), limit_bytes })
@@ -175,7 +182,7 @@ mod tests {
         let stat = format!("anon 7\n{active} 10\n{inactive} 20\nfile_dirty 5\n");
         fs::write(dir.join("memory.stat"), stat).unwrap();
         fs::write(dir.join(version.usage), format!("{usage}\n")).unwrap();
-        fs::write(dir.join(version.limit), format!("{limit}\n")).unwrap();
+        fs::write(dir.join(version.limits[0]), format!("{limit}\n")).unwrap();
     }
 
     fn found(own: &str, root: &Path) -> Option<(u64, u64)> {
@@ -199,6 +206,20 @@ mod tests {
             assert_eq!(found(own, root), Some((100, 1000)));
             make(root, version, "pod", 1930, "2000");
             assert_eq!(found(own, root), Some((1900, 2000)));
+        }
+    }
+
+    #[test]
+    fn a_lower_limit_counts_that_only_slows_or_is_a_hidden_parents() {
+        let cases = [
+            (&V2, "0::/\n", "memory.high", "400\n"),
+            (&V1, "4:memory:/\n", "memory.stat", "hierarchical_memory_limit 400\n"),
+        ];
+        for (version, own, file, text) in cases {
+            let temp = tempfile::tempdir().unwrap();
+            make(temp.path(), version, "", 130, "512");
+            fs::write(temp.path().join(version.mount).join(file), text).unwrap();
+            assert_eq!(found(own, temp.path()).unwrap().1, 400);
         }
     }
 
