@@ -73,7 +73,8 @@ impl Expiry {
             let last_token = std::mem::replace(&mut self.last_token, keystore.cas_counter());
             let entries = entries.max(self.last_token.saturating_sub(last_token));
             (self.swept_at, self.swept_after) = (now.mono_us, keystore.applied());
-            keystore.sweep(slots(keystore.is_sweep_awaited(), entries));
+            keystore
+                .sweep(slots(keystore.is_sweep_awaited() || keystore.is_defragmenting(), entries));
         }
     }
 

@@ -146,6 +146,8 @@ pub(crate) struct Sweeper {
     pub(crate) expired: u64,
     /// Number of shards swept so far, over all rounds.
     pub(crate) swept: usize,
+    /// The sweep moves items until it has passed so many.
+    pub(crate) defragments_until: usize,
     pub(crate) reclaimed: Reclaimed,
     pub(crate) garbage: Garbage,
     /// Bytes of items that were still shared when the table dropped them.

@@ -45,6 +45,11 @@ pub struct Ring {
 }
 
 impl Ring {
+    /// The size of its messages.
+    pub fn bytes(&self) -> u64 {
+        (self.chunk_bytes + self.tail.len()) as u64
+    }
+
     /// An empty ring that will have all messages after this position.
     pub fn after(oldest: EventId) -> Ring {
         Ring { oldest, newest: oldest, ..Ring::default() }

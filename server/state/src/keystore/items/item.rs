@@ -153,6 +153,14 @@ impl Item {
         Item::of(0, self.0.header.header.deadline, Some(tree), self.bytes())
     }
 
+    /// A copy in new memory. `None` if that frees nothing: the item is shared, or has pages of its own.
+    pub(crate) fn moved(&self) -> Option<Self> {
+        let is_movable = !self.is_shared() && self.bytes().len() <= SCRATCH_BYTES;
+        is_movable.then(|| {
+            Item::of(self.last_use(), self.0.header.header.deadline, self.tree(), self.bytes())
+        })
+    }
+
     /// The entries of a large collection or a long string.
     #[inline(always)]
     pub fn tree(&self) -> Option<&Tree> {

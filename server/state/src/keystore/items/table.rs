@@ -28,6 +28,7 @@ use model::response::PREFETCH_KEYS;
 use model::transaction::Edit;
 use triomphe::Arc;
 
+use super::budget::BYTES_PER_SLOT;
 use super::databases::{DatabaseId, Databases};
 use super::hash::KeyHasher;
 use super::item::Item;
@@ -84,6 +85,7 @@ pub(crate) struct Table {
     scanned: [ShardSet; ALL_DATABASES],
     pub(crate) databases: Databases,
     hasher: KeyHasher,
+    empty: Shard,
 }
 
 impl Table {
@@ -91,7 +93,7 @@ impl Table {
         let shard = Shard::default();
         let group = Group(Arc::new(std::array::from_fn(|_| shard.clone())));
         let (occupied, scanned, databases) = Default::default();
-        Table { groups: vec![group; GROUPS], occupied, scanned, databases, hasher }
+        Table { groups: vec![group; GROUPS], occupied, scanned, databases, hasher, empty: shard }
     }
 
     pub(crate) fn hasher(&self) -> KeyHasher {
@@ -253,6 +255,31 @@ impl Table {
             self.occupied.remove(found);
         }
         Swept { shards, looked, gone }
+    }
+
+    /// Moves a shard and its items into new memory of the size that they need, unless they are shared. Returns
+    /// the work, in items of up to a slot's bytes.
+    pub(crate) fn defragment(&mut self, at: usize) -> usize {
+        let (hasher, group) =
+            (self.hasher, Arc::get_mut(&mut self.groups[at / SHARDS_PER_GROUP].0));
+        let shard = group.map(|shards| &mut shards[at % SHARDS_PER_GROUP]);
+        let Some(shard) = shard.filter(|it| it.0.is_unique()) else { return 0 };
+        let old = std::mem::take(shard.whole(hasher));
+        let (mut table, mut work) = (HashTable::with_capacity(old.len()), 1);
+        let hash = |item: &Item| hasher.hash(item.key());
+        for item in old {
+            let item = item
+                .moved()
+                .inspect(|it| work += 1 + it.bytes().len() / BYTES_PER_SLOT)
+                .unwrap_or(item);
+            table.insert_unique(hash(&item), item, hash);
+        }
+        *shard = if table.is_empty() {
+            self.empty.clone()
+        } else {
+            Shard(Arc::new(Slots { table, older: None }))
+        };
+        work
     }
 
     /// Sets the shards of a group. Each comes with a bit for the id of each database that it has.

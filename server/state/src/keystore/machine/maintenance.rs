@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::Keystore;
 use crate::keystore::dataset::{KeystoreLimits, Reclaimed, Sweeper, Victims};
+use crate::keystore::items::table::SHARDS;
 use crate::keystore::items::{Budget, Share, Work};
 
 impl Keystore {
@@ -140,9 +141,30 @@ impl Keystore {
             && !self.is_half_applied()
         {
             self.data.budget.spend(1);
-            let cost = self.data.sweeper.garbage.free().unwrap_or_else(|| self.data.sweep_shard());
+            let cost = self.data.sweeper.garbage.free().unwrap_or_else(|| self.sweep_and_move());
             self.data.budget.extend(cost.saturating_sub(1));
         }
+    }
+
+    fn sweep_and_move(&mut self) -> usize {
+        /// Moving an item takes about as long as examining this many slots.
+        const SLOTS_PER_MOVE: usize = 2;
+        let (moves, first) = (self.is_defragmenting(), self.data.sweeper.swept);
+        let cost = self.data.sweep_shard();
+        let passed = (first..self.data.sweeper.swept).take_while(|_| moves);
+        cost + SLOTS_PER_MOVE
+            * passed.map(|shard| self.data.keyspace.table.defragment(shard % SHARDS)).sum::<usize>()
+    }
+
+    /// Lets the next round of the sweep move the items into new memory. The allocator fills one page after the
+    /// other, so those that deletes have thinned out become free.
+    pub fn defragment(&mut self) {
+        self.data.sweeper.defragments_until = self.data.sweeper.swept + SHARDS;
+    }
+
+    /// Whether that round has not ended.
+    pub fn is_defragmenting(&self) -> bool {
+        self.data.sweeper.swept < self.data.sweeper.defragments_until
     }
 
     /// Sweeps until the keystore is [settled](Keystore::is_settled). Use it where the time does not
@@ -158,6 +180,7 @@ impl Keystore {
         self.data.sweeper.dead > 0
             || !self.data.sweeper.garbage.is_empty()
             || self.is_sweep_awaited()
+            || self.is_defragmenting()
     }
 
     /// Whether more than memory depends on the sweep: the sums, or a digest.

@@ -376,6 +376,24 @@ fn a_frozen_keystore_stays_while_another_thread_reads_it() {
 }
 
 #[test]
+fn defragmenting_moves_items_but_changes_none() {
+    let mut keystore = Keystore::new(KeystoreLimits::default());
+    (0..500).for_each(|key| _ = set(&mut keystore, format!("{key}").as_bytes(), b"value"));
+    let place = |it: &Keystore| it.data.keyspace.get(0, b"7").unwrap().bytes().as_ptr();
+    let (digest, before, items) =
+        (keystore.digest(), place(&keystore), contents(&keystore.freeze()));
+    for frozen in [Some(keystore.freeze()), None] {
+        keystore.defragment();
+        while keystore.is_to_be_swept() {
+            keystore.sweep(1000);
+        }
+        assert_eq!(place(&keystore) == before, frozen.is_some());
+        assert_eq!(keystore.digest(), digest);
+        assert!(contents(&keystore.freeze()) == items);
+    }
+}
+
+#[test]
 fn append_and_prepend_heed_the_limit_that_came_with_them() {
     let mut keystore =
         Keystore::new(KeystoreLimits { memory_bytes: Some(1), ..KeystoreLimits::default() });

@@ -1,0 +1,55 @@
+//! Decides when the items move closer together. After many deletes, a few items in each page keep the
+//! allocator from giving it back.
+
+use std::time::Duration;
+
+/// Less waste than this, plus half of the items' memory, is not worth a pass.
+const TOLERATED_BYTES: u64 = 32 << 20;
+/// After a pass, the process is measured anew within this time.
+const SETTLES_WITHIN: Duration = Duration::from_secs(8);
+
+/// What the last pass has achieved. Waste that it could not remove is no reason for another.
+#[derive(Default, Debug)]
+pub(super) struct Defragmenter {
+    /// The items' memory when it began.
+    item_bytes: u64,
+    /// The least waste since.
+    waste_bytes: u64,
+    waits_until: Duration,
+}
+
+impl Defragmenter {
+    /// Whether a pass should begin now, if the process has `resident_bytes` for `item_bytes`.
+    pub(super) fn is_due(&mut self, now: Duration, item_bytes: u64, resident_bytes: u64) -> bool {
+        let waste_bytes = resident_bytes.saturating_sub(item_bytes);
+        self.waste_bytes = self.waste_bytes.min(waste_bytes);
+        let has_changed =
+            waste_bytes > self.waste_bytes / 4 * 5 || item_bytes < self.item_bytes / 4 * 3;
+        let is_due = has_changed
+            && now >= self.waits_until
+            && waste_bytes > TOLERATED_BYTES + item_bytes / 2;
+        if is_due {
+            *self = Defragmenter { item_bytes, waste_bytes, waits_until: now + SETTLES_WITHIN };
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pass_follows_deletes_and_is_not_repeated_in_vain() {
+        let mut it = Defragmenter::default();
+        let mut is_due = |second, items: u64, resident: u64| {
+            it.is_due(Duration::from_secs(second), items << 20, resident << 20)
+        };
+        assert!(!is_due(0, 600, 800));
+        assert!(is_due(10, 300, 800));
+        assert!(!is_due(11, 60, 800));
+        assert!(is_due(20, 60, 500));
+        assert!(!is_due(30, 60, 200) && !is_due(900, 60, 210));
+        assert!(is_due(910, 60, 400));
+    }
+}
