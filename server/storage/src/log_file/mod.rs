@@ -6,7 +6,8 @@
 //! **Writing.** One owner writes. [`LogFile::append`] puts a batch into the file with one write.
 //! [`LogFile::sync`] makes everything so far durable with one fdatasync. Group commit is the
 //! owner's task: append all that waits, then sync once. `LogFile` is `Send`, so the owner may call
-//! it inline or on another thread. [`LogReader`]s read from any thread meanwhile.
+//! it inline or on another thread. [`LogReader`]s read from any thread meanwhile. With
+//! [`LogFile::append_overlapping`], several batches may be unsynced, and any of them may be torn.
 //!
 //! **Errors.**
 //!
@@ -186,6 +187,7 @@ mod frame;
 mod high_water;
 mod index;
 mod open;
+mod overlap;
 mod reader;
 mod record;
 mod replay;
@@ -211,6 +213,7 @@ pub use error::{Context, REJOIN};
 pub use excerpt::{read_excerpt, write_excerpt};
 pub use high_water::LogEnd;
 pub use open::{LogOpener, Recovered};
+pub use overlap::PendingSync;
 pub use reader::{LogReader, LogUsage};
 pub use record::{DISMISSED, put_membership, take_membership};
 pub use scan::TornTail;

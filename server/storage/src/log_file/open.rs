@@ -239,6 +239,7 @@ impl LogOpener {
         let spare = SpareMaker::start(yard(&dir, &scan, options, high_water));
         let mut log = LogFile {
             options,
+            segment_bytes,
             log: scan.log,
             file,
             started,

@@ -328,7 +328,7 @@ impl Reading<'_> {
         std::thread::scope(|scope| {
             // The receiver is dropped at the end of this closure. So the thread does not wait
             // forever if processing ends with an error.
-            let (sender, walked) = sync_channel(1);
+            let (sender, walked) = sync_channel(0);
             if wanted.len() <= 1 {
                 drop(sender);
                 return self.play(first, &skipped, &walked);

@@ -37,6 +37,8 @@ enum Task {
         number: u64,
         capacity: usize,
     },
+    /// This is the usual size from now on.
+    Resize(usize),
     /// Remove these segments.
     Free(Vec<(u64, PathBuf)>),
     /// Record in the high-water files how far the stream has come.
@@ -76,6 +78,11 @@ impl SpareMaker {
                         unneeded.append(&mut segments);
                         yard.free_all(&mut unneeded);
                     }
+                    Task::Resize(bytes) => {
+                        yard.usual_bytes = bytes;
+                        // The next start finds those that cannot be removed.
+                        yard.pool.drain(..).for_each(|(path, _)| drop(files::remove_file(&path)));
+                    }
                     Task::Note(now) => {
                         if let Err(error) = yard.high_water.write(now) {
                             // The old position is still true, and the next one will replace it.
@@ -100,6 +107,17 @@ impl SpareMaker {
     pub(super) fn order(&mut self, number: u64, capacity: usize) {
         if self.ready.is_none() && !self.ordered {
             self.ordered = self.send(Task::Make { number, capacity });
+        }
+    }
+
+    /// Changes the usual size. It removes the free segments, and a prepared one that is much larger.
+    pub(super) fn resize(&mut self, bytes: usize) {
+        self.send(Task::Resize(bytes));
+        if self.wait().is_ok_and(|it| it.capacity > 2 * bytes)
+            && let Some(spare) = self.take()
+        {
+            // If it stays, the next one replaces it.
+            let _ = files::remove_file(&spare.path);
         }
     }
 

@@ -33,6 +33,8 @@ const PAGE_BYTES: usize = 4096;
 pub struct LogFile {
     pub(super) dir: PathBuf,
     pub(super) options: LogOptions,
+    /// The size up to which new segments grow.
+    pub(super) segment_bytes: usize,
     /// The id of the log.
     pub(super) log: u128,
     pub(super) active: Segment,
@@ -129,11 +131,7 @@ impl LogFile {
             return Err(LogError::Poisoned);
         }
         if self.durable != self.end {
-            if let Err(source) = self.file.sync_data() {
-                self.poisoned = true;
-                let (what, path) = ("cannot sync", self.active.path.to_path_buf());
-                return Err(LogError::Io { what, path, source });
-            }
+            self.file.sync_data().map_err(|source| self.sync_failed(source))?;
             self.durable = self.end;
         }
         if std::mem::take(&mut self.noteworthy) {
@@ -142,6 +140,33 @@ impl LogFile {
         if !self.freed.is_empty() {
             let freed = self.freed.drain(..);
             self.spare.free(freed.map(|freed| (freed.number, freed.path.to_path_buf())).collect());
+        }
+        Ok(())
+    }
+
+    pub(super) fn sync_failed(&mut self, source: std::io::Error) -> LogError {
+        self.poisoned = true;
+        LogError::Io { what: "cannot sync", path: self.active.path.to_path_buf(), source }
+    }
+
+    /// From now on, segments have at most this size, or that of the options. Much larger ones give their room
+    /// back: free ones at once, and the active one with the next compaction.
+    ///
+    /// # Errors
+    /// As [`LogFile::append`]. The limit holds all the same.
+    pub fn limit_segments(&mut self, bytes: usize) -> Result<(), LogError> {
+        if self.poisoned {
+            return Err(LogError::Poisoned);
+        }
+        self.segment_bytes = bytes.min(self.options.segment_bytes);
+        self.spare.resize(self.segment_bytes);
+        self.order_spare();
+        if self.started && self.active.capacity > 2 * self.segment_bytes {
+            self.roll(0)?;
+            // A compaction keeps the last segment that has its start record.
+            self.begin(0)?;
+            self.write()?;
+            self.sync()?;
         }
         Ok(())
     }
@@ -366,7 +391,7 @@ impl LogFile {
     }
 
     pub(super) fn order_spare(&mut self) {
-        let capacity = (self.active.capacity * 2).min(self.options.segment_bytes);
+        let capacity = (self.active.capacity * 2).min(self.segment_bytes);
         self.spare.order(self.active.number + 1, capacity);
     }
 

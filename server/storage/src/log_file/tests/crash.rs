@@ -179,6 +179,67 @@ fn compaction_and_recycling_survive_a_crash_anywhere() {
     compacted_everywhere(false);
 }
 
+/// A sync makes durable what was written when it began. So here it runs at once, and ends later.
+#[test]
+fn several_torn_batches_are_no_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = LogOptions { segment_bytes: 4096, keep: false };
+    let faults = Faults::watch(dir.path());
+    let (mut log, _) = LogFile::open(dir.path(), options, 0).unwrap();
+    log.append(Some(HardState { term: 5, vote: None }), &[], 0).unwrap();
+    log.sync().unwrap();
+    faults.record();
+    let entry = |index| command(index, 5, &[index as u8; 100]);
+    let mut running = None;
+    for index in 1..=48 {
+        match log.append_overlapping(None, &[entry(index)], index - 1).unwrap() {
+            Some(sync) if index % 6 == 0 => running = Some((sync.run(), sync, index)),
+            Some(_) => {}
+            None => log.sync().unwrap(),
+        }
+        if let Some((result, sync, synced)) = running.take_if(|_| index % 6 == 2) {
+            log.end_sync(&sync, result).unwrap();
+            faults.note(synced);
+        }
+    }
+    drop(log);
+    let mut most_unsynced = 0;
+    crash_everywhere(&faults.journal(), 7, |dir, synced| {
+        let (_, recovered) = LogFile::open(dir.path(), options, 0).unwrap();
+        let last = recovered.entries.len() as u64;
+        assert!(last >= synced, "{synced} synced, {last} found");
+        assert_eq!(recovered.entries, Vec::from_iter((1..=last).map(entry)));
+        most_unsynced = most_unsynced.max(last - synced);
+    });
+    assert!(most_unsynced >= 4);
+}
+
+#[test]
+fn smaller_segments_survive_a_crash_anywhere() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = LogOptions { segment_bytes: 16384, keep: false };
+    let faults = Faults::watch(dir.path());
+    let (mut log, _) = LogFile::open(dir.path(), options, 0).unwrap();
+    let entries = [1, 2].map(|index| command(index, 5, b"value"));
+    log.append(Some(HardState { term: 5, vote: None }), &entries[..1], 1).unwrap();
+    log.sync().unwrap();
+    log.settle();
+    faults.record();
+    log.limit_segments(1024).unwrap();
+    log.append(None, &entries[1..], 1).unwrap();
+    assert_eq!(log.compact(2).unwrap(), 2);
+    log.sync().unwrap();
+    faults.note(1);
+    log.settle();
+    assert!(faults.used() < 4096, "{}", faults.used());
+    drop(log);
+    crash_everywhere(&faults.journal(), 8, |dir, synced| {
+        let (_, recovered) = LogFile::open(dir.path(), options, 1).unwrap();
+        assert_eq!(recovered.hard_state.term, 5);
+        assert!(recovered.entries == entries[1..] || (synced == 0 && recovered.entries.is_empty()));
+    });
+}
+
 #[test]
 fn archiving_survives_a_crash_anywhere() {
     compacted_everywhere(true);
