@@ -3,7 +3,9 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::sync::Arc;
 
+use frontend::Direct;
 use frontend::PortOptions;
 use model::limits::DEFAULT_MAX_VALUE_BYTES;
 use serde::{Deserialize, Serialize};
@@ -76,6 +78,8 @@ pub struct LbConfig {
     pub max_value_bytes: usize,
     /// The options that were given, of those that are settings of the cluster.
     pub options: model::settings::Options,
+    /// Set if it shares its process and its thread with a server.
+    pub direct: Option<Arc<Direct>>,
 }
 
 impl LbConfig {
@@ -92,6 +96,7 @@ impl LbConfig {
             http: HttpAccess { follows_clients: true, ..HttpAccess::default() },
             max_value_bytes: DEFAULT_MAX_VALUE_BYTES,
             options: Default::default(),
+            direct: None,
         }
     }
 }

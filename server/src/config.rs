@@ -8,6 +8,7 @@ use std::time::Duration;
 use base::os::dns::Remote;
 use cluster::control::MemberRecord;
 use cluster::ids::{ClusterId, FolderId, ServerId};
+use frontend::Direct;
 use frontend::PortOptions;
 use model::limits::{DEFAULT_HISTORY_BYTES, DEFAULT_MAX_VALUE_BYTES};
 use model::settings::{EvictionPolicy, Options};
@@ -71,6 +72,8 @@ pub struct ServerConfig {
     /// The program has restarted itself, and goes on with its incarnation. So if an operator has
     /// removed the server meanwhile, it does not come back: nobody has started it since.
     pub goes_on: bool,
+    /// Set if it shares its process and its thread with a load balancer.
+    pub direct: Option<Arc<Direct>>,
 }
 
 /// Backups that the servers write by themselves, one of them at a time.
@@ -121,6 +124,7 @@ impl ServerConfig {
             clients: PortOptions::default(),
             http: HttpAccess::default(),
             goes_on: false,
+            direct: None,
         }
     }
 

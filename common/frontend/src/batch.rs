@@ -495,6 +495,17 @@ impl Batch {
         }
         self.protocol.relay(replies, &mut self.out);
     }
+
+    /// The same for the replies of a node in this process. Large values stay shared.
+    pub fn relay_direct(&mut self, replies: Replies) {
+        if self.rest.is_halved {
+            self.relay(replies.into_text().freeze().into());
+        } else if self.out.is_empty() {
+            self.out = replies;
+        } else {
+            self.out.join(replies);
+        }
+    }
 }
 
 /// What a batch waits for.

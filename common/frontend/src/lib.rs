@@ -66,6 +66,7 @@ mod batch;
 pub mod commands;
 mod config;
 pub mod connection;
+mod direct;
 mod introspection;
 mod isolation;
 mod listener;
@@ -85,6 +86,7 @@ pub use batch::{
     return_channel,
 };
 pub use config::{DRAIN_WITHIN, KEEP_BYTES, MAX_PAUSE, PortConfig, PortOptions};
+pub use direct::{Direct, DirectServer};
 pub use introspection::{Counters, Sender, ShardSource, SlowLog, statistics, stats, usage};
 pub use isolation::{Isolation, Reach};
 pub use listener::{Listener, OVER_LIMIT, WATCHING, serve_sentinel};

@@ -72,7 +72,7 @@ impl Endpoint {
         let socket = Arc::new(Socket::new(socket)?);
         let quinn = quinn::Endpoint::new_with_abstract_socket(
             settings::endpoint(key, address),
-            Some(server),
+            Some(server.clone()),
             socket.clone(),
             Arc::new(quinn::TokioRuntime),
         )?;
@@ -80,9 +80,10 @@ impl Endpoint {
             quinn,
             socket: Arc::downgrade(&socket),
             refusals: LimitedLog::default(),
-            identity: watch::Sender::new(Identity::of(key, client)),
+            identity: watch::Sender::new(Identity::of(key, client, server)),
             hello: Mutex::new(Arc::new(hello)),
             may_greet: tokio::sync::RwLock::default(),
+            quiet_host: Default::default(),
         });
         let (sender, accepted) = mpsc::channel(BACKLOG);
         tokio::spawn(accept_links(shared.clone(), sender));
@@ -112,8 +113,8 @@ impl Endpoint {
     /// after a change, peers notice a restart by its silence.
     pub fn set_key(&self, key: &ClusterKey) {
         let (client, server) = settings::sides(key);
-        self.0.shared.quinn.set_server_config(Some(server));
-        self.0.shared.identity.send_replace(Identity::of(key, client));
+        self.0.shared.quinn.set_server_config(Some(server.clone()));
+        self.0.shared.identity.send_replace(Identity::of(key, client, server));
         *locked(&self.0.key) = key.clone();
     }
 
@@ -121,7 +122,14 @@ impl Endpoint {
     pub(crate) fn tolerate_pauses(&self) {
         let mut client = self.0.shared.identity().client.clone();
         client.transport_config(settings::transport(settings::LONG_SILENCE_LIMIT));
-        self.0.shared.identity.send_replace(Identity::of(&self.key(), client));
+        let server = self.0.shared.identity().server.clone();
+        self.0.shared.identity.send_replace(Identity::of(&self.key(), client, server));
+    }
+
+    /// Later links with `host` send fewer packets while they are idle. It is for nodes that share a process, which
+    /// cannot vanish for each other.
+    pub fn quiet_within(&self, host: IpAddr) {
+        let _ = self.0.shared.quiet_host.set(host);
     }
 
     /// The cluster key for new links.
@@ -130,9 +138,9 @@ impl Endpoint {
     }
 
     /// Sends no hello until `work` is done, so no link opens in either direction. Open ones go on.
-    pub async fn without_new_links(&self, work: impl Future<Output = ()>) {
+    pub async fn without_new_links<T>(&self, work: impl Future<Output = T>) -> T {
         let _held = self.0.shared.may_greet.write().await;
-        work.await;
+        work.await
     }
 
     /// Sets the hello for all later links.
@@ -238,7 +246,7 @@ async fn open_connection(
             _ = starts.tick(), if attempts.len() < MAX_ATTEMPTS => {
                 let connecting = shared
                     .quinn
-                    .connect_with(shared.identity().client.clone(), addr, SERVER_NAME)
+                    .connect_with(shared.for_dialling(addr), addr, SERVER_NAME)
                     .map_err(|error| unusable(addr, &error))?;
                 attempts.spawn(connecting);
             }
@@ -383,7 +391,8 @@ async fn take(
 
 async fn answer(shared: &Shared, incoming: Incoming) -> Option<(Link, Hello)> {
     let remote = incoming.remote_address();
-    let connection = match incoming.await {
+    let accepted = async { incoming.accept_with(shared.for_accepting(remote))?.await };
+    let connection = match accepted.await {
         Ok(connection) => connection,
         Err(error) => {
             refused(shared, remote, &error);

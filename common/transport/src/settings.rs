@@ -28,6 +28,9 @@ pub(crate) const LONG_SILENCE_LIMIT: Duration = Duration::from_secs(10);
 /// The interval of the packets on an idle link.
 pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(150);
 
+/// The same on a [quiet](crate::Endpoint::quiet_within) link. Reports come more often, so it is never idle.
+pub(crate) const QUIET_INTERVAL: Duration = Duration::from_millis(400);
+
 /// The assumed round trip before the first measurement. The first packet of a handshake is repeated
 /// after three of these. With the default of 333 ms, a lost one would cost a second.
 const INITIAL_RTT: Duration = Duration::from_millis(20);
@@ -123,6 +126,10 @@ pub(crate) fn endpoint(key: &ClusterKey, address: SocketAddr) -> EndpointConfig 
 
 /// The settings of each link.
 pub(crate) fn transport(silence_limit: Duration) -> Arc<TransportConfig> {
+    with_keep_alive(silence_limit, KEEP_ALIVE_INTERVAL)
+}
+
+pub(crate) fn with_keep_alive(silence_limit: Duration, interval: Duration) -> Arc<TransportConfig> {
     let mut mtu = MtuDiscoveryConfig::default();
     mtu.upper_bound(MAX_PAYLOAD_BYTES);
     let lanes = Lane::ALL.len() as u32;
@@ -140,7 +147,7 @@ pub(crate) fn transport(silence_limit: Duration) -> Arc<TransportConfig> {
         .initial_rtt(INITIAL_RTT)
         .packet_threshold(LOST_BEHIND_PACKETS)
         .time_threshold(LOST_AFTER_ROUND_TRIPS)
-        .keep_alive_interval(Some(KEEP_ALIVE_INTERVAL))
+        .keep_alive_interval(Some(interval))
         .max_idle_timeout(Some(IdleTimeout::try_from(silence_limit).expect("within QUIC's bounds")))
         .mtu_discovery_config(Some(mtu));
     Arc::new(config)

@@ -1,5 +1,7 @@
 //! The part of an endpoint that dialling and accepting share.
 
+use std::net::{IpAddr, SocketAddr};
+use std::sync::OnceLock;
 use std::sync::{Arc, Mutex, Weak};
 
 use base::auth::cluster_key::{Certificates, ClusterKey};
@@ -10,6 +12,7 @@ use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
 
 use super::link::{CODE_CLOSED, Link};
+use super::settings::{LONG_SILENCE_LIMIT, QUIET_INTERVAL, SILENCE_LIMIT, with_keep_alive};
 use super::socket::Socket;
 
 /// The state that dialling and accepting share.
@@ -21,21 +24,29 @@ pub(crate) struct Shared {
     pub(crate) hello: Mutex<Arc<Hello>>,
     /// Handshakes wait while this is locked for writing.
     pub(crate) may_greet: tokio::sync::RwLock<()>,
+    /// Links with this host are [quiet](crate::Endpoint::quiet_within).
+    pub(crate) quiet_host: OnceLock<IpAddr>,
 }
 
 /// What this side shows of the cluster key.
 pub(crate) struct Identity {
     /// The settings for dialling.
     pub(crate) client: quinn::ClientConfig,
+    /// Those for accepting.
+    pub(crate) server: quinn::ServerConfig,
     /// The fingerprint of the key.
     pub(crate) fingerprint: String,
     certificates: Option<Arc<Certificates>>,
 }
 
 impl Identity {
-    pub(crate) fn of(key: &ClusterKey, client: quinn::ClientConfig) -> Arc<Self> {
+    pub(crate) fn of(
+        key: &ClusterKey,
+        client: quinn::ClientConfig,
+        server: quinn::ServerConfig,
+    ) -> Arc<Self> {
         let certificates = key.certificates.clone();
-        Arc::new(Identity { client, fingerprint: key.fingerprint(), certificates })
+        Arc::new(Identity { client, server, fingerprint: key.fingerprint(), certificates })
     }
 }
 
@@ -47,6 +58,28 @@ impl Shared {
 
     pub(crate) fn identity(&self) -> Arc<Identity> {
         self.identity.borrow().clone()
+    }
+
+    /// The settings for a link that this side dials.
+    pub(crate) fn for_dialling(&self, peer: SocketAddr) -> quinn::ClientConfig {
+        let mut config = self.identity().client.clone();
+        if self.is_quiet(peer) {
+            config.transport_config(with_keep_alive(SILENCE_LIMIT, QUIET_INTERVAL));
+        }
+        config
+    }
+
+    /// The settings for a link that it accepts.
+    pub(crate) fn for_accepting(&self, peer: SocketAddr) -> Arc<quinn::ServerConfig> {
+        let mut config = self.identity().server.clone();
+        if self.is_quiet(peer) {
+            config.transport_config(with_keep_alive(LONG_SILENCE_LIMIT, QUIET_INTERVAL));
+        }
+        Arc::new(config)
+    }
+
+    fn is_quiet(&self, peer: SocketAddr) -> bool {
+        self.quiet_host.get() == Some(&peer.ip().to_canonical())
     }
 
     /// Closes a new link whenever its peer's certificate is revoked.

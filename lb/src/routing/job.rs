@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cluster::forward::BatchAnswer;
 use cluster::forward::{Attempt, Failure, Pending, WriteIds};
 use frontend::{Batch, Responder, Waits};
 use model::limits::LONGEST_FAILOVER;
@@ -238,6 +239,17 @@ impl Job {
     /// batch, with everything behind them.
     pub(super) fn done(&mut self, replies: Relayed, left: Left) {
         self.batch.relay(replies);
+        self.end_slice(left);
+    }
+
+    /// The same with the answer of a server in this process.
+    pub(super) fn done_directly(&mut self, answer: BatchAnswer) {
+        self.batch.relay_direct(answer.replies);
+        self.end_slice(answer.left);
+    }
+
+    #[inline]
+    fn end_slice(&mut self, left: Left) {
         if left.requests > 0 {
             let behind = self.batch.requests.len() - self.end;
             self.batch.leave(Left { requests: left.requests + behind, ..left });

@@ -37,6 +37,7 @@ mod wire;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cluster::forward::BatchAnswer;
 use cluster::forward::{
     self, Attempt, Ended, Failure, ForwardReply, InFlight, Next, ParkingLot, Pending, Session,
     Unnamed,
@@ -222,6 +223,14 @@ impl<W: Wire> Router<W> {
         }
     }
 
+    /// Handles the answer to a sending that went [directly](Wire::send_directly).
+    pub fn handle_direct_reply(&mut self, over: LinkId, number: u64, answer: BatchAnswer) {
+        let Some(mut job) = self.sent.take(over, number) else { return };
+        self.count_back(over, &job);
+        job.done_directly(answer);
+        self.conclude(job);
+    }
+
     #[inline(always)]
     fn take_reply(
         &mut self,
@@ -355,7 +364,10 @@ impl<W: Wire> Router<W> {
         let Some(link) = self.links.get(&over) else { return self.park(now, job) };
         let number = self.sent.number();
         let is_alone = self.sent.len() == self.sent_polls;
-        let sent = if self.routes.has_quorum_of(over) && job.is_plain_read() {
+        let sent = if link.send_directly(number, ids, job.slice(), job.bytes()) {
+            job.way = Way::Usual;
+            Ok(())
+        } else if self.routes.has_quorum_of(over) && job.is_plain_read() {
             self.reads.send(now, (over, link), number, &mut job, is_alone, version)
         } else {
             job.way = Way::Usual;

@@ -3,8 +3,9 @@
 use bytes::{BufMut, BytesMut};
 use cluster::forward::{Pending, encode_requests, share_requests};
 use model::limits::{MAX_LARGE_BYTES, SHARED_FROM_BYTES};
+use model::request::{Request, WriteIds};
 use protocol::Replies;
-use transport::{Lane, Link, SendError};
+use transport::SendError;
 
 use super::Job;
 
@@ -35,24 +36,11 @@ pub trait Wire {
     /// Repeats a read that was sent in that way, unless this link loses nothing. The server executes
     /// only one of the two.
     fn repeat(&self, _frame: &[u8]) {}
-}
 
-impl Wire for Link {
-    fn send(&self, encode: impl FnOnce(&mut BytesMut)) -> Result<(), SendError> {
-        self.send_with(Lane::Request, encode)
-    }
-
-    fn send_long(&self, frame: Replies) -> Result<(), SendError> {
-        Link::send_long(self, Lane::Request, frame)
-    }
-
-    fn send_unreliably(&self, encode: impl Fn(&mut BytesMut)) -> Result<(), SendError> {
-        Link::send_unreliably(self, Lane::Urgent, encode)
-    }
-
-    fn repeat(&self, frame: &[u8]) {
-        // Nothing else uses this lane towards a server, so it fails only with the link.
-        let _ = Link::send(self, Lane::Large, frame);
+    /// Hands these requests of so many bytes to the server, if that is in this process. Returns whether it
+    /// is. [`Router::handle_direct_reply`](super::Router::handle_direct_reply) takes the answer.
+    fn send_directly(&self, _number: u64, _: WriteIds, _: &[Request], _bytes: usize) -> bool {
+        false
     }
 }
 

@@ -8,21 +8,25 @@ use std::time::Duration;
 
 use base::os::sync::locked;
 use base::os::time::unix_ms;
+use cluster::status::Routing;
 use cluster::status::{Status, json_statistics};
+use frontend::Direct;
 use frontend::stats::{Stats, resets};
 use frontend::{
     Batch, Counters, Isolation, MAX_PAUSE, PortConfig, RdbSource, Reach, Responder, Service,
     ShardSource,
 };
+use model::request::Kind;
 use model::request::Request;
 use model::response::{Response, Statistics};
 use protocol::resp::Shard;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
+use transport::Endpoint;
 use transport::backups::{RdbRelay, choose};
-use transport::{Endpoint, Link};
 
 use super::sentinel::Sentinel;
+use super::server_link::ServerLink;
 use crate::balancer::Balancer;
 use crate::config::Policy;
 use crate::routing::{Job, Router, Routes, proceed};
@@ -31,7 +35,10 @@ use crate::stats;
 /// Serves the clients of a load balancer.
 pub(crate) struct ClientPort {
     pub(crate) balancer: Arc<Mutex<Balancer>>,
-    router: Mutex<Router<Link>>,
+    router: Mutex<Router<ServerLink>>,
+    pub(super) direct: Option<Arc<Direct>>,
+    /// The reads and the writes that have gone to a lone server in this process, without the router.
+    unrouted: [AtomicU64; 2],
     /// When the router's timer rings, in microseconds. It changes only while the router is locked.
     rings_at_us: AtomicU64,
     /// Makes it ring at the end of this turn of the runtime.
@@ -46,6 +53,16 @@ pub(crate) struct ClientPort {
 
 impl Service for ClientPort {
     fn call(&self, batch: Batch) {
+        // The router keeps polls, as they outlast a restart of the server.
+        let needs_router = |it: &Request| it.kind() == Kind::Cluster || it.poll().is_some();
+        if let Some(server) = self.direct.as_deref().and_then(Direct::lone_server)
+            && !batch.requests.iter().any(needs_router)
+            && batch.requests.iter().any(|it| it.kind() != Kind::Local)
+        {
+            let count = &self.unrouted[usize::from(batch.requests.iter().any(Request::is_write))];
+            count.fetch_add(batch.requests.len() as u64, Ordering::Relaxed);
+            return server.call(batch);
+        }
         let now = self.now();
         let deadline = now + batch.time_left();
         self.proceed(now, Some(Job::new(batch, deadline)));
@@ -77,6 +94,8 @@ impl ClientPort {
         ClientPort {
             balancer,
             router,
+            direct: None,
+            unrouted: Default::default(),
             rings_at_us,
             bell: Notify::new(),
             policy,
@@ -84,6 +103,25 @@ impl ClientPort {
             counters,
             port,
         }
+    }
+
+    /// The same port in a process that may have a server, too.
+    pub(crate) fn with_direct(self, direct: Option<Arc<Direct>>) -> Self {
+        ClientPort { direct, ..self }
+    }
+
+    /// Whether nothing waits for a tick: the only server is in this process, and no request is parked.
+    pub(crate) fn may_rest(&self) -> bool {
+        self.direct.as_deref().and_then(Direct::lone_server).is_some()
+            && self.routing().waiting_parked == 0
+    }
+
+    fn routing(&self) -> Routing {
+        let mut routing = locked(&self.router).routing();
+        let [reads, writes] = self.unrouted.each_ref().map(|it| it.load(Ordering::Relaxed));
+        routing.routed_reads += reads;
+        routing.routed_writes += writes;
+        routing
     }
 
     /// Whether it can honour the cluster's settings, and so serves clients.
@@ -99,7 +137,7 @@ impl ClientPort {
     }
 
     fn status(&self) -> Status {
-        let routing = locked(&self.router).routing();
+        let routing = self.routing();
         stats::status(&self.balancer(), &self.counters, routing, self.now())
     }
 
@@ -108,7 +146,7 @@ impl ClientPort {
     }
 
     /// Changes the router by `act`, then sends the answers that have become ready.
-    pub(crate) fn with_router(&self, act: impl FnOnce(Duration, &mut Router<Link>)) {
+    pub(crate) fn with_router(&self, act: impl FnOnce(Duration, &mut Router<ServerLink>)) {
         let now = self.now();
         let mut router = locked(&self.router);
         act(now, &mut router);
@@ -120,7 +158,7 @@ impl ClientPort {
 
     /// Wakes the timer if it would ring too late for the router.
     #[inline]
-    fn mind_timer(&self, router: &Router<Link>) {
+    fn mind_timer(&self, router: &Router<ServerLink>) {
         if let Some(due) = router.poll_timeout()
             && micros(due) < self.rings_at_us.load(Ordering::Relaxed)
         {
@@ -196,7 +234,7 @@ impl ClientPort {
         let status = || self.status();
         let values = match what {
             b"cluster" => stats::stats(&status()),
-            b"connections" => stats::connections(&self.counters, locked(&self.router).routing()),
+            b"connections" => stats::connections(&self.counters, self.routing()),
             b"events" => stats::events(&self.balancer(), now),
             b"json" => json_statistics("status", &status()),
             b"json events" => json_statistics("events", &stats::event_list(&self.balancer(), now)),

@@ -5,6 +5,7 @@
 
 mod client_port;
 mod sentinel;
+mod server_link;
 
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
@@ -27,6 +28,7 @@ use cluster::ids::{ClusterId, FolderId};
 use cluster::status::NodeKind;
 use frontend::{Access, DRAIN_WITHIN, Listener, PortConfig, usage};
 use model::limits::PROBE_TIMEOUT;
+use model::limits::REPORT_INTERVAL;
 use model::settings::Options;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -37,6 +39,7 @@ use tokio_util::task::AbortOnDropHandle;
 use transport::{ClusterKey, Endpoint, Lane, Link, Receive, key_rotation};
 use web::{Administrator, HttpPort, Node};
 
+use self::server_link::ServerLink;
 use crate::balancer::{Balancer, Input, Output, Settings};
 use crate::cluster::events::{Event, Severity};
 use crate::cluster::registry::LinkId;
@@ -48,6 +51,10 @@ use sentinel::Sentinel;
 /// The interval of the balancer's ticks. It is a small part of the second after which a server is
 /// silent.
 const TICK: Duration = Duration::from_millis(50);
+
+/// While its port [may rest](ClientPort::may_rest), it ticks with each report of the server, and after this
+/// time without one. So both nodes wake their process at the same moments.
+const RESTING_TICK: Duration = REPORT_INTERVAL.saturating_add(TICK);
 
 /// Most messages that wait for the balancer. Further ones are dropped, because their senders repeat
 /// them.
@@ -97,14 +104,19 @@ async fn serve(
     access.set_settings(&Arc::default(), false);
     let sentinel = sockets.sentinel.map(|socket| Sentinel::start(socket, client, &port_config));
     let sentinel = sentinel.transpose().context("cannot serve Sentinel's protocol")?;
+    let process = rand::random();
+    config.direct.iter().for_each(|direct| direct.set_load_balancer(process));
     let from = Party::LoadBalancer {
         name: config.name.clone(),
         client,
-        process: rand::random(),
+        process,
         sentinel: sentinel.as_ref().map(Sentinel::address),
     };
     let endpoint = Endpoint::reached_at(peer, sockets.peer, &key, Hello::new(from))
         .context("cannot use the UDP socket for servers")?;
+    if config.direct.is_some() {
+        endpoint.quiet_within(peer.ip());
+    }
 
     let settings = Settings {
         name: config.name,
@@ -124,7 +136,7 @@ async fn serve(
 
     let counters = port_config.counters.clone();
     let port = ClientPort::new(balancer.clone(), config.policy, started, counters, client.port());
-    let port = Arc::new(port);
+    let port = Arc::new(port.with_direct(config.direct));
     let _timer = AbortOnDropHandle::new(tokio::spawn(port.clone().run_timer()));
     port_config.rdb_source = Some(port.clone().rdb_source(endpoint.clone()));
     port_config.shard_source = Some(port.clone());
@@ -134,7 +146,9 @@ async fn serve(
     let open = || node().open_to(config.http, Some(orders));
     let http = sockets.http.map(|socket| HttpPort::start(socket, open()));
     let _http = http.transpose().context("cannot serve HTTP")?;
-    let _reporting = AbortOnDropHandle::new(tokio::spawn(web::report_start(node())));
+    // A process with two nodes reports for itself.
+    let reporting = port.direct.is_none().then(|| tokio::spawn(web::report_start(node())));
+    let _reporting = reporting.map(AbortOnDropHandle::new);
     let logins = access.clone();
     let rotating = key_rotation::follow(config.key_file, key, endpoint.clone(), move |key| {
         logins.set_key(key);
@@ -216,7 +230,13 @@ impl EventLoop {
                     self.sentinel.iter_mut().for_each(Sentinel::handle_drain);
                     self.announce_end(LbState::Draining);
                 }
-                Some(input) = inputs.recv() => self.handle(input),
+                Some(input) = inputs.recv() => {
+                    self.handle(input);
+                    if !stopping && self.port.may_rest() {
+                        self.tick();
+                        ticks.reset_after(RESTING_TICK);
+                    }
+                }
                 Some(administrator) = administrators.recv() => self.administer(administrator),
                 accepted = endpoint.accept() => match accepted {
                     Some((link, hello)) => self.open(&link, hello),
@@ -230,11 +250,15 @@ impl EventLoop {
                     if drained_at.take_if(|at| Instant::now() >= *at).is_some() {
                         self.port.with_router(|now, router| router.handle_stop(now));
                     }
-                    self.handle(Input::Tick);
-                    self.port.with_router(|now, router| router.handle_tick(now));
+                    self.tick();
                 }
             }
         }
+    }
+
+    fn tick(&mut self) {
+        self.handle(Input::Tick);
+        self.port.with_router(|now, router| router.handle_tick(now));
     }
 
     /// Tells the servers how far the end has come, or that another process will follow.
@@ -267,10 +291,11 @@ impl EventLoop {
         let remote = link.remote();
         tracing::debug!(%remote, link = id.0, "a link is open");
         self.links.insert(id, link.clone());
+        let to_server = ServerLink::new(id, link, &hello.from, &self.port);
         self.handle(Input::Opened { link: id, remote, hello });
         // The balancer may have closed the link already.
         if self.links.contains_key(&id) {
-            self.port.with_router(|_, router| router.handle_link_opened(id, link.clone()));
+            self.port.with_router(|_, router| router.handle_link_opened(id, to_server));
             let (port, inputs) = (self.port.clone(), self.inputs.clone());
             link.start(Arc::new(Receiver { id, link: link.clone(), inputs, port }));
         }

@@ -30,7 +30,7 @@ pub(super) async fn wait_for_adoption(
         for event in events.drain(..) {
             match event {
                 Arrival::Replica(Input::Client(batch)) => pending.answer(batch),
-                Arrival::Routed { link, frame } => reply_path::refuse(&link, &frame),
+                Arrival::Routed { .. } | Arrival::Direct { .. } => reply_path::refuse(&event),
                 Arrival::Link { link, .. } => {
                     link.close("this server is no member of a cluster yet");
                 }

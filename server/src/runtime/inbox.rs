@@ -11,6 +11,7 @@ use bytes::Bytes;
 use cluster::control::{Hello, Order};
 use cluster::forward;
 use frontend::{Batch, Service};
+use model::request::WriteIds;
 use raft::NodeId;
 use replica::control::Input;
 use tools::backup::serve::BackupRequest;
@@ -48,6 +49,8 @@ pub(crate) enum Arrival {
     LinkClosed { from: NodeId, link: u64, reason: String },
     /// A load balancer forwards requests of its clients.
     Routed { link: Arc<LbLink>, frame: Bytes },
+    /// The one in this process does so without a frame.
+    Direct { link: Arc<LbLink>, number: u64, ids: WriteIds, batch: Box<Batch> },
     /// A link to a load balancer is gone.
     LbLost(u64),
     /// There is another load balancer, at this address for servers.
@@ -117,6 +120,7 @@ impl Arrival {
     fn client_work(&self) -> Option<usize> {
         match self {
             Arrival::Replica(Input::Client(batch)) => Some(batch.requests.len() + batch.bytes / 64),
+            Arrival::Direct { batch, .. } => Some(batch.requests.len() + batch.bytes / 64),
             Arrival::Routed { frame, .. } if forward::is_question(frame) => None,
             Arrival::Routed { frame, .. } => Some(1 + frame.len() / 32),
             Arrival::Frame { lane: Lane::Request, frame, .. } if forward::is_requests(frame) => {
@@ -176,15 +180,12 @@ impl Inbox {
     }
 
     /// Takes out the requests from load balancers.
-    pub(crate) fn take_routed(&self) -> Vec<(Arc<LbLink>, Bytes)> {
-        let mut routed = Vec::new();
-        locked(&self.queues).clients.retain_mut(|event| match event {
-            Arrival::Routed { link, frame } => {
-                routed.push((link.clone(), std::mem::take(frame)));
-                false
-            }
-            _ => true,
-        });
+    pub(crate) fn take_routed(&self) -> VecDeque<Arrival> {
+        let is_routed =
+            |it: &Arrival| matches!(it, Arrival::Routed { .. } | Arrival::Direct { .. });
+        let clients = &mut locked(&self.queues).clients;
+        let (routed, others) = clients.drain(..).partition(is_routed);
+        *clients = others;
         routed
     }
 

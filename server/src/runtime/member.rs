@@ -10,6 +10,7 @@ use frontend::Access;
 use model::settings::{BACKUP_EVERY, BACKUP_TO, ClusterSettings, KEEP, KEEP_LOG, Options};
 use model::version::Versions;
 use raft::NodeId;
+use replica::control::Wrote;
 use replica::control::membership::{reached, stale_here};
 use replica::control::{Ending, Input, LoadBalancers as _, Peers as _, Replica, Settings, Turn};
 use replica::requests::{Driver, Now, ProcessInfo};
@@ -108,7 +109,11 @@ impl Member {
             for event in events.drain(..) {
                 self.event(now, event);
             }
-            let on_disk = match self.turn(now).await {
+            let turn = self.turn(now).await;
+            if let Some(direct) = &self.devices.resources.config.direct {
+                direct.set_alone(turn.is_continue() && self.replica.is_alone());
+            }
+            let on_disk = match turn {
                 ControlFlow::Continue(on_disk) => on_disk,
                 ControlFlow::Break(ending) => return ending,
             };
@@ -141,6 +146,12 @@ impl Member {
                     tokio::task::yield_now().await;
                     replica.poll_turn(devices.resources.clock.now(), devices)
                 }
+                // The clients of a load balancer on this thread must not wait for a follower's disk.
+                Turn::Sync(persist, commit) if devices.resources.config.direct.is_some() => {
+                    devices.log.write_in_thread(persist, commit);
+                    replica.handle_wrote(now, Wrote::Waits, devices);
+                    replica.poll_turn(now, devices)
+                }
                 Turn::Sync(persist, commit) => {
                     let before = Instant::now();
                     let wrote = devices.log.write_here(persist, commit);
@@ -166,6 +177,11 @@ impl Member {
             }
             Arrival::Routed { link, frame } => {
                 let input = Input::Routed { link: link.number, newest: link.newest, frame };
+                devices.lbs.note(link);
+                input
+            }
+            Arrival::Direct { link, number, ids, batch } => {
+                let input = Input::Direct { link: link.number, number, ids, batch };
                 devices.lbs.note(link);
                 input
             }
@@ -259,6 +275,10 @@ impl Member {
             tracing::warn!(%error, "no checkpoint at the end; the next start replays the log");
         }
         tracing::info!(applied = replica.driver().keystore().applied(), "stopped");
+        if resources.config.direct.is_some() {
+            // Freeing millions of items would hold up the load balancer on this thread.
+            tokio::task::spawn_blocking(move || drop(replica));
+        }
         resources
     }
 }

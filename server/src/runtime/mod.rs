@@ -40,6 +40,7 @@ use base::os::time::unix_ms;
 use cluster::control::{MemberInfo, Party, Report, ToLb};
 use cluster::ids::{ClusterId, ServerId};
 use cluster::status::NodeKind;
+use frontend::Direct;
 use frontend::{Access, Counters, Listener, PortConfig, RdbSource, Service, usage};
 use model::limits::PROBE_TIMEOUT;
 use replica::control::{Ending, Input, NeedsRestart};
@@ -77,6 +78,7 @@ struct Resources {
     backups: Option<BackupPlan>,
     reports: tokio::sync::watch::Sender<Report>,
     to_lbs: Vec<(SocketAddr, mpsc::UnboundedSender<ToLb>)>,
+    is_registering: bool,
     linked: Linked,
     progress: ProgressFn,
     clock: Clock,
@@ -116,27 +118,41 @@ async fn serve(
     let addresses = Addresses { client: client_address, peer: peer_address };
     let mut resources = Resources::start(config, &key, peer, addresses, progress)?;
     resources.serve_clients(client, http, key)?;
-    resources.tasks.push(spawn(stop_on(shutdown, Arc::clone(&resources.inbox))));
-    // Before it dials: the time for that would count against the load balancers' answers.
-    if let Some((cluster, _)) = resources.membership()? {
-        resources.hash_passwords(cluster).await;
+    let (endpoint, direct) = (resources.endpoint.clone(), resources.config.direct.clone());
+    resources.tasks.push(spawn(stop_on(shutdown, Arc::clone(&resources.inbox), direct.clone())));
+    let ended = take_part(resources).await;
+    if let Some(direct) = direct {
+        // The runtime goes on, so links would outlive a start that has failed.
+        direct.set_server(None);
+        endpoint.close().await;
     }
-    resources.register();
+    ended
+}
+
+/// Joins a cluster, and serves in it under one id after the other.
+async fn take_part(mut resources: Resources) -> anyhow::Result<()> {
     loop {
         let (cluster, id, disk) = loop {
             let (cluster, id) = match resources.membership()? {
                 Some(member) => member,
-                None => match adoption::wait_for_adoption(&mut resources).await? {
-                    Some(member) => member,
-                    None => return resources.end().await,
-                },
+                None => {
+                    resources.register();
+                    match adoption::wait_for_adoption(&mut resources).await? {
+                        Some(member) => member,
+                        None => return resources.end().await,
+                    }
+                }
             };
             resources.hash_passwords(cluster).await;
-            match startup::open(&resources, id, storage::replay::NEWEST_BYTES)? {
+            let opened;
+            (resources, opened) = resources.read_disk(id).await?;
+            match opened {
                 Opened::Disk(disk) => break (cluster, id, *disk),
                 Opened::Amnesia(why) => resources.forget_itself(&why)?,
             }
         };
+        // Only now: the time for the disk would count against the load balancers' answers.
+        resources.register();
         let mut member = member::Member::start(resources, cluster, id, disk)?;
         resources = match member.serve().await {
             Ending::Rejoins(id) => member.rejoin(id)?,
@@ -166,6 +182,9 @@ impl Resources {
         let info = identify(&mut folder, &config, peer, client)?;
         let endpoint = Endpoint::reached_at(peer, socket, key, hello_of(&folder, &info))
             .with_context(|| format!("cannot serve UDP on {peer}"))?;
+        if config.direct.is_some() {
+            endpoint.quiet_within(peer.ip());
+        }
         let inbox = Arc::new(Inbox::default());
         let accepting = accept(endpoint.clone(), Arc::clone(&inbox));
         let report = fresh_report(&config, &folder, &info);
@@ -180,6 +199,7 @@ impl Resources {
             backups: None,
             reports: tokio::sync::watch::channel(report).0,
             to_lbs: Vec::new(),
+            is_registering: false,
             linked: Linked::default(),
             progress,
             clock: Clock::start(),
@@ -213,7 +233,8 @@ impl Resources {
         let node = || Node::new(NodeKind::Server, service.clone(), Arc::clone(&counters));
         let open = || node().open_to(self.config.http.clone(), None);
         let http = http.map(|socket| HttpPort::start(socket, open()));
-        let reporting = web::report_start(node());
+        // A process with two nodes reports for itself.
+        let reporting = self.config.direct.is_none().then(|| web::report_start(node()));
         self._http = http.transpose().context("cannot serve HTTP")?;
         usage::watch(files_of(&self.config), &counters);
         let rotating =
@@ -222,7 +243,8 @@ impl Resources {
             });
         let serving = Listener::serve(listener, port_config, service, self.close_port.clone());
         self.port = Some(spawn(serving));
-        self.tasks.extend([spawn(reporting), spawn(rotating)]);
+        self.tasks.extend(reporting.map(spawn));
+        self.tasks.push(spawn(rotating));
         Ok(())
     }
 
@@ -232,8 +254,23 @@ impl Resources {
         self.endpoint.without_new_links(self.access.prepare_options(cluster)).await;
     }
 
-    /// Starts one task for each load balancer, or one that looks the other servers up.
+    /// Reads the files of a member. That stops all else on this thread, unless a load balancer shares it.
+    async fn read_disk(self, id: ServerId) -> anyhow::Result<(Self, Opened)> {
+        let (endpoint, is_shared) = (self.endpoint.clone(), self.config.direct.is_some());
+        let read = move || {
+            startup::open(&self, id, storage::replay::NEWEST_BYTES).map(|opened| (self, opened))
+        };
+        match is_shared {
+            true => endpoint.without_new_links(tokio::task::spawn_blocking(read)).await?,
+            false => read(),
+        }
+    }
+
+    /// Starts one task for each load balancer, or one that looks the other servers up, unless they run.
     fn register(&mut self) {
+        if std::mem::replace(&mut self.is_registering, true) {
+            return;
+        }
         if let Some(cluster) = self.config.fixed.clone().filter(|fixed| !fixed.named.is_empty()) {
             self.tasks.push(spawn(network::dns::follow(cluster, Arc::clone(&self.inbox))));
         }
@@ -272,6 +309,7 @@ impl Resources {
                 key_file: self.config.key_file.clone(),
                 linked: self.linked.clone(),
                 yields,
+                direct: self.config.direct.clone(),
             },
             self.endpoint.clone(),
             Arc::clone(&self.inbox),
@@ -366,8 +404,10 @@ async fn answer_probe(link: Link) {
     link.close("servers dial load balancers, not the reverse");
 }
 
-async fn stop_on(shutdown: CancellationToken, inbox: Arc<Inbox>) {
+async fn stop_on(shutdown: CancellationToken, inbox: Arc<Inbox>, direct: Option<Arc<Direct>>) {
     shutdown.cancelled().await;
+    // From now on, the router keeps all batches, and can send them elsewhere.
+    direct.inspect(|it| it.set_server(None));
     inbox.push(Input::Stop);
 }
 

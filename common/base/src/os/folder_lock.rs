@@ -2,6 +2,7 @@
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read};
+use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
@@ -69,6 +70,29 @@ pub fn lock_for_life(dir: &Path) -> Result<(), FolderLockError> {
     }
     for_life().push(file);
     Ok(())
+}
+
+/// Like [`lock_for_life`], for a node that may end before its process: until this is dropped.
+#[derive(Debug)]
+pub struct NodeLock(RawFd);
+
+impl NodeLock {
+    /// Locks the folder `dir`, which must exist.
+    ///
+    /// # Errors
+    /// [`FolderLockError::Held`] if another process uses the folder.
+    pub fn acquire(dir: &Path) -> Result<NodeLock, FolderLockError> {
+        let file = lock(dir, false)?;
+        let held = NodeLock(file.as_raw_fd());
+        for_life().push(file);
+        Ok(held)
+    }
+}
+
+impl Drop for NodeLock {
+    fn drop(&mut self) {
+        for_life().retain(|file| file.as_raw_fd() != self.0);
+    }
 }
 
 /// Whether this process has locked the folder of this lock file until it ends.

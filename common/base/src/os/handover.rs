@@ -95,11 +95,17 @@ pub fn close_unused() {
                 address = at.as_socket().map(|at| at.to_string()).or_else(path),
                 "nobody serves this socket of systemd: give the socket unit the node's addresses"
             );
-        } else if let Some(path) = at.as_pathname() {
+        } else if let Some(path) = at.as_pathname().filter(|_| !is_listening_at(&at)) {
             // If it stays, the next start with that path replaces it.
             let _ = std::fs::remove_file(path);
         }
     }
+}
+
+fn is_listening_at(address: &SockAddr) -> bool {
+    let is_there =
+        |it: Arc<OwnedFd>| SockRef::from(&it).local_addr().is_ok_and(|at| at == *address);
+    table().listening.iter().filter_map(Weak::upgrade).any(is_there)
 }
 
 /// Whether clients may have been waiting since before this process began.
@@ -148,7 +154,9 @@ pub fn leave(connection: Passed) {
     table().leaving.push(connection);
 }
 
-/// Takes the connections for the successor.
+/// Takes the connections for the successor. Another node of this process has none.
 pub fn take_leaving() -> Vec<Passed> {
-    std::mem::take(&mut table().leaving)
+    let mut table = table();
+    table.has_successor = false;
+    std::mem::take(&mut table.leaving)
 }

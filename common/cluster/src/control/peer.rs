@@ -47,6 +47,9 @@ pub enum ToPeer {
     LogTrouble {
         /// Why it cannot. `None` once it can again.
         trouble: Option<Trouble>,
+        /// Since version 6: it still has room for deletes.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        takes_deletes: bool,
     },
     /// For the leader, since version 5: the report of a load balancer that cannot reach it.
     LbReport {

@@ -294,6 +294,11 @@ impl Counters {
         self.open_to_all.get() != 0
     }
 
+    /// The free room on the disk of the node's files, once that is measured.
+    pub fn disk_free_bytes(&self) -> Option<u64> {
+        *locked(&self.disk_free_bytes)
+    }
+
     /// Why the port serves no clients, if its node cannot honour the cluster's settings.
     pub fn closed_because(&self) -> Option<String> {
         locked(&self.closed_because).clone()

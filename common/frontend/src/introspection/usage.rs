@@ -24,8 +24,9 @@ pub fn watch(paths: Vec<PathBuf>, counters: &Arc<Counters>) {
         let mut requests = 0;
         while let Some(counters) = counters.upgrade() {
             counters.usable_bytes.set(usable_bytes().unwrap_or(0));
-            *locked(&counters.disk_free_bytes) = paths.iter().filter_map(|it| free_bytes(it)).min();
+            // In this order: once the free room is known, their sum counts.
             counters.disk_bytes.set(paths.iter().map(|path| disk_bytes(path)).sum());
+            *locked(&counters.disk_free_bytes) = paths.iter().filter_map(|it| free_bytes(it)).min();
             counters.resident_bytes.set(resident_bytes());
             *locked(&counters.cgroup) =
                 usage::cgroup_memory().map(|it| (it.used_bytes, it.limit_bytes));

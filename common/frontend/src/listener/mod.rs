@@ -85,7 +85,9 @@ impl Listener {
         let unix = config.unix_socket.take();
         let large = Arc::new(LargeRequests::new(config.max_buffer_bytes));
         let closed = CancellationToken::new();
-        let mut inherited = Arrival::inherited(&config.channels);
+        // Only a port that drains leaves connections behind. This process may have another port, too.
+        let mut inherited =
+            if config.drains { Arrival::inherited(&config.channels) } else { Vec::new() };
         let own_requests = spawn_own_requests(&config, &service, &closed);
         let workers = Workers::start(config.threads);
         let (mut connections, mut over_limit) = (JoinSet::new(), OverLimit::default());

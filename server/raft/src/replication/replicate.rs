@@ -84,7 +84,8 @@ impl<P: Payload> Node<P> {
         let next_round = leader.reads.overlaps_at(&self.config);
         let others = [leader.reads.ask_others_at, next_round, leader.commits_from, peers];
         let others = others.into_iter().flatten().min().unwrap_or(Time::MAX);
-        leader.next_heartbeat.min(transfer).min(others)
+        let heartbeat = if leader.peers.is_empty() { Time::MAX } else { leader.next_heartbeat };
+        heartbeat.min(transfer).min(others)
     }
 
     /// The answer to a [`Fetch`]: entries from `Fetch::from` on, or none if they are no longer on

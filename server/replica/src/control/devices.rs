@@ -127,7 +127,8 @@ pub trait Monitor {
 /// The log-file.
 pub trait LogStore {
     /// Writes and syncs a batch beside the loop; [`Input::Synced`] follows. Also notes in the log
-    /// that it is committed up to `commit`. Never called while another batch is being written.
+    /// that it is committed up to `commit`. The next call comes after that, or after
+    /// [`Input::Syncing`]. Batches become durable in their order.
     fn write(&mut self, persist: Persist<Payload>, commit: Index);
 
     /// Notes the commit index in the log, for readers of the files. Returns false if there is no
@@ -139,6 +140,15 @@ pub trait LogStore {
 
     /// Removes the log before the entry `first`.
     fn compact(&mut self, first: Index);
+
+    /// From now on, segments have at most this size. Much larger ones give their room back.
+    fn limit_segments(&mut self, _bytes: u64) {}
+
+    /// Keeps some room in reserve, and gives it to the log once it `is_needed`. Returns whether the log lives on
+    /// that. Called several times a second while the disk has little room.
+    fn tend_reserve(&mut self, _is_needed: bool) -> bool {
+        false
+    }
 }
 
 /// The writer of the keystore-file.

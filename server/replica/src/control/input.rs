@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster::control::{Incarnation, MemberRecord, Shipped, ToServer, Trouble, WrittenBackup};
 use frontend::Batch;
+use model::request::WriteIds;
 use model::settings::Options;
 use raft::{DurableMark, Entry, Index, NodeId, Term};
 use state::command::Payload;
@@ -39,6 +40,17 @@ pub enum Input {
         newest: u32,
         /// The frame's contents.
         frame: Bytes,
+    },
+    /// The load balancer in this process forwards requests, without a frame.
+    Direct {
+        /// The number of its link.
+        link: u64,
+        /// Its number for this sending.
+        number: u64,
+        /// The ids of the writes.
+        ids: WriteIds,
+        /// The requests.
+        batch: Box<Batch>,
     },
     /// A message from a load balancer.
     FromLb {
@@ -73,7 +85,9 @@ pub enum Input {
         /// Its term.
         term: Term,
     },
-    /// A batch that was written beside the loop is durable.
+    /// The batch with this mark is written. The log takes the next one, although its sync still runs.
+    Syncing(DurableMark),
+    /// The oldest batch that was written beside the loop is durable.
     Synced {
         /// The end of the durable log.
         mark: DurableMark,

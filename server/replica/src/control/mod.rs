@@ -43,12 +43,14 @@
 //! | `membership/` | who is admitted, promoted and removed; this server's own place; the load balancers' master |
 //! | `pending_member`, `joining`, `shutdown` | the wait for a cluster; progress until the server votes; hand-over and stop |
 //! | `health/` | whether this server is slow, or its data differ from the others' |
+//! | `colocation.rs` | when leadership moves to the host that sentinels name |
 //! | `backups` | who writes the next scheduled backup; when the log beside them is continued |
 //! | `settings.rs` | which of the cluster's settings are in force, and which options it adopts |
 //! | `orders.rs` | who carries out an order of a load balancer or an operator |
 //! | `reporter.rs` | when load balancers get a report, and which trouble it names |
 
 mod backups;
+mod colocation;
 mod devices;
 mod disk;
 mod health;
@@ -69,6 +71,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::control::Reached;
+use model::limits::REPORT_INTERVAL;
 use model::settings::ClusterSettings;
 use raft::{DurableMark, Index, NodeId, Persist, Restored, SnapshotMeta, Time};
 use state::command::Payload;
@@ -76,6 +79,8 @@ use state::keystore::Frozen;
 use storage::replay::entry_bytes;
 use transport::Lane;
 
+use self::colocation::Colocation;
+use crate::requests::ForwardId;
 use crate::requests::{Actions, Driver, Forwarder, Now};
 use backups::{Backups, tail_bytes};
 use disk::Files;
@@ -173,6 +178,7 @@ pub struct Replica {
     balancers: Balancers,
     in_force: InForce,
     health: Health,
+    colocation: Colocation,
     divergence: Divergence,
     backups: Backups,
     reporter: Reporter,
@@ -181,6 +187,8 @@ pub struct Replica {
     shutdown: Shutdown,
     /// The next time of the regular work.
     rings_at: Time,
+    /// Whether more than a load balancer's messages has arrived since the last time.
+    had_input: bool,
     /// The turn has paused with [`Turn::Send`], and continues by applying entries.
     applies_next: bool,
 }
@@ -201,6 +209,7 @@ impl Replica {
             balancers: Balancers::default(),
             in_force: InForce::new(&driver),
             health: Health::new(now),
+            colocation: Colocation::default(),
             divergence: Divergence::default(),
             backups: Backups::default(),
             reporter: Reporter::new(now),
@@ -208,6 +217,7 @@ impl Replica {
             joining: Joining::new(now),
             shutdown: Shutdown::default(),
             rings_at: 0,
+            had_input: true,
             applies_next: false,
             driver,
         }
@@ -242,6 +252,9 @@ impl Replica {
 
     /// Takes an input. The next turn does the resulting work.
     pub fn handle_input<D: Devices>(&mut self, now: Now, input: Input, devices: &mut D) {
+        if !matches!(input, Input::FromLb { .. }) && !std::mem::replace(&mut self.had_input, true) {
+            self.rings_at = self.rings_at.min(now.mono_us + LONGEST_SLEEP.as_micros() as Time);
+        }
         let Replica { driver, files, reporter, shutdown, .. } = self;
         let Files { checkpoints, snapshots, write_errors, .. } = files;
         match input {
@@ -256,20 +269,30 @@ impl Replica {
                     self.refuse_frame(now, Forwarder::LoadBalancer(link), &why, devices);
                 }
             }
+            Input::Direct { link, number, ids, batch } => {
+                self.forwarders.add_lb(link);
+                let id = ForwardId { from: Forwarder::LoadBalancer(link), number };
+                driver.handle_forwarded(now, id, ids, *batch);
+            }
             Input::FromLb { lb, message } => self.lb_message(now, lb, message, devices),
             Input::LbCount(count) => self.config.lbs = count,
             Input::Options(options) => self.settings().set_options(now, options, devices),
             Input::LookedUp(members) => tracker::looked_up(now, &members, driver, devices),
             Input::LinkUp { peer, incarnation, newest, replaces } => {
                 if replaces {
+                    self.colocation.link_lost(now, peer);
                     driver.handle_link_lost(now, peer);
                 }
                 driver.handle_link_up(peer, newest);
                 self.members.heard_incarnation(peer, incarnation);
             }
-            Input::LinkLost(peer) => driver.handle_link_lost(now, peer),
+            Input::LinkLost(peer) => {
+                self.colocation.link_lost(now, peer);
+                driver.handle_link_lost(now, peer);
+            }
             Input::TurnedAway(why) => shutdown.refuse(why),
             Input::LeaderGone { leader, term } => leader_gone(now, leader, term, driver, devices),
+            Input::Syncing(mark) => files.log.syncing(mark),
             Input::Synced { mark, took } => self.synced(now, mark, took, devices),
             Input::NotLogged { trouble, error } => {
                 self.health.not_synced();
@@ -304,11 +327,30 @@ impl Replica {
         if now.mono_us >= self.rings_at {
             self.health.woke(now.mono_us, self.rings_at, devices.processor());
             self.timer(now, devices);
-            self.rings_at = now.mono_us + self.health.rings_after();
+            let rests = !std::mem::take(&mut self.had_input) && self.may_rest();
+            let sleep =
+                if rests { REPORT_INTERVAL.as_micros() as Time } else { self.health.rings_after() };
+            self.rings_at = now.mono_us + sleep;
         } else {
             self.driver.handle_timeout(now);
         }
         self.driver.work_in_background(now);
+    }
+
+    /// Whether it serves as the leader of a cluster that has no other member.
+    #[inline]
+    pub fn is_alone(&self) -> bool {
+        let node = self.driver.node();
+        node.is_leader()
+            && node.membership().members.len() == 1
+            && self.driver.local.obstacles.to_all().is_none()
+    }
+
+    /// Whether nothing needs the timer before the next report: no peer, no request, and no item that expires.
+    fn may_rest(&self) -> bool {
+        let keystore = self.driver.keystore();
+        let soon_ms = keystore.now_ms() + 2 * REPORT_INTERVAL.as_millis() as u64;
+        self.is_alone() && self.driver.is_idle() && keystore.stays_until(soon_ms)
     }
 
     /// Takes the result of a [`Turn::Sync`].
@@ -336,17 +378,17 @@ impl Replica {
             }
         }
         loop {
-            self.actions.log_is_busy = self.files.log.is_busy();
+            self.actions.log_is_busy = !self.files.log.takes_batch();
             let observe = |node: &_, output: &_| devices.observe(node, output);
             self.driver.poll_actions(now, &mut self.actions, observe);
             let sends = !self.actions.send.is_empty();
             self.send(now, devices);
             let log = &mut self.files.log;
-            if !log.is_busy()
+            if log.takes_batch()
                 && let Some(persist) = self.actions.persist.take()
             {
-                let commit = log.begin(&persist);
-                self.health.began_sync(now.mono_us + log.allowance().as_micros() as Time);
+                let commit = log.begin(now.mono_us, &persist);
+                self.health.syncs_since(log.syncs_since());
                 if !log.prefers_thread(self.driver.node().is_leader()) {
                     return Turn::Sync(persist, commit);
                 }
@@ -432,6 +474,7 @@ impl Replica {
     fn synced<D: Devices>(&mut self, now: Now, mark: DurableMark, took: Duration, devices: &mut D) {
         self.files.log.done(took);
         self.health.synced(now.mono_us, self.files.log.latency());
+        self.health.syncs_since(self.files.log.syncs_since());
         self.driver.process().counters.synced(took);
         self.files.write_errors.logged(now, &mut self.driver, &mut self.reporter, devices);
         self.driver.handle_synced(now, mark);
@@ -450,6 +493,8 @@ impl Replica {
         files.note_commit(driver, devices);
         files.write_errors.tick(now, driver, devices);
         self.health.tick(now, driver, &files.log, reporter, devices);
+        let is_fit = |peer| self.health.is_fit(now, peer) && !files.write_errors.has_reported(peer);
+        self.colocation.tick(now, driver, is_fit);
         self.settings().tick(now, devices);
         let Replica { config, driver, files, in_force, reporter, shutdown, .. } = self;
         self.backups.follow_plan(driver, in_force, &mut files.log, config, devices);
@@ -459,6 +504,7 @@ impl Replica {
         if reporter.is_due(now) {
             reporter.report(now, driver, devices);
         }
+        files.fit(now, driver, reporter, devices);
         files.tick_checkpoints(now, driver, devices);
     }
 

@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, TryLockError, mpsc};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use base::os::files::folder_of;
 use base::os::sync::locked;
@@ -16,6 +16,7 @@ use state::command::Payload;
 use storage::files;
 use storage::log_file::{Context as _, LogError, LogFile};
 
+use super::syncers::Syncers;
 use crate::runtime::inbox::Inbox;
 
 enum Work {
@@ -23,6 +24,8 @@ enum Work {
     Write(Persist<Payload>, Index),
     /// Remove the log before this entry.
     Compact(Index),
+    /// See [`LogFile::limit_segments`].
+    LimitSegments(usize),
     /// Replace the keystore-file by a snapshot that has arrived, and start the log anew after it.
     Place { side: PathBuf, path: PathBuf, meta: SnapshotMeta },
 }
@@ -76,6 +79,11 @@ impl LogWriter {
         let _ = self.work.send(Work::Compact(first));
     }
 
+    /// Lets the thread change the size of segments.
+    pub(crate) fn limit_segments(&self, bytes: usize) {
+        let _ = self.work.send(Work::LimitSegments(bytes));
+    }
+
     /// Notes in the log how far it is committed, for the commands that print it. This happens only
     /// while no batch is being written, and is not synced, because it is only a hint. Returns false
     /// if there is no room for it, or the thread is busy with the log.
@@ -113,37 +121,53 @@ fn write(log: &Mutex<LogFile>, persist: &Persist<Payload>, commit: Index) -> Res
     log.sync()
 }
 
-fn run(log: &Mutex<LogFile>, queue: &mpsc::Receiver<Work>, inbox: &Inbox) {
+/// Writes a batch on the thread, and syncs it or has it synced.
+fn write_beside(
+    log: &Mutex<LogFile>,
+    (persist, commit): (&Persist<Payload>, Index),
+    syncers: &mut Syncers,
+    inbox: &Inbox,
+) -> Result<(), LogError> {
+    let (began, spacing) = (Instant::now(), syncers.spacing());
+    let Persist { hard_state, entries, mark, .. } = persist;
+    let sync = match spacing {
+        Some(_) => locked(log).append_overlapping(*hard_state, entries, commit)?,
+        None => locked(log).append(*hard_state, entries, commit).map(|()| None)?,
+    };
+    if let Some((sync, spacing)) = sync.zip(spacing) {
+        syncers.begin(sync, *mark, began);
+        std::thread::sleep(spacing.saturating_sub(began.elapsed()));
+        inbox.push(Input::Syncing(*mark));
+    } else {
+        syncers.wait();
+        locked(log).sync()?;
+        syncers.report(*mark, began.elapsed());
+    }
+    Ok(())
+}
+
+fn run(log: &Arc<Mutex<LogFile>>, queue: &mpsc::Receiver<Work>, inbox: &Arc<Inbox>) {
+    let mut syncers = Syncers::new(Arc::clone(log), Arc::clone(inbox));
     while let Ok(work) = queue.recv() {
         let done = match work {
-            Work::Write(persist, commit) => {
-                // Only the attempt that succeeds says how fast the disk is.
-                let mut took = Duration::ZERO;
-                let attempt = || {
-                    let started = Instant::now();
-                    let done = write(log, &persist, commit);
-                    took = started.elapsed();
-                    done
-                };
-                until_there_is_room(log, queue, inbox, attempt)
-                    .map(|()| Input::Synced { mark: persist.mark, took })
-            }
-            Work::Compact(first) => match compact(log, first) {
-                Ok(()) => continue,
-                Err(error) => Err(error),
-            },
+            Work::Write(persist, commit) => until_there_is_room(log, queue, inbox, || {
+                // The report of an earlier batch would end the trouble of this one.
+                write_beside(log, (&persist, commit), &mut syncers, inbox)
+                    .inspect_err(|_| syncers.wait())
+            }),
+            Work::Compact(first) => compact(log, first),
+            Work::LimitSegments(bytes) => limit_segments(log, bytes),
             Work::Place { side, path, meta } => {
                 note_members(&path, &meta);
                 let end = Position { index: meta.index, term: meta.term };
                 until_there_is_room(log, queue, inbox, || place(&side, &path))
                     .and_then(|()| files::sync_dir(folder_of(&path)).context("cannot sync", &path))
                     .and_then(|()| until_there_is_room(log, queue, inbox, || restart(log, end)))
-                    .map(|()| Input::Placed)
+                    .map(|()| inbox.push(Input::Placed))
             }
         };
-        match done {
-            Ok(input) => inbox.push(input),
-            Err(error) => return inbox.push(Input::LogFailed(error.to_string())),
+        if let Err(error) = done {
+            return inbox.push(Input::LogFailed(error.to_string()));
         }
     }
 }
@@ -166,6 +190,7 @@ fn until_there_is_room(
             Err(error @ LogError::NoRoom { .. }) => {
                 match queue.try_recv() {
                     Ok(Work::Compact(first)) => compact(log, first)?,
+                    Ok(Work::LimitSegments(bytes)) => limit_segments(log, bytes)?,
                     Err(mpsc::TryRecvError::Disconnected) => return Err(error),
                     _ => {}
                 }
@@ -192,6 +217,13 @@ fn compact(log: &Mutex<LogFile>, first: Index) -> Result<(), LogError> {
     }
 }
 
+fn limit_segments(log: &Mutex<LogFile>, bytes: usize) -> Result<(), LogError> {
+    match locked(log).limit_segments(bytes) {
+        Err(LogError::NoRoom { .. }) => Ok(()),
+        done => done,
+    }
+}
+
 /// Notes the members beside the keystore-file. If there is no room for that, the snapshot itself
 /// still has them.
 fn note_members(path: &Path, meta: &SnapshotMeta) {
@@ -215,11 +247,13 @@ fn restart(log: &Mutex<LogFile>, end: Position) -> Result<(), LogError> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use raft::DurableMark;
 
     use super::*;
     use crate::runtime::inbox::Arrival;
-    use storage::files::faults::Faults;
+    use storage::files::faults::{Errno, Faults, Kind};
     use storage::log_file::LogOptions;
 
     fn batch(index: Index, bytes: usize) -> Persist<Payload> {
@@ -233,7 +267,7 @@ mod tests {
     fn what_is_compacted_is_room_for_a_batch_that_waits() {
         let dir = tempfile::tempdir().unwrap();
         let options = LogOptions { segment_bytes: 2048, keep: false };
-        let log = Mutex::new(LogFile::open(dir.path(), options, 0).unwrap().0);
+        let log = Arc::new(Mutex::new(LogFile::open(dir.path(), options, 0).unwrap().0));
         (1..20).for_each(|index| write(&log, &batch(index, 280), index).unwrap());
         log.lock().unwrap().settle();
         let faults = Faults::watch(dir.path());
@@ -244,7 +278,7 @@ mod tests {
             (from..).find(|&index| write(&log, &batch(index, bytes), index).is_err()).unwrap()
         };
         let full = fill(fill(20, 280), 1);
-        let (inbox, (orders, queue)) = (Inbox::default(), mpsc::channel());
+        let (inbox, (orders, queue)) = (Arc::<Inbox>::default(), mpsc::channel());
         orders.send(Work::Write(batch(full, 280), full)).unwrap();
         let heard = std::thread::scope(|scope| {
             let (log, inbox) = (&log, &inbox);
@@ -260,6 +294,40 @@ mod tests {
         let [Some(Input::NotLogged { .. }), Some(Input::Synced { .. })] = heard else {
             panic!("{heard:?}");
         };
+    }
+
+    #[test]
+    fn overlapping_syncs_are_reported_in_order_and_none_after_a_failure() {
+        for succeeding in [0, 3, 11, 40] {
+            let dir = tempfile::tempdir().unwrap();
+            let faults = Faults::watch(dir.path());
+            let log = Arc::new(Mutex::new(
+                LogFile::open(dir.path(), LogOptions::default(), 0).unwrap().0,
+            ));
+            write(&log, &batch(1, 10), 0).unwrap();
+            locked(&log).settle();
+            faults.fail(Kind::Sync, succeeding, 1, Errno::Io);
+            let inbox = Arc::<Inbox>::default();
+            let mut syncers = Syncers::new(Arc::clone(&log), Arc::clone(&inbox));
+            for index in 2..32 {
+                // Later syncs often end sooner.
+                faults.slow_sync(Duration::from_millis(index * 7 % 10));
+                let Persist { entries, mark, .. } = batch(index, 10);
+                let Ok(sync) = locked(&log).append_overlapping(None, &entries, 0) else { break };
+                syncers.begin(sync.unwrap(), mark, Instant::now());
+            }
+            drop(syncers);
+            let mut heard = Vec::new();
+            inbox.take(&mut heard);
+            let is_synced = |(it, index): &(&Arrival, Index)| matches!(it, Arrival::Replica(Input::Synced { mark, .. }) if mark.index == *index);
+            let synced = heard.iter().zip(2..).take_while(is_synced).count();
+            assert!(
+                heard[synced..]
+                    .iter()
+                    .all(|it| matches!(it, Arrival::Replica(Input::LogFailed(_))))
+            );
+            assert_eq!(synced == 30, succeeding >= 30, "{synced} batches");
+        }
     }
 
     /// What the thread says next.

@@ -5,7 +5,9 @@ pub(super) mod checkpoint_writer;
 pub(super) mod clock;
 mod dump_file;
 pub(super) mod log_writer;
+mod reserve;
 pub(super) mod snapshot_files;
+mod syncers;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -49,6 +51,7 @@ pub(super) struct RealDevices {
     watch: LeaderWatch,
     pub(super) log: LogWriter,
     reader: LogReader,
+    reserve: reserve::Reserve,
     pub(super) shipper: LogShipper,
     checkpoints: CheckpointWriter,
     snapshots: SnapshotFiles,
@@ -76,6 +79,7 @@ impl RealDevices {
             lbs: LbLinks::default(),
             watch: LeaderWatch::default(),
             reader: log.reader(),
+            reserve: reserve::Reserve::of(&resources.config.dir),
             shipper: LogShipper::new(cluster, log.reader()),
             log: LogWriter::start(log, Arc::clone(&resources.inbox))?,
             checkpoints: CheckpointWriter::new(
@@ -237,6 +241,14 @@ impl LogStore for RealDevices {
 
     fn compact(&mut self, first: Index) {
         self.log.compact(first);
+    }
+
+    fn limit_segments(&mut self, bytes: u64) {
+        self.log.limit_segments(bytes as usize);
+    }
+
+    fn tend_reserve(&mut self, is_needed: bool) -> bool {
+        self.reserve.tend(is_needed)
     }
 }
 

@@ -16,7 +16,10 @@ use base::os::sync::locked;
 use bytes::Bytes;
 use cluster::control::{Hello, Party, Report, SentinelInfo, ToLb, ToServer};
 use cluster::forward::{PROGRESS_FRAME, number_of_requests};
+use cluster::ids::FolderId;
+use frontend::{Batch, Direct, DirectServer, Service};
 use model::limits::REPORT_INTERVAL;
+use model::request::WriteIds;
 use replica::control::Input;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -41,6 +44,9 @@ const HEAD_START: Duration = Duration::from_millis(250);
 /// little less than the five seconds after which `addsrv` gives up.
 const TELL_AFTER: Duration = Duration::from_millis(4000);
 
+/// A replica's regular report may be so much late. Then the last one is repeated.
+const LATE: Duration = Duration::from_millis(10);
+
 /// The number of links to load balancers so far. It gives each link its number.
 static LINKS: AtomicU64 = AtomicU64::new(0);
 
@@ -48,6 +54,29 @@ struct LbReceiver {
     inbox: Arc<Inbox>,
     lb: SocketAddr,
     link: Arc<LbLink>,
+    /// This server's folder when the link was opened.
+    folder: FolderId,
+}
+
+impl Service for LbReceiver {
+    fn call(&self, batch: Batch) {
+        self.inbox.call(batch);
+    }
+}
+
+impl DirectServer for LbReceiver {
+    fn folder(&self) -> FolderId {
+        self.folder
+    }
+
+    fn forward(&self, number: u64, ids: WriteIds, batch: Batch) {
+        self.inbox.push(Arrival::Direct {
+            link: Arc::clone(&self.link),
+            number,
+            ids,
+            batch: batch.into(),
+        });
+    }
 }
 
 impl LbReceiver {
@@ -109,6 +138,8 @@ pub(crate) struct Lb {
     pub(crate) linked: Linked,
     /// If there is a link to the same load balancer already, this one is closed.
     pub(crate) yields: bool,
+    /// Set if this process has a load balancer, which may be this one.
+    pub(crate) direct: Option<Arc<Direct>>,
 }
 
 /// The processes of load balancers with a link. One that is known by a name may be introduced by its
@@ -144,7 +175,7 @@ pub(crate) async fn keep_registered(
     mut messages: mpsc::UnboundedReceiver<ToLb>,
     progress: ProgressFn,
 ) {
-    let Lb { mut remote, may_found, key_file, linked, yields } = lb;
+    let Lb { mut remote, may_found, key_file, linked, yields, direct } = lb;
     let lb = remote.address();
     let started = Instant::now();
     let mut told = false;
@@ -178,8 +209,14 @@ pub(crate) async fn keep_registered(
                     link: link.clone(),
                     lone_read: Mutex::default(),
                 });
-                link.start(Arc::new(LbReceiver { inbox: Arc::clone(&inbox), lb, link: known }));
+                let folder = reports.borrow().info.folder;
+                let receiver =
+                    Arc::new(LbReceiver { inbox: Arc::clone(&inbox), lb, link: known, folder });
+                link.start(receiver.clone());
+                let direct = direct.as_ref().filter(|it| it.is_load_balancer(process));
+                direct.inspect(|it| it.set_server(Some(receiver)));
                 report_while_open(&link, may_found, &linked, &mut reports, &mut messages).await;
+                direct.inspect(|it| it.set_server(None));
                 linked.remove(process);
             }
             Ok((link, _)) => {
@@ -266,7 +303,7 @@ async fn report_while_open(
         message = tokio::select! {
             Some(message) = messages.recv() => message,
             Ok(()) = reports.changed() => report(&reports.borrow_and_update()),
-            () = tokio::time::sleep(REPORT_INTERVAL) => report(&reports.borrow()),
+            () = tokio::time::sleep(REPORT_INTERVAL + LATE) => report(&reports.borrow()),
             _ = link.closed() => return,
         };
     }

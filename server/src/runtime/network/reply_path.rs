@@ -129,9 +129,14 @@ impl LbLinks {
 /// The time that load balancers may need to learn of another leader, or of a goodbye.
 const NEWS: Duration = Duration::from_millis(25);
 
-/// Tells a load balancer that its batch was not executed.
-pub(crate) fn refuse(LbLink { link, .. }: &LbLink, frame: &Bytes) {
-    let Some((number, why)) = pending_member::refusal(frame) else { return };
+/// Tells a load balancer that its batch was not executed, if `event` is one.
+pub(crate) fn refuse(event: &Arrival) {
+    let (link, refusal) = match event {
+        Arrival::Routed { link, frame } => (&link.link, pending_member::refusal(frame)),
+        Arrival::Direct { link, number, .. } => (&link.link, Some((*number, Rejection::NotLeader))),
+        _ => return,
+    };
+    let Some((number, why)) = refusal else { return };
     let sent = link.send_with(Lane::Request, |out| forward::encode_rejection(number, why, out));
     if let Err(error) = sent {
         refuse_later(link, Lane::Request, number, why, error);
@@ -146,11 +151,7 @@ impl Resources {
         let mut events = Vec::new();
         loop {
             self.inbox.take(&mut events);
-            for event in events.drain(..) {
-                if let Arrival::Routed { link, frame } = event {
-                    refuse(&link, &frame);
-                }
-            }
+            events.drain(..).for_each(|event| refuse(&event));
             if tokio::time::timeout_at(until, self.inbox.wait()).await.is_err() {
                 return;
             }
@@ -160,9 +161,7 @@ impl Resources {
     /// Refuses the batches that load balancers have sent so far, because this server starts anew.
     /// That may take long, and the links stay open meanwhile.
     pub(crate) fn refuse_routed_so_far(&self) {
-        for (link, frame) in self.inbox.take_routed() {
-            refuse(&link, &frame);
-        }
+        self.inbox.take_routed().iter().for_each(refuse);
     }
 }
 

@@ -8,6 +8,9 @@
 //! 5. Load balancers come last.
 //! 6. The command keeps the sockets of each node from one process to the next.
 //!
+//! The two nodes of `store redis-server` restart within their process. For another program, they restart
+//! together, and the process goes on as that.
+//!
 //! The first failure ends the command, and the remaining nodes run on as they were.
 
 use std::net::SocketAddr;
@@ -23,7 +26,9 @@ use crate::options::command_line::RestartArgs;
 use crate::output::{CommandResult, Failure, complain, say};
 use crate::process::handover::Keeper;
 use crate::process::logging::writer::LogFormat;
+use crate::process::{lifeline, reexec};
 use crate::supervisor::Supervisor;
+use crate::supervisor::one_process;
 use crate::supervisor::stop::{self, Process};
 
 /// The time between two looks at the cluster.
@@ -54,8 +59,13 @@ pub(crate) fn run(args: &RestartArgs) -> CommandResult {
     let restart = Restart { supervisor, args };
     let mut done = Vec::new();
     while !left.is_empty() {
-        let next = left.remove(restart.next(&left));
-        restart.one(&next).map_err(|failure| {
+        let mut next = vec![left.remove(restart.next(&left))];
+        if let Some(pid) = next[0].node.running().filter(|pid| !reexec::is_same_program(*pid)) {
+            next.extend(left.extract_if(.., |it| it.node.running() == Some(pid)));
+            // It needs the server for its last requests.
+            next.sort_by_key(|it| !it.is_lb());
+        }
+        restart.together(&next).map_err(|failure| {
             let names: Vec<_> = left.iter().map(|checked| &*checked.node.name).collect();
             let rest = match names.is_empty() {
                 true => String::new(),
@@ -63,7 +73,7 @@ pub(crate) fn run(args: &RestartArgs) -> CommandResult {
             };
             Failure { message: failure.message + &rest, ..failure }
         })?;
-        done.push(next.node.name);
+        done.extend(next.into_iter().map(|it| it.node.name));
     }
     say!("Restarted: {}.", done.join(", "));
     Ok(())
@@ -89,7 +99,7 @@ fn running(data_dir: &DataDir) -> CommandResult<Vec<Node>> {
     Ok(running)
 }
 
-/// The format of the log of a node that runs in the background. `None`: it does not run.
+/// The format of the log of a node that runs in the background. `None`: it has no process of its own.
 ///
 /// # Errors
 /// It runs under a supervisor, which would lose it, or start a second one.
@@ -97,6 +107,9 @@ fn background_format(node: &Node) -> CommandResult<Option<LogFormat>> {
     let Some(pid) = node.running() else { return Ok(None) };
     if let Some(why) = node.elsewhere(pid) {
         return Err(Failure::refused(why));
+    }
+    if lifeline::is_hosted(&node.dir, pid) {
+        return Ok(None);
     }
     // Without /proc, nothing is known against it.
     let Ok(line) = std::fs::read(format!("/proc/{pid}/cmdline")) else { return Ok(None) };
@@ -143,27 +156,37 @@ impl Restart<'_> {
         (0..left.len()).min_by_key(|place| rank(&left[*place])).unwrap_or(0)
     }
 
-    fn one(&self, checked: &CheckedNode) -> CommandResult {
-        let name = &checked.node.name;
+    /// Restarts a node, or both nodes of one process.
+    fn together(&self, nodes: &[CheckedNode]) -> CommandResult {
         // In a cluster without a leader, no restart can make a node ready.
         let had_leader = self.status().is_ok_and(|status| status.leader.is_some());
-        if checked.node.running().is_some() && !checked.is_lb() && !self.args.force {
+        for checked in
+            nodes.iter().filter(|it| it.node.running().is_some() && !it.is_lb() && !self.args.force)
+        {
+            let name = &checked.node.name;
             self.wait(|| self.can_spare(checked)).map_err(|why| {
                 Failure::refused(format!(
                     "{name} is not restarted: {why}. With --force it is, and clients wait meanwhile."
                 ))
             })?;
         }
-        let keeper = Keeper::start(&checked.node.dir).inspect_err(|error| {
+        let Node { name, dir } = &nodes[0].node;
+        let keeper = Keeper::start(dir).inspect_err(|error| {
             complain!("store: warning: {name} refuses clients while it restarts: {error}");
         });
-        stop::end(Process::of(checked.node.clone()))?;
+        nodes.iter().try_for_each(|it| stop::end(Process::of(it.node.clone())))?;
         let began = Instant::now();
-        checked.start(&self.supervisor, Duration::ZERO)?;
-        drop(keeper);
-        if !had_leader && (checked.is_lb() || self.args.force) {
-            return Ok(());
+        if nodes.len() > 1 {
+            one_process::upgrade(self.supervisor.data_dir)?;
         }
+        nodes.iter().try_for_each(|it| it.start(&self.supervisor, Duration::ZERO))?;
+        drop(keeper);
+        let mut awaited = nodes.iter().filter(|it| had_leader || !(it.is_lb() || self.args.force));
+        awaited.try_for_each(|it| self.await_ready(it, began))
+    }
+
+    fn await_ready(&self, checked: &CheckedNode, began: Instant) -> CommandResult {
+        let name = &checked.node.name;
         self.wait(|| is_back(checked)).map_err(|why| {
             let log = checked.node.log_path();
             Failure::unreachable(format!("{name} is not ready: {why}; its log: {}", log.display()))

@@ -54,11 +54,15 @@ pub(super) fn enable() {
 impl Announcement {
     /// Sends this report, if a command listens.
     pub(super) fn send(&self) {
-        if IS_ENABLED.load(Ordering::Relaxed)
-            && let Ok(line) = serde_json::to_string(self)
-        {
+        if IS_ENABLED.load(Ordering::Relaxed) {
+            self.send_to(std::io::stdout());
+        }
+    }
+
+    pub(super) fn send_to(&self, mut command: impl Write) {
+        if let Ok(line) = serde_json::to_string(self) {
             // The command ends as soon as it knows enough. Sending fails then, which is no error.
-            let _ = std::io::stdout().write_all((line + "\n").as_bytes());
+            let _ = command.write_all((line + "\n").as_bytes());
         }
     }
 }

@@ -62,17 +62,21 @@ pub(crate) fn pause_after(failures: u32) -> Duration {
     FIRST_PAUSE.saturating_mul(2u32.saturating_pow(failures)).min(LONGEST_PAUSE)
 }
 
+/// Through the log, because the usual hook would wait for a full pipe at standard error.
+pub(crate) fn log_panic(name: &str, panicked: &panic::PanicHookInfo<'_>) {
+    let backtrace = Backtrace::capture();
+    match backtrace.status() {
+        BacktraceStatus::Captured => error!(name, "{panicked}\n{backtrace}"),
+        _ => error!(name, "{panicked}"),
+    }
+}
+
 /// Treats a panic of any thread as a failure of the node from now on. Fails with the panic after
 /// which this program was restarted, if there was one.
 pub(crate) fn restart_on_panic(node: &Node) -> CommandResult {
     let node = node.clone();
     panic::set_hook(Box::new(move |panicked| {
-        // Through the log, because the usual hook would wait for a full pipe at standard error.
-        let backtrace = Backtrace::capture();
-        match backtrace.status() {
-            BacktraceStatus::Captured => error!(name = node.name, "{panicked}\n{backtrace}"),
-            _ => error!(name = node.name, "{panicked}"),
-        }
+        log_panic(&node.name, panicked);
         match failures(&node) {
             // If the restart fails, the process ends, as it would have without this hook.
             Some(failures) => drop(exec(&node.name, failures, Some(&panicked.to_string()))),

@@ -7,6 +7,7 @@ use tracing::{error, info};
 
 use super::announce::{self, Announcement};
 use super::auto_restart;
+use super::placement::Placement;
 use crate::data_dir::{Node, last_exit};
 use crate::output::{CommandResult, Failure};
 use crate::process::logging::writer::{self, LogFormat};
@@ -36,22 +37,31 @@ pub(crate) fn run(
         .and_then(|()| {
             handover::inherit(&node.dir);
             let ended = body();
-            handover::finish();
+            handover::finish(&node.dir);
             ended
         })
         .or_else(|failure| auto_restart::after(node, failure));
-    match &result {
+    report_end(node, &result, &Placement::OwnProcess);
+    writer::flush();
+    result
+}
+
+/// Logs why a node stays down, and tells the command that has started it.
+pub(super) fn report_end(node: &Node, result: &CommandResult, placement: &Placement) {
+    let name = &node.name;
+    match result {
         Ok(()) => {
             last_exit::forget(node);
             info!(name, "stopped");
         }
         Err(failure) => {
             error!(name, "ends: {failure}");
-            Announcement::Failed { why: failure.message.clone(), code: failure.code }.send();
+            placement.announce(&Announcement::Failed {
+                why: failure.message.clone(),
+                code: failure.code,
+            });
         }
     }
-    writer::flush();
-    result
 }
 
 /// Creates the folder of this process's node, and locks it. Fails if another process uses it.

@@ -8,8 +8,9 @@ use lb::config::LbConfig;
 use tracing::{info, warn};
 
 use super::announce::{Announcement, LbAddresses};
+use super::lifecycle;
+use super::placement::Placement;
 use super::sockets::{self, LB_PORTS, ListenAddresses, Reserved};
-use super::{auto_restart, lifecycle};
 use crate::data_dir::command_lock::CommandLock;
 use crate::data_dir::settings::keep_private;
 use crate::data_dir::{DataDir, LbSettings, Node, Settings};
@@ -18,7 +19,7 @@ use crate::options::command_line::{AddLbArgs, LbArgs};
 use crate::options::sources::{self, Table};
 use crate::options::{LbOptions, Parsed, RawOptions};
 use crate::output::{CommandResult, Failure};
-use crate::process::{reexec, signals, spawn_without_signals};
+use crate::process::{reexec, spawn_without_signals};
 
 /// The pause before a failed introduction is repeated.
 const INTRODUCE_EVERY: Duration = Duration::from_secs(10);
@@ -60,20 +61,29 @@ pub(crate) fn plan(
 
 /// Runs the load balancer in this process.
 pub(crate) fn run(args: &AddLbArgs, data_dir: &DataDir, node: &Node) -> CommandResult {
-    lifecycle::run(node, args.node.log_format, args.node.announce, || serve(args, data_dir, node))
+    lifecycle::run(node, args.node.log_format, args.node.announce, || {
+        let lock = match args.node.announce {
+            true => CommandLock::inherit(data_dir),
+            // It does not wait for the lock. After a boot of the machine, servers may read their files
+            // for a long time.
+            false => CommandLock::try_take(data_dir)?,
+        };
+        if let Some(lock) = &lock {
+            lock.refuse_unfinished()?;
+        }
+        lifecycle::claim(node)?;
+        serve(args, data_dir, node, &Placement::OwnProcess, lock)
+    })
 }
 
-fn serve(args: &AddLbArgs, data_dir: &DataDir, node: &Node) -> CommandResult {
-    let lock = match args.node.announce {
-        true => CommandLock::inherit(data_dir),
-        // It does not wait for the lock. After a boot of the machine, servers may read their files
-        // for a long time.
-        false => CommandLock::try_take(data_dir)?,
-    };
-    if let Some(lock) = &lock {
-        lock.refuse_unfinished()?;
-    }
-    lifecycle::claim(node)?;
+/// Serves on a folder that this process has locked. It releases `lock` once it has taken its ports.
+pub(super) fn serve(
+    args: &AddLbArgs,
+    data_dir: &DataDir,
+    node: &Node,
+    placement: &Placement,
+    lock: Option<CommandLock>,
+) -> CommandResult {
     keep_private(&node.dir);
     let Plan { place, options, raw, is_new: _ } = plan(&args.lb, data_dir, node)?;
     let raw = raw.with_log_format(args.node.log_format);
@@ -92,11 +102,17 @@ fn serve(args: &AddLbArgs, data_dir: &DataDir, node: &Node) -> CommandResult {
         LbSettings { client: sockets.client_address, server: sockets.peer_address, options: raw };
     let config = options.config(&node.name, &node.dir, key_file);
     let is_key_new = args.new_key == Some(true) && !reexec::has_served();
-    let config = LbConfig { options: settings.options.settings()?, is_key_new, ..config };
+    let config = LbConfig {
+        options: settings.options.settings()?,
+        is_key_new,
+        direct: placement.direct(),
+        ..config
+    };
     // Otherwise, the command that started this process has it introduced.
     let introduces_itself = !args.node.announce || !args.join.is_empty();
     let (join, own) = (args.join.clone(), place.peer.0);
     let (data_dir, node) = (data_dir.clone(), node.clone());
+    let placed = placement.clone();
     let ready = move || {
         info!(client = %settings.client, server = %settings.server, expect = options.expect, "serving");
         let LbSettings { client, server, .. } = settings;
@@ -105,8 +121,8 @@ fn serve(args: &AddLbArgs, data_dir: &DataDir, node: &Node) -> CommandResult {
             warn!("a restart will need its addresses on the command line: {error:#}");
         }
         drop(lock);
-        auto_restart::serves(&node);
-        announcement.send();
+        placed.serves(&node);
+        placed.announce(&announcement);
         if introduces_itself {
             spawn_without_signals("introduction", move || {
                 introduce(&join, &node, &data_dir, server, own);
@@ -114,7 +130,7 @@ fn serve(args: &AddLbArgs, data_dir: &DataDir, node: &Node) -> CommandResult {
         }
     };
     let run = |shutdown| lb::run(config, sockets, Box::new(ready), shutdown);
-    Ok(signals::block_on(run)?)
+    Ok(placement.block_on(run)?)
 }
 
 /// The load balancers that can introduce this one, `node`, to the servers of a running cluster, by

@@ -9,6 +9,7 @@ use server::config::{Progress, ServerConfig};
 use tracing::warn;
 
 use super::announce::Announcement;
+use super::placement::Placement;
 use super::sockets::{self, LOOPBACK, ListenAddresses, Port, Reserved};
 use super::{auto_restart, lifecycle};
 use crate::data_dir::command_lock::CommandLock;
@@ -20,7 +21,7 @@ use crate::options::sources::{self, Table};
 use crate::options::values::{self, LB_SERVER_PORT};
 use crate::options::{Parsed, RawOptions, ServerOptions};
 use crate::output::{CommandResult, Failure, REMOVED};
-use crate::process::{reexec, signals};
+use crate::process::reexec;
 
 /// The settings for the start of a server.
 #[derive(Debug)]
@@ -134,7 +135,8 @@ pub(crate) fn run(
     lock: Option<CommandLock>,
 ) -> CommandResult {
     lifecycle::run(node, args.node.log_format, args.node.announce, || {
-        match serve(args, data_dir, node, lock) {
+        lifecycle::claim(node)?;
+        match serve(args, data_dir, node, &Placement::OwnProcess, lock) {
             Err(failure) if args.idle_when_removed && failure.code == REMOVED => {
                 auto_restart::stay_idle(node, &failure)
             }
@@ -143,13 +145,14 @@ pub(crate) fn run(
     })
 }
 
-fn serve(
+/// Serves on a folder that this process has locked.
+pub(super) fn serve(
     args: &AddSrvArgs,
     data_dir: &DataDir,
     node: &Node,
+    placement: &Placement,
     lock: Option<CommandLock>,
 ) -> CommandResult {
-    lifecycle::claim(node)?;
     keep_private(&node.dir);
     let mut plan = plan(&args.server, data_dir, node)?;
     plan.raw = plan.raw.with_log_format(args.node.log_format);
@@ -163,29 +166,35 @@ fn serve(
     let listen = plan.options.listen.unwrap_or(plan.place.client.0);
     let sockets = sockets.with_http(sockets::bind_http(plan.options.http, listen)?);
     let config = plan.options.config(&node.name, &node.dir, key_file);
-    let goes_on = reexec::last_restart().is_some();
+    let goes_on = reexec::has_served();
     let options = plan.raw.settings()?;
     let config = ServerConfig {
         lbs: plan.lbs.clone(),
         options,
         goes_on,
+        direct: placement.direct(),
         data_dir: Some(data_dir.dir().to_owned()),
         ..config
     };
-    let mut recorder = Recorder { node: node.clone(), plan, serving: None, recorded: None, lock };
+    let mut recorder = Recorder {
+        node: node.clone(),
+        placement: placement.clone(),
+        plan,
+        serving: None,
+        recorded: None,
+        lock,
+    };
     // On its own thread, so that heartbeats do not wait for a slow disk.
     let (steps, next) = mpsc::channel();
     let telling = std::thread::spawn(move || {
         while let Ok(Some(progress)) = next.recv() {
             recorder.note(&progress);
-            Announcement::Server { progress }.send();
+            recorder.placement.announce(&Announcement::Server { progress });
         }
     });
     let end = steps.clone();
     let progress = Arc::new(move |progress: Progress| drop(steps.send(Some(progress))));
-    let ended = signals::block_on(|shutdown| {
-        signals::as_task(server::run(config, sockets, progress, shutdown))
-    });
+    let ended = placement.block_on(|shutdown| server::run(config, sockets, progress, shutdown));
     // All steps are reported before the reason for the end.
     let _ = end.send(None);
     let _ = telling.join();
@@ -197,6 +206,7 @@ fn serve(
 /// as its server serves.
 struct Recorder {
     node: Node,
+    placement: Placement,
     plan: Plan,
     serving: Option<(SocketAddr, SocketAddr)>,
     /// The settings in the folder, if this start has written them.
@@ -211,7 +221,7 @@ impl Recorder {
             Progress::Serving { client, peer, .. } => {
                 // This is reported again once a cluster has accepted the server.
                 self.serving = Some((*client, *peer));
-                auto_restart::serves(&self.node);
+                self.placement.serves(&self.node);
                 self.record(self.recorded.as_ref().is_some_and(|settings| settings.registered));
                 self.lock = None;
             }
@@ -273,7 +283,14 @@ mod tests {
             raw,
             registered,
         };
-        Recorder { node: node.clone(), plan, serving: None, recorded: None, lock: None }
+        Recorder {
+            node: node.clone(),
+            placement: Placement::OwnProcess,
+            plan,
+            serving: None,
+            recorded: None,
+            lock: None,
+        }
     }
 
     fn lb() -> SocketAddr {

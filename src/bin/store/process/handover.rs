@@ -47,7 +47,7 @@ const NOT_FOR_CHILDREN: RecvFlags = RecvFlags::CMSG_CLOEXEC;
 const NOT_FOR_CHILDREN: RecvFlags = RecvFlags::empty();
 
 /// The folder of this process's node.
-static FOLDER: OnceLock<PathBuf> = OnceLock::new();
+pub(super) static FOLDER: OnceLock<PathBuf> = OnceLock::new();
 
 /// Keeps the sockets of a node between two of its processes, until it is dropped.
 pub(crate) struct Keeper(PathBuf);
@@ -88,17 +88,19 @@ fn keep(listener: &UnixListener) -> io::Result<()> {
 /// Takes the sockets that systemd or a command has for the node in `dir`.
 pub(crate) fn inherit(dir: &Path) {
     FOLDER.get_or_init(|| dir.to_owned());
-    if let Err(error) = take_activated().and_then(|()| take_kept()) {
-        warn!(%error, "cannot take over all sockets");
+    if let Err(error) = take_activated() {
+        warn!(%error, "cannot take over the sockets of systemd");
     }
+    take_kept(dir);
 }
 
-fn take_kept() -> io::Result<()> {
-    let Some(keeper) = call_keeper(TAKES) else { return Ok(()) };
-    while let Some(passed) = receive(&keeper)? {
+/// Takes the sockets that a command has kept for the node in `dir`.
+pub(crate) fn take_kept(dir: &Path) {
+    let Some(keeper) = call_keeper(dir, TAKES) else { return };
+    let warn = |error: &io::Error| warn!(%error, "cannot take over all sockets");
+    while let Ok(Some(passed)) = receive(&keeper).inspect_err(warn) {
         handover::inherit(passed, false);
     }
-    Ok(())
 }
 
 /// The process sends them to itself. That makes owned copies without unsafe code, and leaves the
@@ -114,9 +116,9 @@ fn take_activated() -> io::Result<()> {
     Ok(())
 }
 
-/// Gives the listening sockets to a command that restarts this node, if there is one.
-pub(super) fn give_listeners() {
-    let Some(keeper) = call_keeper(GIVES) else { return };
+/// Gives the listening sockets to a command that restarts the node in `dir`, if there is one.
+pub(crate) fn give_listeners(dir: &Path) {
+    let Some(keeper) = call_keeper(dir, GIVES) else { return };
     let listeners = handover::expect_successor();
     if let Err(error) = listeners.iter().try_for_each(|it| send(&keeper, it.as_raw_fd(), &[])) {
         warn!(%error, "cannot pass the listening sockets on");
@@ -124,20 +126,19 @@ pub(super) fn give_listeners() {
 }
 
 /// Gives it the connections that the port has left, and closes what a failed start has not used.
-pub(crate) fn finish() {
+pub(crate) fn finish(dir: &Path) {
     handover::close_unused();
     drop(handover::take_arrived());
     let leaving = handover::take_leaving();
     let connections = leaving.len();
-    let Some(keeper) = (connections > 0).then(|| call_keeper(GIVES)).flatten() else { return };
+    let Some(keeper) = (connections > 0).then(|| call_keeper(dir, GIVES)).flatten() else { return };
     match send_all(&keeper, leaving) {
         Ok(()) => info!(connections, "passed connections on"),
         Err(error) => warn!(%error, "cannot pass all connections on"),
     }
 }
 
-fn call_keeper(wish: u8) -> Option<UnixStream> {
-    let dir = FOLDER.get().filter(|dir| dir.join(FILE).exists())?;
+fn call_keeper(dir: &Path, wish: u8) -> Option<UnixStream> {
     let mut keeper = at_socket(dir, UnixStream::connect).ok()?;
     keeper.set_read_timeout(Some(PATIENCE)).and(keeper.set_write_timeout(Some(PATIENCE))).ok()?;
     keeper.write_all(&[wish]).ok().map(|()| keeper)

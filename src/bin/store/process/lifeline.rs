@@ -4,7 +4,11 @@
 //! node connects to it, whichever command has started that node. It sends a [`Greeting`], and then
 //! its log. When the other side closes the connection, the node stops. The kernel closes it even
 //! after `kill -9`, so no node is left behind.
+//!
+//! `store redis-server` hosts two nodes in its own process. Commands start and end these by greetings.
 
+use std::ffi::OsString;
+use std::io::Read;
 use std::io::{self, Write};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::MetadataExt;
@@ -21,7 +25,9 @@ use nix::sys::socket::sockopt::PeerCredentials;
 use nix::unistd::{Pid, Uid};
 use serde::{Deserialize, Serialize};
 
+use super::logging::hosted::NodeKind;
 use super::logging::writer;
+use super::reexec;
 use super::spawn_without_signals;
 
 /// Set for a node that must not run without its lifeline.
@@ -42,6 +48,13 @@ pub(crate) enum Greeting {
     Stop(String),
     /// `store down`: everything is to end.
     Down,
+    /// This node is to be hosted, with the command line that it would have. If it is, one empty line
+    /// follows, and then its announcements.
+    Host { name: String, kind: NodeKind, words: Vec<OsString> },
+    /// This hosted node is to end, as by SIGTERM.
+    End(String),
+    /// The process is to go on as this program, unless any node would end with it.
+    Become(OsString),
 }
 
 fn address(data_dir: &Path) -> io::Result<SocketAddr> {
@@ -70,9 +83,39 @@ pub(crate) fn is_trusted(stream: &UnixStream, data_dir: &Path) -> bool {
     })
 }
 
-fn connect(data_dir: &Path, greeting: &Greeting) -> Option<UnixStream> {
+/// Whether the other side may choose what this process runs: it is this user, or root.
+pub(crate) fn is_own_user(stream: &UnixStream) -> bool {
+    getsockopt(stream, PeerCredentials)
+        .is_ok_and(|peer| [0, Uid::effective().as_raw()].contains(&peer.uid()))
+}
+
+fn open(data_dir: &Path) -> Option<UnixStream> {
     let stream = UnixStream::connect_addr(&address(data_dir).ok()?).ok();
-    let mut stream = stream.filter(|stream| is_trusted(stream, data_dir))?;
+    stream.filter(|stream| is_trusted(stream, data_dir))
+}
+
+/// The process that listens for the nodes of a folder.
+pub(crate) fn listener(data_dir: &Path) -> Option<u32> {
+    getsockopt(&open(data_dir)?, PeerCredentials).ok()?.pid().try_into().ok()
+}
+
+/// Whether the process `pid`, which runs the node in `dir`, hosts it.
+pub(crate) fn is_hosted(dir: &Path, pid: u32) -> bool {
+    listener(folder_of(dir)) == Some(pid)
+}
+
+/// Sends a [`Greeting::Host`]. Returns the connection and the process if that hosts the node. One of
+/// another program is not asked, as a node runs the program of the command that starts it.
+pub(crate) fn ask_to_host(data_dir: &Path, greeting: &Greeting) -> Option<(UnixStream, u32)> {
+    let pid = listener(data_dir).filter(|pid| reexec::is_same_program(*pid))?;
+    let mut stream = connect(data_dir, greeting)?;
+    stream.set_read_timeout(Some(ORDER_TIMEOUT)).ok()?;
+    stream.read_exact(&mut [0]).and_then(|()| stream.set_read_timeout(None)).ok()?;
+    Some((stream, pid))
+}
+
+fn connect(data_dir: &Path, greeting: &Greeting) -> Option<UnixStream> {
+    let mut stream = open(data_dir)?;
     stream.write_all((serde_json::to_string(greeting).ok()? + "\n").as_bytes()).ok()?;
     Some(stream)
 }

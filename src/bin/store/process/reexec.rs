@@ -1,6 +1,8 @@
 //! Replaces this process by a new start of its program, with the same command line and process id.
 //! `node/auto_restart.rs` decides when.
 
+use std::cell::Cell;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -20,9 +22,48 @@ const PANICKED: &str = "STORE_PANICKED";
 /// When the node of this process began to serve.
 pub(crate) static SERVES_SINCE: OnceLock<Instant> = OnceLock::new();
 
+/// Set for a `store redis-server` that leaves the start of its nodes to a command, or to its watchdog: the
+/// number of its panics in a row.
+const EMPTY: &str = "STORE_BEGAN_EMPTY";
+
+thread_local! {
+    /// Whether the hosted node that this thread starts has served.
+    pub(crate) static HOSTED_HAS_SERVED: Cell<bool> = const { Cell::new(false) };
+}
+
 /// Whether the node has served since it was started by a command.
 pub(crate) fn has_served() -> bool {
-    SERVES_SINCE.get().is_some() || last_restart().is_some()
+    SERVES_SINCE.get().is_some() || last_restart().is_some() || HOSTED_HAS_SERVED.get()
+}
+
+/// The number of panics in a row, if this process was started by [`empty`].
+pub(crate) fn began_empty() -> Option<u32> {
+    std::env::var(EMPTY).ok()?.parse().ok()
+}
+
+/// This `store redis-server` once more, as `program`, without starting its nodes.
+pub(crate) fn empty(program: &Path, panics: u32) -> Command {
+    let mut command = same_line(program);
+    command.env(EMPTY, panics.to_string());
+    command
+}
+
+fn same_line(program: &Path) -> Command {
+    let mut line = std::env::args_os();
+    let mut command = Command::new(program);
+    command.arg0(line.next().unwrap_or_else(|| program.into())).args(line);
+    if systemd::listens() && !systemd::waits() {
+        command.env(systemd::STARTED, "1");
+    }
+    command
+}
+
+/// Whether the process `pid` runs the same file as this one.
+pub(crate) fn is_same_program(pid: u32) -> bool {
+    let file = |pid: u32| {
+        std::fs::metadata(format!("/proc/{pid}/exe")).ok().map(|it| (it.dev(), it.ino()))
+    };
+    file(pid) == file(std::process::id())
 }
 
 /// The number of failures in a row before this start, and the name of the node. `None`: a command has
@@ -46,24 +87,19 @@ pub(crate) fn exec(name: &str, failures: u32, panicked: Option<&str>) -> std::io
         Ok(program) => program,
         Err(error) => return error,
     };
-    let mut line = std::env::args_os();
-    let own_name = line.next().unwrap_or_else(|| program.clone().into());
-    let mut command = Command::new(program);
-    command.arg0(own_name).args(line).env(RESTARTED, format!("{failures} {name}"));
+    let mut command = same_line(&program);
+    command.env(RESTARTED, format!("{failures} {name}"));
     match panicked {
         Some(why) => command.env(PANICKED, why),
         None => command.env_remove(PANICKED),
     };
-    if systemd::listens() && !systemd::waits() {
-        command.env(systemd::STARTED, "1");
-    }
     writer::flush();
     command.exec()
 }
 
 /// The path of the running program. On Linux, this path also works if the file was replaced by
 /// another version or deleted.
-fn running_program() -> std::io::Result<PathBuf> {
+pub(crate) fn running_program() -> std::io::Result<PathBuf> {
     let this = Path::new("/proc/self/exe");
     if this.exists() { Ok(this.to_owned()) } else { std::env::current_exe() }
 }

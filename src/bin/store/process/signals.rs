@@ -80,7 +80,9 @@ pub(crate) fn listen() -> anyhow::Result<CancellationToken> {
         // It waits again, for nobody in this program. If the program replaces itself just now, the
         // next one obeys.
         let _ = kill(Pid::this(), Signal::SIGTERM);
-        handover::give_listeners();
+        if let Some(dir) = handover::FOLDER.get() {
+            handover::give_listeners(dir);
+        }
         shutdown.cancel();
         systemd::stopping();
         std::thread::sleep(ENDS_WITHIN);

@@ -3,6 +3,7 @@
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek, SeekFrom};
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Child;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
@@ -25,29 +26,34 @@ const KILL_AFTER: Duration = Duration::from_secs(2);
 /// How many bytes of the log's end are shown if a process dies without a report.
 const LOG_TAIL_BYTES: u64 = 2000;
 
-/// A node that was started as a background process.
+/// A node that was started as a background process, or is hosted.
 #[derive(Debug)]
 pub(crate) struct Background {
     pub(super) node: Node,
-    child: Child,
+    pid: u32,
+    /// `None` if it is hosted.
+    child: Option<Child>,
     announcements: Receiver<Announcement>,
 }
 
 impl Background {
     pub(super) fn new(node: Node, mut child: Child) -> CommandResult<Self> {
-        let (sender, announcements) = mpsc::channel();
         let stdout = child.stdout.take().context("the background process has no output")?;
-        std::thread::spawn(move || {
-            let lines = BufReader::new(stdout).lines().map_while(Result::ok);
-            lines
-                .filter_map(|line| serde_json::from_str(&line).ok())
-                .try_for_each(|it| sender.send(it).ok())
-        });
-        Ok(Background { node, child, announcements })
+        Ok(Background {
+            node,
+            pid: child.id(),
+            child: Some(child),
+            announcements: read_announcements(stdout),
+        })
+    }
+
+    /// A node that the process `pid` hosts.
+    pub(super) fn hosted(node: Node, pid: u32, announcements: UnixStream) -> Self {
+        Background { node, pid, child: None, announcements: read_announcements(announcements) }
     }
 
     pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
+        self.pid
     }
 
     /// Waits until a load balancer serves.
@@ -84,15 +90,24 @@ impl Background {
 
     /// Checks that the process still runs, without waiting.
     pub(crate) fn check(&mut self) -> CommandResult {
-        match self.child.try_wait().context("cannot look at the process")? {
-            None => Ok(()),
-            Some(_) => self.ended(self.announcements.try_iter().last()),
-        }
+        let runs = match &mut self.child {
+            Some(child) => child.try_wait().context("cannot look at the process")?.is_none(),
+            None => self.node.running().is_some(),
+        };
+        if runs { Ok(()) } else { self.ended(self.announcements.try_iter().last()) }
     }
 
     /// Waits for a process that is ending, so that its lock is free, and fails with its reason.
     fn ended<T>(&mut self, last: Option<Announcement>) -> CommandResult<T> {
-        let status = self.child.wait().context("cannot wait for the process")?;
+        let status = match &mut self.child {
+            Some(child) => {
+                format!(" with {}", child.wait().context("cannot wait for the process")?)
+            }
+            None => {
+                self.await_hosted_end();
+                String::new()
+            }
+        };
         let (name, log) = (&self.node.name, self.node.log_path());
         let (tail, log) = (tail(&log).unwrap_or_default(), log.display());
         Err(match last {
@@ -101,22 +116,28 @@ impl Background {
                 ..Failure::refused(format!("{name} did not start: {why}\nIts log: {log}"))
             },
             _ => Failure::refused(format!(
-                "{name} ended with {status} while it started; the end of its log {log}:\n{tail}"
+                "{name} ended{status} while it started; the end of its log {log}:\n{tail}"
             )),
         })
     }
 
     /// Ends the process, because its start has failed.
     pub(super) fn terminate(mut self) {
+        // Cannot fail for lack of permission, because this user has started it.
+        let _ = stop::terminate(&self.node, self.pid);
+        let Some(child) = &mut self.child else { return self.await_hosted_end() };
         let until = Instant::now() + KILL_AFTER;
-        // Cannot fail for lack of permission, because the process is our own child.
-        let _ = stop::terminate(self.pid());
-        while matches!(self.child.try_wait(), Ok(None)) && Instant::now() < until {
+        while matches!(child.try_wait(), Ok(None)) && Instant::now() < until {
             std::thread::sleep(stop::POLL);
         }
         // Neither does anything to a process that has ended.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        let _ = child.kill();
+        let _ = child.wait();
+    }
+
+    /// The announcements of a hosted node end once its lock is free.
+    fn await_hosted_end(&self) {
+        while self.announcements.recv_timeout(KILL_AFTER).is_ok() {}
     }
 
     /// The error for a node that does not serve within `timeout`.
@@ -129,6 +150,17 @@ impl Background {
             self.node.log_path().display()
         ))
     }
+}
+
+fn read_announcements(from: impl Read + Send + 'static) -> Receiver<Announcement> {
+    let (sender, announcements) = mpsc::channel();
+    std::thread::spawn(move || {
+        let lines = BufReader::new(from).lines().map_while(Result::ok);
+        lines
+            .filter_map(|line| serde_json::from_str(&line).ok())
+            .try_for_each(|it| sender.send(it).ok())
+    });
+    announcements
 }
 
 /// The last lines of a file.

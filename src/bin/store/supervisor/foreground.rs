@@ -6,6 +6,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, ErrorKind, IsTerminal, Write};
 use std::net::Shutdown;
 use std::os::unix::net::{UnixListener, UnixStream};
+use std::os::unix::process::CommandExt;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
@@ -18,6 +19,7 @@ use nix::unistd::Pid;
 use tracing::{info, warn};
 
 use super::Supervisor;
+use super::one_process::OneProcess;
 use super::stop::POLL;
 use crate::data_dir::command_lock::CommandLock;
 use crate::data_dir::{DataDir, Node, Settings};
@@ -26,6 +28,7 @@ use crate::options::RawOptions;
 use crate::output::{CommandResult, Failure};
 use crate::process::lifeline::{self, Greeting};
 use crate::process::logging::writer::{self, LogFormat};
+use crate::process::reexec;
 use crate::process::{logging, spawn_without_signals, state};
 
 /// A node that is asked to stop ends within five seconds, unless it hangs.
@@ -44,6 +47,8 @@ pub(crate) struct Foreground {
     lifelines: Mutex<BTreeMap<String, Weak<UnixStream>>>,
     /// The nodes that an operator has stopped.
     stopped: Mutex<BTreeSet<String>>,
+    /// Set for `store redis-server`.
+    one_process: Option<OneProcess>,
     /// While it is open, no new folder gets the number after which the socket is named.
     _folder: File,
 }
@@ -51,7 +56,11 @@ pub(crate) struct Foreground {
 impl Foreground {
     /// Takes over a folder on which nothing runs. Must be called before other threads start, because
     /// they would receive the signals.
-    pub(crate) fn begin(data_dir: &DataDir, format: LogFormat) -> CommandResult<Arc<Self>> {
+    pub(crate) fn begin(
+        data_dir: &DataDir,
+        format: LogFormat,
+        hosts_nodes: bool,
+    ) -> CommandResult<Arc<Self>> {
         let dir = data_dir.dir().display();
         let is_in_use =
             || Failure::refused(format!("{dir} is in use: `store down` stops its nodes"));
@@ -66,7 +75,7 @@ impl Foreground {
         if !wait_for(&data_dir.nodes()?, |_| ()) {
             return Err(is_in_use());
         }
-        logging::start("up", format, None).map_err(Failure::usage)?;
+        logging::start(logging::FOREGROUND, format, None).map_err(Failure::usage)?;
         systemd::extend_start().context("cannot start a thread")?;
         let this = Arc::new(Foreground {
             data_dir: data_dir.clone(),
@@ -74,6 +83,7 @@ impl Foreground {
             outcome: OnceLock::new(),
             lifelines: Mutex::default(),
             stopped: Mutex::default(),
+            one_process: hosts_nodes.then(OneProcess::start).transpose()?,
             _folder: File::open(data_dir.dir()).with_context(|| format!("cannot read {dir}"))?,
         });
         this.spawn("signals", move |this| this.wait_for_signal(signals));
@@ -92,8 +102,7 @@ impl Foreground {
         systemd::stopping();
         self.stop_nodes();
         let until = Instant::now() + LAST_LINES;
-        let is_read = || locked(&self.lifelines).values().all(|it| it.strong_count() == 0);
-        while !is_read() && Instant::now() < until {
+        while self.has_lifelines() && Instant::now() < until {
             std::thread::sleep(POLL);
         }
         writer::flush();
@@ -103,6 +112,15 @@ impl Foreground {
     /// Whether nothing must be started any more.
     pub(crate) fn is_ending(&self) -> bool {
         self.outcome.get().is_some()
+    }
+
+    /// Whether all nodes run in this process. Then none can die by itself.
+    pub(crate) fn hosts_all(&self) -> bool {
+        self.one_process.as_ref().is_some_and(|it| it.running() == 2) && !self.has_lifelines()
+    }
+
+    fn has_lifelines(&self) -> bool {
+        locked(&self.lifelines).values().any(|it| it.strong_count() > 0)
     }
 
     fn is_stopped_by_operator(&self, node: &Node) -> bool {
@@ -117,7 +135,10 @@ impl Foreground {
         let lifeline = |node: &Node| locked(&self.lifelines).get(&node.name)?.upgrade();
         for nodes in [lbs, servers] {
             // Again and again, as a node may be starting just now.
-            wait_for(&nodes, |node| drop(lifeline(node).map(|it| it.shutdown(Shutdown::Write))));
+            wait_for(&nodes, |node| {
+                let _ = lifeline(node).map(|it| it.shutdown(Shutdown::Write));
+                self.one_process.iter().for_each(|it| it.end(&node.name));
+            });
             for node in nodes.iter().filter(|node| lifeline(node).is_some()) {
                 if let Some(pid) = node.running().filter(|pid| node.elsewhere(*pid).is_none()) {
                     warn!("{} (pid {pid}) does not stop, and is killed", node.name);
@@ -145,6 +166,7 @@ impl Foreground {
                 info!("stopping all nodes: {signal}");
                 return self.end(Ok(()));
             }
+            writer::reopen();
         }
     }
 
@@ -161,12 +183,13 @@ impl Foreground {
 
     fn serve(&self, stream: &Arc<UnixStream>) {
         let mut lines = BufReader::new(&**stream).split(b'\n').map_while(Result::ok);
+        let one_process = self.one_process.as_ref().filter(|_| lifeline::is_own_user(stream));
         match lines.next().and_then(|line| serde_json::from_slice(&line).ok()) {
             Some(Greeting::Node(name)) => {
                 locked(&self.stopped).remove(&name);
                 locked(&self.lifelines).insert(name.clone(), Arc::downgrade(stream));
                 for line in lines {
-                    let line = labelled(&name, &String::from_utf8_lossy(&line), self.format);
+                    let line = self.format.labelled(&name, &String::from_utf8_lossy(&line));
                     let _ = io::stderr().write_all(line.as_bytes());
                 }
             }
@@ -177,7 +200,28 @@ impl Foreground {
                 // The connection stays open until this process ends.
                 lines.for_each(drop);
             }
-            None => {}
+            Some(Greeting::Host { name, kind, words }) => {
+                if let Some(one_process) = one_process {
+                    locked(&self.stopped).remove(&name);
+                    one_process.host(
+                        &self.data_dir,
+                        (&self.data_dir.node(&name), kind),
+                        words,
+                        stream,
+                    );
+                }
+            }
+            Some(Greeting::End(name)) => self.one_process.iter().for_each(|it| it.end(&name)),
+            Some(Greeting::Become(program))
+                if one_process.is_some_and(|it| it.running() == 0)
+                    && !self.has_lifelines()
+                    && !self.is_ending() =>
+            {
+                writer::flush();
+                let error = reexec::empty(program.as_ref(), 0).exec();
+                warn!(%error, "cannot go on as {}", program.display());
+            }
+            Some(Greeting::Become(_)) | None => {}
         }
     }
 }
@@ -192,17 +236,6 @@ fn wait_for(nodes: &[Node], nudge: impl Fn(&Node)) -> bool {
         }
         running.into_iter().for_each(&nudge);
         std::thread::sleep(POLL);
-    }
-}
-
-/// A line of a node's log, with the node's name.
-fn labelled(name: &str, line: &str, format: LogFormat) -> String {
-    match (format, line.strip_prefix('{')) {
-        (LogFormat::Text, _) => format!("{name:<5} | {line}\n"),
-        (LogFormat::Json, Some(rest)) => format!("{{\"node\":\"{name}\",{rest}\n"),
-        (LogFormat::Json, None) => {
-            format!("{}\n", serde_json::json!({ "node": name, "fields": { "message": line } }))
-        }
     }
 }
 

@@ -9,10 +9,12 @@
 //! | `startup` | a server's way from its start to its vote |
 //! | `reporter` | how a start is reported: as text, or as JSON |
 //! | `foreground` | shows the logs of a folder's nodes, and ends them with this process |
+//! | `one_process` | the two nodes in the process of `store redis-server` |
 //! | `stop` | the end of processes |
 
 mod background;
 mod foreground;
+pub(crate) mod one_process;
 mod reporter;
 mod startup;
 pub(crate) mod stop;
@@ -29,6 +31,8 @@ use crate::data_dir::command_lock::CommandLock;
 use crate::options::RawOptions;
 use crate::output::{CommandResult, Failure};
 use crate::process::lifeline;
+use crate::process::lifeline::Greeting;
+use crate::process::logging::hosted::NodeKind;
 use crate::process::logging::writer::{LogFormat, append_to};
 
 pub(crate) use background::Background;
@@ -57,7 +61,7 @@ impl<'a> Supervisor<'a> {
     ) -> CommandResult<Background> {
         // The command creates the key, so it exists before the first server needs it.
         self.data_dir.ensure_key()?;
-        self.start("addlb", name, options, log)
+        self.start(NodeKind::LoadBalancer, name, options, log)
     }
 
     /// Starts a server. [`Startup`] follows it.
@@ -67,14 +71,14 @@ impl<'a> Supervisor<'a> {
         options: &RawOptions,
         log: LogFormat,
     ) -> CommandResult<Background> {
-        self.start("addsrv", name, options, log)
+        self.start(NodeKind::Server, name, options, log)
     }
 
-    /// Starts this program as the node's process. It shares the lock until it holds that of its own
-    /// folder.
+    /// Has the node hosted, or else starts this program as its process. That shares the lock until it holds
+    /// that of its own folder.
     fn start(
         &self,
-        command: &str,
+        kind: NodeKind,
         name: &str,
         options: &RawOptions,
         log: LogFormat,
@@ -89,11 +93,21 @@ impl<'a> Supervisor<'a> {
         let program = std::env::current_exe().context("cannot find this program's own file")?;
         let mut dir = OsString::from("--dir=");
         dir.push(self.data_dir.dir());
+        let command = if kind == NodeKind::Server { "addsrv" } else { "addlb" };
+        let mut words =
+            Vec::from(["store", command, "--foreground", "--announce"].map(OsString::from));
+        words.extend([
+            dir,
+            format!("--name={name}").into(),
+            format!("--log-format={}", log.as_str()).into(),
+        ]);
+        words.extend(options.words());
+        let greeting = Greeting::Host { name: name.to_owned(), kind, words: words.clone() };
+        if let Some((announcements, pid)) = lifeline::ask_to_host(self.data_dir.dir(), &greeting) {
+            return Ok(Background::hosted(node, pid, announcements));
+        }
         let child = Command::new(program)
-            .args([command, "--foreground", "--announce"])
-            .arg(dir)
-            .args([format!("--name={name}"), format!("--log-format={}", log.as_str())])
-            .args(options.words())
+            .args(&words[1..])
             // systemd has not started this node, and hears nothing of it.
             .env_remove(base::os::systemd::SOCKET)
             .envs(lifeline::variable())

@@ -2,12 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use base::os::files::folder_of;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::data_dir::{self, DataDir, Node, Settings, owner};
 use crate::output::{CommandResult, Failure, complain, say};
+use crate::process::lifeline::{self, Greeting};
 use crate::process::state::{self, ProcessState};
 
 /// A process must hand over, flush and end within this time.
@@ -37,7 +39,7 @@ impl Process {
         if let Some(why) = self.node.elsewhere(self.pid) {
             return Err(Failure::refused(why));
         }
-        terminate(self.pid)
+        terminate(&self.node, self.pid)
             .map_err(|why| Failure::refused(format!("{} runs on: {why}", self.node.name)))
     }
 
@@ -67,11 +69,15 @@ impl Process {
     }
 }
 
-/// Asks a process to end.
+/// Asks a node to end, which runs in the process `pid`.
 ///
 /// # Errors
 /// The process belongs to another user.
-pub(super) fn terminate(pid: u32) -> CommandResult {
+pub(super) fn terminate(node: &Node, pid: u32) -> CommandResult {
+    if lifeline::is_hosted(&node.dir, pid) {
+        lifeline::tell(folder_of(&node.dir), &Greeting::End(node.name.clone()));
+        return Ok(());
+    }
     match i32::try_from(pid).map(|pid| kill(Pid::from_raw(pid), Signal::SIGTERM)) {
         Ok(Err(Errno::EPERM)) => Err(Failure::refused(owner::of_process(pid))),
         // The process may have ended meanwhile. The caller checks the lock next.

@@ -285,6 +285,7 @@ pub struct Saves(Arc<Numbers>);
 #[derive(Default, Debug)]
 struct Numbers {
     wanted: AtomicU64,
+    rewrite: AtomicU64,
     begun: AtomicU64,
     ended: AtomicU64,
     written: AtomicU64,
@@ -316,6 +317,16 @@ impl Saves {
         let number = self.0.begun.load(Relaxed) + 1;
         self.0.wanted.fetch_max(number, Relaxed);
         number
+    }
+
+    /// Asks for a checkpoint after which the files are as small as they can be.
+    pub fn request_rewrite(&self) {
+        self.0.rewrite.fetch_max(self.request(), Relaxed);
+    }
+
+    /// Whether such a one has not ended yet.
+    pub fn is_rewriting(&self) -> bool {
+        self.outcome(self.0.rewrite.load(Relaxed)).is_none()
     }
 
     /// The state of the RDB file, if there is one.

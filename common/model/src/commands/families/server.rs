@@ -57,6 +57,7 @@ fn bgsave(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 
 fn bgrewriteaof(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     request_checkpoint(draft, "Background append only file rewriting started")
+        .inspect(|_| draft.facts().saves.request_rewrite())
 }
 
 fn request_checkpoint(draft: &Draft<'_>, status: &'static str) -> Answer {

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use raft::{Index, NodeId, SnapshotMeta, Time};
-use state::keystore::{Frozen, Keystore};
+use state::keystore::Frozen;
 use storage::keystore_file::WriteError;
 
 use super::log::Log;
+use super::space::{LEAST_BYTES, Space};
 use crate::control::{CheckpointStore, Found, elapsed};
 use crate::requests::{Driver, Now};
 
@@ -15,6 +16,9 @@ pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// Data of up to this size are written once more at the end, in some hundredths of a second.
 const MOST_AT_END: u64 = 16 * 1024 * 1024;
+
+/// A checkpoint is also due once the data have shrunk to a quarter, and by this much.
+const SHRUNK_BYTES: u64 = 16 * 1024 * 1024;
 
 /// All logs grow alike, so all servers would write their checkpoints at the same time. Instead they
 /// begin in so many stages, by their ids. While one of them is slower, the others are a majority.
@@ -42,6 +46,8 @@ pub(crate) struct Checkpoints {
     data_bytes: u64,
     /// The time of the last attempt, if it failed.
     failed: Option<Time>,
+    /// Then a checkpoint is the only way to get room.
+    pub(super) is_disk_full: bool,
 }
 
 impl Checkpoints {
@@ -57,7 +63,12 @@ impl Checkpoints {
             delay_bytes: after_bytes / STAGES * stage,
             data_bytes: found.data_bytes,
             failed: None,
+            is_disk_full: false,
         }
+    }
+
+    pub(super) fn newest(&self) -> Index {
+        self.newest
     }
 
     /// Begins a checkpoint when one is due. Freezing the keystore takes microseconds. A thread
@@ -88,35 +99,62 @@ impl Checkpoints {
             (self.renew, self.delay_bytes) = (false, 0);
             log.begin_checkpoint();
             self.data_bytes = driver.keystore().memory_bytes();
-            devices.write_checkpoint(state, meta);
+            devices.write_checkpoint(self.fitted(state, driver), meta);
         }
+    }
+
+    /// Leaves the history and the newest messages out if there is no room for them, or if they would be most of
+    /// a rewrite. They stay in memory.
+    fn fitted(&self, state: Frozen, driver: &Driver) -> Frozen {
+        let keystore = driver.keystore();
+        let room = match () {
+            () if self.is_disk_full => LEAST_BYTES,
+            () if driver.saves().is_rewriting() => {
+                keystore.memory_bytes().clamp(LEAST_BYTES, Space::of(driver).for_tail_or_history())
+            }
+            () => Space::of(driver).for_tail_or_history(),
+        };
+        if keystore.history().bytes() + keystore.ring().bytes() > room {
+            state.without_history()
+        } else {
+            state
+        }
+    }
+
+    /// The growth of the log that makes a checkpoint due.
+    fn due_bytes(&self, driver: &Driver) -> u64 {
+        (self.after_bytes.max(self.data_bytes).saturating_add(self.delay_bytes))
+            .min(Space::of(driver).between_checkpoints())
     }
 
     fn is_due(&self, now: Now, driver: &Driver, log: &Log) -> bool {
         let keystore = driver.keystore();
+        let left = keystore.memory_bytes();
+        let has_shrunk = left < self.data_bytes / 4
+            && (self.is_disk_full || left + SHRUNK_BYTES < self.data_bytes);
+        let makes_room = has_shrunk || (self.is_disk_full && log.grown_bytes() > LEAST_BYTES);
         let due = match keystore.checkpoint_after() {
             // The size of a program's state is not known.
             Some(entries) => keystore.applied() >= self.newest.saturating_add(entries),
             None => {
-                log.grown_bytes().saturating_sub(self.delay_bytes)
-                    >= self.after_bytes.max(self.data_bytes)
-                    && keystore.applied() > self.newest
+                (makes_room || log.grown_bytes() >= self.due_bytes(driver)) && keystore.applied() > self.newest
                     // Each checkpoint would write all of its parts again.
                     && !keystore.has_large_series()
             }
         };
-        let pauses = self.failed.is_some_and(|at| elapsed(now, at) < RETRY_AFTER);
+        let pauses = !has_shrunk && self.failed.is_some_and(|at| elapsed(now, at) < RETRY_AFTER);
         !pauses && (due || self.renew || self.failed.is_some() || driver.saves().is_pending())
     }
 
     /// Whether a checkpoint is being written while the log has grown by a quarter of what makes the
     /// next one due. The disk has no room for much more, as the old log goes only afterwards.
-    pub(crate) fn lags_behind(&self, log: &Log, keystore: &Keystore) -> bool {
+    pub(crate) fn lags_behind(&self, log: &Log, driver: &Driver) -> bool {
+        let keystore = driver.keystore();
         let has_grown = match keystore.checkpoint_after() {
             Some(entries) => {
                 keystore.applied() > self.newest.saturating_add(entries.saturating_mul(2))
             }
-            None => log.grown_bytes() > self.after_bytes.max(self.data_bytes) / 4,
+            None => log.grown_bytes() > self.due_bytes(driver) / 4,
         };
         self.is_writing && has_grown
     }

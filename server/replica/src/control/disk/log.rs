@@ -8,7 +8,7 @@
 //! | follower with a slow disk | a thread | the disk would stall reads and heartbeats |
 //!
 //! One batch is written at a time. The entries that are proposed meanwhile become the next batch:
-//! that is the group commit.
+//! that is the group commit. A slow disk may take the next batch while earlier ones are being synced.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -16,17 +16,19 @@ use std::time::Duration;
 
 use cluster::control::{HandOver, ToPeer, Trouble};
 use model::version::LOG_TROUBLE;
+use raft::DurableMark;
 use raft::{Index, NodeId, Persist, Time};
 use state::command::Payload;
 use storage::replay::entry_bytes;
 
+use crate::control::LogStore;
 use crate::control::network::tell_peer;
 use crate::control::reporter::{Condition, Reporter};
 use crate::control::{Found, Links, LoadBalancers, elapsed};
 use crate::requests::{Driver, Now};
 
 /// If the moving average of a sync is above this, a follower does not wait for it.
-const SLOW_SYNC: Duration = Duration::from_millis(2);
+const SLOW_SYNC: Duration = Duration::from_millis(1);
 
 /// The newest sync has a weight of one in this many in the moving average.
 const AVERAGE_OF: u32 = 8;
@@ -34,16 +36,27 @@ const AVERAGE_OF: u32 = 8;
 /// A healthy disk writes at least so many bytes in a microsecond: 10 MB/s.
 const BYTES_PER_US: u64 = 10;
 
+/// A batch that is not durable yet.
+#[derive(Debug)]
+struct Unsynced {
+    mark: DurableMark,
+    began: Time,
+    /// The time that its size explains.
+    allowance: Duration,
+    /// Whether only its sync is left, and the next batch need not wait for that.
+    is_syncing: bool,
+}
+
 #[derive(Debug)]
 pub(crate) struct Log {
-    /// A batch is being written, or a snapshot replaces the log.
-    busy: bool,
+    /// Oldest first.
+    unsynced: VecDeque<Unsynced>,
+    /// A snapshot replaces the log.
+    is_placing: bool,
     /// The moving average of a sync's time.
     average: Duration,
     /// The same, without what the sizes of the batches explain.
     latency: Duration,
-    /// The time that the size of the current batch explains.
-    allowance: Duration,
     /// Bytes written since the last checkpoint began.
     grown_bytes: u64,
     tail: Tail,
@@ -57,10 +70,10 @@ impl Log {
     /// A log with these `entries`, of which a checkpoint has those up to `found.checkpoint`.
     /// Checkpoints leave `tail_bytes` of the log in place.
     pub(crate) fn new(entries: RangeInclusive<Index>, found: &Found, tail_bytes: u64) -> Self {
-        let (busy, average, latency, allowance, noted_commit) = Default::default();
+        let (unsynced, is_placing, average, latency, noted_commit) = Default::default();
         let (last, grown_bytes) = (*entries.end(), found.replayed_bytes);
         let tail = Tail::new(entries, found.log_bytes, tail_bytes);
-        Log { busy, average, latency, allowance, grown_bytes, tail, last, noted_commit }
+        Log { unsynced, is_placing, average, latency, grown_bytes, tail, last, noted_commit }
     }
 
     /// From now on, checkpoints leave `tail_bytes` of the log in place.
@@ -68,39 +81,62 @@ impl Log {
         self.tail.length = tail_bytes;
     }
 
-    /// Whether a batch is being written. Until that is done, nothing else may be written.
+    /// Whether anything is being written or synced.
     pub(crate) fn is_busy(&self) -> bool {
-        self.busy
+        self.is_placing || !self.unsynced.is_empty()
+    }
+
+    /// Whether the next batch may be written.
+    #[inline]
+    pub(crate) fn takes_batch(&self) -> bool {
+        !self.is_placing && self.unsynced.back().is_none_or(|newest| newest.is_syncing)
     }
 
     /// Whether a thread should write the batch instead of the loop.
     pub(crate) fn prefers_thread(&self, is_leader: bool) -> bool {
-        is_leader || self.average > SLOW_SYNC
+        is_leader || self.average > SLOW_SYNC || self.unsynced.len() > 1
     }
 
     /// Notes that a batch is about to be written, and returns the commit index to write with it. A
     /// leader's commit index can be ahead of its own log-file. The file must not name entries that
     /// it lacks.
-    pub(crate) fn begin(&mut self, persist: &Persist<Payload>) -> Index {
-        assert!(!self.busy, "one batch at a time");
-        self.busy = true;
+    pub(crate) fn begin(&mut self, now: Time, persist: &Persist<Payload>) -> Index {
+        assert!(self.takes_batch(), "one batch is written at a time");
         if !persist.entries.is_empty() {
             self.last = persist.mark.index;
         }
         self.noted_commit = self.noted_commit.max(persist.commit.min(self.last));
         let bytes = persist.entries.iter().map(entry_bytes).sum::<u64>();
         self.grown_bytes += bytes;
-        self.allowance = Duration::from_micros(bytes / BYTES_PER_US);
+        // Its sync also waits for the bytes of the batch before it.
+        let left = |it: &Unsynced| {
+            it.allowance.saturating_sub(Duration::from_micros(now.saturating_sub(it.began)))
+        };
+        let allowance = Duration::from_micros(bytes / BYTES_PER_US)
+            + self.unsynced.back().map_or(Duration::ZERO, left);
+        self.unsynced.push_back(Unsynced {
+            mark: persist.mark,
+            began: now,
+            allowance,
+            is_syncing: false,
+        });
         self.tail.written(self.last, bytes);
         self.noted_commit
     }
 
-    /// Notes that the batch is durable.
+    /// Notes that only the sync is left of the batch with this mark. It may be durable already.
+    pub(crate) fn syncing(&mut self, mark: DurableMark) {
+        if let Some(newest) = self.unsynced.back_mut().filter(|it| it.mark == mark) {
+            newest.is_syncing = true;
+        }
+    }
+
+    /// Notes that the oldest batch is durable.
     pub(crate) fn done(&mut self, took: Duration) {
-        self.busy = false;
+        let allowance = self.unsynced.pop_front().map_or(Duration::ZERO, |it| it.allowance);
         let moved = |average, newest| (average * (AVERAGE_OF - 1) + newest) / AVERAGE_OF;
         self.average = moved(self.average, took);
-        self.latency = moved(self.latency, took.saturating_sub(self.allowance));
+        self.latency = moved(self.latency, took.saturating_sub(allowance));
     }
 
     /// The moving average of a write with its sync, without the time that its size explains. Clients
@@ -109,15 +145,15 @@ impl Log {
         self.latency
     }
 
-    /// The time that the size of the current batch explains.
-    pub(crate) fn allowance(&self) -> Duration {
-        self.allowance
+    /// When the oldest batch under way began, plus the time that its size explains.
+    pub(crate) fn syncs_since(&self) -> Option<Time> {
+        self.unsynced.front().map(|it| it.began + it.allowance.as_micros() as Time)
     }
 
     /// Notes that a snapshot up to `end` is about to replace the log.
     pub(crate) fn begin_placing(&mut self, end: Index) {
-        assert!(!self.busy, "no batch is out");
-        self.busy = true;
+        assert!(!self.is_busy(), "no batch is out");
+        self.is_placing = true;
         self.last = end;
         self.tail.restart(end);
         self.noted_commit = self.noted_commit.max(end);
@@ -125,14 +161,14 @@ impl Log {
 
     /// Notes that the snapshot has replaced the log.
     pub(crate) fn placed(&mut self) {
-        self.busy = false;
+        self.is_placing = false;
     }
 
     /// The commit index to note in the log-file, if it is newer than the noted one and nothing else
     /// is being written.
     pub(crate) fn unnoted(&self, commit: Index) -> Option<Index> {
         let commit = commit.min(self.last);
-        (!self.busy && commit > self.noted_commit).then_some(commit)
+        (!self.is_busy() && commit > self.noted_commit).then_some(commit)
     }
 
     /// The log-file now contains this commit index.
@@ -150,9 +186,12 @@ impl Log {
         self.grown_bytes = 0;
     }
 
-    /// The first index of the tail that stays for slow servers. 0: the whole log stays.
-    pub(crate) fn first_of_tail(&self) -> Index {
-        self.tail.first()
+    /// The first index of the tail that stays for slow servers, if there is room for `most_bytes` of it. 0: the
+    /// whole log stays.
+    pub(crate) fn first_of_tail(&self, most_bytes: u64) -> Index {
+        let Tail { marks, bytes, .. } = &self.tail;
+        let cut = marks.iter().rfind(|(_, at)| bytes - at >= most_bytes);
+        self.tail.first().max(cut.map_or(0, |(index, _)| index + 1))
     }
 }
 
@@ -222,6 +261,9 @@ impl Tail {
 // accept writes. A follower tells its leader, which also refuses writes while no majority can log
 // them.
 //
+// **The disk stays full.** The log then gets the room of a *reserve*. The disk still counts as full, but
+// deletes pass.
+//
 // **A checkpoint cannot be written.** That only costs room, since the log keeps everything.
 
 /// The pause between two attempts to write a batch to a log that cannot be written.
@@ -229,6 +271,9 @@ pub const RETRY_LOG_AFTER: Duration = Duration::from_millis(100);
 
 /// The time between two attempts to hand leadership over.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(1);
+
+/// The reserve is spent once a batch has waited for this long. By then, a leader has handed over if it can.
+const SPEND_AFTER: Duration = Duration::from_secs(1);
 
 /// A follower's report counts for this long, unless it is repeated.
 const REPORT_LASTS: Duration = Duration::from_secs(1);
@@ -238,14 +283,59 @@ const REPORT_LASTS: Duration = Duration::from_secs(1);
 pub(crate) struct WriteErrors {
     /// Why the log cannot be written, while it cannot.
     trouble: Option<Trouble>,
+    /// When that has begun.
+    since: Time,
+    is_on_reserve: bool,
+    /// When this server last did not lead. Followers report only to a leader.
+    followed_at: Time,
     handed_over: Option<Time>,
     /// What this server has told its leader last.
     told: Option<Trouble>,
-    /// The followers that cannot write their logs, and when they have said so.
-    followers: BTreeMap<NodeId, (Time, Trouble)>,
+    /// The followers that cannot write their logs, when they have said so, and whether they take deletes.
+    followers: BTreeMap<NodeId, (Time, Trouble, bool)>,
 }
 
 impl WriteErrors {
+    fn trouble(&self) -> Option<Trouble> {
+        self.trouble.or(self.is_on_reserve.then_some(Trouble::DiskFull))
+    }
+
+    pub(super) fn is_disk_full(&self) -> bool {
+        self.trouble() == Some(Trouble::DiskFull)
+    }
+
+    pub(super) fn is_on_reserve(&self) -> bool {
+        self.is_on_reserve
+    }
+
+    /// Whether a follower has said lately that it cannot write its log.
+    pub(crate) fn has_reported(&self, peer: NodeId) -> bool {
+        self.followers.contains_key(&peer)
+    }
+
+    /// Spends the reserve if the disk stays full, and notices when it has room again.
+    pub(super) fn tend_reserve(
+        &mut self,
+        now: Now,
+        driver: &mut Driver,
+        reporter: &mut Reporter,
+        devices: &mut (impl LogStore + LoadBalancers),
+    ) {
+        let is_needed =
+            self.trouble == Some(Trouble::DiskFull) && elapsed(now, self.since) >= SPEND_AFTER;
+        if self.is_on_reserve == devices.tend_reserve(is_needed) {
+            return;
+        }
+        self.is_on_reserve = !self.is_on_reserve;
+        match self.is_on_reserve {
+            true => tracing::error!(
+                "the disk is full, and only deletes are taken: make room, or delete data"
+            ),
+            false => tracing::info!("the disk has room again"),
+        }
+        reporter.note(now, Condition::Log(self.trouble()), driver, devices);
+    }
+
     /// Notes that the log cannot be written for now.
     pub(crate) fn not_logged(
         &mut self,
@@ -257,12 +347,13 @@ impl WriteErrors {
         devices: &mut impl LoadBalancers,
     ) {
         if self.trouble.replace(trouble) != Some(trouble) {
+            self.since = now.mono_us;
             tracing::error!(
                 error,
                 "the log cannot be written: writes are refused, reads go on; it is tried again \
                  until it can"
             );
-            reporter.note(now, Condition::Log(self.trouble), driver, devices);
+            reporter.note(now, Condition::Log(self.trouble()), driver, devices);
         }
     }
 
@@ -275,50 +366,70 @@ impl WriteErrors {
         devices: &mut impl LoadBalancers,
     ) {
         if self.trouble.take().is_some() {
-            tracing::info!("the log can be written again: writes go on");
-            reporter.note(now, Condition::Log(self.trouble), driver, devices);
+            if !self.is_on_reserve {
+                tracing::info!("the log can be written again: writes go on");
+            }
+            reporter.note(now, Condition::Log(self.trouble()), driver, devices);
         }
     }
 
     /// Takes a follower's report.
-    pub(crate) fn reported(&mut self, now: Now, from: NodeId, trouble: Option<Trouble>) {
+    pub(crate) fn reported(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        trouble: Option<Trouble>,
+        takes_deletes: bool,
+    ) {
         match trouble {
-            Some(trouble) => self.followers.insert(from, (now.mono_us, trouble)),
+            Some(trouble) => self.followers.insert(from, (now.mono_us, trouble, takes_deletes)),
             None => self.followers.remove(&from),
         };
     }
 
     /// Regular work, several times a second.
     pub(crate) fn tick(&mut self, now: Now, driver: &mut Driver, links: &mut impl Links) {
-        self.followers.retain(|_, (at, _)| elapsed(now, *at) < REPORT_LASTS);
-        driver.local.obstacles.of_followers = self.trouble_of_majority(driver);
+        self.followers.retain(|_, (at, ..)| elapsed(now, *at) < REPORT_LASTS);
+        driver.local.obstacles.of_followers = self.trouble_of_majority(driver, false);
+        let takes_deletes =
+            self.trouble.is_none() && self.trouble_of_majority(driver, true).is_none();
+        driver.local.obstacles.set_reserve(takes_deletes);
+        if !driver.node().is_leader() {
+            self.followed_at = now.mono_us;
+        }
         self.hand_over_if_stuck(now, driver);
-        if self.trouble.or(self.told).is_some()
+        if self.trouble().or(self.told).is_some()
             && let Some(leader) = driver.local.other_leader()
             && driver.local.versions.shares(leader, LOG_TROUBLE)
         {
-            self.told = self.trouble;
-            tell_peer(leader, &ToPeer::LogTrouble { trouble: self.trouble }, links);
+            self.told = self.trouble();
+            let takes_deletes = self.is_on_reserve && self.trouble.is_none();
+            tell_peer(leader, &ToPeer::LogTrouble { trouble: self.told, takes_deletes }, links);
         }
     }
 
     /// The trouble of a follower, if the voters without any are no majority.
-    fn trouble_of_majority(&self, driver: &Driver) -> Option<Trouble> {
+    fn trouble_of_majority(&self, driver: &Driver, for_deletes: bool) -> Option<Trouble> {
         let membership = driver.node().membership();
         let spare = membership.voters().count().saturating_sub(1) / 2;
-        let mut reports = membership.voters().filter_map(|voter| self.followers.get(&voter));
-        reports.nth(spare).map(|(_, trouble)| *trouble)
+        let reports = membership.voters().filter_map(|voter| self.followers.get(&voter));
+        let mut reports = reports.filter(|(.., takes_deletes)| !(for_deletes && *takes_deletes));
+        reports.nth(spare).map(|(_, trouble, _)| *trouble)
     }
 
     /// Hands leadership over if this leader's log cannot be written, but an entry was committed
     /// that its own disk does not have. That entry proves that the others' disks accept writes.
     fn hand_over_if_stuck(&mut self, now: Now, driver: &mut Driver) {
-        let Some(trouble) = self.trouble.filter(|_| driver.node().is_leader()) else {
+        let Some(trouble) = self.trouble().filter(|_| driver.node().is_leader()) else {
             return;
         };
         let status = driver.node().status();
         let tried = self.handed_over.is_some_and(|at| elapsed(now, at) < HAND_OVER_EVERY);
-        if status.commit > status.durable && !tried {
+        let others_have_room = self.is_on_reserve
+            && self.followers.is_empty()
+            && !status.peers.is_empty()
+            && elapsed(now, self.followed_at) >= REPORT_LASTS;
+        if (status.commit > status.durable || others_have_room) && !tried {
             self.handed_over = Some(now.mono_us);
             match driver.local.transfer(now, None, HandOver::Trouble(trouble)) {
                 Ok(()) => tracing::warn!("leadership is handed over: the log cannot be written"),
@@ -355,7 +466,7 @@ mod tests {
     #[test]
     fn after_a_start_the_tail_is_estimated() {
         let found = Found { log_bytes: 90_000, ..Found::default() };
-        let log = |tail_bytes| Log::new(101..=1000, &found, tail_bytes).first_of_tail();
+        let log = |tail_bytes| Log::new(101..=1000, &found, tail_bytes).first_of_tail(u64::MAX);
         assert!((460..=501).contains(&log(50_000)), "{}", log(50_000));
         assert_eq!(log(100_000), 0, "all of it stays");
     }
@@ -380,7 +491,7 @@ mod tests {
                 let body = raft::Body::Command(Payload(vec![0; bytes].into()));
                 let mark = raft::DurableMark { index, ..raft::DurableMark::default() };
                 let entries = vec![raft::Entry { index, term: 1, body }];
-                log.begin(&Persist { hard_state: None, entries, commit: 0, mark });
+                log.begin(0, &Persist { hard_state: None, entries, commit: 0, mark });
                 log.done(Duration::from_millis(300));
             }
             assert!(log.prefers_thread(false), "the loop must not wait for them all the same");
@@ -399,7 +510,7 @@ mod tests {
         let mark = raft::DurableMark { index: 7, ..raft::DurableMark::default() };
         let entries = vec![raft::Entry { index: 7, term: 1, body }];
         let persist = Persist { hard_state: None, entries, commit: 9, mark };
-        assert_eq!(log.begin(&persist), 7);
+        assert_eq!(log.begin(0, &persist), 7);
         assert!(log.is_busy());
     }
 }

@@ -4,11 +4,13 @@
 mod checkpoints;
 pub(super) mod log;
 pub(super) mod snapshots;
+mod space;
 
 use raft::{Index, SnapshotMeta, Status};
 use state::keystore::Frozen;
 use storage::keystore_file::WriteError;
 
+use self::space::Space;
 use super::reporter::{Condition, Reporter};
 use super::shutdown::Shutdown;
 use super::{CheckpointStore, Found, LoadBalancers, LogStore, NeedsRestart, SnapshotStore};
@@ -23,6 +25,10 @@ pub(super) struct Files {
     pub(super) checkpoints: Checkpoints,
     pub(super) snapshots: Snapshots,
     pub(super) write_errors: WriteErrors,
+    /// The limit that the log-file has got last.
+    segment_bytes: u64,
+    /// The last checkpoint whose tail was given up for a full disk.
+    without_tail: Index,
 }
 
 impl Files {
@@ -34,6 +40,8 @@ impl Files {
             checkpoints: Checkpoints::new(id, found, after_bytes),
             snapshots: Snapshots::default(),
             write_errors: WriteErrors::default(),
+            segment_bytes: space::usual_segment_bytes(),
+            without_tail: 0,
         }
     }
 
@@ -48,6 +56,38 @@ impl Files {
         }
     }
 
+    /// Fits the log into the room on its disk. On a full one, it gives up all that it can.
+    pub(super) fn fit(
+        &mut self,
+        now: Now,
+        driver: &mut Driver,
+        reporter: &mut Reporter,
+        devices: &mut (impl LogStore + LoadBalancers),
+    ) {
+        let space = Space::of(driver);
+        if space.is_little() || self.write_errors.is_on_reserve() {
+            self.write_errors.tend_reserve(now, driver, reporter, devices);
+        }
+        let is_full = space.is_little() && self.write_errors.is_disk_full();
+        self.checkpoints.is_disk_full = is_full;
+        let bytes = if is_full || driver.saves().is_rewriting() {
+            space::LEAST_BYTES
+        } else {
+            space.for_segment()
+        };
+        if std::mem::replace(&mut self.segment_bytes, bytes) != bytes {
+            devices.limit_segments(bytes);
+        }
+        let newest = self.checkpoints.newest();
+        if is_full
+            && !driver.node().is_installing()
+            && std::mem::replace(&mut self.without_tail, newest) != newest
+        {
+            driver.node_mut().compact(newest + 1);
+            devices.compact(driver.node().status().first_index);
+        }
+    }
+
     /// Begins a checkpoint if one is due, and hurries one that something waits for.
     pub(super) fn tick_checkpoints(
         &mut self,
@@ -56,7 +96,7 @@ impl Files {
         devices: &mut impl CheckpointStore,
     ) {
         self.checkpoints.consider(now, driver, &mut self.log, devices);
-        let lags = self.checkpoints.lags_behind(&self.log, driver.keystore());
+        let lags = self.checkpoints.lags_behind(&self.log, driver);
         if lags || driver.node().is_installing() {
             devices.hurry_checkpoint();
         }
@@ -74,12 +114,14 @@ impl Files {
         devices: &mut (impl LogStore + SnapshotStore + LoadBalancers),
     ) {
         let sent = self.snapshots.oldest_sent(now, devices);
+        let is_rewrite = driver.saves().is_rewriting();
         driver.saves().end(result.is_ok());
         match result {
             Ok(index) => {
                 let tail = match driver.keystore().checkpoint_after() {
                     Some(entries) => (index + 1).saturating_sub(entries),
-                    None => self.log.first_of_tail(),
+                    None if is_rewrite && !driver.needs_old_entries() => index + 1,
+                    None => self.log.first_of_tail(Space::of(driver).for_tail_or_history()),
                 };
                 let first = self.checkpoints.written(index, sent, tail);
                 driver.node_mut().checkpointed(index);

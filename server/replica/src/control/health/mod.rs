@@ -126,9 +126,9 @@ impl Health {
         self.process.ran = self.process.ran.max(now);
     }
 
-    /// A write has begun. Its time counts from `at` on, which is later if it is large.
-    pub(super) fn began_sync(&mut self, at: Time) {
-        self.disk.began = Some(at);
+    /// The time of the oldest write under way counts from `at` on. `None`: there is none.
+    pub(super) fn syncs_since(&mut self, at: Option<Time>) {
+        self.disk.began = at;
     }
 
     /// The write has ended. `average` is the moving average of the time that writes take.
@@ -210,6 +210,11 @@ impl Health {
             };
             is_recent && is_well && has_processor && has_network
         })
+    }
+
+    /// Whether `peer` has said lately that it would lead no worse than this server.
+    pub(super) fn is_fit(&self, now: Now, peer: NodeId) -> bool {
+        self.is_well(now.mono_us, peer, Trouble::SlowDisk)
     }
 
     fn note_term(&mut self, now: Time, term: Term) {

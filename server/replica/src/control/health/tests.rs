@@ -126,7 +126,7 @@ fn a_disk_is_slow_if_its_writes_are() {
     let mut health = health();
     let mut now = START;
     let mut sync = |health: &mut Health, took: Time, average: u64| {
-        health.began_sync(now);
+        health.syncs_since(Some(now));
         now += took;
         health.synced(now, Duration::from_millis(average));
         (health.too_slow(now), health.slow_for_long(now))
@@ -145,7 +145,7 @@ fn a_disk_is_slow_if_its_writes_are() {
 #[test]
 fn a_write_that_hangs_counts_before_it_ends() {
     let mut health = health();
-    health.began_sync(START);
+    health.syncs_since(Some(START));
     assert_eq!(health.too_slow(START + HANGING_US - 1), None);
     assert_eq!(health.too_slow(START + HANGING_US), Some(Trouble::SlowDisk));
     assert_eq!(health.slow_for_long(START + NAMED_AFTER_US), Some(Trouble::SlowDisk));
@@ -154,7 +154,7 @@ fn a_write_that_hangs_counts_before_it_ends() {
 #[test]
 fn clients_avoid_a_slow_server_for_some_seconds() {
     let mut health = health();
-    health.began_sync(START);
+    health.syncs_since(Some(START));
     let slow_at = START + HANGING_US;
     assert_eq!([slow_at - 1, slow_at].map(|at| health.was_slow(at)), [false, true]);
     health.not_synced();
@@ -220,7 +220,7 @@ fn fast_pings_do_not_speak_for_a_server_whose_own_links_are_slow() {
 fn leadership_does_not_go_back_and_forth() {
     let mut health = health();
     let hang = |health: &mut Health, at| {
-        health.began_sync(at);
+        health.syncs_since(Some(at));
         health.reason_to_hand_over(at + SECOND_US)
     };
     let slow = Some(Trouble::SlowDisk);

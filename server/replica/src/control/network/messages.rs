@@ -234,7 +234,9 @@ impl Replica {
             }
             ToPeer::Backups(backups) => self.backups.told_of_backups(now, from, backups),
             ToPeer::BackUp => self.backups.begin_backup(&mut self.driver, &self.shutdown, devices),
-            ToPeer::LogTrouble { trouble } => self.files.write_errors.reported(now, from, trouble),
+            ToPeer::LogTrouble { trouble, takes_deletes } => {
+                self.files.write_errors.reported(now, from, trouble, takes_deletes);
+            }
             ToPeer::LbReport { report } => {
                 self.balancers.handle_report(now, *report, &mut self.driver, devices);
             }

@@ -5,6 +5,7 @@
 
 mod abort;
 mod apply;
+mod defragmenter;
 mod route;
 pub(super) mod turn;
 
@@ -14,6 +15,7 @@ use raft::{Entry, Envelope, NodeId, Output};
 use state::command::Payload;
 use state::keystore::{Keystore, Work};
 
+use self::defragmenter::Defragmenter;
 use super::forwarding::Forwarding;
 use super::job::{Job, Jobs};
 use super::local::cluster::Roster;
@@ -38,6 +40,7 @@ pub struct Driver {
     pub(super) polls: Polls,
     pub(super) writes: Writes,
     expiry: Expiry,
+    defragmenter: Defragmenter,
     pruning: Pruning,
     in_doubt: InDoubt,
     /// Batches that are tried again in each turn. Those without writes have their read index.
@@ -60,6 +63,7 @@ impl Driver {
             polls: Polls::default(),
             writes: Writes::default(),
             expiry: Expiry::default(),
+            defragmenter: Defragmenter::default(),
             pruning: Pruning::default(),
             in_doubt: InDoubt::default(),
             deferred: Jobs::new(),
@@ -111,6 +115,18 @@ impl Driver {
     /// Whether another server leads, and has received all parked requests.
     pub fn has_handed_over(&self) -> bool {
         self.local.other_leader().is_some() && self.forwarding.parked.is_empty()
+    }
+
+    /// Whether a peer or the backups may still need entries that are applied here.
+    pub(crate) fn needs_old_entries(&self) -> bool {
+        let ships_log = self.published().backups.as_ref().is_some_and(|own| own.log_ms.is_some());
+        ships_log
+            || self
+                .node()
+                .status()
+                .peers
+                .iter()
+                .any(|peer| peer.matched < self.keystore().applied())
     }
 
     /// The report to the load balancers.

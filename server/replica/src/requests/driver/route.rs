@@ -92,7 +92,8 @@ impl Driver {
     }
 
     /// Takes the result of a long transaction from its thread.
-    pub fn handle_ran(&mut self, now: Now, ran: Ran) {
+    pub fn handle_ran(&mut self, now: Now, mut ran: Ran) {
+        self.executor.scripts.learn_from(&mut ran.scripts);
         self.local.telemetry.counts.add_get(ran.keys_read, ran.hits);
         self.executor.running = self.executor.running.saturating_sub(1);
         if !self.reads.long.awaits(&ran) {

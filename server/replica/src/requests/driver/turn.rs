@@ -83,7 +83,18 @@ impl Driver {
             local.propose_own(now, check);
         }
         self.work_in_background(now);
-        let LocalState { node, keystore, telemetry, .. } = &mut self.local;
+        let LocalState { node, keystore, telemetry, process, .. } = &mut self.local;
+        // A checkpoint shares the items, so they could not move.
+        if !keystore.is_defragmenting()
+            && !process.counters.is_checkpointing()
+            && self.defragmenter.is_due(
+                now.mono(),
+                keystore.memory_bytes(),
+                process.counters.resident_bytes(),
+            )
+        {
+            keystore.defragment();
+        }
         keystore.survey_longest();
         self.executor.tick(keystore);
         self.forwarding.unpark |= !self.forwarding.parked.is_empty();

@@ -29,7 +29,7 @@ pub(super) type Jobs = VecDeque<Box<Job>>;
 /// A batch of requests that the driver works on. It is boxed, because it has several owners one after
 /// another, and each move would copy half a kilobyte.
 #[derive(Debug)]
-pub(super) struct Job {
+pub(crate) struct Job {
     pub(super) batch: Batch,
     /// Requests before this one are answered.
     pub(super) cursor: usize,

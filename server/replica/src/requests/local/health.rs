@@ -9,6 +9,8 @@
 use std::time::Duration;
 
 use cluster::control::Trouble;
+use model::operation::Operation;
+use model::request::Request;
 use model::response::Refusal;
 use raft::{Index, NodeId, RoleKind, Term, Time};
 
@@ -22,10 +24,51 @@ pub(crate) struct Obstacles {
     pub(crate) trouble: Option<Trouble>,
     /// Why no majority can write its log, although this leader may.
     pub(crate) of_followers: Option<Trouble>,
+    /// Set while disks are full, but a majority has its reserve: the bytes that deletes have taken of that.
+    reserve_used: Option<usize>,
     pub(crate) cut_off: CutOff,
 }
 
 impl Obstacles {
+    /// Notes whether a majority can log deletes.
+    pub(crate) fn set_reserve(&mut self, takes_deletes: bool) {
+        let is_in_use = takes_deletes && self.to_commits().is_some();
+        self.reserve_used = is_in_use.then(|| self.reserve_used.unwrap_or(0));
+    }
+
+    /// Whether a batch may use the reserve of full disks. Deletes leave enough of it for a flush.
+    #[cold]
+    pub(crate) fn admits_to_reserve(&mut self, job: &Job) -> bool {
+        const FOR_DELETES_BYTES: usize = 2 << 20;
+        const ENTRY_BYTES: usize = 128;
+        let Some(used) = &mut self.reserve_used else { return false };
+        let may_delete = *used + job.batch.bytes < FOR_DELETES_BYTES;
+        let is_among = |name: &[u8], names: [&str; 2]| {
+            names.iter().any(|it| name.eq_ignore_ascii_case(it.as_bytes()))
+        };
+        let frees = |name: &[u8]| {
+            is_among(name, ["flushall", "flushdb"])
+                || (may_delete && is_among(name, ["del", "unlink"]))
+        };
+        let is_admitted = job.entries().all(|(_, request)| match request {
+            // A forwarder needs a session for its deletes.
+            Request::Write {
+                operation: Operation::Flush(_) | Operation::OpenSession(_), ..
+            } => true,
+            Request::Write {
+                operation: Operation::Delete(_) | Operation::DeletePrefix(_), ..
+            } => may_delete,
+            Request::Transaction(it) => {
+                it.parts().commands().all(|mut words| words.next().is_some_and(frees))
+            }
+            _ => false,
+        });
+        if is_admitted {
+            *used += job.batch.bytes + ENTRY_BYTES * job.left().len();
+        }
+        is_admitted
+    }
+
     /// The reply to all reads and writes, if none is executed.
     pub(crate) fn to_all(&self) -> Option<Refusal> {
         match self.trouble {

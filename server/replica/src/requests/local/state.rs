@@ -35,7 +35,7 @@ pub struct LocalState {
     pub(crate) versions: Versions,
     pub(crate) obstacles: Obstacles,
     pub(crate) progress: Progress,
-    pub(in crate::requests) telemetry: Telemetry,
+    pub(crate) telemetry: Telemetry,
     pub(in crate::requests) process: ProcessInfo,
 }
 

@@ -57,7 +57,9 @@ impl Writes {
         }
         job.split_by_reply_size(&local.keystore);
         claim_stale(local, &mut job);
-        if let Some(why) = local.obstacles.to_commits() {
+        if let Some(why) = local.obstacles.to_commits()
+            && !local.obstacles.admits_to_reserve(&job)
+        {
             if job.attempt.is_exposed() {
                 return Err(Step::Retry(job));
             }

@@ -19,14 +19,20 @@ use crate::options::RawOptions;
 use crate::options::command_line::UpArgs;
 use crate::output::{CommandResult, Failure, emit};
 use crate::process::logging::writer::LogFormat;
+use crate::process::reexec;
+use crate::supervisor::one_process;
 use crate::supervisor::{Foreground, Watchdog};
 
 /// The time between two looks at the nodes, once the first second is over.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
+/// The same while all nodes run in this process, and serve.
+const LOOK_AT_HOSTED_EVERY: Duration = Duration::from_secs(1);
+
 /// Runs the command.
 pub(super) fn run(mut args: UpArgs, data_dir: &DataDir) -> CommandResult {
-    Foreground::begin(data_dir, args.log_format)?.run(move |foreground| {
+    let is_one_process = redis::is_one_process(&args);
+    Foreground::begin(data_dir, args.log_format, is_one_process)?.run(move |foreground| {
         let data_dir = &foreground.data_dir;
         redis::prepare(&mut args, data_dir)?;
         if !args.join.is_empty() {
@@ -35,9 +41,15 @@ pub(super) fn run(mut args: UpArgs, data_dir: &DataDir) -> CommandResult {
         }
         let given = args.ip;
         let is_part = args.servers.is_none() && given.is_none() && operator::is_spread(data_dir)?;
+        let mut is_started_by_others = reexec::began_empty().is_some();
         while !foreground.is_ending() {
             args.ip = host::address(given, &args, data_dir)?;
-            start(&args, data_dir, is_part)?;
+            if !std::mem::take(&mut is_started_by_others) {
+                start(&args, data_dir, is_part)?;
+            }
+            if is_one_process {
+                one_process::restart_on_panic();
+            }
             // An address that the command has chosen by itself may go away, as on a laptop.
             let chosen = args.ip.filter(|_| given.is_none() && args.join.is_empty());
             watch(&args, foreground, || chosen.is_some_and(|ip| !host::has(ip)));
@@ -110,7 +122,11 @@ fn watch(args: &UpArgs, foreground: &Foreground, has_moved: impl Fn() -> bool) {
         }
         last = looked;
         is_ready = is_ready || announce_if_ready(args).is_some();
-        std::thread::sleep(if began.elapsed().as_secs() == 0 { POLL } else { LOOK_EVERY });
+        std::thread::sleep(match () {
+            () if began.elapsed().as_secs() == 0 => POLL,
+            () if is_ready && foreground.hosts_all() => LOOK_AT_HOSTED_EVERY,
+            () => LOOK_EVERY,
+        });
     }
 }
 

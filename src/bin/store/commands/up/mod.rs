@@ -15,7 +15,10 @@ use crate::operator::{self, Cluster, access, query};
 use crate::options::RawOptions;
 use crate::options::command_line::UpArgs;
 use crate::output::{CommandResult, Failure, say};
+use crate::process::lifeline::{self, Greeting};
+use crate::process::reexec;
 use crate::supervisor::Background;
+use crate::supervisor::one_process;
 use nodes::Nodes;
 
 /// The whole cluster must have a leader within this time.
@@ -31,27 +34,41 @@ const POLL: Duration = Duration::from_millis(10);
 pub(crate) fn run(mut args: UpArgs) -> CommandResult {
     let began = Instant::now();
     let data_dir = DataDir::create(args.data_dir.dir())?;
-    if args.foreground {
+    if args.foreground || reexec::began_empty().is_some() {
         return foreground::run(args, &data_dir);
     }
     redis::prepare(&mut args, &data_dir)?;
-    let args = &args;
-    let mut nodes = Nodes::lock(args, &data_dir)?;
+    let nodes = Nodes::lock(&args, &data_dir)?;
+    let is_down = || data_dir.nodes().is_ok_and(|all| all.iter().all(|it| it.running().is_none()));
+    let daemonizes =
+        redis::is_one_process(&args) && is_down() && lifeline::listener(data_dir.dir()).is_none();
+    if daemonizes {
+        one_process::daemonize(&data_dir)?;
+    }
+    start(&args, &data_dir, nodes, began).inspect_err(|_| {
+        if daemonizes && is_down() {
+            lifeline::tell(data_dir.dir(), &Greeting::Down);
+        }
+    })
+}
+
+/// Starts what does not run, and shows that the cluster serves.
+fn start(args: &UpArgs, data_dir: &DataDir, mut nodes: Nodes<'_>, began: Instant) -> CommandResult {
     // One host of several has only a part of the cluster. Nodes that it lacks run elsewhere.
-    let is_part = args.servers.is_none() && args.ip.is_none() && operator::is_spread(&data_dir)?;
+    let is_part = args.servers.is_none() && args.ip.is_none() && operator::is_spread(data_dir)?;
     let names = nodes.server_names(is_part)?;
     let files = nodes.first_start()?;
     let lb = match is_part && data_dir.load_balancers()?.is_empty() {
         true => None,
         false => Some(nodes.start_lbs(names.len(), &RawOptions::default())?),
     };
-    nodes.load(files, &names).inspect_err(|_| drop(crate::supervisor::stop::end_all(&data_dir)))?;
+    nodes.load(files, &names).inspect_err(|_| drop(crate::supervisor::stop::end_all(data_dir)))?;
     let mut processes = nodes.start_servers(&names)?;
     nodes.list(&names);
-    access::warn_of(&access::files(&data_dir));
+    access::warn_of(&access::files(data_dir));
     nodes.finish()?;
     let lb = lb.map_or_else(|| load_balancer_elsewhere(args), Ok)?;
-    let has_users = access::files(&data_dir).iter().any(|it| it.users.is_some());
+    let has_users = access::files(data_dir).iter().any(|it| it.users.is_some());
     let within = if has_users && !processes.is_empty() { LEADER_WITH_USERS } else { LEADER };
     let (name, leader, dashboard) = wait_for_leader(lb, &mut processes, within)?;
     let after = began.elapsed().as_secs_f64();
@@ -66,13 +83,13 @@ pub(crate) fn run(mut args: UpArgs) -> CommandResult {
         say!("The dashboard is at http://{dashboard}\n");
     }
     if args.demo {
-        demo::run(&data_dir, lb, |killed| {
-            let mut nodes = Nodes::lock(args, &data_dir)?;
+        demo::run(data_dir, lb, |killed| {
+            let mut nodes = Nodes::lock(args, data_dir)?;
             nodes.start_servers(&[killed.to_owned()])?;
             nodes.finish()
         })?;
     }
-    next_steps::print(&data_dir, lb);
+    next_steps::print(data_dir, lb);
     Ok(())
 }
 

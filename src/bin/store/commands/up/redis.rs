@@ -12,6 +12,11 @@ use crate::options::command_line::UpArgs;
 use crate::options::values::LB_SERVER_PORT;
 use crate::output::{CommandResult, complain};
 
+/// Whether the load balancer and the server share a process. Several servers must fail one by one.
+pub(super) fn is_one_process(args: &UpArgs) -> bool {
+    args.is_redis_server && args.servers == Some(1) && !args.demo
+}
+
 /// Completes the options.
 pub(super) fn prepare(args: &mut UpArgs, data_dir: &DataDir) -> CommandResult {
     set_password(args, data_dir)?;

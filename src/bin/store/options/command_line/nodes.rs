@@ -71,6 +71,9 @@ pub(crate) struct UpArgs {
     /// Set by `sources`: the command takes the place of a Redis, which had these files
     #[arg(long, hide = true, value_parser = |json: &str| serde_json::from_str::<Layout>(json))]
     pub(crate) redis_files: Option<Layout>,
+    /// Set for `store redis-server`.
+    #[arg(skip)]
+    pub(crate) is_redis_server: bool,
     /// Then run a client and a job queue, kill and restart the leader, and tell what they saw
     #[arg(long)]
     pub(crate) demo: bool,

@@ -106,6 +106,9 @@ pub(crate) fn parse(
         if let Some(raw) = cli.command.node_options() {
             *raw = notes.or(raw);
         }
+        if let super::command_line::Command::Up(args) = &mut cli.command {
+            args.is_redis_server = redis.is_server;
+        }
         cli
     }))
 }

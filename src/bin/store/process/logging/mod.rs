@@ -3,6 +3,7 @@
 //! `STORE_LOG` chooses what is logged: a level, or a level for each crate. An administrator can change
 //! it at the HTTP port, a client by `verbosity`. The audit log is always written.
 
+pub(crate) mod hosted;
 #[cfg(feature = "otlp")]
 mod spans;
 pub(crate) mod writer;
@@ -24,6 +25,9 @@ use spans::start as spans;
 
 /// Chooses what is logged.
 const VARIABLE: &str = "STORE_LOG";
+
+/// The name under which `store up --foreground` logs.
+pub(crate) const FOREGROUND: &str = "up";
 
 /// Targets of log lines, each with another name that a filter may use for it.
 const ALIASES: [(&str, &str); 13] = [
@@ -58,12 +62,15 @@ pub(crate) fn start(name: &str, format: LogFormat, file: Option<PathBuf>) -> Res
     let (spans, warnings) = spans(name);
     let lines = LINES.get_or_init(|| LogLines::start(file, format));
     let lines = tracing_subscriber::fmt::layer()
-        .with_writer(move || lines.clone())
+        .with_writer(lines.clone())
         // A line that cannot be written would be complained of where it could
         // not be written, which ends the process.
         .log_internal_errors(false);
     let lines = match format {
-        LogFormat::Text => lines.with_ansi(std::io::stderr().is_terminal()).boxed(),
+        // The lines of hosted nodes also go to files.
+        LogFormat::Text => {
+            lines.with_ansi(std::io::stderr().is_terminal() && name != FOREGROUND).boxed()
+        }
         LogFormat::Json => lines.json().boxed(),
     };
     tracing_subscriber::registry().with(lines).with(targets).with(spans).init();

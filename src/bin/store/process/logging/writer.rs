@@ -22,14 +22,13 @@ use base::os::files::{self, FILE_MODE};
 use base::telemetry::log_queue::{LogQueue, LogReader, log_queue};
 use jiff::Timestamp;
 use nix::unistd::dup2_stderr;
+use tracing_subscriber::fmt::MakeWriter;
 
+use super::hosted::{MAX_FILE_BYTES, NodeKind, NodeLog, OF_THREAD};
 use crate::process::spawn_without_signals;
 
 /// Lines that wait to be written: what a node says in its busiest second.
 const MAX_WAITING: usize = 4096;
-
-/// At this size, a new log file begins, and the one before the last is deleted.
-const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
 
 /// How long the end of a process waits for its last lines.
 const LAST_LINES: Duration = Duration::from_secs(1);
@@ -56,6 +55,17 @@ impl LogFormat {
         match self {
             LogFormat::Text => "text",
             LogFormat::Json => "json",
+        }
+    }
+
+    /// A line of a node's log, with the node's name.
+    pub(crate) fn labelled(self, name: &str, line: &str) -> String {
+        match (self, line.strip_prefix('{')) {
+            (LogFormat::Text, _) => format!("{name:<5} | {line}\n"),
+            (LogFormat::Json, Some(rest)) => format!("{{\"node\":\"{name}\",{rest}\n"),
+            (LogFormat::Json, None) => {
+                format!("{}\n", serde_json::json!({ "node": name, "fields": { "message": line } }))
+            }
         }
     }
 }
@@ -100,9 +110,19 @@ pub(crate) fn reopen() {
     }
 }
 
+/// From now on, this thread hosts the node `name`, whose log is at `path`.
+pub(crate) fn host(kind: NodeKind, name: &str, path: PathBuf) {
+    OF_THREAD.set(Some(kind));
+    if let Some(lines) = LINES.get() {
+        lines.hand_over(Task::Host(kind, NodeLog { name: name.to_owned(), path, file: None }));
+    }
+}
+
 #[derive(Debug)]
 enum Task {
-    Line(Vec<u8>),
+    /// With the node that it belongs to, if this process hosts nodes.
+    Line(Vec<u8>, Option<NodeKind>),
+    Host(NodeKind, NodeLog),
     Reopen,
     /// Says that everything before is done.
     Tell(SyncSender<()>),
@@ -113,6 +133,22 @@ enum Task {
 pub(super) struct LogLines {
     /// `None`: there is no thread, and who logs writes.
     queue: Option<LogQueue<Task>>,
+    node: Option<NodeKind>,
+}
+
+impl MakeWriter<'_> for LogLines {
+    type Writer = LogLines;
+
+    fn make_writer(&self) -> LogLines {
+        self.clone()
+    }
+
+    fn make_writer_for(&self, event: &tracing::Metadata<'_>) -> LogLines {
+        LogLines {
+            node: OF_THREAD.get().or_else(|| NodeKind::of_target(event.target())),
+            ..self.clone()
+        }
+    }
 }
 
 impl LogLines {
@@ -121,9 +157,14 @@ impl LogLines {
     /// start.
     pub(super) fn start(file: Option<PathBuf>, format: LogFormat) -> Self {
         let (queue, tasks) = log_queue(MAX_WAITING);
-        let writer = Writer { out: io::stderr(), file: file.map(LogFile::new), format };
+        let writer = Writer {
+            out: io::stderr(),
+            file: file.map(LogFile::new),
+            format,
+            hosted: [None, None],
+        };
         let is_started = spawn_without_signals("log-lines", move || writer.run(&tasks));
-        LogLines { queue: is_started.then_some(queue) }
+        LogLines { queue: is_started.then_some(queue), node: None }
     }
 
     /// Hands a task to the thread. False: there is no room.
@@ -135,7 +176,7 @@ impl LogLines {
 impl Write for LogLines {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let Some(queue) = &self.queue else { return io::stderr().write(line) };
-        queue.add_line(Task::Line(line.to_vec()));
+        queue.add_line(Task::Line(line.to_vec(), self.node));
         Ok(line.len())
     }
 
@@ -149,14 +190,27 @@ struct Writer<W> {
     out: W,
     file: Option<LogFile>,
     format: LogFormat,
+    /// By [`NodeKind`].
+    hosted: [Option<NodeLog>; 2],
 }
 
 impl<W: Write> Writer<W> {
     fn run(mut self, tasks: &LogReader<Task>) {
         while let Some((missing, task)) = tasks.wait() {
             match task {
-                Task::Line(line) => self.line(&line, missing),
+                Task::Line(mut line, node) => {
+                    if let Some(log) = node.and_then(|it| self.hosted[it as usize].as_mut()) {
+                        log.write(&line);
+                        line = self
+                            .format
+                            .labelled(&log.name, String::from_utf8_lossy(&line).trim_end())
+                            .into();
+                    }
+                    self.line(&line, missing);
+                }
+                Task::Host(kind, log) => self.hosted[kind as usize] = Some(log),
                 Task::Reopen => {
+                    self.hosted.iter_mut().flatten().for_each(|log| log.file = None);
                     if let Some(file) = &mut self.file {
                         file.open();
                     }
@@ -255,7 +309,8 @@ mod tests {
 
     #[test]
     fn what_was_lost_is_told() {
-        let mut writer = Writer { out: Vec::new(), file: None, format: LogFormat::Text };
+        let mut writer =
+            Writer { out: Vec::new(), file: None, format: LogFormat::Text, hosted: [None, None] };
         writer.line(b"one\n", 3);
         writer.line(b"two\n", 0);
         let text = String::from_utf8(writer.out).unwrap();

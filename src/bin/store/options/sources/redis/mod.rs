@@ -4,7 +4,7 @@
 //! one of a name counts. This file collects them. `catalog` says which are refused or have no effect,
 //! `syntax` checks their values, and `translation` turns the others into our options.
 //!
-//! `store redis-server` is `store up --foreground --servers 1` with Redis's defaults.
+//! `store redis-server` is `store up --foreground --servers 1` with Redis's defaults, in one process.
 
 mod catalog;
 mod syntax;
@@ -66,7 +66,7 @@ impl Directive {
 pub(super) struct Directives {
     all: Vec<Directive>,
     /// Whether the command was called as `redis-server`.
-    is_server: bool,
+    pub(super) is_server: bool,
     has_file: bool,
 }
 

@@ -1,0 +1,100 @@
+//! The router's end of a link. If the server is in this process, requests go [around](frontend::Direct) it.
+
+use std::sync::{Arc, Weak};
+
+use bytes::BytesMut;
+use cluster::control::Party;
+use cluster::forward::ForwardReply;
+use cluster::ids::FolderId;
+use frontend::{Batch, Direct, Finish, Finished};
+use model::request::poll::KeysAnswer;
+use model::request::{Request, WriteIds};
+use protocol::Replies;
+use transport::{Lane, Link, SendError};
+
+use super::client_port::ClientPort;
+use crate::cluster::registry::LinkId;
+use crate::routing::Wire;
+
+pub(crate) struct ServerLink {
+    id: LinkId,
+    link: Link,
+    /// Set if this process has a server, too. With it is the folder at the other end of the link.
+    direct: Option<(Arc<Direct>, FolderId)>,
+    port: Weak<ClientPort>,
+}
+
+impl ServerLink {
+    pub(super) fn new(id: LinkId, link: &Link, from: &Party, port: &Arc<ClientPort>) -> Self {
+        let folder = match from {
+            Party::Member { folder, .. } | Party::Fresh { folder } => Some(*folder),
+            Party::LoadBalancer { .. } | Party::Operator { .. } => None,
+        };
+        let direct = port.direct.clone().zip(folder);
+        ServerLink { id, link: link.clone(), direct, port: Arc::downgrade(port) }
+    }
+}
+
+impl Wire for ServerLink {
+    fn send(&self, encode: impl FnOnce(&mut BytesMut)) -> Result<(), SendError> {
+        self.link.send_with(Lane::Request, encode)
+    }
+
+    fn send_long(&self, frame: Replies) -> Result<(), SendError> {
+        self.link.send_long(Lane::Request, frame)
+    }
+
+    fn send_unreliably(&self, encode: impl Fn(&mut BytesMut)) -> Result<(), SendError> {
+        self.link.send_unreliably(Lane::Urgent, encode)
+    }
+
+    fn repeat(&self, frame: &[u8]) {
+        // Nothing else uses this lane towards a server, so it fails only with the link.
+        let _ = self.link.send(Lane::Large, frame);
+    }
+
+    #[inline]
+    fn send_directly(
+        &self,
+        number: u64,
+        ids: WriteIds,
+        requests: &[Request],
+        bytes: usize,
+    ) -> bool {
+        let Some((direct, folder)) = &self.direct else { return false };
+        let Some(server) = direct.server().filter(|it| it.folder() == *folder) else {
+            return false;
+        };
+        let origin = Arc::new(DirectOrigin { link: self.id, number, port: self.port.clone() });
+        server.forward(number, ids, Batch::new(requests.to_vec(), BytesMut::new(), bytes, origin));
+        true
+    }
+}
+
+/// Takes the replies of the server in this process to the router.
+struct DirectOrigin {
+    link: LinkId,
+    number: u64,
+    port: Weak<ClientPort>,
+}
+
+impl Finish for DirectOrigin {
+    fn finish(&self, finished: Finished) {
+        // If the batch was dropped, a rejection comes over the link, or the link ends.
+        if finished.complete
+            && let Some(port) = self.port.upgrade()
+        {
+            let answer = finished.into_answer();
+            port.with_router(|_, router| {
+                router.handle_direct_reply(self.link, self.number, answer);
+            });
+        }
+    }
+
+    fn take_receipt(&self, receipt: &KeysAnswer) -> bool {
+        let Some(port) = self.port.upgrade() else { return false };
+        let reply = ForwardReply::Receipt(receipt.clone().into());
+        port.with_router(|now, router| router.handle_reply(now, self.link, self.number, reply));
+        true
+    }
+}

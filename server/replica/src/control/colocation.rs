@@ -1,0 +1,128 @@
+//! Moves leadership to the host of the load balancer that sentinels name. A write then takes one round trip
+//! between hosts instead of two. The master does not move instead, because that would drop its clients.
+//!
+//! Leadership stays if a server that still runs has handed it over: an operator wanted that, or the server
+//! was unwell. That holds until there is another master. And each move waits twice as long as the one before,
+//! so a host that keeps losing leadership soon stops getting it.
+
+use std::collections::BTreeMap;
+
+use cluster::control::{Cause, LbState};
+use raft::{NodeId, PeerState, Suffrage, Term, Time};
+
+use crate::requests::{Driver, Now};
+
+const SECOND_US: Time = 1_000_000;
+/// A server gets leadership once it has been fit for this long.
+const STEADY_US: Time = 3 * SECOND_US;
+/// Earlier moves are forgotten after this time, which is also the longest wait.
+const CALM_US: Time = 600 * SECOND_US;
+
+#[derive(Default, Debug)]
+pub(super) struct Colocation {
+    /// The term in which this server leads, since when, and the master's epoch at that time.
+    leading: (Term, Time, u64),
+    /// When a link to each peer was last lost.
+    lost_at: BTreeMap<NodeId, Time>,
+    /// The server that should lead, and since when.
+    candidate: Option<(NodeId, Time)>,
+    /// The time of the last move, and how many have come shortly after each other.
+    moved: (Time, u32),
+}
+
+impl Colocation {
+    pub(super) fn link_lost(&mut self, now: Now, peer: NodeId) {
+        self.lost_at.insert(peer, now.mono_us);
+    }
+
+    /// Regular work, several times a second. `is_fit` says whether a peer is well enough to lead.
+    pub(super) fn tick(&mut self, now: Now, driver: &mut Driver, is_fit: impl Fn(NodeId) -> bool) {
+        let candidate = self.candidate_of(now.mono_us, driver).filter(|peer| is_fit(*peer));
+        if let Some(to) = self.due(now.mono_us, candidate)
+            && driver.node_mut().transfer(now.mono_us, Some(to)).is_ok()
+        {
+            tracing::info!(to = to.0, "leadership moves to the host that sentinels name");
+        }
+    }
+
+    /// A voter on the master's host, if this server leads elsewhere, and nobody has wanted that.
+    fn candidate_of(&mut self, now: Time, driver: &Driver) -> Option<NodeId> {
+        let node = driver.node();
+        let list = driver.published().lb_list.as_ref().filter(|_| node.is_leader())?;
+        if self.leading.0 != node.term() {
+            self.leading = (node.term(), now, list.epoch);
+        }
+        let host = list.master().filter(|lb| lb.state == LbState::Live)?.client.ip();
+        let cause = driver.local.telemetry.succession.elected(node);
+        if host == driver.process().info.client.ip()
+            || self.is_on_purpose(cause, list.epoch)
+            || driver.local.blocks_writes()
+        {
+            return None;
+        }
+        let peers = node.status().peers.into_iter();
+        let follows =
+            peers.filter(|it| it.suffrage == Suffrage::Voter && it.state == PeerState::Replicate);
+        // One whose next entry is no longer in memory is still catching up.
+        let near = follows
+            .filter(|it| it.matched == node.last_index() || node.entry(it.matched + 1).is_some());
+        near.map(|it| it.id)
+            .find(|id| driver.roster().info_of(*id).is_some_and(|it| it.client.ip() == host))
+    }
+
+    fn is_on_purpose(&self, cause: Option<Cause>, epoch: u64) -> bool {
+        let Some(Cause::HandOver(from)) = cause else { return false };
+        let (_, since, first_epoch) = self.leading;
+        let lost_at = self.lost_at.get(&NodeId(from.0));
+        epoch == first_epoch && lost_at.is_none_or(|at| at + SECOND_US < since)
+    }
+
+    /// The candidate, once it has been the same for long enough.
+    fn due(&mut self, now: Time, candidate: Option<NodeId>) -> Option<NodeId> {
+        self.candidate.take_if(|(known, _)| Some(*known) != candidate);
+        let (to, since) = *self.candidate.get_or_insert((candidate?, now));
+        let moves = if since < self.moved.0 + CALM_US { self.moved.1 } else { 0 };
+        (now >= since + (STEADY_US << moves.min(8)).min(CALM_US)).then(|| {
+            (self.candidate, self.moved) = (None, (now, moves + 1));
+            to
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster::ids::ServerId;
+
+    use super::*;
+
+    const PEER: NodeId = NodeId(2);
+
+    #[test]
+    fn a_host_that_keeps_losing_leadership_gets_it_ever_more_rarely() {
+        let mut it = Colocation::default();
+        let moves = (0..3000).filter(|second| it.due(second * SECOND_US, Some(PEER)).is_some());
+        assert_eq!(Vec::from_iter(moves), [3, 10, 23, 48, 97, 194, 387, 772, 1373, 1974, 2575]);
+    }
+
+    #[test]
+    fn a_server_that_is_fit_only_now_and_then_gets_nothing() {
+        let mut it = Colocation::default();
+        assert!(
+            (0..100).all(|second| it
+                .due(second * SECOND_US, (second % 3 > 0).then_some(PEER))
+                .is_none())
+        );
+    }
+
+    #[test]
+    fn a_hand_over_holds_until_its_server_stops_or_the_master_changes() {
+        let mut it = Colocation { leading: (5, 60 * SECOND_US, 1), ..Colocation::default() };
+        let handed = Some(Cause::HandOver(ServerId(2)));
+        it.lost_at.insert(PEER, 10 * SECOND_US);
+        assert!(it.is_on_purpose(handed, 1));
+        assert!(!it.is_on_purpose(handed, 2));
+        assert!(!it.is_on_purpose(Some(Cause::Silence(300)), 1));
+        it.lost_at.insert(PEER, 60 * SECOND_US);
+        assert!(!it.is_on_purpose(handed, 1));
+    }
+}

@@ -1,0 +1,123 @@
+//! Threads for the overlapping syncs of a slow disk.
+//!
+//! **Invariant.** Batches are reported in their order, and none after one whose sync has failed. For that,
+//! each sync waits for word from the one before it.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc::{self, Receiver, Sender, SyncSender};
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use base::os::sync::locked;
+use raft::DurableMark;
+use replica::control::Input;
+use storage::log_file::{LogFile, PendingSync};
+
+use crate::runtime::inbox::Inbox;
+
+/// Most syncs at a time.
+const THREADS: usize = 8;
+/// Syncs overlap if even the fastest take this long. On a faster disk, smaller batches would only cost
+/// processor time.
+const SLOW: Duration = Duration::from_micros(800);
+/// The least and the most time between the starts of two syncs. Disks in clouds often allow no more than
+/// 3,000 operations a second.
+const SPACING: (Duration, Duration) = (Duration::from_micros(350), Duration::from_millis(5));
+
+struct Order {
+    sync: PendingSync,
+    mark: DurableMark,
+    began: Instant,
+    /// It closes once the batch before is reported.
+    previous: Receiver<()>,
+    _next: Sender<()>,
+}
+
+/// What the threads share.
+struct Shared {
+    log: Arc<Mutex<LogFile>>,
+    inbox: Arc<Inbox>,
+    /// The time of the fastest of the last few syncs.
+    fastest_us: AtomicU64,
+}
+
+impl Shared {
+    fn finish(&self, order: &Order) {
+        let result = order.sync.run();
+        let took = order.began.elapsed();
+        let _ = order.previous.recv();
+        let ended = locked(&self.log).end_sync(&order.sync, result);
+        match ended {
+            Ok(()) => self.report(order.mark, took),
+            Err(error) => self.inbox.push(Input::LogFailed(error.to_string())),
+        }
+    }
+
+    fn report(&self, mark: DurableMark, took: Duration) {
+        let risen_us = self.fastest_us.load(Relaxed) * 9 / 8 + 20;
+        self.fastest_us.store(risen_us.min(took.as_micros() as u64), Relaxed);
+        self.inbox.push(Input::Synced { mark, took });
+    }
+}
+
+/// They start when they are first needed, and take turns.
+pub(super) struct Syncers {
+    shared: Arc<Shared>,
+    threads: Vec<(SyncSender<Order>, JoinHandle<()>)>,
+    begun: usize,
+    /// It closes once the newest batch is reported.
+    newest: Receiver<()>,
+}
+
+impl Syncers {
+    pub(super) fn new(log: Arc<Mutex<LogFile>>, inbox: Arc<Inbox>) -> Self {
+        let shared = Arc::new(Shared { log, inbox, fastest_us: AtomicU64::new(0) });
+        Syncers { shared, threads: Vec::new(), begun: 0, newest: mpsc::channel().1 }
+    }
+
+    /// The time from the start of one sync to that of the next. `None`: they should not overlap.
+    pub(super) fn spacing(&self) -> Option<Duration> {
+        let fastest = Duration::from_micros(self.shared.fastest_us.load(Relaxed));
+        (fastest >= SLOW).then(|| (fastest / THREADS as u32).clamp(SPACING.0, SPACING.1))
+    }
+
+    /// Has a thread sync and report a batch. It waits until one is free.
+    pub(super) fn begin(&mut self, sync: PendingSync, mark: DurableMark, began: Instant) {
+        let (_next, newest) = mpsc::channel();
+        let previous = std::mem::replace(&mut self.newest, newest);
+        let order = Order { sync, mark, began, previous, _next };
+        if self.threads.len() < THREADS {
+            let ((orders, queue), shared) = (mpsc::sync_channel(0), Arc::clone(&self.shared));
+            let work = move || queue.into_iter().for_each(|order| shared.finish(&order));
+            let thread = std::thread::Builder::new().name("log-sync".to_owned()).spawn(work);
+            self.threads.extend(thread.map(|thread| (orders, thread)));
+        }
+        match self.threads.get(self.begun % THREADS) {
+            // A thread only ends after its sender.
+            Some((orders, _)) => drop(orders.send(order)),
+            None => self.shared.finish(&order),
+        }
+        self.begun += 1;
+    }
+
+    /// Waits until all batches are reported.
+    pub(super) fn wait(&self) {
+        let _ = self.newest.recv();
+    }
+
+    /// Reports a batch that the caller has synced itself, after [`Syncers::wait`].
+    pub(super) fn report(&self, mark: DurableMark, took: Duration) {
+        self.shared.report(mark, took);
+    }
+}
+
+impl Drop for Syncers {
+    fn drop(&mut self) {
+        for (orders, thread) in self.threads.drain(..) {
+            drop(orders);
+            let _ = thread.join();
+        }
+    }
+}

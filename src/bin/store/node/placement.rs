@@ -1,0 +1,78 @@
+//! What depends on whether a node has its own process, or is *hosted* in that of `store redis-server`.
+
+use std::os::unix::net::UnixStream;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use base::os::handover;
+use base::os::sync::locked;
+use frontend::Direct;
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+
+use super::announce::Announcement;
+use super::auto_restart;
+use crate::data_dir::{Node, last_exit};
+use crate::process::{reexec, signals};
+
+/// Where a node runs.
+#[derive(Clone)]
+pub(crate) enum Placement {
+    OwnProcess,
+    Hosted(Arc<Hosting>),
+}
+
+/// What a hosted node gets from its process.
+pub(crate) struct Hosting {
+    /// That of both nodes.
+    pub(crate) runtime: Handle,
+    pub(crate) direct: Arc<Direct>,
+    /// It stands for SIGTERM.
+    pub(crate) stop: CancellationToken,
+    /// The connection to the command that has started the node.
+    pub(crate) command: Arc<UnixStream>,
+    pub(crate) serves_since: Mutex<Option<Instant>>,
+}
+
+impl Placement {
+    /// The way to the other node of this process.
+    pub(super) fn direct(&self) -> Option<Arc<Direct>> {
+        let Placement::Hosted(hosting) = self else { return None };
+        Some(Arc::clone(&hosting.direct))
+    }
+
+    /// Reports to the command that has started the node, if that listens.
+    pub(super) fn announce(&self, announcement: &Announcement) {
+        match self {
+            Placement::OwnProcess => announcement.send(),
+            Placement::Hosted(hosting) => announcement.send_to(&*hosting.command),
+        }
+    }
+
+    /// Notes that the node serves. From now on, it is restarted when it fails.
+    pub(super) fn serves(&self, node: &Node) {
+        let Placement::Hosted(hosting) = self else { return auto_restart::serves(node) };
+        if locked(&hosting.serves_since).replace(Instant::now()).is_none() {
+            last_exit::forget(node);
+            handover::close_unused();
+        }
+    }
+
+    /// Runs the node until it ends. Its token is cancelled when it must stop.
+    pub(super) fn block_on<F>(
+        &self,
+        node: impl FnOnce(CancellationToken) -> F,
+    ) -> anyhow::Result<()>
+    where
+        F: Future<Output = anyhow::Result<()>> + Send + 'static,
+    {
+        let Placement::Hosted(hosting) = self else {
+            return signals::block_on(|shutdown| signals::as_task(node(shutdown)));
+        };
+        let ended = hosting.runtime.block_on(signals::as_task(node(hosting.stop.child_token())));
+        if locked(&hosting.serves_since).is_some() {
+            reexec::HOSTED_HAS_SERVED.set(true);
+        }
+        ended
+    }
+}
