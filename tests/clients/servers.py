@@ -205,3 +205,31 @@ class ClusterWithTls(Cluster):
         subprocess.run([*command.split(), *name], cwd=self.path, check=True, capture_output=True)
         self.up += ["--tls-cert", "cert", "--tls-key", "key"]
         self.environment = {"CA": str(self.path / "cert")}
+
+
+class Hosts(contextlib.ExitStack):
+    """`store redis-server` on so many hosts. Each is a Cluster with its own address and folder."""
+
+    def __init__(self, store, count):
+        super().__init__()
+        self.hosts = [Cluster(store, 1) for _ in range(count)]
+        self.addresses = [host.lb for host in self.hosts]
+
+    def __enter__(self):
+        first = self.hosts[0]
+        with contextlib.ExitStack() as stack:
+            for host in self.hosts:
+                line = [host.program, "redis-server", "--ip", host.ip, "--port", "5002"]
+                if host is not first:
+                    (host.path / "store-data").mkdir(mode=0o700)
+                    shutil.copy(first.path / "store-data/cluster.key", host.path / "store-data")
+                    line += ["--join", first.ip]
+                output = {"stdout": subprocess.PIPE, "stderr": subprocess.DEVNULL}
+                process = stack.enter_context(subprocess.Popen(line, cwd=host.path, **output))
+                stack.push(host)
+                if not any(b"Ready to accept" in said for said in process.stdout):
+                    raise RuntimeError(f"{line} has not started")
+            while int(first.store("config", "get", "voters")) < len(self.hosts):
+                time.sleep(0.05)
+            self.push(stack.pop_all())
+        return self

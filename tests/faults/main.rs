@@ -43,6 +43,7 @@ mod membership;
 mod memcache_crate;
 mod nemesis;
 mod once;
+mod one_process;
 mod options;
 mod other_hosts;
 mod outages;

@@ -64,6 +64,80 @@ fn dead_nodes_return_but_stopped_ones_do_not_and_a_signal_ends_all() {
 }
 
 #[test]
+fn redis_server_is_one_process_whose_connections_outlive_restarts_and_upgrades() {
+    let home = Background::new();
+    let mut up = start(&home, "redis-server --ip IP --port 5002", &[]);
+    let own = Some(up.process.id());
+    let newer = home.cwd().join("newer");
+    finish(&mut command("cp", home.cwd(), &[store_program(), "newer"])).expect(0);
+    let (mut client, mut waiter) = (connect(home.lb), connect(home.lb));
+    client.expect(&[("SELECT 3", "+OK")]);
+    waiter.send("BLPOP jobs 0\r\n").unwrap();
+    let steps: [&dyn Fn(); 4] = [
+        &|| drop(home.store("restart lb-1").expect(0)),
+        &|| drop(home.store("restart srv-1 --force").expect(0)),
+        &|| {
+            home.store("stop srv-1").expect(0);
+            assert_eq!([pid(&home, "lb-1"), pid(&home, "srv-1")], [own, None]);
+            home.store("start srv-1").expect(0);
+        },
+        &|| {
+            drop(
+                finish(&mut command(
+                    newer.to_str().unwrap(),
+                    home.cwd(),
+                    &["restart", "--all", "--force"],
+                ))
+                .expect(0),
+            );
+        },
+    ];
+    for (count, step) in (1..).zip(steps) {
+        step();
+        assert_eq!([pid(&home, "lb-1"), pid(&home, "srv-1")], [own; 2]);
+        assert_eq!(client.ask("INCR steps"), format!(":{count}"));
+    }
+    assert!(fs::read_link(format!("/proc/{}/exe", up.process.id())).unwrap().ends_with("newer"));
+    connect(home.lb).expect(&[("RPUSH jobs mail", ":1")]);
+    assert_eq!(waiter.reply(), "[jobs, mail]");
+    up.stop(Signal::SIGTERM);
+    for (node, line) in [("lb-1", "remembers its cluster"), ("srv-1", "disk read")] {
+        assert!(
+            fs::read_to_string(home.home().join(node).join("server.log")).unwrap().contains(line)
+        );
+        assert!(up.output().lines().any(|it| it.starts_with(node) && it.contains(line)));
+    }
+}
+
+#[test]
+fn a_daemon_is_one_process_too_and_further_servers_get_their_own() {
+    let home = Background::new();
+    home.store(&format!("redis-server --daemonize yes --ip {}", home.lb.ip())).expect(0);
+    home.store("addsrv").expect(0);
+    let [lb, first, second] = ["lb-1", "srv-1", "srv-2"].map(|node| pid(&home, node).unwrap());
+    assert!(lb == first && first != second);
+    home.store("down").expect(0);
+    assert_eq!(home.pids(), [0_u32; 0]);
+}
+
+#[test]
+fn a_rewrite_gives_back_the_room_of_deleted_data() {
+    let home = Background::new();
+    let _up = start(&home, "redis-server --ip IP --port 5002", &[]);
+    let (mut client, value) = (connect(home.lb), "v".repeat(100_000));
+    (0..200).for_each(|key| assert_eq!(client.call(&["SET", &key.to_string(), &value]), "+OK"));
+    client.expect(&[
+        ("FLUSHALL", "+OK"),
+        ("BGREWRITEAOF", "+Background append only file rewriting started"),
+    ]);
+    let bytes = |file| base::os::usage::disk_bytes(&home.home().join("srv-1").join(file));
+    eventually("small files", PATIENCE, || match bytes("log-file") + bytes("keystore-file") {
+        ..8_000_000 => Ok(()),
+        bytes => Err(format!("{bytes} bytes")),
+    });
+}
+
+#[test]
 fn no_node_outlives_it() {
     let home = Background::new();
     let mut up = start(&home, "up --servers 1 --ip IP", &[("STORE_FOREGROUND", "true")]);

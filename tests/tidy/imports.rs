@@ -34,6 +34,7 @@ const ORDER: &[(&str, &[&str])] = &[
             "isolation",
             "introspection",
             "access",
+            "direct",
             "batch",
             "rdb_source",
         ],

@@ -37,6 +37,16 @@ pub(crate) struct VirtualDevices<'a> {
     pub(crate) out: &'a mut Outgoing,
 }
 
+impl VirtualDevices<'_> {
+    fn expect_synced(&mut self, what: &str) {
+        if self.disk.unsynced().is_some() && !self.out.acks_before_sync {
+            self.out
+                .watch
+                .fail(Violation::new("only batches overlap with a sync of the log", what));
+        }
+    }
+}
+
 fn lane_of(lane: transport::Lane) -> Lane {
     match lane {
         transport::Lane::Urgent => Lane::Urgent,
@@ -158,6 +168,7 @@ impl LogStore for VirtualDevices<'_> {
     }
 
     fn note_commit(&mut self, commit: Index) -> bool {
+        self.expect_synced("a commit is noted in it");
         let has_room = self.disk_mode != DiskMode::Full;
         if has_room {
             self.disk.commit = self.disk.commit.max(commit);
@@ -205,6 +216,7 @@ impl SnapshotStore for VirtualDevices<'_> {
     }
 
     fn place_snapshot(&mut self, meta: &SnapshotMeta) {
+        self.expect_synced("a snapshot replaces it");
         match self.disk.arriving.take().filter(|(arrived, _)| arrived == meta) {
             // From now on, a start finds the snapshot, and perhaps a log that does not connect to
             // it.

@@ -5,8 +5,8 @@
 //! A disk may write the sectors of unsynced records in any order. So after a crash, any subset of
 //! them may be there, and some may be torn. Recovery reads from the front, and cuts the log at the
 //! first missing or torn record. So the result is always a prefix of the unsynced records, and
-//! [`Disk::crash`] chooses one. At most one batch is affected, because a batch is only written
-//! after the previous one is synced. Synced records are never lost, except by `bit-rot`.
+//! [`Disk::crash`] chooses one. With overlapping syncs, it may end in any of several
+//! batches. Synced records are never lost, except by `bit-rot`.
 //!
 //! The tests of the log-file show with real bytes that recovery cuts the log there.
 
@@ -141,7 +141,9 @@ impl Disk {
     /// The reason why the log-file would refuse this batch, if there is one.
     pub(crate) fn refuses(&self, persist: &Persist<Payload>) -> Option<String> {
         let index = persist.entries.first()?.index;
-        let (last, commit) = (self.base + self.entries.len() as u64, self.commit);
+        let written = self.waiting.iter().rev().find_map(|(batch, _)| batch.entries.last());
+        let last = written.map_or(self.base + self.entries.len() as u64, |entry| entry.index);
+        let commit = self.waiting.iter().map(|(_, commit)| *commit).fold(self.commit, Index::max);
         (index <= commit || index > last + 1).then(|| {
             format!("entry {index} does not fit behind entry {last}, with {commit} committed")
         })
@@ -150,6 +152,11 @@ impl Disk {
     /// Writes a batch; [`Disk::synced`] makes it durable.
     pub(crate) fn write(&mut self, persist: Persist<Payload>, commit: Index) {
         self.waiting.push_back((persist, commit));
+    }
+
+    /// The mark of the newest batch that is not synced.
+    pub(crate) fn unsynced(&self) -> Option<raft::DurableMark> {
+        self.waiting.back().map(|(batch, _)| batch.mark)
     }
 
     /// Syncs the oldest waiting batch, and returns its mark.
@@ -187,9 +194,12 @@ impl Disk {
         self.rot.written(hard_state, first.map(|entry| entry.index));
     }
 
-    /// Crashes the host. A random prefix of the unsynced batch survives: see the top of this file.
+    /// Crashes the host. A random prefix of the unsynced batches survives: see the top of this file.
     pub(crate) fn crash(&mut self, rng: &mut Rng) -> usize {
         let lost = self.waiting.len();
+        if lost > 1 {
+            (0..rng.below(lost as u64)).for_each(|_| _ = self.synced());
+        }
         if let Some((persist, _)) = self.waiting.pop_front() {
             let records = rng.below(persist.entries.len() as u64 + 2) as usize;
             self.store(&persist, records);

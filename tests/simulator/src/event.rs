@@ -32,6 +32,12 @@ pub(crate) enum Event {
         host: usize,
         life: u32,
     },
+    /// A disk takes the next batch while it syncs this one.
+    Syncing {
+        mark: raft::DurableMark,
+        host: usize,
+        life: u32,
+    },
     Fetched {
         host: usize,
         life: u32,

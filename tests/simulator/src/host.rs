@@ -326,10 +326,11 @@ impl Host {
     /// The disk has synced the oldest batch.
     pub(crate) fn synced(&mut self, at: Micros, out: &mut Outgoing) {
         let Some(mark) = self.disk.synced() else { return };
-        let Some(process) = &self.process else { return };
+        let Some(process) = &mut self.process else { return };
+        let wrote_at = process.wrote_at.pop_front().unwrap_or(at);
         out.watch.synced(process.id, &mark);
         if !out.acks_before_sync {
-            let took = Duration::from_micros(at - process.wrote_at);
+            let took = Duration::from_micros(at.saturating_sub(wrote_at));
             let input = control::Input::Synced { mark, took };
             self.wrote(at, Wrote::Synced { mark, took }, input, out);
         }

@@ -33,8 +33,8 @@ pub(crate) struct Process {
     pub(crate) inbox: Vec<Input>,
     /// Whether a turn waits for the disk.
     pub(crate) inline: bool,
-    /// The time at which the current batch was written.
-    pub(crate) wrote_at: Micros,
+    /// When each unsynced batch was written.
+    pub(crate) wrote_at: std::collections::VecDeque<Micros>,
     /// Whether a bit has flipped in its memory.
     pub(crate) rotten: bool,
     /// The time of the next timer, and the earliest queued event for it.
@@ -226,7 +226,7 @@ impl Process {
             replica,
             inbox: Vec::new(),
             inline: false,
-            wrote_at: 0,
+            wrote_at: Default::default(),
             rotten: false,
             bounds: Bounds::default(),
             timer_at: 0,

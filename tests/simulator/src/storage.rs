@@ -19,6 +19,9 @@ use crate::host::{DiskMode, Errand, Host};
 use crate::queue::Micros;
 use crate::world::World;
 
+/// Most syncs of a log at a time.
+const MOST_SYNCS: usize = 8;
+
 /// Too many open files.
 const EMFILE: i32 = 24;
 
@@ -60,9 +63,24 @@ impl World {
         let (after, event) = match errand {
             Errand::Dial => return self.dial_after(host, 0, Dial::Begins),
             Errand::Sync => {
-                let Some(process) = &mut self.hosts[host].process else { return };
-                process.wrote_at = self.now;
-                (self.sync_latency(host), Event::DiskDone { host, life })
+                let latency = self.sync_latency(host);
+                let Host { disk, process: Some(process), .. } = &mut self.hosts[host] else {
+                    return;
+                };
+                process.wrote_at.push_back(self.now);
+                // Syncs overlap in every other run. The word of that may come after the sync's end.
+                if self.plan.seed % 2 == 1
+                    && !process.inline
+                    && process.wrote_at.len() < MOST_SYNCS
+                    && let Some(mark) = disk.unsynced()
+                {
+                    let within = if self.disk_rng.chance(100) { 2 * latency } else { latency / 3 };
+                    self.queue.push(
+                        self.now + self.disk_rng.below(within),
+                        Event::Syncing { host, life, mark },
+                    );
+                }
+                (latency, Event::DiskDone { host, life })
             }
             Errand::Fetch(fetch) => {
                 (self.disk_rng.between(50, 2_000), Event::Fetched { host, life, fetch })
@@ -113,7 +131,7 @@ impl World {
                 let again = self.now + micros(RETRY_LOG_AFTER);
                 if let Some(process) = &mut self.hosts[host].process {
                     // Only the attempt that succeeds says how fast the disk is.
-                    process.wrote_at = again;
+                    process.wrote_at.iter_mut().for_each(|at| *at = again);
                 }
                 let after = self.sync_latency(host);
                 self.queue.push(again + after, Event::DiskDone { host, life });

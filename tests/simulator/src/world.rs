@@ -264,6 +264,9 @@ impl World {
                 }
             }
             Event::Timer { host, life } if self.is_alive(host, life) => self.timer(host),
+            Event::Syncing { host, life, mark } if self.is_alive(host, life) => {
+                self.give(host, replica::control::Input::Syncing(mark));
+            }
             Event::DiskDone { host, life } if self.is_alive(host, life) => self.disk_done(host),
             Event::Fetched { host, life, fetch } if self.is_alive(host, life) => {
                 self.fetched(host, fetch);

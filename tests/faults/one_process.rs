@@ -1,0 +1,226 @@
+//! `store redis-server` as one process, alone and on three hosts.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use nix::errno::Errno;
+use nix::sys::signal::Signal;
+use serde_json::Value;
+use support::background::{Background, own_ip};
+use support::cluster::PATIENCE;
+use support::errors::{Call, Errors, Fault};
+use support::eventually;
+use support::foreground::Foreground;
+use support::process::{Finished, command, finish, signal, store_program};
+use support::resp::{self, Redis};
+use support::small_disk::SmallDisk;
+
+use crate::workload::Workload;
+
+struct Host<'a> {
+    home: &'a Background,
+    address: SocketAddr,
+    /// The words before each command.
+    prefix: Vec<String>,
+    flags: String,
+    running: Option<Foreground>,
+}
+
+impl<'a> Host<'a> {
+    fn new(home: &'a Background, prefix: Vec<String>) -> Self {
+        let host = Host {
+            home,
+            address: (own_ip(), 6379).into(),
+            prefix,
+            flags: String::new(),
+            running: None,
+        };
+        fs::create_dir_all(host.dir() + "/store-data").unwrap();
+        host
+    }
+
+    fn dir(&self) -> String {
+        format!("{}/{}", self.home.cwd().display(), self.address.ip())
+    }
+
+    fn command(&self, line: &str) -> std::process::Command {
+        let line =
+            format!("{} {} {line} --dir {}", self.prefix.join(" "), store_program(), self.dir());
+        command("env", self.home.cwd(), &Vec::from_iter(line.split_whitespace()))
+    }
+
+    fn store(&self, line: &str) -> Finished {
+        finish(&mut self.command(line)).expect(0)
+    }
+
+    /// Kills the process before it, if there is one.
+    fn start(&mut self) -> &Foreground {
+        self.running = None;
+        let line = format!("redis-server --ip {} {}", self.address.ip(), self.flags);
+        self.running.insert(Foreground::start(&mut self.command(&line)))
+    }
+
+    fn pid(&self) -> u32 {
+        self.running.as_ref().unwrap().process.id()
+    }
+
+    fn server(&self) -> String {
+        format!("srv-{}", self.address.ip()).replace('.', "-")
+    }
+
+    fn status(&self) -> Value {
+        finish(&mut self.command("status --json")).out.parse().unwrap_or_default()
+    }
+
+    fn connect(&self) -> Redis {
+        Redis::open(self.address).unwrap()
+    }
+}
+
+/// Syncs overlap on such a disk.
+fn slow_disk() -> Vec<String> {
+    vec![
+        format!("LD_PRELOAD={}", support::preload::library("slow_sync").display()),
+        "SYNC_US=3000".to_owned(),
+    ]
+}
+
+/// Clients count while `faults` runs. Each keeps its connection, and sees each number once.
+fn count_during(address: SocketAddr, faults: impl FnOnce()) {
+    let is_over = AtomicBool::new(false);
+    let count = || {
+        let (mut client, incr) =
+            (Redis::open(address).unwrap(), format!("INCR {}", rand::random::<u64>()));
+        for number in (1..).take_while(|number| *number < 10 || !is_over.load(Ordering::Relaxed)) {
+            assert_eq!(client.ask(&incr), format!(":{number}"));
+        }
+    };
+    std::thread::scope(|scope| {
+        let _stop = support::Stop(&is_over);
+        (0..4).for_each(|_| drop(scope.spawn(count)));
+        faults();
+    });
+}
+
+#[test]
+fn alone_it_loses_nothing_to_kills_and_restarts() {
+    let home = Background::new();
+    for prefix in [Vec::new(), slow_disk()] {
+        let mut host = Host::new(&home, prefix);
+        host.start().wait_until_ready();
+        let mut workload = Workload::start(&[host.address; 3]);
+        for _ in 0..3 {
+            workload.during(|| host.start().wait_until_ready()).unwrap();
+            count_during(host.address, || drop(host.store("restart --all --force")));
+        }
+        workload.check(&[host.address]).unwrap();
+    }
+}
+
+#[test]
+fn after_a_failed_sync_only_the_server_restarts() {
+    let (home, errors) = (Background::new(), Errors::build());
+    let mut host = Host::new(&home, errors.prefix());
+    host.start().wait_until_ready();
+    let mut waiter = host.connect();
+    waiter.send(resp::pipeline("BLPOP jobs 0")).unwrap();
+    let mut workload = Workload::start(&[host.address; 2]);
+    let fail = || {
+        errors.fail(&Fault {
+            calls: &[Call::Sync],
+            errno: Errno::EIO as i32,
+            times: None,
+            path: "log-file",
+        });
+        host.running.as_ref().unwrap().says("restarts after a pause");
+        errors.heal();
+    };
+    workload.during(fail).unwrap();
+    workload.check(&[host.address]).unwrap();
+    host.connect().expect(&[("RPUSH jobs mail", ":1")]);
+    assert_eq!(waiter.reply(), "[jobs, mail]");
+}
+
+/// Waits until one host has both the leader and Sentinel's master, and returns its number.
+fn await_colocation(hosts: &[Host<'_>]) -> usize {
+    eventually("the leader is on the master's host", PATIENCE, || {
+        let mut sentinel =
+            Redis::open((hosts[0].address.ip(), 26379).into()).map_err(|it| it.to_string())?;
+        let (master, status) =
+            (sentinel.ask("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster"), hosts[0].status());
+        let has_both = |it: &Host<'_>| {
+            master == format!("[{}, 6379]", it.address.ip()) && status["leader"] == it.server()
+        };
+        hosts.iter().position(has_both).ok_or(format!("{master}, {}", status["leader"]))
+    })
+}
+
+#[test]
+fn on_three_hosts_writes_count_once_and_the_leader_follows_the_master() {
+    let home = Background::new();
+    let mut hosts = [(); 3].map(|()| Host::new(&home, slow_disk()));
+    let addresses = hosts.each_ref().map(|it| it.address);
+    let join = addresses.map(|it| it.ip().to_string()).join(",");
+    let key = |host: &Host<'_>| host.dir() + "/store-data/cluster.key";
+    hosts.iter_mut().for_each(|it| it.flags = format!("--join {join} --sentinel-port 26379"));
+    hosts[0].start();
+    for other in [1, 2] {
+        eventually("a key", PATIENCE, || {
+            fs::copy(key(&hosts[0]), key(&hosts[other])).map_err(|it| it.to_string())
+        });
+        hosts[other].start();
+    }
+    hosts.iter().flat_map(|it| &it.running).for_each(Foreground::wait_until_ready);
+
+    let first = await_colocation(&hosts);
+    let (master, other) = (&hosts[first], &hosts[(first + 1) % 3]);
+    count_during(master.address, || {
+        master.store("restart --all");
+        assert_eq!(await_colocation(&hosts), first);
+        master.store(&format!("transfer {}", other.server()));
+        // Longer than leadership would take to return.
+        std::thread::sleep(Duration::from_secs(8));
+        assert_eq!(master.status()["leader"], other.server());
+        master.store(&format!("transfer {}", master.server()));
+        // It is deposed while it has writes of its own clients.
+        signal(master.pid(), Signal::SIGSTOP);
+        other.connect().expect(&[("SET meanwhile yes", "+OK")]);
+        signal(master.pid(), Signal::SIGCONT);
+    });
+
+    let mut workload = Workload::start(&addresses);
+    for host in &mut hosts {
+        workload.during(|| host.start().wait_until_ready()).unwrap();
+    }
+    workload.check(&addresses).unwrap();
+}
+
+#[test]
+fn a_small_disk_takes_any_number_of_overwrites_and_a_full_one_takes_deletes() {
+    let home = Background::new();
+    let mut host = Host::new(&home, Vec::new());
+    let Some(disk) = SmallDisk::mount(host.dir().as_ref(), 128) else { return };
+    host.prefix = disk.prefix().to_vec();
+    host.start().wait_until_ready();
+    let (mut client, value) = (host.connect(), "v".repeat(10_000));
+    let mut set = |key: usize| client.call(&["SET", &key.to_string(), &value]);
+    (0..40_000).for_each(|number| assert_eq!(set(number % 100), "+OK", "write {number}"));
+
+    let mut keys = 100..;
+    eventually("the reserve is spent", PATIENCE, || {
+        let refusal = keys.by_ref().map(&mut set).find(|reply| reply != "+OK").unwrap();
+        assert!(refusal.starts_with("-MISCONF"), "{refusal}");
+        host.running.as_ref().unwrap().output().find("only deletes are taken").ok_or(refusal)
+    });
+    host.start().says("only deletes are taken");
+    let mut client = host.connect();
+    assert_eq!(client.ask("GET 1"), value);
+    assert!(client.ask("SET more 1").starts_with("-MISCONF"));
+    client.expect(&[("DEL 1", ":1"), ("FLUSHALL", "+OK")]);
+    eventually("writes go on", PATIENCE, || match client.ask("SET more 1") {
+        reply if reply == "+OK" => Ok(()),
+        reply => Err(reply),
+    });
+}
