@@ -1,0 +1,1 @@
+"""The store in the place of a Redis."""

@@ -1,0 +1,120 @@
+"""The memory, the disk and the processor time that a server takes, with all of its processes."""
+
+import re
+import time
+from argparse import Namespace
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from itertools import islice
+from pathlib import Path
+
+from queue_parts.connection import Connection
+from queue_parts.systems import VALKEY, builds, run, wait_for
+from queue_parts.tables import Figures, table
+from speed_parts.generator import Load
+from speed_parts.loads import processor_us
+
+from . import disks
+from .servers import DURABLE, Server
+
+REST_S = 10
+
+
+def total(server: Server, files: str, field: str) -> int:
+    texts = (it.read_text() for pid in server.pids() for it in Path(f"/proc/{pid}").glob(files))
+    return sum(int(it) for text in texts for it in re.findall(rf"^{field}:\s*(\d+)", text, re.M))
+
+
+def mebibytes(server: Server, field: str = "VmRSS") -> float:
+    return total(server, "status", field) / 1024
+
+
+def for_keys(server: Server, command: bytes, numbers: Iterable[int], value: bytes = b"") -> None:
+    """Sends MSET or DEL, for 100 keys of 16 bytes at a time."""
+    client, rest = Connection(server.address), iter(numbers)
+    each = b"$16\r\nkey:%012d\r\n" + (b"$%d\r\n%b\r\n" % (len(value), value) if value else b"")
+    while parts := [part for _ in range(20) if (part := tuple(islice(rest, 100)))]:
+        for part in parts:
+            head = b"*%d\r\n$%d\r\n" % (1 + len(part) * (2 if value else 1), len(command))
+            client.socket.sendall(head + command + b"\r\n" + each * len(part) % part)
+        for _ in parts:
+            client.reply()
+
+
+def cache(server: Server) -> Figures:
+    Load("set", 1_400_000, pipeline=16, value_bytes=500, keys=10**8).send(server.address)
+    figures = {"a full cache of 256 MiB": mebibytes(server)}
+    figures["its peak"] = mebibytes(server, "VmHWM")
+    server.kill()
+    server.__enter__().ready()
+    Load("set", 400_000, pipeline=16, value_bytes=500, keys=10**8).send(server.address)
+    return figures | {"its peak at a restart, and after it": mebibytes(server, "VmHWM")}
+
+
+def keys(server: Server) -> Figures:
+    for_keys(server, b"MSET", range(10**7), b"v" * 32)
+    time.sleep(REST_S)
+    figures = {"10 million keys of 16 + 32 bytes": mebibytes(server)}
+    server.kill()
+    server.__enter__().ready()
+    seconds = sum(map(processor_us, server.pids())) / 1e6
+    return figures | {"processor seconds of their restart": seconds}
+
+
+def churn(server: Server) -> Figures:
+    numbers = range(2_000_000)
+    for_keys(server, b"MSET", numbers, b"v" * 235)
+    for_keys(server, b"DEL", (it for it in numbers if it % 10))
+    time.sleep(30)
+    figures = {"30 s after 9 of 10 keys are deleted; 60 MiB are left": mebibytes(server)}
+    for_keys(server, b"DEL", numbers[::10])
+    time.sleep(60)
+    return figures | {"a minute after all are deleted": mebibytes(server)}
+
+
+def idle(server: Server) -> Figures:
+    Load("set", 400_000, pipeline=16, value_bytes=500).send(server.address)
+    client = Connection(server.address)
+    client.ask("FLUSHALL")
+    wait_for("a rewrite", lambda: client.ask("BGREWRITEAOF"))
+    time.sleep(2 * REST_S)
+
+    def so_far() -> tuple[int, float]:
+        sleeps = total(server, "task/*/status", "voluntary_ctxt_switches")
+        return sleeps, sum(map(processor_us, server.pids()))
+
+    before = so_far()
+    time.sleep(REST_S)
+    sleeps, used_us = (now - then for now, then in zip(so_far(), before, strict=True))
+    megabytes = int(run("du", "-sB1", server.folder).split()[0]) / 1e6
+    return {
+        "disk after FLUSHALL and BGREWRITEAOF, MB": megabytes,
+        "wake-ups per second": sleeps / REST_S,
+        "percent of a core": used_us / REST_S / 1e4,
+    }
+
+
+def compare(title: str, options: Namespace, *cases: Callable[[Server], Figures]) -> None:
+    """The systems run side by side, as nothing here is a rate."""
+    programs = builds(options) | {"Valkey": VALKEY}
+
+    def measure(subnet: int, program: str) -> Figures:
+        figures: Figures = {}
+        for case in (it for it in cases if re.search(options.only, it.__name__)):
+            limit = ["--maxmemory", "256mb", "--maxmemory-policy", "allkeys-lru"] * (case is cache)
+            with Server(disk, program, f"127.0.{subnet}.1", *DURABLE, *limit) as server:
+                server.ready()
+                figures |= case(server)
+        return figures
+
+    with disks.disk("plain") as disk, ThreadPoolExecutor(len(programs)) as pool:
+        found = pool.map(measure, range(1, 255), programs.values())
+        table(title, [dict(zip(programs, found, strict=True))], has_ratios=False)
+
+
+def memory(options: Namespace) -> None:
+    compare("resident MiB", options, cache, keys, churn)
+
+
+def rest(options: Namespace) -> None:
+    compare("at rest", options, idle)
