@@ -56,6 +56,11 @@ pub struct Batch {
     pub stays_here: bool,
     /// Whether its replies must fit into one frame, because its forwarder knows no long frames.
     pub needs_one_frame: bool,
+    /// Set for a follow-up: the place of the batch before it, which may not be answered yet. Unless this one
+    /// can be logged behind that, it must be [given back](Batch::give_back).
+    pub follows: Option<LogPlace>,
+    /// Whether its origin waits for [its place](Batch::report_place).
+    pub(crate) wants_place: bool,
     /// The time limit for the answer.
     answer_within: Duration,
     /// What is left for later.
@@ -70,6 +75,16 @@ pub struct Batch {
     /// the time that it has left.
     patience: Option<(Weak<()>, Duration)>,
     origin: Option<Arc<dyn Finish>>,
+}
+
+/// Where a leader has logged all requests of a batch. A later entry with the same term and guard takes effect
+/// only if those have.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LogPlace {
+    /// The leader's term.
+    pub term: u64,
+    /// The guard of the entries, if they have one.
+    pub guard: Option<u64>,
 }
 
 /// Requests that a service has left unanswered.
@@ -99,11 +114,19 @@ pub trait Finish: Send + Sync {
     fn take_receipt(&self, _: &KeysAnswer) -> bool {
         false
     }
+
+    /// Takes the place of a batch in the leader's log, before that batch returns.
+    fn take_place(&self, _: LogPlace) {}
 }
 
 /// An origin that hands its batch to the task that awaits it.
 pub fn return_channel() -> (Arc<dyn Finish>, Returning) {
-    struct Back(Mutex<Option<oneshot::Sender<Finished>>>);
+    detour(None)
+}
+
+/// The same in front of another origin, which still gets the batch's place at once.
+pub(crate) fn detour(origin: Option<Arc<dyn Finish>>) -> (Arc<dyn Finish>, Returning) {
+    struct Back(Mutex<Option<oneshot::Sender<Finished>>>, Option<Arc<dyn Finish>>);
 
     impl Finish for Back {
         fn finish(&self, finished: Finished) {
@@ -111,10 +134,14 @@ pub fn return_channel() -> (Arc<dyn Finish>, Returning) {
                 let _ = back.send(finished);
             }
         }
+
+        fn take_place(&self, place: LogPlace) {
+            self.1.iter().for_each(|origin| origin.take_place(place));
+        }
     }
 
     let (back, finished) = oneshot::channel();
-    (Arc::new(Back(Some(back).into())), Returning(finished))
+    (Arc::new(Back(Some(back).into(), origin)), Returning(finished))
 }
 
 /// Resolves when the batch of a [`return_channel`] is finished or dropped.
@@ -202,6 +229,8 @@ impl Batch {
             waited: Duration::ZERO,
             stays_here: false,
             needs_one_frame: false,
+            follows: None,
+            wants_place: false,
             answer_within: REQUEST_DEADLINE,
             rest: Rest::default(),
             breaks_on_error: false,
@@ -336,7 +365,7 @@ impl Batch {
 
     /// Gives the batch to `call`. Whichever thread finishes it, its origin gets it on this task.
     pub(crate) async fn finish_here(mut self, call: impl FnOnce(Batch)) {
-        let (back, finished) = return_channel();
+        let (back, finished) = detour(self.origin.clone().filter(|_| self.wants_place));
         let origin = self.origin.replace(back);
         call(self);
         if let Some(origin) = origin {
@@ -365,6 +394,24 @@ impl Batch {
         self.origin.as_ref().is_some_and(|origin| origin.take_receipt(receipt))
     }
 
+    /// Tells its origin where all of its requests are logged. Only the first call counts: if the batch runs
+    /// again, a follow-up may be under way, and no further one may pass that.
+    #[inline]
+    pub fn report_place(&mut self, place: LogPlace) {
+        if std::mem::take(&mut self.wants_place)
+            && let Some(origin) = &self.origin
+        {
+            origin.take_place(place);
+        }
+    }
+
+    /// Returns the batch to its origin with all requests left for later.
+    #[cold]
+    pub fn give_back(mut self) {
+        self.leave(Left { requests: self.requests.len(), keys: 0 });
+        self.finish();
+    }
+
     /// Returns the batch to its origin. All requests must be answered in `out`.
     pub fn finish(self) {
         self.finish_after(Waits::default());
@@ -372,10 +419,10 @@ impl Batch {
 
     /// As [`Batch::finish`], with what the batch has waited for, for the log of slow requests.
     pub fn finish_after(mut self, waits: Waits) {
-        self.give_back(true, waits);
+        self.return_to_origin(true, waits);
     }
 
-    fn give_back(&mut self, complete: bool, waits: Waits) {
+    fn return_to_origin(&mut self, complete: bool, waits: Waits) {
         if let Some(origin) = self.origin.take() {
             let is_broken = self.breaks_on_error && self.protocol.begins_with_refusal(&self.out);
             origin.finish(Finished {
@@ -399,7 +446,7 @@ fn answered(request: &Request, error: &Reply) -> Request {
 
 impl Drop for Batch {
     fn drop(&mut self) {
-        self.give_back(false, Waits::default());
+        self.return_to_origin(false, Waits::default());
     }
 }
 

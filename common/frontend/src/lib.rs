@@ -9,7 +9,8 @@
 //!
 //! So each batch takes one read, one hand-over and one write. If the client does not take its
 //! replies, the connection reads on all the same. [`session`] decides all that without IO, and
-//! `task` runs it on a socket.
+//! `task` runs it on a socket. A Redis client that multiplexes may have further batches under way
+//! (`session/redis/follow_ups.rs`).
 //!
 //! The requests and the reply buffer travel with the batch and return with it. Both are used again,
 //! so a busy connection does not allocate. The thread that finishes a batch also writes its replies
@@ -23,6 +24,7 @@
 //! | module | job |
 //! | --- | --- |
 //! | `batch` | what a [`Service`] gets, and how it answers |
+//! | `direct` | the way to a server in the same process |
 //! | `access` | who a client is and what it may do: addresses, TLS, users |
 //! | `introspection` | counters, statistics, slow requests, the list of clients |
 //! | `isolation` | whether the node has long been without a leader |
@@ -82,7 +84,7 @@ pub use access::{
     UnixSocket, UnixSocketFile, copy_of_users,
 };
 pub use batch::{
-    Batch, Finish, Finished, RdbSource, Responder, Rest, Returning, Service, Wait, Waits,
+    Batch, Finish, Finished, LogPlace, RdbSource, Responder, Rest, Returning, Service, Wait, Waits,
     return_channel,
 };
 pub use config::{DRAIN_WITHIN, KEEP_BYTES, MAX_PAUSE, PortConfig, PortOptions};

@@ -63,6 +63,10 @@ impl Service for ClientPort {
             count.fetch_add(batch.requests.len() as u64, Ordering::Relaxed);
             return server.call(batch);
         }
+        // The router could repeat it before the batch that it follows.
+        if batch.follows.is_some() {
+            return batch.give_back();
+        }
         let now = self.now();
         let deadline = now + batch.time_left();
         self.proceed(now, Some(Job::new(batch, deadline)));

@@ -219,6 +219,11 @@ impl RedisDecoder {
         self.state.pending.as_ref()?.0.questions.info_without_cluster()
     }
 
+    /// Makes it pause before all commands but those for data, or ends that.
+    pub(crate) fn set_only_data(&mut self, takes_only_data: bool) {
+        self.state.takes_only_data = takes_only_data;
+    }
+
     /// Whether the client wants no replies to this batch.
     #[inline]
     pub(crate) fn is_muted(&self) -> bool {

@@ -58,6 +58,8 @@ pub(super) struct Dispatcher {
     pub(super) has_changed: bool,
     /// A command is parsed, and waits for the next batch.
     pub(super) is_paused: bool,
+    /// All commands wait that could change this state.
+    pub(super) takes_only_data: bool,
     /// Whether the node has any monitor, and whether this connection is one.
     pub(super) is_monitored: Arc<AtomicBool>,
     pub(super) is_monitor: bool,
@@ -93,6 +95,7 @@ impl Dispatcher {
             tally: Tally::default(),
             has_changed: false,
             is_paused: false,
+            takes_only_data: false,
             is_monitored: Arc::default(),
             is_monitor: false,
             replying: Replying::On,
@@ -480,7 +483,7 @@ impl Dispatcher {
             (Verb::Reset, _) => self.replying != Replying::On || self.tracking.is_some(),
             _ => false,
         };
-        begins_batch && !self.is_paused
+        self.takes_only_data || (begins_batch && !self.is_paused)
     }
 
     fn node(&self) -> Result<Arc<Registration>, Reply> {

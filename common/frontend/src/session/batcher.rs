@@ -1,5 +1,6 @@
 //! Collects the next batch: decodes requests, and lets them pass the gate.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use base::telemetry::{audit, log_levels};
@@ -28,10 +29,19 @@ pub(super) struct Batcher<D> {
     pub(super) login: Option<Login>,
     /// How the connection ends after these requests, if it does.
     pub(super) ending: Option<Ending>,
-    /// A request that was decoded already, and begins the next batch.
+    /// Batches that were decoded as follow-ups, and come next.
+    postponed: VecDeque<Postponed>,
+    /// A request that was decoded already, and begins the batch after those.
     deferred: Option<Deferred>,
     /// The client has sent a `shutdown`, and may do that.
     ends_process: bool,
+}
+
+/// A batch that waits until those before it are answered.
+struct Postponed {
+    requests: Vec<Request>,
+    bytes: usize,
+    ending: Option<Ending>,
 }
 
 /// A request that does not belong to the batch before it.
@@ -57,6 +67,7 @@ impl<D: Decoder> Batcher<D> {
             ids: WriteIds::default(),
             login: None,
             ending: None,
+            postponed: VecDeque::new(),
             deferred: None,
             ends_process: false,
         }
@@ -65,13 +76,37 @@ impl<D: Decoder> Batcher<D> {
     /// Whether a request is decoded, and not answered yet.
     #[inline]
     pub(super) fn has_requests(&self) -> bool {
-        !self.requests.is_empty() || self.deferred.is_some() || self.login.is_some()
+        !self.requests.is_empty()
+            || self.deferred.is_some()
+            || self.login.is_some()
+            || !self.postponed.is_empty()
+    }
+
+    /// Keeps the decoded batch for later.
+    pub(super) fn postpone_decoded(&mut self, inbox: &mut Inbox) {
+        let requests = std::mem::take(&mut self.requests);
+        if !requests.is_empty() || self.ending.is_some() {
+            let ending = self.ending.take();
+            self.postponed.push_back(Postponed { requests, bytes: self.bytes, ending });
+            inbox.is_exhausted = false;
+        }
+    }
+
+    /// Keeps requests that have come back, behind so many other batches.
+    pub(super) fn postpone(&mut self, behind: usize, requests: Vec<Request>, inbox: &mut Inbox) {
+        let bytes = requests.iter().map(made_bytes).sum();
+        self.postponed.insert(behind, Postponed { requests, bytes, ending: None });
+        inbox.is_exhausted = false;
     }
 
     /// Decodes complete requests, up to the size of a batch.
     pub(super) fn decode(&mut self, inbox: &mut Inbox, config: &PortConfig) {
         self.bytes = 0;
         self.ids = WriteIds::default();
+        if let Some(Postponed { requests, bytes, ending }) = self.postponed.pop_front() {
+            (self.requests, self.bytes, self.ending) = (requests, bytes, ending);
+            return;
+        }
         if !self.decoder.awaits_login() {
             self.decoder.admit(config.value_limit());
         }
@@ -134,7 +169,8 @@ impl<D: Decoder> Batcher<D> {
     pub(super) fn check_again(&mut self, config: &PortConfig) {
         self.publish_user(config);
         let deferred = self.deferred.as_mut().map(|deferred| &mut deferred.request);
-        for request in self.requests.iter_mut().chain(deferred) {
+        let postponed = self.postponed.iter_mut().flat_map(|batch| &mut batch.requests);
+        for request in self.requests.iter_mut().chain(postponed).chain(deferred) {
             if request.kind() != Kind::Local && !self.gate.permits(request) {
                 *request = self.decoder.answer(Notice::NotPermitted, request.noreply());
             }

@@ -37,6 +37,8 @@ pub enum Delivery {
 pub(super) struct Exchange {
     /// The service has it.
     pub(super) is_out: bool,
+    /// The service has later batches, too.
+    pub(super) has_follow_ups: bool,
     /// It begins with the second half of a request.
     pub(super) is_second_half: bool,
     /// It is what the service has left of an earlier one.
@@ -46,7 +48,7 @@ pub(super) struct Exchange {
     /// The requests that earlier parts have answered.
     pub(super) earlier: usize,
     /// The requests of this part.
-    count: usize,
+    pub(super) count: usize,
     /// When the service got it.
     pub(super) began: Duration,
     /// The node's count of replaced bytes at that time.
@@ -63,6 +65,8 @@ pub(super) struct Flow {
     pub(super) reads_on: bool,
     /// Its requests run although their replies cannot leave yet.
     pub(super) runs_on: bool,
+    /// It reads for a follow-up.
+    pub(super) follows_up: bool,
 }
 
 /// A connection, its next batch, and the batch that the service has.
@@ -302,6 +306,7 @@ impl<D: Decoder> Core<D> {
             || self.connection.draining.is_some()
             || self.connection.config.idle_timeout.is_some()
             || self.batcher.gate.is_outdated()
+            || self.exchange.has_follow_ups
     }
 
     /// Whether the client has sent something that is not answered yet, besides the service's batch.
@@ -310,6 +315,7 @@ impl<D: Decoder> Core<D> {
         !self.connection.inbox.is_empty()
             || self.connection.is_readable
             || self.batcher.has_requests()
+            || self.exchange.has_follow_ups
     }
 
     /// Whether this process must end now, because the client wants it.
@@ -327,7 +333,7 @@ impl<D: Decoder> Core<D> {
             return self.connection.may_read_ahead();
         }
         if self.exchange.is_out {
-            return false;
+            return flow.follows_up;
         }
         if self.connection.ending.is_none()
             && self.connection.may_run(flow.runs_on)

@@ -46,7 +46,7 @@ impl MemcachedSession {
 
     #[inline]
     pub(super) fn flow(&self) -> Flow {
-        Flow { reads_on: false, runs_on: self.withholds_replies() }
+        Flow { reads_on: false, runs_on: self.withholds_replies(), follows_up: false }
     }
 
     #[inline]

@@ -17,7 +17,8 @@
 //!
 //! Invariants, which the simulator checks:
 //!
-//! - The service has at most one batch, so requests run and are answered in their order.
+//! - Requests run and are answered in their order. For that, the service has one batch at a time, or
+//!   follow-ups that depend on it (`redis/follow_ups.rs`).
 //! - A client that writes a pipeline before it reads gets all replies. Past a bound it is cut off,
 //!   but it never hangs.
 //! - A batch leaves only with the rights that its user has at that moment.
@@ -39,7 +40,7 @@ use model::transaction::Transaction;
 use protocol::{Protocol, Replies};
 
 use crate::access::{ClientAddress, Gate, PasswordCheck};
-use crate::batch::{Batch, Finish, Finished};
+use crate::batch::{Batch, Finish, Finished, LogPlace};
 use crate::config::PortConfig;
 use crate::connection::{Connection, Ending, Step};
 use crate::introspection::Registration;
@@ -208,7 +209,7 @@ impl Session {
     }
 
     /// The batch for the service, right after [`Step::Call`]. It returns to `origin`, and from there
-    /// to [`Session::handle_finished`].
+    /// to [`Session::handle_finished`]. If another one [is out](Session::is_batch_out), it is a follow-up.
     #[inline]
     pub fn take_batch(&mut self, now: Duration, origin: Arc<dyn Finish>) -> Batch {
         either!(self, it => it.take_batch(now, origin))
@@ -228,7 +229,15 @@ impl Session {
             || self.redis().is_some_and(RedisSession::gets_mail)
     }
 
-    /// The batch is back.
+    /// The leader has logged the newest batch here. Call it before that batch is back.
+    #[inline]
+    pub fn handle_place(&mut self, place: LogPlace) {
+        if let Session::Redis(it) = self {
+            it.handle_place(place);
+        }
+    }
+
+    /// The oldest batch is back.
     #[inline]
     pub fn handle_finished(&mut self, now: Duration, finished: Finished, delivery: Delivery) {
         either!(self, it => it.handle_finished(now, finished, delivery));

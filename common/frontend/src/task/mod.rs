@@ -8,6 +8,7 @@ mod reply_side;
 mod request_side;
 mod workers;
 
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use base::os::handover;
+use base::telemetry::commands::Tally;
 use model::limits::SMALL_BYTES;
 use model::transaction::Transaction;
 use protocol::Replies;
@@ -22,7 +24,7 @@ use tokio::time::Sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::access::LINGER;
-use crate::batch::Service;
+use crate::batch::{Finish as _, Returning, Service, detour};
 use crate::config::KEEP_BYTES;
 use crate::connection::{Ending, Step};
 use crate::introspection::Load;
@@ -71,6 +73,15 @@ enum Break {
     Close(Ending),
 }
 
+/// A batch behind the oldest one under way, with what the [`ReplySide`] needs once it is its turn.
+struct FollowUp {
+    finished: Returning,
+    requests: usize,
+    tally: Tally,
+    began: Duration,
+    permit: Option<Permit>,
+}
+
 /// A connection with its devices.
 pub(crate) struct Task {
     session: Session,
@@ -87,8 +98,10 @@ pub(crate) struct Task {
     to_read: Awaited<Option<Permit>>,
     to_call: Awaited<Option<Permit>>,
     to_write: Awaited<Option<Permit>>,
-    /// The batch of a connection on a worker.
+    /// The oldest batch, if that is a follow-up, or the connection is on a worker.
     batch: Awaited<()>,
+    /// The later ones, oldest first.
+    follow_ups: VecDeque<FollowUp>,
     hash: Awaited<()>,
     watch: Awaited<(Replies, LastRead)>,
     /// Its request. The connection may have refused that meanwhile, or given it other rights.
@@ -124,6 +137,7 @@ impl Task {
             to_call: Awaited(None),
             to_write: Awaited(None),
             batch: Awaited(None),
+            follow_ups: VecDeque::new(),
             hash: Awaited(None),
             watch: Awaited(None),
             watched: None,
@@ -210,9 +224,7 @@ impl Task {
 
     fn turn(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<Break> {
         for _ in 0..STEPS_PER_TURN {
-            if self.session.is_batch_out() {
-                self.take_back(cx, now);
-            }
+            while self.session.is_batch_out() && self.take_back(cx, now) {}
             if self.read_permit.is_some() {
                 self.session.connection_mut().handle_permit(self.large.has_waiting_readers());
             }
@@ -298,11 +310,17 @@ impl Task {
         if let Some(order) = self.order.as_mut().filter(|it| it.holds(&self.session)) {
             return order.await_others(cx, &mut self.session);
         }
-        if bytes > SMALL_BYTES {
-            self.call_permit = ready!(self.to_call.poll(cx, || self.large.to_call(bytes)));
-        }
+        let permit = match bytes {
+            0..=SMALL_BYTES => None,
+            _ => ready!(self.to_call.poll(cx, || self.large.to_call(bytes))),
+        };
         self.watch.0 = None;
         self.order.iter_mut().for_each(PublishOrder::handle_sent);
+        if self.session.is_batch_out() {
+            self.follow_up(now, permit);
+            return Poll::Ready(());
+        }
+        self.call_permit = permit;
         let is_counted = self.session.redis().is_some_and(RedisSession::is_repeating);
         let batch = self.session.take_batch(now, self.link.clone());
         let requests =
@@ -323,27 +341,54 @@ impl Task {
         Poll::Ready(())
     }
 
-    /// Takes the batch if it is finished. It rarely has to wake this task: the next request does.
+    #[inline(never)]
+    fn follow_up(&mut self, now: Duration, permit: Option<Permit>) {
+        let (origin, finished) = detour(Some(self.link.clone()));
+        let batch = self.session.take_batch(now, origin);
+        let mut tally = Tally::default();
+        self.session.redis_mut().into_iter().for_each(|it| it.tally().move_to(&mut tally));
+        let requests = batch.requests.len();
+        self.follow_ups.push_back(FollowUp { finished, requests, tally, began: now, permit });
+        self.service.call(batch);
+    }
+
+    /// Lets a follow-up return to the socket, as the batch before it has.
+    #[inline(never)]
+    fn await_follow_up(&mut self, follow_up: FollowUp) {
+        let FollowUp { finished, requests, mut tally, began, permit } = follow_up;
+        self.call_permit = permit;
+        self.link.begins(requests, Some(&mut tally), began, self.session.may_write_at_once());
+        let link = Arc::clone(&self.link);
+        self.batch.0 = Some(Box::pin(async move { link.finish(finished.await) }));
+    }
+
+    /// Takes the oldest batch if it is finished, and returns whether it is. It rarely has to wake this task:
+    /// the next request does.
     #[inline]
-    fn take_back(&mut self, cx: &mut Context<'_>, now: Duration) {
+    fn take_back(&mut self, cx: &mut Context<'_>, now: Duration) -> bool {
         let _ = self.batch.resume(cx);
         let Task { session, link, client, call_permit, read_permit, .. } = self;
-        let back = link.poll_back(cx, |cx| {
+        let mut place = None;
+        let back = link.poll_back(cx, &mut place, |cx| {
             if client.poll_ready(cx).is_ready() {
                 session.connection_mut().handle_readable();
             }
             session.awaits_batch() || call_permit.is_some() || read_permit.is_some()
         });
-        if let Poll::Ready((finished, delivery)) = back {
-            // However slowly the client reads the answer, others may go on.
-            self.call_permit = None;
-            self.read_permit = None;
-            self.session.handle_finished(now, finished, delivery);
-            // The batch may have been a `CLIENT KILL` of its own client.
-            if self.link.client().is_killed() {
-                self.session.connection_mut().handle_kill(now);
-            }
+        place.into_iter().for_each(|place| session.handle_place(place));
+        let Poll::Ready((finished, delivery)) = back else { return false };
+        // However slowly the client reads the answer, others may go on.
+        self.call_permit = None;
+        self.read_permit = None;
+        self.session.handle_finished(now, finished, delivery);
+        // The batch may have been a `CLIENT KILL` of its own client.
+        if self.link.client().is_killed() {
+            self.session.connection_mut().handle_kill(now);
         }
+        if let Some(next) = self.follow_ups.pop_front() {
+            self.await_follow_up(next);
+        }
+        true
     }
 
     #[cold]

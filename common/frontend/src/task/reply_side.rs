@@ -16,7 +16,7 @@ use tokio::net::tcp::OwnedWriteHalf;
 use tokio::time::Instant;
 
 use crate::access::{LINGER, TlsSession};
-use crate::batch::{Finish, Finished};
+use crate::batch::{Finish, Finished, LogPlace};
 use crate::config::{INITIAL_BYTES, KEEP_BYTES, QUANTUM_BYTES};
 use crate::connection::Written;
 use crate::introspection::{Active, Client, Counters, Sender};
@@ -32,8 +32,8 @@ const PIECES: usize = 32;
 /// not run for that. It sleeps until its client sends something, and then finds the buffers here.
 /// So a request costs one turn of the task, not two.
 ///
-/// Two writers never meet. The service has at most one batch of a connection, and that writes only if
-/// the task had nothing left to write when it began.
+/// Two writers never meet. Only the oldest batch of a connection returns here, and that writes only if
+/// the task had nothing left to write when it began. The task keeps follow-ups until it is their turn.
 pub(crate) struct ReplySide {
     socket: OwnedWriteHalf,
     client: Arc<Client>,
@@ -54,6 +54,8 @@ struct Tls {
 #[derive(Default)]
 struct Slot {
     back: Option<(Finished, Delivery)>,
+    /// That of the newest batch, until the task has seen it.
+    place: Option<LogPlace>,
     /// Whether the batch may write its replies itself.
     may_write: bool,
     /// Whether the task sleeps and has not seen `back`.
@@ -165,13 +167,16 @@ impl ReplySide {
     ///
     /// `is_wanted` is asked unless the client has its replies. If it says yes, the batch wakes the
     /// task when it returns. Otherwise, it does so only if there is something left to do.
+    /// `place` gets that of the newest batch, once it is logged.
     #[inline]
     pub(super) fn poll_back(
         &self,
         cx: &mut Context<'_>,
+        place: &mut Option<LogPlace>,
         is_wanted: impl FnOnce(&mut Context<'_>) -> bool,
     ) -> Poll<(Finished, Delivery)> {
         let mut slot = locked(&self.slot);
+        *place = slot.place.take();
         slot.wanted = !matches!(slot.back, Some((_, Delivery::Written))) && is_wanted(cx);
         if let Some(back) = slot.back.take() {
             slot.asleep = false;
@@ -308,6 +313,14 @@ impl Finish for ReplySide {
             if let Some(waker) = &slot.waker {
                 waker.wake_by_ref();
             }
+        }
+    }
+
+    fn take_place(&self, place: LogPlace) {
+        let mut slot = locked(&self.slot);
+        slot.place = Some(place);
+        if let Some(waker) = slot.waker.as_ref().filter(|_| slot.wanted) {
+            waker.wake_by_ref();
         }
     }
 }

@@ -197,6 +197,9 @@ impl Forwarding {
             };
             return self.refuse(id, why);
         }
+        if how == Ended::NotExecuted && job.follows().is_some() {
+            return job.batch.give_back();
+        }
         job.clear_refusals();
         let has_writes = job.has_writes();
         match self.session.ended(&mut job.attempt, how, has_writes) {

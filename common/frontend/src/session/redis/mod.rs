@@ -6,6 +6,7 @@
 //! | `states` | the table: what an outage, a restart and a changed login do in each state |
 //! | `outage`, `arrivals` | the pause during an outage |
 //! | `pipeline` | refusals for clients that get no pause |
+//! | `follow_ups` | further batches, while the first waits for its sync |
 //! | `blocked` | a blocking command |
 //! | `subscription` | channels |
 //! | `caching` | invalidations, and the fences that keep them in order |
@@ -19,6 +20,7 @@
 mod arrivals;
 mod blocked;
 mod caching;
+mod follow_ups;
 mod outage;
 mod pipeline;
 mod states;
@@ -40,7 +42,7 @@ use protocol::{Invalidation, Login, Protocol, Replies};
 use super::core::{Core, Delivery, Flow};
 use super::logins::Logins;
 use super::resumed::{Resumed, SavedDecoder};
-use crate::batch::{Batch, Finish, Finished};
+use crate::batch::{Batch, Finish, Finished, LogPlace};
 use crate::commands::{Awaited, RedisDecoder};
 use crate::config::KEEP_BYTES;
 use crate::connection::{Ending, Step};
@@ -48,6 +50,7 @@ use crate::polls::channels::{Dismissal, Mail};
 use crate::polls::{Call, Unacked, Waiter, unblocked, watch};
 use blocked::{Blocked, WaiterOutcome, blocking};
 use caching::{Caching, Invalidator, Shown, is_target};
+use follow_ups::FollowUps;
 use outage::{Outage, Pause, max_pause};
 use pipeline::Pipeline;
 use states::{OnLogin, OnOutage, OnRestart, Rules, SessionState};
@@ -85,6 +88,7 @@ pub struct RedisSession {
     activity: Activity,
     pause: Pause,
     pipeline: Pipeline,
+    follow_ups: FollowUps,
     subscription: Subscription,
     caching: Option<Box<Caching>>,
     /// What the replies to the current batch show, if the client gets invalidations.
@@ -105,6 +109,7 @@ impl RedisSession {
             activity: Activity::Commands,
             pause: Pause::new(&core.connection.config),
             pipeline,
+            follow_ups: FollowUps::default(),
             subscription: Subscription::default(),
             caching: None,
             shown: None,
@@ -138,6 +143,7 @@ impl RedisSession {
     pub(super) fn poll(&mut self, now: Duration) -> Step {
         self.core.connection.begin_poll(now);
         self.pause.reads_on = None;
+        self.follow_ups.reads = false;
         if self.pipeline.withheld_until.is_some() {
             self.release_withheld(now);
         }
@@ -149,7 +155,7 @@ impl RedisSession {
         }
         loop {
             let step = match self.core.exchange.is_out {
-                true => Some(self.pause.await_batch(&mut self.core, now)),
+                true => Some(self.await_batch(now)),
                 false => self.advance(now),
             };
             let Some(step) = step else { continue };
@@ -197,6 +203,12 @@ impl RedisSession {
 
     #[inline]
     pub(super) fn take_batch(&mut self, now: Duration, mut origin: Arc<dyn Finish>) -> Batch {
+        if self.core.exchange.is_out {
+            let mut batch = self.follow_ups.take_batch(now, &mut self.core, origin);
+            batch.wants_place = true;
+            self.pause.lend_patience(&self.core, now, &mut batch);
+            return batch;
+        }
         if let Some(awaited) = self.core.batcher.decoder.awaited() {
             origin = Arc::new(Reading { origin, awaited: awaited.clone() });
         }
@@ -205,6 +217,7 @@ impl RedisSession {
         }
         let mut batch = self.core.take_batch(now, origin, self.pipeline.refuses_rest());
         batch.protocol = Protocol::Resp;
+        batch.wants_place = true;
         if self.gets_invalidations() {
             self.shown = Shown::by(&batch.requests);
         }
@@ -212,7 +225,13 @@ impl RedisSession {
         batch
     }
 
-    /// The batch is back.
+    /// The newest batch is logged.
+    #[inline]
+    pub(super) fn handle_place(&mut self, place: LogPlace) {
+        self.follow_ups.place = Some(place);
+    }
+
+    /// The oldest batch is back.
     #[inline]
     pub(super) fn handle_finished(
         &mut self,
@@ -220,6 +239,23 @@ impl RedisSession {
         finished: Finished,
         delivery: Delivery,
     ) {
+        if self.follow_ups.is_empty() && self.core.batcher.requests.is_empty() {
+            self.follow_ups.place = None;
+            return self.handle_replies(now, finished, delivery);
+        }
+        self.handle_one_of_several(now, finished, delivery);
+    }
+
+    #[inline(never)]
+    fn handle_one_of_several(&mut self, now: Duration, finished: Finished, delivery: Delivery) {
+        if let Some(finished) = self.follow_ups.handle_finished(&mut self.core, finished) {
+            self.handle_replies(now, finished, delivery);
+        }
+        self.follow_ups.advance(&mut self.core);
+    }
+
+    #[inline(always)]
+    fn handle_replies(&mut self, now: Duration, finished: Finished, delivery: Delivery) {
         let Finished { mut requests, mut out, mut rest, complete, waits } = finished;
         if (waits.has_lacked_leader || self.pause.has_begun()) && max_pause(&self.core).is_some() {
             self.pause.note_wait(now, self.core.exchange.began);
@@ -372,6 +408,7 @@ impl RedisSession {
         Flow {
             reads_on: self.pause.reads_on.is_some(),
             runs_on: self.pipeline.refuses_rest() || self.withholds_for_drain(),
+            follows_up: self.follow_ups.reads,
         }
     }
 
@@ -389,7 +426,29 @@ impl RedisSession {
     /// Whether replies must pass the session: to be dropped, or to leave with their invalidations.
     #[inline]
     pub(super) fn filters_replies(&self) -> bool {
-        self.core.batcher.decoder.is_muted() || self.gets_invalidations()
+        self.core.batcher.decoder.is_muted()
+            || self.gets_invalidations()
+            || self.core.connection.ending.is_some()
+            || (self.core.exchange.is_out && !self.follow_ups.is_in_turn(&self.core))
+    }
+
+    /// Whether it is in the middle of nothing but batches of commands, which all go well.
+    fn may_follow_up(&mut self) -> bool {
+        let Core { connection, batcher, .. } = &self.core;
+        let is_usual = |state| state == SessionState::Commands || !self.is_in(state);
+        SessionState::ALL.into_iter().all(is_usual)
+            && !self.filters_replies()
+            && !self.gets_mail()
+            && self.pause.is_calm()
+            && self.pipeline.withheld_until.is_none()
+            && batcher.decoder.awaited().is_none()
+            && batcher.ending.is_none()
+            && connection.outbox.is_empty()
+            && connection.has_room()
+            && !connection.is_stopping()
+            && connection.config.isolation.period().is_none()
+            && !self.core.has_new_rules()
+            && self.core.is_confirmed
     }
 
     /// Whether the client gets more than replies, which waits while the service has a batch.
@@ -466,6 +525,25 @@ impl RedisSession {
 
 // Transitions. Each returns the next step, or `None` if another transition may follow.
 impl RedisSession {
+    /// Watches the client while the service has a batch, and sends follow-ups.
+    #[inline]
+    fn await_batch(&mut self, now: Duration) -> Step {
+        let step = self.pause.await_batch(&mut self.core, now);
+        if self.follow_ups.place.is_some() && self.core.has_more() {
+            return self.follow_up();
+        }
+        step
+    }
+
+    #[inline(never)]
+    fn follow_up(&mut self) -> Step {
+        if self.may_follow_up() {
+            return self.follow_ups.offer(&mut self.core);
+        }
+        self.follow_ups.stop(&mut self.core);
+        Step::Wait
+    }
+
     /// Makes one transition while the service has no batch.
     #[inline]
     fn advance(&mut self, now: Duration) -> Option<Step> {

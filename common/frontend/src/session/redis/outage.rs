@@ -173,6 +173,15 @@ impl Pause {
         Step::Wait
     }
 
+    /// Whether the client is there, and has met no outage or delay.
+    pub(super) fn is_calm(&self) -> bool {
+        self.presence.is_some()
+            && !self.has_begun()
+            && !self.refuses_rest
+            && self.reads_on.is_none()
+            && self.arrivals.is_none()
+    }
+
     /// Whether [`Outage::hold_batch`] has anything to decide.
     #[inline]
     pub(super) fn may_hold_batch(&self, core: &Core<RedisDecoder>) -> bool {
@@ -388,6 +397,7 @@ impl Outage<'_> {
             && self.is_plain
             && self.core.connection.inbox.is_empty()
             && !self.core.batcher.has_requests()
+            && !self.core.exchange.has_follow_ups
             && !self.core.batcher.decoder.is_muted()
             && self.pause.presence.is_some()
             && requests.iter().all(is_plain)

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster::forward::{ForwardReply, Mandate, Rejection, WriteIds};
-use frontend::{Batch, Wait};
+use frontend::{Batch, LogPlace, Wait};
 use model::request::poll::{Poll, WaiterStage};
 use model::request::{Kind, Request};
 use model::response::Refusal;
@@ -105,6 +105,11 @@ impl Driver {
 
     /// Passes a batch to the part that its remaining requests need.
     pub(super) fn route(&mut self, now: Now, mut job: Box<Job>) {
+        if let Some(place) = job.follows()
+            && !self.may_follow(place, &job)
+        {
+            return job.batch.give_back();
+        }
         let Some(need) = job.need() else {
             self.answer_reads(&mut job, false);
             return job.finish();
@@ -120,6 +125,20 @@ impl Driver {
             None => Step::Forward(job),
         };
         self.dispatch(now, step);
+    }
+
+    /// Whether the entries of a follow-up would take effect only if those at `place` do. These were lost if the
+    /// term has changed, and may be outdated if the guard has.
+    #[inline(never)]
+    fn may_follow(&mut self, place: LogPlace, job: &Job) -> bool {
+        let Driver { local, executor, .. } = self;
+        let has_term = local.node.is_leader() && local.node.term() == place.term;
+        has_term
+            && job.has_writes()
+            && local.obstacles.to_all().or(local.obstacles.to_commits()).is_none()
+            && !local.blocks_writes()
+            && executor.look_ahead(local)
+            && place.guard.is_none_or(|guard| guard == executor.lookahead.guard())
     }
 
     /// Takes the step that a part has returned.

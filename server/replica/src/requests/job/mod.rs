@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster::forward::{Attempt, Failure, Mandate, Pending, WriteIds};
 use cluster::status::CURRENT;
-use frontend::{Batch, Waits};
+use frontend::{Batch, LogPlace, Waits};
 use model::limits::{MAX_FORWARDED_REPLY_BYTES, MAX_KEYS, MAX_READ_REPLY_BYTES, REPLY_PART_BYTES};
 use model::operation::{Fetch, Operation};
 use model::request::poll::Poll;
@@ -120,6 +120,12 @@ impl Job {
         let ids = self.attempt.id_of(position - self.cursor)?;
         let WriteIds { session, first_sequence: sequence, done_below, .. } = ids;
         Some(RequestId { session, sequence, done_below })
+    }
+
+    /// The place of the batch before this follow-up, until a first answer shows that that has taken effect.
+    #[inline]
+    pub(super) fn follows(&self) -> Option<LogPlace> {
+        self.batch.follows.filter(|_| self.cursor == 0)
     }
 
     /// Whether the batch comes from a client of this server that has named its writes.

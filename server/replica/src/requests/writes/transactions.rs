@@ -10,6 +10,7 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
+use frontend::LogPlace;
 use model::limits::REPLY_PART_BYTES;
 use model::operation::Stamp;
 use model::response::{Prefetcher, Refusal};
@@ -22,7 +23,7 @@ use state::keystore::sessions::Known;
 use super::Writes;
 use super::proposals::{Cost, Span};
 use super::unlogged::{ObservedState, Results, may_go_unlogged};
-use crate::requests::job::early_reads::LoggedReads;
+use crate::requests::job::early_reads::{LoggedReads, MOST_LOGGED_BYTES};
 use crate::requests::job::{Job, Step};
 use crate::requests::local::{LocalState, Node, Now};
 use crate::requests::polls::waiters::Waiters;
@@ -64,6 +65,7 @@ struct Proposed {
     bundle: Option<OpenBundle>,
     /// The position behind the last transaction that may be proposed with them.
     planned_end: usize,
+    reply_bytes: usize,
 }
 
 impl Proposed {
@@ -119,6 +121,7 @@ impl Proposer<'_> {
         let end = job.plan_entries();
         // The memory limit needs the sizes of what they replace.
         let is_guarded = self.local.keystore.limits().memory_bytes.is_some()
+            || job.follows().is_some()
             || self.notifications_need_state()
             || job.to_propose(end).any(|(_, transaction)| transaction.needs().state);
         let mut proposed =
@@ -130,6 +133,15 @@ impl Proposer<'_> {
             self.local.note_progress(now);
         }
         if let Some(span) = proposed.span {
+            // Large replies must leave before their connection gets more.
+            if proposed.end == job.batch.requests.len()
+                && proposed.reply_bytes <= MOST_LOGGED_BYTES
+                && !job.batch.has_rest()
+                && !job.attempt.is_named()
+            {
+                let guard = is_guarded.then(|| self.executor.lookahead.guard());
+                job.batch.report_place(LogPlace { term: span.term, guard });
+            }
             self.writes.proposals.wait(now, span, job, proposed.cost);
             return Step::Done;
         }
@@ -164,12 +176,12 @@ impl Proposer<'_> {
     fn propose_each(&mut self, now: Now, stamp: Stamp, job: &Job, proposed: &mut Proposed) -> Stop {
         let Proposed { is_guarded, planned_end: end, .. } = *proposed;
         let mut reads = LoggedReads::default();
-        let (mut reply_bytes, mut net_growth) = (0, 0);
+        let mut net_growth = 0;
         let mut prefetcher =
             Prefetcher::new(job.transactions().filter_map(Transaction::likely_key));
         for (position, transaction) in job.to_propose(end) {
             let Needs { interpreter, .. } = transaction.needs();
-            let may_run = reply_bytes <= REPLY_PART_BYTES
+            let may_run = proposed.reply_bytes <= REPLY_PART_BYTES
                 && self.executor.pacing.allows(now.mono_us, interpreter)
                 && self.look_ahead(proposed);
             if !may_run {
@@ -193,11 +205,11 @@ impl Proposer<'_> {
             if is_long && !self.is_repeat(stamp, job.id_of(position)) {
                 return Stop::Long(position);
             }
-            if reply_bytes + done.reply.bytes() > job.reply_room() {
+            if proposed.reply_bytes + done.reply.bytes() > job.reply_room() {
                 done.abort(REPLY_TOO_LARGE);
             }
             let growth = self.admit(now, stamp, &mut done, net_growth);
-            reply_bytes += done.reply.bytes();
+            proposed.reply_bytes += done.reply.bytes();
             if may_omit(self.local, &done) {
                 proposed.unlogged.push((position, done));
                 // A later write would take the reply into the log.

@@ -1,0 +1,186 @@
+//! Several batches of one connection under way, for clients that multiplex.
+//!
+//! Such a client sends its next command while the last one waits for a sync. With one batch at a time, that
+//! command would wait for the rest of this sync, and then for its own. So once a leader has logged a batch, it
+//! reports its [place](LogPlace), and the session sends a *follow-up*:
+//!
+//! ```text
+//! session                             leader
+//! INCR a  --------------------------> logs it
+//!         <-------------------------- its place
+//! INCR b, a follow-up to that place > logs it behind the first, or gives it back
+//! ```
+//!
+//! **Invariant**, which the simulator checks: a follow-up takes effect only after the batches before it have
+//! taken effect whole. So if one of them is refused or has to run again, those behind it come back unexecuted.
+//! They then wait for their turn, like any other batch.
+//!
+//! A follow-up has only single commands for data, and leaves the state of its session as it is.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use model::limits::{MAX_BATCH_BYTES, MAX_BATCH_REQUESTS};
+use model::request::Request;
+use protocol::Protocol;
+
+use crate::batch::{Batch, Finish, Finished, LogPlace};
+use crate::commands::RedisDecoder;
+use crate::config::KEEP_BYTES;
+use crate::connection::{Ending, Step};
+use crate::session::core::Core;
+
+/// Most follow-ups under way.
+const MOST: usize = 16;
+
+/// A follow-up that the service has.
+struct SentFollowUp {
+    requests: usize,
+    bytes: usize,
+    began: Duration,
+}
+
+/// The batches behind the oldest one under way, which is that of the session's [`Core`].
+#[derive(Default)]
+pub(super) struct FollowUps {
+    /// That of the newest batch, while another may follow it.
+    pub(super) place: Option<LogPlace>,
+    /// Set by a poll that reads for a follow-up.
+    pub(super) reads: bool,
+    /// Oldest first.
+    sent: VecDeque<SentFollowUp>,
+    /// Set while the batcher has the next follow-up: the size of the oldest batch.
+    displaced_bytes: Option<usize>,
+    /// So many have come back unexecuted, and wait in the batcher.
+    returned: usize,
+}
+
+impl FollowUps {
+    /// Whether the oldest batch is the only one.
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.sent.is_empty() && self.displaced_bytes.is_none() && self.returned == 0
+    }
+
+    /// Whether all requests that were decoded before the oldest batch are answered.
+    #[inline]
+    pub(super) fn is_in_turn(&self, core: &Core<RedisDecoder>) -> bool {
+        self.returned == 0 && (core.batcher.requests.is_empty() || self.displaced_bytes.is_some())
+    }
+
+    /// Decodes and offers a follow-up, if there is one. The session must be in a state that allows that.
+    pub(super) fn offer(&mut self, core: &mut Core<RedisDecoder>) -> Step {
+        if self.displaced_bytes.is_none() {
+            if core.batcher.has_requests() || !self.has_room(core) {
+                return Step::Wait;
+            }
+            if core.connection.inbox.is_exhausted {
+                let lacks_little = core.missing_bytes().is_some_and(|bytes| bytes <= KEEP_BYTES);
+                self.reads = core.connection.is_readable && lacks_little;
+                return Step::Wait;
+            }
+            let bytes = core.batcher.bytes;
+            core.batcher.decoder.set_only_data(true);
+            core.decode();
+            core.batcher.decoder.set_only_data(false);
+            if core.batcher.requests.is_empty() && core.connection.inbox.is_exhausted {
+                core.batcher.bytes = bytes;
+                return Step::Wait;
+            }
+            self.displaced_bytes = Some(bytes);
+        }
+        let requests = &core.batcher.requests;
+        if requests.iter().all(|it| it.transaction().is_some() && !it.is_long())
+            && requests.iter().any(Request::is_write)
+            && core.batcher.ending.is_none()
+            && core.behind_subscription == 0
+        {
+            return Step::Call(core.batcher.bytes);
+        }
+        self.stop(core);
+        Step::Wait
+    }
+
+    /// Together, those under way are smaller than one full batch. So a long pipeline gets no larger share of
+    /// the leader's time.
+    fn has_room(&self, core: &Core<RedisDecoder>) -> bool {
+        let requests = core.exchange.count + self.sent.iter().map(|it| it.requests).sum::<usize>();
+        let bytes = core.batcher.bytes + self.sent.iter().map(|it| it.bytes).sum::<usize>();
+        self.sent.len() < MOST
+            && requests < MAX_BATCH_REQUESTS
+            && bytes + core.undecoded_bytes() < MAX_BATCH_BYTES
+    }
+
+    /// No further batch follows those under way. One that is decoded waits until they are answered.
+    pub(super) fn stop(&mut self, core: &mut Core<RedisDecoder>) {
+        self.place = None;
+        if let Some(bytes) = self.displaced_bytes.take() {
+            core.batcher.postpone_decoded(&mut core.connection.inbox);
+            core.batcher.bytes = bytes;
+        }
+    }
+
+    /// The follow-up that was [offered](FollowUps::offer).
+    pub(super) fn take_batch(
+        &mut self,
+        now: Duration,
+        core: &mut Core<RedisDecoder>,
+        origin: Arc<dyn Finish>,
+    ) -> Batch {
+        let requests = std::mem::take(&mut core.batcher.requests);
+        let displaced_bytes = self.displaced_bytes.take().expect("the step says so");
+        let bytes = std::mem::replace(&mut core.batcher.bytes, displaced_bytes);
+        self.sent.push_back(SentFollowUp { requests: requests.len(), bytes, began: now });
+        core.exchange.has_follow_ups = true;
+        let mut batch = Batch::new(requests, BytesMut::new(), bytes, origin)
+            .within(core.connection.config.answer_within);
+        batch.protocol = Protocol::Resp;
+        batch.follows = self.place.take();
+        batch
+    }
+
+    /// Takes the oldest batch back. Returns it if the session must handle its replies.
+    pub(super) fn handle_finished(
+        &mut self,
+        core: &mut Core<RedisDecoder>,
+        finished: Finished,
+    ) -> Option<Finished> {
+        if self.displaced_bytes.is_some() {
+            self.stop(core);
+        }
+        core.exchange.has_follow_ups = !self.sent.is_empty();
+        if self.is_in_turn(core) {
+            return Some(finished);
+        }
+        if finished.complete && finished.out.is_empty() {
+            let Core { batcher, connection, .. } = core;
+            batcher.postpone(self.returned, finished.rest.requests, &mut connection.inbox);
+            self.returned += 1;
+        } else {
+            // It was given up. Its refusal cannot leave before the replies to earlier requests.
+            core.connection.ending.get_or_insert(Ending::Lingering);
+        }
+        core.exchange.is_out = false;
+        None
+    }
+
+    /// Makes the next follow-up the oldest batch, after the one before it was handled.
+    pub(super) fn advance(&mut self, core: &mut Core<RedisDecoder>) {
+        let Some(next) = self.sent.pop_front() else {
+            self.place = None;
+            self.returned = 0;
+            return;
+        };
+        core.exchange.is_out = true;
+        core.exchange.has_follow_ups = !self.sent.is_empty();
+        if self.is_in_turn(core) {
+            core.exchange.count = next.requests;
+            core.exchange.began = next.began;
+            core.batcher.bytes = next.bytes;
+        } else {
+            core.batcher.bytes = core.batcher.bytes.max(next.bytes);
+        }
+    }
+}
