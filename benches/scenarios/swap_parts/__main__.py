@@ -5,12 +5,13 @@
     tests/clients/install node sidekiq
     benches/run swap [PART...]
 
-one     one server against one with `appendfsync always`, and against one with Valkey's defaults
-three   three hosts against a primary with two replicas, which does not wait for them
-up      the three servers of `store up` against the same
-zones   round trips of a request at three hosts, with 10 ms between them
-memory  resident memory: a full cache and its restart, many small keys, and after deletes
-rest    the disk after FLUSHALL and BGREWRITEAOF, and the work of an idle server
+one       one server against one with `appendfsync always`, and against one with Valkey's defaults
+three     three hosts against a primary with two replicas, which does not wait for them
+up        the three servers of `store up` against the same
+zones     round trips of a request at three hosts, with 10 ms between them
+memory    resident memory: a full cache and its restart, many small keys, and after deletes
+snapshot  the memory of a follower that has fallen behind, and receives a snapshot
+rest      the disk after FLUSHALL and BGREWRITEAOF, and the work of an idle server
 
 The first three run on each of these disks:
 
@@ -35,6 +36,7 @@ PARTS = {
     "up": rates.up,
     "zones": rates.zones,
     "memory": footprint.memory,
+    "snapshot": footprint.snapshot,
     "rest": footprint.rest,
 }
 

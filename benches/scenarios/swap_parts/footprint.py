@@ -1,6 +1,8 @@
 """The memory, the disk and the processor time that a server takes, with all of its processes."""
 
+import os
 import re
+import signal
 import time
 from argparse import Namespace
 from collections.abc import Callable, Iterable
@@ -8,8 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 from pathlib import Path
 
-from queue_parts.connection import Connection
-from queue_parts.systems import VALKEY, builds, run, wait_for
+from queue_parts.connection import Address, Connection
+from queue_parts.systems import BALANCER, VALKEY, builds, run, store, wait_for
 from queue_parts.tables import Figures, table
 from speed_parts.generator import Load
 from speed_parts.loads import processor_us
@@ -18,15 +20,20 @@ from . import disks
 from .servers import DURABLE, Server
 
 REST_S = 10
+CACHE = ["--maxmemory", "256mb", "--maxmemory-policy", "allkeys-lru"]
 
 
-def total(server: Server, files: str, field: str) -> int:
-    texts = (it.read_text() for pid in server.pids() for it in Path(f"/proc/{pid}").glob(files))
+def total(pids: list[int], files: str, field: str) -> int:
+    texts = (it.read_text() for pid in pids for it in Path(f"/proc/{pid}").glob(files))
     return sum(int(it) for text in texts for it in re.findall(rf"^{field}:\s*(\d+)", text, re.M))
 
 
 def mebibytes(server: Server, field: str = "VmRSS") -> float:
-    return total(server, "status", field) / 1024
+    return total(server.pids(), "status", field) / 1024
+
+
+def fill_cache(address: Address, count: int) -> None:
+    Load("set", count, pipeline=16, value_bytes=500, keys=10**8).send(address)
 
 
 def for_keys(server: Server, command: bytes, numbers: Iterable[int], value: bytes = b"") -> None:
@@ -42,12 +49,12 @@ def for_keys(server: Server, command: bytes, numbers: Iterable[int], value: byte
 
 
 def cache(server: Server) -> Figures:
-    Load("set", 1_400_000, pipeline=16, value_bytes=500, keys=10**8).send(server.address)
+    fill_cache(server.address, 1_400_000)
     figures = {"a full cache of 256 MiB": mebibytes(server)}
     figures["its peak"] = mebibytes(server, "VmHWM")
     server.kill()
     server.__enter__().ready()
-    Load("set", 400_000, pipeline=16, value_bytes=500, keys=10**8).send(server.address)
+    fill_cache(server.address, 400_000)
     return figures | {"its peak at a restart, and after it": mebibytes(server, "VmHWM")}
 
 
@@ -80,7 +87,7 @@ def idle(server: Server) -> Figures:
     time.sleep(2 * REST_S)
 
     def so_far() -> tuple[int, float]:
-        sleeps = total(server, "task/*/status", "voluntary_ctxt_switches")
+        sleeps = total(server.pids(), "task/*/status", "voluntary_ctxt_switches")
         return sleeps, sum(map(processor_us, server.pids()))
 
     before = so_far()
@@ -101,7 +108,7 @@ def compare(title: str, options: Namespace, *cases: Callable[[Server], Figures])
     def measure(subnet: int, program: str) -> Figures:
         figures: Figures = {}
         for case in (it for it in cases if re.search(options.only, it.__name__)):
-            limit = ["--maxmemory", "256mb", "--maxmemory-policy", "allkeys-lru"] * (case is cache)
+            limit = CACHE * (case is cache)
             with Server(disk, program, f"127.0.{subnet}.1", *DURABLE, *limit) as server:
                 server.ready()
                 figures |= case(server)
@@ -114,6 +121,26 @@ def compare(title: str, options: Namespace, *cases: Callable[[Server], Figures])
 
 def memory(options: Namespace) -> None:
     compare("resident MiB", options, cache, keys, churn)
+
+
+def snapshot(options: Namespace) -> None:
+    def measure(program: str) -> Figures:
+        with store(program, CACHE) as cluster:
+            fill_cache(BALANCER, 800_000)
+            follower = f"srv-{cluster.leader().number % 3 + 1}"
+            pids, log = cluster.pids(follower), Path(cluster.folder, follower, "server.log")
+            before = total(pids, "status", "VmHWM") / 1024
+            os.kill(pids[0], signal.SIGSTOP)
+            try:
+                fill_cache(BALANCER, 800_000)
+            finally:
+                os.kill(pids[0], signal.SIGCONT)
+            wait_for("a snapshot", lambda: "snapshot received" in log.read_text())
+            after = total(pids, "status", "VmHWM") / 1024
+        return {"a follower of a full cache": before, "once it has received a snapshot": after}
+
+    found = {name: measure(program) for name, program in builds(options).items()}
+    table("peak MiB", [found], has_ratios=False)
 
 
 def rest(options: Namespace) -> None:

@@ -26,6 +26,7 @@ use replica::control::{Arrived, CHUNK_BYTES, Chunk, Input, Unread};
 use state::keystore::Keystore;
 use storage::files::{self, File};
 use storage::keystore_file::{self, Growth, KeystoreFileError};
+use tokio::runtime::Handle;
 
 use crate::config::Arriving;
 use crate::runtime::inbox::Inbox;
@@ -168,7 +169,8 @@ impl SnapshotFiles {
         let (queue, chunks) = mpsc::channel();
         let (path, inbox) = (side_path(&self.path), Arc::clone(&self.inbox));
         let (stops, arrival) = (Arc::clone(&self.stops), Arc::clone(&self.arrival));
-        let side = Side { path, open: None, stops, arrival, given_up: None };
+        let runtime = Handle::try_current().ok();
+        let side = Side { path, open: None, stops, arrival, given_up: None, runtime };
         let thread = std::thread::Builder::new().name("snapshot".to_owned());
         let thread = thread.spawn(move || side.run(&chunks, &inbox))?;
         Ok(Writer { queue, thread })
@@ -216,6 +218,8 @@ struct Side {
     arrival: Arc<Arrival>,
     /// The error of the last snapshot, if it was given up and none has arrived since.
     given_up: Option<String>,
+    /// That of the server's loop.
+    runtime: Option<Handle>,
 }
 
 struct Incoming {
@@ -330,11 +334,38 @@ impl Side {
         open.file.sync_all().map_err(|error| error.to_string())?;
         let (sender, old) = mpsc::channel();
         inbox.push(Input::ReleaseState(sender));
-        while let Err(mpsc::RecvTimeoutError::Timeout) = old.recv_timeout(LOOK_EVERY)
-            && !self.stops.load(Ordering::Relaxed)
-        {}
+        self.wait_for(&old).into_iter().for_each(|old| self.free(old));
         let read = keystore_file::read_from(&self.path, file()?, open.length);
         read.map(|(keystore, _)| keystore).map_err(|error| error.to_string())
+    }
+
+    /// Frees the items of a state on the loop's thread, a group at a time. The allocator gives a page to
+    /// other threads only once the thread that has filled it finds it empty.
+    fn free(&self, old: Keystore) {
+        let Some(runtime) = self.runtime.as_ref().filter(|_| !old.is_half_applied()) else {
+            return;
+        };
+        let items = old.freeze();
+        drop(old);
+        let (done, freed) = mpsc::channel();
+        runtime.spawn(async move {
+            for group in items.into_groups() {
+                drop(group);
+                tokio::task::yield_now().await;
+            }
+            done.send(())
+        });
+        self.wait_for(&freed);
+    }
+
+    /// `None` if the sender is gone, or the server ends.
+    fn wait_for<T>(&self, answer: &mpsc::Receiver<T>) -> Option<T> {
+        loop {
+            match answer.recv_timeout(LOOK_EVERY) {
+                Err(mpsc::RecvTimeoutError::Timeout) if !self.stops.load(Ordering::Relaxed) => {}
+                received => return received.ok(),
+            }
+        }
     }
 
     fn give_up(&mut self, index: Index, error: &str, pause: Duration) -> u64 {
