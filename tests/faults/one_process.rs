@@ -87,19 +87,34 @@ fn slow_disk() -> Vec<String> {
     ]
 }
 
-/// Clients count while `faults` runs. Each keeps its connection, and sees each number once.
+/// Sends commands one by one without waiting for their replies, as a client that multiplexes does.
+fn multiplex(client: &mut Redis, lines: &[&str]) -> Vec<String> {
+    for line in lines {
+        client.send(resp::command(&Vec::from_iter(line.split(' ')))).unwrap();
+        std::thread::sleep(Duration::from_micros(rand::random_range(0..1000)));
+    }
+    lines.iter().map(|_| client.reply()).collect()
+}
+
+/// Clients count while `faults` runs, and two of them multiplex. Each keeps its connection, and sees each
+/// number once.
 fn count_during(address: SocketAddr, faults: impl FnOnce()) {
     let is_over = AtomicBool::new(false);
-    let count = || {
+    let count = |at_once: usize| {
         let (mut client, incr) =
             (Redis::open(address).unwrap(), format!("INCR {}", rand::random::<u64>()));
-        for number in (1..).take_while(|number| *number < 10 || !is_over.load(Ordering::Relaxed)) {
-            assert_eq!(client.ask(&incr), format!(":{number}"));
+        let goes_on = |first: &usize| *first < 10 || !is_over.load(Ordering::Relaxed);
+        for first in (1..).step_by(at_once).take_while(goes_on) {
+            let counts =
+                Vec::from_iter((first..first + at_once).map(|number| format!(":{number}")));
+            assert_eq!(multiplex(&mut client, &vec![&*incr; at_once]), counts);
         }
     };
     std::thread::scope(|scope| {
         let _stop = support::Stop(&is_over);
-        (0..4).for_each(|_| drop(scope.spawn(count)));
+        for at_once in [1, 1, 8, 40] {
+            scope.spawn(move || count(at_once));
+        }
         faults();
     });
 }
@@ -116,6 +131,42 @@ fn alone_it_loses_nothing_to_kills_and_restarts() {
             count_during(host.address, || drop(host.store("restart --all --force")));
         }
         workload.check(&[host.address]).unwrap();
+    }
+}
+
+#[test]
+fn commands_of_all_kinds_keep_their_order_behind_a_write_that_waits_for_its_sync() {
+    let home = Background::new();
+    let mut host = Host::new(&home, slow_disk());
+    host.start().wait_until_ready();
+    let slow = "EVAL for\ti=1,3e6\tdo\tend\treturn\tredis.call('INCR','n') 0";
+    let steps = [
+        ("SET n 0", "+OK"),
+        ("INCR n", ":1"),
+        ("GET n", "1"),
+        ("INCR n", ":2"),
+        ("SELECT 1", "+OK"),
+        ("SET n 10", "+OK"),
+        ("INCR n", ":11"),
+        ("MULTI", "+OK"),
+        ("INCR n", "+QUEUED"),
+        ("EXEC", "[:12]"),
+        ("INCR n", ":13"),
+        ("INCR", "-ERR wrong number of arguments for 'incr' command"),
+        ("RPUSH jobs mail", ":1"),
+        ("BLPOP jobs 0", "[jobs, mail]"),
+        ("INCR n", ":14"),
+        ("SETNX n 0", ":0"),
+        ("INCR n", ":15"),
+        (slow, ":16"),
+        ("INCR n", ":17"),
+        ("PING", "+PONG"),
+        ("SELECT 0", "+OK"),
+        ("INCR n", ":3"),
+    ];
+    let mut client = host.connect();
+    for _ in 0..30 {
+        assert_eq!(multiplex(&mut client, &steps.map(|it| it.0)), steps.map(|it| it.1));
     }
 }
 

@@ -310,12 +310,21 @@ fn print_tally(tally: &Tally) {
          too old, {from_edge} from the edge, {from_future} from the future, {timed_expiries} timed \
          expiries"
     );
-    let JobCounts { runs, elements, failovers, timeouts, in_doubt, messages, aborted, cached } =
-        tally.jobs;
+    let JobCounts {
+        runs,
+        elements,
+        failovers,
+        timeouts,
+        in_doubt,
+        messages,
+        aborted,
+        cached,
+        follow_ups,
+    } = tally.jobs;
     println!(
         "queues and channels: {elements} elements and {messages} messages in {runs} runs; \
          {failovers} waits through a failover, {timeouts} timeouts, {in_doubt} pops in doubt, \
-         {aborted} aborted; {cached} reads from caches"
+         {aborted} aborted; {cached} reads from caches; {follow_ups} follow-ups"
     );
 }
 

@@ -1,5 +1,5 @@
-//! What producers, workers and subscribers have in common. Each has one request under way at a time,
-//! on a connection to any node. While there are faults, it hangs up now and then.
+//! What producers, workers and subscribers have in common. All but a multiplexer have one request
+//! under way at a time, on a connection to any node. While there are faults, it hangs up now and then.
 
 use bytes::Bytes;
 use frontend::MAX_PAUSE;
@@ -8,6 +8,7 @@ use model::response::Refusal;
 use model::transaction::ReplyForm;
 
 use super::finish::Phase;
+use super::multiplexer::{MOST_AWAITED, Multiplexer};
 use super::nodes::{Due, Node};
 use super::{
     Cacher, Context, DB, MS, Number, Producer, Queue, Subscriber, Swapper, Worker, numbers_in,
@@ -54,6 +55,7 @@ pub(super) enum Role {
     Subscriber(Subscriber),
     Cacher(Cacher),
     Swapper(Swapper),
+    Multiplexer(Multiplexer),
 }
 
 pub(super) struct Client {
@@ -103,6 +105,9 @@ impl Client {
 
     fn next(&mut self, context: &mut Context<'_>) -> Option<Sending> {
         let sending = match &mut self.role {
+            Role::Multiplexer(_) if self.has_greeted && self.awaited < MOST_AWAITED => {
+                Multiplexer::next(context)?
+            }
             _ if self.awaited > 0 || self.is_done => return None,
             _ if !self.has_greeted => {
                 let hello = if self.form == ReplyForm::Resp3 { "HELLO 3" } else { "HELLO 2" };
@@ -113,8 +118,9 @@ impl Client {
             Role::Subscriber(subscriber) => subscriber.next(&mut self.rng, context)?,
             Role::Swapper(swapper) => swapper.next(&mut self.rng, context)?,
             Role::Cacher(cacher) => cacher.next(&mut self.rng, context)?,
+            Role::Multiplexer(_) => return None,
         };
-        self.awaited = if let Sending::Commands(all) = &sending { all.len() } else { 1 };
+        self.awaited += if let Sending::Commands(all) = &sending { all.len() } else { 1 };
         self.asked_at = context.when.at;
         self.phase = context.phase;
         Some(sending)
@@ -127,21 +133,31 @@ impl World {
         self.check_lapse(number);
         let phase = self.jobs.finish.phase;
         let nodes = self.listening_nodes();
+        let leader = self.leader().map(Node::Host).filter(|it| nodes.contains(it));
         let client = &mut self.jobs.clients[number];
+        let multiplexes = matches!(client.role, Role::Multiplexer(_));
+        let is_in_burst = multiplexes && client.rng.chance(600);
         let pause = match (phase, &client.role) {
+            (Phase::Working, _) if is_in_burst => 100 + client.rng.below(self.plan.sync + 1),
             (Phase::Working, _) => client.rng.around(client.think).clamp(100, 2_000 * MS),
             // On the narrowest links, a loop of refused pops would keep followers from catching up.
             (_, Role::Worker(_)) => (if client.was_refused { 200 } else { 5 }) * MS,
-            (_, Role::Producer(_) | Role::Subscriber(_) | Role::Cacher(_) | Role::Swapper(_)) => {
-                100 * MS
-            }
+            _ => 100 * MS,
         };
         self.queue.push(self.now + pause, Event::Jobs(Due::Client(number), self.round));
         if phase == Phase::Working && client.rng.chance(10) {
             return self.hang_up(number);
         }
+        // Only a leader takes follow-ups.
+        let leader = leader.filter(|_| multiplexes);
+        if leader.is_some()
+            && client.awaited == 0
+            && client.node.is_some_and(|it| Some(it) != leader)
+        {
+            return self.hang_up(number);
+        }
         if client.node.is_none() && !nodes.is_empty() {
-            let node = *client.node.insert(*client.rng.pick(&nodes));
+            let node = *client.node.insert(leader.unwrap_or(*client.rng.pick(&nodes)));
             self.connect(number, node);
         }
         if self.send_next(number) {
@@ -186,7 +202,7 @@ impl World {
         client.has_greeted = false;
         client.awaited = 0;
         match &mut client.role {
-            Role::Producer(_) | Role::Swapper(_) => {}
+            Role::Producer(_) | Role::Swapper(_) | Role::Multiplexer(_) => {}
             Role::Worker(worker) => worker.break_off(may_have_run, &mut self.clients.history.jobs),
             Role::Subscriber(subscriber) => *subscriber = Subscriber::default(),
             Role::Cacher(cacher) => *cacher = Cacher::default(),
@@ -222,6 +238,9 @@ impl World {
             }
             client.was_refused = matches!(reply, Value::Error(_));
             client.awaited = client.awaited.checked_sub(1).ok_or_else(impossible)?;
+            if let Role::Multiplexer(multiplexer) = &mut client.role {
+                multiplexer.learn(&reply)?;
+            }
             if client.awaited == 0 && std::mem::replace(&mut client.has_greeted, true) {
                 if let Some(error @ [b'-', ..]) = take_line(&mut &*all) {
                     self.check_error(number, error)?;
@@ -255,6 +274,7 @@ impl World {
             }
             Role::Subscriber(subscriber) => subscriber.learn(reply, &mut context),
             Role::Swapper(swapper) => swapper.learn(reply),
+            Role::Multiplexer(_) => {}
             Role::Cacher(cacher) => {
                 if !matches!(reply.parts().first().unwrap_or(reply), Value::Error(_)) {
                     cacher.check_order(client.asked_at, &self.jobs.increments)?;
@@ -320,7 +340,7 @@ impl World {
                 worker.wait.is_some_and(|it| !it.is_reliable || !self.is_overdue(number))
             }
             Role::Subscriber(_) => true,
-            Role::Producer(_) | Role::Cacher(_) | Role::Swapper(_) => false,
+            Role::Producer(_) | Role::Cacher(_) | Role::Swapper(_) | Role::Multiplexer(_) => false,
         };
         !listens
             || self.plan.sessions.spare.is_some()
@@ -333,9 +353,7 @@ impl World {
         let rule = match &client.role {
             Role::Worker(worker) if worker.wait.is_some() => "a waiter gets no error",
             Role::Subscriber(_) => "a subscriber gets no error",
-            Role::Producer(_) | Role::Worker(_) | Role::Cacher(_) | Role::Swapper(_) => {
-                return Ok(());
-            }
+            _ => return Ok(()),
         };
         let text = error.escape_ascii().to_string();
         let is_excused = if is_refusal(error, Refusal::OutcomeUnknown) {

@@ -125,7 +125,7 @@ impl World {
         let record = &self.clients.history.jobs;
         let subscriptions = self.jobs.clients.iter().filter_map(|client| match &client.role {
             Role::Subscriber(subscriber) => subscriber.subscription(record),
-            Role::Producer(_) | Role::Worker(_) | Role::Cacher(_) | Role::Swapper(_) => None,
+            _ => None,
         });
         let count = subscriptions.filter(|it| it.targets.contains(&COUNTED)).count();
         let finish = &mut self.jobs.finish;
@@ -143,7 +143,9 @@ impl World {
             let client = &self.jobs.clients[*number];
             let port = client.node.and_then(|node| self.jobs.ports.get(&node));
             match &client.role {
-                Role::Producer(_) | Role::Cacher(_) | Role::Swapper(_) => client.awaited > 0,
+                Role::Producer(_) | Role::Cacher(_) | Role::Swapper(_) | Role::Multiplexer(_) => {
+                    client.awaited > 0
+                }
                 _ if self.jobs.finish.phase == Phase::Waking => !client.is_done,
                 Role::Worker(it) => !it.is_patient() || port.is_none_or(|it| !it.waits(*number)),
                 Role::Subscriber(it) => it.subscription(&self.clients.history.jobs).is_none(),

@@ -3,7 +3,7 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `producer`, `worker`, `subscriber`, `cacher`, `swapper` | what each kind of client sends, and makes of the replies |
+//! | `producer`, `worker`, `subscriber`, `cacher`, `swapper`, `multiplexer` | what each kind of client sends, and makes of the replies |
 //! | `client` | what they have in common: connecting, pausing, hanging up |
 //! | `port` | the connections and the hub of one node |
 //! | `nodes` | where the ports run, and when they end |
@@ -24,6 +24,7 @@
 mod cacher;
 mod client;
 mod finish;
+mod multiplexer;
 mod nodes;
 mod port;
 mod producer;
@@ -45,6 +46,7 @@ use crate::rng::Rng;
 use cacher::{Cacher, Increments};
 use client::{Client, Role};
 use finish::{Finish, Phase};
+use multiplexer::Multiplexer;
 use nodes::Node;
 use port::Port;
 use producer::Producer;
@@ -153,6 +155,9 @@ impl Jobs {
         // Each swap empties the caches, so most runs have none.
         if Rng::new(plan.seed, 193).chance(250) {
             roles.push(Role::Swapper(Swapper::default()));
+        }
+        if Rng::new(plan.seed, 194).chance(600) {
+            roles.push(Role::Multiplexer(Multiplexer::default()));
         }
         let think = match plan.faults.has(Fault::LongAbsence) || plan.churn_until > 0 {
             true => 10 * plan.work.think,

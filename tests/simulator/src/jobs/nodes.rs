@@ -188,6 +188,7 @@ impl World {
 
     fn call(&mut self, node: Node, batch: Batch) {
         self.fingerprint(13, batch.requests.len());
+        self.clients.history.jobs.counts.follow_ups += u64::from(batch.follows.is_some());
         self.out.watch.trace.note(|| {
             let transactions = batch.requests.iter().filter_map(|it| it.transaction());
             match batch.requests.iter().find_map(|it| it.poll()) {

@@ -3,6 +3,7 @@
 //!
 //! As in the product, only an event or its own timeout wakes a connection.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Wake;
@@ -12,7 +13,7 @@ use bytes::{BufMut, BytesMut};
 use frontend::channels::{Channels, HubRequest};
 use frontend::connection::{Ending, Step, Written};
 use frontend::session::{Delivery, Session};
-use frontend::{Acks, Batch, ClientAddress, Finish, Finished, PortConfig};
+use frontend::{Acks, Batch, ClientAddress, Finish, Finished, LogPlace, PortConfig};
 use model::limits::{DEFAULT_MAX_VALUE_BYTES, LONGEST_FAILOVER};
 use model::request::Request;
 use model::request::poll::{ChangesPoll, KeysAnswer, Poll, QueueTicket};
@@ -46,6 +47,7 @@ impl Wake for Signal {
 struct Origin {
     finished: Mutex<Option<Finished>>,
     receipt: Mutex<Option<KeysAnswer>>,
+    place: Mutex<Option<LogPlace>>,
     signal: Arc<Signal>,
 }
 
@@ -54,6 +56,7 @@ impl Origin {
         Arc::new(Origin {
             finished: Mutex::default(),
             receipt: Mutex::default(),
+            place: Mutex::default(),
             signal: Arc::clone(signal),
         })
     }
@@ -73,6 +76,11 @@ impl Finish for Origin {
         *self.receipt.lock().unwrap_or_else(PoisonError::into_inner) = Some(receipt.clone());
         self.signal.wake_by_ref();
         true
+    }
+
+    fn take_place(&self, place: LogPlace) {
+        *self.place.lock().unwrap_or_else(PoisonError::into_inner) = Some(place);
+        self.signal.wake_by_ref();
     }
 }
 
@@ -106,6 +114,8 @@ struct Socket {
     transaction: Option<Transaction>,
     /// The batch whose answer counts.
     out: Option<(Purpose, Arc<Origin>)>,
+    /// The batches behind that, oldest first.
+    follow_ups: VecDeque<Arc<Origin>>,
     /// That of the receipt for its current command.
     ticket: Option<QueueTicket>,
     /// When it has read that its client has hung up.
@@ -177,6 +187,7 @@ impl Port {
             input: BytesMut::new(),
             transaction: None,
             out: None,
+            follow_ups: VecDeque::new(),
             ticket: None,
             left_at: None,
             is_closed: false,
@@ -363,7 +374,13 @@ impl Socket {
         // A close that has arrived comes before a timeout.
         self.read(now);
         while !self.is_closed {
+            self.hear_place();
             match self.session.poll(now) {
+                Step::Call(_) if self.session.is_batch_out() => {
+                    let origin = Origin::new(&self.signal);
+                    self.follow_ups.push_back(Arc::clone(&origin));
+                    out.push(Output::Call(self.session.take_batch(now, origin).into()));
+                }
                 Step::Call(_) => {
                     let origin = self.origin_for(Purpose::Batch);
                     out.push(Output::Call(self.session.take_batch(now, origin).into()));
@@ -437,6 +454,18 @@ impl Socket {
         reads
     }
 
+    /// Tells the session of a logged batch, and of input that could follow that.
+    fn hear_place(&mut self) {
+        let Some((Purpose::Batch, oldest)) = &self.out else { return };
+        for origin in std::iter::once(oldest).chain(&self.follow_ups) {
+            let place = origin.place.lock().unwrap_or_else(PoisonError::into_inner).take();
+            place.into_iter().for_each(|place| self.session.handle_place(place));
+        }
+        if !self.input.is_empty() {
+            self.session.connection_mut().handle_readable();
+        }
+    }
+
     fn hear_receipt(&mut self) -> Result<bool, Violation> {
         let Some((_, origin)) = &self.out else { return Ok(false) };
         let receipt = origin.receipt.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -473,7 +502,7 @@ impl Socket {
             }
             Purpose::Library => self.close(Ending::Orderly, out),
         }
-        self.out = None;
+        self.out = self.follow_ups.pop_front().map(|origin| (Purpose::Batch, origin));
         true
     }
 }

@@ -89,6 +89,8 @@ pub struct JobCounts {
     pub aborted: u64,
     /// Reads that clients have answered from their caches.
     pub cached: u64,
+    /// Batches that were sent while their connection had others under way.
+    pub follow_ups: u64,
 }
 
 impl std::ops::AddAssign for JobCounts {
@@ -101,6 +103,7 @@ impl std::ops::AddAssign for JobCounts {
         self.messages += other.messages;
         self.aborted += other.aborted;
         self.cached += other.cached;
+        self.follow_ups += other.follow_ups;
     }
 }
 

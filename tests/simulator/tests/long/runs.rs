@@ -41,8 +41,9 @@ fn a_few_dozen_seeds_break_no_rule() {
     } = tally.watches;
     let reached = [events, long_hashes, listings, too_old, from_edge, from_future, timed_expiries];
     assert!(!reached.contains(&0), "the runs miss a case: {:?}", tally.watches);
-    let JobCounts { runs, elements, failovers, timeouts, messages, aborted, .. } = tally.jobs;
-    let reached = [runs, elements, failovers, timeouts, messages, aborted];
+    let JobCounts { runs, elements, failovers, timeouts, messages, aborted, follow_ups, .. } =
+        tally.jobs;
+    let reached = [runs, elements, failovers, timeouts, messages, aborted, follow_ups];
     assert!(!reached.contains(&0), "the runs miss a case: {:?}", tally.jobs);
 }
 
