@@ -36,12 +36,16 @@ class Server(contextlib.AbstractContextManager["Server"]):
         shutil.rmtree(self.folder, ignore_errors=True)
 
     def kill(self) -> None:
-        run("kill", "-9", *self.pids())
+        run("kill", "-9", self.process.pid, *self.children())
         self.process.wait()
 
-    def pids(self) -> list[int]:
+    def children(self) -> list[int]:
         lists = Path(f"/proc/{self.process.pid}/task").glob("*/children")
-        return [self.process.pid, *(int(pid) for it in lists for pid in it.read_text().split())]
+        return [int(pid) for it in lists for pid in it.read_text().split()]
+
+    def pids(self) -> list[int]:
+        """Valkey's children are left out: they are forks, which share most of its memory."""
+        return [self.process.pid, *([] if VALKEY in self.command else self.children())]
 
     def ready(self) -> Address:
         wait_for("a server", lambda: Connection(self.address).ask("SET", "ready", "yes"))

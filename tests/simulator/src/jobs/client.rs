@@ -105,8 +105,8 @@ impl Client {
 
     fn next(&mut self, context: &mut Context<'_>) -> Option<Sending> {
         let sending = match &mut self.role {
-            Role::Multiplexer(_) if self.has_greeted && self.awaited < MOST_AWAITED => {
-                Multiplexer::next(context)?
+            Role::Multiplexer(multiplexer) if self.has_greeted && self.awaited < MOST_AWAITED => {
+                multiplexer.next(context)?
             }
             _ if self.awaited > 0 || self.is_done => return None,
             _ if !self.has_greeted => {
@@ -160,6 +160,14 @@ impl World {
             let node = *client.node.insert(leader.unwrap_or(*client.rng.pick(&nodes)));
             self.connect(number, node);
         }
+        let client = &self.jobs.clients[number];
+        if let Some(Node::Host(host)) = leader
+            && is_in_burst
+            && client.has_greeted
+            && client.awaited == 0
+        {
+            self.mute_leader(host);
+        }
         if self.send_next(number) {
             self.publish_at_once(number);
         }
@@ -202,7 +210,8 @@ impl World {
         client.has_greeted = false;
         client.awaited = 0;
         match &mut client.role {
-            Role::Producer(_) | Role::Swapper(_) | Role::Multiplexer(_) => {}
+            Role::Producer(_) | Role::Swapper(_) => {}
+            Role::Multiplexer(multiplexer) => multiplexer.break_off(),
             Role::Worker(worker) => worker.break_off(may_have_run, &mut self.clients.history.jobs),
             Role::Subscriber(subscriber) => *subscriber = Subscriber::default(),
             Role::Cacher(cacher) => *cacher = Cacher::default(),

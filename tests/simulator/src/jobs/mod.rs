@@ -46,7 +46,7 @@ use crate::rng::Rng;
 use cacher::{Cacher, Increments};
 use client::{Client, Role};
 use finish::{Finish, Phase};
-use multiplexer::Multiplexer;
+use multiplexer::{Multiplexer, MutedLeader};
 use nodes::Node;
 use port::Port;
 use producer::Producer;
@@ -132,6 +132,7 @@ pub(crate) struct Jobs {
     increments: Increments,
     /// When a client last found that a server leads.
     led_at: Micros,
+    muted: Option<MutedLeader>,
     finish: Finish,
 }
 

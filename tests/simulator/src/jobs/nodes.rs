@@ -93,6 +93,7 @@ impl World {
 
     /// Lets the ports react to the last event.
     pub(crate) fn run_ports(&mut self) {
+        self.release_follow_up();
         let mut next = self.jobs.ports.keys().next().copied();
         while let Some(node) = next {
             next = self.jobs.ports.keys().find(|other| **other > node).copied();
@@ -205,7 +206,7 @@ impl World {
             self.queue.push(at, Event::Jobs(Due::Crash(host), self.round));
         }
         match node {
-            Node::Host(host) => self.give(host, Input::Client(batch)),
+            Node::Host(host) => self.give_batch(host, batch),
             Node::Lb(lb) => {
                 let deadline = self.lb_time(lb) + batch.time_left();
                 self.proceed(lb, Some(Job::new(batch, deadline)));

@@ -9,6 +9,7 @@ mod deadlines;
 mod early_reads;
 mod expiry;
 mod fields;
+mod follow_ups;
 mod forwarding;
 mod full;
 mod harness;

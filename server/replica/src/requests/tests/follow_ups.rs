@@ -1,0 +1,84 @@
+//! A follow-up takes effect behind the batch before it, or comes back unexecuted.
+
+use cluster::forward::open_session;
+use frontend::{Batch, LogPlace};
+use state::keystore::sessions::Limits;
+
+use super::transactions::batch;
+use super::*;
+use crate::requests::{ForwardId, Forwarder};
+
+impl Cluster {
+    /// That of the last batch that server 1 has logged with a guard.
+    fn place(&mut self) -> LogPlace {
+        let driver = self.driver(1);
+        LogPlace { term: driver.node().term(), guard: Some(driver.executor.lookahead.guard()) }
+    }
+
+    fn follow_up(&mut self, place: LogPlace, text: &str) -> Answer {
+        self.hand_over(1, batch(text), |batch| batch.follows = Some(place))
+    }
+}
+
+impl Answer {
+    #[track_caller]
+    fn is_given_back(&self) {
+        self.expect("");
+        assert_eq!(self.left(), 1);
+    }
+}
+
+#[test]
+fn a_write_is_logged_before_the_batch_that_it_follows_is_applied_and_a_read_waits() {
+    let mut cluster = Cluster::led(3);
+    let first = cluster.submit(1, "incr n");
+    let (place, before) = (cluster.place(), cluster.last_index(1));
+    let second = cluster.follow_up(place, "incr n");
+    assert_eq!(cluster.last_index(1), before + 1);
+    cluster.follow_up(place, "get n").is_given_back();
+    first.expect_none();
+    cluster.run();
+    first.is(":1");
+    second.is(":2");
+}
+
+#[test]
+fn those_behind_an_outdated_batch_come_back() {
+    let mut cluster = Cluster::led(3);
+    for id in 1..=3 {
+        let limits = Limits { sessions: 1, spared_us: 0, ..Default::default() };
+        cluster.driver(id).local.keystore.limit_sessions(limits);
+    }
+    cluster.play(1, &["session a\r\n", &set("n", "0")].concat()).expect("OK\r\nSTORED\r\n");
+    // The leader does not foresee that a forwarder's session pushes out the client's.
+    let (now, from) = (cluster.now(), ForwardId { from: Forwarder::LoadBalancer(1), number: 1 });
+    let open = Batch::unheard(vec![open_session(0xb)]);
+    cluster.driver(1).handle_forwarded(now, from, WriteIds::default(), open);
+    cluster.ask(1, "incr n 100 @a.1.1\r\n");
+    let first = cluster.submit(1, "incr n");
+    let place = cluster.place();
+    // By itself, this command needs no guard.
+    let early = cluster.follow_up(place, "set n 50");
+    cluster.run();
+    first.is(":1");
+    early.is_given_back();
+    cluster.follow_up(place, "set n 60").is_given_back();
+    cluster.command(2, "get n").is("$1 1");
+}
+
+#[test]
+fn those_behind_a_lost_batch_come_back() {
+    let mut cluster = Cluster::led(3);
+    cluster.isolate(1);
+    let first = cluster.submit(1, "incr n");
+    let place = cluster.place();
+    let early = cluster.follow_up(place, "set n 50");
+    cluster.run();
+    cluster.elect(2);
+    cluster.heal();
+    cluster.advance_ms(200);
+    first.is(":1");
+    early.is_given_back();
+    cluster.follow_up(place, "set n 60").is_given_back();
+    cluster.command(2, "get n").is("$1 1");
+}
