@@ -50,18 +50,22 @@ impl Obstacles {
             is_among(name, ["flushall", "flushdb"])
                 || (may_delete && is_among(name, ["del", "unlink"]))
         };
-        let is_admitted = job.entries().all(|(_, request)| match request {
-            // A forwarder needs a session for its deletes.
-            Request::Write {
-                operation: Operation::Flush(_) | Operation::OpenSession(_), ..
-            } => true,
-            Request::Write {
-                operation: Operation::Delete(_) | Operation::DeletePrefix(_), ..
-            } => may_delete,
-            Request::Transaction(it) => {
-                it.parts().commands().all(|mut words| words.next().is_some_and(frees))
+        let is_admitted = job.entries().all(|(_, request)| {
+            if let Request::Write { operation, .. } = request {
+                return match operation {
+                    // A forwarder needs a session for its deletes.
+                    Operation::Flush(_) | Operation::OpenSession(_) => true,
+                    Operation::Delete(_) | Operation::DeletePrefix(_) => may_delete,
+                    Operation::Store(_)
+                    | Operation::Arithmetic(_)
+                    | Operation::Touch(_)
+                    | Operation::Refresh(_)
+                    | Operation::Meta(_) => false,
+                };
             }
-            _ => false,
+            request.transaction().is_some_and(|it| {
+                it.parts().commands().all(|mut words| words.next().is_some_and(frees))
+            })
         });
         if is_admitted {
             *used += job.batch.bytes + ENTRY_BYTES * job.left().len();
