@@ -10,7 +10,7 @@ use crate::requests::{ForwardId, Forwarder};
 
 impl Cluster {
     /// That of the last batch that server 1 has logged with a guard.
-    fn place(&mut self) -> LogPlace {
+    fn log_place(&mut self) -> LogPlace {
         let driver = self.driver(1);
         LogPlace { term: driver.node().term(), guard: Some(driver.executor.lookahead.guard()) }
     }
@@ -32,7 +32,7 @@ impl Answer {
 fn a_write_is_logged_before_the_batch_that_it_follows_is_applied_and_a_read_waits() {
     let mut cluster = Cluster::led(3);
     let first = cluster.submit(1, "incr n");
-    let (place, before) = (cluster.place(), cluster.last_index(1));
+    let (place, before) = (cluster.log_place(), cluster.last_index(1));
     let second = cluster.follow_up(place, "incr n");
     assert_eq!(cluster.last_index(1), before + 1);
     cluster.follow_up(place, "get n").is_given_back();
@@ -56,7 +56,7 @@ fn those_behind_an_outdated_batch_come_back() {
     cluster.driver(1).handle_forwarded(now, from, WriteIds::default(), open);
     cluster.ask(1, "incr n 100 @a.1.1\r\n");
     let first = cluster.submit(1, "incr n");
-    let place = cluster.place();
+    let place = cluster.log_place();
     // By itself, this command needs no guard.
     let early = cluster.follow_up(place, "set n 50");
     cluster.run();
@@ -71,7 +71,7 @@ fn those_behind_a_lost_batch_come_back() {
     let mut cluster = Cluster::led(3);
     cluster.isolate(1);
     let first = cluster.submit(1, "incr n");
-    let place = cluster.place();
+    let place = cluster.log_place();
     let early = cluster.follow_up(place, "set n 50");
     cluster.run();
     cluster.elect(2);
