@@ -1,7 +1,6 @@
 """Starts the store and Valkey with the same flags. Each system has a subnet of the loopback."""
 
 import contextlib
-import json
 import shutil
 import subprocess
 import tempfile
@@ -80,7 +79,7 @@ def three_hosts(disk: Disk, program: str, subnet: str) -> Iterator[Address]:
     data = first.folder / "store-data"
 
     def has_voters() -> bool:
-        return bool(json.loads(run(program, "config", "get", "voters", "--dir", data)) == 3)
+        return run(program, "config", "get", "voters", "--dir", data).strip() == "3"
 
     with first, contextlib.ExitStack() as stack:
         wait_for("the key", (data / "cluster.key").exists)
