@@ -293,10 +293,11 @@ impl Cluster {
         }
     }
 
-    /// The clock of one replica jumps to its next deadline.
+    /// The clock of one replica jumps to its next deadline. A leader without peers has none.
     pub(crate) fn time_out(&mut self, node: u64) {
         let machine = self.machine(node);
-        machine.now = machine.now.max(machine.core().next_deadline());
+        let deadline = Some(machine.core().next_deadline()).filter(|at| *at < u64::MAX);
+        machine.now = machine.now.max(deadline.unwrap_or(0));
         self.with(node, |core, now| core.tick(now));
     }
 
