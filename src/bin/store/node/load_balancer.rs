@@ -129,8 +129,9 @@ pub(super) fn serve(
             });
         }
     };
+    let udp = sockets.peer.local_addr().ok();
     let run = |shutdown| lb::run(config, sockets, Box::new(ready), shutdown);
-    Ok(placement.block_on(run)?)
+    Ok(placement.block_on(udp, run)?)
 }
 
 /// The load balancers that can introduce this one, `node`, to the servers of a running cluster, by

@@ -1,8 +1,10 @@
 //! What depends on whether a node has its own process, or is *hosted* in that of `store redis-server`.
 
+use std::io::ErrorKind;
+use std::net::{SocketAddr, UdpSocket};
 use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use base::os::handover;
 use base::os::sync::locked;
@@ -14,6 +16,10 @@ use super::announce::Announcement;
 use super::auto_restart;
 use crate::data_dir::{Node, last_exit};
 use crate::process::{reexec, signals};
+
+/// The longest wait for the socket of a hosted node that has ended, and the pause between two looks at it.
+const RELEASED_WITHIN: Duration = Duration::from_secs(3);
+const LOOK_EVERY: Duration = Duration::from_millis(2);
 
 /// Where a node runs.
 #[derive(Clone)]
@@ -58,9 +64,11 @@ impl Placement {
         }
     }
 
-    /// Runs the node until it ends. Its token is cancelled when it must stop.
+    /// Runs the node until it ends. Its token is cancelled when it must stop. `udp` is the address of
+    /// its socket for other nodes.
     pub(super) fn block_on<F>(
         &self,
+        udp: Option<SocketAddr>,
         node: impl FnOnce(CancellationToken) -> F,
     ) -> anyhow::Result<()>
     where
@@ -73,6 +81,17 @@ impl Placement {
         if locked(&hosting.serves_since).is_some() {
             reexec::HOSTED_HAS_SERVED.set(true);
         }
+        udp.into_iter().for_each(await_release);
         ended
+    }
+}
+
+/// The runtime of a hosted node goes on, and the tasks of its links hold their socket for a moment longer.
+/// Its next start needs that address.
+fn await_release(udp: SocketAddr) {
+    let until = Instant::now() + RELEASED_WITHIN;
+    let is_taken = || UdpSocket::bind(udp).is_err_and(|it| it.kind() == ErrorKind::AddrInUse);
+    while is_taken() && Instant::now() < until {
+        std::thread::sleep(LOOK_EVERY);
     }
 }

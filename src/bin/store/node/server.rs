@@ -194,7 +194,9 @@ pub(super) fn serve(
     });
     let end = steps.clone();
     let progress = Arc::new(move |progress: Progress| drop(steps.send(Some(progress))));
-    let ended = placement.block_on(|shutdown| server::run(config, sockets, progress, shutdown));
+    let udp = sockets.peer.local_addr().ok();
+    let ended =
+        placement.block_on(udp, |shutdown| server::run(config, sockets, progress, shutdown));
     // All steps are reported before the reason for the end.
     let _ = end.send(None);
     let _ = telling.join();

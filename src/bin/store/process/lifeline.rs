@@ -55,6 +55,8 @@ pub(crate) enum Greeting {
     End(String),
     /// The process is to go on as this program, unless any node would end with it.
     Become(OsString),
+    /// One empty line follows.
+    Ping,
 }
 
 fn address(data_dir: &Path) -> io::Result<SocketAddr> {
@@ -108,10 +110,20 @@ pub(crate) fn is_hosted(dir: &Path, pid: u32) -> bool {
 /// another program is not asked, as a node runs the program of the command that starts it.
 pub(crate) fn ask_to_host(data_dir: &Path, greeting: &Greeting) -> Option<(UnixStream, u32)> {
     let pid = listener(data_dir).filter(|pid| reexec::is_same_program(*pid))?;
+    Some((ask(data_dir, greeting)?, pid))
+}
+
+/// Whether a process takes greetings. One that replaces its program still has its socket for a moment.
+pub(crate) fn answers(data_dir: &Path) -> bool {
+    ask(data_dir, &Greeting::Ping).is_some()
+}
+
+/// Sends a greeting, and waits for the empty line that accepts it.
+fn ask(data_dir: &Path, greeting: &Greeting) -> Option<UnixStream> {
     let mut stream = connect(data_dir, greeting)?;
     stream.set_read_timeout(Some(ORDER_TIMEOUT)).ok()?;
     stream.read_exact(&mut [0]).and_then(|()| stream.set_read_timeout(None)).ok()?;
-    Some((stream, pid))
+    Some(stream)
 }
 
 fn connect(data_dir: &Path, greeting: &Greeting) -> Option<UnixStream> {

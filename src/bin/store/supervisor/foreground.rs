@@ -221,6 +221,7 @@ impl Foreground {
                 let error = reexec::empty(program.as_ref(), 0).exec();
                 warn!(%error, "cannot go on as {}", program.display());
             }
+            Some(Greeting::Ping) => drop((&**stream).write_all(b"\n")),
             Some(Greeting::Become(_)) | None => {}
         }
     }

@@ -162,7 +162,7 @@ pub(crate) fn upgrade(data_dir: &DataDir) -> CommandResult {
 
 fn await_listener(data_dir: &DataDir, advice: &str) -> CommandResult {
     let until = Instant::now() + LISTENS_WITHIN;
-    while lifeline::listener(data_dir.dir()).is_none() {
+    while !lifeline::answers(data_dir.dir()) {
         if Instant::now() > until {
             return Err(Failure::unreachable(format!(
                 "the process of redis-server has not come up: {advice}"
