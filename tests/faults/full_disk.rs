@@ -19,6 +19,12 @@ const DISK_MIB: u32 = 384;
 /// Writes resume within this time once there is room.
 const HEALED: Duration = Duration::from_secs(5);
 
+/// How often the servers have found room for their logs again.
+fn recoveries(trio: &Trio) -> usize {
+    let logs = String::from_iter((0..SERVERS).map(|number| trio.log_text(number)));
+    logs.matches("the log can be written again").count() + logs.matches("has room again").count()
+}
+
 /// Reads a key by memcached's protocol, which the check of the workload does not use.
 fn read(server: SocketAddr) -> Result<Option<String>, String> {
     let value = Connection::open(server).and_then(|mut connection| connection.get("color"));
@@ -34,8 +40,8 @@ fn a_full_disk_refuses_writes_serves_reads_and_heals() {
     let term = |server| Connection::open(server).unwrap().stats().unwrap()["raft_term"].clone();
     for _ in 0..2 {
         trio.disk().fill();
-        for leaders in 1.. {
-            let before = servers.map(term);
+        for attempts in 1.. {
+            let before = (servers.map(term), recoveries(&trio));
             for refusal in workload.write_until_refused().unwrap() {
                 assert!(refusal.contains("disk full"), "{refusal}");
             }
@@ -48,7 +54,9 @@ fn a_full_disk_refuses_writes_serves_reads_and_heals() {
                 break;
             }
             // A leader with a full log hands over, and the log of the next may still have room.
-            assert!(servers.map(term) != before && leaders < SERVERS, "{infos:?}");
+            // And when one server gives up its reserve or old segments, the others can use that room.
+            let has_reason = (servers.map(term), recoveries(&trio)) != before;
+            assert!(has_reason && attempts < 3 * SERVERS, "{infos:?}");
         }
 
         trio.disk().free();
