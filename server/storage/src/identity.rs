@@ -195,10 +195,13 @@ impl Folder {
         Ok(Copies::read(dir)?.choose()?.map(|(_, identity)| identity))
     }
 
-    /// Reads both copies of the identity separately, to check them.
-    pub fn look_at_copies(dir: &Path) -> Vec<(PathBuf, Result<Option<Identity>, FolderError>)> {
-        let read = |name| Ok(Copies::read_one(dir, name)?.map(|(_, identity)| identity));
-        [IDENTITY, COPY].map(|name| (dir.join(name), read(name))).into()
+    /// Reads both copies of the identity separately, to check them. Returns them in the order of
+    /// their writes.
+    pub fn look_at_copies(dir: &Path) -> [(PathBuf, Result<Option<Written>, FolderError>); 2] {
+        // In this order, a server that writes meanwhile cannot make the first copy seem older.
+        let [second, first] =
+            [COPY, IDENTITY].map(|name| (dir.join(name), Copies::read_one(dir, name)));
+        [first, second]
     }
 
     /// The id of the process that uses the folder, if it is alive.
@@ -311,8 +314,8 @@ fn replace(dir: &Path, identity: &Identity, writes: u64) -> io::Result<()> {
     Disk::replace_twice(&dir.join(IDENTITY), &bytes)
 }
 
-/// An identity, and its number among the writes.
-type Written = (u64, Identity);
+/// An identity, and its number among the writes, from 1 on.
+pub type Written = (u64, Identity);
 
 /// The two copies of the identity in a folder.
 struct Copies {

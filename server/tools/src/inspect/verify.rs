@@ -11,7 +11,7 @@ use raft::Index;
 use serde::Serialize;
 use storage::backup_file::{self, Opened};
 use storage::files::File;
-use storage::identity::{Folder, FolderError, Identity};
+use storage::identity::{Folder, FolderError, Identity, Written};
 use storage::keystore_file::{self, KeystoreFileError};
 use storage::log_file::{self, LogArchive, LogEnd, LogError};
 use storage::recovery::Damage;
@@ -78,22 +78,35 @@ pub fn server(dir: &Path, log_file: &Path, keystore_file: &Path, running: bool) 
 }
 
 fn identities(dir: &Path) -> Vec<Finding> {
-    let copies = Folder::look_at_copies(dir);
-    let known = Folder::look(dir).ok().flatten();
-    copies.into_iter().map(|(file, found)| identity(&file, found, known.as_ref())).collect()
+    let [(first_file, first), (second_file, second)] = Folder::look_at_copies(dir);
+    let intact = [&second, &first].into_iter().flatten().flatten();
+    let newer = intact.max_by_key(|(writes, _)| writes).map(|(_, identity)| identity.clone());
+    // A crash between the two writes leaves these states, and a running server passes through them.
+    let second = match (&first, second) {
+        (Ok(Some((ahead, _))), Ok(Some((behind, _)))) if behind < *ahead => {
+            unfinished(&second_file)
+        }
+        (Ok(Some((1, _))), Ok(None)) => unfinished(&second_file),
+        (_, second) => identity(&second_file, second, newer.as_ref()),
+    };
+    vec![identity(&first_file, first, newer.as_ref()), second]
+}
+
+fn unfinished(file: &Path) -> Finding {
+    Finding::new(file, Health::Well, "its last write has not finished; the other copy counts")
 }
 
 fn identity(
     file: &Path,
-    found: Result<Option<Identity>, FolderError>,
+    found: Result<Option<Written>, FolderError>,
     newer: Option<&Identity>,
 ) -> Finding {
     let error = match found {
-        Ok(Some(identity)) if newer != Some(&identity) => {
+        Ok(Some((_, identity))) if newer != Some(&identity) => {
             let what = "it is older than the other copy, which counts; the next start repairs it";
             return Finding::new(file, Health::Damaged, what);
         }
-        Ok(Some(identity)) => {
+        Ok(Some((_, identity))) => {
             let what = match (identity.cluster, identity.server) {
                 (Some(cluster), Some(id)) => {
                     format!("{}, server {id} of cluster {cluster}", identity.name)
@@ -431,6 +444,36 @@ mod tests {
             bytes[*place] ^= 0x10;
         }
         fs::write(path, bytes).unwrap();
+    }
+
+    #[test]
+    fn an_unfinished_write_of_the_identity_is_told_from_a_lost_one() {
+        use Health::{Damaged, Missing, Well};
+        let dir = tempfile::tempdir().unwrap();
+        let files = ["identity", "identity.copy"].map(|name| dir.path().join(name));
+        let mut folder = Folder::open(dir.path()).unwrap();
+        let address = ([127, 0, 0, 1], 1).into();
+        let [old, new] = ["old", "new"].map(|name| {
+            folder.save(Identity::new(name, address, address, Vec::new())).unwrap();
+            Some(fs::read(&files[0]).unwrap())
+        });
+        for (contents, expected) in [
+            ([&new, &new], [Well, Well]),
+            ([&new, &old], [Well, Well]),
+            ([&old, &None], [Well, Well]),
+            ([&old, &new], [Damaged, Well]),
+            ([&new, &None], [Well, Missing]),
+            ([&None, &new], [Missing, Well]),
+            ([&new, &Some(b"{".to_vec())], [Well, Damaged]),
+        ] {
+            for (file, bytes) in files.iter().zip(contents) {
+                bytes
+                    .as_ref()
+                    .map_or_else(|| fs::remove_file(file), |it| fs::write(file, it))
+                    .unwrap();
+            }
+            assert_eq!(Vec::from_iter(identities(dir.path()).iter().map(|it| it.health)), expected);
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@
 //!
 //! - The log has everything that was reported as synced, and ends with a complete record.
 //! - The checkpoint is the last synced one, or the one that was being written.
-//! - The identity and the items are right, and nothing counts as damaged.
+//! - The identity and the items are right, and nothing counts as damaged, not even for `store verify`.
 //! - The folder takes another entry, and can be opened once more.
 //!
 //! Three workloads have about 13,000 outcomes. Of a workload with more than 6,000, a sample is
@@ -20,6 +20,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use storage::files::faults::{FileId, Op};
 use tempfile::TempDir;
+use tools::inspect::verify::{self, Health};
 
 use super::start::{Outcome, Started, same, start};
 use super::workload::{self, History, LogState, OPTIONS, Promise};
@@ -111,6 +112,7 @@ fn describe(point: usize, op: &Op, promise: &Promise, choice: Choice, what: &str
 fn check(history: &History, promise: &Promise, image: &Image, dir: &Path) -> Result<(), String> {
     std::fs::create_dir(dir).unwrap();
     image.write(dir);
+    let findings = verify::server(dir, &dir.join("log-file"), &dir.join("keystore-file"), false);
     let mut first = match start(dir, OPTIONS) {
         Outcome::Member(started) => *started,
         Outcome::Fresh => {
@@ -121,6 +123,9 @@ fn check(history: &History, promise: &Promise, image: &Image, dir: &Path) -> Res
         Outcome::Amnesia(why) | Outcome::Refused(why) => return Err(why),
     };
     let state = check_started(history, promise, &first)?;
+    if let Some(alarm) = findings.iter().find(|it| it.health != Health::Well) {
+        return Err(format!("`store verify` reports {alarm:?}"));
+    }
     let last_index = first.log.last_index();
     if last_index != first.last().index {
         return Err(format!("the log ends at {last_index}, the start says {:?}", first.last()));
