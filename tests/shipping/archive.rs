@@ -268,4 +268,8 @@ fn the_image_takes_the_place_of_redis_and_returns_at_another_address() {
         other => Err(format!("{other:?}")),
     });
     second.stop();
+
+    let (mut elsewhere, mut client) = start(0, "redis-server --dir other");
+    client.expect(&[("DBSIZE", ":0")]);
+    elsewhere.stop();
 }

@@ -4,10 +4,11 @@
 //! gets in with the cluster key, whatever the port, the password and TLS are. A container with
 //! another command, such as `addsrv`, always passes: its nodes have `/ready`.
 
+use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -17,6 +18,7 @@ use transport::ClusterKey;
 
 use crate::data_dir::DataDir;
 use crate::operator::query;
+use crate::options::command_line::DEFAULT_DIR;
 use crate::options::sources;
 use crate::output::{CommandResult, Failure};
 
@@ -26,23 +28,38 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// Runs the command. Docker knows only the exit codes 0 and 1.
 pub(crate) fn run() -> CommandResult {
     let lines = command_lines()?;
-    if !lines.iter().any(|words| sources::is_up(words)) {
+    let Some((up, _)) = lines.iter().find(|(_, words)| sources::is_up(words)) else {
         return Ok(());
-    }
-    let lbs = lines.iter().filter(|words| words.get(1).is_some_and(|word| word == "addlb"));
+    };
+    let lbs = lines.values().filter(|words| words.get(1).is_some_and(|word| word == "addlb"));
     let dir = lbs.flatten().find_map(|word| word.as_bytes().strip_prefix(b"--dir="));
-    let dir = Path::new(OsStr::from_bytes(dir.context("no load balancer runs")?));
-    serves(&DataDir::at(dir)?).map_err(|failure| Failure::refused(failure.message))
+    let dir = dir.map(|dir| OsStr::from_bytes(dir).into()).or_else(|| hosted_folder(up));
+    let dir = dir.unwrap_or_else(|| DEFAULT_DIR.into());
+    DataDir::at(&dir)
+        .and_then(|it| serves(&it))
+        .map_err(|failure| Failure::refused(failure.message))
 }
 
-/// The command lines of the processes of this program.
-fn command_lines() -> CommandResult<Vec<Vec<OsString>>> {
+/// The data folder of the nodes within a process, by their locks. That of another user does not tell.
+fn hosted_folder(process: &Path) -> Option<PathBuf> {
+    let open =
+        fs::read_dir(process.join("fd")).ok()?.flatten().flat_map(|it| fs::read_link(it.path()));
+    let locks =
+        open.filter(|it| it.ends_with("lock") && it.with_file_name("settings.json").exists());
+    locks.filter_map(|lock| Some(lock.parent()?.parent()?.to_owned())).next()
+}
+
+/// The command lines of the processes of this program, by their folders in /proc.
+fn command_lines() -> CommandResult<BTreeMap<PathBuf, Vec<OsString>>> {
     let processes = fs::read_dir("/proc").context("cannot read /proc")?.flatten();
     let own = std::env::current_exe().ok();
     let processes = processes.filter(|it| is_of(&it.path(), own.as_deref()));
-    let lines = processes.filter_map(|process| fs::read(process.path().join("cmdline")).ok());
+    let lines =
+        processes.filter_map(|it| Some((it.path(), fs::read(it.path().join("cmdline")).ok()?)));
     let word = |word: &[u8]| OsStr::from_bytes(word).to_owned();
-    Ok(lines.map(|line| line.split(|byte| *byte == 0).map(word).collect()).collect())
+    Ok(lines
+        .map(|(process, line)| (process, line.split(|byte| *byte == 0).map(word).collect()))
+        .collect())
 }
 
 /// Whether a process may run this program. That of another user does not tell.
