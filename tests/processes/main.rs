@@ -37,6 +37,7 @@ mod protocol;
 mod reads;
 mod redis_failover;
 mod redis_files;
+mod redis_process;
 mod resp;
 mod restarts;
 mod security;

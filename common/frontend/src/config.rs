@@ -14,9 +14,10 @@ use model::limits::{
 };
 use model::settings::{MAX_ITEM_SIZE, Options};
 use model::version::NEWEST;
+use tokio::net::TcpListener;
 
 use crate::access::{
-    Access, AccessError, AccessFiles, Proxies, ProxyPlace, UnixSocket, UnixSocketFile,
+    Access, AccessError, AccessFiles, Entrances, Proxies, ProxyPlace, UnixSocket, UnixSocketFile,
 };
 use crate::batch::RdbSource;
 use crate::introspection::{Counters, ShardSource};
@@ -78,6 +79,8 @@ pub struct PortOptions {
     pub allow_shutdown: bool,
     /// The files that decide about access.
     pub access: AccessFiles,
+    /// Where clients need no TLS, or do not get in.
+    pub entrances: Entrances,
     /// The Unix socket at which clients are served, too.
     pub unix_socket: Option<UnixSocketFile>,
     /// The proxies that may name their clients by the PROXY protocol.
@@ -96,6 +99,7 @@ impl Default for PortOptions {
             log_slow: None,
             allow_shutdown: false,
             access: AccessFiles::default(),
+            entrances: Entrances::default(),
             unix_socket: None,
             proxies: Vec::new(),
         }
@@ -128,6 +132,8 @@ pub struct PortConfig {
     pub allow_shutdown: bool,
     /// The Unix socket at which clients are served, too.
     pub unix_socket: Option<Arc<UnixSocket>>,
+    /// The TCP sockets at which they are served, beside the first.
+    pub further_sockets: Vec<Arc<TcpListener>>,
     /// The proxies that may name their clients.
     pub proxies: Arc<Proxies>,
     /// Most bytes of waiting requests and unread replies of one client.
@@ -167,7 +173,7 @@ impl PortConfig {
         (item_size, given): (usize, &Options),
     ) -> Result<Self, AccessError> {
         let is_set = item_size != DEFAULT_MAX_VALUE_BYTES || given.contains_key(MAX_ITEM_SIZE);
-        let access = Access::load(options.access.clone(), key)?;
+        let access = Access::load(options.access.clone(), key)?.with_entrances(options.entrances);
         let unix_socket = options.unix_socket.as_ref().map(UnixSocketFile::bind).transpose()?;
         Ok(PortConfig {
             unix_socket: unix_socket.map(Arc::new),
@@ -180,6 +186,7 @@ impl PortConfig {
         PortConfig {
             threads: threads_for(options.threads),
             unix_socket: None,
+            further_sockets: Vec::new(),
             proxies: Arc::new(Proxies::new(options.proxies.clone())),
             max_connections: options.max_connections,
             idle_timeout: options.idle_timeout,

@@ -80,8 +80,8 @@ mod task;
 mod tests;
 
 pub use access::{
-    Access, AccessError, AccessFiles, ClientAddress, PasswordCheck, Proxies, ProxyPlace, TlsFiles,
-    UnixSocket, UnixSocketFile, copy_of_users,
+    Access, AccessError, AccessFiles, ClientAddress, Entrances, PasswordCheck, Proxies, ProxyPlace,
+    TlsFiles, UnixSocket, UnixSocketFile, copy_of_users,
 };
 pub use batch::{
     Batch, Finish, Finished, LogPlace, RdbSource, Responder, Rest, Returning, Service, Wait, Waits,

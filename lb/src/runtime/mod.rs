@@ -100,6 +100,10 @@ async fn serve(
         TcpListener::from_std(sockets.client).context("cannot listen on the client socket")?;
     let (client, peer) = (sockets.client_address, sockets.peer_address);
     let mut port_config = port_config(&config, &key)?;
+    for socket in sockets.further {
+        let socket = socket.set_nonblocking(true).and_then(|()| TcpListener::from_std(socket));
+        port_config.further_sockets.push(Arc::new(socket.context("cannot listen for clients")?));
+    }
     let access = port_config.access.clone();
     access.set_settings(&Arc::default(), false);
     let sentinel = sockets.sentinel.map(|socket| Sentinel::start(socket, client, &port_config));

@@ -72,8 +72,10 @@ pub fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
 /// fewer. Any other that does so is closed, because it is in the way.
 #[must_use]
 pub fn take_tcp(address: SocketAddr) -> Option<OwnedFd> {
-    let (at, socket) = take(|at| at.as_socket().is_some_and(|at| overlap(at, address)))?;
-    (at.as_socket() == Some(address) || table().activated.contains(&at)).then_some(socket)
+    let exact = take(|at| at.as_socket() == Some(address));
+    let mut others =
+        std::iter::from_fn(|| take(|at| at.as_socket().is_some_and(|at| overlap(at, address))));
+    Some(exact.or_else(|| others.find(|(at, _)| table().activated.contains(at)))?.1)
 }
 
 /// The inherited socket at this path, and whether its file is a supervisor's.

@@ -8,6 +8,8 @@ use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 pub struct Sockets {
     /// For clients.
     pub client: TcpListener,
+    /// For the clients of a load balancer, at further addresses and ports.
+    pub further: Vec<TcpListener>,
     /// For servers and load balancers.
     pub peer: UdpSocket,
     /// For HTTP, if the node serves it.
@@ -34,6 +36,7 @@ impl Sockets {
         let (http, http_address) = (None, None);
         Ok(Sockets {
             client,
+            further: Vec::new(),
             peer,
             http,
             sentinel: None,

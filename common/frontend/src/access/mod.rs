@@ -16,7 +16,7 @@
 //! first byte   what follows
 //! 1            TLS with the cluster key; then the client may do everything
 //! 22           TLS with the port's certificate, if it has one
-//! others       requests, unless the port has a certificate
+//! others       requests, unless the port has a certificate and the entrance is not plain
 //! ```
 //!
 //! The cluster's settings add users, and may require TLS ([`Access::set_settings`]).
@@ -24,6 +24,7 @@
 //! changes. Connections stay, unless the new rules would not admit them (`gate.rs`).
 
 mod client_address;
+mod entrances;
 mod gate;
 mod hashing;
 mod in_force;
@@ -55,27 +56,32 @@ use model::transaction::Scope;
 use protocol::Protocol;
 use protocol::memcached::{PORT_CLOSED, PROVES_KEY, SPEAK_TLS, TLS_HANDSHAKE};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::watch;
 
+use entrances::Entrance;
 use in_force::{InForce, Published};
 use settings::Copier;
 use tls::{Expiries, Tls};
 use users::Users;
 
 pub use client_address::ClientAddress;
+pub use entrances::Entrances;
 pub(crate) use gate::{Gate, Review};
 pub use hashing::PasswordCheck;
 pub use proxy::{Proxies, ProxyPlace};
 pub use settings::copy_of_users;
 pub use tls::TlsFiles;
 pub(crate) use tls::TlsSession;
-pub(crate) use unix_socket::{BACKLOG, accept};
+pub(crate) use unix_socket::BACKLOG;
 pub use unix_socket::{UnixSocket, UnixSocketFile};
 
 /// A connection that was closed for an error goes on reading for this time. So its client sees the
 /// reply instead of a reset.
 pub(crate) const LINGER: Duration = Duration::from_secs(1);
+
+const UNIX_ONLY: &str = "clients are served only at the Unix socket";
 
 /// The reason why a file that decides about access cannot be used.
 pub type AccessError = FileError;
@@ -121,6 +127,7 @@ struct Rules {
 #[derive(Default)]
 pub struct Access {
     files: AccessFiles,
+    entrances: Entrances,
     /// The TLS for commands that have the cluster key.
     by_key: Mutex<Option<Arc<rustls::ServerConfig>>>,
     rules: Mutex<Arc<Rules>>,
@@ -149,6 +156,11 @@ impl Access {
         access.expiries.set_host_ms(key.expires_ms());
         access.combine(&ClusterSettings::default());
         Ok(access)
+    }
+
+    /// The same rules for a port whose entrances differ.
+    pub(crate) fn with_entrances(self, entrances: Entrances) -> Self {
+        Access { entrances, ..self }
     }
 
     /// Lets commands in that have this cluster key, from now on.
@@ -192,13 +204,27 @@ impl Access {
 
     /// Whether every client that can reach the port gets in.
     pub(crate) fn is_open(&self) -> bool {
-        self.files.are_open() && !self.needs_login() && self.closed().is_none()
+        let Entrances { plain_port, is_unix_only, .. } = self.entrances;
+        (self.files.are_open() || plain_port.is_some()) && !is_unix_only && self.is_open_to_plain()
+    }
+
+    fn is_open_to_plain(&self) -> bool {
+        !self.needs_login() && self.closed().is_none()
     }
 
     /// Whether a client needs TLS or a login, or does not get in at all.
     pub(crate) fn is_guarded(&self) -> bool {
         let InForce { users, closed, .. } = self.in_force.rules();
         self.has_files() || users.is_some() || closed.is_some()
+    }
+
+    /// The same for the client of this socket.
+    pub(crate) fn is_guarded_at(&self, socket: &TcpStream) -> bool {
+        match self.entrances.of(socket) {
+            Entrance::Usual => self.is_guarded(),
+            Entrance::Plain => !self.is_open_to_plain(),
+            Entrance::Closed => true,
+        }
     }
 
     /// Why no client gets in, if that is so.
@@ -223,8 +249,13 @@ impl Access {
     }
 
     /// The gate for a client without TLS from another process. `None` if no such client gets in.
-    pub(crate) fn readmit(&self, pending_auth: PendingAuth) -> Option<Gate> {
-        self.files.tls.is_none().then(|| Gate::new(&self.in_force, pending_auth))
+    pub(crate) fn readmit(&self, pending_auth: PendingAuth, socket: &TcpStream) -> Option<Gate> {
+        let is_admitted = match self.entrances.of(socket) {
+            Entrance::Usual => self.files.tls.is_none(),
+            Entrance::Plain => true,
+            Entrance::Closed => false,
+        };
+        is_admitted.then(|| Gate::new(&self.in_force, pending_auth))
     }
 
     /// Waits until the settings in force are known to be the cluster's.
@@ -251,14 +282,18 @@ impl Access {
         input: &mut BytesMut,
     ) -> io::Result<(Option<TlsSession>, Gate)> {
         // Where everybody gets in, a client may be silent for as long as it likes.
-        let pending_auth = Some(pending_auth).filter(|_| self.is_guarded()).unwrap_or_default();
+        let pending_auth =
+            Some(pending_auth).filter(|_| self.is_guarded_at(from.as_ref())).unwrap_or_default();
         if input.is_empty() && from.read_buf(input).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let tls = self.rules().tls.clone();
+        let entrance = self.entrances.of(from.as_ref());
+        let is_plain = entrance == Entrance::Plain && input[0] != TLS_HANDSHAKE;
+        let tls = self.rules().tls.clone().filter(|_| !is_plain);
+        let closed = (entrance == Entrance::Closed).then(|| UNIX_ONLY.to_owned()).or(self.closed());
         let by_key = locked(&self.by_key).clone();
         let is_by_key = input[0] == PROVES_KEY;
-        let config = match (input[0], tls, by_key, self.closed()) {
+        let config = match (input[0], tls, by_key, closed) {
             (PROVES_KEY, _, Some(by_key), _) => {
                 input.advance(1);
                 by_key

@@ -1,16 +1,17 @@
 //! The Unix socket of a port for clients. Its clients are served like those of the TCP port: with
-//! the same logins, the same TLS, and within the same limit of connections.
+//! the same logins, and within the same limit of connections.
 
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::task::{Context, Poll, ready};
 
 use base::input::text_file::FileError;
 use base::os::handover::{self, Listening};
 use socket2::{Domain, SockAddr, Socket, Type};
-use tokio::net::{TcpListener, TcpStream, UnixListener};
+use tokio::net::{TcpStream, UnixListener};
 
 use super::client_address::ClientAddress;
 
@@ -25,6 +26,8 @@ pub struct UnixSocketFile {
     pub path: PathBuf,
     /// Its permissions, such as `0o770`.
     pub mode: u32,
+    /// The id of its group, unless that is the one of this process.
+    pub group: Option<u32>,
 }
 
 /// A socket that listens. Its file is removed with it, unless another process has the socket, too.
@@ -71,6 +74,13 @@ impl UnixSocketFile {
         FileError::new(&self.path, why)
     }
 
+    fn set_group(&self) -> io::Result<()> {
+        let Some(group) = self.group else { return Ok(()) };
+        std::os::unix::fs::lchown(&self.path, None, Some(group)).map_err(|error| {
+            io::Error::other(format!("this user must be in the group {group}: {error}"))
+        })
+    }
+
     /// Listens. A socket that a killed process has left is replaced, and no other file.
     pub(crate) fn bind(&self) -> Result<UnixSocket, FileError> {
         let address = self.check()?;
@@ -87,6 +97,7 @@ impl UnixSocketFile {
             socket.set_nonblocking(true)?;
             // Nobody can connect before `listen`, so the mode of the umask never counts.
             if !is_activated {
+                self.set_group()?;
                 fs::set_permissions(&self.path, Permissions::from_mode(self.mode))?;
             }
             socket.listen(BACKLOG)?;
@@ -135,12 +146,15 @@ impl UnixSocket {
 
     /// Accepts a client. Its connection has the type of TCP connections, which only reads, writes and
     /// polls its descriptor. So one code serves both, and requests pay nothing for the choice.
-    async fn accept(&self) -> io::Result<(TcpStream, ClientAddress)> {
-        let (stream, _) = self.listener.accept().await?;
+    pub(crate) fn poll_accept(
+        &self,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<(TcpStream, ClientAddress)>> {
+        let (stream, _) = ready!(self.listener.poll_accept(cx))?;
         let who = stream.peer_cred().ok();
         let (uid, pid) = (who.map(|who| who.uid()), who.and_then(|who| who.pid()));
         let stream = TcpStream::from_std(OwnedFd::from(stream.into_std()?).into())?;
-        Ok((stream, ClientAddress::Unix { uid, pid }))
+        Poll::Ready(Ok((stream, ClientAddress::Unix { uid, pid })))
     }
 }
 
@@ -154,26 +168,12 @@ impl Drop for UnixSocket {
     }
 }
 
-/// Accepts the next client of either socket. Neither comes first, so a flood at one cannot shut the
-/// other.
-pub(crate) async fn accept(
-    tcp: &TcpListener,
-    unix: Option<&UnixSocket>,
-) -> io::Result<(TcpStream, ClientAddress)> {
-    let by_tcp = async { tcp.accept().await.map(|(socket, from)| (socket, from.into())) };
-    let Some(unix) = unix else { return by_tcp.await };
-    tokio::select! {
-        accepted = by_tcp => accepted,
-        accepted = unix.accept() => accepted,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn at(path: PathBuf) -> UnixSocketFile {
-        UnixSocketFile { path, mode: 0o660 }
+        UnixSocketFile { path, mode: 0o660, group: None }
     }
 
     #[tokio::test]

@@ -98,7 +98,7 @@ pub(super) async fn serve_one(
     let mut open = Open(config.counters.clone(), client);
     arrival.input.reserve(INITIAL_BYTES);
     // Nobody waits for a client that has yet to prove who it is.
-    let is_trusted = !config.access.is_guarded();
+    let is_trusted = !config.access.is_guarded_at(&socket);
     if arrival.id.is_none() {
         let named = config.proxies.client(client, &mut socket, &mut arrival.input);
         match reader.during(is_trusted, shutdown.run_until_cancelled(named)).await {
@@ -145,9 +145,10 @@ async fn enter(
         access.clone(),
         config.shard_source.clone(),
     );
+    let is_guarded = access.is_guarded_at(&socket);
     // Where everybody gets in, a client may be silent for as long as it likes.
-    let pending_auth = Some(pending_auth).filter(|_| access.is_guarded()).unwrap_or_default();
-    let mut is_idle = pin!(idle(config.idle_timeout.filter(|_| !access.is_guarded())));
+    let pending_auth = Some(pending_auth).filter(|_| is_guarded).unwrap_or_default();
+    let mut is_idle = pin!(idle(config.idle_timeout.filter(|_| !is_guarded)));
     if resumed.is_none() && input.is_empty() {
         tokio::select! {
             biased;
@@ -163,7 +164,7 @@ async fn enter(
     }
     let (mut read, mut write) = socket.into_split();
     let (session, gate) = match resumed {
-        Some(_) => (None, access.readmit(pending_auth)?),
+        Some(_) => (None, access.readmit(pending_auth, read.as_ref())?),
         None => tokio::select! {
             biased;
             admitted = access.admit(pending_auth, client, &mut read, &mut write, &mut input) => {

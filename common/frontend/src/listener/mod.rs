@@ -2,7 +2,9 @@
 
 mod entry;
 mod sentinel;
+mod sockets;
 
+use std::future::poll_fn;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::pin::Pin;
@@ -20,13 +22,14 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::access::{Access, BACKLOG, UnixSocket, accept};
+use crate::access::Access;
 use crate::batch::Service;
 use crate::config::{DRAIN_WITHIN, PortConfig};
 use crate::introspection::Counters;
 use crate::polls::{leave_acks, run_hub, send_acks, unsent_acks};
 use crate::task::{Arrival, LargeRequests, Reader, Workers};
 use entry::serve_one;
+use sockets::ListeningSockets;
 
 pub use sentinel::serve_sentinel;
 
@@ -76,13 +79,10 @@ impl Listener {
     ) {
         config.publish_limits();
         config.counters.tcp_port.set(listener.local_addr().map_or(0, |at| at.port().into()));
-        let is_reachable = listener.local_addr().is_ok_and(|at| !at.ip().is_loopback());
+        let mut sockets = ListeningSockets::take(listener, &mut config);
+        let is_reachable = sockets.are_reachable();
         let mut changes = config.access.changes();
         publish_rules(&config, is_reachable);
-        // If this fails, the backlog stays shorter, and clients beyond it retry.
-        let _ = socket2::SockRef::from(&listener).listen(BACKLOG);
-        let listening = handover::listening(&listener);
-        let unix = config.unix_socket.take();
         let large = Arc::new(LargeRequests::new(config.max_buffer_bytes));
         let closed = CancellationToken::new();
         // Only a port that drains leaves connections behind. This process may have another port, too.
@@ -98,8 +98,7 @@ impl Listener {
             let confirmed = tokio::time::timeout(config.answer_within, config.access.confirmed());
             shutdown.run_until_cancelled(confirmed).await;
         }
-        let sockets = [Some(listener.as_raw_fd()), unix.as_deref().map(UnixSocket::descriptor)];
-        let mut reader = Reader::of_listeners(sockets.into_iter().flatten().collect());
+        let mut reader = Reader::of_listeners(sockets.descriptors());
         let rereading = reread(Arc::clone(&config.access));
         tokio::pin!(rereading);
         loop {
@@ -111,7 +110,7 @@ impl Listener {
                 () = &mut rereading => {}
                 _ = changes.changed() => publish_rules(&config, is_reachable),
                 () = unauthenticated.end_late(ENTER_WITHIN) => {}
-                accepted = next_client(&mut inherited, &mut reader, &listener, unix.as_deref()) => match accepted {
+                accepted = next_client(&mut inherited, &mut reader, &mut sockets) => match accepted {
                     Ok((socket, client)) => {
                         let is_full = connections.len() >= config.max_connections;
                         // Where everybody gets in, a client whose task has not begun yet may stay.
@@ -133,7 +132,7 @@ impl Listener {
                 },
             }
         }
-        drop((reader, listener, listening, unix));
+        drop((reader, sockets));
         inherited.into_iter().for_each(|(socket, arrival)| arrival.pass_on(socket));
         let within = RETURN_WITHIN + if config.drains { DRAIN_WITHIN } else { Duration::ZERO };
         let drained = async { while connections.join_next().await.is_some() {} };
@@ -168,13 +167,12 @@ fn spawn_own_requests(
 async fn next_client(
     inherited: &mut Vec<(TcpStream, Arrival)>,
     reader: &mut Reader,
-    tcp: &TcpListener,
-    unix: Option<&UnixSocket>,
+    sockets: &mut ListeningSockets,
 ) -> io::Result<(TcpStream, Arrival)> {
     if let Some(client) = inherited.pop() {
         return Ok(client);
     }
-    let accepted = reader.during(true, accept(tcp, unix)).await;
+    let accepted = reader.during(true, poll_fn(|cx| sockets.poll_accept(cx))).await;
     let (socket, client) = accepted.inspect_err(|_| reader.release())?;
     Ok((socket, Arrival::new(client)))
 }

@@ -34,6 +34,7 @@ pub async fn serve_sentinel(listener: TcpListener, mut config: PortConfig, mut v
     // Its clients are not those of the client port.
     config.counters = Arc::default();
     config.unix_socket = None;
+    config.further_sockets.clear();
     let mut connections = JoinSet::new();
     let mut over_limit = OverLimit::default();
     let mut unauthenticated = UnauthenticatedTasks::default();

@@ -8,9 +8,9 @@ use lb::config::LbConfig;
 use tracing::{info, warn};
 
 use super::announce::{Announcement, LbAddresses};
-use super::lifecycle;
 use super::placement::Placement;
 use super::sockets::{self, LB_PORTS, ListenAddresses, Reserved};
+use super::{further_sockets, lifecycle};
 use crate::data_dir::command_lock::CommandLock;
 use crate::data_dir::settings::keep_private;
 use crate::data_dir::{DataDir, LbSettings, Node, Settings};
@@ -91,9 +91,12 @@ pub(super) fn serve(
     let reserved = Reserved::others(data_dir, node)?;
     let mut sockets = place.bind(options.listen, sockets::choose_another, &reserved)?;
     let listen = options.listen.unwrap_or(place.client.0);
+    let first = SocketAddr::new(listen, sockets.client_address.port());
+    sockets.further = further_sockets::bind(&options.further, first)?;
     sockets.sentinel = sockets::bind_sentinel(options.sentinel.sentinel_port, listen)?;
     let http = match options.http {
         Some(http) => sockets::bind_http(http, listen)?,
+        None if options.port.read().entrances.is_unix_only => None,
         None => sockets::bind_default_http(listen, &options.port.read()),
     };
     let sockets = sockets.with_http(http);

@@ -5,7 +5,7 @@
 //! | `server`, `load_balancer`, `fixed_server` | one kind of node each, from its options to its crate |
 //! | `lifecycle` | what every node does at its start and at its end |
 //! | `placement`, `hosted` | what differs if it shares the process of `store redis-server` |
-//! | `sockets` | its addresses and ports |
+//! | `sockets`, `further_sockets` | its addresses and ports |
 //! | `preflight` | what its next start would refuse |
 //! | `auto_restart` | its restart after a failure |
 //! | `announce` | its reports to the command that started it |
@@ -13,6 +13,7 @@
 pub(crate) mod announce;
 pub(crate) mod auto_restart;
 pub(crate) mod fixed_server;
+mod further_sockets;
 pub(crate) mod hosted;
 pub(crate) mod lifecycle;
 pub(crate) mod load_balancer;

@@ -8,11 +8,12 @@ use frontend::{PortOptions, UnixSocketFile};
 use server::config::HttpAccess;
 use transport::{ClusterKey, ConnectError};
 
+use super::further_sockets;
 use super::sockets::{self, ListenAddresses, Port, Purpose, Reserved};
 use crate::data_dir::{DataDir, Node, Settings};
 use crate::operator::query;
-use crate::options::RawOptions;
 use crate::options::values::{self, HttpAddress};
+use crate::options::{FurtherSockets, RawOptions};
 use crate::output::{CommandResult, Failure};
 use crate::process::logging::writer::append_to;
 use crate::process::{logging, open_files, state};
@@ -23,6 +24,7 @@ pub(crate) struct Needs {
     listen: Option<IpAddr>,
     http: HttpAddress,
     sentinel: HttpAddress,
+    further: Option<FurtherSockets>,
     http_access: HttpAccess,
     port: PortOptions,
 }
@@ -47,6 +49,7 @@ impl Needs {
             // It does without its default port if need be.
             http: plan.options.http.unwrap_or(HttpAddress::Off),
             sentinel: plan.options.sentinel.sentinel_port,
+            further: Some(plan.options.further),
             http_access: plan.options.http_port.access(),
             port: plan.options.port.read(),
         })
@@ -63,6 +66,7 @@ impl Needs {
             listen: plan.options.listen,
             http: plan.options.http,
             sentinel: HttpAddress::Off,
+            further: None,
             http_access: plan.options.http_port.access(),
             port: plan.options.port.read(),
         })
@@ -116,17 +120,30 @@ impl Needs {
         let reserved = Reserved::others(data_dir, node)?;
         let at = |(ip, port): (IpAddr, Port)| (self.listen.unwrap_or(ip), port);
         let client = at(self.place.client);
-        let wanted = [
+        let mut wanted = vec![
             (Some(client), Purpose::CLIENTS),
             (Some(at(self.place.peer)), Purpose::SERVERS),
             (sockets::place_of(self.sentinel, client.0), Purpose::SENTINEL),
             (sockets::place_of(self.http, client.0), Purpose::HTTP),
         ];
+        if let Some(options) = &self.further {
+            let first = sockets::probe(client, Purpose::CLIENTS, &reserved, node.running())?;
+            let needed = further_sockets::addresses(options, first)?
+                .into_iter()
+                .filter(|it| !it.is_optional);
+            let places = needed.map(|it| Some((it.place.ip(), Port::Exactly(it.place.port()))));
+            wanted.extend(places.map(|place| (place, Purpose::FURTHER)));
+        }
         for (place, purpose) in wanted {
             let Some(place) = place else { continue };
             let address = sockets::probe(place, purpose, &reserved, node.running())?;
+            // A further socket takes only its own family.
+            let collides = |other: SocketAddr| {
+                overlap(other, address)
+                    && (purpose != Purpose::FURTHER || other.is_ipv4() == address.is_ipv4())
+            };
             let mut alike = claimed.ports.iter().filter(|it| it.1.protocol == purpose.protocol);
-            if let Some((_, other, name)) = alike.find(|it| overlap(it.0, address)) {
+            if let Some((_, other, name)) = alike.find(|it| collides(it.0)) {
                 return Err(Failure::usage(format!(
                     "{address} ({purpose}) is also the port of {name} ({other}); {}",
                     purpose.advice

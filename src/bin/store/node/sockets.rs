@@ -251,6 +251,8 @@ pub(super) struct Purpose<'a> {
 impl Purpose<'static> {
     pub(super) const CLIENTS: Self =
         Purpose { protocol: "TCP", audience: "clients", advice: "choose another `cport`" };
+    pub(super) const FURTHER: Self =
+        Purpose { advice: "choose another port, or leave this address out", ..Purpose::CLIENTS };
     pub(super) const SERVERS: Self =
         Purpose { protocol: "UDP", audience: "servers", advice: "choose another `sport`" };
     pub(super) const HTTP: Self =
@@ -268,7 +270,7 @@ impl fmt::Display for Purpose<'_> {
     }
 }
 
-fn bind<'a, S>(
+pub(super) fn bind<'a, S>(
     (ip, port): (IpAddr, Port),
     purpose: Purpose<'_>,
     owner: impl Fn(SocketAddr) -> Option<&'a Reserved>,

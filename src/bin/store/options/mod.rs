@@ -19,6 +19,6 @@ pub(crate) mod sources;
 mod tests;
 pub(crate) mod values;
 
-pub(crate) use node::{ClientPort, LbOptions, NodeOptions, ServerOptions};
+pub(crate) use node::{ClientPort, FurtherSockets, LbOptions, NodeOptions, ServerOptions};
 pub(crate) use origin::{OF_ONE_NODE, Origin};
 pub(crate) use raw::{Parsed, RawOptions};

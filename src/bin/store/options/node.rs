@@ -17,14 +17,14 @@ use base::input;
 use clap::ValueHint::FilePath;
 use clap::builder::BoolishValueParser;
 use clap::{ArgAction, Args};
-use frontend::{AccessFiles, MAX_PAUSE, PortOptions, TlsFiles, UnixSocketFile};
+use frontend::{AccessFiles, Entrances, MAX_PAUSE, PortOptions, TlsFiles, UnixSocketFile};
 use lb::config::{LbConfig, Policy};
 use model::limits::REQUEST_DEADLINE;
 use model::settings::{EvictionPolicy, KeyspaceEvents};
 use server::config::{BackupPlan, HttpAccess, ServerConfig};
 use tools::backup::repository::Location;
 
-use super::values::{self, AnswerWithin, HttpAddress};
+use super::values::{self, AnswerWithin, HttpAddress, Wanted};
 use crate::output::{CommandResult, Failure};
 use crate::process::open_files;
 
@@ -177,6 +177,8 @@ pub(crate) struct LbOptions {
     #[command(flatten)]
     pub(crate) sentinel: SentinelPort,
     #[command(flatten)]
+    pub(crate) further: FurtherSockets,
+    #[command(flatten)]
     pub(crate) http_port: HttpPort,
     #[command(flatten)]
     pub(crate) port: ClientPort,
@@ -186,11 +188,13 @@ impl LbOptions {
     /// The configuration of the load balancer `name` that has its files in `dir`.
     pub(crate) fn config(&self, name: &str, dir: &Path, key_file: PathBuf) -> LbConfig {
         let ports = if self.sentinel.sentinel_port == HttpAddress::Off { 1 } else { 2 };
+        let mut clients = self.port.serve(ports);
+        clients.entrances.plain_port = self.further.plain_port().map(|it| it.place);
         LbConfig {
             expect: usize::from(self.expect),
             policy: self.policy,
             max_value_bytes: self.max_item_size,
-            clients: self.port.serve(ports),
+            clients,
             http: HttpAccess { follows_clients: self.http.is_none(), ..self.http_port.access() },
             ..LbConfig::new(name, dir, key_file)
         }
@@ -205,6 +209,29 @@ pub(crate) struct SentinelPort {
     pub(crate) sentinel_port: HttpAddress,
 }
 
+/// Where a load balancer serves clients, beside its address for them.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct FurtherSockets {
+    /// The load balancer serves clients at these addresses, too, e.g. 127.0.0.1,::1. With a dash
+    /// before it, an address may be taken
+    #[arg(long, value_parser = values::wanted_ip, value_delimiter = ',', value_name = "IP")]
+    also_listen: Vec<values::WantedIp>,
+    /// The load balancer serves clients without TLS at this port; 0: at none. With a dash before
+    /// it, the port may be taken
+    #[arg(long, default_value = "0", value_parser = values::wanted_port, value_name = "PORT")]
+    plain_port: Wanted<u16>,
+}
+
+impl FurtherSockets {
+    pub(crate) fn ips(&self) -> impl Iterator<Item = Wanted<IpAddr>> {
+        self.also_listen.iter().flatten().copied()
+    }
+
+    pub(crate) fn plain_port(&self) -> Option<Wanted<u16>> {
+        Some(self.plain_port).filter(|it| it.place != 0)
+    }
+}
+
 /// The options of the commands that start servers and load balancers.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct NodeOptions {
@@ -212,6 +239,8 @@ pub(crate) struct NodeOptions {
     pub(crate) server: ServerOptions,
     #[command(flatten)]
     sentinel: SentinelPort,
+    #[command(flatten)]
+    further: FurtherSockets,
 }
 
 /// Who may use a node's HTTP port. An empty FILE or NAME takes back earlier ones.
@@ -262,6 +291,23 @@ pub(crate) struct ClientPort {
     /// Permissions of the Unix socket, in octal: 770 lets the group in
     #[arg(short = 'a', long, default_value = "700", value_parser = values::mode, value_name = "MODE")]
     unix_mask: u32,
+    /// Group of the Unix socket, by its name or number [default: that of the process]
+    #[arg(long, value_parser = values::group, value_name = "GROUP")]
+    unix_group: Option<u32>,
+    /// Clients need no TLS at the Unix socket
+    #[arg(
+        long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, value_name = "BOOL",
+        default_value = "false", default_missing_value = "true", hide_possible_values = true,
+        value_parser = BoolishValueParser::new()
+    )]
+    unix_plain: bool,
+    /// Serve clients only at a Unix socket: TCP needs the cluster key
+    #[arg(
+        long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, value_name = "BOOL",
+        default_value = "false", default_missing_value = "true", hide_possible_values = true,
+        value_parser = BoolishValueParser::new()
+    )]
+    unix_only: bool,
     /// Proxies that may name their clients by the PROXY protocol, e.g. 10.0.0.7,10.0.1.0/24,unix
     #[arg(long, value_parser = values::proxy, value_delimiter = ',', value_name = "FROM")]
     proxy_protocol: Vec<values::Proxy>,
@@ -316,8 +362,16 @@ impl ClientPort {
             max_pause: self.answer_within.0.is_none().then_some(MAX_PAUSE),
             log_slow: Some(self.log_slow).filter(|slow| !slow.is_zero()),
             allow_shutdown: self.enable_shutdown,
-            unix_socket: named(&self.unix_socket)
-                .map(|path| UnixSocketFile { path, mode: self.unix_mask }),
+            unix_socket: named(&self.unix_socket).map(|path| UnixSocketFile {
+                path,
+                mode: self.unix_mask,
+                group: self.unix_group,
+            }),
+            entrances: Entrances {
+                plain_port: None,
+                is_unix_plain: self.unix_plain,
+                is_unix_only: self.unix_only,
+            },
             proxies: self.proxy_protocol.iter().flatten().copied().collect(),
             access: AccessFiles {
                 users: named(&self.auth_file),

@@ -23,8 +23,8 @@ const RESETS: &str = "options.reset";
 const JSON_LOG: &str = "log.json";
 
 /// The options that only one node of a host can have. `store up` gives them to the load balancer.
-pub(crate) const OF_ONE_NODE: [&str; 5] =
-    ["cport", "sport", "http", "sentinel_port", "unix_socket"];
+pub(crate) const OF_ONE_NODE: [&str; 7] =
+    ["cport", "sport", "http", "sentinel_port", "unix_socket", "also_listen", "plain_port"];
 
 /// Where the value of an option comes from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -276,6 +276,43 @@ pub(super) fn optional(text: &str) -> Result<HttpAddress, String> {
     place.ok_or_else(|| format!("`{text}` is not a port: write it like 26379, or off"))
 }
 
+/// An address or a port to listen at.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Wanted<T> {
+    pub(crate) place: T,
+    /// The node does without it if need be. As in Redis's `bind`, a dash marks that.
+    pub(crate) is_optional: bool,
+}
+
+impl<T> Wanted<T> {
+    pub(super) fn parse(
+        text: &str,
+        read: impl Fn(&str) -> Result<T, String>,
+    ) -> Result<Self, String> {
+        let rest = text.trim().strip_prefix('-');
+        Ok(Wanted { place: read(rest.unwrap_or(text.trim()))?, is_optional: rest.is_some() })
+    }
+}
+
+/// `None` takes back earlier addresses.
+pub(super) type WantedIp = Option<Wanted<IpAddr>>;
+
+pub(super) fn wanted_ip(text: &str) -> Result<WantedIp, String> {
+    (!text.trim().is_empty()).then(|| Wanted::parse(text, listen)).transpose()
+}
+
+pub(super) fn wanted_port(text: &str) -> Result<Wanted<u16>, String> {
+    Wanted::parse(text, |port| {
+        port.parse().map_err(|_| format!("`{text}` is not a port, e.g. 6379"))
+    })
+}
+
+/// Parses the name or the number of a group.
+pub(super) fn group(text: &str) -> Result<u32, String> {
+    let named = nix::unistd::Group::from_name(text.trim()).ok().flatten().map(|it| it.gid.as_raw());
+    named.or(text.trim().parse().ok()).ok_or_else(|| format!("this machine has no group `{text}`"))
+}
+
 /// Where trusted proxies are. `None` takes back earlier places.
 pub(super) type Proxy = Option<ProxyPlace>;
 

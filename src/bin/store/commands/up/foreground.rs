@@ -138,6 +138,9 @@ fn announce_if_ready(args: &UpArgs) -> Option<()> {
     let client = status.lb.as_ref()?.client;
     let at =
         SocketAddr::new(args.server.values.server.listen.unwrap_or(client.ip()), client.port());
+    let port = args.server.values.server.port.read();
+    let socket = port.unix_socket.filter(|_| port.entrances.is_unix_only);
+    let at = socket.map_or(at.to_string(), |it| it.path.display().to_string());
     let message = format!("Ready to accept connections at {at}");
     systemd::started(&message);
     match args.log_format {

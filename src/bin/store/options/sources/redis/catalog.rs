@@ -19,7 +19,8 @@ use Handling::{Needless, Only, Translated};
 
 const TRANSLATED: &str = "bind daemonize dir hide-user-data-from-log include maxclients maxmemory \
     maxmemory-policy notify-keyspace-events port protected-mode requirepass timeout \
-    tls-auth-clients tls-ca-cert-file tls-cert-file tls-key-file tls-port unixsocket unixsocketperm";
+    tls-auth-clients tls-ca-cert-file tls-cert-file tls-key-file tls-port unixsocket unixsocketperm \
+    unixsocketgroup";
 
 /// These name Redis's own files.
 pub(super) const OF_FILES: &str =
@@ -47,7 +48,6 @@ const DIRECTIVES: &[(&str, Handling)] = &[
     ("tls-key-file-pass", Only(&[""], "give a key that is not encrypted")),
     ("tls-ciphers tls-ciphersuites", Only(&[""], "the ciphers are AES-GCM and ChaCha20")),
     ("tls-protocols", Only(&["", "tlsv1.2", "tlsv1.2 tlsv1.3"], "clients may use TLS 1.2 and 1.3")),
-    ("unixsocketgroup", Only(&[""], "the socket has the group of this process")),
     ("bind-source-addr socket-mark-id", Only(&["", "0"], "nodes send from the address of --ip")),
     ("replicaof slaveof", Only(&["no one"], "--join adds this host to a cluster")),
     ("sentinel", Only(&[], "--sentinel-port answers Sentinel's clients")),

@@ -6,6 +6,7 @@
 //!
 //! `store redis-server` is `store up --foreground --servers 1` with Redis's defaults, in one process.
 
+mod bind;
 mod catalog;
 mod syntax;
 #[cfg(test)]

@@ -45,11 +45,11 @@ fn redis_server_is_called_in_all_its_ways() {
         "STORE_REQUIREPASS=x store redis-server",
         "store up --foreground --servers=1 --config FILE",
     ] {
-        let wanted = "cport=6379 foreground listen=0.0.0.0 requirepass=x servers=1";
+        let wanted = "also-listen=-:: cport=6379 foreground listen=0.0.0.0 requirepass=x servers=1";
         assert_eq!(read(line, "requirepass x").unwrap().0, wanted, "{line}");
     }
     let (detached, _) = read("redis-server --daemonize yes --dir /d", "").unwrap();
-    assert_eq!(detached, "cport=6379 dir=/d/store-data ip=127.0.0.1 servers=1");
+    assert_eq!(detached, "also-listen=-::1 cport=6379 dir=/d/store-data ip=127.0.0.1 servers=1");
 }
 
 #[test]
@@ -64,17 +64,34 @@ fn flags_become_options() {
         ("--maxmemory 0 --maxmemory-policy allkeys-lru", "memory-limit=0b"),
         ("--timeout 5 --maxclients 9", "idle-timeout=5s max-connections=9"),
         ("--unixsocket s --unixsocketperm 770", "unix-mask=770 unix-socket=s"),
-        ("--bind 127.0.0.1 -::1", "ip=127.0.0.1"),
-        ("--bind '* -::*'", "ip=127.0.0.1"),
-        ("--bind '* -::*' --protected-mode no", "listen=0.0.0.0"),
-        ("--bind 127.0.0.1 10.0.0.1 --requirepass -x", "ip=10.0.0.1 requirepass=-x"),
+        ("--bind 127.0.0.1 -::1", "also-listen=-::1 ip=127.0.0.1"),
+        ("--bind '* -::*'", "also-listen=-::1 ip=127.0.0.1"),
+        ("--bind '* -::*' --protected-mode no", "also-listen=-:: listen=0.0.0.0"),
+        (
+            "--bind 127.0.0.1 10.0.0.1 --requirepass -x",
+            "also-listen=127.0.0.1 ip=10.0.0.1 requirepass=-x",
+        ),
+        ("--bind 127.0.0.1 10.0.0.1 ::", "also-listen=::1 ip=127.0.0.1"),
+        ("--bind 127.0.0.1 -10.0.0.1", "ip=127.0.0.1"),
+        ("--bind :: ::1 --protected-mode no", "also-listen=:: ip=127.0.0.1"),
+        ("--bind 127.0.0.1 0.0.0.0 --protected-mode no", "listen=0.0.0.0"),
+        ("--bind 127.0.0.1 ::1 --ip=127.0.0.2", "ip=127.0.0.2"),
+        (
+            "--port 0 --bind 10.0.0.1 --unixsocket s --unixsocketgroup 0",
+            "cport=0 ip=127.0.0.1 unix-group=0 unix-only=true unix-socket=s",
+        ),
+        ("--bind '' --unixsocket s", "cport=0 ip=127.0.0.1 unix-only=true unix-socket=s"),
+        (
+            "--port 2 --tls-port 1 --tls-cert-file c --tls-key-file k --tls-auth-clients no",
+            "cport=1 plain-port=2 tls-cert=c tls-client-ca= tls-key=k",
+        ),
         (
             "--port 0 --tls-port 1 --tls-cert-file c --tls-key-file k --tls-ca-cert-file a",
             "cport=1 tls-cert=c tls-client-ca=a tls-key=k",
         ),
         ("STORE_CPORT=1 --port 2", "cport=2"),
-        ("STORE_CPORT=1 FILE", "cport=1 ip=127.0.0.1"),
-        ("STORE_PROTECTED_MODE=no FILE --port 2", "cport=2 ip=127.0.0.1"),
+        ("STORE_CPORT=1 FILE", "also-listen=-::1 cport=1 ip=127.0.0.1"),
+        ("STORE_PROTECTED_MODE=no FILE --port 2", "also-listen=-::1 cport=2 ip=127.0.0.1"),
     ] {
         let (found, _) = read(&format!("store up {flags}"), "port 3\nprotected-mode yes").unwrap();
         assert_eq!(found, wanted, "{flags}");
@@ -110,8 +127,8 @@ fn what_must_not_be_ignored_is_refused_without_its_secret() {
         ("aclfile users.acl", "store user add"),
         ("rename-command FLUSHALL secret", "does not work here"),
         ("replicaof a 1", "--join"),
-        ("port 0\nunixsocket s", "cannot be closed"),
-        ("bind ::", "--listen"),
+        ("port 0", "no client could connect"),
+        ("unixsocketgroup no-such-group", "has no group"),
         ("tls-port 1", "tls-cert-file"),
         ("tls-port 1\ntls-cert-file c\ntls-key-file k", "tls-auth-clients no"),
         ("tls-protocols TLSv1.3", "1.2 and 1.3"),

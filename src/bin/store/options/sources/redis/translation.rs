@@ -3,27 +3,32 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
-use std::net::{IpAddr, Ipv4Addr};
 
 use model::limits::MAX_LOGIN_BYTES;
 use tools::backup::redis_files::{Layout, SavePoint};
 
 use super::super::line::Line;
 use super::super::{ADDRESSES, value};
+use super::bind::{self, BindAddresses};
 use super::catalog::{self, Handling};
 use super::{Directive, Directives};
 use crate::options::command_line::{DEFAULT_DIR, has_nodes};
-use crate::options::{Origin, RawOptions, values};
+use crate::options::{Origin, RawOptions};
 use crate::output::{CommandResult, Failure};
 
 /// As in Redis, these end when their directive is gone. A password and TLS do not.
-const RESET: [&str; 7] = [
+const RESET: [&str; 12] = [
+    "also_listen",
     "evict",
     "idle_timeout",
     "max_connections",
     "memory_limit",
     "notify_keyspace_events",
+    "plain_port",
+    "unix_group",
     "unix_mask",
+    "unix_only",
+    "unix_plain",
     "unix_socket",
 ];
 
@@ -235,6 +240,12 @@ impl Translation<'_, '_> {
         if let Some(mode) = all.get("unixsocketperm").filter(|it| it.values != ["0"]) {
             self.set(mode, "unix_mask", mode.value()?)?;
         }
+        if let Some(group) = all.get("unixsocketgroup").filter(|it| it.values != [""]) {
+            self.set(group, "unix_group", group.value()?)?;
+        }
+        if let Some(bind) = all.get("bind").filter(|it| it.words().next().is_none()) {
+            return self.close_tcp(bind);
+        }
         if let Some(port) = all.get("tls-port").filter(|it| it.values != ["0"]) {
             return self.tls(port);
         }
@@ -248,7 +259,7 @@ impl Translation<'_, '_> {
         let is_of_redis = self.is_whole || all.get("unixsocket").is_some();
         match all.get("port") {
             Some(port) if is_of_redis && port.value()?.parse() == Ok(0_u16) => {
-                return Err(port.error("the TCP port cannot be closed: give one, and a password"));
+                self.close_tcp(port)?;
             }
             Some(port) => self.set(port, "cport", port.value()?)?,
             None if self.is_whole => self.set_default("cport", "6379"),
@@ -257,12 +268,41 @@ impl Translation<'_, '_> {
         Ok(())
     }
 
+    /// Commands of `store` still need a TCP port. It is at 127.0.0.1, and takes only the cluster key.
+    fn close_tcp(&mut self, by: &Directive) -> CommandResult {
+        if !self.has_value("unix_socket") {
+            return Err(
+                by.error("no client could connect: give a port and an address, or unixsocket")
+            );
+        }
+        self.set_default("unix_only", "true");
+        self.set_default("cport", "0");
+        Ok(())
+    }
+
+    /// As in Redis, only `tls-port` has TLS.
+    fn plain(&mut self) -> CommandResult {
+        if self.directives.value("unixsocket")?.is_some_and(|path| !path.is_empty()) {
+            self.set_default("unix_plain", "true");
+        }
+        let given = self.directives.get("port");
+        let port = given.map_or(Ok(if self.is_whole { "6379" } else { "0" }), Directive::value)?;
+        if port == "0" || self.line.values("cport").any(|with_tls| with_tls == port) {
+            return Ok(());
+        }
+        self.notes
+            .push(format!("port {port} is served without TLS, as by Redis: port 0 closes it"));
+        match given {
+            Some(given) => self.set(given, "plain_port", port)?,
+            None => self.set_default("plain_port", format!("-{port}")),
+        }
+        Ok(())
+    }
+
     fn tls(&mut self, port: &Directive) -> CommandResult {
         let all = self.directives;
         self.set(port, "cport", port.value()?)?;
-        if all.value("port")? != Some("0") {
-            self.notes.push("only the tls-port is served, and no port without TLS".to_owned());
-        }
+        self.plain()?;
         self.set_file("tls-cert-file", "tls_cert")?;
         self.set_file("tls-key-file", "tls_key")?;
         if !self.has_value("tls_cert") || !self.has_value("tls_key") {
@@ -295,50 +335,36 @@ impl Translation<'_, '_> {
         }
         self.resets.push("listen");
         let is_placed = ["ip", "listen", "join"].iter().any(|name| self.line.has(name));
-        let mut ip = match bind {
-            Some(bind) => self.one_address(bind)?,
+        if self.line.values("unix_only").any(|it| it == "true") {
+            if !is_placed {
+                self.set_default("ip", "127.0.0.1");
+            }
+            return Ok(());
+        }
+        let mut addresses = match bind {
+            Some(bind) => BindAddresses::parse(bind.words()).map_err(|why| bind.error(&why))?,
             None if is_placed && is_protected => return Ok(()),
-            None => Ipv4Addr::UNSPECIFIED.into(),
+            None => BindAddresses::parse(bind::DEFAULT).map_err(Failure::usage)?,
         };
         let has_login = self.has_value("requirepass") || self.has_value("auth_file");
-        if is_protected && !has_login && !ip.is_loopback() {
-            if let Some(bind) = bind.filter(|_| is_placed) {
+        if is_protected && !has_login && addresses.are_reachable() {
+            if let Some(bind) = bind.filter(|_| is_placed && !addresses.first.is_loopback()) {
                 return Err(bind.error(PROTECTED));
             }
             self.notes.push(PROTECTED.to_owned());
-            ip = Ipv4Addr::LOCALHOST.into();
+            addresses = addresses.local();
         }
-        let name = if ip.is_unspecified() { "listen" } else { "ip" };
+        let name = if addresses.first.is_unspecified() { "listen" } else { "ip" };
+        let first = addresses.first.to_string();
         match bind {
-            Some(bind) => self.set(bind, name, ip.to_string())?,
-            None => self.set_default(name, ip.to_string()),
+            Some(bind) => self.set(bind, name, &first)?,
+            None => self.set_default(name, &first),
+        }
+        let is_overridden = self.line.values(name).any(|given| *given != *first);
+        if let Some(further) = addresses.also_listen().filter(|_| !is_overridden) {
+            self.set_default("also_listen", further);
         }
         Ok(())
-    }
-
-    /// A node listens at one address, so this is the one of `bind` that serves the most clients.
-    fn one_address(&mut self, bind: &Directive) -> CommandResult<IpAddr> {
-        let mut all = Vec::new();
-        for word in bind.values.iter().flat_map(|value| value.split_whitespace()) {
-            // A dash marks an address that Redis can do without.
-            let ip = match word.trim_start_matches('-') {
-                "*" => values::listen("0.0.0.0"),
-                "::*" => values::listen("::"),
-                host => values::listen(host).or_else(|_| values::ip(host)),
-            };
-            all.push((word.starts_with('-'), ip.map_err(|why| bind.error(&why))?));
-        }
-        // Ours would take IPv4, too.
-        let usable = all.iter().filter(|(_, ip)| ip.is_ipv4() || !ip.is_unspecified());
-        let best = usable.min_by_key(|(is_optional, ip)| {
-            (!ip.is_unspecified(), *is_optional, ip.is_loopback(), ip.is_ipv6())
-        });
-        let &(_, best) =
-            best.ok_or_else(|| bind.error("name one address, or use --listen :: for all"))?;
-        if all.iter().any(|(is_optional, ip)| !is_optional && *ip != best) {
-            self.notes.push(format!("of the addresses of bind, only {best} is served"));
-        }
-        Ok(best)
     }
 
     fn memory(&mut self) -> CommandResult {

@@ -1,0 +1,91 @@
+//! `store redis-server` as the process that Redis's operators know: its sockets, its files and its end.
+
+use std::fs;
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::net::UnixStream;
+
+use nix::sys::signal::Signal::SIGTERM;
+use serde_json::Value;
+use support::background::{Background, own_ip};
+use support::certificates::{with_tls, write_certificates};
+use support::foreground::Foreground;
+use support::resp::Redis;
+
+fn start(home: &Background, flags: &str) -> Foreground {
+    crate::foreground::start(home, &format!("redis-server {flags}"), &[])
+}
+
+fn at_port(home: &Background, port: u16) -> Redis {
+    Redis::open((home.lb.ip(), port).into()).unwrap()
+}
+
+fn at_socket(home: &Background) -> Redis {
+    Redis::over(UnixStream::connect(home.cwd().join("sock")).unwrap())
+}
+
+fn recorded(home: &Background, node: &str) -> Value {
+    fs::read_to_string(home.cwd().join(node).join("settings.json")).unwrap().parse().unwrap()
+}
+
+#[test]
+fn every_address_has_both_ports_and_plain_connections_outlive_a_restart() {
+    let home = Background::new();
+    write_certificates(&home);
+    let second = own_ip();
+    let tls =
+        "--tls-port 6380 --tls-cert-file cert.pem --tls-key-file key.pem --tls-auth-clients no";
+    let mut up = start(&home, &format!("--bind IP {second} --unixsocket sock {tls}"));
+    let plain =
+        || [at_port(&home, 6379), Redis::open((second, 6379).into()).unwrap(), at_socket(&home)];
+    let mut kept = plain();
+    kept.iter_mut().for_each(|it| it.expect(&[("SET color blue", "+OK")]));
+    home.store("restart lb-1").expect(0);
+    for mut client in kept.into_iter().chain(plain()) {
+        client.expect(&[("GET color", "blue")]);
+    }
+    with_tls(&home, (home.lb.ip(), 6380).into()).expect(&[("GET color", "blue")]);
+    for mut client in [at_port(&home, 6380), Redis::open((second, 6380).into()).unwrap()] {
+        client.expect(&[("GET color", "-ERR this port speaks TLS only")]);
+    }
+    let taken = TcpListener::bind((second, 6381)).unwrap();
+    home.store("restart lb-1 --plain-port 6381").expect(2).complains("is taken");
+    at_port(&home, 6379).expect(&[("GET color", "blue")]);
+    up.stop(SIGTERM);
+    let line = format!("redis-server --bind {} {second} --port 6381 {tls}", home.lb.ip());
+    home.store(&line).expect(2).complains(&taken.local_addr().unwrap().to_string());
+
+    let _up = start(&home, &format!("--bind IP --port 0 {tls}"));
+    assert!(TcpStream::connect((home.lb.ip(), 6379)).is_err());
+    assert!(TcpStream::connect((second, 6380)).is_err());
+}
+
+#[test]
+fn with_port_0_only_the_socket_serves_clients() {
+    let home = Background::new();
+    let group =
+        if nix::unistd::geteuid().is_root() { 4242 } else { nix::unistd::getegid().as_raw() };
+    let mut up = start(
+        &home,
+        &format!(
+            "--ip IP --port 0 --unixsocket sock --unixsocketperm 770 --unixsocketgroup {group}"
+        ),
+    );
+    let socket = fs::metadata(home.cwd().join("sock")).unwrap();
+    assert_eq!((socket.gid(), socket.mode() & 0o777), (group, 0o770));
+    let mut client = at_socket(&home);
+    client.expect(&[("SET color blue", "+OK")]);
+    home.store("restart --all --force").expect(0);
+    client.expect(&[("GET color", "blue")]);
+    for node in ["store-data/lb-1", "store-data/srv-1"] {
+        let tcp: SocketAddr = recorded(&home, node)["client"].as_str().unwrap().parse().unwrap();
+        let refusal = "-ERR this port is closed: clients are served only at the Unix socket";
+        Redis::open(tcp).unwrap().expect(&[("GET color", refusal)]);
+    }
+    assert!(TcpStream::connect((home.lb.ip(), 5080)).is_err());
+    home.store("backup copy").expect(0);
+    up.stop(SIGTERM);
+
+    let _up = start(&home, "--ip IP");
+    at_port(&home, 6379).expect(&[("GET color", "blue")]);
+}
