@@ -9,6 +9,8 @@ use nix::sys::signal::Signal::SIGTERM;
 use serde_json::Value;
 use support::background::{Background, own_ip};
 use support::certificates::{with_tls, write_certificates};
+use support::cluster::PATIENCE;
+use support::eventually;
 use support::foreground::Foreground;
 use support::resp::Redis;
 
@@ -88,4 +90,46 @@ fn with_port_0_only_the_socket_serves_clients() {
 
     let _up = start(&home, "--ip IP");
     at_port(&home, 6379).expect(&[("GET color", "blue")]);
+}
+
+#[test]
+fn a_daemon_has_its_pidfile_and_a_logfile_that_can_be_rotated() {
+    let home = Background::new();
+    let flags = "--daemonize yes --dir d --pidfile pid --logfile log";
+    home.store(&format!("redis-server --bind {} {flags}", home.lb.ip())).expect(0);
+    let read = |name: &str| fs::read_to_string(home.cwd().join("d").join(name)).unwrap_or_default();
+    let logs = |text: &str| {
+        eventually(text, PATIENCE, || read("log").find(text).ok_or_else(|| read("log")))
+    };
+    let pid: u32 = read("pid").trim().parse().unwrap();
+    assert!(at_port(&home, 6379).ask("INFO server").contains(&format!("process_id:{pid}")));
+    logs("Ready to accept connections");
+    fs::rename(home.cwd().join("d/log"), home.cwd().join("d/log.1")).unwrap();
+    support::process::signal(pid, SIGTERM);
+    logs("stopping all nodes");
+    eventually("the pidfile is gone", PATIENCE, || {
+        read("pid").is_empty().then_some(()).ok_or_else(String::new)
+    });
+}
+
+#[test]
+fn under_systemd_it_stays_in_the_foreground() {
+    let home = Background::new();
+    let path = home.cwd().join("notify");
+    let systemd = std::os::unix::net::UnixDatagram::bind(&path).unwrap();
+    systemd.set_read_timeout(Some(PATIENCE)).unwrap();
+    let listening = std::thread::spawn(move || {
+        let mut message = [0; 4096];
+        while !systemd
+            .recv(&mut message)
+            .map(|bytes| message[..bytes].ends_with(b"READY=1"))
+            .unwrap()
+        {}
+    });
+    let line = "redis-server --bind IP --daemonize yes --supervised auto";
+    let mut up =
+        crate::foreground::start(&home, line, &[("NOTIFY_SOCKET", path.to_str().unwrap())]);
+    listening.join().unwrap();
+    assert_eq!(home.pids(), [up.process.id(); 2]);
+    up.stop(SIGTERM);
 }

@@ -7,6 +7,7 @@
 //! | `lifeline` | its connection to a `store up --foreground` |
 //! | `image` | what differs in our container image |
 //! | `open_files` | how many files it may open |
+//! | `pid_file` | how init scripts find it |
 //! | `logging` | the log of a node, and slow requests as spans |
 //! | `state` | whether any process runs, is suspended or exits, and where it listens |
 
@@ -15,6 +16,7 @@ pub(crate) mod image;
 pub(crate) mod lifeline;
 pub(crate) mod logging;
 pub(crate) mod open_files;
+pub(crate) mod pid_file;
 pub(crate) mod reexec;
 pub(crate) mod signals;
 pub(crate) mod state;

@@ -62,8 +62,11 @@ impl Foreground {
         hosts_nodes: bool,
     ) -> CommandResult<Arc<Self>> {
         let dir = data_dir.dir().display();
-        let is_in_use =
-            || Failure::refused(format!("{dir} is in use: `store down` stops its nodes"));
+        let is_in_use = || {
+            Failure::refused(format!(
+                "{dir} is in use: `store down` stops its nodes. A second instance needs its own --dir"
+            ))
+        };
         // The first process of a container gets only the signals that it blocks or handles.
         let signals = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]);
         signals.thread_block().context("cannot listen to signals")?;
@@ -190,6 +193,7 @@ impl Foreground {
                 locked(&self.lifelines).insert(name.clone(), Arc::downgrade(stream));
                 for line in lines {
                     let line = self.format.labelled(&name, &String::from_utf8_lossy(&line));
+                    logging::logfile::copy(line.as_bytes());
                     let _ = io::stderr().write_all(line.as_bytes());
                 }
             }

@@ -18,7 +18,9 @@ use crate::operator::{self, Cluster};
 use crate::options::RawOptions;
 use crate::options::command_line::UpArgs;
 use crate::output::{CommandResult, Failure, emit};
+use crate::process::logging::logfile;
 use crate::process::logging::writer::LogFormat;
+use crate::process::pid_file::PidFile;
 use crate::process::reexec;
 use crate::supervisor::one_process;
 use crate::supervisor::{Foreground, Watchdog};
@@ -32,7 +34,14 @@ const LOOK_AT_HOSTED_EVERY: Duration = Duration::from_secs(1);
 /// Runs the command.
 pub(super) fn run(mut args: UpArgs, data_dir: &DataDir) -> CommandResult {
     let is_one_process = redis::is_one_process(&args);
-    Foreground::begin(data_dir, args.log_format, is_one_process)?.run(move |foreground| {
+    let foreground = Foreground::begin(data_dir, args.log_format, is_one_process)?;
+    if let Some(path) = &args.redis_logfile
+        && let Err(error) = logfile::start(path)
+    {
+        warn!("cannot write the logfile {}: {error}", path.display());
+    }
+    let _pid_file = args.redis_pidfile.as_deref().map(PidFile::write);
+    foreground.run(move |foreground| {
         let data_dir = &foreground.data_dir;
         redis::prepare(&mut args, data_dir)?;
         if !args.join.is_empty() {
@@ -143,14 +152,15 @@ fn announce_if_ready(args: &UpArgs) -> Option<()> {
     let at = socket.map_or(at.to_string(), |it| it.path.display().to_string());
     let message = format!("Ready to accept connections at {at}");
     systemd::started(&message);
-    match args.log_format {
-        LogFormat::Text => emit!("{message}"),
+    let line = match args.log_format {
+        LogFormat::Text => message,
         LogFormat::Json => {
             let now = jiff::Timestamp::now().to_string();
-            let line =
-                json!({ "timestamp": now, "level": "INFO", "fields": { "message": message } });
-            emit!("{line}");
+            json!({ "timestamp": now, "level": "INFO", "fields": { "message": message } })
+                .to_string()
         }
-    }
+    };
+    logfile::copy(format!("{line}\n").as_bytes());
+    emit!("{line}");
     Some(())
 }

@@ -4,6 +4,7 @@
 //! it at the HTTP port, a client by `verbosity`. The audit log is always written.
 
 pub(crate) mod hosted;
+pub(crate) mod logfile;
 #[cfg(feature = "otlp")]
 mod spans;
 pub(crate) mod writer;

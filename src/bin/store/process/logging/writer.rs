@@ -259,6 +259,7 @@ impl<W: Write> Writer<W> {
         if let Some(file) = &mut self.file {
             file.rotate_if_full(line.len());
         }
+        super::logfile::copy(line);
         // There is nowhere to complain of the place for complaints.
         let _ = self.out.write_all(line);
         if let Some(mut copy) = COPY.get() {

@@ -20,7 +20,7 @@ use Handling::{Needless, Only, Translated};
 const TRANSLATED: &str = "bind daemonize dir hide-user-data-from-log include maxclients maxmemory \
     maxmemory-policy notify-keyspace-events port protected-mode requirepass timeout \
     tls-auth-clients tls-ca-cert-file tls-cert-file tls-key-file tls-port unixsocket unixsocketperm \
-    unixsocketgroup";
+    unixsocketgroup logfile pidfile supervised";
 
 /// These name Redis's own files.
 pub(super) const OF_FILES: &str =
@@ -66,7 +66,7 @@ const DIRECTIVES: &[(&str, Handling)] = &[
         Needless("servers replicate by Raft"),
     ),
     (
-        "loglevel logfile log-format log-timestamp-format syslog-* crash-* always-show-logo \
+        "loglevel log-format log-timestamp-format syslog-* crash-* always-show-logo \
          slowlog-* commandlog-* latency-* acllog-max-len ignore-warnings",
         Needless("STORE_LOG and --log-slow choose what is logged"),
     ),
@@ -77,8 +77,8 @@ const DIRECTIVES: &[(&str, Handling)] = &[
          enable-module-command enable-protected-configs extended-redis-compatibility hash-* hll-* hz \
          io-threads* jemalloc-* lazyfree-* lfu-* list-* locale-collate lua-* max-new-* \
          maxmemory-clients maxmemory-eviction-tenacity maxmemory-samples mptcp oom-score-adj* \
-         pidfile prefetch-* proc-title-template proto-max-bulk-len rdma-* sanitize-dump-payload \
-         server-cpulist server_cpulist set-* stream-* supervised tcp-* tls-auto-reload-interval \
+         prefetch-* proc-title-template proto-max-bulk-len rdma-* sanitize-dump-payload \
+         server-cpulist server_cpulist set-* stream-* tcp-* tls-auto-reload-interval \
          tls-dh-params-file tls-prefer-server-ciphers tls-session-* tracking-* zset-*",
         Needless("they concern Redis's own process"),
     ),

@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 
 use base::input::text_file;
 use clap::Command;
+use glob::{MatchOptions, Pattern};
 use protocol::resp::split_words;
 
 use super::Variables;
@@ -210,12 +211,33 @@ impl Directives {
     fn add(&mut self, directive: Directive, depth: usize) -> CommandResult {
         match &*directive.name {
             "include" if depth == MAX_DEPTH => Err(directive.error("the files include each other")),
-            "include" => self.read_file(&self.path(directive.value()?)?, depth + 1),
+            "include" => {
+                self.has_file = true;
+                self.included(&directive)?.iter().try_for_each(|it| self.read_file(it, depth + 1))
+            }
             _ => {
                 self.all.push(directive);
                 Ok(())
             }
         }
+    }
+
+    /// The files of an `include`, in the order of their names. Wildcards may match none.
+    fn included(&self, include: &Directive) -> CommandResult<Vec<PathBuf>> {
+        let named = include.value()?;
+        if !named.contains(['*', '?', '[']) || self.path(named)?.exists() {
+            return Ok(vec![self.path(named)?]);
+        }
+        let dir = Pattern::escape(self.value("dir")?.unwrap_or_default());
+        let pattern = Path::new(&dir).join(named);
+        // Editors leave hidden copies.
+        let options = MatchOptions { require_literal_leading_dot: true, ..MatchOptions::new() };
+        let found = glob::glob_with(&pattern.to_string_lossy(), options)
+            .map_err(|it| include.error(it.msg))?;
+        // A folder that cannot be read may have the password.
+        let paths: Vec<PathBuf> =
+            found.collect::<Result<_, _>>().map_err(|it| include.error(&it.to_string()))?;
+        Ok(paths.into_iter().filter(|path| !path.is_dir()).collect())
     }
 
     fn get(&self, name: &str) -> Option<&Directive> {

@@ -188,3 +188,22 @@ fn no_directive_hides_in_the_value_of_another() {
                  list-max-listpack-size -2\nmaxmemory-clients 5%\nlogfile \"\"\nappendonly YES";
     read("redis-server FILE", sound).unwrap();
 }
+
+#[test]
+fn wildcards_include_visible_files_in_the_order_of_their_names() {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = temp.path().join("[x]");
+    std::fs::create_dir_all(dir.join("conf.d/folder.conf")).unwrap();
+    for (name, text) in [
+        ("b.conf", "port 2"),
+        ("a.conf", "port 1\nrequirepass x"),
+        (".c.conf", "?"),
+        ("d.conf~", "?"),
+    ] {
+        std::fs::write(dir.join("conf.d").join(name), text).unwrap();
+    }
+    let text = format!("dir {}\ninclude conf.d/*.conf\ninclude none/?.conf", dir.display());
+    let (options, _) = read("redis-server FILE", text).unwrap();
+    assert!(options.contains("cport=2 ") && options.contains("requirepass=x"), "{options}");
+    assert!(read("redis-server FILE", "include none.conf").unwrap_err().contains("No such"));
+}

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 
+use base::os::systemd;
 use model::limits::MAX_LOGIN_BYTES;
 use tools::backup::redis_files::{Layout, SavePoint};
 
@@ -208,8 +209,11 @@ impl Translation<'_, '_> {
         let detaches = all.get("daemonize").map(Directive::is_yes).transpose()?;
         if all.is_server {
             self.set_default("servers", "1");
+            let is_systemd = |it: &str| ["systemd", "auto"].contains(&&*it.to_ascii_lowercase());
+            let is_supervised =
+                all.value("supervised")?.is_some_and(is_systemd) && systemd::listens();
             // A container ends with its first process.
-            if detaches != Some(true) || std::process::id() == 1 {
+            if detaches != Some(true) || is_supervised || std::process::id() == 1 {
                 self.set_default("foreground", "true");
             }
         }
@@ -217,6 +221,13 @@ impl Translation<'_, '_> {
             (Some(true), true) => self.skip("daemonize", "this process stays in the foreground"),
             (Some(false), false) => self.skip("daemonize", "--foreground is not given"),
             _ => {}
+        }
+        let is_one_process = all.is_server && self.line.values("servers").all(|it| it == "1");
+        for (directive, option) in [("pidfile", "redis_pidfile"), ("logfile", "redis_logfile")] {
+            match is_one_process || self.line.has("foreground") {
+                true => self.set_file(directive, option)?,
+                false => self.skip(directive, "each node has its own process"),
+            }
         }
         Ok(())
     }
