@@ -12,7 +12,7 @@ use support::certificates::{with_tls, write_certificates};
 use support::cluster::PATIENCE;
 use support::eventually;
 use support::foreground::Foreground;
-use support::resp::Redis;
+use support::resp::{Redis, pipeline};
 
 fn start(home: &Background, flags: &str) -> Foreground {
     crate::foreground::start(home, &format!("redis-server {flags}"), &[])
@@ -132,4 +132,53 @@ fn under_systemd_it_stays_in_the_foreground() {
     listening.join().unwrap();
     assert_eq!(home.pids(), [up.process.id(); 2]);
     up.stop(SIGTERM);
+}
+
+#[test]
+fn shutdown_closes_its_connection_once_the_files_are_written() {
+    let home = Background::new();
+    for (count, (options, saves)) in
+        (1..).zip([("", false), (" SAVE NOW", true), (" nosave force", false), ("", true)])
+    {
+        let mut up = start(&home, "--bind IP --pidfile pid");
+        let mut client = at_port(&home, 6379);
+        client.send(pipeline(&format!("INCR starts; SHUTDOWN{options}; INCR starts"))).unwrap();
+        assert_eq!(client.reply(), format!(":{count}"));
+        assert!(client.is_closed());
+        assert_eq!(
+            ["dump.rdb", "pid"].map(|it| home.cwd().join(it).exists()),
+            [saves, false],
+            "{count}"
+        );
+        assert!(up.process.end().success());
+    }
+}
+
+#[test]
+fn shutdown_needs_all_rights_and_a_node_that_allows_it() {
+    let home = Background::new();
+    fs::write(home.cwd().join("users"), "admin:pw\nshop:pw:shop/:rw").unwrap();
+    let _up = start(&home, "--bind IP --auth-file users");
+    let mut client = at_port(&home, 6379);
+    let mut answers = |exchanges: &[(&str, &str)]| {
+        for (line, start) in exchanges {
+            let reply = client.ask(line);
+            assert!(reply.starts_with(start), "{line}: {reply}");
+        }
+    };
+    answers(&[
+        ("SHUTDOWN", "-NOAUTH"),
+        ("AUTH shop pw", "+OK"),
+        ("SHUTDOWN", "-NOPERM"),
+        ("AUTH admin pw", "+OK"),
+        ("SHUTDOWN SAVE NOSAVE", "-ERR syntax error"),
+        ("SHUTDOWN NOW ABORT", "-ERR syntax error"),
+        ("SHUTDOWN ABORT", "-ERR No shutdown in progress."),
+        ("EVAL redis.call('shutdown') 0", "-ERR This Redis command is not allowed from script"),
+        ("MULTI", "+OK"),
+        ("SHUTDOWN", "-ERR Command not allowed inside a transaction"),
+        ("EXEC", "-EXECABORT"),
+    ]);
+    home.store("restart lb-1 --enable-shutdown=false").expect(0);
+    answers(&[("SHUTDOWN", "-ERR SHUTDOWN is not enabled"), ("SET still here", "+OK")]);
 }

@@ -5,6 +5,7 @@ pub mod files;
 pub mod folder_lock;
 pub mod handover;
 pub mod reload;
+pub mod shutdown;
 pub mod sockets;
 pub mod sync;
 pub mod systemd;

@@ -23,6 +23,7 @@ use super::login::{Greeting, HELLO_NEEDS_AUTH, NO_AUTH, auth, hello};
 use super::multi::{Queue, WATCH_BYTES, Watches};
 use super::profile::{DEFAULT_USER, Mode, Profile, Replying};
 use super::replconf::ReplicaOptions;
+use super::shutdown;
 use super::subscriptions::{Subscribing, Subscriptions};
 use super::tracking::{Tracking, caching};
 use crate::introspection::{ClientState, Registration};
@@ -269,7 +270,15 @@ impl Dispatcher {
                 return self.enqueue(Some(verb), command);
             }
             (Verb::Info | Verb::Node | Verb::ResetStats, _) => return self.ask_node(verb, command),
-            (Verb::Monitor | Verb::Replconf | Verb::Sync | Verb::Reply | Verb::Tracking, true) => {
+            (
+                Verb::Monitor
+                | Verb::Replconf
+                | Verb::Sync
+                | Verb::Reply
+                | Verb::Shutdown
+                | Verb::Tracking,
+                true,
+            ) => {
                 return Err(NOT_IN_A_TRANSACTION);
             }
             (Verb::Monitor, false) => self.start_monitoring()?,
@@ -281,6 +290,11 @@ impl Dispatcher {
             }
             (Verb::Sync, false) => {
                 self.replica_options.sync()?;
+                self.is_closed = true;
+                return Ok(Request::Replied(Bytes::new()));
+            }
+            (Verb::Shutdown, false) => {
+                self.node()?.shut_down(shutdown::parse(&command.arguments())?)?;
                 self.is_closed = true;
                 return Ok(Request::Replied(Bytes::new()));
             }
@@ -476,9 +490,15 @@ impl Dispatcher {
     /// Whether a command must wait until the earlier ones are answered.
     fn must_pause(&self, verb: Verb) -> bool {
         let begins_batch = match (verb, &self.queue) {
-            (Verb::Info | Verb::Node | Verb::Reply | Verb::ResetStats | Verb::Tracking, None) => {
-                true
-            }
+            (
+                Verb::Info
+                | Verb::Node
+                | Verb::Reply
+                | Verb::ResetStats
+                | Verb::Shutdown
+                | Verb::Tracking,
+                None,
+            ) => true,
             (Verb::Exec, Some(queue)) => !queue.questions.is_empty(),
             (Verb::Reset, _) => self.replying != Replying::On || self.tracking.is_some(),
             _ => false,

@@ -16,7 +16,7 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `profile`, `login` | `SELECT`, `CLIENT`, `AUTH` and `HELLO` |
-//! | `subscriptions`, `tracking`, `replconf` | `SUBSCRIBE`, `CLIENT TRACKING` and `SYNC` |
+//! | `subscriptions`, `tracking`, `replconf`, `shutdown` | `SUBSCRIBE`, `CLIENT TRACKING`, `SYNC` and `SHUTDOWN` |
 //! | `awaited` | replies that the session reads or completes |
 //! | `multi` | `MULTI` and `WATCH` |
 //! | `dispatch` | a command's words to a request |
@@ -31,6 +31,7 @@ mod multi;
 mod profile;
 mod replconf;
 mod sentinel;
+mod shutdown;
 mod subscriptions;
 #[cfg(test)]
 mod tests;

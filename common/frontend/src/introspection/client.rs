@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::task::Waker;
 use std::time::Duration;
 
+use base::os::shutdown::FinalSave;
 use base::os::sync::locked;
 use bytes::Bytes;
 use model::transaction::Scope;
@@ -77,6 +78,8 @@ pub(crate) struct Client {
     task: OnceLock<(Weak<dyn Active>, Waker)>,
     details: Mutex<Details>,
     pub(crate) redirected: Redirected,
+    /// Set by its `SHUTDOWN`, which takes effect once its earlier replies have left.
+    pub(crate) shutdown: OnceLock<FinalSave>,
 }
 
 #[derive(Clone, Default, Debug)]
@@ -107,6 +110,10 @@ pub(super) struct User {
 impl User {
     pub(super) fn name(&self) -> &[u8] {
         self.name.as_deref().unwrap_or(b"default")
+    }
+
+    pub(super) fn has_logged_in(&self) -> bool {
+        self.name.is_some()
     }
 
     pub(super) fn has_all_rights(&self) -> bool {
@@ -151,6 +158,7 @@ impl Client {
             task: OnceLock::new(),
             details: Mutex::default(),
             redirected: Redirected::default(),
+            shutdown: OnceLock::new(),
         }
     }
 

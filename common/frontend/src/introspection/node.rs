@@ -6,11 +6,14 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use base::os::shutdown::FinalSave;
 use base::os::usage::processor_times;
 use bytes::Bytes;
 use model::commands::{NO_PERMISSION, Spec, help};
+use model::response::Refusal;
 use model::transaction::{Reply, Scope};
 use protocol::Invalidation;
+use protocol::resp::encode::refusal;
 use protocol::resp::{CLUSTER_DISABLED, Shard};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
@@ -119,6 +122,28 @@ impl Registration {
             _ => Ok(help(spec.first_word())),
         };
         answer.unwrap_or_else(|error| error)
+    }
+
+    /// Lets the process end with this connection.
+    ///
+    /// # Errors
+    /// The node does not allow that, or not to this client.
+    pub(crate) fn shut_down(&self, save: FinalSave) -> Result<(), Reply> {
+        if self.counters.allows_shutdown.get() == 0 {
+            return Err(Reply::fixed_error(
+                "ERR SHUTDOWN is not enabled here: use `store down`, or start with --enable-shutdown",
+            ));
+        }
+        let user = self.client.user();
+        if !user.has_logged_in() && !self.knows_users() {
+            return Err(refusal(Refusal::NoLeader));
+        }
+        // The users may have become known since the client was let in.
+        if !user.has_all_rights() || !user.has_logged_in() && self.access.needs_login() {
+            return Err(NO_PERMISSION);
+        }
+        self.client.shutdown.get_or_init(|| save);
+        Ok(())
     }
 
     /// A flag that is set while the node has monitors.

@@ -191,6 +191,11 @@ impl Task {
         let moved = self.session.take_moved();
         let was_busy = self.session.connection().was_busy_in_drain();
         let (mut client, link) = self.into_socket();
+        if let Some(&save) = link.client().shutdown.get().filter(|_| ending != Ending::Revoked) {
+            let socket = client.into_socket().reunite(link.into_socket().await).ok();
+            base::os::shutdown::note(save, socket.and_then(|it| Some(it.into_std().ok()?.into())));
+            return true;
+        }
         if let Some((resumed, input)) = moved {
             let known =
                 Arrival { id: Some(link.client().id), ..Arrival::new(link.client().origin()) };

@@ -142,7 +142,7 @@ const FOR_SCRIPTS: &str = "cluster command lastsave readonly readwrite slowlog";
 /// Valkey runs these while a script is busy.
 const WHILE_BUSY: &str = "client|caching client|getname client|getredir client|id client|reply \
     client|setinfo client|setname discard function|kill function|stats multi replconf script|kill \
-    select unwatch watch \
+    select shutdown unwatch watch \
     client|no-touch";
 
 /// The flags of a command, in Redis's order.
@@ -168,7 +168,7 @@ pub(super) fn flags(spec: &Spec) -> impl Iterator<Item = &'static str> {
         ("no_auth", spec.has(NO_AUTH)),
         ("no_mandatory_keys", runs_script),
         ("no_async_loading", among("bgrewriteaof bgsave save sync")),
-        ("no_multi", among("client|reply multi save sync watch")),
+        ("no_multi", among("client|reply multi save shutdown sync watch")),
         ("movablekeys", has_movable_keys || among("sort_ro")),
         ("allow_busy", spec.has(NO_AUTH) || among(WHILE_BUSY)),
     ];
@@ -243,7 +243,7 @@ fn is_admin(spec: &Spec) -> bool {
         && is_among(
             spec,
             "acl|list acl|users bgrewriteaof bgsave client|kill client|list client|unblock config \
-             latency module monitor replconf save slowlog sync",
+             latency module monitor replconf save shutdown slowlog sync",
         )
 }
 

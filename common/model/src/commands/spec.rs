@@ -431,6 +431,7 @@ pub enum Verb {
     /// `CONFIG RESETSTAT`. A server runs it, and then the node of the connection.
     ResetStats,
     Select,
+    Shutdown,
     Subscribe(TopicKind),
     Sync,
     /// `CLIENT TRACKING`.

@@ -1,8 +1,10 @@
 //! What commands do with Redis's files: the first start loads them, and a stop writes them anew.
 
 use std::path::Path;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
+use base::os::shutdown::{self, FinalSave};
 use indicatif::HumanBytes;
 use storage::replay::ReplayedState;
 use tools::backup::redis_files::{self, Layout, Ledger, Loaded, Source};
@@ -116,10 +118,17 @@ fn set_aside(ledger: &mut Ledger) {
     }
 }
 
-/// Writes the data of a stopped store for Redis, if it has used Redis's files. The caller holds the
-/// folder's lock.
+/// Writes the data of a stopped store for Redis, if it has used Redis's files, or as a client's
+/// `SHUTDOWN` has chosen. The caller holds the folder's lock.
 pub(super) fn save_final(data_dir: &DataDir) -> CommandResult {
-    let Some(mut ledger) = Ledger::read(data_dir.dir())?.filter(Ledger::is_in_use) else {
+    let save = shutdown::final_save();
+    let is_wanted = |ledger: &Ledger| match save {
+        FinalSave::Usual => ledger.is_in_use(),
+        FinalSave::Always => true,
+        // Redis's AOF is complete even then.
+        FinalSave::Never => ledger.is_in_use() && ledger.layout.appendonly,
+    };
+    let Some(mut ledger) = Ledger::read(data_dir.dir())?.filter(is_wanted) else {
         return Ok(());
     };
     let servers = data_dir.servers()?;
@@ -138,7 +147,11 @@ pub(super) fn save_final(data_dir: &DataDir) -> CommandResult {
         complain!("store: no files are written for Redis, as this cluster has several servers");
         return Ok(());
     };
-    let path = ledger.save_final(&node.name, &state.keystore.freeze())?;
+    let frozen = state.keystore.freeze();
+    let path = ledger.save_final(&node.name, &frozen)?;
+    if save == FinalSave::Always && !ledger.layout.dir.join(&ledger.layout.dbfilename).exists() {
+        ledger.save(&node.name, &frozen, &AtomicBool::new(false))?;
+    }
     complain!("store: wrote {} keys for Redis to {}", state.keystore.len(), path.display());
     Ok(())
 }

@@ -103,7 +103,10 @@ pub(super) fn serve(
     let http = sockets.http_address;
     let settings =
         LbSettings { client: sockets.client_address, server: sockets.peer_address, options: raw };
-    let config = options.config(&node.name, &node.dir, key_file);
+    let mut config = options.config(&node.name, &node.dir, key_file);
+    // In Redis's place, init scripts and test fixtures rely on it.
+    config.clients.allow_shutdown |=
+        matches!(placement, Placement::Hosted(_)) && !settings.options.has("enable_shutdown");
     let is_key_new = args.new_key == Some(true) && !reexec::has_served();
     let config = LbConfig {
         options: settings.options.settings()?,

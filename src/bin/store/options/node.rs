@@ -311,7 +311,7 @@ pub(crate) struct ClientPort {
     /// Proxies that may name their clients by the PROXY protocol, e.g. 10.0.0.7,10.0.1.0/24,unix
     #[arg(long, value_parser = values::proxy, value_delimiter = ',', value_name = "FROM")]
     proxy_protocol: Vec<values::Proxy>,
-    /// Clients may end this node by `shutdown`; `=false` forbids it again
+    /// Clients may end this node by `shutdown`, as they may at `store redis-server`; `=false` forbids it
     #[arg(
         short = 'A', long, action = ArgAction::Set, num_args = 0..=1, require_equals = true,
         value_name = "BOOL", default_value = "false", default_missing_value = "true",

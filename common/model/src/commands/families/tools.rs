@@ -11,6 +11,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::family("module", MODULE).with(since(5)),
     Spec::connection("sync", 1, NO_KEY, Verb::Sync),
     Spec::connection("replconf", -1, NO_KEY, Verb::Replconf),
+    Spec::connection("shutdown", -1, NO_KEY, Verb::Shutdown),
 ];
 
 const SLOWLOG: &[Spec] = &[

@@ -1,0 +1,20 @@
+//! The options of `SHUTDOWN`.
+
+use base::os::shutdown::FinalSave;
+use model::commands::SYNTAX_ERROR;
+use model::transaction::Reply;
+
+/// `[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]`. The data are durable already, so a stop waits for no replica,
+/// and no failed save holds it up. That leaves the last three nothing to do.
+pub(super) fn parse(options: &[&[u8]]) -> Result<FinalSave, Reply> {
+    if !options.is_empty() && options.iter().all(|it| it.eq_ignore_ascii_case(b"abort")) {
+        return Err(Reply::fixed_error("ERR No shutdown in progress."));
+    }
+    options.iter().try_fold(FinalSave::Usual, |save, option| match &option.to_ascii_lowercase()[..]
+    {
+        b"save" if save != FinalSave::Never => Ok(FinalSave::Always),
+        b"nosave" if save != FinalSave::Always => Ok(FinalSave::Never),
+        b"now" | b"force" => Ok(save),
+        _ => Err(SYNTAX_ERROR),
+    })
+}
