@@ -182,3 +182,24 @@ fn shutdown_needs_all_rights_and_a_node_that_allows_it() {
     home.store("restart lb-1 --enable-shutdown=false").expect(0);
     answers(&[("SHUTDOWN", "-ERR SHUTDOWN is not enabled"), ("SET still here", "+OK")]);
 }
+
+#[test]
+fn instances_differ_only_in_port_and_folder_in_whichever_order_they_start() {
+    let home = Background::new();
+    let instance = |port: u16| start(&home, &format!("--bind IP --port {port} --dir {port}"));
+    // All three record the same ports of their own.
+    for port in [6379, 7001, 7002] {
+        let mut up = instance(port);
+        at_port(&home, port).expect(&[(&format!("SET port {port}"), "+OK")]);
+        up.stop(SIGTERM);
+    }
+    for order in [[6379, 7001, 7002], [7002, 7001, 6379]] {
+        let _running = order.map(instance);
+        for port in order {
+            at_port(&home, port).expect(&[("GET port", &port.to_string()), ("SET more 1", "+OK")]);
+            let [lb, server] =
+                ["lb-1", "srv-1"].map(|it| recorded(&home, &format!("{port}/store-data/{it}")));
+            assert_eq!(server["lbs"], serde_json::json!([lb["server"]]));
+        }
+    }
+}

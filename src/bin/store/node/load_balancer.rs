@@ -52,10 +52,13 @@ pub(crate) fn plan(
     };
     let before = recorded.as_ref().map_or_else(RawOptions::default, |lb| lb.options.clone());
     let parsed = sources::combine(parsed, &before, Table::Lb)?;
-    let raw = parsed.raw.only::<LbOptions>();
+    let raw = parsed.raw.only::<LbOptions>().without_alone();
     let place = recorded.map(|lb| [lb.client, lb.server]);
     let is_new = place.is_none();
-    let place = ListenAddresses::choose(&parsed.values.place, place, data_dir, LB_PORTS);
+    let mut place = ListenAddresses::choose(&parsed.values.place, place, data_dir, LB_PORTS);
+    if parsed.raw.is_alone() {
+        place.peer.1 = place.peer.1.giving_way(parsed.values.place.sport);
+    }
     Ok(Plan { place, options: raw.read()?, raw, is_new })
 }
 

@@ -56,12 +56,18 @@ pub(crate) fn plan(
     let recorded = settings.as_ref().filter(|server| server.registered);
     let before = recorded.map_or_else(RawOptions::default, |server| server.options.clone());
     let parsed = &sources::combine(parsed, &before, Table::Server)?;
-    let raw = parsed.raw.only::<ServerOptions>();
+    let raw = parsed.raw.only::<ServerOptions>().without_alone();
     let options: ServerOptions = raw.read()?;
     options.check()?;
     let place = recorded.map(|server| [server.client, server.peer]);
-    let ports = Port::of_server(&node.name);
-    let place = ListenAddresses::choose(&parsed.values.place, place, data_dir, ports);
+    let [client, peer] = Port::of_server(&node.name);
+    let client = if parsed.raw.is_alone() { sockets::LONE_SERVER_PORT } else { client };
+    let asked = &parsed.values.place;
+    let mut place = ListenAddresses::choose(asked, place, data_dir, [client, peer]);
+    if parsed.raw.is_alone() {
+        place.client.1 = place.client.1.giving_way(asked.cport);
+        place.peer.1 = place.peer.1.giving_way(asked.sport);
+    }
     let lbs = load_balancers(&parsed.values, data_dir, recorded)?;
     Ok(Plan { place, lbs, options, raw, registered: recorded.is_some() })
 }

@@ -30,6 +30,10 @@ pub(crate) const LB_PORTS: [Port; 2] =
 /// The default port of a load balancer for the dashboard and metrics.
 const LB_HTTP_PORT: u16 = 5080;
 
+/// The default port for clients of the server within a single `store redis-server`. People run further
+/// instances at 7001 and the ports after it.
+pub(super) const LONE_SERVER_PORT: Port = Port::From(27001);
+
 /// How many ports are tried before giving up.
 const SEARCH: u16 = 200;
 
@@ -45,6 +49,17 @@ pub(crate) enum Port {
 }
 
 impl Port {
+    /// The same port, or the next free one unless it was `asked` for.
+    pub(super) fn giving_way(self, asked: Option<u16>) -> Port {
+        match self {
+            // A node that restarts by itself is known at its ports.
+            Port::Exactly(port) | Port::Own(port) if asked.is_none() && !reexec::has_served() => {
+                Port::From(port)
+            }
+            same => same,
+        }
+    }
+
     /// The default ports of the server `name`, for clients and for servers. For srv-N they are 7000
     /// + N and 6000 + N.
     pub(crate) fn of_server(name: &str) -> [Port; 2] {

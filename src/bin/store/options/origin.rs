@@ -19,6 +19,9 @@ const ALL_VARIABLES: &str = "variables.complete";
 /// The options whose earlier values no longer count, with commas between them. It is not recorded.
 const RESETS: &str = "options.reset";
 
+/// Set for the start of a `store redis-server` that no other node knows. It is not recorded.
+const ALONE: &str = "host.alone";
+
 /// Set if the node writes its log as JSON, so that `store start` keeps that.
 const JSON_LOG: &str = "log.json";
 
@@ -149,6 +152,19 @@ impl RawOptions {
             }
         });
         (self.without(RESETS), left)
+    }
+
+    /// Notes that nobody depends on the ports that the user has not chosen.
+    pub(crate) fn with_alone(self) -> RawOptions {
+        self.with(ALONE, "true")
+    }
+
+    pub(crate) fn is_alone(&self) -> bool {
+        self.has(ALONE)
+    }
+
+    pub(crate) fn without_alone(self) -> RawOptions {
+        self.without(ALONE)
     }
 
     /// Notes that variables of earlier starts do not count.

@@ -56,6 +56,8 @@ pub(super) fn run(mut args: UpArgs, data_dir: &DataDir) -> CommandResult {
             if !std::mem::take(&mut is_started_by_others) {
                 start(&args, data_dir, is_part)?;
             }
+            // Other hosts may join from now on.
+            args.server.raw = args.server.raw.clone().without_alone();
             if is_one_process {
                 one_process::restart_on_panic();
             }

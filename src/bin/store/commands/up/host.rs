@@ -129,12 +129,13 @@ pub(super) fn load_balancers(
     data_dir: &DataDir,
     server: &Node,
 ) -> CommandResult<Option<String>> {
-    if !args.foreground {
+    let is_alone = args.server.raw.is_alone();
+    if !args.foreground && !is_alone {
         return Ok(None);
     }
     let own: Vec<_> = data_dir.load_balancers()?.into_iter().map(|(_, lb)| lb.server).collect();
     let mut more: Vec<_> = own.iter().copied().map(Remote::from).collect();
-    if let Some(Settings::Server(before)) = server.readable_settings() {
+    if let Some(Settings::Server(before)) = server.readable_settings().filter(|_| !is_alone) {
         let was_own =
             |at| own.iter().any(|own| at == SocketAddr::new(before.peer.ip(), own.port()));
         // One that has no cluster yet would wait for ever for a host that was mistyped.

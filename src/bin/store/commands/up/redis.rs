@@ -7,7 +7,7 @@ use base::os::files::{Disk, FileSystem as _};
 
 use crate::data_dir::DataDir;
 use crate::node::sockets::LOOPBACK;
-use crate::operator::access;
+use crate::operator::{access, hosts};
 use crate::options::command_line::UpArgs;
 use crate::options::values::LB_SERVER_PORT;
 use crate::output::{CommandResult, complain};
@@ -25,6 +25,13 @@ pub(super) fn prepare(args: &mut UpArgs, data_dir: &DataDir) -> CommandResult {
     }
     let lbs = data_dir.load_balancers()?;
     // Several Redis on one host differ only in --port and --dir.
+    let knows_others =
+        lbs.len() > 1 || data_dir.servers()?.len() > 1 || !hosts::other_lbs(data_dir).is_empty();
+    let is_down = data_dir.nodes()?.iter().all(|node| node.running().is_none());
+    if is_one_process(args) && args.join.is_empty() && is_down && !knows_others {
+        args.server.raw = args.server.raw.clone().with_alone();
+        return Ok(());
+    }
     let ip = args.server.values.server.listen.or(args.ip).unwrap_or(LOOPBACK);
     if lbs.is_empty() && args.join.is_empty() && UdpSocket::bind((ip, LB_SERVER_PORT)).is_err() {
         args.sport.get_or_insert(0);
