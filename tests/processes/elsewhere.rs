@@ -23,10 +23,10 @@ fn words(line: &str) -> Vec<&str> {
 /// The names of all commands, as the help lists them.
 fn commands(program: &str) -> Vec<String> {
     let help = run(program, Path::new("/"), &["--help"]).expect(0).out;
-    let list = help.split("Commands:").nth(1).unwrap().split("\n\n").next().unwrap();
+    let list = help.split("Usage:").nth(1).unwrap().split("\nOptions:").next().unwrap();
     let names = list.lines().filter(|line| line.starts_with("  ") && !line.starts_with("   "));
     let names = names.filter_map(|line| line.split_whitespace().next().map(str::to_owned));
-    names.filter(|name| name != "help").collect()
+    names.filter(|name| name != "help" && name != "redis-server").collect()
 }
 
 #[test]

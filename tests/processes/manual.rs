@@ -52,3 +52,18 @@ fn there_is_a_manual_page_for_each_command() {
     let refused = run(store_program(), temp.path(), &["man", in_a_file.to_str().unwrap()]);
     refused.expect(2).complains("cannot write manual pages to");
 }
+
+#[test]
+fn redis_server_has_its_own_help() {
+    let help = |words: &[&str]| run(store_program(), "/".as_ref(), words).expect(0);
+    help(&["--help"]).says("Start and stop:\n  redis-server ");
+    for words in [["redis-server", "--help"], ["redis-server", "-h"], ["help", "redis-server"]] {
+        assert!(
+            !help(&words)
+                .says("Usage: store redis-server")
+                .says("[default: 6379]")
+                .out
+                .contains("5002")
+        );
+    }
+}

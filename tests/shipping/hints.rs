@@ -101,6 +101,7 @@ fn every_command_that_a_message_advises_works_as_printed() {
     by_hand(&shell);
     fixed_clusters(&shell);
     redis_files(&shell);
+    shell.follows(&shell.types("store redis-server --help"), "store up --help").expect(0);
     let followed = shell.followed.borrow();
     let missing: Vec<_> = advised()
         .into_iter()

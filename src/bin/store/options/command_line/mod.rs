@@ -2,6 +2,7 @@
 
 mod cluster;
 mod files;
+pub(super) mod help;
 mod nodes;
 
 use std::path::{Path, PathBuf};
@@ -250,7 +251,7 @@ pub(crate) enum Program {
 impl Program {
     pub(crate) fn command_line(self) -> clap::Command {
         match self {
-            Program::Store => Cli::command(),
+            Program::Store => help::with_pages(Cli::command()),
             Program::Client => client::command_line(),
         }
     }

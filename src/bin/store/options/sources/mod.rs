@@ -26,9 +26,9 @@ use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
-use clap::{Arg, Args, Command, CommandFactory, Parser};
+use clap::{Arg, Args, Command, CommandFactory, FromArgMatches, Parser};
 
-use super::command_line::Cli;
+use super::command_line::{Cli, help};
 use super::{OF_ONE_NODE, Origin, Parsed, RawOptions};
 use crate::output::{CommandResult, Failure, complain};
 use crate::process::reexec;
@@ -77,9 +77,15 @@ pub(crate) fn parse(
     let name = words.get(1).and_then(|word| word.to_str()).unwrap_or_default();
     let Some(command) = definition.find_subcommand(name) else {
         memcached_flags::refuse_without_command(&words)?;
-        return Ok(Cli::try_parse_from(words));
+        return Ok(parse_with_pages(words));
     };
     let mut line = Line::read(command, words);
+    if redis.is_server && line.asks_for_help() {
+        return Ok(match Cli::try_parse_from(line.into_words()) {
+            Err(wrong) if wrong.use_stderr() => Err(wrong),
+            _ => parse_with_pages(["store", "redis-server", "--help"].map(Into::into).into()),
+        });
+    }
     let mut notes = RawOptions::default();
     let starts_nodes = STARTING.contains(&command.get_name());
     if starts_nodes {
@@ -111,6 +117,11 @@ pub(crate) fn parse(
         }
         cli
     }))
+}
+
+/// Parses a line that asks for help, or names no command.
+fn parse_with_pages(words: Vec<OsString>) -> Result<Cli, clap::Error> {
+    Cli::from_arg_matches(&help::with_pages(Cli::command()).try_get_matches_from(words)?)
 }
 
 /// Whether this is a command line of `store up`, in any of its forms.
