@@ -30,6 +30,8 @@ pub(super) fn assert_alike(addresses: [SocketAddr; 3]) {
         "bitfield a set u1 0 1",
         "msetex 2 a 1 b 2 nx",
         "sort a store b",
+        "sort a store b store c",
+        "sort a get store alpha",
         "spublish a b",
     ] {
         let command = words(&format!("command getkeysandflags {line}"));

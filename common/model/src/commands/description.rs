@@ -174,7 +174,7 @@ fn keys(words: &[&[u8]], part: impl Fn(Reply, &'static str) -> Reply) -> Reply {
             "ERR Invalid number of arguments specified for command"
         }
         Some(spec) => {
-            let keys = spec.keys_of(words.iter().copied()).map(Reply::bulk).enumerate();
+            let keys = used_keys(spec, words).into_iter().map(Reply::bulk).enumerate();
             let flags = labels::key_flags_with(spec, words);
             let keys: Vec<_> = keys.map(|(at, key)| part(key, flags[at.min(1)])).collect();
             if !keys.is_empty() || spec.access == Access::Script {
@@ -183,4 +183,21 @@ fn keys(words: &[&[u8]], part: impl Fn(Reply, &'static str) -> Reply) -> Reply {
             "ERR Invalid arguments specified for command"
         }
     })
+}
+
+/// `SORT` uses only its last `STORE`. Rights are checked for all.
+fn used_keys<'a>(spec: &Spec, words: &[&'a [u8]]) -> Vec<&'a [u8]> {
+    if spec.name != "sort" {
+        return spec.keys_of(words.iter().copied()).collect();
+    }
+    let mut options = words.iter().copied().skip(2);
+    let mut destination = None;
+    while let Some(option) = options.next() {
+        if is(option, "store") {
+            destination = options.next().or(destination);
+        } else if is(option, "by") || is(option, "get") {
+            options.next();
+        }
+    }
+    [words[1]].into_iter().chain(destination).collect()
 }

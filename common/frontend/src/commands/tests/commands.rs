@@ -89,6 +89,8 @@ fn command_tells_of_all_commands_that_clients_can_send() {
         ("COMMAND GETKEYSANDFLAGS incr a", "*1 *2 $1 a *3 +RW +access +update"),
         ("COMMAND GETKEYS mset a 1 b 2", "*2 $1 a $1 b"),
         ("COMMAND GETKEYS eval x 1 a b", "*1 $1 a"),
+        ("COMMAND GETKEYS sort a store b store c", "*2 $1 a $1 c"),
+        ("COMMAND GETKEYS sort a by store alpha", "*1 $1 a"),
         ("COMMAND GETKEYS get a b", "-ERR Invalid number of arguments specified for command"),
         ("COMMAND GETKEYS ping a", "-ERR The command has no key arguments"),
         ("COMMAND GETKEYS nope a", "-ERR Invalid command specified"),
