@@ -35,6 +35,13 @@ fn all_sentinels_name_one_master_until_it_has_drained() {
     resp2.ask("SUBSCRIBE +switch-master");
     assert!(resp3.ask("HELLO 3").ends_with("mode, sentinel, modules, []]"));
     assert!(resp3.ask("SENTINEL master mymaster").starts_with("%[name, mymaster, ip, "));
+    resp3.expect(&[
+        ("CLIENT TRACKING ON OPTIN", "+OK"),
+        ("CLIENT CACHING YES", "+OK"),
+        ("SENTINEL GET-PRIMARY-ADDR-BY-NAME mymaster", &format!("[{ip}, 5002]")),
+    ]);
+    assert!(resp3.ask("SENTINEL primary mymaster").starts_with("%[name, mymaster, ip, "));
+    assert!(resp3.ask("SENTINEL primaries").starts_with("[%[name, mymaster, ip, "));
     resp3.ask("PSUBSCRIBE *");
     // The open transaction makes the drain last, so a question arrives during it.
     let mut slow = open(5002);

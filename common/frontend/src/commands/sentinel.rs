@@ -143,8 +143,20 @@ fn handle(state: &mut Dispatcher, command: Command<'_>, view: &SentinelView) -> 
         (.., Ok(Some(Verb::Subscribe(_)))) if is_full => Reply::fixed_error(
             "ERR too many subscriptions: only +switch-master and +sentinel have messages",
         ),
-        (.., Ok(Some(Verb::Subscribe(_) | Verb::Unsubscribe(_) | Verb::Client)))
+        // rueidis turns tracking on at each connection. A sentinel has no keys that could change.
+        (
+            ..,
+            Ok(Some(
+                Verb::Subscribe(_)
+                | Verb::Unsubscribe(_)
+                | Verb::Client
+                | Verb::Tracking
+                | Verb::Caching,
+            )),
+        )
         | (b"auth" | b"hello" | b"ping" | b"quit" | b"reset", ..) => {
+            // All earlier commands are answered, so none has to wait for its own batch.
+            state.is_paused = true;
             let parsed = state.handle(command);
             state.tally = Default::default();
             return parsed;

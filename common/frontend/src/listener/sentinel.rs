@@ -174,7 +174,7 @@ impl Client {
         if view.is_down {
             self.read_last_call().await;
             let input = self.input.to_ascii_lowercase();
-            if memchr::memmem::find(&input, b"get-master-addr-by-name").is_some() {
+            if memchr::memmem::find(&input, b"-addr-by-name").is_some() {
                 self.sentinel.next(&mut self.input, view);
             }
         }

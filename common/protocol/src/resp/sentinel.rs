@@ -13,13 +13,16 @@ const NOT_MANAGED: Reply = Reply::fixed_error(
 );
 
 /// The subcommands, with their numbers of arguments. The one argument is the master's name.
-const SUBCOMMANDS: [(&str, usize); 9] = [
+const SUBCOMMANDS: [(&str, usize); 12] = [
     ("ckquorum", 1),
     ("get-master-addr-by-name", 1),
+    ("get-primary-addr-by-name", 1),
     ("help", 0),
     ("master", 1),
     ("masters", 0),
     ("myid", 0),
+    ("primaries", 0),
+    ("primary", 1),
     ("replicas", 1),
     ("sentinels", 1),
     ("slaves", 1),
@@ -62,7 +65,8 @@ impl SentinelView {
         let usage = |(name, count): (&str, usize)| {
             Reply::Status((name.to_uppercase() + &" <master-name>".repeat(count)).into())
         };
-        match &*lower {
+        // Valkey has a second name for each.
+        match &*lower.replace("primaries", "masters").replace("primary", "master") {
             "get-master-addr-by-name" if !is_known || self.is_down => Reply::NilArray,
             _ if !is_known => NO_SUCH_MASTER,
             "get-master-addr-by-name" => Reply::Array(words(self.master).map(Reply::bulk).into()),
