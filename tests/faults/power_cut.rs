@@ -19,6 +19,7 @@ use support::background::Background;
 use support::journal::Journal;
 use support::memcached::Connection;
 use support::process::{Finished, run, store_program};
+use support::resp::Redis;
 
 use crate::options::variable;
 use crate::workload::{Ledger, ROUNDS_FOR_ALL_COMMANDS, Writer};
@@ -42,6 +43,8 @@ struct Story {
 /// A story that has ended.
 struct Recording {
     journal: Vec<Op>,
+    /// So many operations have made the files that the story begins with.
+    given: usize,
     ledgers: Vec<Ledger>,
     lb: SocketAddr,
 }
@@ -72,9 +75,13 @@ impl Story {
 
     /// A command whose doing is written down.
     fn store(&self, line: &str) -> Finished {
+        self.run(store_program(), line)
+    }
+
+    fn run(&self, program: &str, line: &str) -> Finished {
         let prefix = self.journal.prefix();
         let mut words: Vec<_> = prefix[1..].iter().map(String::as_str).collect();
-        words.push(store_program());
+        words.push(program);
         words.extend(line.split_whitespace());
         run(&prefix[0], self.home.cwd(), &words).expect(0)
     }
@@ -90,7 +97,12 @@ impl Story {
     }
 
     fn end(self) -> Recording {
-        Recording { journal: self.journal.read(), ledgers: self.ledgers, lb: self.home.lb }
+        Recording {
+            journal: self.journal.read(),
+            given: 0,
+            ledgers: self.ledgers,
+            lb: self.home.lb,
+        }
     }
 }
 
@@ -107,7 +119,7 @@ struct Cut {
 /// Small writes have most of them, so the commands and the series get shares of their own.
 fn moments(recording: &Recording, wanted: usize, random: &mut SmallRng) -> BTreeSet<usize> {
     let [mut in_commands, mut in_series, mut in_writes] = [const { Vec::new() }; 3];
-    for (at, (op, ledger)) in recording.replay().enumerate() {
+    for (at, (op, ledger)) in recording.replay().enumerate().skip(recording.given) {
         let next = recording.journal.get(at + 1);
         if matches!(op, Op::Rename(..)) || matches!(next, None | Some(Op::Sync(_) | Op::SyncDir(_)))
         {
@@ -224,6 +236,33 @@ fn a_restore_that_a_power_cut_ends_is_done_again() {
         match connection.get(RESTORED.0).map_err(|error| error.to_string())? {
             Some(value) if value == RESTORED.1 => Ok(()),
             other => Err(format!("{} is {other:?} and was in the backup", RESTORED.0)),
+        }
+    });
+}
+
+#[test]
+fn in_the_place_of_redis_neither_its_data_nor_later_ones_are_lost() {
+    let snapshot = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&snapshot, b"REDIS0009\xfe\0\0\x03bob\x0230\xff\0\0\0\0\0\0\0\0").unwrap();
+    let mut story = Story::begin();
+    story.run("dd", &format!("if={} of=dump.rdb conv=fsync", snapshot.path().display()));
+    story.run("sync", ".");
+    let given = story.journal.read().len();
+    let start = format!("redis-server --daemonize yes --bind {} --port 5002", story.home.lb.ip());
+    story.store(&start);
+    story.write_rounds(1);
+    let rewrites = ("BGREWRITEAOF", "+Background append only file rewriting started");
+    Redis::open(story.home.lb).unwrap().expect(&[("SAVE", "+OK"), rewrites]);
+    story.write_rounds(1);
+    story.store("down");
+    story.store(&start);
+    story.write_rounds(ROUNDS_FOR_ALL_COMMANDS - 2);
+    let recording = Recording { given, ..story.end() };
+    check(&recording, |home| {
+        done(&home.store(&start))?;
+        match Redis::open(recording.lb).map_err(|error| error.to_string())?.ask("GET bob") {
+            age if age == "30" => Ok(()),
+            other => Err(format!("bob is {other} and was in the snapshot")),
         }
     });
 }
