@@ -203,3 +203,14 @@ fn instances_differ_only_in_port_and_folder_in_whichever_order_they_start() {
         }
     }
 }
+
+#[test]
+fn shutdown_may_be_a_plain_line() {
+    let home = Background::new();
+    for line in ["shutdown\n", "shutdown nosave\r\n"] {
+        let mut up = start(&home, "--bind IP");
+        let mut client = at_port(&home, 6379);
+        client.send(line).unwrap();
+        assert!(client.is_closed() && up.process.end().success());
+    }
+}

@@ -63,6 +63,7 @@ fn is_only_redis(name: &[u8], arguments: &[&[u8]]) -> bool {
         (b"touch", [_, second, ..]) => !is_number(second),
         (b"watch", [first, ..]) => !is_among(first, LOGS),
         (b"config", [_, what, ..]) => *what != b"cluster",
+        (b"shutdown", [option, ..]) => is_among(option, "save nosave"),
         (b"get" | b"set" | b"append" | b"incr" | b"decr" | b"touch", _)
         | (b"watch" | b"config" | b"quit" | b"shutdown", _) => false,
         _ => true,
