@@ -263,9 +263,13 @@ impl Ownership {
         Ok(Ownership { mode: found.mode() & 0o666, uid: found.uid(), gid: found.gid() })
     }
 
-    /// Gives it to a file or a folder. The owner changes only if this process may do that.
+    /// Gives it to a file or a folder that this process has made. Only root changes the owner: Debian's
+    /// unit for Redis kills a process that even tries.
     pub fn give_to(self, path: &Path) -> io::Result<()> {
-        let _ = chown(path, Some(self.uid), Some(self.gid));
+        let made = Ownership::of(path)?;
+        if made.uid == 0 && (made.uid, made.gid) != (self.uid, self.gid) {
+            let _ = chown(path, Some(self.uid), Some(self.gid));
+        }
         let search = if path.is_dir() { (self.mode & 0o444) >> 2 } else { 0 };
         fs::set_permissions(path, Permissions::from_mode(self.mode | search))
     }
