@@ -103,6 +103,9 @@ pub const ERROR_CAUSES: u32 = 6;
 /// The first version in which a poll is a request of its own kind.
 pub const POLLS: u32 = 6;
 
+/// The first version in which leadership moves to the host that sentinels name.
+pub const COLOCATION: u32 = 6;
+
 /// The versions that a program speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Versions {

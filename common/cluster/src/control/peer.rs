@@ -61,6 +61,11 @@ pub enum ToPeer {
         /// Its list of load balancers.
         list: LbList,
     },
+    /// From the leader, since version 6: it hands over to the receiver because it is slow.
+    TooSlow {
+        /// The term in which it leads.
+        term: u64,
+    },
     /// Measures the network. The receiver answers with a [`ToPeer::Pong`].
     Ping {
         /// The sender's time in microseconds, for the pong.

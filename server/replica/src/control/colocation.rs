@@ -2,8 +2,8 @@
 //! between hosts instead of two. The master does not move instead, because that would drop its clients.
 //!
 //! Leadership stays if a server that still runs has handed it over: an operator wanted that, or the server
-//! was unwell. That holds until there is another master. And each move waits twice as long as the one before,
-//! so a host that keeps losing leadership soon stops getting it.
+//! was unwell. That holds until there is another master, or only for a while if the server was merely slow.
+//! And each move waits twice as long as the one before, so a host that keeps losing leadership soon stops getting it.
 
 use std::collections::BTreeMap;
 
@@ -15,6 +15,8 @@ use crate::requests::{Driver, Now};
 const SECOND_US: Time = 1_000_000;
 /// A server gets leadership once it has been fit for this long.
 const STEADY_US: Time = 3 * SECOND_US;
+/// Leadership stays for this long where a slow leader has put it.
+const AFTER_SLOWNESS_US: Time = 20 * SECOND_US;
 /// Earlier moves are forgotten after this time, which is also the longest wait.
 const CALM_US: Time = 600 * SECOND_US;
 
@@ -24,6 +26,8 @@ pub(super) struct Colocation {
     leading: (Term, Time, u64),
     /// When a link to each peer was last lost.
     lost_at: BTreeMap<NodeId, Time>,
+    /// The last term that a slow leader has offered to this server.
+    offered: Term,
     /// The server that should lead, and since when.
     candidate: Option<(NodeId, Time)>,
     /// The time of the last move, and how many have come shortly after each other.
@@ -33,6 +37,11 @@ pub(super) struct Colocation {
 impl Colocation {
     pub(super) fn link_lost(&mut self, now: Now, peer: NodeId) {
         self.lost_at.insert(peer, now.mono_us);
+    }
+
+    /// The leader of `term` hands over to this server because it is slow.
+    pub(super) fn note_slow_leader(&mut self, term: Term) {
+        self.offered = term.saturating_add(1);
     }
 
     /// Regular work, several times a second. `is_fit` says whether a peer is well enough to lead.
@@ -55,7 +64,7 @@ impl Colocation {
         let host = list.master().filter(|lb| lb.state == LbState::Live)?.client.ip();
         let cause = driver.local.telemetry.succession.elected(node);
         if host == driver.process().info.client.ip()
-            || self.is_on_purpose(cause, list.epoch)
+            || self.is_on_purpose(now, cause, list.epoch)
             || driver.local.blocks_writes()
         {
             return None;
@@ -70,9 +79,12 @@ impl Colocation {
             .find(|id| driver.roster().info_of(*id).is_some_and(|it| it.client.ip() == host))
     }
 
-    fn is_on_purpose(&self, cause: Option<Cause>, epoch: u64) -> bool {
+    fn is_on_purpose(&self, now: Time, cause: Option<Cause>, epoch: u64) -> bool {
         let Some(Cause::HandOver(from)) = cause else { return false };
-        let (_, since, first_epoch) = self.leading;
+        let (term, since, first_epoch) = self.leading;
+        if term == self.offered && now >= since + AFTER_SLOWNESS_US {
+            return false;
+        }
         let lost_at = self.lost_at.get(&NodeId(from.0));
         epoch == first_epoch && lost_at.is_none_or(|at| at + SECOND_US < since)
     }
@@ -115,14 +127,27 @@ mod tests {
     }
 
     #[test]
+    fn the_hand_over_of_a_slow_leader_holds_only_for_a_while() {
+        let mut it = Colocation { leading: (5, 60 * SECOND_US, 1), ..Colocation::default() };
+        let handed = Some(Cause::HandOver(ServerId(2)));
+        for (term, holds) in [(3, [true, true]), (4, [true, false])] {
+            it.note_slow_leader(term);
+            assert_eq!(
+                [79, 80].map(|second| it.is_on_purpose(second * SECOND_US, handed, 1)),
+                holds
+            );
+        }
+    }
+
+    #[test]
     fn a_hand_over_holds_until_its_server_stops_or_the_master_changes() {
         let mut it = Colocation { leading: (5, 60 * SECOND_US, 1), ..Colocation::default() };
         let handed = Some(Cause::HandOver(ServerId(2)));
         it.lost_at.insert(PEER, 10 * SECOND_US);
-        assert!(it.is_on_purpose(handed, 1));
-        assert!(!it.is_on_purpose(handed, 2));
-        assert!(!it.is_on_purpose(Some(Cause::Silence(300)), 1));
+        assert!(it.is_on_purpose(CALM_US, handed, 1));
+        assert!(!it.is_on_purpose(CALM_US, handed, 2));
+        assert!(!it.is_on_purpose(CALM_US, Some(Cause::Silence(300)), 1));
         it.lost_at.insert(PEER, 60 * SECOND_US);
-        assert!(!it.is_on_purpose(handed, 1));
+        assert!(!it.is_on_purpose(CALM_US, handed, 1));
     }
 }

@@ -29,13 +29,14 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster::control::{HandOver, Trouble};
+use cluster::control::{HandOver, ToPeer, Trouble};
 use cluster::forward::{Pace, encode_pace};
 use model::limits::REPORT_INTERVAL;
 use raft::{NodeId, PeerState, Suffrage, Term, Time};
 use transport::Lane;
 
 use super::disk::log::Log;
+use super::network::tell_peer;
 use super::reporter::{Condition, Reporter};
 use super::{Links, LoadBalancers, ProcessorUse};
 use crate::requests::{Driver, Forwarder, Now};
@@ -269,6 +270,9 @@ impl Health {
             && driver.local.transfer(now, Some(better), HandOver::Trouble(trouble)).is_ok()
         {
             self.may_hand_over_at = at + RETRY_AFTER_US;
+            if driver.local.shares_colocation(better) {
+                tell_peer(better, &ToPeer::TooSlow { term: self.term }, devices);
+            }
             let (trouble, to) = (trouble.name(), better.0);
             tracing::warn!(trouble, to, "leadership is handed over: this server is slow");
         }

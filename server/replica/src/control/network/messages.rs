@@ -241,6 +241,7 @@ impl Replica {
                 self.balancers.handle_report(now, *report, &mut self.driver, devices);
             }
             ToPeer::LbList { list } => self.balancers.handle_list(&list, &mut self.driver, devices),
+            ToPeer::TooSlow { term } => self.colocation.note_slow_leader(term),
             ToPeer::Ping { sent_us, to_majority } => {
                 self.health.pinged(now, from, sent_us, to_majority, &self.driver, devices);
             }

@@ -203,6 +203,11 @@ impl LocalState {
         self.versions.shares(peer, LONG_WORK)
     }
 
+    /// Whether both are known to move leadership to the host that sentinels name.
+    pub(crate) fn shares_colocation(&self, peer: NodeId) -> bool {
+        self.versions.shares(peer, model::version::COLOCATION)
+    }
+
     /// Whether this program and that of a member are known to keep a list of load balancers.
     pub(crate) fn shares_lb_list(&self, peer: NodeId) -> bool {
         self.versions.shares(peer, model::version::LB_LIST)
