@@ -150,7 +150,9 @@ impl World {
                 // Removed servers only need an answer.
                 let count = self.members().count() + self.lbs.len();
                 let served = batches.iter().take(count).all(|batch| self.is_served(*batch))
-                    && self.now >= self.ending.healed_at + AFTERMATH;
+                    && self.now >= self.ending.healed_at + AFTERMATH
+ // A late order may have removed a server during the probes.
+ && self.membership_is_settled();
                 self.ending.stage = match served {
                     true => Stage::Steady { since: self.now, term },
                     false => Stage::Settling,

@@ -51,7 +51,7 @@ fn a_few_dozen_seeds_break_no_rule() {
 fn seeds_of_rare_cases_break_no_rule() {
     for seed in [
         770_282, 880_507, 881_621, 881_805, 990_055, 991_099, 995_901, 2_100_168, 2_100_238,
-        3_100_020, 3_101_518, 3_103_091, 4_100_409, 5_018_057, 6_029_743,
+        3_100_020, 3_101_518, 3_103_091, 4_100_409, 5_018_057, 6_029_743, 8_200_863,
     ] {
         assert_eq!(on_a_runner(Options::of_seed(seed)).violation, None, "seed {seed}");
     }
