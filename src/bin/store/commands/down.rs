@@ -29,6 +29,8 @@ pub(crate) fn run(args: &DownArgs) -> CommandResult {
     loop {
         // The last check happens while no other command can start a node.
         let is_last = lock.is_some() || !data_dir.lock_file().exists();
+        // A daemon may have begun to listen only now.
+        ended |= is_last && !had_foreground && lifeline::tell(data_dir.dir(), &Greeting::Down);
         ended |= end_all(&data_dir)?;
         if is_last {
             break;

@@ -91,6 +91,17 @@ impl CommandLock {
         Some(CommandLock { file, data_dir: data_dir.clone(), clears_note: false })
     }
 
+    /// Gives up the share of the lock, if this process has one as its standard input.
+    pub(crate) fn release_share(data_dir: &DataDir) {
+        let input =
+            io::stdin().as_fd().try_clone_to_owned().and_then(|it| File::from(it).metadata());
+        let [input, lock] = [input, data_dir.lock_file().metadata()]
+            .map(|file| file.ok().map(|it| (it.dev(), it.ino())));
+        if input.is_some() && input == lock {
+            drop(Self::inherit(data_dir));
+        }
+    }
+
     /// The lock, as the standard input for a node that is started.
     pub(crate) fn share(&self) -> io::Result<File> {
         self.file.try_clone()

@@ -17,6 +17,7 @@ use frontend::Direct;
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::CancellationToken;
 
+use super::Supervisor;
 use super::stop::POLL;
 use crate::data_dir::{DataDir, Node};
 use crate::node::auto_restart::{CALM, log_panic, pause_after};
@@ -139,12 +140,13 @@ pub(crate) fn restart_on_panic() {
     }));
 }
 
-/// Starts a process in the background that will host the nodes which this command starts.
-pub(crate) fn daemonize(data_dir: &DataDir) -> CommandResult {
+/// Starts a process in the background that will host the nodes which this command starts. It shares the
+/// folder's lock until it listens, so `store down` finds it even if this command is killed.
+pub(crate) fn daemonize(Supervisor { data_dir, lock }: &Supervisor<'_>) -> CommandResult {
     let program = std::env::current_exe().context("cannot find this program's own file")?;
     reexec::empty(&program, 0)
         .env_remove(systemd::SOCKET)
-        .stdin(Stdio::null())
+        .stdin(lock.share().context("cannot share the lock")?)
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .process_group(0)

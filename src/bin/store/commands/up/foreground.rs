@@ -41,6 +41,7 @@ pub(super) fn run(mut args: UpArgs, data_dir: &DataDir) -> CommandResult {
         warn!("cannot write the logfile {}: {error}", path.display());
     }
     let _pid_file = args.redis_pidfile.as_deref().map(PidFile::write);
+    CommandLock::release_share(data_dir);
     foreground.run(move |foreground| {
         let data_dir = &foreground.data_dir;
         redis::prepare(&mut args, data_dir)?;

@@ -43,7 +43,7 @@ pub(crate) fn run(mut args: UpArgs) -> CommandResult {
     let daemonizes =
         redis::is_one_process(&args) && is_down() && lifeline::listener(data_dir.dir()).is_none();
     if daemonizes {
-        one_process::daemonize(&data_dir)?;
+        one_process::daemonize(&nodes.supervisor)?;
     }
     start(&args, &data_dir, nodes, began).inspect_err(|_| {
         if daemonizes && is_down() {

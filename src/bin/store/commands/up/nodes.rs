@@ -23,7 +23,7 @@ const DEFAULT_SERVERS: usize = 3;
 /// The nodes of the data folder, which is locked until [`finish`](Self::finish).
 pub(super) struct Nodes<'a> {
     args: &'a UpArgs,
-    supervisor: Supervisor<'a>,
+    pub(super) supervisor: Supervisor<'a>,
     rows: Vec<Vec<String>>,
     /// The servers that an operator has removed.
     removed: Vec<String>,
