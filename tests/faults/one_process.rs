@@ -210,7 +210,8 @@ fn await_colocation(hosts: &[Host<'_>]) -> usize {
 
 #[test]
 fn on_three_hosts_writes_count_once_and_the_leader_follows_the_master() {
-    let home = Background::new();
+    // Beside a test that floods the disk, a leader would rightly hand over.
+    let home = Background::with(support::places::undisturbed());
     let mut hosts = [(); 3].map(|()| Host::new(&home, slow_disk()));
     let addresses = hosts.each_ref().map(|it| it.address);
     let join = addresses.map(|it| it.ip().to_string()).join(",");

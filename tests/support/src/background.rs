@@ -37,7 +37,10 @@ pub fn own_ip() -> Ipv4Addr {
 impl Background {
     #[expect(clippy::new_without_default, reason = "it waits for a place")]
     pub fn new() -> Background {
-        let places = beside_another();
+        Background::with(beside_another())
+    }
+
+    pub fn with(places: Places) -> Background {
         let lb = SocketAddr::from((own_ip(), 5002));
         Background { _places: places, dir: TempDir::new().unwrap(), lb }
     }
