@@ -207,3 +207,19 @@ fn wildcards_include_visible_files_in_the_order_of_their_names() {
     assert!(options.contains("cport=2 ") && options.contains("requirepass=x"), "{options}");
     assert!(read("redis-server FILE", "include none.conf").unwrap_err().contains("No such"));
 }
+
+#[test]
+fn no_default_opens_a_way_around_the_certificates_of_clients() {
+    let file = "tls-port 1\ntls-cert-file c\ntls-key-file k\ntls-ca-cert-file a";
+    for (flags, is_served) in [
+        ("--protected-mode no", false),
+        ("--ip 10.0.0.1 --port 2", false),
+        ("--port 0 --requirepass x", false),
+        ("--port 2", true),
+        ("--requirepass x", true),
+        ("--tls-auth-clients no", true),
+    ] {
+        let (options, _) = read(&format!("redis-server FILE {flags}"), file).unwrap();
+        assert_eq!(options.contains("plain-port"), is_served, "{flags}");
+    }
+}

@@ -115,6 +115,15 @@ impl Translation<'_, '_> {
         self.line.values(name).any(|value| !value.is_empty())
     }
 
+    fn has_login(&self) -> bool {
+        self.has_value("requirepass") || self.has_value("auth_file")
+    }
+
+    /// Whether our own options choose the address. Protected mode does not limit that.
+    fn is_placed(&self) -> bool {
+        ["ip", "listen", "join"].iter().any(|name| self.line.has(name))
+    }
+
     fn skip(&mut self, name: &str, why: &'static str) {
         if let Some(directive) = self.directives.get(name) {
             self.needless.entry(why).or_default().insert(&directive.name);
@@ -258,7 +267,7 @@ impl Translation<'_, '_> {
             return self.close_tcp(bind);
         }
         if let Some(port) = all.get("tls-port").filter(|it| it.values != ["0"]) {
-            return self.tls(port);
+            return self.tls(port).and_then(|()| self.plain());
         }
         for name in ["tls-cert-file", "tls-key-file", "tls-ca-cert-file", "tls-auth-clients"] {
             match all.get(name).filter(|it| it.place.is_none() && all.get("tls-port").is_none()) {
@@ -301,6 +310,13 @@ impl Translation<'_, '_> {
         if port == "0" || self.line.values("cport").any(|with_tls| with_tls == port) {
             return Ok(());
         }
+        if self.has_value("tls_client_ca")
+            && !self.has_login()
+            && (given.is_none() || self.is_placed())
+        {
+            self.notes.push(format!("port {port} is not served, as anybody would get in there: --plain-port {port} opens it"));
+            return Ok(());
+        }
         self.notes
             .push(format!("port {port} is served without TLS, as by Redis: port 0 closes it"));
         match given {
@@ -313,7 +329,6 @@ impl Translation<'_, '_> {
     fn tls(&mut self, port: &Directive) -> CommandResult {
         let all = self.directives;
         self.set(port, "cport", port.value()?)?;
-        self.plain()?;
         self.set_file("tls-cert-file", "tls_cert")?;
         self.set_file("tls-key-file", "tls_key")?;
         if !self.has_value("tls_cert") || !self.has_value("tls_key") {
@@ -345,7 +360,7 @@ impl Translation<'_, '_> {
             return Ok(());
         }
         self.resets.push("listen");
-        let is_placed = ["ip", "listen", "join"].iter().any(|name| self.line.has(name));
+        let is_placed = self.is_placed();
         if self.line.values("unix_only").any(|it| it == "true") {
             if !is_placed {
                 self.set_default("ip", "127.0.0.1");
@@ -357,8 +372,7 @@ impl Translation<'_, '_> {
             None if is_placed && is_protected => return Ok(()),
             None => BindAddresses::parse(bind::DEFAULT).map_err(Failure::usage)?,
         };
-        let has_login = self.has_value("requirepass") || self.has_value("auth_file");
-        if is_protected && !has_login && addresses.are_reachable() {
+        if is_protected && !self.has_login() && addresses.are_reachable() {
             if let Some(bind) = bind.filter(|_| is_placed && !addresses.first.is_loopback()) {
                 return Err(bind.error(PROTECTED));
             }
