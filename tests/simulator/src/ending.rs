@@ -151,8 +151,8 @@ impl World {
                 let count = self.members().count() + self.lbs.len();
                 let served = batches.iter().take(count).all(|batch| self.is_served(*batch))
                     && self.now >= self.ending.healed_at + AFTERMATH
- // A late order may have removed a server during the probes.
- && self.membership_is_settled();
+                    // A late order may have removed a server during the probes.
+                    && self.membership_is_settled();
                 self.ending.stage = match served {
                     true => Stage::Steady { since: self.now, term },
                     false => Stage::Settling,
