@@ -106,6 +106,9 @@ pub const POLLS: u32 = 6;
 /// The first version in which leadership moves to the host that sentinels name.
 pub const COLOCATION: u32 = 6;
 
+/// The first version with Redis's ACLs, and with all parameters of `CONFIG SET`.
+pub const ACLS: u32 = 6;
+
 /// The versions that a program speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Versions {

@@ -90,6 +90,8 @@ local redis, protected = redis, helpers.protected
 
 function redis.pcall(...) return (redis.call(protected, ...)) end
 
+function redis.acl_check_cmd(...) return redis.call("acl.check", ...) == 1 end
+
 -- What would tell of addresses, or of other scripts
 
 -- Tables and functions are numbered in each run. KEYS is new in each, so it marks the numbering.

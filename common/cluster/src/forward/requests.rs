@@ -19,6 +19,7 @@
 //! transaction with origin   origin:u8, then as above. The origin is the newest version of the node
 //!              that has taken it from its client. Bit 7: a delivery tag:u64 follows
 //!              max_value_bytes. Bit 7 of the form: it peeks. Since version 5
+//!              Bit 6 of the form: its user's rules follow the prefix, as a value. Since version 6
 //! poll       its binary form as a value. Since version 6; before, it is a transaction
 //! replied    the bytes as a value. Since version 3
 //! stats      what as a value
@@ -29,7 +30,10 @@
 //! Other requests have no fields. Integers are little-endian. Decoded keys and values are slices of
 //! the frame. All lengths are checked against the frame; the caller checks the limit for values.
 
+use std::sync::Arc;
+
 use bytes::{Buf, BufMut, Bytes};
+use model::commands::acl::Rules;
 use model::limits::{MAX_BATCH_REQUESTS, SHARED_FROM_BYTES, Sizes};
 use model::operation::{Operation, OperationError, check_packed, pack_key, put_fields};
 use model::request::poll::Poll;
@@ -41,6 +45,9 @@ use protocol::{Replies, memcached};
 
 /// `noreply` of a request, or `silent` of an answered one.
 const QUIET: u8 = 0x80;
+
+/// In the form of a transaction.
+const HAS_RULES: u8 = 0x40;
 
 const GET: u8 = 1;
 const GETS: u8 = 2;
@@ -263,6 +270,7 @@ fn put_transaction_head(transaction: &Transaction, version: u32, out: &mut impl 
         if version >= NUMBERED_ORIGIN {
             let bits = bits | u8::from(has_tag) << 7;
             let form = *form as u8 | if transaction.peeks { PEEKS } else { 0 };
+            let form = form | if scope.rules.is_some() { HAS_RULES } else { 0 };
             out.put_slice(&[TRANSACTION_WITH_ORIGIN, origin as u8, form, bits]);
         } else {
             out.put_slice(&[TRANSACTION, *form as u8, bits | u8::from(origin >= COLLECTIONS) << 7]);
@@ -275,6 +283,9 @@ fn put_transaction_head(transaction: &Transaction, version: u32, out: &mut impl 
     });
     if !scope.prefix.is_empty() {
         out.put_slice(&scope.prefix);
+    }
+    if let Some(rules) = &scope.rules {
+        put_value(rules.encoded(), out);
     }
     out.put_u32_le(transaction.body().len() as u32);
 }
@@ -392,7 +403,9 @@ impl Decoder<'_> {
         let max_value_bytes = u32::from_le_bytes(limit) as usize;
         let has_tag = kind == TRANSACTION_WITH_ORIGIN && bits >> 7 != 0;
         let delivery_tag = if has_tag { u64::from_le_bytes(self.array()?) } else { 0 };
-        let (prefix, body) = (self.value()?, self.value()?);
+        let prefix = self.value()?;
+        let rules = if form & HAS_RULES == 0 { None } else { Some(self.rules()?) };
+        let (form, body) = (form & !HAS_RULES, self.value()?);
         let peeks = form & PEEKS != 0;
         let form = REPLY_FORMS.get(usize::from(form & !PEEKS)).ok_or(TransactionError::Malformed);
         let transaction = form.and_then(|form| {
@@ -407,12 +420,18 @@ impl Decoder<'_> {
         let mut transaction =
             transaction.map_err(|why| DecodeError::Transaction(self.index, why))?;
         transaction.peeks = peeks;
-        transaction.scope = Scope { prefix, is_read_only: bits & 1 != 0 };
+        transaction.scope = Scope { prefix, is_read_only: bits & 1 != 0, rules };
         transaction.delivery_tag = delivery_tag;
         if bits & 2 != 0 {
             transaction.log();
         }
         Ok(transaction)
+    }
+
+    #[cold]
+    fn rules(&mut self) -> Result<Arc<Rules>, DecodeError> {
+        let malformed = DecodeError::Transaction(self.index, TransactionError::Malformed);
+        Rules::decode(&self.value()?).map(Arc::new).ok_or(malformed)
     }
 
     fn keys(&mut self) -> Result<Keys, DecodeError> {
@@ -617,7 +636,7 @@ mod tests {
         (0..commands).for_each(|_| builder.then(&["get", "k"]));
         let body = builder.body(Shape::Exec, 0);
         let mut transaction = Transaction::of_origin(origin, body, ReplyForm::Resp3, 9).unwrap();
-        transaction.scope = Scope { prefix: "k".into(), is_read_only: true };
+        transaction.scope = Scope { prefix: "k".into(), is_read_only: true, rules: None };
         let mut frame = Vec::new();
         encode_requests(&[Request::Transaction(transaction)], version, &mut frame);
         frame.into()

@@ -63,7 +63,7 @@ fn list(options: &[&[u8]]) -> Answer {
         [option, ..] if !is(option, "filterby") => Err(SYNTAX_ERROR),
         [_, filter, _] if is(filter, "module") => names(&|_| false),
         [_, filter, category] if is(filter, "aclcat") => {
-            names(&|spec| labels::categories(spec).any(|it| is(category, &it[1..])))
+            Ok(Reply::Array(super::acl::commands_in(category).map(Reply::bulk).collect()))
         }
         [_, filter, pattern] if is(filter, "pattern") => {
             glob::check(pattern)?;

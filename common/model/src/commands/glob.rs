@@ -10,7 +10,7 @@
 //! A match takes at most the length of the pattern times that of the text. Only the last `*` is
 //! ever tried again: whatever an earlier one could take more, the last one can take instead.
 
-use super::draft::Reply;
+use super::draft::reply::Reply;
 
 /// Longest pattern, in bytes. A match with the longest key then takes some milliseconds at worst.
 pub const MAX_PATTERN_BYTES: usize = 1024;
@@ -78,6 +78,15 @@ pub fn matches_within(
 /// Like [`matches_counting`], for a channel. As in Redis, not even `*` matches an empty name.
 pub fn matches_channel(pattern: &[u8], name: &[u8], work_bytes: &mut usize) -> bool {
     if name.is_empty() { pattern.is_empty() } else { matches_counting(pattern, name, work_bytes) }
+}
+
+/// Whether the pattern matches every text with this prefix. It must end with a wildcard for that.
+pub fn matches_all_with(pattern: &[u8], prefix: &[u8]) -> bool {
+    let mut rest = pattern;
+    while rest.len() > 1 {
+        rest = match_one(rest, 0).1;
+    }
+    rest == b"*" && matches(pattern, prefix)
 }
 
 /// Whether the first element of a pattern matches this byte, and the rest of the pattern.

@@ -1,9 +1,10 @@
 //! Valkey's labels of a command: its flags, its ACL categories, its tips and the flags of its keys.
-//! Only `COMMAND` shows them. Those that decide something here come from the command's [`Spec`].
+//! `COMMAND` shows them, and rights depend on the categories and on the flags of keys.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
+use super::acl::selector::CATEGORIES;
 use super::arguments::is;
 use super::spec::{
     Access, BLOCKING, DENY_OOM, FAST, Keys, NO_AUTH, NO_SCRIPT, READ_ONLY, Rule, Spec,
@@ -39,11 +40,6 @@ const OTHER_CATEGORIES: &[(&str, &str)] = &[
     ("lastsave role", "@admin @dangerous"),
     ("memory pubsub|help", ""),
 ];
-
-/// All categories, in Redis's order.
-const CATEGORIES: &str = "@keyspace @read @write @set @sortedset @list @hash @string @bitmap \
-    @hyperloglog @geo @stream @pubsub @admin @fast @slow @blocking @dangerous @connection \
-    @transaction @scripting";
 
 /// Commands, and the flags of their keys. Where these differ, `/` follows those of the first key.
 const KEY_FLAGS: &[(&str, &str)] = &[
@@ -105,7 +101,7 @@ const TIPS: &[(&str, &str)] = &[
     (
         "request_policy:all_nodes",
         "client|setinfo client|setname config|resetstat config|rewrite config|set latency \
-         script|flush script|load slowlog",
+         script|flush script|load slowlog acl|deluser acl|save acl|setuser",
     ),
     (
         "request_policy:all_shards",
@@ -122,7 +118,7 @@ const TIPS: &[(&str, &str)] = &[
         "response_policy:all_succeeded",
         "client|setinfo client|setname config|resetstat config|rewrite config|set flushall flushdb \
          function|delete function|flush function|load function|restore mset msetex ping \
-         script|flush script|load slowlog|reset",
+         script|flush script|load slowlog|reset acl|deluser acl|save acl|setuser",
     ),
     ("response_policy:one_succeeded", "function|kill script|kill"),
     (
@@ -143,7 +139,7 @@ const FOR_SCRIPTS: &str = "cluster command lastsave readonly readwrite slowlog";
 const WHILE_BUSY: &str = "client|caching client|getname client|getredir client|id client|reply \
     client|setinfo client|setname discard function|kill function|stats multi replconf script|kill \
     select shutdown unwatch watch \
-    client|no-touch";
+    client|no-touch client|no-evict";
 
 /// The flags of a command, in Redis's order.
 pub(super) fn flags(spec: &Spec) -> impl Iterator<Item = &'static str> {
@@ -243,7 +239,9 @@ fn is_admin(spec: &Spec) -> bool {
         && is_among(
             spec,
             "acl|list acl|users bgrewriteaof bgsave client|kill client|list client|unblock config \
-             latency module monitor replconf save shutdown slowlog sync",
+             latency module monitor replconf save shutdown slowlog sync acl|deluser acl|dryrun \
+             acl|getuser acl|load acl|log acl|save acl|setuser client|no-evict client|pause \
+             client|unpause",
         )
 }
 

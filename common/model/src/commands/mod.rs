@@ -12,6 +12,7 @@
 //! - It [charges](draft::Draft::charge) work that grows with a value, and leaves a long loop once the
 //!   transaction has exceeded its limits.
 
+pub mod acl;
 mod arguments;
 mod demand;
 mod description;
@@ -42,6 +43,7 @@ pub use errors::{
 };
 pub use families::changes::{entry_fields, stream_prefix};
 pub use families::channels::{PORTS, check_channel, subscriptions_key};
+pub use families::config::{failed as config_set_failed, setting_for};
 pub use families::field_expiry::REMOVE_EXPIRED_FIELDS;
 pub use families::functions::libraries_in;
 pub use families::held_expiry::{RELEASE_EXPIRIES, held_ms};
@@ -51,6 +53,7 @@ pub(crate) use families::payloads::load_key;
 pub use families::payloads::rdb_value;
 pub(crate) use families::unacked::keep as keep_unacked;
 pub use families::unacked::{IN_DOUBT_AFTER, Origin, UNACKED, UnackedPop};
+pub use families::users::{CHANGE_SETTINGS, LOAD_USERS};
 pub use spec::{Access, Keys, Spec, Verb};
 pub use table::longest_argument;
 

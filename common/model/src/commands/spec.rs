@@ -3,12 +3,10 @@
 use bytes::Bytes;
 
 use super::arguments::{integer, is};
-use super::draft::{
-    Aborted, Answer, CHANGES_PREFIX, Draft, Footprint, Interpreter, Reply, Scope, may_hear,
-};
+use super::draft::{Aborted, Answer, CHANGES_PREFIX, Draft, Footprint, Interpreter, Reply};
 use super::errors::not_upgraded;
 use crate::operation::TopicKind;
-use crate::version::{COLLECTIONS, TRANSACTIONS};
+use crate::version::{ACLS, COLLECTIONS, TRANSACTIONS};
 
 /// What a command does to the items.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -75,6 +73,8 @@ pub(super) const NO_AUTH: Flags = 1 << 14;
 pub(super) const READ_ONLY: Flags = 1 << 15;
 /// It sends a message to the channel in its first argument. Redis does not call that a write.
 pub(super) const PUBLISHES: Flags = 1 << 24;
+/// Its arguments are another command, whose rights count.
+pub(super) const WRAPS: Flags = 1 << 25;
 
 /// The bits from here on hold a version.
 const SINCE_SHIFT: u32 = 56;
@@ -253,30 +253,16 @@ impl Spec {
         self.has(ANY_KEY)
     }
 
-    /// Whether a client with this scope may run it.
-    pub fn is_allowed<'a, W>(&self, words: W, scope: &Scope) -> bool
-    where
-        W: ExactSizeIterator<Item = &'a [u8]> + Clone,
-    {
-        let Scope { prefix, is_read_only } = scope;
-        if *is_read_only && self.access == Access::Write {
-            return false;
-        }
-        if self.has(PUBLISHES) {
-            let mut arguments = words.skip(1);
-            let Some(channel) = arguments.next() else { return true };
-            // With a prefix like `_`, the channel may be that of a notification about another's key.
-            return channel.starts_with(prefix)
-                && may_hear(prefix, channel, arguments.next().unwrap_or(prefix));
-        }
-        let may_name = |key: &[u8]| key.starts_with(prefix) || self.names_history(key);
-        prefix.is_empty() || !self.has(FULL_RIGHTS) && self.keys_of(words).all(may_name)
-    }
-
     /// Whether it sends a message to the channel in its first argument.
     #[inline]
     pub fn publishes(&self) -> bool {
         self.has(PUBLISHES)
+    }
+
+    /// Whether it may change users, which servers before [`ACLS`] cannot.
+    #[inline]
+    pub fn changes_users(&self) -> bool {
+        self.since == ACLS && self.access == Access::Write
     }
 
     /// Whether the memory limit may refuse it.
@@ -410,6 +396,10 @@ pub enum Verb {
     Caching,
     Client,
     Command,
+    /// `CONFIG GET`. A server answers it, and the connection adds the parameters of its own node.
+    ConfigGet,
+    /// It changes the settings, and the node obeys them before the next command.
+    Configure,
     Discard,
     Echo,
     Exec,

@@ -35,6 +35,7 @@ static FAMILIES: &[(&str, &[Spec])] = &[
     ("the server", families::server::COMMANDS),
     ("the server", families::info::COMMANDS),
     ("the server", families::config::COMMANDS),
+    ("the server", families::users::COMMANDS),
     ("the server", families::tools::COMMANDS),
     ("streams", families::changes::COMMANDS),
     ("lists", families::blocking::COMMANDS),

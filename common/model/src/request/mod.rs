@@ -6,6 +6,7 @@
 pub mod channels;
 pub mod hot_keys;
 pub mod poll;
+mod rights;
 pub mod settlements;
 pub mod waiter;
 pub mod watch;

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::commands::{Demand, NO_PERMISSION, Origin, Spec};
+use crate::commands::{Demand, Origin, Spec};
 use crate::limits::{MAX_AWAITED_BYTES, MAX_AWAITED_KEYS};
 use crate::transaction::{Reply, Transaction, Words, put_single};
 
@@ -101,8 +101,8 @@ pub(super) fn parse(
              bytes: spread them over several connections"
         ))));
     }
-    if !spec.is_allowed(words, &within.scope) {
-        return Some(Err(NO_PERMISSION));
+    if let Err(denial) = within.scope.check(spec, words) {
+        return Some(Err(within.scope.refusal(&denial)));
     }
     let words: Vec<_> = words.map(|word| within.body().slice_ref(word)).collect();
     spec.demand(&words).map(|demand| Ok((words, demand)))

@@ -5,7 +5,7 @@
 //!
 //! 1. what an operator has set, by `store config set`;
 //! 2. what the cluster has adopted, because a majority of the voters were started with that option;
-//! 3. what a client has set, by `CONFIG SET`;
+//! 3. what a client has set, by `CONFIG SET`. That also overrides an adopted value from redis.conf;
 //! 4. the node's own option;
 //! 5. the default.
 //!
@@ -14,13 +14,16 @@
 //! that its options have closed.
 
 mod catalog;
+pub mod directives;
+mod redis_conf;
 mod report;
 #[cfg(test)]
 mod tests;
 mod user;
+mod users;
 mod values;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
@@ -31,20 +34,16 @@ pub use catalog::{
     READS, REQUIRE_TLS, RETURN_IN_DOUBT, RequiredTls, SCRIPT_TIME, SENTINEL_NAME, Setting, VOTERS,
     default as default_of,
 };
+pub use redis_conf::{
+    ACL_FILE_TIME, BY_CLIENT, IN_FILE, PROTECTED_BY_PASSWORD, REDIS_CONF, RedisConf,
+};
 pub use report::{Conflict, SettingsReport, Shown};
 pub use user::{MAX_USERS, PasswordHash, StoredUser, TOO_MANY_USERS, UNHASHED_USERS};
+pub use users::{ACL_USER, DEFAULT_USER, DELETED_USER, OLD_PASSWORD, USER};
 pub use values::{Class, EvictionPolicy, KeyspaceEvents, Prefixes};
 
 /// The first format that has settings.
 pub const SINCE_VERSION: u32 = 2;
-
-/// The prefix of the entries of `store user`. The value is a [`StoredUser`], or empty for a removed
-/// user.
-pub const USER: &str = "user.";
-
-/// Ends the name of the entry with a user's old password, during a rotation. No user's name has a line
-/// feed. The value is a [`StoredUser`], too, so load balancers of format 3 accept both passwords.
-pub const OLD_PASSWORD: &str = "\n(old password)";
 
 /// So many orders are remembered, to tell a repeated order from a new one.
 const REMEMBERED_ORDERS: usize = 64;
@@ -128,7 +127,9 @@ impl Change {
     /// The change as commands would make it, without hashes of passwords.
     pub fn in_words(&self) -> String {
         let each = self.values.iter().map(|(name, value)| match (name.strip_prefix(USER), value) {
-            (Some(user), Some(value)) if value.is_empty() => format!("user remove {user}"),
+            (Some(user), Some(value)) if value.is_empty() || value == DELETED_USER => {
+                format!("user remove {user}")
+            }
             (Some(user), Some(_)) => format!("user set {user}"),
             (_, None) => format!("config unset {name}"),
             (None, Some(value)) => format!("config set {name} {}", catalog::show(name, value)),
@@ -169,18 +170,27 @@ impl ClusterSettings {
         }
     }
 
-    /// Applies a client's `CONFIG SET` in the entry at `index`.
+    /// Applies a client's change in the entry at `index`. An empty value removes the entry of a user.
     pub fn set_by_client(&mut self, index: u64, name: &[u8], value: &[u8]) {
         let [name, value] = [name, value].map(|text| String::from_utf8_lossy(text).into_owned());
         self.version = index;
-        self.entries.insert(name, Entry { value, source: Source::client() });
+        self.entries.remove(&format!("{name}{OLD_PASSWORD}"));
+        match value.is_empty() && name.starts_with(USER) {
+            true => self.entries.remove(&name),
+            false => self.entries.insert(name, Entry { value, source: Source::client() }),
+        };
     }
 
     /// What clients have set since the `earlier` settings.
     pub fn set_by_clients_since(&self, earlier: &ClusterSettings) -> Change {
         let by_clients = self.entries.iter().filter(|(_, entry)| entry.source.is_client());
         let new = by_clients.filter(|(name, entry)| earlier.entry(name) != Some(entry));
-        let values = new.map(|(name, entry)| (name.clone(), Some(entry.value.clone()))).collect();
+        let gone = earlier
+            .entries
+            .iter()
+            .filter(|(name, it)| it.value.starts_with(ACL_USER) && self.entry(name).is_none());
+        let new = new.map(|(name, entry)| (name.clone(), Some(entry.value.clone())));
+        let values = new.chain(gone.map(|(name, _)| (name.clone(), Some(String::new())))).collect();
         Change { source: Source::client(), values }
     }
 
@@ -218,43 +228,6 @@ impl ClusterSettings {
         self.get(name).or_else(|| options.get(name)?.parse().ok())
     }
 
-    /// The entries of `store user`, by the users' names.
-    pub fn user_entries(&self) -> impl Iterator<Item = (&str, &Entry)> {
-        self.entries.iter().filter_map(|(name, entry)| Some((name.strip_prefix(USER)?, entry)))
-    }
-
-    /// The cluster's copy of the servers' file of users.
-    pub fn file_users(&self) -> impl Iterator<Item = StoredUser> {
-        let lines = self.entry(AUTH_FILE).into_iter().flat_map(|entry| entry.value.lines());
-        lines.filter_map(|line| line.parse().ok())
-    }
-
-    /// The users that `store user` has added.
-    pub fn added_users(&self) -> impl Iterator<Item = StoredUser> {
-        self.user_entries().filter_map(|(_, entry)| entry.value.parse().ok())
-    }
-
-    /// Whether `store user` has replaced or removed the users of this name in files.
-    pub fn overrides_user(&self, name: &[u8]) -> bool {
-        str::from_utf8(name).is_ok_and(|name| self.entry(&format!("{USER}{name}")).is_some())
-    }
-
-    /// The names of all [users](Self::users).
-    pub fn user_names(&self) -> BTreeSet<Vec<u8>> {
-        self.users().map(|user| user.name).collect()
-    }
-
-    /// All users, at a node without a file of its own. A user comes once for each of its passwords,
-    /// with an old one last.
-    pub fn users(&self) -> impl Iterator<Item = StoredUser> {
-        self.file_users().filter(|user| !self.overrides_user(&user.name)).chain(self.added_users())
-    }
-
-    /// Whether clients must log in. The removal of the last user does not end that.
-    pub fn needs_login(&self) -> bool {
-        !self.value_or_default(AUTH_FILE).is_empty() || self.user_entries().next().is_some()
-    }
-
     /// Those `options` that the cluster would adopt from a majority of its voters.
     pub fn adoptable(&self, options: &Options) -> Options {
         // Even with its default value, this one limits Redis's clients only once it is set.
@@ -266,7 +239,11 @@ impl ClusterSettings {
     fn differing<'a>(&self, own: &'a Options) -> impl Iterator<Item = (&'a String, &'a String)> {
         own.iter().filter(|(name, value)| match self.value_or_default(name) {
             cluster if *name == AUTH_FILE && *value == UNHASHED_USERS => cluster.is_empty(),
-            cluster => cluster != *value,
+            cluster if cluster == *value => false,
+            _ => {
+                !(self.is_from_file(name, value)
+                    && self.entry(name).is_some_and(|it| it.source.is_client()))
+            }
         })
     }
 

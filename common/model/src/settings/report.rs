@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::catalog::show;
-use super::{ALL, AUTH_FILE, ClusterSettings, Options, REQUIRE_TLS, Source, VOTERS};
+use super::{ALL, AUTH_FILE, ClusterSettings, IN_FILE, Options, REQUIRE_TLS, Source, VOTERS};
 
 /// The settings in a server's report. Earlier releases report none.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -82,6 +82,9 @@ impl ClusterSettings {
         let (value, source) = match (self.needs_login(), self.user_entries().next()) {
             (false, _) => ("no login".to_owned(), "default"),
             (true, None) => (self.user_names().len().to_string(), AUTH_FILE),
+            (true, Some(_)) if self.acl_users(self.redis_conf()).next().is_some() => {
+                (self.user_names().len().to_string(), "ACL")
+            }
             (true, Some(_)) => (self.user_names().len().to_string(), "store user"),
         };
         let users = Shown { name: "users".to_owned(), value, source: source.to_owned() };
@@ -96,7 +99,9 @@ impl ClusterSettings {
                 && self.is_by_operator(name)
                 && self.value_or_default(name) == super::catalog::default(name)
         };
-        let each = self.differing(options).filter(|(name, _)| !is_free(name));
+        let each = self
+            .differing(options)
+            .filter(|(name, _)| !is_free(name) && !name.starts_with(IN_FILE));
         let each = each.map(|(name, own)| {
             let (node, cluster) = (show(name, own), show(name, self.value_or_default(name)));
             // Two files may have equally many users.

@@ -68,6 +68,11 @@ impl PasswordHash {
         self.iterations < ITERATIONS
     }
 
+    /// Whether it costs no more than a new one.
+    pub fn is_affordable(&self) -> bool {
+        self.iterations <= ITERATIONS && self.hash.len() == 32
+    }
+
     /// Whether this is the hash of `password`.
     pub fn is_of(&self, password: &[u8]) -> bool {
         let PasswordHash { iterations, salt, hash } = self;
@@ -75,13 +80,30 @@ impl PasswordHash {
     }
 }
 
+impl fmt::Display for PasswordHash {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [salt, hash] = [&self.salt, &self.hash].map(|bytes| STANDARD.encode(bytes));
+        write!(f, "{SCHEME}:{}:{salt}:{hash}", self.iterations)
+    }
+}
+
+impl FromStr for PasswordHash {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let [SCHEME, iterations, salt, hash] = Vec::from_iter(text.split(':'))[..] else {
+            return Err(());
+        };
+        let [salt, hash] = [salt, hash].map(|text| STANDARD.decode(text).map_err(drop));
+        Ok(PasswordHash { iterations: iterations.parse().map_err(drop)?, salt: salt?, hash: hash? })
+    }
+}
+
 impl fmt::Display for StoredUser {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let PasswordHash { iterations, salt, hash } = &self.password;
-        let [name, prefix, salt, hash] =
-            [&self.name, &self.prefix, salt, hash].map(|bytes| STANDARD.encode(bytes));
+        let [name, prefix] = [&self.name, &self.prefix].map(|bytes| STANDARD.encode(bytes));
         let rights = if self.writes { "rw" } else { "r" };
-        write!(f, "{name}:{prefix}:{rights}:{SCHEME}:{iterations}:{salt}:{hash}")
+        write!(f, "{name}:{prefix}:{rights}:{}", self.password)
     }
 }
 
@@ -89,14 +111,12 @@ impl FromStr for StoredUser {
     type Err = ();
 
     fn from_str(line: &str) -> Result<Self, ()> {
-        let fields: Vec<_> = line.split(':').collect();
-        let [name, prefix, rights @ ("r" | "rw"), SCHEME, iterations, salt, hash] = fields[..]
-        else {
+        let fields: Vec<_> = line.splitn(4, ':').collect();
+        let [name, prefix, rights @ ("r" | "rw"), password] = fields[..] else {
             return Err(());
         };
         let bytes = |text| STANDARD.decode(text).map_err(drop);
-        let iterations = iterations.parse().map_err(drop)?;
-        let password = PasswordHash { iterations, salt: bytes(salt)?, hash: bytes(hash)? };
+        let password = password.parse()?;
         Ok(StoredUser {
             name: bytes(name)?,
             prefix: bytes(prefix)?,

@@ -30,10 +30,11 @@ mod tests;
 
 use bytes::{Bytes, BytesMut};
 
+use crate::commands::acl::{Denial, KeyUse};
 use crate::commands::draft::WRONG_TYPE;
 use crate::commands::{self, Access, Spec};
 use crate::limits::{MAX_COMMANDS, MAX_PLAIN_TRANSACTION_BYTES, MAX_WORDS, Sizes};
-use crate::version::{LARGE_VALUES, LONG_WORK, NEWEST, TRANSACTIONS};
+use crate::version::{ACLS, LARGE_VALUES, LONG_WORK, NEWEST, TRANSACTIONS};
 use body::SHAPE_BITS;
 
 pub use crate::commands::draft::{
@@ -59,6 +60,8 @@ pub struct Transaction {
     is_logged_read: bool,
     /// Whether it has a `PUBLISH` or an `SPUBLISH`. Only the node of its client needs to know.
     publishes: bool,
+    /// Whether it has a command that earlier servers would take for an unknown read.
+    needs_acls: bool,
     /// Whether the items that it reads do not count as used: `CLIENT NO-TOUCH`.
     pub peeks: bool,
     /// The form of the answer.
@@ -159,12 +162,14 @@ impl Transaction {
         let (mut needs, mut commands, mut words) = (Needs::default(), 0, 0);
         let mut may_block = false;
         let mut publishes = false;
+        let mut needs_acls = false;
         let conditions = parts.check(|command| {
             (commands, words) = (commands + 1, words + command.len());
             // Both sides must agree on which transactions are writes, because those are numbered.
             if let Some(spec) = Spec::of(command).filter(|spec| spec.since() <= origin) {
                 needs.add(spec, command, parts.shape);
                 publishes |= spec.publishes();
+                needs_acls |= spec.changes_users();
                 may_block = spec.may_block(command)
                     && parts.shape == Shape::Single
                     && form != ReplyForm::Packed;
@@ -192,6 +197,7 @@ impl Transaction {
             origin,
             may_block,
             publishes,
+            needs_acls,
             is_logged_read: false,
             peeks: false,
             form,
@@ -235,6 +241,7 @@ impl Transaction {
             origin: NEWEST,
             may_block,
             publishes: spec.publishes(),
+            needs_acls: spec.changes_users(),
             is_logged_read: false,
             peeks: false,
             form,
@@ -268,6 +275,7 @@ impl Transaction {
             origin,
             may_block: false,
             publishes: false,
+            needs_acls: false,
             is_logged_read: false,
             peeks: false,
             form,
@@ -300,9 +308,10 @@ impl Transaction {
         self.needs
     }
 
-    /// The oldest version whose servers take a transaction of its size.
+    /// The oldest version whose servers take a transaction of its size, and can enforce its rights.
     pub fn least_version(&self) -> u32 {
         match self.needs.long_work {
+            _ if self.needs_acls || self.scope.rules.is_some() => ACLS,
             false => TRANSACTIONS,
             true if self.body.len() <= MAX_PLAIN_TRANSACTION_BYTES => LONG_WORK,
             true => LARGE_VALUES,
@@ -374,7 +383,7 @@ impl Transaction {
     fn is_permitted_save(&self) -> bool {
         !self.needs.entry
             && self.single("save").is_some_and(|words| words.len() == 1)
-            && self.scope == Scope::default()
+            && !self.scope.is_confined()
     }
 
     /// Whether it is a read that is served outside the table of commands, in a batch of its own: a
@@ -438,13 +447,58 @@ impl Transaction {
         parts.conditions().map(|condition| (condition.db, condition.key)).chain(of_commands)
     }
 
-    /// Whether the scope allows its conditions and commands. What a script does is checked when it
-    /// runs.
-    pub fn is_allowed(&self) -> bool {
+    /// Gives it a client's rights. The rules stay behind, unless it may use keys that it does not name.
+    #[inline]
+    pub fn set_scope(&mut self, scope: &Scope) {
+        let Needs { any_key, standalone, .. } = self.needs;
+        let rules = scope.rules.as_ref().filter(|_| {
+            self.needs.interpreter || (any_key || standalone) && !scope.has_all_rights()
+        });
+        self.scope = Scope {
+            prefix: scope.prefix.clone(),
+            is_read_only: scope.is_read_only,
+            rules: rules.cloned(),
+        };
+    }
+
+    /// Checks its conditions and commands. What a script does is checked when it runs.
+    ///
+    /// # Errors
+    /// What the client lacks.
+    pub fn check(&self, scope: &Scope) -> Result<(), Denial> {
         let parts = self.parts();
-        let allows = |words| Spec::of(words).is_none_or(|spec| spec.is_allowed(words, &self.scope));
-        parts.conditions().all(|condition| condition.key.starts_with(&self.scope.prefix))
-            && parts.commands().all(allows)
+        // A Redis client has passed these checks with its `SELECT`, and when its names were resolved.
+        if self.form == ReplyForm::Packed && scope.rules.is_some() {
+            self.check_names(scope)?;
+            let select = Spec::named(b"select").expect("it is in the table");
+            for db in parts.conditions().map(|it| it.db).chain([parts.db]).filter(|db| *db != 0) {
+                scope.check_name(select)?;
+                scope.check(select, [b"select", db.to_string().as_bytes()].into_iter())?;
+            }
+        }
+        if scope.has_all_rights() {
+            return Ok(());
+        }
+        for Condition { key, test, .. } in parts.conditions() {
+            let reads = !matches!(test, Test::Unchanged { .. });
+            if !scope.has_key(key, KeyUse { reads, writes: false }) {
+                return Err(Denial::Key(key.to_vec()));
+            }
+        }
+        parts
+            .commands()
+            .try_for_each(|words| Spec::of(words).map_or(Ok(()), |it| scope.check(it, words)))
+    }
+
+    /// Checks that none of its commands is renamed, or only for the node of a Redis client.
+    ///
+    /// # Errors
+    /// The first that is.
+    pub fn check_names(&self, scope: &Scope) -> Result<(), Denial> {
+        self.parts().commands().filter_map(Spec::of).try_for_each(|spec| match spec.name {
+            commands::CHANGE_SETTINGS | commands::LOAD_USERS => Err(Denial::Command(spec.name)),
+            _ => scope.check_name(spec),
+        })
     }
 }
 

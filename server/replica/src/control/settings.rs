@@ -21,9 +21,10 @@ use std::time::Duration;
 
 use cluster::control::{OrderOutcome, ToPeer};
 use model::settings::{
-    Change, ClusterSettings, DEAD_AFTER, EVICT, MEMORY_LIMIT, Options, READS, SINCE_VERSION,
-    SettingsReport, Source, VOTERS,
+    Change, ClusterSettings, DEAD_AFTER, EVICT, MEMORY_LIMIT, Options, READS, REDIS_CONF,
+    SINCE_VERSION, SettingsReport, Source, VOTERS,
 };
+use model::version::ACLS;
 use raft::{Index, NodeId, Term, Time};
 use state::keystore::KeystoreLimits;
 
@@ -209,7 +210,12 @@ impl SettingsHandler<'_> {
         let every = if *is_confirmed { TELL_EVERY } else { ASK_EVERY };
         if told.is_none_or(|(whom, at)| whom != leader || elapsed(now, at) >= every) {
             let confirmed = is_confirmed.then_some(settings.version());
-            let message = ToPeer::Options { confirmed, differing: settings.adoptable(options) };
+            let mut differing = settings.adoptable(options);
+            // An older leader would adopt the rules, and go on to admit their users.
+            differing.retain(|name, _| {
+                name != REDIS_CONF || self.driver.local.versions.shares(leader, ACLS)
+            });
+            let message = ToPeer::Options { confirmed, differing };
             if tell_peer(leader, &message, devices) {
                 *told = Some((leader, now.mono_us));
             }
@@ -299,8 +305,8 @@ impl SettingsHandler<'_> {
             }
         }
         let won = votes.into_iter().filter(|(_, votes)| 2 * votes > membership.voters().count());
-        let values: BTreeMap<_, _> = won.map(|((name, value), _)| (name, Some(value))).collect();
-        (!values.is_empty()).then_some(Change { source: Source::Options, values })
+        let won: Options = won.map(|(option, _)| option).collect();
+        (!won.is_empty()).then(|| settings.adoption(won))
     }
 
     /// A cluster wants as many voters as it has had alive at the same time.

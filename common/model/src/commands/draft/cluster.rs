@@ -1,10 +1,12 @@
 //! What a transaction gets from its cluster besides items: facts, random numbers and settings.
 
+use std::sync::LazyLock;
+
 use super::effects::{Edit, Effect};
 use super::items::Draft;
 use super::source::{Facts, Measured};
 use crate::operation::CHANNELS_DB;
-use crate::settings::{CLUSTER_CLIENTS, Entry, NOTIFY_KEYSPACE_EVENTS};
+use crate::settings::{CLUSTER_CLIENTS, ClusterSettings, Entry, NOTIFY_KEYSPACE_EVENTS};
 
 impl<'a> Draft<'a> {
     /// A random number. Only effects and replies depend on it, so replicas need not agree.
@@ -38,10 +40,15 @@ impl<'a> Draft<'a> {
         self.source.random_cursor()
     }
 
+    /// The cluster's settings, with the changes so far.
+    pub fn settings(&self) -> &ClusterSettings {
+        static NONE: LazyLock<ClusterSettings> = LazyLock::new(ClusterSettings::default);
+        self.changed_settings.as_deref().or_else(|| self.source.settings()).unwrap_or(&NONE)
+    }
+
     /// The cluster's entry for a setting.
     pub fn setting(&self, name: &str) -> Option<&Entry> {
-        let changed = self.changed_settings.as_ref().and_then(|changed| changed.entry(name));
-        changed.or_else(|| self.source.settings()?.entry(name))
+        self.settings().entry(name)
     }
 
     /// Whether clients are told that this is a Redis Cluster.
@@ -53,8 +60,10 @@ impl<'a> Draft<'a> {
     pub fn configure(&mut self, name: &str, value: &str) {
         let (key, value) = (name.as_bytes(), value.as_bytes());
         Effect { db: CHANNELS_DB, key, edit: Edit::Configure(value) }.encode(&mut self.messages);
-        let changed = self.changed_settings.get_or_insert_default();
-        changed.set_by_client(0, key, value);
+        let index = self.revision() + 1;
+        let before = || Box::new(self.source.settings().cloned().unwrap_or_default());
+        let changed = self.changed_settings.get_or_insert_with(before);
+        changed.set_by_client(index, key, value);
         if name == NOTIFY_KEYSPACE_EVENTS {
             self.events = changed.keyspace_events();
         }

@@ -28,7 +28,7 @@ mod messages;
 mod names;
 mod numbering;
 mod open;
-mod reply;
+pub(super) mod reply;
 mod scope;
 mod sightings;
 mod small_map;

@@ -1,27 +1,34 @@
 //! `CONFIG`: the settings of the cluster under Redis's names.
 //!
-//! Whoever may run `FLUSHALL` may change three of them, unless an operator has chosen their values.
-//! Any parameter may be set to the value that it has.
+//! A server knows the parameters that the cluster shares. The client's node adds the others to the reply
+//! of `CONFIG GET`. Any parameter may be set to the value that it has.
 
 use bytes::Bytes;
 
 use super::info::reset_stats;
+use super::users;
+use crate::commands::acl::{Password, User};
 use crate::commands::arguments::is;
 use crate::commands::draft::{Answer, Draft, Reply};
-use crate::commands::errors::{SYNTAX_ERROR, quoting};
+use crate::commands::errors::{SYNTAX_ERROR, not_upgraded, quoting};
 use crate::commands::glob;
 use crate::commands::spec::{ANY_KEY, FORMAT_3, FULL_RIGHTS, NO_KEY, NO_SCRIPT, Spec, Verb, since};
 use crate::limits::MAX_SLOW_REQUESTS;
 use crate::operation::DATABASES;
+use crate::settings::directives::{REDACTED, catalog, parameters, syntax};
 use crate::settings::{
-    EVICT, EvictionPolicy, KeyspaceEvents, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS, default_of,
+    BY_CLIENT, DEFAULT_USER, EVICT, EvictionPolicy, KeyspaceEvents, MEMORY_LIMIT,
+    NOTIFY_KEYSPACE_EVENTS, Source, default_of,
 };
+use crate::version::ACLS;
 
 pub(crate) const COMMANDS: &[Spec] = &[Spec::family("config", CONFIG).with(FORMAT_3)];
 
 const CONFIG: &[Spec] = &[
-    Spec::read("config|get", -3, NO_KEY, config_get).with(NO_SCRIPT | FORMAT_3),
-    Spec::write("config|set", -4, NO_KEY, config_set).with(NO_SCRIPT | FULL_RIGHTS),
+    Spec::read("config|get", -3, NO_KEY, config_get).with(NO_SCRIPT | FORMAT_3).by(Verb::ConfigGet),
+    Spec::write("config|set", -4, NO_KEY, config_set)
+        .with(NO_SCRIPT | FULL_RIGHTS)
+        .by(Verb::Configure),
     // Each change is durable already.
     Spec::read("config|rewrite", 2, NO_KEY, |_, _| Ok(Reply::OK)).with(NO_SCRIPT),
     Spec::read("config|resetstat", 2, NO_KEY, reset_stats)
@@ -30,13 +37,13 @@ const CONFIG: &[Spec] = &[
 ];
 
 /// Collecting the values takes about as long as copying this many bytes.
-const WORK_BYTES: usize = 32 * 1024;
+const WORK_BYTES: usize = 256 * 1024;
 
 /// No valid value is longer.
-const MAX_VALUE_BYTES: usize = 256;
+const MAX_VALUE_BYTES: usize = 1000;
 
-/// The names and values of all parameters.
-fn parameters(draft: &Draft<'_>) -> Vec<(&'static str, String)> {
+/// The names and values of the parameters that this server knows.
+fn known(draft: &Draft<'_>) -> Vec<(&'static str, String)> {
     // The facts follow a setting only after its entry is applied.
     let facts = draft.facts();
     let setting = |name| draft.setting(name).map(|entry| entry.value.clone());
@@ -56,12 +63,18 @@ fn parameters(draft: &Draft<'_>) -> Vec<(&'static str, String)> {
     if let Some(dump) = &*facts.saves.dump() {
         all.extend([("dbfilename", dump.name.clone()), ("dir", dump.dir.clone())]);
     }
+    for name in parameters::names() {
+        if let Some(value) = draft.settings().parameter(&parameters::main_name(name)) {
+            all.retain(|(other, _)| *other != name);
+            all.push((name, value.to_owned()));
+        }
+    }
     all
 }
 
 fn config_get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.charge(WORK_BYTES);
-    let mut left = parameters(draft);
+    let mut left = known(draft);
     let mut found = Vec::new();
     for word in &words[2..] {
         glob::check(word)?;
@@ -84,76 +97,106 @@ fn config_set(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     const UNKNOWN: &str = "ERR Unknown option or number of arguments for CONFIG SET - '";
     draft.charge(WORK_BYTES);
     let (pairs, []) = words[2..].as_chunks() else { return Err(SYNTAX_ERROR) };
-    let parameters = parameters(draft);
+    let known = known(draft);
     let mut changes = Vec::new();
-    for (place, [word, value]) in pairs.iter().enumerate() {
-        let known = parameters.iter().find(|(name, _)| is(word, name));
-        let (name, old) = known.ok_or_else(|| quoting(UNKNOWN, word, "'"))?;
-        let change = if pairs[..place].iter().any(|[earlier, _]| is(earlier, name)) {
-            Err("duplicate parameter".to_owned())
+    let mut seen = Vec::new();
+    let mut password = None;
+    for [word, value] in pairs {
+        let alias = parameters::names().find(|name| is(word, name));
+        let name = parameters::main_name(alias.ok_or_else(|| quoting(UNKNOWN, word, "'"))?);
+        let old = known.iter().find(|it| it.0 == name).map(|it| &*it.1);
+        if seen.contains(&name) {
+            return Err(failed(&name, "duplicate parameter"));
         } else if value.len() > MAX_VALUE_BYTES {
-            Err("the value is too long".to_owned())
+            return Err(failed(&name, "the value is too long"));
+        } else if name == "requirepass" {
+            password = Some(value).filter(|it| *it != REDACTED);
         } else {
-            change(draft, name, old, &String::from_utf8_lossy(value))
-        };
-        changes.extend(change.map_err(|why| {
-            Reply::error(format!(
-                "ERR CONFIG SET failed (possibly related to argument '{name}') - {why}"
-            ))
-        })?);
+            let change = change(draft, &name, old, &String::from_utf8_lossy(value));
+            changes.extend(change.map_err(|why| failed(&name, &why))?);
+        }
+        seen.push(name);
+    }
+    if draft.version() < ACLS
+        && (password.is_some() || changes.iter().any(|it| it.0.starts_with(BY_CLIENT)))
+    {
+        return Err(not_upgraded("config|set"));
+    }
+    if let Some(password) = password {
+        let mut user = users::find(draft, DEFAULT_USER).unwrap_or_else(User::open);
+        user.is_nopass = password.is_empty();
+        user.passwords = Vec::from_iter((!user.is_nopass).then(|| Password::of(password)));
+        users::store(draft, vec![(DEFAULT_USER.to_owned(), Some(user))])?;
     }
     changes.iter().for_each(|(setting, value)| draft.configure(setting, value));
     Ok(Reply::OK)
 }
 
-/// The setting that must change, with its value, for a parameter to go from `old` to `new`.
+/// The error of a `CONFIG SET` for this parameter.
+pub fn failed(name: &str, why: &str) -> Reply {
+    Reply::error(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}"))
+}
+
+/// The entry that must change, with its value, for a parameter to go from `old` to `new`.
 fn change(
     draft: &Draft<'_>,
     name: &str,
-    old: &str,
+    old: Option<&str>,
     new: &str,
-) -> Result<Option<(&'static str, String)>, String> {
-    type Read = fn(&str) -> Result<String, &'static str>;
-    let (setting, read): (_, Read) = match name {
-        "maxmemory" => (MEMORY_LIMIT, |text| Ok(memory_limit(text)?.to_string())),
-        "maxmemory-policy" => (EVICT, |text| Ok(text.parse::<EvictionPolicy>()?.to_string())),
-        NOTIFY_KEYSPACE_EVENTS => {
-            (NOTIFY_KEYSPACE_EVENTS, |text| Ok(text.parse::<KeyspaceEvents>()?.to_string()))
+) -> Result<Option<(String, String)>, String> {
+    let Some((setting, value)) = setting_for(name, new) else {
+        let is_fixed = catalog::is_fixed(name);
+        // Where the entry can be written, it overrides what a node's file says.
+        if old.is_some_and(|old| old.eq_ignore_ascii_case(new))
+            && (is_fixed || draft.version() < ACLS)
+        {
+            return Ok(None);
         }
-        _ if old.eq_ignore_ascii_case(new) => return Ok(None),
-        _ => return Err(format!("can't set immutable config: it is '{old}' in this store")),
+        if is_fixed {
+            return Err(
+                "can't set immutable config: change it in redis.conf, and restart".to_owned()
+            );
+        }
+        let is_secret = catalog::is_among(name, catalog::PASSWORDS) && !new.is_empty();
+        let value = syntax::check(name, &[if is_secret { REDACTED } else { new }])?;
+        let is_new = draft.settings().parameter(name) != Some(&value);
+        return Ok(is_new.then(|| (format!("{BY_CLIENT}{name}"), value)));
     };
-    let new = read(new)?;
-    let was = |value: &str| read(old).is_ok_and(|old| old == value);
-    // Without an entry, any value but the default is an option of this server.
-    let is_free =
-        draft.setting(setting).map_or(was(default_of(setting)), |it| it.source.is_client());
+    let (value, old) = (value?, old.unwrap_or_default());
+    let was = |value: &str| matches!(setting_for(name, old), Some((_, Ok(old))) if old == value);
+    let is_free = match draft.setting(setting) {
+        // Without an entry, any value but the default is an option of this server.
+        None => was(default_of(setting)),
+        // An older leader would adopt the option again.
+        Some(it) if it.source == Source::Options => {
+            draft.version() >= ACLS && draft.settings().is_from_file(setting, &it.value)
+        }
+        Some(it) => it.source.is_client(),
+    };
     match is_free {
-        _ if was(&new) => Ok(None),
-        true => Ok(Some((setting, new))),
+        _ if was(&value) => Ok(None),
+        true => Ok(Some((setting.to_owned(), value))),
         false => {
             Err(format!("an operator has chosen '{old}': change {setting} with `store config`"))
         }
     }
 }
 
-/// Reads bytes in Redis's units: `1k` is 1000, and `1kb` is 1024.
-fn memory_limit(text: &str) -> Result<u64, &'static str> {
-    const INVALID: &str = "argument must be a memory value";
-    let (digits, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
-    let unit_bytes = match &*unit.to_ascii_lowercase() {
-        "" | "b" => 1,
-        "k" => 1000,
-        "m" => 1_000_000,
-        "g" => 1_000_000_000,
-        "kb" => 1 << 10,
-        "mb" => 1 << 20,
-        "gb" => 1 << 30,
-        _ => return Err(INVALID),
-    };
-    let bytes = digits.parse().ok().and_then(|count: i64| count.checked_mul(unit_bytes));
-    match bytes.ok_or(INVALID)? {
-        bytes if bytes == 0 || bytes >= 1 << 20 => Ok(bytes.unsigned_abs()),
-        _ => Err("write at least 1mb, or 0 for no limit"),
-    }
+/// The setting that a parameter stands for, if there is one, with this value in its stored form.
+pub fn setting_for(name: &str, text: &str) -> Option<(&'static str, Result<String, &'static str>)> {
+    Some(match name {
+        "maxmemory" => (
+            MEMORY_LIMIT,
+            syntax::bytes(text).map(|it| it.to_string()).ok_or("argument must be a memory value"),
+        ),
+        "maxmemory-policy" => {
+            let policy =
+                syntax::nearest_policy(&text.to_ascii_lowercase()).parse::<EvictionPolicy>();
+            (EVICT, policy.map(|it| it.to_string()))
+        }
+        NOTIFY_KEYSPACE_EVENTS => {
+            (NOTIFY_KEYSPACE_EVENTS, text.parse::<KeyspaceEvents>().map(|it| it.to_string()))
+        }
+        _ => return None,
+    })
 }

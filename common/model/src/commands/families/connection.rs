@@ -40,13 +40,16 @@ const CLIENT: &[Spec] = &[
     Spec::connection("client|info", 2, NO_KEY, Verb::Node),
     Spec::connection("client|kill", -3, NO_KEY, Verb::Node),
     Spec::connection("client|list", -2, NO_KEY, Verb::Node),
+    Spec::connection("client|no-evict", 3, NO_KEY, Verb::Client),
     Spec::connection("client|no-touch", 3, NO_KEY, Verb::Client),
+    Spec::connection("client|pause", -3, NO_KEY, Verb::Node),
     Spec::connection("client|reply", 3, NO_KEY, Verb::Reply),
     Spec::connection("client|setinfo", 4, NO_KEY, Verb::Client),
     Spec::connection("client|setname", 3, NO_KEY, Verb::Client),
     Spec::connection("client|tracking", -3, NO_KEY, Verb::Tracking),
     Spec::connection("client|trackinginfo", 2, NO_KEY, Verb::Caching),
     Spec::connection("client|unblock", -3, NO_KEY, Verb::Node),
+    Spec::connection("client|unpause", 2, NO_KEY, Verb::Node),
 ];
 
 const COMMAND: &[Spec] = &[

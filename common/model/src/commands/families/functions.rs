@@ -13,7 +13,7 @@ use rdb::{Payload, payload_of_libraries};
 use super::scripts::{Run, ScriptFlags, key_count, kill, run_with_flags, sha_of};
 use crate::commands::arguments::{integer, is, is_flush_mode};
 use crate::commands::draft::{
-    Aborted, Answer, BYTES_PER_ITEM, Draft, Interpreter, Open, Purpose, Reply, Scope, Script,
+    Aborted, Answer, BYTES_PER_ITEM, Draft, Interpreter, Open, Purpose, Reply, Script,
 };
 use crate::commands::errors::quoting;
 use crate::commands::glob;
@@ -256,7 +256,7 @@ fn check_rights(draft: &Draft<'_>) -> Result<(), Reply> {
     const SHARED: Reply = Reply::fixed_error(
         "NOPERM all users share the functions: let a user who may write all keys load this library",
     );
-    if *draft.scope() == Scope::default() { Ok(()) } else { Err(SHARED) }
+    if draft.scope().is_confined() { Err(SHARED) } else { Ok(()) }
 }
 
 fn check_length(words: &[Bytes], most: usize) -> Result<(), Reply> {

@@ -36,3 +36,4 @@ pub(super) mod strings;
 pub(super) mod subsequence;
 pub(super) mod tools;
 pub(super) mod unacked;
+pub(super) mod users;

@@ -10,7 +10,7 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use crate::commands::arguments::{is_flush_mode, number};
 use crate::commands::draft::{
-    Aborted, Answer, BYTES_PER_ITEM, Draft, Interpreter, Item, Purpose, Reply, Script,
+    Aborted, Answer, BYTES_PER_ITEM, Draft, Interpreter, Item, Purpose, Reply, Scope, Script,
 };
 use crate::commands::errors::{NO_PERMISSION, quoting};
 use crate::commands::spec::{
@@ -35,6 +35,9 @@ const SCRIPT: &[Spec] = &[
     Spec::read("script|kill", 2, NO_KEY, kill).with(NO_SCRIPT | FULL_RIGHTS | since(5)),
     Spec::read("script|show", 3, NO_KEY, show).with(NO_SCRIPT | ANY_KEY | FULL_RIGHTS | since(5)),
 ];
+
+/// The sandbox calls this with the arguments of `redis.acl_check_cmd`.
+const MAY_CALL: &[u8] = b"acl.check";
 
 const SHA_DIGITS: usize = 40;
 
@@ -173,9 +176,28 @@ fn call(draft: &mut Draft<'_>, words: &[Bytes], may_write: bool, is_admitted: &m
     const UNKNOWN: &str = "ERR Unknown Redis command called from script: this store lacks '";
     let slices = || words.iter().map(|word| &word[..]);
     let name = slices().next().unwrap_or_default();
-    let Some(spec) = Spec::of(slices()).filter(|spec| !spec.is_internal()) else {
-        return Err(quoting(UNKNOWN, name, "'"));
+    let scope = draft.scope();
+    let Some(spec) = called(scope, words) else {
+        return if name == MAY_CALL {
+            may_call(scope, &words[1..])
+        } else {
+            Err(quoting(UNKNOWN, name, "'"))
+        };
     };
+    let renamed: Vec<Bytes>;
+    let words = if scope.rules.is_some() && !name.eq_ignore_ascii_case(spec.first_word().as_bytes())
+    {
+        renamed = [&[spec.first_word().into()], &words[1..]].concat();
+        &renamed
+    } else {
+        words
+    };
+    if let Err(denial) = scope.check(spec, slices())
+        && spec.takes(words.len())
+        && spec.is_for_scripts()
+    {
+        return Err(scope.refusal_in_script(&denial));
+    }
     Err(Reply::fixed_error(match spec.rule {
         _ if !spec.takes(words.len()) => {
             "ERR Wrong number of args calling Redis command from script"
@@ -185,10 +207,6 @@ fn call(draft: &mut Draft<'_>, words: &[Bytes], may_write: bool, is_admitted: &m
         }
         Rule::Family(_) | Rule::Script(_) | Rule::Connection => return Err(NOT_FOR_SCRIPTS),
         Rule::Plain(_) if !spec.is_for_scripts() => return Err(NOT_FOR_SCRIPTS),
-        Rule::Plain(_) if !spec.is_allowed(slices(), draft.scope()) => {
-            "ERR ACL failure in script: this user has no permissions to run this command or to \
-             access one of its keys"
-        }
         Rule::Plain(_)
             if (spec.access == Access::Write || spec.has(WRITES_IN_REDIS)) && !may_write =>
         {
@@ -200,6 +218,22 @@ fn call(draft: &mut Draft<'_>, words: &[Bytes], may_write: bool, is_admitted: &m
             return spec.run(rule, draft, words);
         }
     }))
+}
+
+/// The command that a script means by these words.
+#[inline]
+fn called(scope: &Scope, words: &[Bytes]) -> Option<&'static Spec> {
+    let (name, rest) = words.split_first()?;
+    let words = [scope.resolve(name)?].into_iter().chain(rest.iter().map(|word| &word[..]));
+    Spec::of(words).filter(|spec| !spec.is_internal())
+}
+
+/// `redis.acl_check_cmd`
+#[cold]
+fn may_call(scope: &Scope, words: &[Bytes]) -> Answer {
+    let spec = called(scope, words)
+        .ok_or(Reply::fixed_error("ERR Invalid command passed to redis.acl_check_cmd()"))?;
+    Ok(Reply::count(scope.check(spec, words.iter().map(|word| &word[..])).is_ok()))
 }
 
 fn load(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use collections::Collection;
 use collections::types::{End, Hash, List, Set, SortedSet, Type};
 
+use crate::commands::acl::Keyspace;
 use crate::commands::arguments::{is, number};
 use crate::commands::double;
 use crate::commands::draft::{Answer, Draft, Item, Reply, Scope, WRONG_TYPE};
@@ -43,7 +44,8 @@ impl<'a> Pattern<'a> {
             return Ok(if word == b"#" { Pattern::Element } else { Pattern::Nothing });
         };
         let before = &word[..star];
-        if !before.starts_with(&scope.prefix) {
+        let reads_all = |name| scope.decide_as(name, Keyspace::Prefix(b"")).is_ok();
+        if !before.starts_with(&scope.prefix) || !["sort", "sort_ro"].into_iter().any(reads_all) {
             return Err(Reply::error(format!(
                 "ERR {option} option of SORT denied due to insufficient ACL permissions."
             )));

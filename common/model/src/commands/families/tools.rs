@@ -6,7 +6,6 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::family("slowlog", SLOWLOG).with(FORMAT_3),
     Spec::family("latency", LATENCY).with(FORMAT_3),
     Spec::connection("monitor", 1, NO_KEY, Verb::Monitor),
-    Spec::family("acl", ACL).with(since(5)),
     Spec::family("cluster", CLUSTER).with(since(5)),
     Spec::family("module", MODULE).with(since(5)),
     Spec::connection("sync", 1, NO_KEY, Verb::Sync),
@@ -27,13 +26,6 @@ const LATENCY: &[Spec] = &[
     Spec::connection("latency|history", 3, NO_KEY, Verb::Node),
     Spec::connection("latency|latest", 2, NO_KEY, Verb::Node),
     Spec::connection("latency|reset", -2, NO_KEY, Verb::Node),
-];
-
-const ACL: &[Spec] = &[
-    Spec::connection("acl|help", 2, NO_KEY, Verb::Node),
-    Spec::connection("acl|list", 2, NO_KEY, Verb::Node),
-    Spec::connection("acl|users", 2, NO_KEY, Verb::Node),
-    Spec::connection("acl|whoami", 2, NO_KEY, Verb::Node),
 ];
 
 const MODULE: &[Spec] = &[Spec::connection("module|list", 2, NO_KEY, Verb::Node)];

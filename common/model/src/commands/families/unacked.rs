@@ -19,6 +19,7 @@ use bytes::{BufMut, Bytes};
 use collections::packing::{put_bytes, put_number, take_bytes, take_number, take_u8};
 use collections::types::{End, Hash, List, SortedSet};
 
+use crate::commands::acl::KeyUse;
 use crate::commands::arguments::{integer, is};
 use crate::commands::draft::{Answer, Draft, Open, Reply, WRONG_TYPE};
 use crate::commands::errors::SYNTAX_ERROR;
@@ -59,11 +60,12 @@ fn matching(draft: &mut Draft<'_>, words: &[Bytes]) -> Result<Vec<u64>, Reply> {
         _ => return Err(SYNTAX_ERROR),
     };
     glob::check(pattern)?;
-    let prefix = &draft.scope().prefix;
+    let scope = draft.scope();
+    let wanted = KeyUse { reads: true, writes: is(&words[1], "return") || is(&words[1], "drop") };
     let now_ms = draft.now_ms().cast_unsigned();
     tags_of(draft, |pop, work_bytes| {
         pop.is_in_doubt(now_ms)
-            && pop.key.starts_with(prefix)
+            && scope.has_key(pop.key, wanted)
             && glob::matches_counting(pattern, pop.key, work_bytes)
     })
 }

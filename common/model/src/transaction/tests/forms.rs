@@ -81,7 +81,7 @@ proptest! {
     #[test]
     fn any_bytes_are_read_or_refused(bytes in bytes()) {
         let _ = (Reply::decode(&bytes), Effects::decode(&bytes).map(|it| it.iter().count()));
-        let _ = transaction(bytes.into()).map(|it| (it.keys().count(), it.is_allowed()));
+        let _ = transaction(bytes.into()).map(|it| (it.keys().count(), it.check(&Scope { prefix: "k".into(), ..Scope::default() })));
     }
 }
 

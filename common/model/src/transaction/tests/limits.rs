@@ -161,11 +161,14 @@ fn a_scope_limits_keys_and_writes() {
         ("script load x", [true, true]),
     ] {
         let found = [("my/", false), ("", true)].map(|(prefix, is_read_only)| {
-            store.scope = Scope { prefix: prefix.into(), is_read_only };
-            store.transaction(Shape::Single, &[&line.split(' ').collect::<Vec<_>>()]).is_allowed()
+            store.scope = Scope { prefix: prefix.into(), is_read_only, rules: None };
+            store
+                .transaction(Shape::Single, &[&line.split(' ').collect::<Vec<_>>()])
+                .check(&store.scope)
+                .is_ok()
         });
         assert_eq!(found, allowed, "{line}");
     }
-    store.scope = Scope { prefix: "my/".into(), is_read_only: false };
+    store.scope = Scope { prefix: "my/".into(), is_read_only: false, rules: None };
     store.play("keys *; scan 0 -> [[my/a], [0, [my/a]]]");
 }

@@ -6,7 +6,7 @@ use super::*;
 fn patterns_reach_only_keys_with_the_prefix() {
     let mut store = Store::new();
     store.play("rpush u:l 2 1; mset u:1 b u:2 a secret1 x; hset u:h1 f v -> [2, OK, 1]");
-    store.scope = Scope { prefix: "u:".into(), is_read_only: false };
+    store.scope = Scope { prefix: "u:".into(), is_read_only: false, rules: None };
     store.play(
         "sort u:l by u:* alpha get # get u:* get u:h*->f -> [2, a, nil, 1, b, v]
          sort u:l get secret1 -> [nil, nil]
@@ -17,7 +17,7 @@ fn patterns_reach_only_keys_with_the_prefix() {
     );
     let is_allowed = |line: &str| {
         let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
-        crate::commands::Spec::named(b"sort").unwrap().is_allowed(words.into_iter(), &store.scope)
+        store.scope.check(crate::commands::Spec::named(b"sort").unwrap(), words.into_iter()).is_ok()
     };
     assert!(is_allowed("sort u:l store u:m"));
     for line in ["sort l", "sort u:l STORE m", "sort u:l store u:m store m"] {

@@ -121,7 +121,7 @@ fn a_scope_covers_all_keys_of_sorted_sets() {
     let allows = |line: &str| {
         let words = line.split(' ').map(str::as_bytes).collect::<Vec<_>>().into_iter();
         let scope = Scope { prefix: "my:".into(), ..Scope::default() };
-        crate::commands::check(words.clone()).unwrap().is_allowed(words, &scope)
+        scope.check(crate::commands::check(words.clone()).unwrap(), words).is_ok()
     };
     for line in [
         "zunionstore KEY 1 my:a",

@@ -125,7 +125,7 @@ fn rights_cover_each_stream_that_a_command_names() {
         ("xreadgroup group streams streams streams stream >", true),
         ("xreadgroup count 1 group g streams streams s >", false),
     ] {
-        assert_eq!(single(&store, line).is_allowed(), is_allowed, "{line}");
+        assert_eq!(single(&store, line).check(&store.scope).is_ok(), is_allowed, "{line}");
     }
     // A load balancer of format 3 lets these pass.
     store.play(

@@ -34,7 +34,9 @@ impl LocalState {
         let is_new_user = |(name, value): (&String, &Option<String>)| {
             name.starts_with(USER) && value.is_some() && settings.entry(name).is_none()
         };
-        if change.values.iter().any(is_new_user) && settings.user_entries().count() >= MAX_USERS {
+        let is_order = |source: &Source| *source != Source::Options && !source.is_client();
+        let added = settings.user_entries().filter(|(_, entry)| is_order(&entry.source)).count();
+        if is_order(&change.source) && change.values.iter().any(is_new_user) && added >= MAX_USERS {
             return Err(OrderOutcome::Refused(format!(
                 "{MAX_USERS} users were added or removed, which is the limit: keep further ones in \
                  a file that each node gets with --auth-file"

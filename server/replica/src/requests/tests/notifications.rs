@@ -97,18 +97,19 @@ fn config_set_changes_all_or_nothing() {
     let mut cluster = Cluster::led(3);
     cluster.command(2, "config set MaxMemory 2m appendonly YES").is("+OK");
     for (rest, why) in [
-        ("dir /", "Unknown option"),
+        ("dri /", "Unknown option"),
+        ("dir /", "immutable"),
         ("save", "syntax error"),
         ("maxmemory 4m", "duplicate parameter"),
-        ("appendonly no", "it is 'yes'"),
-        ("maxmemory-policy allkeys-lfu", "volatile-lru"),
+        ("appendonly maybe", "yes or no"),
+        ("maxmemory-policy allkeys", "volatile-lru"),
         ("notify-keyspace-events KEm", "no key misses"),
         ("notify-keyspace-events é", "Invalid event class"),
     ] {
         let reply = cluster.command(1, &format!("config set maxmemory 3m {rest}")).text().unwrap();
         assert!(reply.starts_with("-ERR") && reply.contains(why), "{reply}");
     }
-    for size in ["1", "-1", "1.5gb", "99999999999gb"] {
+    for size in ["-1", "1.5gb", "99999999999gb"] {
         let reply = cluster.command(1, &format!("config set maxmemory {size}")).text().unwrap();
         assert!(reply.starts_with("-ERR CONFIG SET failed"), "{reply}");
     }

@@ -1,12 +1,10 @@
 //! The directives of Redis and Valkey, and what becomes of each. One that is not here is refused: it
 //! may be a misspelt `requirepass`.
 
-use super::super::value;
-
 /// What becomes of a directive.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Handling {
-    /// It becomes one of our options.
+pub enum Handling {
+    /// It has an effect.
     Translated,
     /// It has no effect, for this reason.
     Needless(&'static str),
@@ -20,29 +18,37 @@ use Handling::{Needless, Only, Translated};
 const TRANSLATED: &str = "bind daemonize dir hide-user-data-from-log include maxclients maxmemory \
     maxmemory-policy notify-keyspace-events port protected-mode requirepass timeout \
     tls-auth-clients tls-ca-cert-file tls-cert-file tls-key-file tls-port unixsocket unixsocketperm \
-    unixsocketgroup logfile pidfile supervised";
+    unixsocketgroup logfile pidfile supervised user aclfile rename-command acl-pubsub-default \
+    acllog-max-len databases slowlog-log-slower-than slowlog-max-len";
 
 /// These name Redis's own files.
-pub(super) const OF_FILES: &str =
+pub const OF_FILES: &str =
     "aof-load-truncated appenddirname appendfilename appendonly dbfilename save";
 
-pub(super) const DURABLE: &str = "every write is on disk before its reply";
+/// Why the directives about durability have no effect.
+pub const DURABLE: &str = "every write is on disk before its reply";
 
-const USERS: &str = "users have a prefix of keys or may only read: `store user add NAME` adds one";
+/// The parameters that ports obey as soon as `CONFIG SET` has changed them.
+pub const OF_PORTS: &str =
+    "acllog-max-len maxclients slowlog-log-slower-than slowlog-max-len timeout";
 
-/// What `CONFIG REWRITE` writes for a Redis without users.
-const NO_USERS: &[&str] = &[
-    "default on nopass ~* +@all",
-    "default on nopass ~* &* +@all",
-    "default on nopass sanitize-payload ~* &* +@all",
-];
+/// The directives with an effect that `CONFIG SET` takes, besides those.
+const MUTABLE: &str = "acl-pubsub-default aof-load-truncated appendonly maxmemory maxmemory-policy \
+    notify-keyspace-events requirepass save";
+
+/// Any text may be a password.
+pub const PASSWORDS: &str = "requirepass masterauth primaryauth *-pass";
 
 /// Names with blanks between them. `*` at the end stands for any rest. The first match counts.
 const DIRECTIVES: &[(&str, Handling)] = &[
     (TRANSLATED, Translated),
     (OF_FILES, Translated),
-    ("user", Only(NO_USERS, USERS)),
-    ("aclfile rename-command", Only(&[""], USERS)),
+    ("rdma-port", Only(&["0"], "clients use TCP")),
+    ("import-mode", Only(&["no"], "the command migrate holds expiries during a move")),
+    (
+        "locale-collate",
+        Only(&["", "c", "posix", "c.utf-8", "c.utf8"], "texts are ordered by their bytes"),
+    ),
     ("tls-auth-clients-user", Only(&["off"], "users log in with passwords")),
     ("tls-ca-cert-dir", Only(&[""], "put the authorities into the file of tls-ca-cert-file")),
     ("tls-key-file-pass", Only(&[""], "give a key that is not encrypted")),
@@ -61,49 +67,55 @@ const DIRECTIVES: &[(&str, Handling)] = &[
     (
         "repl-* replica-* slave-* min-replicas-* min-slaves-* masterauth masteruser primaryauth \
          primaryuser cluster-* slot-migration-* dual-channel-* propagation-error-behavior \
-         availability-zone import-mode tls-replication tls-cluster tls-client-cert-file \
+         availability-zone tls-replication tls-cluster tls-client-cert-file \
          tls-client-key-file*",
         Needless("servers replicate by Raft"),
     ),
     (
         "loglevel log-format log-timestamp-format syslog-* crash-* always-show-logo \
-         slowlog-* commandlog-* latency-* acllog-max-len ignore-warnings",
+         slowlog-* commandlog-* latency-* ignore-warnings",
         Needless("STORE_LOG and --log-slow choose what is logged"),
     ),
-    ("databases", Needless("there are always 16")),
     (
-        "acl-pubsub-default active* bgsave* bio* busy-reply-threshold client-output-buffer-limit \
-         client-query-buffer-limit disable-thp dynamic-hz enable-debug-command \
+        "client-output-buffer-limit client-query-buffer-limit maxmemory-clients proto-max-bulk-len",
+        Needless("--client-buffers and --max-item-size limit clients"),
+    ),
+    (
+        "active* array-* bgsave* bio* busy-reply-threshold key-memory-histograms lookahead vset-* \
+         disable-thp dynamic-hz enable-debug-command \
          enable-module-command enable-protected-configs extended-redis-compatibility hash-* hll-* hz \
          io-threads* jemalloc-* lazyfree-* lfu-* list-* locale-collate lua-* max-new-* \
-         maxmemory-clients maxmemory-eviction-tenacity maxmemory-samples mptcp oom-score-adj* \
-         prefetch-* proc-title-template proto-max-bulk-len rdma-* sanitize-dump-payload \
+         maxmemory-eviction-tenacity maxmemory-samples mptcp oom-score-adj* \
+         prefetch-* proc-title-template rdma-* sanitize-dump-payload \
          server-cpulist server_cpulist set-* stream-* tcp-* tls-auto-reload-interval \
          tls-dh-params-file tls-prefer-server-ciphers tls-session-* tracking-* zset-*",
         Needless("they concern Redis's own process"),
     ),
 ];
 
-pub(super) fn find(name: &str) -> Option<Handling> {
+/// Whether only a restart changes this directive.
+pub fn is_fixed(name: &str) -> bool {
+    !matches!(find(name), Some(Needless(_)))
+        && !is_among(name, OF_PORTS)
+        && !is_among(name, MUTABLE)
+}
+
+/// What becomes of the directive with this name in lower case. `None` if there is none.
+pub fn find(name: &str) -> Option<Handling> {
     let is_plain = name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
     let found = DIRECTIVES.iter().find(|(names, _)| is_plain && is_among(name, names));
     found.map(|(_, handling)| *handling)
 }
 
 /// Whether a list like those above has this name. `*` may also stand at the start.
-pub(super) fn is_among(name: &str, names: &str) -> bool {
+pub fn is_among(name: &str, names: &str) -> bool {
     names.split(' ').any(|known| match known.split_once('*') {
         Some((start, end)) => name.starts_with(start) && name.ends_with(end),
         None => known == name,
     })
 }
 
-/// Why a line with this first word is refused. The word is not repeated, as it may be a password.
-pub(super) fn unknown(name: &str) -> String {
-    match value::meant(name, TRANSLATED.split(' ').chain(OF_FILES.split(' '))) {
-        Some(meant) => format!("this directive is not known: did you mean `{meant}`?"),
-        None => {
-            "this directive is not known: remove the line. A TOML file needs --config".to_owned()
-        }
-    }
+/// The names of the directives that have an effect.
+pub fn effective() -> impl Iterator<Item = &'static str> {
+    TRANSLATED.split(' ').chain(OF_FILES.split(' '))
 }

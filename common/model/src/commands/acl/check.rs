@@ -1,0 +1,343 @@
+//! Decides whether a client may run a command. A request of another protocol, and an internal command,
+//! count as the Redis command that does the same.
+//!
+//! A command must stay within the user's prefix, and must not write if the user is read-only. Then one
+//! selector must have the command together with all its keys and channels.
+
+use smallvec::SmallVec;
+
+use super::names::{key_use, traits};
+use super::selector::{KeyUse, Selector};
+use crate::commands::arguments::is;
+use crate::commands::draft::{CHANGES_PREFIX, Reply, Scope, may_hear};
+use crate::commands::errors::NO_PERMISSION;
+use crate::commands::labels;
+use crate::commands::spec::{Access, FULL_RIGHTS, READS_CHANGES, Spec, Verb, WRAPS};
+use crate::operation::TopicKind;
+
+/// How the error begins with which a script's call is denied.
+pub const SCRIPT_FAILURE: &str = "ERR ACL failure in script: ";
+
+/// A denial keeps at most so many bytes of a key or a channel.
+const SHOWN_BYTES: usize = 1024;
+
+/// What a user lacks for a command.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Denial {
+    /// The command with this name.
+    Command(&'static str),
+    /// This key.
+    Key(Vec<u8>),
+    /// This channel.
+    Channel(Vec<u8>),
+}
+
+/// The keys that a request of another protocol uses.
+#[derive(Clone, Copy, Debug)]
+pub enum Keyspace<'a> {
+    /// None by name.
+    Unnamed,
+    /// This one.
+    Key(&'a [u8]),
+    /// Any with this prefix.
+    Prefix(&'a [u8]),
+}
+
+/// One thing that a command uses.
+#[derive(Clone, Copy)]
+enum Object<'a> {
+    Key(&'a [u8], KeyUse),
+    Prefix(&'a [u8], KeyUse),
+    Channel(&'a [u8]),
+    Pattern(&'a [u8]),
+}
+
+impl Object<'_> {
+    fn is_in(self, selector: &Selector) -> bool {
+        match self {
+            Object::Key(key, wanted) => selector.has_key(key, wanted),
+            Object::Prefix(prefix, wanted) => selector.has_prefix(prefix, wanted),
+            Object::Channel(name) => selector.has_channel(name, false),
+            Object::Pattern(name) => selector.has_channel(name, true),
+        }
+    }
+
+    fn denial(self) -> Denial {
+        let shown = |name: &[u8]| name[..name.len().min(SHOWN_BYTES)].to_vec();
+        match self {
+            Object::Key(key, _) | Object::Prefix(key, _) => Denial::Key(shown(key)),
+            Object::Channel(name) | Object::Pattern(name) => Denial::Channel(shown(name)),
+        }
+    }
+}
+
+impl Scope {
+    /// Checks a command. There may be any number of words.
+    ///
+    /// # Errors
+    /// What the user lacks.
+    #[inline]
+    pub fn check<'a>(
+        &self,
+        spec: &Spec,
+        words: impl Iterator<Item = &'a [u8]>,
+    ) -> Result<(), Denial> {
+        if self.has_all_rights() {
+            return Ok(());
+        }
+        self.check_words(spec, &SmallVec::<[&[u8]; 8]>::from_iter(words))
+    }
+
+    fn check_words(&self, spec: &Spec, words: &[&[u8]]) -> Result<(), Denial> {
+        if spec.has(WRAPS) {
+            let inner = Spec::of(words[1..].iter().copied()).filter(|it| !it.has(WRAPS));
+            return self.check_words(inner.ok_or(Denial::Command(spec.name))?, &words[1..]);
+        }
+        self.check_confinement(spec, words)?;
+        if self.selectors().is_empty() || spec.needs_no_login() {
+            return Ok(());
+        }
+        if spec.is_internal() {
+            return self.check_internal(spec, words);
+        }
+        self.decide(spec.name, words.get(1).copied(), |uses, varies| {
+            let uses = if varies { labels::key_flags_with(spec, words).map(key_use) } else { uses };
+            let arguments = words.iter().skip(1).copied();
+            match spec.verb {
+                Some(Verb::Subscribe(TopicKind::Pattern)) => {
+                    arguments.map(Object::Pattern).collect()
+                }
+                Some(Verb::Subscribe(_)) => arguments.map(Object::Channel).collect(),
+                Some(Verb::Unsubscribe(_)) => SmallVec::new(),
+                _ if spec.publishes() => arguments.take(1).map(Object::Channel).collect(),
+                _ => (spec.keys_of(words.iter().copied()).enumerate())
+                    .map(|(place, key)| match history_prefix(spec, key) {
+                        Some(prefix) => {
+                            Object::Prefix(prefix, KeyUse { reads: true, writes: false })
+                        }
+                        None => Object::Key(key, uses[place.min(1)]),
+                    })
+                    .collect(),
+            }
+        })
+    }
+
+    /// Subscriptions and the history are narrowed to the prefix where they are read.
+    fn check_confinement(&self, spec: &Spec, words: &[&[u8]]) -> Result<(), Denial> {
+        let prefix = &self.prefix[..];
+        self.check_kind(spec)?;
+        if prefix.is_empty() || matches!(spec.verb, Some(Verb::Subscribe(_) | Verb::Unsubscribe(_)))
+        {
+            return Ok(());
+        }
+        let foreign = if spec.publishes() {
+            // With a prefix like `_`, the channel may be that of a notification about another's key.
+            let payload = words.get(2).copied().unwrap_or(prefix);
+            let is_own =
+                |channel: &[u8]| channel.starts_with(prefix) && may_hear(prefix, channel, payload);
+            words.get(1).copied().filter(|it| !is_own(it)).map(Object::Channel)
+        } else {
+            let is_own =
+                |key: &[u8]| key.starts_with(prefix) || history_prefix(spec, key).is_some();
+            let key = spec.keys_of(words.iter().copied()).find(|it| !is_own(it));
+            key.map(|key| Object::Key(key, KeyUse::default()))
+        };
+        foreign.map_or(Ok(()), |it| Err(it.denial()))
+    }
+
+    fn check_kind(&self, spec: &Spec) -> Result<(), Denial> {
+        let is_denied = self.is_read_only && spec.access == Access::Write
+            || !self.prefix.is_empty() && spec.has(FULL_RIGHTS);
+        if is_denied { Err(Denial::Command(spec.name)) } else { Ok(()) }
+    }
+
+    fn check_internal(&self, spec: &Spec, words: &[&[u8]]) -> Result<(), Denial> {
+        let on_keys = |name: &'static str| {
+            spec.keys_of(words.iter().copied())
+                .try_for_each(|key| self.decide_as(name, Keyspace::Key(key)))
+        };
+        let watches = |prefix: &&[u8]| self.decide_as("xread", Keyspace::Prefix(prefix));
+        match spec.name {
+            // The command within a waiter's poll is checked when it is parsed.
+            "item.echo" | "waiters.poll" => Ok(()),
+            "item.watch" => on_keys("watch"),
+            "item.get" => on_keys("get").and_then(|()| on_keys("hgetall")),
+            "item.put" if words.get(2).is_some_and(|it| is(it, "string")) => on_keys("set"),
+            "item.put" => on_keys("hset").and_then(|()| on_keys("del")),
+            "item.page" => on_keys("dump"),
+            "changes.poll" => words.iter().skip(4).try_for_each(watches),
+            "changes.list" => words.iter().skip(1).take(1).try_for_each(watches),
+            // `Transaction::check_names` leaves it to the node, so the text is that of its file.
+            "acl.load" => self.decide_as("acl|load", Keyspace::Unnamed),
+            _ if spec.access == Access::Write && !spec.keys.is_empty() => on_keys("restore"),
+            name => Err(Denial::Command(name)),
+        }
+    }
+
+    /// Checks a request of another protocol, which does what the Redis command `name` does. Such a
+    /// request cannot know a new name, so it is denied if that command is renamed.
+    ///
+    /// # Errors
+    /// What the user lacks.
+    pub fn check_as(&self, name: &'static str, keys: Keyspace<'_>) -> Result<(), Denial> {
+        let spec = Spec::of(name.split('|').map(str::as_bytes)).ok_or(Denial::Command(name))?;
+        self.check_name(spec)?;
+        self.check_kind(spec)?;
+        match keys {
+            Keyspace::Key(key) | Keyspace::Prefix(key) if !key.starts_with(&self.prefix) => {
+                Err(Object::Key(key, KeyUse::default()).denial())
+            }
+            _ => self.decide_as(name, keys),
+        }
+    }
+
+    /// Checks that a command has its own name.
+    ///
+    /// # Errors
+    /// It is renamed or disabled.
+    pub fn check_name(&self, spec: &Spec) -> Result<(), Denial> {
+        let name = spec.first_word().as_bytes();
+        if self.resolve(name) == Some(name) { Ok(()) } else { Err(Denial::Command(spec.name)) }
+    }
+
+    /// See [`Renames::resolve`](super::Renames::resolve).
+    #[inline]
+    pub fn resolve<'a>(&'a self, word: &'a [u8]) -> Option<&'a [u8]> {
+        self.rules.as_ref().map_or(Some(word), |rules| rules.renames.resolve(word))
+    }
+
+    /// Like [`Scope::check_as`], but asks only the selectors.
+    ///
+    /// # Errors
+    /// What the user lacks.
+    pub fn decide_as(&self, name: &'static str, keys: Keyspace<'_>) -> Result<(), Denial> {
+        self.decide(name, None, |[most, _], varies| {
+            // Without its options, `SET` returns nothing.
+            let wanted = KeyUse { reads: most.reads && !varies, ..most };
+            SmallVec::from_iter(match keys {
+                Keyspace::Unnamed => None,
+                Keyspace::Key(key) => Some(Object::Key(key, wanted)),
+                Keyspace::Prefix(prefix) => Some(Object::Prefix(prefix, wanted)),
+            })
+        })
+    }
+
+    /// As in Redis, the denial is that of the selector which has come furthest.
+    fn decide<'a>(
+        &self,
+        name: &'static str,
+        argument: Option<&[u8]>,
+        objects: impl FnOnce([KeyUse; 2], bool) -> SmallVec<[Object<'a>; 4]>,
+    ) -> Result<(), Denial> {
+        if self.selectors().is_empty() {
+            return Ok(());
+        }
+        let traits = traits(name).ok_or(Denial::Command(name))?;
+        let objects = objects(traits.keys, traits.varies);
+        let mut furthest = None;
+        for selector in
+            self.selectors().iter().filter(|it| it.has_command(name, traits.categories, argument))
+        {
+            match objects.iter().position(|object| !object.is_in(selector)) {
+                None => return Ok(()),
+                place => furthest = furthest.max(place),
+            }
+        }
+        Err(furthest.map_or(Denial::Command(name), |place| objects[place].denial()))
+    }
+
+    #[inline]
+    fn selectors(&self) -> &[Selector] {
+        self.rules.as_ref().map_or(&[], |rules| &rules.selectors)
+    }
+
+    /// Whether no command is denied. Some may have other names.
+    #[inline]
+    pub fn has_all_rights(&self) -> bool {
+        !self.is_confined() && self.selectors().is_empty()
+    }
+
+    /// Whether the user may use a key in this way, by whichever command.
+    #[inline]
+    pub fn has_key(&self, key: &[u8], wanted: KeyUse) -> bool {
+        key.starts_with(&self.prefix) && self.has(Object::Key(key, wanted))
+    }
+
+    /// Whether a subscription may go on.
+    pub fn has_topic(&self, kind: TopicKind, name: &[u8]) -> bool {
+        self.has(if kind == TopicKind::Pattern {
+            Object::Pattern(name)
+        } else {
+            Object::Channel(name)
+        })
+    }
+
+    fn has(&self, object: Object<'_>) -> bool {
+        self.selectors().is_empty() || self.selectors().iter().any(|it| object.is_in(it))
+    }
+
+    /// The error for a client.
+    pub fn refusal(&self, denial: &Denial) -> Reply {
+        self.reason(denial).map_or(NO_PERMISSION, |why| Reply::error(format!("NOPERM {why}")))
+    }
+
+    /// The error for a script. It ends with the key or the channel, for the log at the client's node.
+    pub(crate) fn refusal_in_script(&self, denial: &Denial) -> Reply {
+        const GENERAL: &str =
+            "this user has no permissions to run this command or to access one of its keys";
+        Reply::error(match (self.reason(denial), denial) {
+            (None, _) => format!("{SCRIPT_FAILURE}{GENERAL}"),
+            (Some(why), Denial::Command(_)) => format!("{SCRIPT_FAILURE}{why}"),
+            (Some(why), Denial::Key(name) | Denial::Channel(name)) => {
+                format!("{SCRIPT_FAILURE}{why}: '{}'", name.escape_ascii())
+            }
+        })
+    }
+
+    /// `None` for a user without selectors, who gets one text for all.
+    fn reason(&self, denial: &Denial) -> Option<String> {
+        let user = self.rules.as_ref().filter(|it| !it.selectors.is_empty())?.user();
+        Some(match denial {
+            Denial::Command(_) => denial.in_words(user),
+            Denial::Key(_) => "No permissions to access a key".to_owned(),
+            Denial::Channel(_) => "No permissions to access a channel".to_owned(),
+        })
+    }
+}
+
+impl Denial {
+    /// Its kind and its object, as in `ACL LOG`.
+    pub fn parts(&self) -> (&'static str, &[u8]) {
+        match self {
+            Denial::Command(name) => ("command", name.as_bytes()),
+            Denial::Key(key) => ("key", key),
+            Denial::Channel(name) => ("channel", name),
+        }
+    }
+
+    /// The text of `ACL DRYRUN`.
+    pub fn in_words(&self, user: &str) -> String {
+        let (kind, object) = self.parts();
+        let verb = if let Denial::Command(_) = self { "run" } else { "access" };
+        format!(
+            "User {user} has no permissions to {verb} the '{}' {kind}",
+            String::from_utf8_lossy(object)
+        )
+    }
+
+    /// The denial with which a script has ended, if this is such an error.
+    pub fn of_script(error: &[u8]) -> Option<Denial> {
+        let text = str::from_utf8(error.strip_prefix(SCRIPT_FAILURE.as_bytes())?).ok()?;
+        let (start, object) = text.rsplit_once('\'')?.0.split_once(" '")?;
+        Some(match start.rsplit(' ').next()? {
+            "key:" => Object::Key(object.as_bytes(), KeyUse::default()).denial(),
+            "channel:" => Object::Channel(object.as_bytes()).denial(),
+            _ => Denial::Command(Spec::of(object.split('|').map(str::as_bytes))?.name),
+        })
+    }
+}
+
+/// The prefix whose history a key like `changes:PREFIX` names.
+fn history_prefix<'a>(spec: &Spec, key: &'a [u8]) -> Option<&'a [u8]> {
+    key.strip_prefix(CHANGES_PREFIX).filter(|_| spec.has(READS_CHANGES))
+}

@@ -1,0 +1,57 @@
+//! Reads users: from the lines of an ACL file, and from the settings.
+
+use std::collections::BTreeMap;
+
+use super::user::User;
+use crate::settings::{ClusterSettings, RedisConf};
+
+impl User {
+    /// Reads the words after `user` in a line, and adds the user to the `others` of its file.
+    ///
+    /// # Errors
+    /// The reason. It quotes nothing that may be a password.
+    pub fn declare<'a>(
+        mut words: impl Iterator<Item = &'a [u8]>,
+        all_channels: bool,
+        others: &mut BTreeMap<String, User>,
+    ) -> Result<(), String> {
+        let name = User::check_name(words.next().ok_or("the name of the user is missing")?)?;
+        let user = User::new(all_channels).with_rules(words, all_channels);
+        let user = user.map_err(|(rule, why)| match (rule.first(), why) {
+            (_, None) => "Unmatched parenthesis in selector definition".to_owned(),
+            (Some(b'+' | b'-'), Some(why)) => {
+                format!("Error in applying operation '{}': {why}", rule.escape_ascii())
+            }
+            (_, Some(why)) => format!("{why}: check the rules of '{}'", name.escape_debug()),
+        })?;
+        match others.insert(name.to_owned(), user) {
+            Some(_) => Err(format!("Duplicate user '{}' found", name.escape_debug())),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The users of an ACL file, by their names.
+///
+/// # Errors
+/// The first line that is wrong, with the reason.
+pub fn parse_file(text: &[u8], all_channels: bool) -> Result<BTreeMap<String, User>, String> {
+    let mut users = BTreeMap::new();
+    for (number, line) in (1..).zip(text.split(|byte| *byte == b'\n')) {
+        let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
+        let result = match words.next() {
+            None | Some([b'#', ..]) => Ok(()),
+            Some(b"user") => User::declare(words, all_channels, &mut users),
+            Some(_) => Err("it should start with user keyword followed by the username".to_owned()),
+        };
+        result.map_err(|why| format!("line {number}: {why}"))?;
+    }
+    Ok(users)
+}
+
+/// The users that are defined by rules, at a node that goes by this `conf`. One whose rules this
+/// program cannot enforce is left out.
+pub fn defined_users(settings: &ClusterSettings, conf: RedisConf<'_>) -> BTreeMap<String, User> {
+    let each = settings.acl_users(conf);
+    each.filter_map(|(name, text)| Some((name.to_owned(), User::from_stored(text)?))).collect()
+}

@@ -1,0 +1,27 @@
+//! Users and their rights, in the terms of Redis's ACLs. The rules and their errors are those of
+//! Valkey 7.2. Two rules are the store's own: `prefix=TEXT` and `read-only`.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `selector` | a set of commands, with the keys and channels that they may use |
+//! | `rules` | a user's selectors and the renamed commands, as they travel with a transaction |
+//! | `names` | the commands and categories that a rule may name |
+//! | `user` | a user, and the rules that change it |
+//! | `file` | `user` lines, and the users that the settings define |
+//! | `check` | the decision about a command, for all protocols |
+
+pub(super) mod check;
+pub(super) mod file;
+pub(super) mod names;
+pub(super) mod rules;
+pub(super) mod selector;
+#[cfg(test)]
+mod tests;
+pub(super) mod user;
+
+pub use check::{Denial, Keyspace, SCRIPT_FAILURE};
+pub use file::{defined_users, parse_file};
+pub use names::{categories, commands_in, is_command};
+pub use rules::{Renames, Rules};
+pub use selector::KeyUse;
+pub use user::{Password, User};

@@ -1,0 +1,100 @@
+//! The commands and categories that a rule may name, and what the rights need to know of each command.
+
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+use super::selector::{CATEGORIES, KeyUse, SYNTAX, category_bit};
+use crate::commands::arguments::is;
+use crate::commands::labels;
+use crate::commands::spec::Spec;
+
+/// Commands of Redis or Valkey that this store may lack. Their files name them, mostly to forbid them.
+const ELSEWHERE: &str = "\
+    arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget \
+    armset arnext arop arring arscan arseek arset asking client|capa client|import-source \
+    clusterscan cluster|addslots cluster|addslotsrange cluster|bumpepoch \
+    cluster|count-failure-reports cluster|countkeysinslot cluster|delslots cluster|delslotsrange \
+    cluster|failover cluster|flushslots cluster|forget cluster|getkeysinslot cluster|links \
+    cluster|meet cluster|replicas cluster|replicate cluster|reset cluster|saveconfig \
+    cluster|set-config-epoch cluster|setslot cluster|slaves cluster|slot-stats commandlog \
+    commandlog|get commandlog|help commandlog|len commandlog|reset config|help debug failover \
+    hotkeys increx latency|doctor latency|graph lolwut migrate module|help module|load \
+    module|loadex module|unload pfdebug pfselftest psync replicaof restore-asking script|debug \
+    script|help slaveof trimslots xcfgset xidmprecord xnack";
+
+const UNKNOWN: &str = "Unknown command or category name in ACL";
+
+/// The labels of a command, in a form that is quick to check.
+#[derive(Clone, Copy)]
+pub(super) struct Traits {
+    /// As in Redis, a rule for a category of a command holds for all its subcommands.
+    pub(super) categories: u32,
+    /// The most that it does with its first key, and with the others.
+    pub(super) keys: [KeyUse; 2],
+    /// Whether it does less with some options.
+    pub(super) varies: bool,
+}
+
+/// The traits of a command that Redis clients can name.
+pub(super) fn traits(name: &str) -> Option<Traits> {
+    static ALL: LazyLock<HashMap<&str, Traits>> = LazyLock::new(|| {
+        let bits = |spec: &Spec| labels::categories(spec).map(category_bit).sum::<u32>();
+        let mut all = HashMap::new();
+        for outer in Spec::all() {
+            let shared = bits(outer);
+            for spec in outer.subcommands().chain([outer]) {
+                let flags = labels::key_flags(spec);
+                let varies = flags[0].contains("variable_flags");
+                let categories = shared | bits(spec);
+                all.insert(spec.name, Traits { categories, keys: flags.map(key_use), varies });
+            }
+        }
+        all
+    });
+    ALL.get(name).copied()
+}
+
+/// What these flags of a key stand for.
+pub(super) fn key_use(flags: &str) -> KeyUse {
+    let writes = ["insert", "update", "delete"].iter().any(|flag| flags.contains(flag));
+    KeyUse { reads: flags.contains("access"), writes }
+}
+
+/// Whether this store, Redis or Valkey has a command with this name in lower case.
+pub fn is_command(name: &str) -> bool {
+    let spec = Spec::of(name.split('|').map(str::as_bytes));
+    spec.is_some_and(|it| it.name == name && !it.is_internal())
+        || ELSEWHERE.split(' ').any(|it| it == name)
+}
+
+/// Checks the name in a rule that begins with `+` or `-`.
+pub(super) fn check(rule: &str) -> Result<(), &'static str> {
+    let Some(name) = rule.strip_prefix(['+', '-']).map(str::to_ascii_lowercase) else {
+        return Ok(());
+    };
+    if name == "@all" || category_bit(&name) != 0 || is_command(&name) {
+        return Ok(());
+    }
+    let parts = name.rsplit_once('|').filter(|it| rule.starts_with('+') && is_command(it.0));
+    let (command, argument) = parts.ok_or(UNKNOWN)?;
+    if command.contains('|') {
+        Err("Allowing first-arg of a subcommand is not supported")
+    } else if argument.is_empty() {
+        Err(SYNTAX)
+    } else if Spec::named(command.as_bytes()).is_some_and(|it| it.subcommands().next().is_some()) {
+        Err(UNKNOWN)
+    } else {
+        Ok(())
+    }
+}
+
+/// The names of all categories, without `@`.
+pub fn categories() -> impl Iterator<Item = &'static str> {
+    CATEGORIES.split(' ').map(|name| &name[1..])
+}
+
+/// The commands and subcommands of a category.
+pub fn commands_in(category: &[u8]) -> impl Iterator<Item = &'static str> {
+    let all = Spec::all().flat_map(|spec| spec.subcommands().chain([spec]));
+    all.filter(|spec| labels::categories(spec).any(|it| is(category, &it[1..]))).map(|it| it.name)
+}

@@ -1,0 +1,205 @@
+//! A selector: some commands, with the keys and channels that they may use.
+
+use crate::commands::glob;
+
+/// All categories, in Redis's order.
+pub(crate) const CATEGORIES: &str = "@keyspace @read @write @set @sortedset @list @hash @string \
+    @bitmap @hyperloglog @geo @stream @pubsub @admin @fast @slow @blocking @dangerous @connection \
+    @transaction @scripting";
+
+pub(super) const SYNTAX: &str = "Syntax error";
+
+const AFTER_ALL_KEYS: &str = "Adding a pattern after the * pattern (or the 'allkeys' flag) is not \
+    valid and does not have any effect. Try 'resetkeys' to start with an empty list of patterns";
+
+const AFTER_ALL_CHANNELS: &str = "Adding a pattern after the * pattern (or the 'allchannels' flag) \
+    is not valid and does not have any effect. Try 'resetchannels' to start with an empty list of \
+    channels";
+
+/// The bit of a category such as `@read`, or 0.
+pub(super) fn category_bit(name: &str) -> u32 {
+    CATEGORIES.split(' ').position(|it| it == name).map_or(0, |place| 1 << place)
+}
+
+/// What is done with a key. With neither, only its type, size or existence is asked for.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct KeyUse {
+    /// Its value is returned.
+    pub reads: bool,
+    /// It is changed.
+    pub writes: bool,
+}
+
+impl KeyUse {
+    const BOTH: KeyUse = KeyUse { reads: true, writes: true };
+
+    fn includes(self, other: KeyUse) -> bool {
+        (self.reads || !other.reads) && (self.writes || !other.writes)
+    }
+}
+
+/// `+name` or `-name`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct CommandRule {
+    allows: bool,
+    /// Like `get`, `client|id`, `select|0` or `@read`.
+    name: String,
+    category: u32,
+}
+
+/// The default allows nothing.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Selector {
+    /// What holds for a command that no rule names.
+    all_commands: bool,
+    /// The last one that names a command decides.
+    commands: Vec<CommandRule>,
+    all_keys: bool,
+    keys: Vec<(KeyUse, String)>,
+    all_channels: bool,
+    channels: Vec<String>,
+}
+
+impl Selector {
+    pub(super) const EVERYTHING: Selector = Selector {
+        all_commands: true,
+        commands: Vec::new(),
+        all_keys: true,
+        keys: Vec::new(),
+        all_channels: true,
+        channels: Vec::new(),
+    };
+
+    /// A selector without commands and keys.
+    pub(super) fn new(all_channels: bool) -> Selector {
+        Selector { all_channels, ..Selector::default() }
+    }
+
+    /// Applies one rule. It does not check the names of commands.
+    pub(super) fn apply(&mut self, rule: &str) -> Result<(), &'static str> {
+        if rule.contains(is_separator) {
+            return Err(SYNTAX);
+        }
+        if rule.len() > glob::MAX_PATTERN_BYTES {
+            return Err("A rule has at most 1024 bytes in this store");
+        }
+        let lower = rule.to_ascii_lowercase();
+        match (&*lower, rule.bytes().next()) {
+            ("allkeys" | "~*" | "resetkeys", _) => {
+                self.all_keys = lower != "resetkeys";
+                self.keys.clear();
+            }
+            ("allchannels" | "&*" | "resetchannels", _) => {
+                self.all_channels = lower != "resetchannels";
+                self.channels.clear();
+            }
+            ("allcommands" | "+@all" | "nocommands" | "-@all", _) => {
+                self.all_commands = lower.starts_with(['a', '+']);
+                self.commands.clear();
+            }
+            // Valkey 9.1 writes this into its files.
+            ("alldbs", _) => {}
+            (_, Some(b'~' | b'%')) => self.add_keys(rule)?,
+            (_, Some(b'&')) if self.all_channels => return Err(AFTER_ALL_CHANNELS),
+            (_, Some(b'&')) if self.channels.iter().any(|it| *it == rule[1..]) => {}
+            (_, Some(b'&')) => self.channels.push(rule[1..].to_owned()),
+            (_, Some(sign @ (b'+' | b'-'))) => {
+                let name = lower[1..].to_owned();
+                self.commands.retain(|old| !is_within(&old.name, &name));
+                let category = category_bit(&name);
+                self.commands.push(CommandRule { allows: sign == b'+', name, category });
+            }
+            _ => return Err(SYNTAX),
+        }
+        Ok(())
+    }
+
+    fn add_keys(&mut self, rule: &str) -> Result<(), &'static str> {
+        if self.all_keys {
+            return Err(AFTER_ALL_KEYS);
+        }
+        let (letters, pattern) = rule.split_once('~').unwrap_or((rule, ""));
+        let allowed = match &*letters.to_ascii_uppercase() {
+            "" | "%RW" | "%WR" => KeyUse::BOTH,
+            "%R" => KeyUse { reads: true, writes: false },
+            "%W" => KeyUse { reads: false, writes: true },
+            _ => return Err(SYNTAX),
+        };
+        match self.keys.iter_mut().find(|(_, old)| old == pattern) {
+            Some((old, _)) if *old != allowed => *old = KeyUse::BOTH,
+            Some(_) => {}
+            None => self.keys.push((allowed, pattern.to_owned())),
+        }
+        Ok(())
+    }
+
+    /// Whether it has the command with this name, these categories, and this first argument.
+    pub(super) fn has_command(&self, name: &str, categories: u32, argument: Option<&[u8]>) -> bool {
+        let is_named = |rule: &&CommandRule| {
+            let wanted = rule.name.strip_prefix(name).and_then(|rest| rest.strip_prefix('|'));
+            rule.category & categories != 0
+                || is_within(name, &rule.name)
+                || wanted
+                    .zip(argument)
+                    .is_some_and(|(it, word)| word.eq_ignore_ascii_case(it.as_bytes()))
+        };
+        self.commands.iter().rfind(is_named).map_or(self.all_commands, |rule| rule.allows)
+    }
+
+    pub(super) fn has_key(&self, key: &[u8], wanted: KeyUse) -> bool {
+        self.all_keys || self.patterns_for(wanted).any(|it| glob::matches(it, key))
+    }
+
+    /// Whether one pattern has all keys with this prefix.
+    pub(super) fn has_prefix(&self, prefix: &[u8], wanted: KeyUse) -> bool {
+        self.all_keys || self.patterns_for(wanted).any(|it| glob::matches_all_with(it, prefix))
+    }
+
+    fn patterns_for(&self, wanted: KeyUse) -> impl Iterator<Item = &[u8]> {
+        self.keys.iter().filter(move |it| it.0.includes(wanted)).map(|it| it.1.as_bytes())
+    }
+
+    /// The pattern of a subscription must be one of the selector's, letter by letter.
+    pub(super) fn has_channel(&self, name: &[u8], is_pattern: bool) -> bool {
+        let fits = |own: &[u8]| if is_pattern { own == name } else { glob::matches(own, name) };
+        self.all_channels || self.channels.iter().map(String::as_bytes).any(fits)
+    }
+
+    /// Its rules for keys, channels and commands. Redis shows `%RW~*` as `~*`, which would read as
+    /// another rule. So that stays as it is if the rules are `to_read_back`.
+    pub(super) fn parts(&self, to_read_back: bool) -> [Vec<String>; 3] {
+        let keys =
+            self.keys.iter().map(|(allowed, pattern)| match (allowed.reads, allowed.writes) {
+                (true, true) if to_read_back && pattern == "*" => "%RW~*".to_owned(),
+                (true, true) => format!("~{pattern}"),
+                (true, false) => format!("%R~{pattern}"),
+                (false, _) => format!("%W~{pattern}"),
+            });
+        let channels = self.channels.iter().map(|pattern| format!("&{pattern}"));
+        let signed = |allows: bool, name: &str| format!("{}{name}", if allows { '+' } else { '-' });
+        let commands = self.commands.iter().map(|rule| signed(rule.allows, &rule.name));
+        [
+            keys.chain(self.all_keys.then(|| "~*".to_owned())).collect(),
+            channels.chain(self.all_channels.then(|| "&*".to_owned())).collect(),
+            [signed(self.all_commands, "@all")].into_iter().chain(commands).collect(),
+        ]
+    }
+
+    /// The rules that make it of any new selector.
+    pub(super) fn rules(&self) -> Vec<String> {
+        let [mut all, channels, commands] = self.parts(true);
+        all.extend((!self.all_channels).then(|| "resetchannels".to_owned()));
+        all.extend(channels.into_iter().chain(commands));
+        all
+    }
+}
+
+/// Whether no name and no pattern may have this letter.
+pub(super) fn is_separator(letter: char) -> bool {
+    letter.is_ascii_whitespace() || ['\0', '\x0b'].contains(&letter)
+}
+
+/// Whether `name` is `outer`, or one of its subcommands.
+fn is_within(name: &str, outer: &str) -> bool {
+    name.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('|'))
+}

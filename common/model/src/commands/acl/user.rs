@@ -1,0 +1,292 @@
+//! A user: its passwords and its rights, and the rules that change them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ring::digest::{SHA256, digest};
+
+use super::names;
+use super::rules::{Renames, Rules};
+use super::selector::{SYNTAX, Selector, is_separator};
+use crate::commands::draft::{Reply, Scope};
+use crate::settings::PasswordHash;
+
+/// The most bytes of a user's rules.
+const MAX_RULES_BYTES: usize = 256 * 1024;
+
+const TOO_LONG: &str = "The rules of a user have at most 256 KiB in this store";
+
+const NO_HASH: &str = "The password hash must be exactly 64 characters and contain only lowercase \
+    hexadecimal characters";
+
+/// The hash of a password.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Password {
+    /// As Redis keeps it, in hexadecimal digits.
+    Sha256(String),
+    /// From `store user`, or from a file of users.
+    Salted(PasswordHash),
+}
+
+impl Password {
+    /// Hashes a password as Redis does.
+    pub fn of(plain: &[u8]) -> Password {
+        let hash = digest(&SHA256, plain);
+        Password::Sha256(hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect())
+    }
+
+    fn parse(text: &str) -> Result<Password, &'static str> {
+        if text.len() == 64 && text.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f')) {
+            return Ok(Password::Sha256(text.to_owned()));
+        }
+        text.parse().ok().filter(PasswordHash::is_affordable).map(Password::Salted).ok_or(NO_HASH)
+    }
+
+    fn text(&self) -> String {
+        match self {
+            Password::Sha256(digits) => digits.clone(),
+            Password::Salted(hash) => hash.to_string(),
+        }
+    }
+
+    fn is_of(&self, plain: &[u8]) -> bool {
+        match self {
+            Password::Sha256(_) => *self == Password::of(plain),
+            Password::Salted(hash) => hash.is_of(plain),
+        }
+    }
+}
+
+/// A user.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct User {
+    /// Whether it can log in. Its open connections stay either way.
+    pub is_enabled: bool,
+    /// Whether any password is right.
+    pub is_nopass: bool,
+    /// Its passwords.
+    pub passwords: Vec<Password>,
+    /// The revision at which `ACL SETUSER` has made it, or 0. It tells the user from a deleted one of
+    /// the same name.
+    pub created: u64,
+    /// It is only shown: all payloads are checked.
+    skips_sanitizing: bool,
+    prefix: Bytes,
+    is_read_only: bool,
+    /// The root selector, then the others.
+    selectors: Vec<Selector>,
+}
+
+impl User {
+    /// A new user, who may do nothing. `all_channels` is Redis's `acl-pubsub-default`.
+    pub fn new(all_channels: bool) -> User {
+        User {
+            is_enabled: false,
+            selectors: vec![Selector::new(all_channels)],
+            ..User::confined(b"", true)
+        }
+    }
+
+    /// A user of `store user` or of a file of users, without its passwords.
+    pub fn confined(prefix: &[u8], writes: bool) -> User {
+        User {
+            is_enabled: true,
+            is_nopass: false,
+            passwords: Vec::new(),
+            created: 0,
+            skips_sanitizing: false,
+            prefix: Bytes::copy_from_slice(prefix),
+            is_read_only: !writes,
+            selectors: vec![Selector::EVERYTHING],
+        }
+    }
+
+    /// The user `default` of a store that asks for no login.
+    pub fn open() -> User {
+        User { is_nopass: true, ..User::confined(b"", true) }
+    }
+
+    /// Checks the name of a user.
+    ///
+    /// # Errors
+    /// Why no user can have it.
+    pub fn check_name(name: &[u8]) -> Result<&str, &'static str> {
+        match str::from_utf8(name) {
+            Ok(name) if name.contains(is_separator) => {
+                Err("Usernames can't contain spaces or null characters")
+            }
+            Ok(name) if name.len() <= 512 => Ok(name),
+            _ => Err("Usernames are UTF-8 of at most 512 bytes in this store"),
+        }
+    }
+
+    /// Applies rules, of which a selector may take several words.
+    ///
+    /// # Errors
+    /// The rule that is wrong, with the reason. That is `None` for a selector without its end.
+    pub fn with_rules<'a>(
+        mut self,
+        words: impl IntoIterator<Item = &'a [u8]>,
+        all_channels: bool,
+    ) -> Result<User, (Vec<u8>, Option<&'static str>)> {
+        let mut words = words.into_iter();
+        let mut rules = Vec::new();
+        while let Some(first) = words.next() {
+            let mut rule = first.to_vec();
+            while rule.starts_with(b"(") && !rule.ends_with(b")") {
+                rule.push(b' ');
+                rule.extend(words.next().ok_or_else(|| (first.to_vec(), None))?);
+            }
+            rules.push(rule);
+        }
+        let too_long = || (b"...".to_vec(), Some(TOO_LONG));
+        if rules.iter().map(Vec::len).sum::<usize>() > MAX_RULES_BYTES {
+            return Err(too_long());
+        }
+        for rule in rules {
+            self.apply(&rule, all_channels).map_err(|why| (rule, Some(why)))?;
+        }
+        if self.stored().len() > MAX_RULES_BYTES { Err(too_long()) } else { Ok(self) }
+    }
+
+    fn apply(&mut self, rule: &[u8], all_channels: bool) -> Result<(), &'static str> {
+        let rule = match rule {
+            [] => return Ok(()),
+            [b'>', plain @ ..] => {
+                self.add_password(Password::of(plain));
+                return Ok(());
+            }
+            [b'<', plain @ ..] => return self.remove_password(|it| it.is_of(plain)),
+            _ => str::from_utf8(rule).map_err(|_| "Rules are UTF-8 in this store")?,
+        };
+        let apply =
+            |to: &mut Selector, rule: &str| names::check(rule).and_then(|()| to.apply(rule));
+        match &*rule.to_ascii_lowercase() {
+            word @ ("on" | "off") => self.is_enabled = word == "on",
+            word @ ("nopass" | "resetpass") => {
+                self.is_nopass = word == "nopass";
+                self.passwords.clear();
+            }
+            "sanitize-payload" => self.skips_sanitizing = false,
+            "skip-sanitize-payload" => self.skips_sanitizing = true,
+            word @ ("read-only" | "read-write") => self.is_read_only = word == "read-only",
+            "clearselectors" => self.selectors.truncate(1),
+            "reset" => *self = User { created: self.created, ..User::new(all_channels) },
+            word if word.starts_with("prefix=") => {
+                self.prefix = unescape(&rule["prefix=".len()..]).ok_or(SYNTAX)?.into();
+            }
+            word if word.starts_with('#') => self.add_password(Password::parse(&rule[1..])?),
+            word if word.starts_with('!') => {
+                let hash = Password::parse(&rule[1..])?;
+                self.remove_password(|it| *it == hash)?;
+            }
+            word if word.starts_with('(') && word.ends_with(')') => {
+                let mut selector = Selector::new(all_channels);
+                let mut inner = rule[1..rule.len() - 1].split_ascii_whitespace();
+                inner.try_for_each(|rule| apply(&mut selector, rule))?;
+                self.selectors.push(selector);
+            }
+            _ => apply(&mut self.selectors[0], rule)?,
+        }
+        Ok(())
+    }
+
+    /// Adds a password, and ends `nopass`.
+    pub fn add_password(&mut self, password: Password) {
+        self.is_nopass = false;
+        if !self.passwords.contains(&password) {
+            self.passwords.push(password);
+        }
+    }
+
+    fn remove_password(
+        &mut self,
+        is_meant: impl Fn(&Password) -> bool,
+    ) -> Result<(), &'static str> {
+        match self.passwords.extract_if(.., |it| is_meant(it)).count() {
+            0 => Err("The password you are trying to remove from the user does not exist"),
+            _ => Ok(()),
+        }
+    }
+
+    /// What its clients may do.
+    pub fn scope(&self, name: &[u8], renames: &Renames) -> Scope {
+        let rules = Rules::new(&String::from_utf8_lossy(name), &self.selectors, renames);
+        Scope {
+            prefix: self.prefix.clone(),
+            is_read_only: self.is_read_only,
+            rules: rules.map(Arc::new),
+        }
+    }
+
+    fn flags(&self) -> impl Iterator<Item = String> + use<> {
+        let flags = [
+            (self.is_enabled, "on"),
+            (!self.is_enabled, "off"),
+            (self.is_nopass, "nopass"),
+            (self.skips_sanitizing, "skip-sanitize-payload"),
+            (!self.skips_sanitizing, "sanitize-payload"),
+            (self.is_read_only, "read-only"),
+        ];
+        let prefix = (!self.prefix.is_empty()).then(|| format!("prefix={}", escape(&self.prefix)));
+        flags.into_iter().filter(|flag| flag.0).map(|flag| flag.1.to_owned()).chain(prefix)
+    }
+
+    /// The rules that make it of a new user.
+    pub fn rules(&self) -> Vec<String> {
+        let passwords = self.passwords.iter().map(|it| format!("#{}", it.text()));
+        let others = self.selectors[1..].iter().map(|it| format!("({})", it.rules().join(" ")));
+        self.flags().chain(passwords).chain(self.selectors[0].rules()).chain(others).collect()
+    }
+
+    /// Its form in the settings: see [`ACL_USER`](crate::settings::ACL_USER).
+    pub fn stored(&self) -> String {
+        format!("{}\t{}", self.created, self.rules().join("\t"))
+    }
+
+    /// Reads that form. `None` if it has a rule that this program cannot enforce.
+    pub fn from_stored(text: &str) -> Option<User> {
+        let mut parts = text.split('\t');
+        let mut user = User { created: parts.next()?.parse().ok()?, ..User::new(false) };
+        parts.try_for_each(|rule| user.apply(rule.as_bytes(), false)).ok().map(|()| user)
+    }
+
+    /// The reply to `ACL GETUSER`.
+    pub fn describe(&self) -> Reply {
+        let field = |name: &str, value: Reply| (Reply::bulk(name), value);
+        let fields = |selector: &Selector| {
+            let [keys, channels, commands] =
+                selector.parts(false).map(|it| Reply::bulk(it.join(" ")));
+            vec![field("commands", commands), field("keys", keys), field("channels", channels)]
+        };
+        let passwords = self.passwords.iter().map(|it| Reply::bulk(it.text()));
+        let others = self.selectors[1..].iter().map(|it| Reply::Map(fields(it)));
+        let mut all = vec![
+            field("flags", Reply::Set(self.flags().map(Reply::bulk).collect())),
+            field("passwords", Reply::Array(passwords.collect())),
+        ];
+        all.extend(fields(&self.selectors[0]));
+        all.push(field("selectors", Reply::Array(others.collect())));
+        Reply::Map(all)
+    }
+}
+
+/// Any bytes as one word. A blank is `%20`.
+fn escape(bytes: &[u8]) -> String {
+    let each = bytes.iter().map(|byte| match byte.is_ascii_graphic() && *byte != b'%' {
+        true => char::from(*byte).to_string(),
+        false => format!("%{byte:02x}"),
+    });
+    each.collect()
+}
+
+fn unescape(word: &str) -> Option<Vec<u8>> {
+    let mut parts = word.split('%');
+    let mut bytes = Vec::from(parts.next()?);
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(2)?;
+        bytes.push(u8::from_str_radix(digits, 16).ok()?);
+        bytes.extend(rest.bytes());
+    }
+    Some(bytes)
+}

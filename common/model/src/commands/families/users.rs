@@ -1,0 +1,167 @@
+//! `ACL`. The leader runs the subcommands that change users, as changes of the cluster's settings. The
+//! client's node answers the others.
+
+use bytes::Bytes;
+
+use crate::commands::acl::{Password, User, parse_file};
+use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::errors::{SYNTAX_ERROR, quoting};
+use crate::commands::spec::{
+    FULL_RIGHTS, INTERNAL, NO_KEY, NO_SCRIPT, Rule, Spec, Verb, WRAPS, since,
+};
+use crate::settings::{ACL_USER, DEFAULT_USER, DELETED_USER, USER};
+use crate::version::ACLS;
+
+/// `settings.change COMMAND...` runs a command that may change the settings. Unless that fails, its
+/// reply follows a version of the settings that no node has before the change.
+pub const CHANGE_SETTINGS: &str = "settings.change";
+
+/// `acl.load TEXT` replaces the users by those of an ACL file.
+pub const LOAD_USERS: &str = "acl.load";
+
+const CHANGES: u64 = NO_SCRIPT | FULL_RIGHTS | since(ACLS);
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::family("acl", ACL).with(since(5)),
+    Spec::write(CHANGE_SETTINGS, -2, NO_KEY, change).with(CHANGES | INTERNAL | WRAPS),
+    Spec::write(LOAD_USERS, 2, NO_KEY, load).with(CHANGES | INTERNAL).by(Verb::Configure),
+];
+
+const ACL: &[Spec] = &[
+    Spec::connection("acl|cat", -2, NO_KEY, Verb::Node),
+    Spec::write("acl|deluser", -3, NO_KEY, deluser).with(CHANGES).by(Verb::Configure),
+    Spec::connection("acl|dryrun", -4, NO_KEY, Verb::Node),
+    Spec::connection("acl|genpass", -2, NO_KEY, Verb::Node),
+    Spec::connection("acl|getuser", 3, NO_KEY, Verb::Node),
+    Spec::connection("acl|help", 2, NO_KEY, Verb::Node),
+    Spec::connection("acl|list", 2, NO_KEY, Verb::Node),
+    Spec::connection("acl|load", 2, NO_KEY, Verb::Configure),
+    Spec::connection("acl|log", -2, NO_KEY, Verb::Node),
+    Spec::connection("acl|save", 2, NO_KEY, Verb::Node),
+    Spec::write("acl|setuser", -3, NO_KEY, setuser).with(CHANGES).by(Verb::Configure),
+    Spec::connection("acl|users", 2, NO_KEY, Verb::Node),
+    Spec::connection("acl|whoami", 2, NO_KEY, Verb::Node),
+];
+
+/// All settings travel in one frame.
+const MAX_USERS_BYTES: usize = 4 << 20;
+
+/// The bytes of an entry in that frame, besides its name and its value.
+const ENTRY_BYTES: usize = 80;
+
+/// Checking a salted hash takes about as long as copying so many bytes.
+const HASH_BYTES: usize = 400 << 20;
+
+/// The same for each byte of a rule.
+const RULE_BYTES: usize = 256;
+
+fn change(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let words = &words[1..];
+    let spec = Spec::of(words.iter().map(|word| &word[..]));
+    let spec = spec.filter(|it| it.verb == Some(Verb::Configure) && it.takes(words.len()));
+    let Some(spec @ Spec { rule: Rule::Plain(rule), .. }) = spec else { return Err(SYNTAX_ERROR) };
+    let reply = spec.run(*rule, draft, words)?;
+    Ok(Reply::Array(vec![Reply::count(draft.settings().version()), reply]))
+}
+
+/// The user with this name, wherever it is defined.
+pub(super) fn find(draft: &Draft<'_>, name: &str) -> Option<User> {
+    let settings = draft.settings();
+    if let Some((_, text)) = settings.acl_users(settings.redis_conf()).find(|it| it.0 == name) {
+        return User::from_stored(text);
+    }
+    let logins = Vec::from_iter(settings.users().filter(|it| it.name == name.as_bytes()));
+    let Some(first) = logins.first() else {
+        return (name == DEFAULT_USER && !settings.needs_login()).then(User::open);
+    };
+    let mut user = User::confined(&first.prefix, first.writes);
+    // In a file of users, each password has rights of its own.
+    for login in logins.iter().filter(|it| it.prefix == first.prefix && it.writes == first.writes) {
+        user.add_password(Password::Salted(login.password.clone()));
+    }
+    Some(user)
+}
+
+/// Stores these users, and deletes those that are `None`.
+pub(super) fn store(draft: &mut Draft<'_>, users: Vec<(String, Option<User>)>) -> Answer {
+    let settings = draft.settings();
+    let in_files = settings.names_in_files();
+    let keeps_login = settings.needs_login() && users.iter().all(|it| it.0 != DEFAULT_USER);
+    let size = |name: &str, value: &str| name.len() + value.len() + ENTRY_BYTES;
+    let before: usize = settings.user_entries().map(|(name, it)| size(name, &it.value)).sum();
+    let mut after = before;
+    let mut entries = Vec::new();
+    for (name, user) in users {
+        let value = match user {
+            Some(user) => format!("{ACL_USER}{}", user.stored()),
+            None if in_files.contains(&name) => DELETED_USER.to_owned(),
+            None => String::new(),
+        };
+        let key = format!("{USER}{name}");
+        after += size(&name, &value);
+        after -= settings.entry(&key).map_or(0, |old| size(&name, &old.value));
+        entries.push((key, value));
+    }
+    if after > MAX_USERS_BYTES.max(before) && entries.iter().any(|it| it.1.starts_with(ACL_USER)) {
+        return Err(Reply::fixed_error(
+            "STORELIMIT the users would take more than 4 MiB, not executed: delete some",
+        ));
+    }
+    draft.spend(8 * after)?;
+    entries.iter().for_each(|(key, value)| draft.configure(key, value));
+    // The last user of `store user` is gone, or has rules now. That must not let everybody in.
+    if keeps_login && !draft.settings().needs_login() {
+        draft.configure(&format!("{USER}{DEFAULT_USER}"), DELETED_USER);
+    }
+    Ok(Reply::OK)
+}
+
+fn setuser(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    let name = User::check_name(&words[2]).map_err(|why| Reply::error(format!("ERR {why}")))?;
+    let rules = || words[3..].iter().map(|word| &word[..]);
+    let all_channels = draft.settings().gives_all_channels();
+    let user = find(draft, name).unwrap_or_else(|| {
+        let mut new = User::new(all_channels);
+        new.created = draft.revision();
+        new
+    });
+    let salted = user.passwords.iter().filter(|it| matches!(it, Password::Salted(_))).count()
+        + rules().filter(|it| it.starts_with(b"#p")).count();
+    let hashes = (salted * rules().filter(|it| it.starts_with(b"<")).count()).min(1 << 20);
+    draft.spend(hashes * HASH_BYTES + RULE_BYTES * rules().map(<[u8]>::len).sum::<usize>())?;
+    let user = user.with_rules(rules(), all_channels).map_err(|(rule, why)| match why {
+        Some(why) => quoting("ERR Error in ACL SETUSER modifier '", &rule, &format!("': {why}")),
+        None => quoting("ERR Unmatched parenthesis in acl selector starting at '", &rule, "'."),
+    })?;
+    store(draft, vec![(name.to_owned(), Some(user))])
+}
+
+fn deluser(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    if words[2..].iter().any(|name| name == DEFAULT_USER) {
+        return Err(Reply::fixed_error("ERR The 'default' user cannot be removed"));
+    }
+    let mut known = draft.settings().user_names();
+    let names = words[2..].iter().filter(|name| known.remove(&name[..]));
+    let users =
+        Vec::from_iter(names.flat_map(|it| str::from_utf8(it)).map(|it| (it.to_owned(), None)));
+    let count = Reply::count(users.len());
+    store(draft, users).map(|_| count)
+}
+
+/// The users of `store user` stay. So does `default` if the file lacks it, which would open a Redis.
+fn load(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    draft.spend(RULE_BYTES * words[1].len())?;
+    let settings = draft.settings();
+    let mut new = parse_file(&words[1], settings.gives_all_channels())
+        .map_err(|why| Reply::error(format!("ERR the ACL file, {why}. No user was changed")))?;
+    let mut users = Vec::new();
+    for (name, old) in settings.acl_users(settings.redis_conf()) {
+        match new.get_mut(name) {
+            Some(user) => user.created = User::from_stored(old).map_or(0, |old| old.created),
+            None if name == DEFAULT_USER => {}
+            None => users.push((name.to_owned(), None)),
+        }
+    }
+    users.extend(new.into_iter().map(|(name, user)| (name, Some(user))));
+    store(draft, users)
+}

@@ -1,0 +1,85 @@
+//! Checks a request of any protocol against a client's rights.
+
+use bytes::Bytes;
+
+use super::Request;
+use crate::commands::acl::{Denial, Keyspace};
+use crate::operation::{Delta, Fetch, Meta, Operation, Plain, StoreVerb, Target, packed_keys};
+use crate::transaction::Scope;
+
+impl Request {
+    /// Confines it to a client's rights.
+    ///
+    /// # Errors
+    /// It exceeds them.
+    pub fn confine(&mut self, scope: &Scope) -> Result<(), Denial> {
+        let may_get = |key: &[u8]| scope.check_as("get", Keyspace::Key(key));
+        match self {
+            Request::Get { keys, .. } => keys.iter().try_for_each(may_get),
+            Request::MetaGet { key, claims, .. } => {
+                *claims &= scope.check_as("set", Keyspace::Key(key)).is_ok();
+                may_get(key)
+            }
+            // A listing may have the values.
+            Request::List(list) => ["scan", "get"]
+                .into_iter()
+                .try_for_each(|it| scope.check_as(it, Keyspace::Prefix(&list.prefix))),
+            Request::Write { operation, .. } => check_write(operation, scope),
+            Request::Transaction(transaction) => {
+                transaction.set_scope(scope);
+                transaction.check(scope)
+            }
+            Request::Stats { what } => match what
+                .split(|byte| *byte == b' ')
+                .find(|word| !word.is_empty())
+            {
+                // It shows the addresses of all users' clients.
+                Some(b"conns") if !scope.prefix.is_empty() => Err(Denial::Command("client|list")),
+                Some(b"conns") => scope.check_as("client|list", Keyspace::Unnamed),
+                Some(b"reset") => scope.decide_as("config|resetstat", Keyspace::Unnamed),
+                _ => scope.check_as("info", Keyspace::Unnamed),
+            },
+            // No decoder makes one: a client sends a poll as a transaction.
+            Request::Poll(_) => Err(Denial::Command("poll")),
+            Request::Replied(_)
+            | Request::Discover { .. }
+            | Request::Version
+            | Request::Verbosity { .. }
+            | Request::Quit
+            | Request::Answered { .. } => Ok(()),
+        }
+    }
+}
+
+fn check_write(operation: &Operation<Bytes>, scope: &Scope) -> Result<(), Denial> {
+    let names: &[&'static str] = match operation {
+        Operation::Store(it) | Operation::Meta(Meta { write: Plain::Store(it), .. }) => {
+            match it.verb {
+                StoreVerb::Append(_) | StoreVerb::Prepend(_) => &["append"],
+                _ => &["set"],
+            }
+        }
+        Operation::Arithmetic(it) | Operation::Meta(Meta { write: Plain::Arithmetic(it), .. }) => {
+            match it.delta {
+                Delta::Incr(_) => &["incrby"],
+                Delta::Decr(_) => &["decrby"],
+            }
+        }
+        Operation::Delete(_) | Operation::Meta(Meta { write: Plain::Delete(_), .. }) => &["del"],
+        Operation::DeletePrefix(_) => &["scan", "del"],
+        Operation::Touch(it) if it.fetch == Fetch::Outcome => &["expire"],
+        Operation::Touch(_) => &["getex"],
+        Operation::Refresh(_) => &["getex", "set"],
+        Operation::Flush(_) => &["flushdb"],
+        Operation::OpenSession(_) if scope.is_read_only => &["set"],
+        Operation::OpenSession(_) => &[],
+    };
+    names.iter().try_for_each(|name| match operation.target() {
+        Target::Item(key) => scope.check_as(name, Keyspace::Key(key)),
+        Target::Items(keys) => {
+            packed_keys(keys).try_for_each(|key| scope.check_as(name, Keyspace::Key(key)))
+        }
+        Target::Prefix(prefix) => scope.check_as(name, Keyspace::Prefix(prefix)),
+        Target::All(_) | Target::Session(_) => scope.check_as(name, Keyspace::Unnamed),
+    })
+}

@@ -1,0 +1,98 @@
+//! What the cluster keeps of its servers' redis.conf, and of `CONFIG SET`.
+//!
+//! A value from `CONFIG SET` outlasts restarts. It ends when the servers start with a file that has
+//! another value for that directive than the file before.
+
+use super::{Change, ClusterSettings, Options, Source, catalog};
+
+/// The directives about rights, as a [`RedisConf`].
+pub const REDIS_CONF: &str = "redis-conf";
+
+/// Begins the name of the entry with a parameter from `CONFIG SET` that is no setting of its own.
+pub const BY_CLIENT: &str = "redis.";
+
+/// Begins the name of the entry with the file's value for a setting or a parameter. It is empty if the
+/// file has none.
+pub const IN_FILE: &str = "file.";
+
+/// When the ACL file of a single host was written.
+pub const ACL_FILE_TIME: &str = "file.aclfile-time";
+
+/// A line in a node's own directives: it serves other hosts only because its file has a password.
+pub const PROTECTED_BY_PASSWORD: &str = "protected-by-password";
+
+/// Checked directives, each in a line with its name, a blank and its value. They have no password.
+/// The value of `user` is a name, a blank and what follows [`ACL_USER`](super::ACL_USER).
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct RedisConf<'a>(pub &'a str);
+
+impl<'a> RedisConf<'a> {
+    /// The values of the directives with this name.
+    pub fn all(self, name: &str) -> impl Iterator<Item = &'a str> {
+        self.0.lines().filter_map(move |line| line.strip_prefix(name)?.strip_prefix(' '))
+    }
+
+    /// The value that counts.
+    pub fn get(self, name: &str) -> Option<&'a str> {
+        self.all(name).last()
+    }
+
+    /// The names and the stored forms of its users.
+    pub fn users(self) -> impl Iterator<Item = (&'a str, &'a str)> {
+        self.all("user").filter_map(|value| value.split_once(' '))
+    }
+
+    /// Whether its host has directives about rights, or a line with [`REDIS_CONF`] says that it had some. Any
+    /// other host leaves the users to its cluster.
+    pub fn has_had_rights(self) -> bool {
+        !self.rights().is_empty() || self.get(REDIS_CONF).is_some()
+    }
+
+    /// The value of [`REDIS_CONF`]. The path of an ACL file may differ between hosts.
+    pub fn rights(self) -> String {
+        let lines = self.0.lines().filter_map(|line| match line.split_once(' ')? {
+            ("user" | "rename-command", _) => Some(line),
+            ("aclfile", path) if !path.is_empty() => Some("aclfile yes"),
+            _ => None,
+        });
+        Vec::from_iter(lines).join("\n")
+    }
+}
+
+impl ClusterSettings {
+    /// The cluster's copy of the directives about rights.
+    pub fn redis_conf(&self) -> RedisConf<'_> {
+        RedisConf(self.value_or_default(REDIS_CONF))
+    }
+
+    /// The value that `CONFIG SET` has given to a parameter.
+    pub fn parameter(&self, name: &str) -> Option<&str> {
+        self.entry(&format!("{BY_CLIENT}{name}")).map(|entry| &*entry.value)
+    }
+
+    /// Whether a new user gets all channels.
+    pub fn gives_all_channels(&self) -> bool {
+        const NAME: &str = "acl-pubsub-default";
+        self.parameter(NAME).or_else(|| self.in_file(NAME)) == Some("allchannels")
+    }
+
+    /// Whether this value of a setting comes from redis.conf, so that `CONFIG SET` may override it.
+    pub fn is_from_file(&self, name: &str, value: &str) -> bool {
+        self.in_file(name)
+            .is_some_and(|it| value == if it.is_empty() { catalog::default(name) } else { it })
+    }
+
+    fn in_file(&self, name: &str) -> Option<&str> {
+        self.entry(&format!("{IN_FILE}{name}")).map(|entry| &*entry.value)
+    }
+
+    /// The change by which the cluster adopts these options, and drops what they outdate.
+    pub fn adoption(&self, options: Options) -> Change {
+        let mut values = self.users_after(&options);
+        let changed = options.keys().filter_map(|name| name.strip_prefix(IN_FILE));
+        let outdated = changed.filter(|name| self.parameter(name).is_some());
+        values.extend(outdated.map(|name| (format!("{BY_CLIENT}{name}"), None)));
+        values.extend(options.into_iter().map(|(name, value)| (name, Some(value))));
+        Change { source: Source::Options, values }
+    }
+}

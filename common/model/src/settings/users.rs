@@ -1,0 +1,157 @@
+//! The users among the settings. For each name, the first of these counts:
+//!
+//! 1. its entry, from `store user` or from an ACL command;
+//! 2. the servers' redis.conf or ACL file;
+//! 3. the servers' file of users, which `requirepass` is, too.
+//!
+//! A node of an earlier format takes an entry that it cannot read for a removed user, and asks all
+//! clients for a login. So it admits nobody whose rules it cannot enforce.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::redis_conf::{ACL_FILE_TIME, REDIS_CONF, RedisConf};
+use super::{AUTH_FILE, ClusterSettings, Entry, Options, StoredUser};
+
+/// The prefix of the entries of users. From `store user`, the value is a [`StoredUser`],
+/// or empty for a removed user.
+pub const USER: &str = "user.";
+
+/// Ends the name of the entry with a user's old password, during a rotation. No user's name has a line
+/// feed. The value is a [`StoredUser`], too, so load balancers of format 3 accept both passwords.
+pub const OLD_PASSWORD: &str = "\n(old password)";
+
+/// The user of clients that name none.
+pub const DEFAULT_USER: &str = "default";
+
+/// Begins the entry of a user with rules. The revision of its creation and its rules follow, with tabs
+/// between them.
+pub const ACL_USER: &str = "acl\t";
+
+/// The entry of a user that an ACL command has deleted. Unlike an empty one, it turns no logins on.
+pub const DELETED_USER: &str = "deleted";
+
+/// The entry of a user that redis.conf defines or limits. Only nodes of earlier formats heed it.
+const IN_REDIS_CONF: &str = "in redis.conf";
+
+impl ClusterSettings {
+    /// The entries of users, by their names.
+    pub fn user_entries(&self) -> impl Iterator<Item = (&str, &Entry)> {
+        self.entries.iter().filter_map(|(name, entry)| Some((name.strip_prefix(USER)?, entry)))
+    }
+
+    /// The cluster's copy of the servers' file of users.
+    pub fn file_users(&self) -> impl Iterator<Item = StoredUser> {
+        let lines = self.entry(AUTH_FILE).into_iter().flat_map(|entry| entry.value.lines());
+        lines.filter_map(|line| line.parse().ok())
+    }
+
+    /// The users that `store user` has added.
+    pub fn added_users(&self) -> impl Iterator<Item = StoredUser> {
+        self.user_entries().filter_map(|(_, entry)| entry.value.parse().ok())
+    }
+
+    /// The names and the stored forms of the users with rules, at a node that goes by this `conf`.
+    pub fn acl_users<'a>(
+        &'a self,
+        conf: RedisConf<'a>,
+    ) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let set = self
+            .user_entries()
+            .filter_map(|(name, it)| Some((name, it.value.strip_prefix(ACL_USER)?)));
+        set.chain(conf.users().filter(|(name, _)| !self.overrides_user(name.as_bytes())))
+    }
+
+    /// Whether an entry has replaced or removed the users of this name in files.
+    pub fn overrides_user(&self, name: &[u8]) -> bool {
+        let entry = str::from_utf8(name).ok().and_then(|name| self.entry(&format!("{USER}{name}")));
+        entry.is_some_and(|it| it.value != IN_REDIS_CONF)
+    }
+
+    /// The names of all users, with rules or without.
+    pub fn user_names(&self) -> BTreeSet<Vec<u8>> {
+        let with_rules = self.acl_users(self.redis_conf()).map(|(name, _)| name.into());
+        self.users().map(|user| user.name).chain(with_rules).collect()
+    }
+
+    /// The users without rules, at a node without a file of its own. A user comes once for each of its
+    /// passwords, with an old one last.
+    pub fn users(&self) -> impl Iterator<Item = StoredUser> {
+        let in_conf = BTreeSet::from_iter(self.redis_conf().users().map(|it| it.0.as_bytes()));
+        let counts = move |user: &StoredUser| {
+            !self.overrides_user(&user.name) && !in_conf.contains(&user.name[..])
+        };
+        self.file_users().filter(counts).chain(self.added_users())
+    }
+
+    /// The names of the users that the servers' files define.
+    pub fn names_in_files(&self) -> BTreeSet<String> {
+        definitions(self.value_or_default(AUTH_FILE), self.redis_conf()).into_keys().collect()
+    }
+
+    /// Whether clients must log in. The removal of the last user does not end that.
+    pub fn needs_login(&self) -> bool {
+        self.needs_login_by(self.redis_conf())
+    }
+
+    /// The same at a node that goes by this `conf`.
+    pub fn needs_login_by(&self, conf: RedisConf<'_>) -> bool {
+        if let Some((_, rules)) = self.acl_users(conf).find(|(name, _)| *name == DEFAULT_USER) {
+            return !["on", "nopass"].iter().all(|flag| rules.split('\t').any(|it| it == *flag));
+        }
+        let is_of_acls = |value: &str| {
+            value.starts_with(ACL_USER) || [DELETED_USER, IN_REDIS_CONF].contains(&value)
+        };
+        !self.value_or_default(AUTH_FILE).is_empty()
+            || self.overrides_user(DEFAULT_USER.as_bytes())
+            || self.user_entries().any(|(_, entry)| !is_of_acls(&entry.value))
+    }
+
+    /// The entries of users that change when the cluster adopts these options. A user that a file
+    /// defines anew loses what ACL commands have done to it. After a change of an ACL file, all do but
+    /// `default`, unless the file has it.
+    pub(super) fn users_after(&self, adopted: &Options) -> BTreeMap<String, Option<String>> {
+        let after = |name: &str| adopted.get(name).map_or(self.value_or_default(name), |it| it);
+        let conf = RedisConf(after(REDIS_CONF));
+        let old = definitions(self.value_or_default(AUTH_FILE), self.redis_conf());
+        let mut new = definitions(after(AUTH_FILE), conf);
+        let is_reloaded = conf.get("aclfile").is_some()
+            && (adopted.contains_key(ACL_FILE_TIME) || conf.users().ne(self.redis_conf().users()));
+        let mut ruled = BTreeSet::from_iter(conf.users().map(|(name, _)| name.to_owned()));
+        let has_default = ruled.contains(DEFAULT_USER);
+        if conf.get("rename-command").is_some() {
+            ruled.extend(new.keys().cloned().chain([DEFAULT_USER.to_owned()]));
+        }
+        // The first file of users ends an open `default`, even if it lacks that user.
+        if self.value_or_default(AUTH_FILE).is_empty()
+            && !after(AUTH_FILE).is_empty()
+            && !self.needs_login()
+        {
+            new.entry(DEFAULT_USER.to_owned()).or_default();
+        }
+        let names =
+            self.user_entries().map(|(name, _)| name).chain(ruled.iter().map(String::as_str));
+        let changes = names.filter_map(|name| {
+            let key = format!("{USER}{name}");
+            let is_redefined = old.get(name) != new.get(name)
+                || is_reloaded && (has_default || name != DEFAULT_USER);
+            let changes = match self.entry(&key) {
+                Some(entry) if entry.value == IN_REDIS_CONF => !ruled.contains(name),
+                Some(entry) => entry.source.is_client() && is_redefined,
+                None => true,
+            };
+            changes.then(|| (key, ruled.contains(name).then(|| IN_REDIS_CONF.to_owned())))
+        });
+        changes.collect()
+    }
+}
+
+/// What the files say about each user.
+fn definitions(auth_file: &str, conf: RedisConf<'_>) -> BTreeMap<String, String> {
+    let name_in = |line: &str| String::from_utf8(line.parse::<StoredUser>().ok()?.name).ok();
+    let lines = auth_file.lines().filter_map(|line| Some((name_in(line)?, line)));
+    let mut all = BTreeMap::<String, String>::new();
+    for (name, text) in lines.chain(conf.users().map(|(name, text)| (name.to_owned(), text))) {
+        all.entry(name).or_default().push_str(text);
+    }
+    all
+}
