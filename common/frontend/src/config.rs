@@ -1,7 +1,7 @@
 //! A port's options, and the configuration that its connections share.
 
 use std::num::NonZero;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,10 +17,11 @@ use model::version::NEWEST;
 use tokio::net::TcpListener;
 
 use crate::access::{
-    Access, AccessError, AccessFiles, Entrances, Proxies, ProxyPlace, UnixSocket, UnixSocketFile,
+    Access, AccessError, AccessFiles, Directives, Entrances, Parameter, Proxies, ProxyPlace,
+    UnixSocket, UnixSocketFile,
 };
 use crate::batch::RdbSource;
-use crate::introspection::{Counters, ShardSource};
+use crate::introspection::{Counters, ShardSource, most_clients};
 use crate::isolation::Isolation;
 use crate::polls::Acks;
 use crate::polls::channels::Channels;
@@ -79,6 +80,8 @@ pub struct PortOptions {
     pub allow_shutdown: bool,
     /// The files that decide about access.
     pub access: AccessFiles,
+    /// The file with the checked directives of its host's redis.conf.
+    pub directives: Option<PathBuf>,
     /// Where clients need no TLS, or do not get in.
     pub entrances: Entrances,
     /// The Unix socket at which clients are served, too.
@@ -99,6 +102,7 @@ impl Default for PortOptions {
             log_slow: None,
             allow_shutdown: false,
             access: AccessFiles::default(),
+            directives: None,
             entrances: Entrances::default(),
             unix_socket: None,
             proxies: Vec::new(),
@@ -174,6 +178,7 @@ impl PortConfig {
     ) -> Result<Self, AccessError> {
         let is_set = item_size != DEFAULT_MAX_VALUE_BYTES || given.contains_key(MAX_ITEM_SIZE);
         let access = Access::load(options.access.clone(), key)?.with_entrances(options.entrances);
+        let access = access.with_directives(Directives::read(options.directives.as_deref())?);
         let unix_socket = options.unix_socket.as_ref().map(UnixSocketFile::bind).transpose()?;
         Ok(PortConfig {
             unix_socket: unix_socket.map(Arc::new),
@@ -215,12 +220,33 @@ impl PortConfig {
     pub(crate) fn publish_limits(&self) {
         let counters = &self.counters;
         counters.slow().set(self.log_slow);
+        let [slower_than, length] = [Parameter::SlowerThanMicros, Parameter::SlowLogLength]
+            .map(|it| self.access.directives.get(it));
+        let logged = self.log_slow.map_or(-1, |from| from.as_micros() as i64);
+        counters.slow_requests.set_limits(slower_than.unwrap_or(logged), length);
         *locked(&counters.access) = Arc::downgrade(&self.access);
-        counters.max_connections.set(self.max_connections as u64);
+        counters.max_connections.set(self.connection_limit() as u64);
         counters.threads.set(self.threads as u64);
         counters.max_buffer_bytes.set(self.max_buffer_bytes);
-        counters.idle_timeout_s.set(self.idle_timeout.map_or(0, |idle| idle.as_secs()));
+        counters.idle_timeout_s.set(self.idle_limit().map_or(0, |idle| idle.as_secs()));
         counters.allows_shutdown.set(self.allow_shutdown.into());
+    }
+
+    /// The most connections now.
+    pub(crate) fn connection_limit(&self) -> usize {
+        let Some(wanted) = self.access.directives.get(Parameter::MaxClients) else {
+            return self.max_connections;
+        };
+        (wanted as usize).min(most_clients().max(self.max_connections))
+    }
+
+    /// The time after which an idle connection is closed now.
+    #[inline]
+    pub(crate) fn idle_limit(&self) -> Option<Duration> {
+        match self.access.directives.get(Parameter::TimeoutSeconds) {
+            None => self.idle_timeout,
+            Some(seconds) => (seconds > 0).then(|| Duration::from_secs(seconds.unsigned_abs())),
+        }
     }
 
     /// The longest value that is accepted now.

@@ -1,6 +1,7 @@
 //! What a session needs of the decoder of its protocol.
 
 use bytes::{Bytes, BytesMut};
+use model::commands::acl::Denial;
 use model::limits::MAX_ITEM_BYTES;
 use model::request::{Request, WriteIds};
 use model::response::Refusal;
@@ -68,6 +69,11 @@ pub trait Decoder {
     /// The request whose answer tells the client of the port's decision. `silent`: the client
     /// wants no answer.
     fn answer(&mut self, notice: Notice, silent: bool) -> Request;
+
+    /// The same for a request that exceeds the user's rights.
+    fn deny(&mut self, _denial: &Denial, silent: bool) -> Request {
+        self.answer(Notice::NotPermitted, silent)
+    }
 }
 
 /// The result of a step of decoding.

@@ -197,7 +197,7 @@ pub(super) async fn compare_settings(
     let has_users = matches!(link.ask_line("ACL USERS").await?, Reply::Array(all) if all.len() > 1);
     if has_users || link.has_logged_in {
         notes.push(
-            "its users and passwords are not copied: `store user add NAME` makes them".to_owned(),
+            "its users and passwords are not copied: `store user add NAME` makes them, or ACL SETUSER".to_owned(),
         );
     } else if setting("auth_enabled_ascii") == Some("yes") {
         notes.push("it demands no login, but the cluster does: give the programs one".to_owned());

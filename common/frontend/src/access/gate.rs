@@ -6,6 +6,7 @@
 //! | the new rules | the client |
 //! | --- | --- |
 //! | need no login | stays, and may do everything |
+//! | have ACL rules for its user | stays, with the new rights, as with Redis |
 //! | have its user with the same rights | stays, also if the password has changed, as with Redis |
 //! | accept its name and password | stays, with the new rights |
 //! | still need the login that it has not made yet | stays |
@@ -13,21 +14,24 @@
 //! | anything else | is closed |
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use base::auth::unauthenticated::PendingAuth;
+use bytes::Bytes;
+use model::commands::acl::Keyspace;
 use model::limits::MAX_LINE_BYTES;
-use model::request::Request;
 use model::transaction::Scope;
-use protocol::{Decoder, Login, Notice, Unauthenticated};
+use protocol::{Login, Notice};
 
+use super::accounts::Accounts;
 use super::hashing::PasswordCheck;
 use super::in_force::Published;
-use super::users::{Rights, Users};
+use super::users::Rights;
 
 /// The gate of one connection. Without users, it lets everything pass.
 #[derive(Default)]
 pub(crate) struct Gate {
-    users: Option<Arc<Users>>,
+    users: Option<Arc<Accounts>>,
     rights: Option<Arc<Rights>>,
     /// The name and the password of the login in force, or the last ones sent to an open port.
     credentials: Option<(Vec<u8>, Vec<u8>)>,
@@ -37,6 +41,8 @@ pub(crate) struct Gate {
     has_failed: bool,
     /// The client came in without a login, and stays only if the one under way succeeds.
     has_one_chance: bool,
+    /// The client came in by rules that the port knew to be outdated.
+    is_early: bool,
     /// `None` for a client with the cluster key, which no change of the rules concerns.
     rules: Option<Arc<Published>>,
     /// The generation of the rules that the client was last admitted by.
@@ -54,9 +60,12 @@ pub(crate) enum Review {
 impl Gate {
     /// The gate for a client that has passed everything but a login.
     pub(super) fn new(rules: &Arc<Published>, pending_auth: PendingAuth) -> Self {
+        let is_early = rules.is_behind();
         let now = rules.rules();
         Gate {
-            pending_auth: now.users.is_some().then_some(pending_auth),
+            is_early,
+            pending_auth: now.needs_login().then_some(pending_auth),
+            rights: now.users.as_ref().and_then(|users| users.anonymous()),
             users: now.users,
             // A port that has closed during the handshake must still review its client.
             generation: now.generation - u64::from(now.closed.is_some()),
@@ -73,6 +82,7 @@ impl Gate {
     /// Takes a login that another process has accepted. The client has no rights until the next review.
     pub(crate) fn resume(&mut self, credentials: (Vec<u8>, Vec<u8>)) {
         self.credentials = Some(credentials);
+        self.rights = None;
         self.pending_auth = None;
         self.generation = self.generation.wrapping_sub(1);
     }
@@ -83,19 +93,41 @@ impl Gate {
         self.users.is_none()
     }
 
-    /// Whether this client may do everything.
-    pub(crate) fn allows_all(&self) -> bool {
-        self.is_open() || self.rights.as_ref().is_some_and(|rights| rights.are_full())
+    /// Whether the client is served without a login.
+    fn is_anonymous(&self) -> bool {
+        self.is_open() || self.rights.is_some() && self.credentials.is_none()
     }
 
-    /// The name and the rights of the user who has logged in.
+    /// Whether this client may run a command that concerns all users, such as `sync`.
+    pub(crate) fn allows(&self, command: &'static str) -> bool {
+        self.scope()
+            .is_some_and(|it| !it.is_confined() && it.decide_as(command, Keyspace::Unnamed).is_ok())
+    }
+
+    /// What the client may do. `None` if it must log in first.
+    #[inline]
+    pub(crate) fn scope(&self) -> Option<&Scope> {
+        static ALL: Scope = Scope { prefix: Bytes::new(), is_read_only: false, rules: None };
+        self.rights.as_ref().map(|it| &it.scope).or(self.is_open().then_some(&ALL))
+    }
+
+    /// The name and the rights of the client's user, if the port has users.
     pub(crate) fn user(&self) -> Option<(&[u8], Scope)> {
-        self.rights.as_ref().map(|rights| (rights.name(), rights.scope()))
+        self.rights.as_ref().map(|rights| (&rights.name[..], rights.scope.clone()))
+    }
+
+    /// The rights that the client keeps among new users without a proof. It keeps none from the time
+    /// before the port knew the cluster's settings.
+    fn continued(&self, users: &Accounts) -> Option<Arc<Rights>> {
+        let is_settled =
+            self.generation >= self.rules.as_ref()?.first_confirmed.load(Ordering::Acquire);
+        let rights = users.continued(self.rights.as_deref(), self.credentials.is_some());
+        rights.filter(|_| is_settled && !self.is_early && self.scope().is_some())
     }
 
     /// Whether the connection must close after the answer to its login.
     pub(crate) fn must_close_after_login(&self) -> bool {
-        self.has_one_chance && !self.is_open()
+        self.has_one_chance && self.scope().is_none()
     }
 
     /// Whether the rules have changed since the last [`Gate::review`].
@@ -106,7 +138,9 @@ impl Gate {
 
     /// Whether logins were turned on since the last [`Gate::review`].
     pub(crate) fn is_open_no_longer(&self) -> bool {
-        self.is_open() && self.rules.as_ref().is_some_and(|it| it.rules().users.is_some())
+        let users =
+            self.rules.as_ref().filter(|_| self.is_anonymous()).and_then(|it| it.rules().users);
+        users.is_some_and(|it| it.anonymous().or_else(|| self.continued(&it)).is_none())
     }
 
     /// Whether the client has sent a password that a review can check.
@@ -117,18 +151,30 @@ impl Gate {
     /// Applies the rules in force to the client.
     pub(crate) fn review(&mut self, is_logging_in: bool) -> Review {
         let Some(rules) = self.rules.as_ref().map(|it| it.rules()) else { return Review::Admitted };
-        let was_open = std::mem::replace(&mut self.users, rules.users).is_none();
+        let was_open = self.is_anonymous();
+        let continued = rules.users.as_ref().and_then(|users| self.continued(users));
+        self.users = rules.users;
         // The login under way replaces a password that was sent while none was needed.
-        self.credentials.take_if(|_| was_open && is_logging_in);
+        self.credentials.take_if(|_| was_open && (is_logging_in || continued.is_some()));
         match (&self.users, &self.credentials) {
             _ if rules.closed.is_some() => return Review::Revoked,
+            // A user that `ACL DELUSER` has deleted does not become `default`.
+            (None, _) if self.rights.as_ref().is_some_and(|it| it.created != 0) => {
+                return Review::Revoked;
+            }
             (None, _) => {
                 self.rights = None;
                 self.pending_auth = None;
             }
-            (Some(_), None) if was_open && !is_logging_in => return Review::Revoked,
-            (Some(_), None) => self.has_one_chance |= was_open,
-            (Some(users), _) if self.rights.as_ref().is_some_and(|it| users.has(it)) => {}
+            (Some(_), _) if continued.is_some() => self.rights = continued,
+            (Some(users), None) => {
+                self.rights = users.anonymous();
+                match self.rights {
+                    Some(_) => self.pending_auth = None,
+                    None if was_open && !is_logging_in => return Review::Revoked,
+                    None => self.has_one_chance |= was_open,
+                }
+            }
             (Some(users), Some((name, password))) => {
                 self.rights = None;
                 if users.password_check(name, password).is_some() {
@@ -138,6 +184,7 @@ impl Gate {
                 self.rights = Some(rights);
             }
         }
+        self.is_early &= self.rules.as_ref().is_some_and(|it| it.is_behind());
         self.generation = rules.generation;
         Review::Admitted
     }
@@ -159,38 +206,25 @@ impl Gate {
         }
     }
 
-    /// Returns the request if it may pass, or else an answer that takes its place. What ends the
-    /// connection always passes.
-    ///
-    /// # Errors
-    /// The request is a login.
-    pub(crate) fn pass<D: Decoder>(
-        &self,
-        decoder: &mut D,
-        mut request: Request,
-    ) -> Result<Request, Login> {
-        if self.permits(&mut request) {
-            return Ok(request);
-        }
-        if self.rights.is_some() {
-            return Ok(decoder.answer(Notice::NotPermitted, request.noreply()));
-        }
-        match D::as_login(request) {
-            Unauthenticated::Login(login) => Err(login),
-            Unauthenticated::Other(instead) => Ok(instead),
+    /// Whether a request may pass without a look at it.
+    #[inline]
+    pub(crate) fn passes_all(&self) -> bool {
+        match &self.rights {
+            Some(rights) => !rights.scope.is_confined() && rights.scope.rules.is_none(),
+            None => self.is_open(),
         }
     }
 
-    /// Confines a request to the client's rights. Returns false if it exceeds them.
-    pub(crate) fn permits(&self, request: &mut Request) -> bool {
-        let Some(rights) = &self.rights else { return self.is_open() };
-        if let Request::Transaction(transaction) = request {
-            transaction.scope = rights.scope();
-        }
-        if let Request::MetaGet { claims, .. } = request {
-            *claims &= rights.writes();
-        }
-        rights.allow(request)
+    /// Whether a login would succeed by the rules so far.
+    pub(crate) fn would_accept(&self, name: &[u8], password: &[u8]) -> bool {
+        self.users.as_ref().is_some_and(|users| {
+            users.log_in(name, password).is_some() || users.password_check(name, password).is_some()
+        })
+    }
+
+    /// Whether the client has the cluster key.
+    pub(crate) fn is_by_key(&self) -> bool {
+        self.rules.is_none()
     }
 
     /// Handles a step of a login that needs no [`Gate::password_check`].
@@ -212,7 +246,9 @@ impl Gate {
                 None => Notice::LoginFailed,
                 rights => {
                     self.rights = rights;
-                    self.credentials = Some((name.to_vec(), password.to_vec()));
+                    // Any password is right for `nopass`, so that login proves nothing later on.
+                    let is_anyone = self.rights == users.anonymous();
+                    self.credentials = (!is_anyone).then(|| (name.to_vec(), password.to_vec()));
                     self.pending_auth = None;
                     self.has_one_chance = false;
                     Notice::LoggedIn
@@ -222,7 +258,7 @@ impl Gate {
         self.has_failed |= notice == Notice::LoginFailed;
         self.pending_auth.iter().for_each(|it| it.set_waiting(false));
         if notice == Notice::LoggedOut || (notice == Notice::LoginFailed && failure_logs_out) {
-            self.rights = None;
+            self.rights = self.users.as_ref().and_then(|users| users.anonymous());
             self.credentials = None;
         }
         notice

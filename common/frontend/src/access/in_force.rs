@@ -8,16 +8,17 @@ use std::task::Waker;
 
 use base::os::sync::locked;
 use model::settings::{
-    AUTH_FILE, ClusterSettings, REQUIRE_TLS, RequiredTls, TOO_MANY_USERS, UNHASHED_USERS,
+    AUTH_FILE, ClusterSettings, REQUIRE_TLS, RedisConf, RequiredTls, TOO_MANY_USERS, UNHASHED_USERS,
 };
 
+use super::accounts::Accounts;
 use super::users::Users;
 
 /// What a client without the cluster key must do to get in.
 #[derive(Clone, Default)]
 pub(super) struct InForce {
-    /// `None`: nobody needs to log in.
-    pub(super) users: Option<Arc<Users>>,
+    /// `None`: everybody may do everything.
+    pub(super) users: Option<Arc<Accounts>>,
     /// Why nobody gets in, and what to do about it.
     pub(super) closed: Option<String>,
     /// It grows with each change.
@@ -25,16 +26,19 @@ pub(super) struct InForce {
 }
 
 impl InForce {
+    /// Whether clients need a name and a password.
+    pub(super) fn needs_login(&self) -> bool {
+        self.users.as_ref().is_some_and(|it| it.anonymous().is_none())
+    }
+
     /// The rules that follow these, at a port with these `own` users, and with files for this `tls`.
     pub(super) fn next(
         &self,
-        own: Option<&Users>,
+        (own, conf): (Option<&Users>, RedisConf<'_>),
         tls: RequiredTls,
         settings: &ClusterSettings,
     ) -> Self {
-        let needs_login = own.is_some() || settings.needs_login();
-        let users =
-            needs_login.then(|| Arc::new(Users::in_force(own, settings, self.users.as_deref())));
+        let users = Accounts::in_force((own, conf), settings, self.users.as_deref()).map(Arc::new);
         let copy = settings.entry(AUTH_FILE).filter(|_| own.is_none()).map(|it| &*it.value);
         let closed = match settings.get(REQUIRE_TLS).filter(|required| *required > tls) {
             Some(RequiredTls::ClientCertificate) => Some(
@@ -64,6 +68,10 @@ impl InForce {
 pub(super) struct Published {
     /// The generation of the rules. A connection reads it before each batch.
     generation: AtomicU64,
+    /// Earlier generations were not known to have the cluster's settings.
+    pub(super) first_confirmed: AtomicU64,
+    /// A client of this port has made the settings of this version. It is 0 once they are in force.
+    pub(super) awaited_version: AtomicU64,
     state: Mutex<RulesInForce>,
 }
 
@@ -88,6 +96,10 @@ impl Published {
     #[inline]
     pub(super) fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
+    }
+
+    pub(super) fn is_behind(&self) -> bool {
+        self.awaited_version.load(Ordering::Acquire) != 0
     }
 
     pub(super) fn rules(&self) -> InForce {

@@ -23,7 +23,9 @@
 //! [`Access::reload`] reads files that have changed. If a file cannot be read or understood, nothing
 //! changes. Connections stay, unless the new rules would not admit them (`gate.rs`).
 
+mod accounts;
 mod client_address;
+mod directives;
 mod entrances;
 mod gate;
 mod hashing;
@@ -51,8 +53,8 @@ use base::os::time::unix_ms;
 use base::telemetry::limited_log::LimitedLog;
 use base::telemetry::vitals::{ClientCertificate, Vitals};
 use bytes::{Buf as _, BytesMut};
-use model::settings::ClusterSettings;
-use model::transaction::Scope;
+use model::limits::REQUEST_DEADLINE;
+use model::settings::{ClusterSettings, DEFAULT_USER, PROTECTED_BY_PASSWORD, RequiredTls};
 use protocol::Protocol;
 use protocol::memcached::{PORT_CLOSED, PROVES_KEY, SPEAK_TLS, TLS_HANDSHAKE};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -60,13 +62,15 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::watch;
 
+use accounts::Accounts;
 use entrances::Entrance;
-use in_force::{InForce, Published};
+use in_force::Published;
 use settings::Copier;
 use tls::{Expiries, Tls};
 use users::Users;
 
 pub use client_address::ClientAddress;
+pub(crate) use directives::{Directives, Parameter};
 pub use entrances::Entrances;
 pub(crate) use gate::{Gate, Review};
 pub use hashing::PasswordCheck;
@@ -80,6 +84,8 @@ pub use unix_socket::{UnixSocket, UnixSocketFile};
 /// A connection that was closed for an error goes on reading for this time. So its client sees the
 /// reply instead of a reset.
 pub(crate) const LINGER: Duration = Duration::from_secs(1);
+
+const PROTECTED: &str = "protected mode: without a password, only its own host is served";
 
 const UNIX_ONLY: &str = "clients are served only at the Unix socket";
 
@@ -134,6 +140,7 @@ pub struct Access {
     /// Its lock also puts changes of the rules in order.
     settings: Mutex<Arc<ClusterSettings>>,
     is_unconfirmed: AtomicBool,
+    pub(crate) directives: Directives,
     /// The cluster's limit for values; 0 if it has none.
     max_value_bytes: AtomicUsize,
     in_force: Arc<Published>,
@@ -161,6 +168,13 @@ impl Access {
     /// The same rules for a port whose entrances differ.
     pub(crate) fn with_entrances(self, entrances: Entrances) -> Self {
         Access { entrances, ..self }
+    }
+
+    /// The same rules, with those of a redis.conf.
+    pub(crate) fn with_directives(self, directives: Directives) -> Self {
+        let access = Access { directives, ..self };
+        access.combine(&ClusterSettings::default());
+        access
     }
 
     /// Lets commands in that have this cluster key, from now on.
@@ -205,7 +219,9 @@ impl Access {
     /// Whether every client that can reach the port gets in.
     pub(crate) fn is_open(&self) -> bool {
         let Entrances { plain_port, is_unix_only, .. } = self.entrances;
-        (self.files.are_open() || plain_port.is_some()) && !is_unix_only && self.is_open_to_plain()
+        (self.files.required_tls() < RequiredTls::ClientCertificate || plain_port.is_some())
+            && !is_unix_only
+            && self.is_open_to_plain()
     }
 
     fn is_open_to_plain(&self) -> bool {
@@ -214,8 +230,7 @@ impl Access {
 
     /// Whether a client needs TLS or a login, or does not get in at all.
     pub(crate) fn is_guarded(&self) -> bool {
-        let InForce { users, closed, .. } = self.in_force.rules();
-        self.has_files() || users.is_some() || closed.is_some()
+        self.files.tls.is_some() || !self.is_open_to_plain()
     }
 
     /// The same for the client of this socket.
@@ -234,13 +249,32 @@ impl Access {
 
     /// Whether clients need a name and a password.
     pub(crate) fn needs_login(&self) -> bool {
-        self.in_force.rules().users.is_some()
+        self.in_force.rules().needs_login()
     }
 
-    /// The names and rights of the users. `None` if nobody needs to log in.
-    pub(crate) fn users(&self) -> Option<Vec<(Vec<u8>, Scope)>> {
-        let users = self.in_force.rules().users?;
-        Some(users.rights().map(|it| (it.name().to_vec(), it.scope())).collect())
+    /// Whether a client without a login lacks any right.
+    pub(crate) fn is_restricted(&self) -> bool {
+        self.accounts()
+            .is_some_and(|all| all.anonymous().is_none_or(|it| !it.scope.has_all_rights()))
+    }
+
+    /// The users. `None` if everybody may do everything.
+    pub(crate) fn accounts(&self) -> Option<Arc<Accounts>> {
+        self.in_force.rules().users
+    }
+
+    /// The passwords of `default` in this node's file.
+    pub(crate) fn own_default_passwords(&self) -> Vec<Vec<u8>> {
+        let rules = self.rules();
+        let all = rules.users.iter().flat_map(|users| users.with_passwords());
+        all.filter(|it| it.0.name == DEFAULT_USER.as_bytes()).map(|it| it.1.to_vec()).collect()
+    }
+
+    /// Whether Redis's protected mode keeps this client out, now that the file's password is gone.
+    fn is_protected_from(&self, client: ClientAddress) -> bool {
+        !client.ip().to_canonical().is_loopback()
+            && self.accounts().is_some_and(|all| all.anonymous().is_some())
+            && self.directives.own().get(PROTECTED_BY_PASSWORD).is_some()
     }
 
     /// The gate for a client without TLS, which has no time limit for its login.
@@ -287,10 +321,16 @@ impl Access {
         if input.is_empty() && from.read_buf(input).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+        if self.is_behind() && input[0] != PROVES_KEY {
+            // If the settings do not come, its requests wait for them.
+            let _ = tokio::time::timeout(REQUEST_DEADLINE, self.confirmed()).await;
+        }
         let entrance = self.entrances.of(from.as_ref());
         let is_plain = entrance == Entrance::Plain && input[0] != TLS_HANDSHAKE;
         let tls = self.rules().tls.clone().filter(|_| !is_plain);
         let closed = (entrance == Entrance::Closed).then(|| UNIX_ONLY.to_owned()).or(self.closed());
+        let closed =
+            closed.or_else(|| self.is_protected_from(client).then(|| PROTECTED.to_owned()));
         let by_key = locked(&self.by_key).clone();
         let is_by_key = input[0] == PROVES_KEY;
         let config = match (input[0], tls, by_key, closed) {

@@ -53,6 +53,16 @@ impl Access {
             self.max_value_bytes.store(own.get(MAX_ITEM_SIZE).unwrap_or(0), Ordering::Relaxed);
             self.combine(&own);
         }
+        let first_confirmed = &self.in_force.first_confirmed;
+        if are_confirmed {
+            first_confirmed.fetch_min(self.in_force.generation(), Ordering::AcqRel);
+        } else if own.version() == 0 {
+            first_confirmed.store(u64::MAX, Ordering::Release);
+        }
+        if are_confirmed && own.version() >= self.in_force.awaited_version.load(Ordering::Acquire) {
+            self.in_force.awaited_version.store(0, Ordering::Release);
+        }
+        let are_confirmed = are_confirmed && !self.is_behind();
         // Only now, when these settings are in force.
         if self.is_unconfirmed.swap(!are_confirmed, Ordering::AcqRel) == are_confirmed {
             self.in_force.wake_all();
@@ -60,10 +70,45 @@ impl Access {
         }
     }
 
+    /// A client of this port has changed the settings. No later command is judged before the port has
+    /// them, with at least this version.
+    pub fn await_settings(&self, version: u64) {
+        let own = locked(&self.settings);
+        if own.version() < version {
+            self.in_force.awaited_version.fetch_max(version, Ordering::AcqRel);
+            self.is_unconfirmed.store(true, Ordering::Release);
+        }
+    }
+
+    /// Whether the port still waits for those.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.in_force.is_behind()
+    }
+
+    /// The settings in force.
+    pub(crate) fn settings(&self) -> Arc<ClusterSettings> {
+        locked(&self.settings).clone()
+    }
+
+    /// Has all connections polled.
+    pub(crate) fn wake_all(&self) {
+        self.in_force.wake_all();
+    }
+
     /// Puts the files and these settings in force.
     pub(super) fn combine(&self, settings: &ClusterSettings) {
         let (own, tls) = (self.rules(), self.files.required_tls());
-        let rules = self.in_force.rules().next(own.users.as_deref(), tls, settings);
+        let rules = self.in_force.rules().next(
+            (own.users.as_deref(), self.directives.own()),
+            tls,
+            settings,
+        );
+        self.directives.obey(settings);
+        if self.needs_login() && !rules.needs_login() && rules.users.is_some() {
+            tracing::warn!(
+                "a client has given `default` no password: CONFIG SET requirepass sets one"
+            );
+        }
         match (self.in_force.rules().closed, &rules.closed) {
             (None, Some(why)) => tracing::error!("this node serves no clients: {why}"),
             (Some(_), None) => tracing::info!("this node serves clients again"),
@@ -126,7 +171,7 @@ impl Access {
                 locked(&self.copier).copy(users, (cluster, &ClusterSettings::default()), || false);
             copy.unwrap_or_else(|| UNHASHED_USERS.to_owned())
         });
-        with_users(given, copy)
+        with_users(&self.directives.added_to(given), copy)
     }
 
     /// Copies the file of users on another thread. That ends early if this future is dropped.
@@ -155,6 +200,7 @@ impl Access {
         given: Options,
         take: impl Fn(Options),
     ) {
+        let given = self.directives.added_to(&given);
         if self.files.users.is_none() {
             take(given);
             return std::future::pending().await;
@@ -209,12 +255,12 @@ impl Copier {
         if users.len() > MAX_USERS {
             return Some(TOO_MANY_USERS.to_owned());
         }
-        users.sort_by_key(|(rights, _)| rights.name());
+        users.sort_by_key(|(rights, _)| &rights.name);
         let old: Vec<_> = settings.file_users().filter(|user| user.password.is_cheap()).collect();
         let mut lines = Vec::new();
         let mut used = HashSet::new();
         for (rights, password) in users {
-            let name = rights.name().to_vec();
+            let name = rights.name.clone();
             let salt = &secret(&name, &cluster.0.to_le_bytes())[..16];
             let key = secret(salt, password);
             used.insert(key);
@@ -228,7 +274,7 @@ impl Copier {
                         .or_insert_with(|| PasswordHash::new(password, salt))
                         .clone(),
                 };
-            let prefix = rights.scope().prefix.to_vec();
+            let prefix = rights.scope.prefix.to_vec();
             lines.push(StoredUser { name, prefix, writes: rights.writes(), password }.to_string());
         }
         self.hashes.retain(|key, _| used.contains(key));

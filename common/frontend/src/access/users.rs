@@ -21,9 +21,9 @@ use std::sync::Arc;
 use base::input::text_file::{self, FileError};
 use base::input::{prefix_warning, user_fields};
 use bytes::Bytes;
+use model::commands::acl::{self, Renames};
 use model::limits::MAX_LOGIN_BYTES;
-use model::request::Request;
-use model::settings::{ClusterSettings, StoredUser};
+use model::settings::{ClusterSettings, PasswordHash, StoredUser};
 use model::transaction::Scope;
 
 use super::hashing::{PasswordCheck, Secret, Verifier, secret};
@@ -37,7 +37,7 @@ const TWO_READINGS: &str = "the password ends at the second colon, and the rest 
 const BLANKS: &str = "the name or the password begins or ends with a blank: the user can log in \
     with the blanks or without them. Remove them";
 
-/// The users that may log in.
+/// The logins whose passwords are in a file of users, or have salted hashes.
 pub(super) struct Users(Vec<User>);
 
 #[derive(Clone)]
@@ -58,27 +58,28 @@ enum Password {
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Rights {
     /// The user's name.
-    name: Vec<u8>,
-    /// The prefix of all keys that the user may use.
-    prefix: Bytes,
-    writes: bool,
+    pub(super) name: Vec<u8>,
+    /// See [`acl::User::created`].
+    pub(super) created: u64,
+    pub(super) scope: Scope,
 }
 
 impl User {
     fn plain(name: &[u8], password: &[u8], prefix: &Bytes, writes: bool) -> User {
-        let rights = Arc::new(Rights { name: name.to_vec(), prefix: prefix.clone(), writes });
+        let rights = Rights::confined(name, prefix, writes);
         User { password: Password::Plain(password.to_vec(), secret(name, password)), rights }
     }
 
-    /// A user of the cluster. What logins have shown `before` about the same hash stays known.
-    fn stored(
-        StoredUser { name, prefix, writes, password }: StoredUser,
-        before: Option<&Users>,
-    ) -> User {
+    /// A user of the cluster.
+    fn stored(user: StoredUser, before: Option<&Users>) -> User {
+        User::hashed(Rights::confined(&user.name, &user.prefix, user.writes), user.password, before)
+    }
+
+    /// What logins have shown `before` about the same hash stays known.
+    fn hashed(rights: Arc<Rights>, hash: PasswordHash, before: Option<&Users>) -> User {
         let known =
-            before.and_then(|all| all.verifiers(&name).find(|it| it.hash == password).cloned());
-        let verifier = known.unwrap_or_else(|| Arc::new(Verifier::new(password)));
-        let rights = Arc::new(Rights { name, prefix: prefix.into(), writes });
+            before.and_then(|all| all.verifiers(&rights.name).find(|it| it.hash == hash).cloned());
+        let verifier = known.unwrap_or_else(|| Arc::new(Verifier::new(hash)));
         User { password: Password::Hashed(verifier), rights }
     }
 }
@@ -145,6 +146,32 @@ impl Users {
         Users(own.cloned().chain(settings.added_users().map(stored)).collect())
     }
 
+    /// Keeps those that are wanted, and gives them the renamed commands.
+    pub(super) fn restrict(&mut self, is_wanted: impl Fn(&[u8]) -> bool, renames: &Renames) {
+        self.0.retain(|user| is_wanted(&user.rights.name));
+        for User { rights, .. } in self.0.iter_mut().filter(|_| !renames.is_empty()) {
+            let user = acl::User::confined(&rights.scope.prefix, rights.writes());
+            *rights = Rights::of(&rights.name, &user, renames);
+        }
+    }
+
+    pub(super) fn add(&mut self, rights: Arc<Rights>, hash: PasswordHash, before: Option<&Users>) {
+        self.0.push(User::hashed(rights, hash, before));
+    }
+
+    /// The user with this name, in the terms of ACLs.
+    pub(super) fn as_acl(&self, name: &[u8]) -> Option<acl::User> {
+        let rights = self.rights().find(|it| it.name == name)?;
+        let mut user = acl::User::confined(&rights.scope.prefix, rights.writes());
+        for login in self.0.iter().filter(|it| *it.rights == *rights) {
+            user.add_password(match &login.password {
+                Password::Plain(plain, _) => acl::Password::of(plain),
+                Password::Hashed(verifier) => acl::Password::Salted(verifier.hash.clone()),
+            });
+        }
+        Some(user)
+    }
+
     /// The users from this node's file, with their passwords.
     pub(super) fn with_passwords(&self) -> impl Iterator<Item = (&Rights, &[u8])> {
         self.0.iter().filter_map(|user| match &user.password {
@@ -157,9 +184,14 @@ impl Users {
         self.0.iter().map(|user| &*user.rights)
     }
 
-    /// Whether there is a user with this name and these rights.
-    pub(super) fn has(&self, rights: &Rights) -> bool {
-        self.0.iter().any(|user| *user.rights == *rights)
+    /// The rights of the user with the same name and prefix, who writes if the `old` one does.
+    pub(super) fn like(&self, old: &Rights) -> Option<&Arc<Rights>> {
+        self.0.iter().map(|user| &user.rights).find(|new| {
+            (&new.name, new.created, &new.scope.prefix)
+                == (&old.name, old.created, &old.scope.prefix)
+                && new.writes() == old.writes()
+                && (new.scope == old.scope || old.scope.has_all_rights())
+        })
     }
 
     /// The next hash that [`Users::log_in`] needs to judge this password.
@@ -210,48 +242,20 @@ fn obstacle(name: &[u8], password: &[u8]) -> Option<&'static str> {
 }
 
 impl Rights {
-    /// The user's name.
-    pub(super) fn name(&self) -> &[u8] {
-        &self.name
+    fn confined(name: &[u8], prefix: &[u8], writes: bool) -> Arc<Rights> {
+        Rights::of(name, &acl::User::confined(prefix, writes), &Renames::default())
+    }
+
+    pub(super) fn of(name: &[u8], user: &acl::User, renames: &Renames) -> Arc<Rights> {
+        Arc::new(Rights {
+            name: name.to_vec(),
+            created: user.created,
+            scope: user.scope(name, renames),
+        })
     }
 
     /// Whether these rights include writes.
     pub(super) fn writes(&self) -> bool {
-        self.writes
-    }
-
-    /// Whether these rights include everything.
-    pub(super) fn are_full(&self) -> bool {
-        self.writes && self.prefix.is_empty()
-    }
-
-    /// The same rights, for a transaction.
-    pub(super) fn scope(&self) -> Scope {
-        Scope { prefix: self.prefix.clone(), is_read_only: !self.writes }
-    }
-
-    /// Whether these rights allow the request. A transaction must have their [scope](Self::scope).
-    pub(super) fn allow(&self, request: &Request) -> bool {
-        let is_mine = |key: &[u8]| key.starts_with(&self.prefix);
-        match request {
-            Request::Get { keys, .. } => keys.iter().all(is_mine),
-            Request::MetaGet { key, .. } => is_mine(key),
-            Request::List(list) => is_mine(&list.prefix),
-            Request::Write { operation, .. } => self.writes && operation.stays_within(&self.prefix),
-            Request::Transaction(transaction) => transaction.is_allowed(),
-            // It shows the addresses of all users' clients.
-            Request::Stats { what } => {
-                let first = what.split(|byte| *byte == b' ').find(|word| !word.is_empty());
-                self.prefix.is_empty() || first != Some(b"conns")
-            }
-            // No decoder makes one: a client sends a poll as a transaction.
-            Request::Poll(_) => false,
-            Request::Replied(_)
-            | Request::Discover { .. }
-            | Request::Version
-            | Request::Verbosity { .. }
-            | Request::Quit
-            | Request::Answered { .. } => true,
-        }
+        !self.scope.is_read_only
     }
 }

@@ -58,13 +58,19 @@ impl Questions {
         command: Command<'_>,
         state: ClientState,
     ) -> Result<(), Reply> {
+        let spec = Spec::of(command.words()).expect("it was checked");
+        // The node needs nothing of such a command but its short reply.
+        if spec.verb == Some(Verb::Configure) {
+            self.bytes += size_of::<Question>();
+            self.all.push(Question { node, place, spec, arguments: Vec::new(), state });
+            return Ok(());
+        }
         if self.all.len() >= MAX_QUESTIONS || command.bytes() > MAX_QUESTION_BYTES {
             return Err(Reply::error(format!(
                 "STORELIMIT a command like INFO or CLIENT LIST may have {MAX_QUESTION_BYTES} bytes, and a \
                  transaction {MAX_QUESTIONS} of them: split it"
             )));
         }
-        let spec = Spec::of(command.words()).expect("it was checked");
         let arguments = command.words().skip(spec.name.split('|').count());
         let arguments = arguments.map(Bytes::copy_from_slice).collect();
         self.bytes += command.bytes() + command.words().len() * size_of::<Bytes>();
@@ -103,8 +109,9 @@ impl Questions {
         if first.place.is_some() && !scan::pass_on_array_head(reply, &mut out) {
             return;
         }
+        let mut questions = self.all.iter().peekable();
         for (place, length) in scan::lengths(reply).into_iter().enumerate() {
-            match self.all.iter().find(|question| question.place.unwrap_or(0) == place) {
+            match questions.next_if(|question| question.place.unwrap_or(0) == place) {
                 Some(question) if !reply.chunk().starts_with(b"-") => {
                     question.answer(&reply.copy_to_bytes(length), &mut out);
                 }
@@ -119,7 +126,19 @@ impl Question {
     fn answer(&self, placeholder: &[u8], out: &mut Replies) {
         let arguments: Vec<_> = self.arguments.iter().map(|argument| &argument[..]).collect();
         self.node.show(self.state.clone());
-        let answer = if self.spec.verb == Some(Verb::Info) {
+        if self.spec.verb == Some(Verb::Configure) {
+            let (_, parts) = scan::parts_of(placeholder);
+            let [version, reply] = parts[..] else { return out.text.put_slice(placeholder) };
+            self.node.await_settings(
+                integer(version[1..].trim_ascii_end()).map_or(0, i64::unsigned_abs),
+            );
+            return out.text.put_slice(reply);
+        }
+        let answer = if self.spec.verb == Some(Verb::ConfigGet) {
+            let (_, parts) = scan::parts_of(placeholder);
+            let texts = Vec::from_iter(parts.into_iter().filter_map(text_of_bulk));
+            self.node.parameters().get(&arguments, texts.as_chunks().0)
+        } else if self.spec.verb == Some(Verb::Info) {
             let text = String::from_utf8_lossy(placeholder);
             let sections = text.find('#').map_or("", |start| &text[start..]);
             Reply::Text(self.node.complete_info(&arguments, sections).into())
@@ -132,6 +151,10 @@ impl Question {
     fn form(&self) -> ReplyForm {
         if self.state.resp == 3 { ReplyForm::Resp3 } else { ReplyForm::Resp2 }
     }
+}
+
+fn text_of_bulk(encoded: &[u8]) -> Option<&[u8]> {
+    encoded[memchr::memchr(b'\n', encoded)? + 1..].strip_suffix(b"\r\n")
 }
 
 /// The reply to the last request of a batch, on which the next commands depend. The thread that

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use base::telemetry::commands::Tally;
 use bytes::{BufMut, BytesMut};
 use model::commands::NO_PERMISSION;
+use model::commands::acl::Denial;
 use model::commands::draft::longer_than;
 use model::request::Request;
 use model::transaction::{Reply, ReplyForm, Scope};
@@ -70,11 +71,15 @@ impl Decoder for RedisDecoder {
     }
 
     fn set_user(&mut self, scope: Scope) {
-        self.state.scope = Some(scope);
+        self.state.set_scope(Some(scope));
     }
 
     fn clear_user(&mut self) {
-        self.state.scope = None;
+        self.state.set_scope(None);
+    }
+
+    fn deny(&mut self, denial: &Denial, _: bool) -> Request {
+        self.state.reply(&self.state.scope.as_ref().map_or(NO_PERMISSION, |it| it.refusal(denial)))
     }
 
     fn apply_limit(request: &mut Request, max_value_bytes: usize) {
@@ -250,6 +255,11 @@ impl RedisDecoder {
     #[inline]
     pub(crate) fn has_subscriptions(&self) -> bool {
         self.state.subscriptions.is_some()
+    }
+
+    /// Whether its user has lost the right to one of them.
+    pub(crate) fn has_lost_topic(&self) -> bool {
+        self.state.has_lost_topic
     }
 
     /// Notes that the client has lost its subscriptions.

@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use base::telemetry::commands::Tally;
 use bytes::{Bytes, BytesMut};
 use model::commands;
-use model::commands::{NO_PERMISSION, NOT_IN_A_TRANSACTION, Spec, Verb, quoting, wrong_arity};
+use model::commands::{
+    CHANGE_SETTINGS, LOAD_USERS, NOT_IN_A_TRANSACTION, Spec, Verb, unknown_command, wrong_arity,
+};
 use model::limits::{MAX_COMMANDS, MAX_WORDS, Sizes};
 use model::operation::TopicKind;
 use model::request::Request;
@@ -14,12 +16,12 @@ use model::response::Refusal;
 use model::transaction::{Reply, ReplyForm, Scope, Transaction, put_single};
 use model::version::NEWEST;
 use protocol::resp::CLUSTER_DISABLED;
-use protocol::resp::encode::{QUEUED, all_commands, refusal, replied};
-use protocol::resp::parse::Command;
+use protocol::resp::encode::{QUEUED, all_commands, put_command, refusal, replied};
+use protocol::resp::parse::{Command, Limits, Parser, Step};
 use protocol::{Login, Parsed};
 
 use super::awaited::{Awaited, Questions};
-use super::login::{Greeting, HELLO_NEEDS_AUTH, NO_AUTH, auth, hello};
+use super::login::{Greeting, HELLO_NEEDS_AUTH, NO_AUTH, NO_PASSWORD, auth, hello};
 use super::multi::{Queue, WATCH_BYTES, Watches};
 use super::profile::{DEFAULT_USER, Mode, Profile, Replying};
 use super::replconf::ReplicaOptions;
@@ -31,9 +33,6 @@ use crate::introspection::{ClientState, Registration};
 /// The size of the buffer that the bodies of small transactions share.
 const BODIES_BYTES: usize = 4 * 1024;
 
-const NO_ACLS: &str = "'. This store has ACL WHOAMI, USERS and LIST. Its users are managed on the \
-    command line, as with `store user add NAME`";
-
 /// Holds all that a client's commands leave for its later ones.
 #[derive(Debug)]
 pub(super) struct Dispatcher {
@@ -42,6 +41,10 @@ pub(super) struct Dispatcher {
     pub(super) max_value_bytes: Option<usize>,
     /// The rights of the user. `None` if nobody has ever logged in.
     pub(super) scope: Option<Scope>,
+    /// Whether commands must be checked against it.
+    is_restricted: bool,
+    /// It no longer allows a subscription.
+    pub(super) has_lost_topic: bool,
     /// What the last login does if it succeeds.
     pub(super) greeting: Greeting,
     /// Whether the login under way has `default` as the name of its user.
@@ -87,6 +90,8 @@ impl Dispatcher {
             profile: Profile::new(),
             max_value_bytes: None,
             scope: None,
+            is_restricted: false,
+            has_lost_topic: false,
             greeting: Greeting::Auth,
             pending: None,
             is_closed: false,
@@ -141,9 +146,80 @@ impl Dispatcher {
         self.show();
     }
 
+    /// Takes the rights of the user, and checks what earlier commands have left.
+    pub(super) fn set_scope(&mut self, scope: Option<Scope>) {
+        let old = std::mem::replace(&mut self.scope, scope);
+        self.is_restricted = self.scope.as_ref().is_some_and(|it| *it != Scope::default());
+        let Some(scope) =
+            self.scope.as_ref().filter(|it| self.is_restricted && old.as_ref() != Some(it))
+        else {
+            return;
+        };
+        self.has_lost_topic |=
+            self.subscriptions.as_ref().is_some_and(|it| !it.are_within(scope, old.is_none()));
+        // `EXEC` checks the other commands again.
+        let has_other_names = scope.renames() != old.as_ref().and_then(Scope::renames);
+        if let Some(queue) =
+            self.queue.as_mut().filter(|it| has_other_names || !it.subscribing.is_empty())
+        {
+            queue.abort();
+        }
+    }
+
     /// The request for a command.
     #[inline(always)]
     pub(super) fn handle(&mut self, command: Command<'_>) -> Parsed {
+        if self.is_restricted
+            && let Some(parsed) = self.restrict(command)
+        {
+            return parsed;
+        }
+        self.handle_allowed(command)
+    }
+
+    /// What becomes of a command that is denied, or whose name is another than its own.
+    #[inline(never)]
+    fn restrict(&mut self, command: Command<'_>) -> Option<Parsed> {
+        let Some(name) = self.scope.as_ref()?.resolve(command.name()) else {
+            return Some(Parsed::Request(self.refuse(command, &unknown_command(command.words()))));
+        };
+        if name == command.name() {
+            return self.deny(command);
+        }
+        let mut input = BytesMut::new();
+        put_command([&[name], &command.arguments()[..]].concat().into_iter(), &mut input);
+        let mut parser = Parser::default();
+        if parser.next(Limits::after_login(input.len()), &mut input) != Ok(Step::Command) {
+            return Some(Parsed::Request(self.refuse_large(command)));
+        }
+        let command = parser.command(&input);
+        Some(self.deny(command).unwrap_or_else(|| self.handle_allowed(command)))
+    }
+
+    fn deny(&mut self, command: Command<'_>) -> Option<Parsed> {
+        let scope = self
+            .scope
+            .as_ref()
+            .filter(|it| self.max_value_bytes.is_some() && !it.has_all_rights())?;
+        let spec = commands::check(command.words()).ok()?;
+        let denial = scope.check(spec, command.words()).err()?;
+        if self.takes_only_data {
+            return Some(Parsed::Incomplete);
+        }
+        // The cluster may have given the user more than this node's file does.
+        let is_in_doubt =
+            scope.rules.is_some() && self.node.as_ref().is_some_and(|it| !it.knows_users());
+        let error = if is_in_doubt { refusal(Refusal::NoLeader) } else { scope.refusal(&denial) };
+        let context = if self.queue.is_some() { "multi" } else { "toplevel" };
+        self.node.iter().for_each(|node| node.log_denial(&denial, context, spec.name));
+        if spec.verb == Some(Verb::Watch) {
+            self.watches.fail();
+        }
+        Some(Parsed::Request(self.refuse(command, &error)))
+    }
+
+    #[inline(always)]
+    fn handle_allowed(&mut self, command: Command<'_>) -> Parsed {
         if self.subscriptions.is_some()
             && let Some(reply) = self.subscribers_reply(command)
         {
@@ -269,7 +345,10 @@ impl Dispatcher {
                 }
                 return self.enqueue(Some(verb), command);
             }
-            (Verb::Info | Verb::Node | Verb::ResetStats, _) => return self.ask_node(verb, command),
+            (Verb::Configure, _) => return self.configure(command),
+            (Verb::ConfigGet | Verb::Info | Verb::Node | Verb::ResetStats, _) => {
+                return self.ask_node(verb, command);
+            }
             (
                 Verb::Monitor
                 | Verb::Replconf
@@ -365,11 +444,6 @@ impl Dispatcher {
     }
 
     fn enqueue(&mut self, verb: Option<Verb>, command: Command<'_>) -> Result<Request, Reply> {
-        if let Some(scope) = &self.scope
-            && Spec::of(command.words()).is_some_and(|it| !it.is_allowed(command.words(), scope))
-        {
-            return Err(NO_PERMISSION);
-        }
         let most_bytes = self.most_bytes();
         let mut constant = Vec::new();
         if verb == Some(Verb::Caching) {
@@ -460,6 +534,12 @@ impl Dispatcher {
             _ => hello(&arguments)?,
         };
         match credentials {
+            Some(_)
+                if !greeting.names_user()
+                    && self.node.as_ref().is_some_and(|it| it.has_open_default()) =>
+            {
+                Err(NO_PASSWORD)
+            }
             Some((name, password)) => {
                 self.names_default_user = name == DEFAULT_USER && greeting.names_user();
                 self.greeting = greeting;
@@ -491,7 +571,9 @@ impl Dispatcher {
     fn must_pause(&self, verb: Verb) -> bool {
         let begins_batch = match (verb, &self.queue) {
             (
-                Verb::Info
+                Verb::ConfigGet
+                | Verb::Configure
+                | Verb::Info
                 | Verb::Node
                 | Verb::Reply
                 | Verb::ResetStats
@@ -518,7 +600,6 @@ impl Dispatcher {
     #[cold]
     fn explain_unknown(&self, command: Command<'_>, error: Reply) -> Reply {
         match (Spec::of(command.words()).map(|spec| spec.name), command.words().nth(1)) {
-            (Some("acl"), Some(name)) => quoting("ERR unknown subcommand '", name, NO_ACLS),
             (Some("cluster"), Some(_)) if !self.is_cluster_enabled() => CLUSTER_DISABLED,
             _ => error,
         }
@@ -537,7 +618,7 @@ impl Dispatcher {
         }
         let mut questions = Questions::default();
         questions.add(node.clone(), None, command, state)?;
-        let needs_server = verb == Verb::ResetStats
+        let needs_server = matches!(verb, Verb::ConfigGet | Verb::ResetStats)
             || verb == Verb::Info && node.needs_server(&command.arguments());
         let request = if needs_server {
             Request::Transaction(self.single(command.words(), command.bytes())?)
@@ -551,6 +632,49 @@ impl Dispatcher {
         };
         self.pending = Some((Awaited::new(false).asking(questions), Pending::Nothing));
         Ok(request)
+    }
+
+    /// The request for a command that changes the settings.
+    #[cold]
+    fn configure(&mut self, command: Command<'_>) -> Result<Request, Reply> {
+        let node = self.node()?;
+        let mut words = Vec::from_iter(command.words());
+        let mut concerns_node = true;
+        let file: Vec<u8>;
+        match commands::check(command.words())?.name {
+            "acl|load" => {
+                file = node.read_acl_file()?;
+                words = vec![LOAD_USERS.as_bytes(), &file];
+            }
+            "config|set" => {
+                let kept: Vec<&[u8]>;
+                (kept, concerns_node) = node.parameters().prepare_set(&words[2..])?;
+                concerns_node &= !kept.is_empty();
+                words = if kept.is_empty() {
+                    vec![b"item.echo", Reply::ENCODED_OK]
+                } else {
+                    [&words[..2], &kept].concat()
+                };
+            }
+            _ => {}
+        }
+        let mut alone = Questions::default();
+        let (state, most_bytes) = (self.client_state(), self.most_bytes());
+        if concerns_node {
+            words.insert(0, CHANGE_SETTINGS.as_bytes());
+            let place = self.queue.as_ref().map(Queue::commands);
+            self.queue
+                .as_mut()
+                .map_or(&mut alone, |it| &mut it.questions)
+                .add(node, place, command, state)?;
+        }
+        if let Some(queue) = &mut self.queue {
+            let fits = queue.push(&words, &self.watches, most_bytes);
+            return if fits { Ok(Request::Replied(QUEUED)) } else { Err(self.too_large()) };
+        }
+        let transaction = self.single(words.into_iter(), command.bytes())?;
+        self.pending = Some((Awaited::new(false).asking(alone), Pending::Nothing));
+        Ok(Request::Transaction(transaction))
     }
 
     /// `MONITOR`
@@ -569,13 +693,13 @@ impl Dispatcher {
         }
     }
 
-    /// Shows a checked command to the monitors, without passwords. The other commands that may have
-    /// one, such as `ACL SETUSER` and `MIGRATE`, do not pass the check.
+    /// Shows a checked command to the monitors, without passwords.
     #[cold]
     fn show_to_monitors(&self, spec: &Spec, command: Command<'_>) {
         let Some(node) = &self.node else { return };
-        let is_allowed = self.scope.as_ref().is_none_or(|it| spec.is_allowed(command.words(), it));
-        if !is_allowed || matches!(spec.first_word(), "config" | "monitor") {
+        if matches!(spec.first_word(), "config" | "monitor")
+            || matches!(spec.name, "acl|setuser" | "acl|dryrun")
+        {
             return;
         }
         let plain_words = match (spec.verb, command.words().nth(1)) {

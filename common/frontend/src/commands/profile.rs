@@ -11,7 +11,7 @@ use crate::introspection::ClientState;
 const MAX_NAME_BYTES: usize = 1024;
 
 /// The user of `AUTH` without a name, and of a port without users.
-pub(super) const DEFAULT_USER: &[u8] = b"default";
+pub(super) const DEFAULT_USER: &[u8] = model::settings::DEFAULT_USER.as_bytes();
 
 /// The state of a connection, apart from `MULTI` and `WATCH`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -22,6 +22,8 @@ pub(super) struct Profile {
     pub(super) db: u8,
     /// `CLIENT NO-TOUCH`.
     pub(super) peeks: bool,
+    /// `CLIENT NO-EVICT`. It is only shown, as in a Redis without `maxmemory-clients`.
+    pub(super) is_no_evict: bool,
     pub(super) name: Bytes,
     pub(super) library: Bytes,
     pub(super) library_version: Bytes,
@@ -45,6 +47,7 @@ impl Profile {
             form: ReplyForm::Resp2,
             db: 0,
             peeks: false,
+            is_no_evict: false,
             name: Bytes::new(),
             library: Bytes::new(),
             library_version: Bytes::new(),
@@ -55,6 +58,7 @@ impl Profile {
     /// `RESET`. The library stays the same.
     pub(super) fn reset(&mut self) {
         self.peeks = false;
+        self.is_no_evict = false;
         (self.form, self.db, self.name) = (ReplyForm::Resp2, 0, Bytes::new());
     }
 
@@ -72,7 +76,9 @@ impl Profile {
             (b"getname", _) => return Ok(Reply::Bulk(self.name.clone())),
             (b"no-touch", [word]) if word.eq_ignore_ascii_case(b"on") => self.peeks = true,
             (b"no-touch", [word]) if word.eq_ignore_ascii_case(b"off") => self.peeks = false,
-            (b"no-touch", _) => return Err(SYNTAX_ERROR),
+            (b"no-evict", [word]) if word.eq_ignore_ascii_case(b"on") => self.is_no_evict = true,
+            (b"no-evict", [word]) if word.eq_ignore_ascii_case(b"off") => self.is_no_evict = false,
+            (b"no-touch" | b"no-evict", _) => return Err(SYNTAX_ERROR),
             (b"setname", [name]) => self.name = client_name(name)?,
             (b"setinfo", [what, value]) => {
                 let field = match &what.to_ascii_lowercase()[..] {
@@ -105,6 +111,7 @@ impl Profile {
             library_version,
             db,
             peeks: self.peeks,
+            is_no_evict: self.is_no_evict,
             resp: self.version(),
             ..ClientState::default()
         }

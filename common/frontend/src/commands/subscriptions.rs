@@ -7,12 +7,13 @@
 use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use model::commands::acl::Keyspace;
 use model::commands::draft::may_subscribe;
 use model::commands::{Spec, Verb, check, check_channel, glob};
 use model::limits::{MAX_BATCH_BYTES, MAX_SUBSCRIBED_BYTES, SUBSCRIPTION_OVERHEAD_BYTES};
 use model::operation::TopicKind;
 use model::request::Request;
-use model::transaction::Reply;
+use model::transaction::{Reply, Scope};
 use protocol::resp::encode::{INVALIDATIONS, put_bulk, put_number, put_push};
 use protocol::resp::parse::{Command, Limits, Parser, Step};
 use protocol::resp::scan;
@@ -77,6 +78,19 @@ impl Subscriptions {
     /// The numbers of channels, patterns and shard channels.
     pub(super) fn counts(&self) -> [usize; 3] {
         self.names.each_ref().map(BTreeSet::len)
+    }
+
+    /// Whether a user may keep them. If they `are_unchecked`, it needs their commands, too.
+    pub(super) fn are_within(&self, scope: &Scope, are_unchecked: bool) -> bool {
+        TopicKind::ALL.into_iter().zip(["subscribe", "psubscribe", "ssubscribe"]).all(
+            |(kind, command)| {
+                let has_command =
+                    !are_unchecked || scope.check_as(command, Keyspace::Unnamed).is_ok();
+                self.names[kind as usize]
+                    .iter()
+                    .all(|name| has_command && scope.has_topic(kind, name))
+            },
+        )
     }
 
     /// What they count towards the limit.

@@ -260,7 +260,7 @@ impl Connection {
             _ if self.has_input_ended => Some(now),
             Some(draining) => self.inbox.is_empty().then(|| draining.closes_at(now)),
             None if may_be_idle || !self.outbox.is_empty() => None,
-            None => self.config.idle_timeout.map(|idle| self.active_at.saturating_add(idle)),
+            None => self.config.idle_limit().map(|idle| self.active_at.saturating_add(idle)),
         };
         if closes_at.is_some_and(|at| self.is_due(now, at)) {
             self.end(Ending::Orderly)

@@ -33,6 +33,8 @@ pub(crate) struct ClientState {
     pub(crate) db: u8,
     /// Whether it has chosen `CLIENT NO-TOUCH`.
     pub(crate) peeks: bool,
+    /// Whether it has chosen `CLIENT NO-EVICT`.
+    pub(crate) is_no_evict: bool,
     /// The number of keys that it watches.
     pub(crate) watched: usize,
     /// The number of commands since `MULTI`.
@@ -101,10 +103,16 @@ pub(crate) struct Load {
 }
 
 /// Who has logged in. A client that needs no login has no name, and all rights.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub(super) struct User {
     name: Option<Bytes>,
-    scope: Scope,
+    pub(super) scope: Scope,
+}
+
+impl PartialEq for User {
+    fn eq(&self, other: &User) -> bool {
+        self.name() == other.name() && self.scope == other.scope
+    }
 }
 
 impl User {
@@ -116,8 +124,8 @@ impl User {
         self.name.is_some()
     }
 
-    pub(super) fn has_all_rights(&self) -> bool {
-        self.scope == Scope::default()
+    pub(super) fn is_confined(&self) -> bool {
+        self.scope.is_confined()
     }
 
     /// Client names and slow requests reveal keys, so seeing other users' needs access to all keys.
@@ -126,7 +134,7 @@ impl User {
     }
 
     pub(super) fn may_interrupt(&self, other: &User) -> bool {
-        self.has_all_rights() || self.name == other.name
+        !self.is_confined() || self.name == other.name
     }
 }
 
@@ -229,9 +237,14 @@ impl Client {
 
     /// Its line in `CLIENT LIST`. Libraries need the fields of buffers that do not exist here.
     pub(super) fn line(&self) -> String {
-        let Client { id, address, local_address, descriptor, .. } = self;
         let active = self.task.get().and_then(|(active, _)| active.upgrade());
         let (idle, command) = active.map_or((self.age(), None), |active| active.activity());
+        self.line_with(idle, command)
+    }
+
+    /// The same with this last activity.
+    pub(super) fn line_with(&self, idle: Duration, command: Option<&str>) -> String {
+        let Client { id, address, local_address, descriptor, .. } = self;
         let Details { state, user, load, .. } = self.details().clone();
         let ClientState { db, resp, queued_bytes, watched, .. } = state;
         let Load { input_bytes, output_bytes, output_chunks, .. } = load;
@@ -246,6 +259,7 @@ impl Client {
             ('R', state.has_broken_redirect),
             ('B', tracking.is_some_and(|it| it.mode == TrackingMode::Broadcast)),
             ('U', matches!(self.origin, ClientAddress::Unix { .. })),
+            ('e', state.is_no_evict),
             ('T', state.peeks),
         ];
         let flags: String = flags.iter().filter(|flag| flag.1).map(|flag| flag.0).collect();

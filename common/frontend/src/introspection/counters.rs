@@ -13,8 +13,11 @@ use base::telemetry::vitals::Vitals;
 use cluster::control::WrittenToDisk;
 use model::commands::draft::Baseline;
 
+use super::acl_log::AclLog;
+use super::client_pause::ClientPause;
 use super::clients::Clients;
 use super::monitors::Monitors;
+use super::parameters::LastPassword;
 use super::slow_log::{SlowLog, SlowRequests};
 use crate::access::{Access, ClientAddress};
 
@@ -87,6 +90,9 @@ macro_rules! counters {
             pub(crate) error_stats: ErrorStats,
             pub(super) connections: Clients,
             pub(super) monitors: Monitors,
+            pub(super) acl_log: AclLog,
+            pub(crate) client_pause: ClientPause,
+            pub(super) last_password: LastPassword,
             pub(super) started: Started,
             /// The addresses of the connected clients, each with its number of connections.
             pub(crate) clients: Mutex<BTreeMap<ClientAddress, usize>>,

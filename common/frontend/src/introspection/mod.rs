@@ -5,15 +5,20 @@
 //! | `counters`, `usage` | the numbers, and the thread that measures the process |
 //! | `client`, `clients` | the connections: `CLIENT LIST`, `KILL` and `UNBLOCK` |
 //! | `slow_log` | slow requests: in the log, and for `SLOWLOG` and `LATENCY` |
-//! | `monitors` | `MONITOR` and `ACL` |
+//! | `monitors`, `client_pause` | `MONITOR` and `CLIENT PAUSE` |
+//! | `acl`, `acl_log`, `parameters` | the node's part in `ACL` and `CONFIG` |
 //! | `statistics` | the table of numbers for `INFO`, `stats` and the metrics |
 //! | `stats`, `node` | memcached's `stats`, and Redis's commands about the node |
 
+mod acl;
+mod acl_log;
 mod client;
+mod client_pause;
 mod clients;
 pub(crate) mod counters;
 mod monitors;
 mod node;
+mod parameters;
 mod slow_log;
 pub mod statistics;
 pub mod stats;
@@ -23,4 +28,6 @@ pub(crate) use client::{Active, Client, ClientState, Load};
 pub use counters::Counters;
 pub(crate) use node::Registration;
 pub use node::ShardSource;
+pub(crate) use parameters::most_clients;
+pub(crate) use slow_log::describe;
 pub use slow_log::{Sender, SlowLog};

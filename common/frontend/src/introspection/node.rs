@@ -1,28 +1,32 @@
 //! Answers the commands by which Redis's tools inspect a node.
 
-use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use base::os::shutdown::FinalSave;
 use base::os::usage::processor_times;
 use bytes::Bytes;
+use model::commands::acl::{Denial, Keyspace};
 use model::commands::{NO_PERMISSION, Spec, help};
 use model::response::Refusal;
-use model::transaction::{Reply, Scope};
+use model::transaction::Reply;
 use protocol::Invalidation;
 use protocol::resp::encode::refusal;
 use protocol::resp::{CLUSTER_DISABLED, Shard};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
+use super::acl;
+use super::acl_log::Event;
 use super::client::{Client, ClientState};
 use super::counters::Counters;
+use super::parameters::Parameters;
 use super::slow_log::histograms;
 use super::statistics::named;
-use crate::access::{Access, ClientAddress};
+use crate::access::{Access, ClientAddress, Parameter};
 
 /// Knows the other nodes at which a port's clients can go on.
 pub trait ShardSource: Debug + Send + Sync {
@@ -92,6 +96,10 @@ impl Registration {
     pub(crate) fn answer(&self, spec: &Spec, arguments: &[&[u8]]) -> Reply {
         let Counters { connections: clients, slow_requests: slow, commands, .. } = &*self.counters;
         let user = self.client.user();
+        // The rights may have changed since the command was queued.
+        if let Err(denial) = user.scope.decide_as(spec.name, Keyspace::Unnamed) {
+            return user.scope.refusal(&denial);
+        }
         let answer = match spec.name {
             "client|info" => Ok(Reply::Text(self.client.line().into())),
             "client|list" => clients.list(&user, arguments),
@@ -99,7 +107,7 @@ impl Registration {
             "client|unblock" => clients.unblock(&user, arguments),
             "slowlog|get" => slow.get(&user, arguments),
             "slowlog|len" => Ok(slow.count(&user)),
-            "slowlog|reset" | "latency|reset" if !user.has_all_rights() => Err(NO_PERMISSION),
+            "slowlog|reset" | "latency|reset" if user.is_confined() => Err(NO_PERMISSION),
             "slowlog|reset" => Ok(slow.reset()),
             "latency|reset" => Ok(slow.reset_spikes(arguments)),
             "latency|latest" => Ok(slow.latest_spike()),
@@ -110,10 +118,16 @@ impl Registration {
                 reset_statistics(&self.counters);
                 Ok(Reply::OK)
             }
-            "acl|whoami" => Ok(Reply::bulk(user.name())),
-            "acl|users" | "acl|list" if !user.has_all_rights() => Err(NO_PERMISSION),
-            "acl|users" => Ok(acl_users(&self.access)),
-            "acl|list" => Ok(acl_list(&self.access)),
+            _ if spec.first_word() == "acl" => {
+                acl::answer((&self.access, &self.counters.acl_log), &user, spec, arguments)
+            }
+            "client|pause" | "client|unpause" if user.is_confined() => Err(NO_PERMISSION),
+            "client|pause" => self.counters.client_pause.begin(arguments),
+            "client|unpause" => {
+                self.counters.client_pause.end();
+                self.access.wake_all();
+                Ok(Reply::OK)
+            }
             "module|list" => Ok(Reply::Array(Vec::new())),
             name if spec.first_word() == "cluster" => match self.is_cluster_enabled() {
                 true => Ok(self.shard().answer(name, arguments, self.access.has_tls())),
@@ -122,6 +136,53 @@ impl Registration {
             _ => Ok(help(spec.first_word())),
         };
         answer.unwrap_or_else(|error| error)
+    }
+
+    /// The parameters of `CONFIG`.
+    pub(crate) fn parameters(&self) -> Parameters<'_> {
+        Parameters { access: &self.access, counters: &self.counters, user: self.client.user() }
+    }
+
+    /// The text of the node's ACL file.
+    ///
+    /// # Errors
+    /// It has none, or the client may not load it.
+    pub(crate) fn read_acl_file(&self) -> Result<Vec<u8>, Reply> {
+        if self.client.user().is_confined() {
+            Err(NO_PERMISSION)
+        } else {
+            acl::read_file(&self.access)
+        }
+    }
+
+    /// See [`Access::await_settings`].
+    pub(crate) fn await_settings(&self, version: u64) {
+        self.access.await_settings(version);
+    }
+
+    /// Whether there are users, and `default` is known to need no password.
+    pub(crate) fn has_open_default(&self) -> bool {
+        self.knows_users() && self.access.accounts().is_some() && !self.access.needs_login()
+    }
+
+    /// Notes in `ACL LOG` that a `command` was denied in this `context`.
+    #[cold]
+    pub(crate) fn log_denial(&self, denial: &Denial, context: &'static str, command: &str) {
+        self.log(Event::new(denial.parts(), context, self.client.user().name()), command);
+    }
+
+    /// The same for a wrong password.
+    pub(crate) fn log_failed_login(&self, user: &[u8]) {
+        self.log(Event::new(("auth", b"AUTH"), "toplevel", user), "auth");
+    }
+
+    fn log(&self, event: Event, command: &str) {
+        let client = self.client.line_with(Duration::ZERO, Some(command));
+        self.counters.acl_log.add(
+            event,
+            client,
+            self.access.directives.get(Parameter::AclLogLength),
+        );
     }
 
     /// Lets the process end with this connection.
@@ -139,7 +200,7 @@ impl Registration {
             return Err(refusal(Refusal::NoLeader));
         }
         // The users may have become known since the client was let in.
-        if !user.has_all_rights() || !user.has_logged_in() && self.access.needs_login() {
+        if user.is_confined() || !user.has_logged_in() && self.access.is_restricted() {
             return Err(NO_PERMISSION);
         }
         self.client.shutdown.get_or_init(|| save);
@@ -200,37 +261,6 @@ impl Drop for Registration {
         self.counters.connections.remove(&self.client);
         self.stop_monitoring();
     }
-}
-
-/// `ACL USERS`
-fn acl_users(access: &Access) -> Reply {
-    match access.users() {
-        None => sorted(["default"]),
-        Some(users) => sorted(users.into_iter().map(|(name, _)| name)),
-    }
-}
-
-/// `ACL LIST`
-fn acl_list(access: &Access) -> Reply {
-    match access.users() {
-        None => sorted(["user default on nopass ~* &* +@all"]),
-        Some(users) => sorted(users.iter().map(|(name, scope)| rule(name, scope))),
-    }
-}
-
-/// Each text once. A user with two passwords has two entries.
-fn sorted<T: Ord + AsRef<[u8]>>(texts: impl IntoIterator<Item = T>) -> Reply {
-    Reply::Array(BTreeSet::from_iter(texts).into_iter().map(Reply::bulk).collect())
-}
-
-fn rule(name: &[u8], scope: &Scope) -> Vec<u8> {
-    let mut pattern = Vec::new();
-    for byte in &scope.prefix {
-        pattern.extend(b"*?[]\\".contains(byte).then_some(b'\\'));
-        pattern.push(*byte);
-    }
-    let denied = if scope.is_read_only { " -@write -publish -spublish" } else { "" };
-    [b"user ", name, b" on ~", &pattern, b"* &", &pattern, b"* +@all", denied.as_bytes()].concat()
 }
 
 // The fields of `INFO` that are about the client's own node. They are added to a server's answer,

@@ -11,14 +11,14 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use base::os::sync::locked;
 use base::os::time::unix_ms;
 use base::telemetry::commands::{Calls, CommandStats};
 use model::commands::draft::Answer;
-use model::commands::{integer, wrong_arity};
+use model::commands::{CHANGE_SETTINGS, Spec, Verb, integer, wrong_arity};
 use model::operation::{Description, packed_keys};
 use model::request::{Kind, Request};
 use model::transaction::{Reply, ReplyForm, Shape};
@@ -150,7 +150,7 @@ fn shortened(key: &[u8]) -> String {
 }
 
 /// The name of a request, its first key, and the size of its value.
-pub(super) fn describe(request: &Request) -> (&'static str, Option<&[u8]>, Option<usize>) {
+pub(crate) fn describe(request: &Request) -> (&'static str, Option<&[u8]>, Option<usize>) {
     match request {
         Request::Get { keys, .. } => ("get", keys.iter().next(), None),
         Request::MetaGet { key, debug, .. } => (if *debug { "me" } else { "mg" }, Some(key), None),
@@ -181,16 +181,24 @@ const MAX_WORDS: usize = 32;
 const MAX_WORD_BYTES: usize = 128;
 const MAX_SPIKES: usize = 160;
 
+/// No parameter gives `SLOWLOG` or `ACL LOG` more entries.
+pub(super) const MOST_LOG_ENTRIES: i64 = 16 * 1024;
+
 /// The only one of Redis's latency events that happens here.
 const EVENT: &[u8] = b"command";
 
 /// The newest slow requests.
 #[derive(Default, Debug)]
-pub(crate) struct SlowRequests(Mutex<Recent>);
+pub(crate) struct SlowRequests {
+    recent: Mutex<Recent>,
+    /// Requests that take at least so many microseconds are kept. If it is negative, none is.
+    from_us: AtomicI64,
+}
 
 #[derive(Default, Debug)]
 struct Recent {
     next_id: u64,
+    most_entries: usize,
     /// The newest first, each with the user who has sent it.
     entries: VecDeque<(User, Reply)>,
     /// Each second that had any, with its longest request in milliseconds. The newest first.
@@ -199,6 +207,22 @@ struct Recent {
 }
 
 impl SlowRequests {
+    /// Takes `slowlog-log-slower-than` and `slowlog-max-len`.
+    pub(crate) fn set_limits(&self, from_us: i64, entries: Option<i64>) {
+        self.from_us.store(from_us, Ordering::Relaxed);
+        locked(&self.recent).most_entries =
+            entries.map_or(MAX_ENTRIES, |it| it.clamp(0, MOST_LOG_ENTRIES) as usize);
+    }
+
+    pub(super) fn threshold_us(&self) -> i64 {
+        self.from_us.load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    pub(crate) fn is_slow(&self, took: Duration) -> bool {
+        took.as_micros() as u64 >= self.threshold_us().cast_unsigned()
+    }
+
     /// Notes a slow batch by its first write, for which the rest has waited, or its first read.
     pub(crate) fn add(&self, client: &Client, requests: &[Request], took: Duration) {
         let first = |kind| requests.iter().find(|request| request.kind() == kind);
@@ -206,12 +230,13 @@ impl SlowRequests {
         let words = words_of(request);
         let details = client.details().clone();
         let now_s = unix_ms() / 1000;
-        let mut recent = locked(&self.0);
+        let mut recent = locked(&self.recent);
         let mut entry = [recent.next_id, now_s, took.as_micros() as u64].map(Reply::count).to_vec();
         entry.extend([words, Reply::bulk(&client.address), Reply::Bulk(details.state.name)]);
         recent.next_id += 1;
-        recent.entries.truncate(MAX_ENTRIES - 1);
         recent.entries.push_front((details.user, Reply::Array(entry)));
+        let most = recent.most_entries;
+        recent.entries.truncate(most);
 
         let took_ms = took.as_millis() as u64;
         recent.longest_ms = recent.longest_ms.max(took_ms);
@@ -231,24 +256,24 @@ impl SlowRequests {
                 .ok_or(Reply::fixed_error("ERR count should be greater than or equal to -1"))?,
             _ => return Err(wrong_arity("slowlog|get")),
         };
-        let count = usize::try_from(count).unwrap_or(MAX_ENTRIES);
-        Ok(Reply::Array(locked(&self.0).seen_by(user).take(count).cloned().collect()))
+        let count = usize::try_from(count).unwrap_or(usize::MAX);
+        Ok(Reply::Array(locked(&self.recent).seen_by(user).take(count).cloned().collect()))
     }
 
     /// `SLOWLOG LEN`
     pub(super) fn count(&self, user: &User) -> Reply {
-        Reply::count(locked(&self.0).seen_by(user).count())
+        Reply::count(locked(&self.recent).seen_by(user).count())
     }
 
     /// `SLOWLOG RESET`
     pub(super) fn reset(&self) -> Reply {
-        locked(&self.0).entries.clear();
+        locked(&self.recent).entries.clear();
         Reply::OK
     }
 
     /// `LATENCY LATEST`
     pub(super) fn latest_spike(&self) -> Reply {
-        let recent = locked(&self.0);
+        let recent = locked(&self.recent);
         let latest = recent.spikes.front().map(|&[at_s, took_ms]| {
             let numbers = [at_s, took_ms, recent.longest_ms].map(Reply::count);
             Reply::Array([Reply::bulk(EVENT)].into_iter().chain(numbers).collect())
@@ -258,14 +283,14 @@ impl SlowRequests {
 
     /// `LATENCY HISTORY event`
     pub(super) fn spikes(&self, events: &[&[u8]]) -> Reply {
-        let recent = locked(&self.0);
+        let recent = locked(&self.recent);
         let spikes = recent.spikes.iter().rev().filter(|_| events == [EVENT]);
         Reply::Array(spikes.map(|spike| Reply::Array(spike.map(Reply::count).into())).collect())
     }
 
     /// `LATENCY RESET [event ...]`
     pub(super) fn reset_spikes(&self, events: &[&[u8]]) -> Reply {
-        let mut recent = locked(&self.0);
+        let mut recent = locked(&self.recent);
         let resets = !recent.spikes.is_empty() && (events.is_empty() || events.contains(&EVENT));
         if resets {
             recent.spikes.clear();
@@ -278,7 +303,7 @@ impl SlowRequests {
 impl Counters {
     /// The entries of `SLOWLOG GET`, of all users. They have keys and values.
     pub fn all_slow_requests(&self) -> Vec<Reply> {
-        locked(&self.slow_requests.0).entries.iter().map(|(_, entry)| entry.clone()).collect()
+        locked(&self.slow_requests.recent).entries.iter().map(|(_, entry)| entry.clone()).collect()
     }
 }
 
@@ -292,7 +317,11 @@ impl Recent {
 fn words_of(request: &Request) -> Reply {
     let transaction = request.transaction().filter(|it| it.form != ReplyForm::Packed);
     let single = transaction.map(|it| it.parts()).filter(|parts| parts.shape == Shape::Single);
-    let Some(mut words) = single.and_then(|parts| parts.commands().next()) else {
+    // The commands that change settings may have passwords.
+    let is_secret =
+        |spec: &Spec| spec.name == CHANGE_SETTINGS || spec.verb == Some(Verb::Configure);
+    let words = single.and_then(|parts| parts.commands().next());
+    let Some(mut words) = words.filter(|it| !Spec::of(*it).is_some_and(is_secret)) else {
         let (name, key, _) = describe(request);
         return Reply::Array(
             [name.as_bytes()].into_iter().chain(key).map(shortened_bulk).collect(),

@@ -61,6 +61,10 @@ pub const STATISTICS: &[Statistic] = &[
         .stats("total_connections")
         .metric("store_connections_accepted_total", "Connections served."),
     total(Port(Counters::requests)).info("Stats", "total_commands_processed"),
+    total(Port(|it| it.acl_log.total("auth"))).info("Stats", "acl_access_denied_auth"),
+    total(Port(|it| it.acl_log.total("command"))).info("Stats", "acl_access_denied_cmd"),
+    total(Port(|it| it.acl_log.total("key"))).info("Stats", "acl_access_denied_key"),
+    total(Port(|it| it.acl_log.total("channel"))).info("Stats", "acl_access_denied_channel"),
     total(Port(Counters::bytes_read))
         .info("Stats", "total_net_input_bytes")
         .stats("bytes_read")

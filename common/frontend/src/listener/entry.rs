@@ -148,7 +148,7 @@ async fn enter(
     let is_guarded = access.is_guarded_at(&socket);
     // Where everybody gets in, a client may be silent for as long as it likes.
     let pending_auth = Some(pending_auth).filter(|_| is_guarded).unwrap_or_default();
-    let mut is_idle = pin!(idle(config.idle_timeout.filter(|_| !is_guarded)));
+    let mut is_idle = pin!(idle(config.idle_limit().filter(|_| !is_guarded)));
     if resumed.is_none() && input.is_empty() {
         tokio::select! {
             biased;
@@ -183,7 +183,7 @@ async fn enter(
             biased;
             protocol = read.protocol(&mut input, gate.is_open()) => protocol,
             () = shutdown.cancelled() => None,
-            () = idle(config.idle_timeout) => None,
+            () = idle(config.idle_limit()) => None,
         },
     };
     if protocol.is_none() {

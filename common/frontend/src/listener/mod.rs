@@ -112,7 +112,7 @@ impl Listener {
                 () = unauthenticated.end_late(ENTER_WITHIN) => {}
                 accepted = next_client(&mut inherited, &mut reader, &mut sockets) => match accepted {
                     Ok((socket, client)) => {
-                        let is_full = connections.len() >= config.max_connections;
+                        let is_full = connections.len() >= config.connection_limit();
                         // Where everybody gets in, a client whose task has not begun yet may stay.
                         if is_full && !(config.access.is_guarded() && unauthenticated.end_oldest()) {
                             over_limit.add(socket, &config.counters);
@@ -187,7 +187,8 @@ fn publish_rules(config: &PortConfig, is_reachable: bool) {
         );
     }
     config.counters.open_to_all.set(is_open.into());
-    config.counters.needs_login.set(config.access.needs_login().into());
+    config.counters.needs_login.set(config.access.is_restricted().into());
+    config.publish_limits();
     config.counters.max_value_bytes.set(config.item_size() as u64);
     *locked(&config.counters.closed_because) = config.access.closed();
 }

@@ -5,19 +5,23 @@ use std::sync::Arc;
 
 use base::telemetry::{audit, log_levels};
 use bytes::Bytes;
+use model::commands::acl::{Denial, Keyspace, Renames};
 use model::limits::{MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, MAX_PLAIN_TRANSACTION_BYTES};
 use model::request::{Kind, Request, WriteIds};
-use protocol::{BatchEnd, Decoder, Login, Notice, Parsed};
+use model::settings::DEFAULT_USER;
+use protocol::{BatchEnd, Decoder, Login, Notice, Parsed, Unauthenticated};
 
 use crate::access::{ClientAddress, Gate};
 use crate::config::PortConfig;
 use crate::connection::{Ending, Inbox};
-use crate::introspection::Registration;
+use crate::introspection::{Registration, describe};
 
 /// A session's decoder and gate, with the requests that have passed both.
 pub(super) struct Batcher<D> {
     pub(super) decoder: D,
     pub(super) gate: Gate,
+    /// The names under which the requests were decoded.
+    renames: Option<Renames>,
     client: ClientAddress,
     pub(super) registration: Option<Arc<Registration>>,
     pub(super) requests: Vec<Request>,
@@ -53,12 +57,9 @@ struct Deferred {
 
 impl<D: Decoder> Batcher<D> {
     pub(super) fn new(client: ClientAddress, gate: Gate, config: &PortConfig) -> Self {
-        let mut decoder = D::before_login();
-        if gate.is_open() {
-            decoder.admit(config.value_limit());
-        }
-        Batcher {
-            decoder,
+        let mut batcher = Batcher {
+            decoder: D::before_login(),
+            renames: None,
             gate,
             client,
             registration: None,
@@ -70,7 +71,9 @@ impl<D: Decoder> Batcher<D> {
             postponed: VecDeque::new(),
             deferred: None,
             ends_process: false,
-        }
+        };
+        batcher.publish_user(config);
+        batcher
     }
 
     /// Whether a request is decoded, and not answered yet.
@@ -126,8 +129,8 @@ impl<D: Decoder> Batcher<D> {
                     self.ending = Some(Ending::Orderly);
                     return;
                 }
-                Parsed::Request(request) if self.gate.is_open() => Ok(request),
-                Parsed::Request(request) => self.gate.pass(&mut self.decoder, request),
+                Parsed::Request(request) if self.gate.passes_all() => Ok(request),
+                Parsed::Request(request) => self.pass(request),
                 Parsed::Login(login) => Err(login),
                 Parsed::Shutdown { understood } => self.shut_down(understood, config),
             };
@@ -155,6 +158,11 @@ impl<D: Decoder> Batcher<D> {
         let notice = self.gate.log_in(&login, D::FAILED_LOGIN_LOGS_OUT);
         let answer = self.decoder.answer(notice, false);
         self.add(answer, None, 0);
+        if let (Login::Password { name, .. }, Some(node)) = (&login, &self.registration)
+            && (notice == Notice::LoginFailed || notice == Notice::NoLogins && name != DEFAULT_USER)
+        {
+            node.log_failed_login(name);
+        }
         if let Notice::LoggedIn | Notice::LoginFailed = notice {
             config.counters.logged_in(notice == Notice::LoggedIn);
         }
@@ -167,21 +175,61 @@ impl<D: Decoder> Batcher<D> {
 
     /// Checks the decoded requests again, after a change of the rules.
     pub(super) fn check_again(&mut self, config: &PortConfig) {
+        let old_names = self.renames.clone();
         self.publish_user(config);
         let deferred = self.deferred.as_mut().map(|deferred| &mut deferred.request);
         let postponed = self.postponed.iter_mut().flat_map(|batch| &mut batch.requests);
         for request in self.requests.iter_mut().chain(postponed).chain(deferred) {
-            if request.kind() != Kind::Local && !self.gate.permits(request) {
-                *request = self.decoder.answer(Notice::NotPermitted, request.noreply());
+            let result = match self.gate.scope() {
+                _ if request.kind() == Kind::Local => Ok(()),
+                None => Err(Denial::Command("auth")),
+                Some(scope) => request.confine(scope).and_then(|()| {
+                    let misread = request.transaction().filter(|_| old_names != self.renames);
+                    misread.map_or(Ok(()), |it| it.check_names(scope))
+                }),
+            };
+            if let Err(denial) = result {
+                *request = deny(&mut self.decoder, self.registration.as_deref(), request, &denial);
             }
             D::apply_limit(request, config.value_limit());
         }
-        self.ends_process &= self.gate.allows_all();
+        self.ends_process &= self.may_manage("shutdown");
+    }
+
+    /// Returns the request if it may pass, or else an answer that takes its place. What ends the
+    /// connection always passes.
+    ///
+    /// # Errors
+    /// The request is a login.
+    #[inline(never)]
+    fn pass(&mut self, mut request: Request) -> Result<Request, Login> {
+        match self.gate.scope().map(|scope| request.confine(scope)) {
+            Some(Ok(())) => Ok(request),
+            Some(Err(denial)) => {
+                Ok(deny(&mut self.decoder, self.registration.as_deref(), &request, &denial))
+            }
+            None => match D::as_login(request) {
+                Unauthenticated::Login(login) => Err(login),
+                Unauthenticated::Other(instead) => Ok(instead),
+            },
+        }
+    }
+
+    /// Whether a memcached client may do to the node what this command of Redis does.
+    fn may_manage(&self, command: &'static str) -> bool {
+        self.gate
+            .scope()
+            .is_some_and(|it| !it.is_confined() && it.check_as(command, Keyspace::Unnamed).is_ok())
+    }
+
+    pub(super) fn register(&mut self, registration: Arc<Registration>) {
+        registration.client.set_user(self.gate.user());
+        self.registration = Some(registration);
     }
 
     /// The prefix of the keys and channels that the client may use. `None` if it must log in first.
     pub(super) fn prefix(&self) -> Option<Bytes> {
-        self.gate.user().map(|(_, it)| it.prefix).or(self.gate.is_open().then(Bytes::new))
+        self.gate.scope().map(|it| it.prefix.clone())
     }
 
     /// Whether the client has ended its connection in order to end this process.
@@ -193,6 +241,7 @@ impl<D: Decoder> Batcher<D> {
         if let Some(registration) = &self.registration {
             registration.client.set_user(self.gate.user());
         }
+        self.renames = self.gate.scope().and_then(|it| it.renames().cloned());
         match self.gate.user() {
             Some((_, scope)) => self.decoder.set_user(scope),
             None if self.gate.is_open() => self.decoder.clear_user(),
@@ -207,14 +256,14 @@ impl<D: Decoder> Batcher<D> {
         let refusal = match understood {
             _ if !config.allow_shutdown => Notice::NoShutdown,
             false => Notice::BadShutdown,
-            true if self.gate.allows_all() => {
+            true if self.may_manage("shutdown") => {
                 self.ends_process = true;
                 return Ok(Request::Quit);
             }
             true => Notice::NotPermitted,
         };
         let request = self.decoder.answer(refusal, false);
-        self.gate.pass(&mut self.decoder, request)
+        self.pass(request)
     }
 
     /// Whether a request with these ids may follow the others. Either all requests of a batch are
@@ -254,10 +303,24 @@ impl<D: Decoder> Batcher<D> {
     }
 
     fn set_verbosity(&self, level: u8) {
-        if self.gate.allows_all() && log_levels::set_verbosity(level) {
+        if self.may_manage("config|set") && log_levels::set_verbosity(level) {
             audit::note("client", self.client, &format!("verbosity {}", log_levels::verbosity()));
         }
     }
+}
+
+/// Logs that a request is denied, and returns the answer that takes its place.
+#[cold]
+fn deny(
+    decoder: &mut impl Decoder,
+    node: Option<&Registration>,
+    request: &Request,
+    denial: &Denial,
+) -> Request {
+    let (command, ..) = describe(request);
+    let context = if command == "exec" { "multi" } else { "toplevel" };
+    node.into_iter().for_each(|node| node.log_denial(denial, context, command));
+    decoder.deny(denial, request.noreply())
 }
 
 /// The bytes that a decoder has made for a request. For `EXEC`, they are many more than were read.

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use model::commands::CHANGE_SETTINGS;
 use model::request::Request;
 use model::response::Refusal;
-use model::transaction::Transaction;
+use model::transaction::{Scope, Transaction};
 use protocol::{Decoder, Notice, Replies};
 
 use super::batcher::{Batcher, needs_data};
@@ -76,6 +77,8 @@ pub(super) struct Core<D> {
     pub(super) exchange: Exchange,
     /// The cluster's settings are known to admit this client.
     pub(super) is_confirmed: bool,
+    /// `CLIENT PAUSE` holds the next batch.
+    pub(super) is_held: bool,
     /// The port's newest pending subscription when the batch was decoded, or 0 once it need not wait.
     pub(super) behind_subscription: u64,
     /// Set once the session moves to the next process, with the command that it was blocked in.
@@ -90,6 +93,7 @@ impl<D: Decoder> Core<D> {
             batcher,
             exchange: Exchange::default(),
             is_confirmed: false,
+            is_held: false,
             behind_subscription: 0,
             moved: None,
         };
@@ -151,6 +155,56 @@ impl<D: Decoder> Core<D> {
     #[inline]
     pub(super) fn awaits_settings(&mut self, now: Duration) -> bool {
         !self.is_confirmed && self.batcher.requests.iter().any(needs_data) && !self.is_overdue(now)
+    }
+
+    /// Whether nothing is decoded, because it would be judged by rules that may be outdated.
+    #[inline]
+    pub(super) fn awaits_rules(&mut self, now: Duration) -> bool {
+        let has_rules = |scope: &Scope| scope.rules.is_some() && !scope.has_all_rights();
+        let is_behind = || self.connection.config.access.is_behind();
+        !self.is_confirmed
+            && (is_behind() || self.batcher.gate.scope().is_some_and(has_rules))
+            && !self.batcher.gate.is_by_key()
+            && !self.is_overdue(now)
+    }
+
+    /// The step of a batch that `CLIENT PAUSE` holds.
+    #[inline]
+    pub(super) fn hold_if_paused(&mut self, now: Duration) -> Option<Option<Step>> {
+        (self.is_held || self.connection.config.counters.client_pause.may_be_on())
+            .then(|| self.hold(now))?
+    }
+
+    #[cold]
+    fn hold(&mut self, now: Duration) -> Option<Option<Step>> {
+        let writes = |request: &Request| match request.transaction() {
+            // Redis's `PFCOUNT` may write.
+            Some(it) if it.name() == "pfcount" => true,
+            Some(it) => {
+                it.writes()
+                    && !it.name().ends_with("_ro")
+                    && !matches!(it.name(), "config|set" | CHANGE_SETTINGS)
+            }
+            None => request.is_write(),
+        };
+        let left = self
+            .connection
+            .config
+            .counters
+            .client_pause
+            .left(self.batcher.requests.iter().any(writes));
+        // Health checks and the command `store` ask for no data, and speak memcached's protocol.
+        let is_concerned = |it: &Request| needs_data(it) || matches!(it, Request::Replied(_));
+        let left = left.filter(|_| {
+            self.batcher.requests.iter().any(is_concerned) && !self.batcher.gate.is_by_key()
+        });
+        if std::mem::replace(&mut self.is_held, left.is_some()) {
+            self.connection.read_at = now;
+        }
+        self.connection.wake_at(now + left?);
+        self.connection.is_parked = true;
+        let ends = self.connection.has_input_ended || self.connection.is_stopping();
+        Some(if ends { self.connection.end(Ending::Orderly) } else { Some(Step::Wait) })
     }
 
     /// Whether the batch waits for another client's subscription with a number up to `newest`. A batch
@@ -304,7 +358,7 @@ impl<D: Decoder> Core<D> {
             || self.undecoded_bytes() > INITIAL_BYTES
             || self.connection.stops_at.is_some()
             || self.connection.draining.is_some()
-            || self.connection.config.idle_timeout.is_some()
+            || self.connection.config.idle_limit().is_some()
             || self.batcher.gate.is_outdated()
             || self.exchange.has_follow_ups
     }

@@ -107,6 +107,9 @@ impl MemcachedSession {
             return core.connection.await_input(now, false);
         }
         core.refill(now);
+        if core.awaits_rules(now) {
+            return Some(Step::Wait);
+        }
         // The cluster's limit for values may differ from this node's own.
         if !core.is_confirmed
             && core.connection.is_trusted
@@ -125,6 +128,9 @@ impl MemcachedSession {
     #[inline]
     fn offer_batch(&mut self, now: Duration) -> Option<Step> {
         let core = &mut self.core;
+        if let Some(step) = core.hold_if_paused(now) {
+            return step;
+        }
         let newest = core.behind_subscription;
         if self.logins.is_paused(now, &mut core.connection)
             || (newest != 0 && core.awaits_subscription(now, newest, |core| core.is_overdue(now)))

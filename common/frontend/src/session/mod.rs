@@ -122,7 +122,7 @@ impl Session {
         if let Session::Redis(it) = self {
             it.core.batcher.decoder.set_node(registration.clone());
         }
-        either!(self, it => it.core.batcher.registration = Some(registration));
+        either!(self, it => it.core.batcher.register(registration));
     }
 
     /// Goes on where the process before this one has stopped.

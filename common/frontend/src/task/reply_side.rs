@@ -247,9 +247,13 @@ impl ReplySide {
 
     #[cold]
     fn log_slow(&self, finished: &Finished, took: Duration) {
-        self.counters.slow_requests.add(&self.client, &finished.requests, took);
-        let client = Sender::Client(self.client.origin());
-        self.counters.slow().batch(client, &finished.requests, &finished.waits, took);
+        if self.counters.slow_requests.is_slow(took) {
+            self.counters.slow_requests.add(&self.client, &finished.requests, took);
+        }
+        if self.counters.slow().is_slow(took) {
+            let client = Sender::Client(self.client.origin());
+            self.counters.slow().batch(client, &finished.requests, &finished.waits, took);
+        }
     }
 }
 
@@ -300,7 +304,7 @@ impl Finish for ReplySide {
             Some(_) => self.counters.commands.add(&mut slot.tally, took),
             None => self.counters.memcached_requests.add(answered as u64),
         }
-        if self.counters.slow().is_slow(took) {
+        if self.counters.slow().is_slow(took) || self.counters.slow_requests.is_slow(took) {
             self.log_slow(&finished, took);
         }
         // The requests are slices of the read buffer, which can only be used again without them.

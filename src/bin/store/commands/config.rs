@@ -14,9 +14,9 @@ use model::commands::glob::MAX_PATTERN_BYTES;
 use model::limits::MAX_SCRIPT_TIME;
 use model::settings::{
     ALL, AUTH_FILE, BACKUP_TO, CLUSTER_CLIENTS, Change, ClusterSettings, Conflict, KeyspaceEvents,
-    NOTIFY_KEYSPACE_EVENTS, PUBLIC_QUEUES, Prefixes, RDB_FORMAT, REQUIRE_TLS, RETURN_IN_DOUBT,
-    RequiredTls, SCRIPT_TIME, SENTINEL_NAME, SINCE_VERSION, Shown, Source, TOO_MANY_USERS, USER,
-    VOTERS,
+    NOTIFY_KEYSPACE_EVENTS, PUBLIC_QUEUES, Prefixes, RDB_FORMAT, REDIS_CONF, REQUIRE_TLS,
+    RETURN_IN_DOUBT, RequiredTls, SCRIPT_TIME, SENTINEL_NAME, SINCE_VERSION, Shown, Source,
+    TOO_MANY_USERS, USER, VOTERS,
 };
 use serde_json::json;
 
@@ -49,7 +49,10 @@ pub(crate) fn run(args: &SettingsArgs) -> CommandResult {
                 USERS => {
                     let settings = settings(&args.cluster)?;
                     let added = settings.user_entries().map(|(name, _)| format!("{USER}{name}"));
-                    added.chain([AUTH_FILE.to_owned()]).collect()
+                    added
+                        .chain([AUTH_FILE.to_owned()])
+                        .chain(settings.entry(REDIS_CONF).map(|_| REDIS_CONF.to_owned()))
+                        .collect()
                 }
                 name => vec![name.to_owned()],
             };

@@ -3,8 +3,12 @@
 use std::io::{IsTerminal, Read, stdin};
 
 use base::input::{prefix_warning, text_file};
+use model::commands::acl::{Password, defined_users};
 use model::limits::MAX_LOGIN_BYTES;
-use model::settings::{AUTH_FILE, ClusterSettings, OLD_PASSWORD, PasswordHash, StoredUser, USER};
+use model::settings::{
+    ACL_USER, AUTH_FILE, ClusterSettings, DEFAULT_USER, DELETED_USER, OLD_PASSWORD, PasswordHash,
+    StoredUser, USER,
+};
 use serde_json::json;
 
 use super::config;
@@ -22,6 +26,9 @@ pub(crate) fn run(args: &UserArgs) -> CommandResult {
         UserAction::List => {
             list(&settings, args.json);
             return Ok(());
+        }
+        _ if settings.acl_users(settings.redis_conf()).any(|it| it.0 == name) => {
+            return change_acl_user(args, name, &settings);
         }
         UserAction::Add if known.is_empty() => (vec![new_user(args, name)?], "is added".to_owned()),
         UserAction::Add => {
@@ -52,11 +59,38 @@ pub(crate) fn run(args: &UserArgs) -> CommandResult {
     if let Some(warning) = args.prefix.as_ref().and_then(|it| prefix_warning(it.as_bytes())) {
         complain!("store: warning: {warning}. `store user set {name} --prefix PREFIX` changes it");
     }
-    if !settings.needs_login() {
+    if !settings.needs_login() && settings.user_names().contains(DEFAULT_USER.as_bytes()) {
+        complain!(
+            "store: warning: clients still get in as `default`, which has no password. Remove that user"
+        );
+    } else if !settings.needs_login() {
         say!("From now on, clients must log in. `client --login FILE` reads a line name:password.");
     } else if logins.is_empty() && settings.user_names().len() == 1 {
         say!("No user is left, so no client gets in. `store config unset users` lets all in.");
     }
+    Ok(())
+}
+
+/// Changes a user that has ACL rules. The cluster key can so undo what has locked all clients out.
+fn change_acl_user(args: &UserArgs, name: &str, settings: &ClusterSettings) -> CommandResult {
+    let user = defined_users(settings, settings.redis_conf()).remove(name);
+    let (value, done) = match (args.action, user) {
+        (UserAction::Remove, _) => {
+            (DELETED_USER.to_owned(), "is removed, and its connections are closed")
+        }
+        (UserAction::Passwd, Some(mut user)) if !keeps_a_password(args) => {
+            user.passwords.clear();
+            user.add_password(Password::Salted(password(args, name)?));
+            (format!("{ACL_USER}{}", user.stored()), "has a new password")
+        }
+        _ => {
+            return Err(Failure::refused(format!(
+                "{name} exists, and has ACL rules: change it by ACL SETUSER, or remove it first"
+            )));
+        }
+    };
+    config::change(&args.cluster, [(format!("{USER}{name}"), Some(value))].into())?;
+    say!("{name} {done}.");
     Ok(())
 }
 
@@ -171,12 +205,22 @@ fn list(settings: &ClusterSettings, json: bool) {
     let rows = users.chunk_by(is_same).map(|logins| {
         let user = &logins[0];
         let name = String::from_utf8_lossy(&user.name);
-        let added = settings.entry(&format!("{USER}{name}"));
+        let added = settings
+            .entry(&format!("{USER}{name}"))
+            .filter(|_| settings.overrides_user(&user.name));
         let source = added.map_or_else(|| AUTH_FILE.to_owned(), |entry| entry.source.in_words());
         let rights = if user.writes { "rw" } else { "r" };
         let prefix = String::from_utf8_lossy(&user.prefix);
         ([name.into(), prefix.into(), rights.to_owned(), source], logins.len())
     });
+    let with_rules =
+        defined_users(settings, settings.redis_conf()).into_iter().map(|(name, user)| {
+            let source =
+                if settings.overrides_user(name.as_bytes()) { "ACL" } else { "redis.conf" };
+            let rules = Vec::from_iter(user.rules().into_iter().filter(|it| !it.starts_with('#')));
+            ([name, String::new(), rules.join(" "), source.to_owned()], user.passwords.len())
+        });
+    let mut rows = rows.chain(with_rules).peekable();
     if json {
         let each = rows.map(|([name, prefix, rights, source], passwords)| {
             json!({
@@ -185,7 +229,7 @@ fn list(settings: &ClusterSettings, json: bool) {
             })
         });
         say!("{}", json!(each.collect::<Vec<_>>()));
-    } else if settings.needs_login() {
+    } else if settings.needs_login() || rows.peek().is_some() {
         let plain = |text: String| text.replace(char::is_control, "?");
         let rows: Vec<_> = rows
             .map(|(mut row, passwords)| {

@@ -4,6 +4,7 @@
 //! ```text
 //! store-data/
 //!   cluster.key
+//!   directives           Redis's directives of the last start, with hashes for passwords
 //!   requirepass          the file of users that `--requirepass` stands for
 //!   redis-files.json     which of Redis's files the store has loaded or written
 //!   commands.lock        held while a command starts nodes

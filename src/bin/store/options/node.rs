@@ -321,6 +321,9 @@ pub(crate) struct ClientPort {
     /// Clients must log in as a user in FILE: lines `name:password` or `name:password:prefix:r`
     #[arg(short = 'Y', long, value_parser = values::file, value_hint = FilePath, value_name = "FILE")]
     auth_file: Option<PathBuf>,
+    /// Set by `up`: the file in which it keeps Redis's directives
+    #[arg(long, hide = true, value_hint = FilePath)]
+    directives_file: Option<PathBuf>,
     /// Clients must use TLS. FILE has this node's certificate chain (PEM)
     #[arg(
         long, value_parser = values::file, value_hint = FilePath, value_name = "FILE",
@@ -373,6 +376,7 @@ impl ClientPort {
                 is_unix_only: self.unix_only,
             },
             proxies: self.proxy_protocol.iter().flatten().copied().collect(),
+            directives: named(&self.directives_file),
             access: AccessFiles {
                 users: named(&self.auth_file),
                 tls: tls.map(|(cert, key)| TlsFiles { cert, key, client_ca }),

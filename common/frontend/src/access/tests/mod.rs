@@ -34,6 +34,12 @@ fn users() -> Users {
     Users::parse(Path::new("users"), USERS.as_bytes()).unwrap().0
 }
 
+impl users::Rights {
+    fn allow(&self, request: &Request) -> bool {
+        request.clone().confine(&self.scope).is_ok()
+    }
+}
+
 fn get(key: &'static str) -> Request {
     Request::Get { keys: Keys::One(key.into()), form: Form::Lines }
 }
@@ -84,19 +90,8 @@ fn only_who_may_write_can_win_a_stale_item() {
     let (key, flags) = (Bytes::from_static(b"shop/1"), Bytes::from_static(b" v"));
     let get = Request::MetaGet { key, flags, debug: false, claims: true, peeks: false };
     for (name, word, wins) in [("alice", "secret", true), ("reports", "pw2", false)] {
-        let access = Access::default();
-        access.in_force.set_rules(InForce { users: Some(Arc::new(users())), ..InForce::default() });
-        let mut gate = access.gate();
-        let login = Operation::Store(Store {
-            verb: StoreVerb::Set,
-            key: Bytes::from_static(b"any"),
-            flags: 0,
-            exptime: 0,
-            value: format!("{name} {word}").into(),
-        });
-        let mut decoder = Memcached::before_login();
-        gate.log_in(&gate.pass(&mut decoder, write(login)).unwrap_err(), true);
-        let passed = gate.pass(&mut decoder, get.clone()).unwrap();
+        let mut passed = get.clone();
+        passed.confine(&users().log_in(name.as_bytes(), word.as_bytes()).unwrap().scope).unwrap();
         assert!(matches!(passed, Request::MetaGet { claims, .. } if claims == wins), "{name}");
     }
 }

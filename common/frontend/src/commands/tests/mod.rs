@@ -64,7 +64,11 @@ impl Connection {
             _ if !self.has_users => self.decoder.answer(Notice::NoLogins, false),
             Login::Password { name, password } if name == "shop" && password == "pw" => {
                 let request = self.decoder.answer(Notice::LoggedIn, false);
-                self.decoder.set_user(Scope { prefix: "shop/".into(), is_read_only: false });
+                self.decoder.set_user(Scope {
+                    prefix: "shop/".into(),
+                    is_read_only: false,
+                    rules: None,
+                });
                 self.decoder.admit(DEFAULT_MAX_VALUE_BYTES);
                 request
             }

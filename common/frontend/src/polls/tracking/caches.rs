@@ -12,6 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use model::request::poll::Changed;
 use model::transaction::Footprint;
+use model::transaction::Scope;
 use protocol::{TrackingMode, TrackingOptions};
 
 use super::mailboxes::Mailboxes;
@@ -74,7 +75,7 @@ impl Caches {
         &mut self,
         id: u64,
         options: &Arc<TrackingOptions>,
-        scope: Bytes,
+        scope: Scope,
     ) -> bool {
         let mailbox = self.mailboxes.of(id);
         mailbox.scope = scope;

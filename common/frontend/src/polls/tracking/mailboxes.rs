@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use bytes::Bytes;
+use model::commands::acl::KeyUse;
+use model::transaction::Scope;
 use protocol::{Invalidation, TrackingOptions};
 
 /// The bound for all clients of a port.
@@ -12,8 +14,8 @@ const MOST_BYTES: usize = 64 * 1024 * 1024;
 
 pub(super) struct Mailbox {
     pub(super) options: Arc<TrackingOptions>,
-    /// The prefix of its user.
-    pub(super) scope: Bytes,
+    /// The rights of its user.
+    pub(super) scope: Scope,
     /// Each key with the index of its change, or 0.
     pub(super) keys: Vec<(u64, Bytes)>,
     has_everything: bool,
@@ -24,7 +26,7 @@ pub(super) struct Mailbox {
 impl Mailbox {
     /// Whether it follows keys with this prefix that its user may read.
     pub(super) fn follows_any(&self, prefix: &[u8]) -> bool {
-        let overlaps = self.scope.starts_with(prefix) || prefix.starts_with(&self.scope);
+        let overlaps = self.scope.narrow(prefix).is_some();
         overlaps && self.options.overlap(prefix).is_some()
     }
 }
@@ -46,7 +48,7 @@ impl Mailboxes {
         self.last_id += 1;
         let mailbox = Mailbox {
             options: Arc::default(),
-            scope: Bytes::new(),
+            scope: Scope::default(),
             keys: Vec::new(),
             has_everything: false,
             bytes: 0,
@@ -74,7 +76,7 @@ impl Mailboxes {
         let mut shared = None;
         for id in ids {
             let Some(mailbox) = self.all.get_mut(id) else { continue };
-            if mailbox.has_everything || !key.starts_with(&mailbox.scope) {
+            if mailbox.has_everything || !mailbox.scope.has_key(key, KeyUse::default()) {
                 continue;
             }
             // Those who do not read must not empty the caches of those who do.

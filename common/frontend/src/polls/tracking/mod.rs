@@ -37,8 +37,8 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use base::os::sync::locked;
-use bytes::Bytes;
 use model::transaction::Footprint;
+use model::transaction::Scope;
 use protocol::{Invalidation, TrackingOptions};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -205,7 +205,7 @@ pub(crate) struct Cache {
 
 impl Cache {
     /// Takes its options, and the prefix of its user. Returns false if the port has no room for them.
-    pub(crate) fn configure(&self, options: &Arc<TrackingOptions>, scope: Bytes) -> bool {
+    pub(crate) fn configure(&self, options: &Arc<TrackingOptions>, scope: Scope) -> bool {
         self.tracker.change(|state| state.caches.configure(self.id, options, scope))
     }
 

@@ -31,7 +31,7 @@ impl World {
 
     fn join(&self, options: TrackingOptions) -> Cache {
         let cache = self.tracker.join(Waker::noop().clone(), &self.counters);
-        assert!(cache.configure(&options.into(), Bytes::new()));
+        assert!(cache.configure(&options.into(), Scope::default()));
         cache
     }
 
@@ -155,7 +155,10 @@ fn a_skipped_change_hides_none_of_others() {
 #[test]
 fn prefixes_and_users_choose_the_keys() {
     let (mut world, caches) = World::with([broadcast(&["a", "bb"]), broadcast(&[""]), reads()]);
-    assert!(caches[1].configure(&broadcast(&[""]).into(), "c".into()));
+    assert!(
+        caches[1]
+            .configure(&broadcast(&[""]).into(), Scope { prefix: "c".into(), ..Scope::default() })
+    );
     world.change(11, &["a1", "b", "bb1", "a2", "c"]);
     assert_eq!(caches.each_ref().map(told), ["a1,a2 bb1", "c", ""]);
     reply(&caches[2], 11, &["a", "b1", "b2"], &[]);
@@ -229,5 +232,5 @@ fn what_exceeds_a_bound_is_invalidated() {
     assert_eq!(told(&follower), "a");
     world.change(12, &[tail.as_str(); 10]);
     assert_eq!(told(&follower), "*");
-    assert!(!follower.configure(&broadcast(&[&tail.repeat(64)]).into(), Bytes::new()));
+    assert!(!follower.configure(&broadcast(&[&tail.repeat(64)]).into(), Scope::default()));
 }

@@ -14,7 +14,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use model::commands::acl::KeyUse;
 use model::request::Request;
+use model::transaction::Scope;
 use model::transaction::{Footprint, Tracked, Transaction};
 use protocol::resp::scan;
 use protocol::{Invalidation, Replies, TrackingOptions};
@@ -37,7 +39,7 @@ pub(super) struct Caching {
     cache: Cache,
     /// The options and the user's prefix that the tracker has.
     options: Option<Arc<TrackingOptions>>,
-    scope: Option<Bytes>,
+    scope: Option<Scope>,
     sent: Option<TrackedBatch>,
     /// Since when such a reply is awaited.
     held_since: Option<Duration>,
@@ -175,7 +177,7 @@ pub(super) struct Invalidator<'a> {
 }
 
 impl Invalidator<'_> {
-    /// Tells the tracker the client's options and its user's prefix, if they have changed.
+    /// Tells the tracker the client's options and its user's rights, if they have changed.
     #[inline(never)]
     pub(super) fn update_tracking(&mut self) {
         let Some(options) = self.core.batcher.decoder.tracking() else {
@@ -387,7 +389,8 @@ impl Invalidator<'_> {
         out: &mut BytesMut,
     ) {
         let scope = self.scope();
-        let is_allowed = |key: &Bytes| scope.as_ref().is_some_and(|scope| key.starts_with(scope));
+        let is_allowed =
+            |key: &Bytes| scope.as_ref().is_some_and(|scope| scope.has_key(key, KeyUse::default()));
         for mut invalidation in all {
             if matches!(&invalidation, Invalidation::Keys(keys) if !keys.iter().all(is_allowed)) {
                 invalidation = Invalidation::Everything;
@@ -406,11 +409,11 @@ impl Invalidator<'_> {
         }
     }
 
-    /// The prefix of the keys that the client may know of. `None` while its rights are in doubt.
-    fn scope(&self) -> Option<Bytes> {
+    /// The rights to the keys that the client may know of. `None` while its rights are in doubt.
+    fn scope(&self) -> Option<Scope> {
         let gate = &self.core.batcher.gate;
         // In this order: settings are in force before they count as confirmed.
         let is_known = self.core.connection.config.access.is_confirmed() && !gate.is_outdated();
-        self.core.batcher.prefix().filter(|_| is_known)
+        gate.scope().filter(|_| is_known).cloned()
     }
 }

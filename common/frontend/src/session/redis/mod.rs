@@ -10,6 +10,7 @@
 //! | `blocked` | a blocking command |
 //! | `subscription` | channels |
 //! | `caching` | invalidations, and the fences that keep them in order |
+//! | `script_denials` | the denied calls of scripts, for `ACL LOG` |
 //! | `sync` | an RDB file |
 //!
 //! Invariants, which the simulator checks:
@@ -23,6 +24,7 @@ mod caching;
 mod follow_ups;
 mod outage;
 mod pipeline;
+mod script_denials;
 mod states;
 mod subscription;
 mod sync;
@@ -203,6 +205,9 @@ impl RedisSession {
 
     #[inline]
     pub(super) fn take_batch(&mut self, now: Duration, mut origin: Arc<dyn Finish>) -> Batch {
+        if !self.core.batcher.gate.passes_all() {
+            origin = script_denials::logged(&self.core.batcher, origin);
+        }
         if self.core.exchange.is_out {
             let mut batch = self.follow_ups.take_batch(now, &mut self.core, origin);
             batch.wants_place = true;
@@ -374,11 +379,14 @@ impl RedisSession {
         let batcher = &self.core.batcher;
         match state.rules().login {
             OnLogin::CheckAgain => false,
-            OnLogin::CloseIfOtherPrefix => self.subscription.has_other_prefix(batcher.prefix()),
+            OnLogin::CloseIfOtherPrefix => {
+                batcher.decoder.has_lost_topic()
+                    || self.subscription.has_other_prefix(batcher.prefix())
+            }
             OnLogin::CloseIfOtherUser => {
                 batcher.registration.as_ref().is_none_or(|it| !it.is_same_monitor())
             }
-            OnLogin::CloseIfRestricted => !batcher.gate.allows_all(),
+            OnLogin::CloseIfRestricted => !batcher.gate.allows("sync"),
         }
     }
 
@@ -393,7 +401,7 @@ impl RedisSession {
         match &self.activity {
             Activity::Blocked(blocked) => blocked.is_waiting(),
             Activity::Commands | Activity::Syncing(_) => {
-                self.core.connection.is_parked && self.core.watch().is_some()
+                self.core.connection.is_parked && (self.core.is_held || self.core.watch().is_some())
             }
         }
     }
@@ -446,6 +454,7 @@ impl RedisSession {
             && connection.outbox.is_empty()
             && connection.has_room()
             && !connection.is_stopping()
+            && !connection.config.counters.client_pause.may_be_on()
             && connection.config.isolation.period().is_none()
             && !self.core.has_new_rules()
             && self.core.is_confirmed
@@ -606,6 +615,9 @@ impl RedisSession {
             return self.await_input(now);
         }
         self.core.refill(now);
+        if self.core.awaits_rules(now) {
+            return Some(Step::Wait);
+        }
         if self.core.is_long_to_decode() {
             return Some(Step::Decode);
         }
@@ -644,6 +656,9 @@ impl RedisSession {
     fn offer_batch(&mut self, now: Duration) -> Option<Step> {
         if self.logins.is_paused(now, &mut self.core.connection) {
             return Some(Step::Wait);
+        }
+        if let Some(step) = self.core.hold_if_paused(now) {
+            return step;
         }
         if self.pause.may_hold_batch(&self.core)
             && let Some(held) = self.outage().hold_batch(now)
@@ -688,9 +703,10 @@ impl RedisSession {
     #[cold]
     fn log_in(&mut self, now: Duration) -> Option<Step> {
         let since = self.logins.began(now);
-        let is_password = matches!(self.core.batcher.login, Some(Login::Password { .. }));
-        let lacks_users = !self.core.is_confirmed && self.core.batcher.gate.is_open();
-        if is_password && lacks_users {
+        if let Some(Login::Password { name, password }) = &self.core.batcher.login
+            && !self.core.is_confirmed
+            && !self.core.batcher.gate.would_accept(name, password)
+        {
             let is_late = self.pause.has_waited_in_vain(&mut self.core, now, since);
             return if is_late {
                 self.core.connection.end(Ending::Lingering)

@@ -46,10 +46,11 @@ pub(super) enum OnLogin {
     /// Its requests that have not run are checked again.
     CheckAgain,
     /// It closes if the user's prefix has changed. Its patterns would match other messages unnoticed.
+    /// It also closes if the user has lost one of its channels.
     CloseIfOtherPrefix,
     /// It closes if the user or its rights have changed.
     CloseIfOtherUser,
-    /// It closes unless the user has all rights.
+    /// It closes unless the user may still run `SYNC`.
     CloseIfRestricted,
 }
 

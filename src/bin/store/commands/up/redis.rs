@@ -1,9 +1,11 @@
 //! What `store up` does for Redis's directives once it knows the data folder.
 
 use std::net::UdpSocket;
+use std::path::Path;
 
 use anyhow::Context;
 use base::os::files::{Disk, FileSystem as _};
+use model::settings::{REDIS_CONF, RedisConf};
 
 use crate::data_dir::DataDir;
 use crate::node::sockets::LOOPBACK;
@@ -20,6 +22,16 @@ pub(super) fn is_one_process(args: &UpArgs) -> bool {
 /// Completes the options.
 pub(super) fn prepare(args: &mut UpArgs, data_dir: &DataDir) -> CommandResult {
     set_password(args, data_dir)?;
+    if let Some(directives) = &args.redis_directives {
+        let file = data_dir.dir().join("directives");
+        let had_rights =
+            std::fs::read_to_string(&file).is_ok_and(|it| RedisConf(&it).has_had_rights());
+        match had_rights && !RedisConf(directives).has_had_rights() {
+            true => write(&file, &format!("{directives}\n{REDIS_CONF} ended"))?,
+            false => write(&file, directives)?,
+        }
+        args.server.raw = args.server.raw.clone().with("directives_file", file.to_string_lossy());
+    }
     if args.redis_files.is_none() {
         return Ok(());
     }
@@ -52,14 +64,18 @@ fn set_password(args: &mut UpArgs, data_dir: &DataDir) -> CommandResult {
         Some("") if is_in_use() => *raw = raw.clone().with("auth_file", ""),
         None | Some("") => {}
         Some(password) => {
-            let line = format!("default:{}\n", password.replace(':', "\\:")).into_bytes();
-            // A full disk must not keep nodes from starting.
-            if !std::fs::read(&file).is_ok_and(|before| before == line) {
-                Disk::replace(&file, &line)
-                    .with_context(|| format!("cannot write {}", file.display()))?;
-            }
+            write(&file, &format!("default:{}\n", password.replace(':', "\\:")))?;
             *raw = raw.clone().with("auth_file", file.to_string_lossy());
         }
+    }
+    Ok(())
+}
+
+/// Writes a file unless it has this text. A full disk must not keep nodes from starting.
+fn write(file: &Path, text: &str) -> CommandResult {
+    if !std::fs::read(file).is_ok_and(|before| before == text.as_bytes()) {
+        Disk::replace(file, text.as_bytes())
+            .with_context(|| format!("cannot write {}", file.display()))?;
     }
     Ok(())
 }

@@ -71,6 +71,9 @@ pub(crate) struct UpArgs {
     /// Set by `sources`: the command takes the place of a Redis, which had these files
     #[arg(long, hide = true, value_parser = |json: &str| serde_json::from_str::<Layout>(json))]
     pub(crate) redis_files: Option<Layout>,
+    /// Set by `sources`: the directives for the nodes
+    #[arg(long, hide = true)]
+    pub(crate) redis_directives: Option<String>,
     /// Set by `sources`: Redis's `pidfile`
     #[arg(long, hide = true)]
     pub(crate) redis_pidfile: Option<PathBuf>,

@@ -1,13 +1,14 @@
 //! redis-server's flags and its `redis.conf`, for `store up`.
 //!
 //! As in Redis, `--maxmemory 1gb` and the line `maxmemory 1gb` are the same *directive*, and the last
-//! one of a name counts. This file collects them. `catalog` says which are refused or have no effect,
-//! `syntax` checks their values, and `translation` turns the others into our options.
+//! one of a name counts. This file collects them. The [`catalog`] says which are refused or have no
+//! effect, and `syntax` checks their values. `translation` turns them into our options, and `for_nodes`
+//! into the users and the parameters of nodes.
 //!
 //! `store redis-server` is `store up --foreground --servers 1` with Redis's defaults, in one process.
 
 mod bind;
-mod catalog;
+mod for_nodes;
 mod syntax;
 #[cfg(test)]
 mod tests;
@@ -19,6 +20,7 @@ use std::path::{Path, PathBuf};
 use base::input::text_file;
 use clap::Command;
 use glob::{MatchOptions, Pattern};
+use model::settings::directives::catalog;
 use protocol::resp::split_words;
 
 use super::Variables;
@@ -139,6 +141,7 @@ impl Directives {
             };
             while let Some(value) = rest.next_if(|next| match next.as_encoded_bytes() {
                 [b'-', b'-', ..] => false,
+                _ if directive.name == "user" => true,
                 [b'-', letter, ..] if letter.is_ascii_alphabetic() => directive.values.is_empty(),
                 // Otherwise a flag without effect could hide the file, and the password in it.
                 word => directive.values.is_empty() || !word.ends_with(b".conf"),
@@ -201,7 +204,7 @@ impl Directives {
             let mut words = words_of(line).map_err(fail)?.into_iter();
             let Some(name) = words.next().map(|name| name.to_ascii_lowercase()) else { continue };
             if catalog::find(&name).is_none() {
-                return Err(fail(&catalog::unknown(&name)));
+                return Err(fail(&unknown(&name)));
             }
             self.add(Directive { name, values: words.collect(), place: Some(place) }, depth)?;
         }
@@ -259,4 +262,14 @@ fn is_of_redis(path: &Path) -> bool {
     let is_toml = |bytes: &[u8]| toml::de::DeTable::parse(&String::from_utf8_lossy(bytes)).is_ok();
     path.extension().is_some_and(|extension| extension == "conf")
         && text_file::read_decoded(path).is_ok_and(|bytes| !is_toml(&bytes))
+}
+
+/// Why a line with this first word is refused. The word is not repeated, as it may be a password.
+fn unknown(name: &str) -> String {
+    match super::value::meant(name, catalog::effective()) {
+        Some(meant) => format!("this directive is not known: did you mean `{meant}`?"),
+        None => {
+            "this directive is not known: remove the line. A TOML file needs --config".to_owned()
+        }
+    }
 }

@@ -29,7 +29,7 @@ fn read(line: &str, text: impl AsRef<[u8]>) -> Result<(String, String), String> 
     let (words, notes) = translate().map_err(|failure| failure.message)?;
     Cli::try_parse_from(&words).map_err(|error| error.to_string())?;
     let options = words.iter().filter_map(|word| word.to_str()?.strip_prefix("--"));
-    let mut options: Vec<_> = options.filter(|it| !it.starts_with("redis-files")).collect();
+    let mut options: Vec<_> = options.filter(|it| !it.starts_with("redis-")).collect();
     options.sort_unstable();
     Ok((options.join(" "), notes.join("\n")))
 }
@@ -123,9 +123,15 @@ fn what_must_not_be_ignored_is_refused_without_its_secret() {
         ("requirepass my secret", "one value"),
         ("requirepass \"secret", "unbalanced"),
         ("requirepass \"secret\\nother:user\"", "control character"),
-        ("user app on >secret ~* +@all", "store user add"),
-        ("aclfile users.acl", "store user add"),
-        ("rename-command FLUSHALL secret", "does not work here"),
+        ("user app on >secret ~* +nothing", "Unknown command"),
+        ("user app on secret", "Syntax error"),
+        ("user app on (~secret", "Unmatched parenthesis"),
+        ("databases 257", "between 1 and 256"),
+        ("rdma-port 6379", "does not work here"),
+        ("locale-collate de_DE", "does not work here"),
+        ("aclfile users.acl", "No such"),
+        ("rename-command FLUSHAL secret", "no such command"),
+        ("rename-command FLUSHALL get", "no command has"),
         ("replicaof a 1", "--join"),
         ("port 0", "no client could connect"),
         ("unixsocketgroup no-such-group", "has no group"),

@@ -6,12 +6,14 @@ use std::ffi::OsStr;
 
 use base::os::systemd;
 use model::limits::MAX_LOGIN_BYTES;
+use model::settings::directives::catalog::{self, Handling};
+use model::settings::directives::syntax::nearest_policy;
+use model::settings::{ClusterSettings, PROTECTED_BY_PASSWORD, RedisConf};
 use tools::backup::redis_files::{Layout, SavePoint};
 
 use super::super::line::Line;
 use super::super::{ADDRESSES, value};
 use super::bind::{self, BindAddresses};
-use super::catalog::{self, Handling};
 use super::{Directive, Directives};
 use crate::options::command_line::{DEFAULT_DIR, has_nodes};
 use crate::options::{Origin, RawOptions};
@@ -46,6 +48,8 @@ struct Translation<'a, 'b> {
     /// The directives without effect, by the reason.
     needless: BTreeMap<&'static str, BTreeSet<&'a str>>,
     notes: Vec<String>,
+    /// See `for_nodes.rs`.
+    for_nodes: String,
 }
 
 impl Directives {
@@ -59,8 +63,17 @@ impl Directives {
         let is_whole = self.is_server || self.has_file;
         let resets = if is_whole { RESET.to_vec() } else { Vec::new() };
         let (needless, notes) = Default::default();
-        let mut it =
-            Translation { directives: self, line, origins, is_whole, resets, needless, notes };
+        let for_nodes = self.for_nodes(!line.has("join"))?.join("\n");
+        let mut it = Translation {
+            directives: self,
+            line,
+            origins,
+            is_whole,
+            resets,
+            needless,
+            notes,
+            for_nodes,
+        };
         it.sort_out()?;
         it.files()?;
         it.process()?;
@@ -69,6 +82,9 @@ impl Directives {
         it.addresses()?;
         it.memory()?;
         it.clients()?;
+        if is_whole || !RedisConf(&it.for_nodes).rights().is_empty() {
+            it.line.add("redis_directives", it.for_nodes.as_ref());
+        }
         *it.origins = it.origins.clone().with_resets(&it.resets);
         let needless = it.needless.into_iter().map(|(why, names)| {
             format!("no effect, as {why}: {}", Vec::from_iter(names).join(", "))
@@ -116,7 +132,9 @@ impl Translation<'_, '_> {
     }
 
     fn has_login(&self) -> bool {
-        self.has_value("requirepass") || self.has_value("auth_file")
+        self.has_value("requirepass")
+            || self.has_value("auth_file")
+            || ClusterSettings::default().needs_login_by(RedisConf(&self.for_nodes))
     }
 
     /// Whether our own options choose the address. Protected mode does not limit that.
@@ -132,7 +150,6 @@ impl Translation<'_, '_> {
 
     fn sort_out(&mut self) -> CommandResult {
         for directive in &self.directives.all {
-            super::syntax::check(directive)?;
             match catalog::find(&directive.name) {
                 Some(Handling::Needless(why)) => self.skip(&directive.name, why),
                 Some(Handling::Only(harmless, advice))
@@ -359,6 +376,9 @@ impl Translation<'_, '_> {
             }
             return Ok(());
         }
+        if is_protected && self.has_login() {
+            self.for_nodes += &format!("\n{PROTECTED_BY_PASSWORD} yes");
+        }
         self.resets.push("listen");
         let is_placed = self.is_placed();
         if self.line.values("unix_only").any(|it| it == "true") {
@@ -412,11 +432,7 @@ impl Translation<'_, '_> {
         }
         let Some(policy) = all.get("maxmemory-policy") else { return Ok(()) };
         let asked = policy.value()?.to_ascii_lowercase();
-        let nearest = match &*asked {
-            "allkeys-lfu" | "allkeys-random" => "allkeys-lru",
-            "volatile-lfu" | "volatile-random" | "volatile-ttl" => "volatile-lru",
-            same => same,
-        };
+        let nearest = nearest_policy(&asked);
         let is_limit = |it: &OsStr| base::input::memory_limit(&it.to_string_lossy()) != Ok(0);
         if nearest.ends_with("-lru") && !self.line.values("memory_limit").any(is_limit) {
             self.skip("maxmemory-policy", "there is no maxmemory");

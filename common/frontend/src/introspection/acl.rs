@@ -1,0 +1,120 @@
+//! The subcommands of `ACL` that a node answers from the users in force at its port.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use base::input::text_file;
+use base::os::files::{Disk, FileSystem as _};
+use model::commands::acl::{self, Renames};
+use model::commands::draft::Answer;
+use model::commands::{NO_PERMISSION, NOT_AN_INTEGER, Spec, check, help, integer, quoting};
+use model::settings::DEFAULT_USER;
+use model::transaction::Reply;
+use ring::rand::{SecureRandom as _, SystemRandom};
+
+use super::acl_log::AclLog;
+use super::client::User;
+use crate::access::Access;
+
+const OPEN: &str = "user default on nopass ~* &* +@all";
+
+const NO_FILE: Reply = Reply::fixed_error(
+    "ERR This Redis instance is not configured to use an ACL file. ACL SETUSER is durable here \
+     without one. To have one, give aclfile in redis.conf",
+);
+
+pub(super) fn answer(
+    (access, log): (&Access, &AclLog),
+    user: &User,
+    spec: &Spec,
+    arguments: &[&[u8]],
+) -> Answer {
+    let accounts = access.accounts();
+    let find = |name: &[u8]| match &accounts {
+        Some(all) => all.get(name),
+        None => (name == DEFAULT_USER.as_bytes()).then(acl::User::open),
+    };
+    let subcommand = &spec.name["acl|".len()..];
+    Ok(match (subcommand, arguments, &accounts) {
+        ("whoami", ..) => Reply::bulk(user.name()),
+        ("help", ..) => help("acl"),
+        ("cat", [], _) => texts(acl::categories()),
+        ("cat", [name], _)
+            if acl::categories().any(|it| name.eq_ignore_ascii_case(it.as_bytes())) =>
+        {
+            texts(acl::commands_in(name))
+        }
+        ("cat", [name], _) => quoting("ERR Unknown category '", name, "'"),
+        ("genpass", [], _) => new_password(256)?,
+        ("genpass", [bits], _) => new_password(integer(bits).ok_or(NOT_AN_INTEGER)?)?,
+        _ if user.is_confined() => NO_PERMISSION,
+        ("users", _, None) => texts([DEFAULT_USER]),
+        ("users", _, Some(all)) => texts(all.names()),
+        ("list", _, None) => texts([OPEN]),
+        ("list", _, Some(all)) => texts(BTreeSet::from_iter(all.lines().chain(all.summaries()))),
+        ("save", _, None) => save(access, [OPEN.into()].into_iter())?,
+        ("save", _, Some(all)) => save(access, all.lines())?,
+        ("getuser", [name], _) => find(name).map_or(Reply::Nil, |user| user.describe()),
+        ("log", [] | [_], _) => log.answer(arguments.first().copied())?,
+        ("dryrun", [name, words @ ..], _) => {
+            let user = find(name).ok_or_else(|| quoting("ERR User '", name, "' not found"))?;
+            dry_run(name, &user, words)?
+        }
+        _ => Reply::error(format!(
+            "ERR unknown subcommand or wrong number of arguments for '{}'. Try ACL HELP.",
+            subcommand.to_ascii_uppercase()
+        )),
+    })
+}
+
+fn texts(all: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Reply {
+    Reply::Array(all.into_iter().map(Reply::bulk).collect())
+}
+
+fn dry_run(name: &[u8], user: &acl::User, words: &[&[u8]]) -> Answer {
+    let spec = check(words.iter().copied()).map_err(|error| match &error {
+        Reply::Error(text) if text.starts_with(b"ERR unknown") => {
+            quoting("ERR Command '", words[0], "' not found")
+        }
+        _ => error,
+    })?;
+    Ok(match user.scope(name, &Renames::default()).check(spec, words.iter().copied()) {
+        Ok(()) => Reply::OK,
+        Err(denial) => Reply::bulk(denial.in_words(&String::from_utf8_lossy(name))),
+    })
+}
+
+fn new_password(bits: i64) -> Answer {
+    if !(1..=4096).contains(&bits) {
+        return Err(Reply::fixed_error(
+            "ERR ACL GENPASS argument must be the number of bits for the output password, a \
+             positive number up to 4096",
+        ));
+    }
+    let mut bytes = vec![0; (bits as usize).div_ceil(4)];
+    SystemRandom::new()
+        .fill(&mut bytes)
+        .map_err(|_| Reply::fixed_error("ERR the system gives no random numbers"))?;
+    Ok(Reply::Bulk(bytes.iter().map(|byte| b"0123456789abcdef"[usize::from(byte & 15)]).collect()))
+}
+
+fn path(access: &Access) -> Result<&Path, Reply> {
+    access.directives.own().get("aclfile").filter(|it| !it.is_empty()).map(Path::new).ok_or(NO_FILE)
+}
+
+fn save(access: &Access, lines: impl Iterator<Item = Vec<u8>>) -> Answer {
+    let path = path(access)?;
+    let text = Vec::from_iter(lines.flat_map(|line| line.into_iter().chain(*b"\n")));
+    Disk::replace(path, &text).map(|()| Reply::OK).map_err(|error| {
+        Reply::error(format!(
+            "ERR There was an error trying to save the ACLs in {}: {error}",
+            path.display()
+        ))
+    })
+}
+
+/// The text of this node's ACL file.
+pub(super) fn read_file(access: &Access) -> Result<Vec<u8>, Reply> {
+    text_file::read_decoded(path(access)?)
+        .map_err(|error| Reply::error(format!("ERR Error loading ACLs, opening file {error}")))
+}

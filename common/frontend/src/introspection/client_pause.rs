@@ -1,0 +1,63 @@
+//! `CLIENT PAUSE`: the clients of a port wait with their writes, or with all commands.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use base::os::sync::locked;
+use model::commands::draft::Answer;
+use model::commands::{integer, wrong_arity};
+use model::transaction::Reply;
+use tokio::time::Instant;
+
+/// A longer pause counts as this one, which no timer exceeds.
+const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
+#[derive(Default, Debug)]
+pub(crate) struct ClientPause {
+    /// It is all that a batch reads while there is no pause.
+    may_be_on: AtomicBool,
+    /// When it ends, and whether it holds reads, too.
+    state: Mutex<Option<(Instant, bool)>>,
+}
+
+impl ClientPause {
+    /// `CLIENT PAUSE milliseconds [WRITE | ALL]`. It never shortens a pause.
+    pub(super) fn begin(&self, arguments: &[&[u8]]) -> Answer {
+        let holds_all = match arguments {
+            [_] => true,
+            [_, mode] if mode.eq_ignore_ascii_case(b"all") => true,
+            [_, mode] if mode.eq_ignore_ascii_case(b"write") => false,
+            [_, _] => return Err(Reply::fixed_error("ERR CLIENT PAUSE mode must be WRITE or ALL")),
+            _ => return Err(wrong_arity("client|pause")),
+        };
+        let ms = integer(arguments[0])
+            .ok_or(Reply::fixed_error("ERR timeout is not an integer or out of range"))?;
+        let ms = u64::try_from(ms).map_err(|_| Reply::fixed_error("ERR timeout is negative"))?;
+        let now = Instant::now();
+        let mut state = locked(&self.state);
+        let (until, held_all) = state.filter(|it| it.0 > now).unwrap_or((now, false));
+        *state =
+            Some((until.max(now + Duration::from_millis(ms).min(LONGEST)), holds_all || held_all));
+        self.may_be_on.store(true, Ordering::Release);
+        Ok(Reply::OK)
+    }
+
+    pub(super) fn end(&self) {
+        *locked(&self.state) = None;
+    }
+
+    #[inline]
+    pub(crate) fn may_be_on(&self) -> bool {
+        self.may_be_on.load(Ordering::Acquire)
+    }
+
+    /// How long a batch that `writes` or not must still wait.
+    pub(crate) fn left(&self, writes: bool) -> Option<Duration> {
+        let now = Instant::now();
+        let mut state = locked(&self.state);
+        state.take_if(|it| it.0 <= now);
+        self.may_be_on.store(state.is_some(), Ordering::Release);
+        state.filter(|(_, holds_all)| writes || *holds_all).map(|(until, _)| until - now)
+    }
+}

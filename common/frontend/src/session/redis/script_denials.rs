@@ -1,0 +1,49 @@
+//! Notes in `ACL LOG` the scripts that have ended with a denied call. They run at the leader, so the
+//! client's node learns of that only from their replies.
+
+use std::sync::Arc;
+
+use model::commands::acl::Denial;
+use model::request::Request;
+use protocol::resp::scan;
+
+use crate::batch::{Finish, Finished, LogPlace};
+use crate::commands::RedisDecoder;
+use crate::introspection::Registration;
+use crate::session::batcher::Batcher;
+
+struct Logging {
+    origin: Arc<dyn Finish>,
+    node: Arc<Registration>,
+    command: &'static str,
+}
+
+impl Finish for Logging {
+    fn finish(&self, finished: Finished) {
+        scan::visit_replies(&finished.out, |_, line| {
+            if let Some(denial) = line.strip_prefix(b"-").and_then(Denial::of_script) {
+                self.node.log_denial(&denial, "lua", self.command);
+            }
+        });
+        self.origin.finish(finished);
+    }
+
+    fn take_place(&self, place: LogPlace) {
+        self.origin.take_place(place);
+    }
+}
+
+/// The origin for the next batch.
+#[inline(never)]
+pub(super) fn logged(batcher: &Batcher<RedisDecoder>, origin: Arc<dyn Finish>) -> Arc<dyn Finish> {
+    let mut transactions = batcher.requests.iter().filter_map(Request::transaction);
+    let script = transactions.find(|it| {
+        it.needs().interpreter && it.scope.rules.is_some() && !it.scope.has_all_rights()
+    });
+    match script.zip(batcher.registration.as_ref()) {
+        Some((script, node)) => {
+            Arc::new(Logging { origin, node: Arc::clone(node), command: script.name() })
+        }
+        None => origin,
+    }
+}
