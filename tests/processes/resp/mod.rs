@@ -1,6 +1,7 @@
 //! Redis's protocol at real nodes. What each command means is tested with the model.
 
 mod access;
+mod acl;
 mod blocking;
 mod channels;
 mod collections;
@@ -9,6 +10,7 @@ mod limits;
 mod monitor;
 mod notifications;
 mod operators;
+mod parameters;
 mod swaps;
 mod tools;
 mod tracking;

@@ -43,7 +43,7 @@ fn a_monitor_sees_what_its_user_may_see_and_no_password() {
 
     of_all.expect(&[("MONITOR", "+OK")]);
     of_shop.expect(&[("MONITOR", "+OK")]);
-    assert!(admin.ask("ACL SETUSER new >pw").contains("`store user add NAME`"));
+    admin.expect(&[("ACL SETUSER new >pw", "+OK")]);
     ask_all(&mut admin, "AUTH admin pw; HELLO 2 AUTH admin pw; CONFIG SET requirepass pw; SET a 1");
     ask_all(&mut shop, "GET a; MULTI; SELECT 2; INCR s?/n; EXEC");
     let logins = "0 AUTH (redacted) (redacted); 0 HELLO 2 (redacted) (redacted) (redacted)";

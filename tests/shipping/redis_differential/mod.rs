@@ -5,6 +5,7 @@
 //! of a family, and says what may differ.
 //! `STORE_DIFFERENTIAL_SECONDS=600` goes on with further seeds for ten minutes.
 
+mod acl;
 mod channels;
 mod comparison;
 mod descriptions;
@@ -50,6 +51,12 @@ fn commands_are_described_as_by_valkey() {
     let Some((_running, addresses @ [ours, valkey, _])) = start_newer() else { return };
     descriptions::assert_alike(addresses);
     descriptions::assert_filters_are_alike([ours, valkey]);
+}
+
+#[test]
+fn random_rules_mean_the_same_as_in_valkey() {
+    let Some((_running, [ours, valkey, _])) = start_newer() else { return };
+    acl::assert_alike([ours, valkey]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! No program of format 3 grants more because a user has two passwords, or new rights.
+//! No earlier program grants more because a user has two passwords, or new rights.
 
 use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;
@@ -50,4 +50,34 @@ pub(super) fn give_a_second_password(from: Release) {
     let dir = cluster.home().display().to_string();
     run(&old.store, cluster.cwd(), &["user", "remove", "app", "--dir", &dir]).expect(0);
     assert_eq!(accepted(), [false, false]);
+}
+
+#[test]
+fn a_node_that_knows_no_acls_admits_no_user_with_rules() {
+    let Some(old) = Release::named("72932c11").programs() else { return };
+    let mut cluster = TestCluster::empty(2);
+    cluster.start_lb_as(&old.prefix(), "--http off");
+    for (name, program) in [("srv-1", old.prefix()), ("srv-2", Vec::new())] {
+        let ports = format!("--cport {} --sport {}", free_port(), free_port());
+        cluster.start_server_as(&program, name, &ports);
+    }
+    cluster.wait_for_servers(2);
+    let ask =
+        |node, line: &str| Redis::open(node).unwrap().try_call(&Vec::from_iter(line.split(' ')));
+    let gets = |node, line: &str, start: &str| {
+        eventually(line, PATIENCE, || match ask(node, line) {
+            Ok(reply) if reply.starts_with(start) => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+    };
+    let (new, add) = (cluster.client_address("srv-2"), "ACL SETUSER app on >pw ~a +get");
+    gets(new, "CONFIG SET appendonly yes maxmemory 8mb", "+OK");
+    let refusal = ask(new, add).unwrap();
+    assert!(refusal.starts_with("-STORELIMIT"), "{refusal}");
+    cluster.stop("srv-1");
+    cluster.start_server_as(&[], "srv-1", "");
+    gets(new, add, "+OK");
+    gets(cluster.lb_client(), "GET b", "-NOAUTH");
+    assert!(ask(cluster.lb_client(), "AUTH app pw").unwrap().starts_with("-WRONGPASS"));
+    assert_eq!(ask(new, "AUTH app pw").unwrap(), "+OK");
 }

@@ -71,8 +71,8 @@ pub(crate) const FAMILY: Family = Family {
         },
     ],
     other_outcomes: &[Difference {
-        reason: "every write is synced",
-        example: "config set appendfsync no",
+        reason: "the sockets are chosen at the start",
+        example: "config set protected-mode no",
         ours: "can't set immutable config",
         redis: "+OK",
     }],

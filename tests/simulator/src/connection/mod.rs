@@ -6,6 +6,7 @@
 //! may give up.
 
 mod client;
+mod rights;
 mod service;
 
 use std::num::NonZeroU32;
@@ -40,6 +41,7 @@ const GIVES_UP_AFTER: Duration = Duration::from_secs(1);
 
 /// Plays the connection of a seed. Returns how it has ended, if that was before its client was done.
 pub(crate) fn play(seed: u64) -> Result<Option<Ending>, Violation> {
+    rights::play(seed)?;
     let mut rng = Rng::new(seed, STREAM);
     match rng.chance(700) {
         true => Scene::new(Protocol::Resp, rng).play(),
