@@ -9,6 +9,7 @@ use frontend::Direct;
 use frontend::PortOptions;
 use model::limits::DEFAULT_MAX_VALUE_BYTES;
 use serde::{Deserialize, Serialize};
+use transport::ClusterKey;
 use web::HttpAccess;
 
 /// The servers that answer routed reads, and the server that `get-servers` names first. Every
@@ -64,6 +65,8 @@ pub struct LbConfig {
     pub dir: PathBuf,
     /// The file with the cluster key.
     pub key_file: PathBuf,
+    /// Set if it has no files: this is its key, and `dir` and `key_file` are not used.
+    pub key_in_memory: Option<ClusterKey>,
     /// How many fresh servers form a new cluster.
     pub expect: usize,
     /// The cluster key was made just now, so no cluster can have it yet.
@@ -83,12 +86,18 @@ pub struct LbConfig {
 }
 
 impl LbConfig {
+    /// Its folder, unless it has no files.
+    pub(crate) fn folder(&self) -> Option<&Path> {
+        self.key_in_memory.is_none().then_some(&self.dir)
+    }
+
     /// The defaults for the load balancer `name`, which has its files in `dir`.
     pub fn new(name: &str, dir: &Path, key_file: PathBuf) -> Self {
         LbConfig {
             name: name.to_owned(),
             dir: dir.to_owned(),
             key_file,
+            key_in_memory: None,
             expect: 2,
             is_key_new: false,
             policy: Policy::default(),

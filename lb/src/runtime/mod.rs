@@ -88,9 +88,11 @@ async fn serve(
     ready: Box<dyn FnOnce() + Send + '_>,
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
-    let _lock = FolderLock::acquire(&config.dir)?;
-    let key = ClusterKey::load(&config.key_file)?;
-    let saved = saved_state::load(&config.dir)?;
+    let dir = config.folder().map(PathBuf::from);
+    let _lock = dir.as_deref().map(FolderLock::acquire).transpose()?;
+    let key =
+        config.key_in_memory.clone().map_or_else(|| ClusterKey::load(&config.key_file), Ok)?;
+    let saved = dir.as_deref().map(saved_state::load).transpose()?.unwrap_or_default();
     match saved.cluster {
         Some(cluster) => tracing::info!(%cluster, "remembers its cluster"),
         None => tracing::info!(expect = config.expect, "knows no cluster yet"),
@@ -144,7 +146,7 @@ async fn serve(
     let _timer = AbortOnDropHandle::new(tokio::spawn(port.clone().run_timer()));
     port_config.rdb_source = Some(port.clone().rdb_source(endpoint.clone()));
     port_config.shard_source = Some(port.clone());
-    usage::watch(vec![config.dir.clone()], &port_config.counters);
+    usage::watch(Vec::from_iter(dir.clone()), &port_config.counters);
     let node = || Node::new(NodeKind::LoadBalancer, port.clone(), port_config.counters.clone());
     let (orders, administrators) = mpsc::channel(MAX_ADMINISTRATORS);
     let open = || node().open_to(config.http, Some(orders));
@@ -157,7 +159,7 @@ async fn serve(
     let rotating = key_rotation::follow(config.key_file, key, endpoint.clone(), move |key| {
         logins.set_key(key);
     });
-    let _rotating = AbortOnDropHandle::new(tokio::spawn(rotating));
+    let _rotating = dir.is_some().then(|| AbortOnDropHandle::new(tokio::spawn(rotating)));
     let reach = ReachWatch::new(&port_config);
     let port_config =
         tokio::spawn(Listener::serve(listener, port_config, port.clone(), shutdown.clone()));
@@ -171,7 +173,7 @@ async fn serve(
         port,
         reach,
         started,
-        dir: config.dir,
+        dir,
         access,
         options: config.options,
         follows_options: None,
@@ -194,7 +196,7 @@ struct EventLoop {
     port: Arc<ClientPort>,
     reach: ReachWatch,
     started: Instant,
-    dir: PathBuf,
+    dir: Option<PathBuf>,
     access: Arc<Access>,
     options: Options,
     /// Tells the balancer the options, from the moment when the cluster is known.
@@ -358,7 +360,8 @@ impl EventLoop {
                     }
                     // This happens a few times in the life of a cluster, so it needs no thread.
                     Output::Persist(saved) => {
-                        let result = saved_state::save(&self.dir, &saved);
+                        let result =
+                            self.dir.iter().try_for_each(|dir| saved_state::save(dir, &saved));
                         let result = result.map_err(|error| format!("{error:#}"));
                         inputs.push_back(Input::Persisted(result));
                     }
@@ -507,5 +510,5 @@ impl Receive for Receiver {
 
 fn port_config(config: &LbConfig, key: &ClusterKey) -> anyhow::Result<PortConfig> {
     let port = PortConfig::new(&config.clients, key, (config.max_value_bytes, &config.options))?;
-    Ok(PortConfig { drains: true, dir: Some(config.dir.as_path().into()), ..port })
+    Ok(PortConfig { drains: true, dir: config.folder().map(Into::into), ..port })
 }
