@@ -12,7 +12,7 @@ mod runtime;
 
 pub use config::ProgressFn;
 pub use replica::control::NeedsRestart;
-pub use runtime::{Embedded, Embedding, NO_CLIENTS, Removed, may_heal, run};
+pub use runtime::{Embedded, Embedding, NO_CLIENTS, Removed, may_heal, run, run_in_memory};
 pub use state::keystore::Program;
 
 #[expect(deprecated, reason = "programs for release b67f1a9 use it")]

@@ -12,7 +12,9 @@ use model::version::Versions;
 use raft::NodeId;
 use replica::control::Wrote;
 use replica::control::membership::{reached, stale_here};
-use replica::control::{Ending, Input, LoadBalancers as _, Peers as _, Replica, Settings, Turn};
+use replica::control::{
+    Ending, Input, LoadBalancers as _, LogStore as _, Peers as _, Replica, Settings, Turn,
+};
 use replica::requests::{Driver, Now, ProcessInfo};
 use storage::{keystore_file, log_file};
 use tokio::time::{Instant, sleep_until};
@@ -23,7 +25,7 @@ use super::inbox::{Arrival, Inbox, Share};
 use super::startup::Disk;
 use super::startup::identity::{hello_of, incarnations_of};
 use super::{Resources, spawn};
-use crate::config::{BackupPlan, Progress, ServerConfig};
+use crate::config::{BackupPlan, Progress};
 
 pub(super) struct Member {
     pub(super) replica: Replica,
@@ -52,7 +54,7 @@ impl Member {
         if let Some(why) = stale_here(&driver, &incarnations_of(&resources.folder)) {
             anyhow::bail!("its own log says: {why}");
         }
-        resources.backups = backup_plan(&resources.config, driver.keystore().settings());
+        resources.backups = backup_plan(&resources, driver.keystore().settings());
         let plan = resources.backups.as_ref();
         let is_new = resources.config.fixed.is_some() && driver.node().status().last_index == 0;
         driver.published_mut().backups =
@@ -148,13 +150,13 @@ impl Member {
                 }
                 // The clients of a load balancer on this thread must not wait for a follower's disk.
                 Turn::Sync(persist, commit) if devices.resources.config.direct.is_some() => {
-                    devices.log.write_in_thread(persist, commit);
+                    devices.write(persist, commit);
                     replica.handle_wrote(now, Wrote::Waits, devices);
                     replica.poll_turn(now, devices)
                 }
                 Turn::Sync(persist, commit) => {
                     let before = Instant::now();
-                    let wrote = devices.log.write_here(persist, commit);
+                    let wrote = devices.write_here(persist, commit);
                     on_disk += before.elapsed();
                     let now = devices.resources.clock.now();
                     replica.handle_wrote(now, wrote, devices);
@@ -263,10 +265,11 @@ impl Member {
     /// Closes the files, after a last checkpoint.
     fn close(self, ships_log: bool) -> Resources {
         let Member { mut replica, mut devices, .. } = self;
-        let checkpoint = replica.close(&mut devices);
-        let shipper = devices.shipper.clone();
+        let checkpoint =
+            replica.close(&mut devices).filter(|_| devices.resources.folder.is_on_disk());
+        let shipper = devices.shipper().filter(|_| ships_log).cloned();
         let resources = devices.close();
-        if ships_log {
+        if let Some(shipper) = shipper {
             shipper.ship_rest(&resources, replica.driver());
         }
         if let Some((state, meta)) = checkpoint
@@ -294,8 +297,9 @@ pub(super) async fn follow_options(
     access.follow_options(cluster, options, |options| inbox.push(Input::Options(options))).await;
 }
 
-/// The scheduled backups of a server with this configuration, in a cluster with these settings.
-pub(super) fn backup_plan(config: &ServerConfig, settings: &ClusterSettings) -> Option<BackupPlan> {
+/// The scheduled backups of a server in a cluster with these settings. One without files writes none.
+pub(super) fn backup_plan(resources: &Resources, settings: &ClusterSettings) -> Option<BackupPlan> {
+    let config = resources.folder.is_on_disk().then_some(&resources.config)?;
     let own = config.backups.as_ref();
     let to = match settings.get::<String>(BACKUP_TO) {
         None => own?.to.clone(),

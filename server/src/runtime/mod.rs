@@ -6,6 +6,7 @@
 //! | [`startup`] | reads the folder, and repairs it |
 //! | [`adoption`] | the main loop until a cluster adopts the server |
 //! | [`member`] | the main loop of a member |
+//! | [`memory_only`] | the start of a server without files |
 //! | [`devices`] | what the replica writes and sends with |
 //! | [`network`] | links to peers, load balancers and operators |
 //!
@@ -24,6 +25,7 @@ mod devices;
 mod embedded;
 mod inbox;
 mod member;
+mod memory_only;
 mod network;
 mod startup;
 
@@ -63,6 +65,7 @@ use startup::identity::{
 };
 
 pub use embedded::{Embedded, Embedding, NO_CLIENTS};
+pub use memory_only::run_in_memory;
 
 /// The parts of a server that exist before it is a member of a cluster.
 struct Resources {
@@ -177,8 +180,19 @@ impl Resources {
         addresses: Addresses,
         progress: ProgressFn,
     ) -> anyhow::Result<Self> {
+        let folder = open_folder(&config, &progress)?;
+        Self::with_folder(folder, config, key, socket, addresses, progress)
+    }
+
+    fn with_folder(
+        mut folder: Folder,
+        config: ServerConfig,
+        key: &ClusterKey,
+        socket: UdpSocket,
+        addresses: Addresses,
+        progress: ProgressFn,
+    ) -> anyhow::Result<Self> {
         let Addresses { client, peer } = addresses;
-        let mut folder = open_folder(&config, &progress)?;
         let info = identify(&mut folder, &config, peer, client)?;
         let endpoint = Endpoint::reached_at(peer, socket, key, hello_of(&folder, &info))
             .with_context(|| format!("cannot serve UDP on {peer}"))?;
@@ -222,7 +236,8 @@ impl Resources {
         let ServerConfig { clients, max_value_bytes, key_file, options, .. } = &self.config;
         let counters = Arc::clone(&self.counters);
         let port_config = PortConfig::new(clients, &key, (*max_value_bytes, options))?;
-        let dir = Some(self.config.dir.as_path().into());
+        let has_files = self.folder.is_on_disk();
+        let dir = has_files.then(|| self.config.dir.as_path().into());
         let mut port_config = PortConfig { counters: Arc::clone(&counters), dir, ..port_config };
         let relay = RdbRelay::of_server(self.endpoint.clone())?;
         port_config.rdb_source = Some(RdbSource::new(move |framing| relay.reply(framing)));
@@ -236,7 +251,7 @@ impl Resources {
         // A process with two nodes reports for itself.
         let reporting = self.config.direct.is_none().then(|| web::report_start(node()));
         self._http = http.transpose().context("cannot serve HTTP")?;
-        usage::watch(files_of(&self.config), &counters);
+        usage::watch(if has_files { files_of(&self.config) } else { Vec::new() }, &counters);
         let rotating =
             key_rotation::follow(key_file.clone(), key, self.endpoint.clone(), move |key| {
                 access.set_key(key);
@@ -244,7 +259,7 @@ impl Resources {
         let serving = Listener::serve(listener, port_config, service, self.close_port.clone());
         self.port = Some(spawn(serving));
         self.tasks.extend(reporting.map(spawn));
-        self.tasks.push(spawn(rotating));
+        self.tasks.extend(has_files.then(|| spawn(rotating)));
         Ok(())
     }
 

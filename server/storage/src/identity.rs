@@ -138,7 +138,8 @@ pub struct Folder {
     writes: u64,
     /// Declared before the lock, so that a pending write ends before the lock is released.
     saving: Saving,
-    _lock: FolderLock,
+    /// `None`: the server has no files, and its identity is only in memory.
+    lock: Option<FolderLock>,
 }
 
 /// A thread that writes the identity. Dropping this waits for it.
@@ -184,7 +185,18 @@ impl Folder {
             replace(dir, identity, writes).map_err(io("cannot write the identity in", dir))?;
         }
         let saving = Saving::default();
-        Ok(Folder { dir: dir.to_owned(), identity, writes, saving, _lock: lock })
+        Ok(Folder { dir: dir.to_owned(), identity, writes, saving, lock: Some(lock) })
+    }
+
+    /// Stands in for the folder of a server without files. It never touches a disk.
+    pub fn in_memory() -> Folder {
+        Folder {
+            dir: PathBuf::new(),
+            identity: None,
+            writes: 0,
+            saving: Saving::default(),
+            lock: None,
+        }
     }
 
     /// Reads the identity in `dir` without a lock, and changes nothing. `None`: there is none.
@@ -209,6 +221,11 @@ impl Folder {
         holder(dir)
     }
 
+    /// Whether it is a real folder.
+    pub fn is_on_disk(&self) -> bool {
+        self.lock.is_some()
+    }
+
     /// The folder's path.
     pub fn dir(&self) -> &Path {
         &self.dir
@@ -227,7 +244,8 @@ impl Folder {
         if self.identity.as_ref().is_some_and(Identity::is_from_format0) {
             identity.format = CONVERTED;
         }
-        if self.identity.as_ref() == Some(&identity) {
+        if self.lock.is_none() || self.identity.as_ref() == Some(&identity) {
+            self.identity = Some(identity);
             return Ok(());
         }
         self.saving = Saving::default();
@@ -254,7 +272,7 @@ impl Folder {
 
     fn write_confirmed(&mut self, confirm: impl FnOnce(&mut Incarnations) -> bool) {
         let Some(identity) = &mut self.identity else { return };
-        if !confirm(&mut identity.incarnations) {
+        if !confirm(&mut identity.incarnations) || self.lock.is_none() {
             return;
         }
         self.saving = Saving::default();

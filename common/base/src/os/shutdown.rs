@@ -2,6 +2,7 @@
 
 use std::os::fd::OwnedFd;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::os::sync::locked;
 
@@ -18,6 +19,19 @@ pub enum FinalSave {
 }
 
 static REQUESTS: Mutex<Vec<(FinalSave, Option<OwnedFd>)>> = Mutex::new(Vec::new());
+
+static CAN_SAVE: AtomicBool = AtomicBool::new(true);
+
+/// Notes that this process writes no snapshot, whatever a client asks for.
+pub fn forbid_save() {
+    CAN_SAVE.store(false, Ordering::Relaxed);
+}
+
+/// Whether a request may choose [`FinalSave::Always`].
+#[must_use]
+pub fn can_save() -> bool {
+    CAN_SAVE.load(Ordering::Relaxed)
+}
 
 /// Notes a request, and keeps its `connection` open until the process has ended. Scripts take the close
 /// for the sign that they may copy the files, or start the next process.

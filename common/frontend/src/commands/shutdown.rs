@@ -1,7 +1,7 @@
 //! The options of `SHUTDOWN`.
 
-use base::os::shutdown::FinalSave;
-use model::commands::SYNTAX_ERROR;
+use base::os::shutdown::{self, FinalSave};
+use model::commands::{MEMORY_ONLY, SYNTAX_ERROR};
 use model::transaction::Reply;
 
 /// `[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]`. The data are durable already, so a stop waits for no replica,
@@ -12,6 +12,7 @@ pub(super) fn parse(options: &[&[u8]]) -> Result<FinalSave, Reply> {
     }
     options.iter().try_fold(FinalSave::Usual, |save, option| match &option.to_ascii_lowercase()[..]
     {
+        b"save" if !shutdown::can_save() => Err(MEMORY_ONLY),
         b"save" if save != FinalSave::Never => Ok(FinalSave::Always),
         b"nosave" if save != FinalSave::Always => Ok(FinalSave::Never),
         b"now" | b"force" => Ok(save),

@@ -8,6 +8,11 @@ pub const NO_PERMISSION: Reply = Reply::fixed_error(
     "NOPERM this user has no permissions to run this command or to access one of its keys",
 );
 
+/// The error for a command that would write a file, at a server that has none.
+pub const MEMORY_ONLY: Reply = Reply::fixed_error(
+    "ERR this server runs with --memory-only, and writes no file: redis-cli --rdb fetches a copy",
+);
+
 /// The error for a command that concerns the connection, in a transaction.
 pub const NOT_IN_A_TRANSACTION: Reply =
     Reply::fixed_error("ERR Command not allowed inside a transaction");

@@ -37,8 +37,8 @@ pub use demand::{Demand, Want};
 pub use description::{describe, help};
 pub use double::text as double_text;
 pub use errors::{
-    NO_PERMISSION, NOT_AN_INTEGER, NOT_IN_A_TRANSACTION, SYNTAX_ERROR, quoting, unknown_command,
-    wrong_arity,
+    MEMORY_ONLY, NO_PERMISSION, NOT_AN_INTEGER, NOT_IN_A_TRANSACTION, SYNTAX_ERROR, quoting,
+    unknown_command, wrong_arity,
 };
 pub use families::changes::{entry_fields, stream_prefix};
 pub use families::channels::{PORTS, check_channel, subscriptions_key};

@@ -24,7 +24,7 @@ use nix::time::{ClockId, clock_gettime};
 use raft::{Envelope, Fetch, Index, NodeId, Persist, SnapshotMeta, Time};
 use replica::control::{
     BackupStore, CheckpointStore, ClientPort, Input, Leader, Links, LoadBalancers, LogStore,
-    Monitor, Peers, ProcessorUse, ServerFolder, SnapshotStore, Threads,
+    Monitor, Peers, ProcessorUse, ServerFolder, SnapshotStore, Threads, Wrote,
 };
 use replica::requests::{Driver, ForwardId, Forwarder, Task};
 use state::command::Payload;
@@ -49,21 +49,26 @@ pub(super) struct RealDevices {
     pub(super) transport: Transport,
     pub(super) lbs: LbLinks,
     watch: LeaderWatch,
-    pub(super) log: LogWriter,
-    reader: LogReader,
-    reserve: reserve::Reserve,
-    pub(super) shipper: LogShipper,
-    checkpoints: CheckpointWriter,
-    snapshots: SnapshotFiles,
+    /// `None`: the server runs in memory only. It has no peers then, and so no snapshots.
+    files: Option<Files>,
     /// The last field, so that nothing writes to the folder any more when its lock is released.
     pub(super) resources: Resources,
 }
 
-impl RealDevices {
-    pub(super) fn new(
-        resources: Resources,
+/// The devices that use the server's folder.
+struct Files {
+    log: LogWriter,
+    reader: LogReader,
+    reserve: reserve::Reserve,
+    shipper: LogShipper,
+    checkpoints: CheckpointWriter,
+    snapshots: SnapshotFiles,
+}
+
+impl Files {
+    fn open(
+        resources: &Resources,
         cluster: ClusterId,
-        id: NodeId,
         log: LogFile,
         saves: &Saves,
     ) -> anyhow::Result<Self> {
@@ -71,13 +76,8 @@ impl RealDevices {
             Some(dir) => dump_file::DumpFile::open(dir, &resources.config.name, saves)?,
             None => None,
         };
-        let me = Me { cluster, id };
         let keystore_file = resources.config.keystore_file.clone();
-        Ok(RealDevices {
-            cluster,
-            transport: Transport::new(me, resources.endpoint.clone(), Arc::clone(&resources.inbox)),
-            lbs: LbLinks::default(),
-            watch: LeaderWatch::default(),
+        Ok(Files {
             reader: log.reader(),
             reserve: reserve::Reserve::of(&resources.config.dir),
             shipper: LogShipper::new(cluster, log.reader()),
@@ -89,6 +89,28 @@ impl RealDevices {
             )
             .with_dump(dump),
             snapshots: SnapshotFiles::new(keystore_file, Arc::clone(&resources.inbox)),
+        })
+    }
+}
+
+impl RealDevices {
+    pub(super) fn new(
+        resources: Resources,
+        cluster: ClusterId,
+        id: NodeId,
+        log: Option<LogFile>,
+        saves: &Saves,
+    ) -> anyhow::Result<Self> {
+        if log.is_none() {
+            saves.set_memory_only();
+        }
+        let me = Me { cluster, id };
+        Ok(RealDevices {
+            cluster,
+            transport: Transport::new(me, resources.endpoint.clone(), Arc::clone(&resources.inbox)),
+            lbs: LbLinks::default(),
+            watch: LeaderWatch::default(),
+            files: log.map(|log| Files::open(&resources, cluster, log, saves)).transpose()?,
             resources,
         })
     }
@@ -96,6 +118,18 @@ impl RealDevices {
     /// Closes the log-file, and ends an unfinished checkpoint.
     pub(super) fn close(self) -> Resources {
         self.resources
+    }
+
+    /// Writes and syncs a batch on the caller's thread.
+    pub(super) fn write_here(&mut self, persist: Persist<Payload>, commit: Index) -> Wrote {
+        match &mut self.files {
+            Some(files) => files.log.write_here(persist, commit),
+            None => Wrote::Synced { mark: persist.mark, took: Duration::ZERO },
+        }
+    }
+
+    pub(super) fn shipper(&self) -> Option<&LogShipper> {
+        self.files.as_ref().map(|files| &files.shipper)
     }
 
     fn link(&self, to: Forwarder) -> Option<&Link> {
@@ -180,8 +214,10 @@ impl LoadBalancers for RealDevices {
     }
 
     fn report(&mut self, driver: &Driver) {
-        let LogUsage { written_bytes, bytes, segments } = self.reader.usage();
-        self.resources.counters.set_log(written_bytes, bytes, segments);
+        if let Some(files) = &self.files {
+            let LogUsage { written_bytes, bytes, segments } = files.reader.usage();
+            self.resources.counters.set_log(written_bytes, bytes, segments);
+        }
         let incarnations = incarnations_of(&self.resources.folder);
         let report = Report { incarnations, ..driver.report(self.resources.uptime_secs()) };
         self.resources.reports.send_replace(report);
@@ -214,18 +250,27 @@ impl Monitor for RealDevices {
 
 impl LogStore for RealDevices {
     fn write(&mut self, persist: Persist<Payload>, commit: Index) {
-        self.log.write_in_thread(persist, commit);
+        match &mut self.files {
+            Some(files) => files.log.write_in_thread(persist, commit),
+            // The next turn follows at once, without a thread or a system call in between.
+            None => self
+                .resources
+                .inbox
+                .push(Input::Synced { mark: persist.mark, took: Duration::ZERO }),
+        }
     }
 
     fn note_commit(&mut self, commit: Index) -> bool {
-        self.log.note_commit(commit).unwrap_or_else(|error| {
+        let Some(files) = &mut self.files else { return true };
+        files.log.note_commit(commit).unwrap_or_else(|error| {
             self.resources.inbox.push(Input::LogFailed(error.to_string()));
             false
         })
     }
 
     fn fetch(&mut self, fetch: Fetch) {
-        let (reader, inbox) = (self.reader.clone(), Arc::clone(&self.resources.inbox));
+        let Some(files) = &self.files else { return };
+        let (reader, inbox) = (files.reader.clone(), Arc::clone(&self.resources.inbox));
         tokio::task::spawn_blocking(move || {
             let read = reader.read(fetch.from, fetch.to, fetch.max_bytes);
             let entries = read.unwrap_or_else(|error| {
@@ -240,52 +285,70 @@ impl LogStore for RealDevices {
     }
 
     fn compact(&mut self, first: Index) {
-        self.log.compact(first);
+        if let Some(files) = &self.files {
+            files.log.compact(first);
+        }
     }
 
     fn limit_segments(&mut self, bytes: u64) {
-        self.log.limit_segments(bytes as usize);
+        if let Some(files) = &self.files {
+            files.log.limit_segments(bytes as usize);
+        }
     }
 
     fn tend_reserve(&mut self, is_needed: bool) -> bool {
-        self.reserve.tend(is_needed)
+        self.files.as_mut().is_some_and(|files| files.reserve.tend(is_needed))
     }
 }
 
 impl CheckpointStore for RealDevices {
     fn write_checkpoint(&mut self, state: Frozen, meta: SnapshotMeta) {
-        self.checkpoints.write(state, meta);
+        if let Some(files) = &mut self.files {
+            files.checkpoints.write(state, meta);
+        }
     }
 
     fn hurry_checkpoint(&mut self) {
-        self.checkpoints.hurry();
+        if let Some(files) = &self.files {
+            files.checkpoints.hurry();
+        }
     }
 }
 
 impl SnapshotStore for RealDevices {
     fn read_chunk(&mut self, peer: NodeId, index: Index, offset: u64) {
-        self.snapshots.read(peer, index, offset);
+        if let Some(files) = &mut self.files {
+            files.snapshots.read(peer, index, offset);
+        }
     }
 
     fn forget_snapshot(&mut self, peer: NodeId) {
-        self.snapshots.forget(peer);
+        if let Some(files) = &mut self.files {
+            files.snapshots.forget(peer);
+        }
     }
 
     fn write_chunk(&mut self, meta: SnapshotMeta, offset: u64, data: Vec<u8>, done: bool) {
-        self.snapshots.write(meta, offset, data, done);
+        if let Some(files) = &mut self.files {
+            files.snapshots.write(meta, offset, data, done);
+        }
     }
 
     fn arriving(&self) -> Option<Arriving> {
-        self.snapshots.arriving()
+        self.files.as_ref()?.snapshots.arriving()
     }
 
     fn place_snapshot(&mut self, meta: &SnapshotMeta) {
         let path = self.resources.config.keystore_file.clone();
-        self.log.place(snapshot_files::side_path(&path), path, meta.clone());
+        if let Some(files) = &mut self.files {
+            files.log.place(snapshot_files::side_path(&path), path, meta.clone());
+        }
     }
 
     fn remove_leftover(&mut self) {
-        self.snapshots.remove_leftover();
+        if let Some(files) = &mut self.files {
+            files.snapshots.remove_leftover();
+        }
     }
 
     fn let_go(&mut self, state: Keystore) {
@@ -308,7 +371,7 @@ impl Threads for RealDevices {
 
 impl BackupStore for RealDevices {
     fn plan_backups(&mut self, settings: &ClusterSettings, known: &mut Option<Backups>) -> bool {
-        let plan = super::member::backup_plan(&self.resources.config, settings);
+        let plan = super::member::backup_plan(&self.resources, settings);
         if plan == self.resources.backups {
             return false;
         }
@@ -323,7 +386,9 @@ impl BackupStore for RealDevices {
     }
 
     fn ship_log(&mut self, shipped: Option<Index>, commit: Index) {
-        self.shipper.ship(&self.resources, shipped, commit);
+        if let Some(files) = &self.files {
+            files.shipper.ship(&self.resources, shipped, commit);
+        }
     }
 }
 
@@ -337,6 +402,9 @@ impl ServerFolder for RealDevices {
     }
 
     fn want_refetch(&mut self, why: &str) -> bool {
+        if self.files.is_none() {
+            return true;
+        }
         let noted = quarantine::want_refetch(&self.resources.config.dir, why);
         noted.inspect_err(|error| tracing::debug!(%error, "`refetch` is not written")).is_ok()
     }

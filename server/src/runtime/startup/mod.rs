@@ -80,7 +80,8 @@ pub(crate) fn older_than_its_log(
 pub(super) struct Disk {
     pub(super) node: raft::Node<Payload>,
     pub(super) keystore: Keystore,
-    pub(super) log: LogFile,
+    /// `None`: the server has no files.
+    pub(super) log: Option<LogFile>,
     /// The number of replayed entries.
     pub(super) replayed: u64,
     pub(super) found: control::Found,
@@ -138,7 +139,7 @@ pub(super) fn open(
     let mut node =
         raft::Node::new(resources.clock.now().mono_us, raft_config(resources, id), restored);
     node.set_checkpoint(found.checkpoint);
-    let disk = Disk { node, keystore, log, replayed, found };
+    let disk = Disk { node, keystore, log: Some(log), replayed, found };
     Ok(Opened::Disk(Box::new(disk)))
 }
 
@@ -212,10 +213,15 @@ pub(crate) fn read(
         }
         None => Keystore::new(KeystoreLimits::default()),
     };
-    let (memory_bytes, policy) = (config.memory_bytes, config.eviction);
-    keystore.set_limits(KeystoreLimits { memory_bytes, policy });
-    keystore.limit_history(config.history_bytes);
+    limit(&mut keystore, config);
     Ok(Read::Start(Box::new(Start { restored, keystore, log, replayed, found })))
+}
+
+/// Sets the limits that count while the cluster has none.
+pub(super) fn limit(keystore: &mut Keystore, config: &ServerConfig) {
+    keystore
+        .set_limits(KeystoreLimits { memory_bytes: config.memory_bytes, policy: config.eviction });
+    keystore.limit_history(config.history_bytes);
 }
 
 /// Reads the checkpoint. Without a state in the result, it is lost. A damaged checkpoint is
@@ -273,7 +279,7 @@ fn forget_state(config: &ServerConfig, found: &mut Recovery<Payload>) -> anyhow:
     Ok(())
 }
 
-fn raft_config(resources: &Resources, id: ServerId) -> raft::Config {
+pub(super) fn raft_config(resources: &Resources, id: ServerId) -> raft::Config {
     let micros = |duration: Duration| duration.as_micros() as u64;
     raft::Config {
         election_timeout_min_us: micros(resources.config.election_timeout.0),

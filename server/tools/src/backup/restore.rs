@@ -426,7 +426,7 @@ fn checkpoint(path: &Path) -> anyhow::Result<(Option<ReplayedState>, FoundCheckp
 const FALLBACK_REVISIONS: u64 = 1_000_000_000_000;
 
 /// The first entry of a new cluster, which has `keystore` and then the `unapplied` entries.
-pub(super) fn first_entry(
+pub fn first_entry(
     keystore: &Keystore,
     unapplied: &[Entry<Payload>],
     term: Term,

@@ -4,8 +4,8 @@ use std::cell::Cell;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -290,6 +290,7 @@ struct Numbers {
     ended: AtomicU64,
     written: AtomicU64,
     dump: Mutex<Option<DumpStatus>>,
+    is_memory_only: AtomicBool,
 }
 
 /// The RDB file that a server in Redis's place writes with these checkpoints.
@@ -312,6 +313,16 @@ pub struct DumpStatus {
 }
 
 impl Saves {
+    /// Notes that the server has no files, and so writes no checkpoint.
+    pub fn set_memory_only(&self) {
+        self.0.is_memory_only.store(true, Relaxed);
+    }
+
+    /// Whether the server has no files.
+    pub fn is_memory_only(&self) -> bool {
+        self.0.is_memory_only.load(Relaxed)
+    }
+
     /// Asks for a checkpoint of the present state or a later one, and returns its number.
     pub fn request(&self) -> u64 {
         let number = self.0.begun.load(Relaxed) + 1;

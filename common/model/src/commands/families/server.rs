@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::commands::arguments::{check_timeout, integer, is, number};
 use crate::commands::draft::{Answer, Draft, Reply};
-use crate::commands::errors::{NO_PERMISSION, NOT_IN_A_TRANSACTION, SYNTAX_ERROR};
+use crate::commands::errors::{MEMORY_ONLY, NO_PERMISSION, NOT_IN_A_TRANSACTION, SYNTAX_ERROR};
 use crate::commands::spec::{
     ANY_KEY, AT_LEADER, FAST, FORMAT_3, FULL_RIGHTS, NO_KEY, NO_SCRIPT, READ_ONLY, Spec, since,
 };
@@ -64,7 +64,11 @@ fn request_checkpoint(draft: &Draft<'_>, status: &'static str) -> Answer {
     if draft.scope().is_read_only {
         return Err(NO_PERMISSION);
     }
-    draft.facts().saves.request();
+    let saves = draft.facts().saves;
+    if saves.is_memory_only() {
+        return Err(MEMORY_ONLY);
+    }
+    saves.request();
     Ok(Reply::status(status))
 }
 
@@ -86,7 +90,13 @@ fn waitaof(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         return Err(Reply::fixed_error("ERR value is out of range, must be positive"));
     }
     check_timeout(draft, &words[3])?;
-    Ok(Reply::Array(vec![Reply::Integer(1), further_copies(draft)]))
+    let has_log = !draft.facts().saves.is_memory_only();
+    if !has_log && number(&words[1])? == 1 {
+        return Err(Reply::fixed_error(
+            "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
+        ));
+    }
+    Ok(Reply::Array(vec![Reply::Integer(has_log.into()), further_copies(draft)]))
 }
 
 /// Every acknowledged write is synced at a majority of the voters, so there is nothing to wait for.

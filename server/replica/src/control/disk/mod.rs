@@ -95,6 +95,9 @@ impl Files {
         driver: &Driver,
         devices: &mut impl CheckpointStore,
     ) {
+        if driver.saves().is_memory_only() {
+            return;
+        }
         self.checkpoints.consider(now, driver, &mut self.log, devices);
         let lags = self.checkpoints.lags_behind(&self.log, driver);
         if lags || driver.node().is_installing() {

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::forward::Mandate;
+use model::commands::MEMORY_ONLY;
 use model::request::Request;
 use model::transaction::Reply;
 use protocol::Replies;
@@ -280,6 +281,10 @@ pub(crate) fn is_save(job: &Job) -> bool {
 #[cold]
 pub(crate) fn await_checkpoint(now: Now, local: &mut LocalState, mut job: Box<Job>) -> Step {
     let saves = &local.telemetry.saves;
+    if saves.is_memory_only() {
+        job.finish_with(&MEMORY_ONLY);
+        return Step::Done;
+    }
     match saves.outcome(*job.checkpoint.get_or_insert_with(|| saves.request())) {
         Some(is_written) => {
             job.finish_with(&match saves.dump_error() {

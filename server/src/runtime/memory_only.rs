@@ -1,0 +1,80 @@
+//! A server without files. It founds a new cluster at each start, and is its only member.
+//!
+//! Raft is not safe with a voter that forgets. So the caller draws a key that never leaves its process, and
+//! no other server can get in. Without peers, nothing reads old entries: the core drops them once they are
+//! applied, and there is no checkpoint.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use base::os::sockets::Sockets;
+use base::os::time::unix_ms;
+use cluster::ids::{ClusterId, ServerId};
+use raft::{HardState, Membership, NodeId, Restored, SnapshotMeta};
+use replica::control::Found;
+use replica::control::membership::info_bytes;
+use storage::identity::Folder;
+use storage::replay::ReplayedState;
+use tokio_util::sync::CancellationToken;
+use tools::backup::restore::first_entry;
+use transport::ClusterKey;
+
+use super::member::Member;
+use super::startup::{self, Disk};
+use super::{Addresses, Resources, spawn, stop_on};
+use crate::config::ServerConfig;
+
+const ID: ServerId = ServerId(1);
+
+/// Runs a server that begins with `state`, until it is asked to stop. The paths of `config` are not used.
+///
+/// # Errors
+/// The sockets, or the files of users and certificates, cannot be used.
+pub fn run_in_memory(
+    config: ServerConfig,
+    sockets: Sockets,
+    key: ClusterKey,
+    state: ReplayedState,
+    shutdown: CancellationToken,
+) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send>> {
+    Box::pin(async move {
+        let Sockets { client, peer, http, client_address, peer_address, .. } = sockets;
+        let addresses = Addresses { client: client_address, peer: peer_address };
+        let folder = Folder::in_memory();
+        let mut resources =
+            Resources::with_folder(folder, config, &key, peer, addresses, Arc::new(drop))?;
+        resources.serve_clients(client, http, key)?;
+        let stopping =
+            stop_on(shutdown, Arc::clone(&resources.inbox), resources.config.direct.clone());
+        resources.tasks.push(spawn(stopping));
+        let cluster = ClusterId(rand::random());
+        resources.folder.adopt(cluster, ID, None)?;
+        resources.hash_passwords(cluster).await;
+        resources.register();
+        let first = first_state(&resources, state);
+        let mut member = Member::start(resources, cluster, ID, first)?;
+        let ending = member.serve().await;
+        member.end(ending).await
+    })
+}
+
+/// As after a restore, revisions begin beyond those of earlier starts, which clients may still have.
+fn first_state(resources: &Resources, state: ReplayedState) -> Disk {
+    let ReplayedState { mut keystore, meta } = state;
+    startup::limit(&mut keystore, &resources.config);
+    let membership = Membership::of_voters([(NodeId(ID.0), info_bytes(&resources.info))]);
+    let entry = first_entry(&keystore, &[], meta.term + 1, unix_ms());
+    let restored = Restored {
+        hard_state: HardState { term: entry.term, vote: None },
+        commit: meta.index,
+        snapshot: SnapshotMeta { membership, ..meta },
+        spans: vec![(entry.index, entry.term)],
+        memberships: Vec::new(),
+        entries: vec![entry],
+        floor: None,
+    };
+    // No earlier leader can have a lease that it would have to wait for.
+    let config = raft::Config { lease_us: 0, ..startup::raft_config(resources, ID) };
+    let node = raft::Node::new(resources.clock.now().mono_us, config, restored);
+    Disk { node, keystore, log: None, replayed: 0, found: Found::default() }
+}
