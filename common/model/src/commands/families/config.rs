@@ -43,7 +43,7 @@ fn parameters(draft: &Draft<'_>) -> Vec<(&'static str, String)> {
     let policy = setting(EVICT).and_then(|it| it.parse().ok()).unwrap_or(facts.policy);
     let mut all = vec![
         ("appendfsync", "always".to_owned()),
-        ("appendonly", "yes".to_owned()),
+        ("appendonly", if facts.saves.is_memory_only() { "no" } else { "yes" }.to_owned()),
         ("cluster-enabled", if draft.is_cluster_enabled() { "yes" } else { "no" }.to_owned()),
         ("databases", DATABASES.to_string()),
         ("maxmemory", setting(MEMORY_LIMIT).unwrap_or(facts.memory_limit_bytes.to_string())),

@@ -108,7 +108,7 @@ fn persistence(_: &mut Draft<'_>, facts: &Facts) -> String {
             "rdb_last_bgsave_status",
             &status(facts.is_checkpoint_failing || facts.saves.dump_error().is_some()),
         ),
-        ("aof_enabled", &1),
+        ("aof_enabled", &u8::from(!facts.saves.is_memory_only())),
         ("aof_rewrite_in_progress", &u8::from(facts.is_checkpointing || facts.saves.is_pending())),
         ("aof_last_bgrewrite_status", &status(facts.is_checkpoint_failing)),
         ("aof_last_write_status", &status(facts.is_log_failing)),
