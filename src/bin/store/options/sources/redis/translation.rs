@@ -182,9 +182,6 @@ impl Translation<'_, '_> {
                 .map_or(Ok(true), Directive::is_yes)?,
             save: self.save_points(),
         };
-        if !layout.appendonly && layout.save.as_ref().is_some_and(Vec::is_empty) {
-            self.notes.push(format!("without save and appendonly, too, {}", catalog::DURABLE));
-        }
         let json = serde_json::to_string(&layout);
         self.set_default(
             "redis_files",
