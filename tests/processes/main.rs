@@ -29,6 +29,7 @@ mod golden_maker;
 mod input;
 mod long_strings;
 mod manual;
+mod memory_only;
 mod monitoring;
 mod operations;
 mod point_in_time;

@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use base::os::dns::Remote;
+use base::os::sockets::Sockets;
 use lb::config::LbConfig;
 use tracing::{info, warn};
 
@@ -30,7 +31,7 @@ pub(crate) struct Plan {
     pub(crate) place: ListenAddresses,
     pub(crate) options: LbOptions,
     /// The options in the form in which they are recorded.
-    raw: RawOptions,
+    pub(super) raw: RawOptions,
     /// Whether it has never run before.
     pub(crate) is_new: bool,
 }
@@ -92,17 +93,8 @@ pub(super) fn serve(
     let raw = raw.with_log_format(args.node.log_format);
     let key_file = data_dir.ensure_key()?;
     let reserved = Reserved::others(data_dir, node)?;
-    let mut sockets = place.bind(options.listen, sockets::choose_another, &reserved)?;
-    let listen = options.listen.unwrap_or(place.client.0);
-    let first = SocketAddr::new(listen, sockets.client_address.port());
-    sockets.further = further_sockets::bind(&options.further, first)?;
-    sockets.sentinel = sockets::bind_sentinel(options.sentinel.sentinel_port, listen)?;
-    let http = match options.http {
-        Some(http) => sockets::bind_http(http, listen)?,
-        None if options.port.read().entrances.is_unix_only => None,
-        None => sockets::bind_default_http(listen, &options.port.read()),
-    };
-    let sockets = sockets.with_http(http);
+    let sockets = place.bind(options.listen, sockets::choose_another, &reserved)?;
+    let sockets = bind_others(sockets, &options)?;
     let http = sockets.http_address;
     let settings =
         LbSettings { client: sockets.client_address, server: sockets.peer_address, options: raw };
@@ -141,6 +133,20 @@ pub(super) fn serve(
     let udp = sockets.peer.local_addr().ok();
     let run = |shutdown| lb::run(config, sockets, Box::new(ready), shutdown);
     Ok(placement.block_on(udp, run)?)
+}
+
+/// Adds the further sockets for clients, and those for Sentinel and HTTP.
+pub(super) fn bind_others(mut sockets: Sockets, options: &LbOptions) -> CommandResult<Sockets> {
+    let listen = options.listen.unwrap_or(sockets.client_address.ip());
+    let first = SocketAddr::new(listen, sockets.client_address.port());
+    sockets.further = further_sockets::bind(&options.further, first)?;
+    sockets.sentinel = sockets::bind_sentinel(options.sentinel.sentinel_port, listen)?;
+    let http = match options.http {
+        Some(http) => sockets::bind_http(http, listen)?,
+        None if options.port.read().entrances.is_unix_only => None,
+        None => sockets::bind_default_http(listen, &options.port.read()),
+    };
+    Ok(sockets.with_http(http))
 }
 
 /// The load balancers that can introduce this one, `node`, to the servers of a running cluster, by

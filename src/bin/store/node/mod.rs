@@ -5,6 +5,7 @@
 //! | `server`, `load_balancer`, `fixed_server` | one kind of node each, from its options to its crate |
 //! | `lifecycle` | what every node does at its start and at its end |
 //! | `placement`, `hosted` | what differs if it shares the process of `store redis-server` |
+//! | `memory_only` | a load balancer and a server without files, in one process |
 //! | `sockets`, `further_sockets` | its addresses and ports |
 //! | `preflight` | what its next start would refuse |
 //! | `auto_restart` | its restart after a failure |
@@ -17,6 +18,7 @@ mod further_sockets;
 pub(crate) mod hosted;
 pub(crate) mod lifecycle;
 pub(crate) mod load_balancer;
+pub(crate) mod memory_only;
 pub(crate) mod placement;
 pub(crate) mod preflight;
 pub(crate) mod server;

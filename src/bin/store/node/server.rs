@@ -30,7 +30,7 @@ pub(crate) struct Plan {
     pub(crate) lbs: Vec<Remote>,
     pub(crate) options: ServerOptions,
     /// The options in the form in which they are recorded.
-    raw: RawOptions,
+    pub(super) raw: RawOptions,
     /// Whether a load balancer has accepted this folder before.
     pub(crate) registered: bool,
 }

@@ -130,6 +130,16 @@ impl ListenAddresses {
         })?;
         Ok(sockets.reached_at(self.client.0, self.peer.0))
     }
+
+    /// Binds the sockets of a node that takes no peer. The one for other nodes gets any port of the loopback.
+    pub(super) fn bind_alone(&self, listen: Option<IpAddr>) -> CommandResult<Sockets> {
+        let (ip, port) = self.client;
+        let own = ListenAddresses {
+            client: (listen.unwrap_or(ip), port),
+            peer: (LOOPBACK, Port::Exactly(0)),
+        };
+        Ok(own.bind(None, |_| choose_another("--port"), &[])?.reached_at(ip, LOOPBACK))
+    }
 }
 
 /// Binds the port of a node for HTTP, if it has one. `client` is the node's IP address for clients.

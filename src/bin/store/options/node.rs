@@ -78,7 +78,7 @@ pub(crate) struct ServerOptions {
         default_value = "false", default_missing_value = "true", hide_possible_values = true,
         value_parser = BoolishValueParser::new()
     )]
-    pub(super) keep_log: bool,
+    pub(crate) keep_log: bool,
     /// Write scheduled backups to this folder, or to s3://BUCKET/PREFIX; one server writes each of
     /// them. Empty: none
     #[arg(long, value_hint = FilePath, value_parser = values::LocationParser, value_name = "PLACE")]

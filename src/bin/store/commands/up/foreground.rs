@@ -31,16 +31,14 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The same while all nodes run in this process, and serve.
 const LOOK_AT_HOSTED_EVERY: Duration = Duration::from_secs(1);
 
+/// Scripts and Testcontainers wait for these words of Redis on standard output.
+pub(super) const READY: &str = "Ready to accept connections";
+
 /// Runs the command.
 pub(super) fn run(mut args: UpArgs, data_dir: &DataDir) -> CommandResult {
     let is_one_process = redis::is_one_process(&args);
     let foreground = Foreground::begin(data_dir, args.log_format, is_one_process)?;
-    if let Some(path) = &args.redis_logfile
-        && let Err(error) = logfile::start(path)
-    {
-        warn!("cannot write the logfile {}: {error}", path.display());
-    }
-    let _pid_file = args.redis_pidfile.as_deref().map(PidFile::write);
+    let _pid_file = open_own_files(&args);
     CommandLock::release_share(data_dir);
     foreground.run(move |foreground| {
         let data_dir = &foreground.data_dir;
@@ -71,6 +69,16 @@ pub(super) fn run(mut args: UpArgs, data_dir: &DataDir) -> CommandResult {
     // A start that was interrupted still has the lock, and has served nobody.
     let Some(_lock) = CommandLock::try_take(data_dir)? else { return Ok(()) };
     redis_files::save_final(data_dir)
+}
+
+/// Starts Redis's `logfile`, and writes its `pidfile`.
+pub(super) fn open_own_files(args: &UpArgs) -> Option<PidFile> {
+    if let Some(path) = &args.redis_logfile
+        && let Err(error) = logfile::start(path)
+    {
+        warn!("cannot write the logfile {}: {error}", path.display());
+    }
+    args.redis_pidfile.as_deref().map(PidFile::write)
 }
 
 fn start(args: &UpArgs, data_dir: &DataDir, is_part: bool) -> CommandResult {
@@ -142,18 +150,22 @@ fn watch(args: &UpArgs, foreground: &Foreground, has_moved: impl Fn() -> bool) {
     }
 }
 
-/// Says so if the cluster serves. Scripts and Testcontainers wait for these words of Redis on
-/// standard output.
+/// Says so if the cluster serves.
 fn announce_if_ready(args: &UpArgs) -> Option<()> {
     let status = Cluster::of_folder(&args.data_dir).ok()?.status().ok()?;
     readiness::balancer(&status).ok()?;
-    let client = status.lb.as_ref()?.client;
+    announce(args, status.lb.as_ref()?.client);
+    Some(())
+}
+
+/// Says that clients are served at this address.
+pub(super) fn announce(args: &UpArgs, client: SocketAddr) {
     let at =
         SocketAddr::new(args.server.values.server.listen.unwrap_or(client.ip()), client.port());
     let port = args.server.values.server.port.read();
     let socket = port.unix_socket.filter(|_| port.entrances.is_unix_only);
     let at = socket.map_or(at.to_string(), |it| it.path.display().to_string());
-    let message = format!("Ready to accept connections at {at}");
+    let message = format!("{READY} at {at}");
     systemd::started(&message);
     let line = match args.log_format {
         LogFormat::Text => message,
@@ -165,5 +177,4 @@ fn announce_if_ready(args: &UpArgs) -> Option<()> {
     };
     logfile::copy(format!("{line}\n").as_bytes());
     emit!("{line}");
-    Some(())
 }

@@ -3,6 +3,7 @@
 mod demo;
 mod foreground;
 mod host;
+mod memory_only;
 mod next_steps;
 mod nodes;
 mod redis;
@@ -33,6 +34,9 @@ const POLL: Duration = Duration::from_millis(10);
 /// Runs the command.
 pub(crate) fn run(mut args: UpArgs) -> CommandResult {
     let began = Instant::now();
+    if memory_only::is_chosen(&args)? {
+        return memory_only::run(args);
+    }
     let data_dir = DataDir::create(args.data_dir.dir())?;
     if args.foreground || reexec::began_empty().is_some() {
         return foreground::run(args, &data_dir);

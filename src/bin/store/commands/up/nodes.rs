@@ -98,13 +98,8 @@ impl<'a> Nodes<'a> {
         more: &RawOptions,
     ) -> CommandResult<SocketAddr> {
         let (args, data_dir) = (self.args, self.supervisor.data_dir);
-        // Load balancers must accept the same value sizes as the servers.
-        let mut first = at(args.ip, more.or(&args.server.raw.only::<LbOptions>()));
+        let first = of_first_lb(args, more);
         let further = first.for_further_nodes();
-        // The requested ports are for the first load balancer only.
-        for (name, port) in [("cport", args.cport), ("sport", args.sport)] {
-            first = port.into_iter().fold(first, |raw, port| raw.with(name, port.to_string()));
-        }
         let known = data_dir.load_balancers()?;
         if known.is_empty() {
             let name = format!("lb-{}", host::name(args).as_deref().unwrap_or("1"));
@@ -168,7 +163,7 @@ impl<'a> Nodes<'a> {
                 "{name} runs without data: `store down` stops it"
             )));
         }
-        let parsed = at(self.args.ip, self.args.server.raw.for_further_nodes()).parse()?;
+        let parsed = of_servers(self.args).parse()?;
         let plan = server::plan(&parsed, data_dir, &node)?;
         files.load(|state| {
             // No cluster has had it, so it holds only the log of a start that has failed.
@@ -187,7 +182,7 @@ impl<'a> Nodes<'a> {
     /// Starts the servers that do not run, all at once. Returns the processes that were accepted.
     pub(super) fn start_servers(&mut self, names: &[String]) -> CommandResult<Vec<Background>> {
         let (args, data_dir) = (self.args, self.supervisor.data_dir);
-        let raw = at(args.ip, args.server.raw.for_further_nodes());
+        let raw = of_servers(args);
         let mut starting = Vec::new();
         for name in names {
             let node = data_dir.node(name);
@@ -287,6 +282,21 @@ fn options_differ(args: &UpArgs, settings: &ServerSettings) -> CommandResult<boo
     let options: ServerOptions = raw.or(&before).read()?;
     options.check()?;
     Ok(options != settings.options.read()?)
+}
+
+/// The options of the first load balancer, with `more` than the typed ones. It gets the requested ports.
+pub(super) fn of_first_lb(args: &UpArgs, more: &RawOptions) -> RawOptions {
+    // Load balancers must accept the same value sizes as the servers.
+    let mut first = at(args.ip, more.or(&args.server.raw.only::<LbOptions>()));
+    for (name, port) in [("cport", args.cport), ("sport", args.sport)] {
+        first = port.into_iter().fold(first, |raw, port| raw.with(name, port.to_string()));
+    }
+    first
+}
+
+/// The options of each server.
+pub(super) fn of_servers(args: &UpArgs) -> RawOptions {
+    at(args.ip, args.server.raw.for_further_nodes())
 }
 
 /// Adds the IP address for everything that listens.

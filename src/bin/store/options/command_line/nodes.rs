@@ -65,6 +65,9 @@ pub(crate) struct UpArgs {
     /// STORE_REQUIREPASS keeps it out of the list of processes
     #[arg(long, conflicts_with = "auth_file", value_name = "PASSWORD")]
     pub(crate) requirepass: Option<String>,
+    /// Write no file, and lose all data at a stop: one server in one process, for caches, CI and secrets
+    #[arg(long)]
+    pub(crate) memory_only: bool,
     /// A configuration file of Redis or Valkey
     #[arg(value_hint = ValueHint::FilePath, value_name = "REDIS.CONF")]
     redis_conf: Option<PathBuf>,

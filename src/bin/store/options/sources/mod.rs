@@ -26,7 +26,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
-use clap::{Arg, Args, Command, CommandFactory, FromArgMatches, Parser};
+use clap::{Arg, ArgAction, Args, Command, CommandFactory, FromArgMatches, Parser};
 
 use super::command_line::{Cli, help};
 use super::{OF_ONE_NODE, Origin, Parsed, RawOptions};
@@ -150,9 +150,16 @@ fn add_options(line: &mut Line<'_>, variables: &Variables) -> CommandResult<RawO
             notes = notes.with_origin(name, Origin::Variable);
         }
     }
+    refuse_memory_only(line, |option| {
+        let text = variables.get("memory_only");
+        text.map(|it| value::check(option, it).map_err(Failure::usage)).transpose()
+    })?;
     if let Some(path) = config_path(line, variables)? {
         notes = notes.with_config(&path);
         let file = (!path.is_empty()).then(|| ConfigFile::read(Path::new(&path))).transpose()?;
+        if let Some(file) = &file {
+            refuse_memory_only(line, |option| file.value(option, Table::Top, true))?;
+        }
         for option in &options {
             let name = option.get_id().as_str();
             let table = match command.get_name() {
@@ -173,6 +180,22 @@ fn add_options(line: &mut Line<'_>, variables: &Variables) -> CommandResult<RawO
         notes = ADDRESSES.iter().fold(notes, |notes, name| notes.with_origin(name, origin));
     }
     Ok(notes)
+}
+
+/// Other options of `store up` are ignored by the commands that lack them. With this one, that would put
+/// secrets on a disk. `source` gives its value.
+fn refuse_memory_only(
+    line: &Line<'_>,
+    source: impl FnOnce(&Arg) -> CommandResult<Option<OsString>>,
+) -> CommandResult {
+    let option = Arg::new("memory_only").long("memory-only").action(ArgAction::SetTrue);
+    if line.option("memory_only").is_none() && source(&option)?.is_some_and(|it| it == "true") {
+        return Err(Failure::usage(
+            "a variable or the file sets memory-only, but the nodes of this command need a disk: \
+             unset it, or use the command redis-server",
+        ));
+    }
+    Ok(())
 }
 
 /// The absolute path of the configuration file, if one is named. Empty: an earlier one is taken back.
