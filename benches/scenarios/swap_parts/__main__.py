@@ -8,6 +8,7 @@
 one       one server against one with `appendfsync always`, and against one with Valkey's defaults
 three     three hosts against a primary with two replicas, which does not wait for them
 up        the three servers of `store up` against the same
+cache     one server with --memory-only against one with Valkey's defaults
 zones     round trips of a request at three hosts, with 10 ms between them
 memory    resident memory: a full cache and its restart, many small keys, and after deletes
 snapshot  the memory of a follower that has fallen behind, and receives a snapshot
@@ -34,6 +35,7 @@ PARTS = {
     "one": rates.one,
     "three": rates.three,
     "up": rates.up,
+    "cache": rates.cache,
     "zones": rates.zones,
     "memory": footprint.memory,
     "snapshot": footprint.snapshot,

@@ -125,6 +125,13 @@ def up(options: Namespace) -> None:
     compare(systems | {"Valkey": servers.replicated_valkey}, options)
 
 
+def cache(options: Namespace) -> None:
+    """Neither syncs a write, so one kind of disk is enough."""
+    systems = {name: alone(program, "--memory-only") for name, program in builds(options).items()}
+    on_one_disk = Namespace(**vars(options) | {"disk": options.disk or ["plain"]})
+    compare(systems | {"Valkey": alone(VALKEY)}, on_one_disk)
+
+
 def zones(options: Namespace) -> None:
     """Other builds are left out, as the delay would also hit the link within their hosts."""
     name, program = next(iter(builds(options).items()))
