@@ -41,7 +41,9 @@ fn it_serves_without_a_file_and_says_so_to_clients() {
     client.expect(&[("LPUSH jobs mail", ":1")]);
     assert!(waiter.reply().contains("mail"));
     home.client("get note").expect(0).says("note secret");
-    home.store(&format!("status --lb {}", home.lb)).expect(0).says("srv-1");
+    home.store(&format!("status --lb {}", home.lb))
+        .expect(0)
+        .says("srv-1 has its data in memory only");
     up.stop(SIGTERM);
     assert_eq!(files(&home), [""; 0]);
 

@@ -518,6 +518,8 @@ pub struct Condition {
     pub unfinished_moves: u16,
     /// Whether Redis's folder has files that the store has neither loaded nor written.
     pub foreign_redis_files: bool,
+    /// Whether it has no files, and so takes no peer.
+    pub memory_only: bool,
 }
 
 impl Condition {
@@ -536,6 +538,7 @@ impl Condition {
             pops_in_doubt: driver.pops_in_doubt,
             unfinished_moves: driver.unfinished_moves,
             foreign_redis_files: driver.foreign_redis_files,
+            memory_only: driver.memory_only,
         }
     }
 }

@@ -75,6 +75,8 @@ fn first_state(resources: &Resources, state: ReplayedState) -> Disk {
     };
     // No earlier leader can have a lease that it would have to wait for.
     let config = raft::Config { lease_us: 0, ..startup::raft_config(resources, ID) };
-    let node = raft::Node::new(resources.clock.now().mono_us, config, restored);
+    let now = resources.clock.now().mono_us;
+    let mut node = raft::Node::new(now, config, restored);
+    node.campaign(now);
     Disk { node, keystore, log: None, replayed: 0, found: Found::default() }
 }

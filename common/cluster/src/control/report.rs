@@ -220,6 +220,8 @@ pub struct DriverCounts {
     pub unfinished_moves: u16,
     /// Whether Redis's folder has files that the store has neither loaded nor written.
     pub foreign_redis_files: bool,
+    /// Whether it has no files, and so takes no peer.
+    pub memory_only: bool,
     /// Its watches, and their history.
     pub watches: WatchCounts,
 }

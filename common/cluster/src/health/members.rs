@@ -189,6 +189,11 @@ fn majority(status: &Status) -> Option<Finding> {
     if let Some(stalled) = stalled(status, leader) {
         return Some(stalled);
     }
+    if status.live().any(|(.., said)| said.condition.memory_only) {
+        let cause = format!("{leader} has its data in memory only: they end with its process");
+        let advice = "for data that must last, start it without --memory-only";
+        return Some(Finding::new(Kind::NoSpareServer, cause, advice));
+    }
     (able <= needed).then(|| {
         let state = if unable.is_empty() { "are live" } else { "can write" };
         let outlook = match able < needed {

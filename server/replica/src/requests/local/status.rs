@@ -94,6 +94,7 @@ pub(crate) fn make_report(local: &LocalState, backlog: Backlog, uptime_secs: u64
             commit_stalled_secs: local.telemetry.recent.commit_stalled_secs(),
             data_disagree: local.integrity.is_disputed(),
             pops_in_doubt: local.telemetry.pops_in_doubt,
+            memory_only: local.telemetry.saves.is_memory_only(),
             foreign_redis_files: local
                 .telemetry
                 .saves
