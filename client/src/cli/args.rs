@@ -151,7 +151,7 @@ impl Target {
         }
         let lbs = match self.lbs.addresses()? {
             Some(lbs) => lbs,
-            None => lbs::of_environment()?.unwrap_or_else(|| vec![lbs::DEFAULT]),
+            None => lbs::of_environment()?.unwrap_or_else(|| vec![lbs::local()]),
         };
         Ok(Addresses::Lbs(lbs))
     }

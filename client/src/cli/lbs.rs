@@ -116,10 +116,19 @@ pub fn each_of_environment() -> Result<Option<Vec<Vec<SocketAddr>>>, String> {
     resolve_each(&[value], CLIENT_PORT).map(Some).map_err(|error| format!("{VARIABLE}: {error}"))
 }
 
+/// The load balancer to ask if none is named: [`DEFAULT`], or in our image the one of the container.
+pub fn local() -> SocketAddr {
+    #[cfg(target_os = "linux")]
+    if let Some(address) = base::os::container::published() {
+        return address;
+    }
+    DEFAULT
+}
+
 /// Whether `client` asks exactly this load balancer without any option.
 pub fn is_asked_anyway(address: SocketAddr) -> bool {
     match of_environment() {
-        Ok(named) => named.unwrap_or_else(|| vec![DEFAULT]) == [address],
+        Ok(named) => named.unwrap_or_else(|| vec![local()]) == [address],
         Err(_) => false,
     }
 }

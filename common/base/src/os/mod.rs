@@ -1,5 +1,7 @@
 //! The operating system: files, sockets, names, clocks, terminals, systemd.
 
+#[cfg(target_os = "linux")]
+pub mod container;
 pub mod dns;
 pub mod files;
 pub mod folder_lock;

@@ -7,18 +7,21 @@
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
+use base::os::container;
 use client::Access;
 use cluster::readiness;
 use transport::ClusterKey;
 
 use crate::data_dir::DataDir;
 use crate::operator::query;
-use crate::options::command_line::DEFAULT_DIR;
+use crate::options::command_line::{DEFAULT_DIR, has_nodes};
 use crate::options::sources;
 use crate::output::{CommandResult, Failure};
 
@@ -35,6 +38,10 @@ pub(crate) fn run() -> CommandResult {
     let dir = lbs.flatten().find_map(|word| word.as_bytes().strip_prefix(b"--dir="));
     let dir = dir.map(|dir| OsStr::from_bytes(dir).into()).or_else(|| hosted_folder(up));
     let dir = dir.unwrap_or_else(|| DEFAULT_DIR.into());
+    // With --memory-only there is no folder, and a process that has begun to serve ends if it cannot.
+    if !has_nodes(&dir) && container::published().is_some_and(answers) {
+        return Ok(());
+    }
     DataDir::at(&dir)
         .and_then(|it| serves(&it))
         .map_err(|failure| Failure::refused(failure.message))
@@ -65,6 +72,16 @@ fn command_lines() -> CommandResult<BTreeMap<PathBuf, Vec<OsString>>> {
 /// Whether a process may run this program. That of another user does not tell.
 fn is_of(process: &Path, program: Option<&Path>) -> bool {
     fs::read_link(process.join("exe")).ok().is_none_or(|it| Some(&*it) == program)
+}
+
+/// Whether a port answers at all. Without the key, that may be with an error.
+fn answers(port: SocketAddr) -> bool {
+    let ask = |mut stream: TcpStream| {
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.write_all(b"*1\r\n$4\r\nPING\r\n")?;
+        stream.read(&mut [0; 256])
+    };
+    TcpStream::connect_timeout(&port, TIMEOUT).and_then(ask).is_ok_and(|bytes| bytes > 0)
 }
 
 fn serves(data_dir: &DataDir) -> CommandResult {

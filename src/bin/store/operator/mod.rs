@@ -81,13 +81,14 @@ impl Cluster {
         let lbs = match lbs::of_environment().map_err(Failure::usage)? {
             Some(named) => named,
             None => {
+                let local = lbs::local();
                 complain!(
                     "store: {} knows no load balancer, so {} is asked; name others with --lb or {}",
                     data_dir.dir().display(),
-                    lbs::DEFAULT,
+                    local,
                     lbs::VARIABLE
                 );
-                vec![lbs::DEFAULT]
+                vec![local]
             }
         };
         access::url()?;
