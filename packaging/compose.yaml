@@ -12,6 +12,8 @@ x-node: &node
   image: store
   restart: on-failure
   stop_grace_period: 15s
+  # Without capabilities, it could not leave root behind by itself.
+  user: "65532:65532"
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

@@ -205,5 +205,5 @@ fn a_redis_conf_is_in_force_and_so_are_its_edits() {
 fn only_as_the_entry_point_of_the_image_it_runs_a_shell() {
     let mut store = command(store_program(), ".".as_ref(), &["sh", "-c", "exit 7"]);
     finish(&mut store).expect(2);
-    finish(store.env("STORE_KEY_FILE", "/key/cluster.key")).expect(7);
+    finish(store.env("STORE_IN_IMAGE", "yes")).expect(7);
 }

@@ -1,7 +1,7 @@
 //! What `packaging/release` makes. The archive is unpacked in an empty folder, with its checksums,
 //! manual pages and completions. Its programs become the image of the Containerfile, without its
 //! base. Single nodes and the default command run there as first processes and as an ordinary user,
-//! elect, store, and end on SIGTERM. Needs root.
+//! elect, store, and end on SIGTERM. Needs root. `tests/packages/image` has the real image.
 //!
 //! The programs are those under test, with their shared libraries. To try a real release:
 //!
@@ -11,7 +11,7 @@
 
 use std::ffi::OsStr;
 use std::fs;
-use std::os::unix::fs::chown;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
@@ -56,7 +56,10 @@ fn unpack(release: &Path, dir: &Path) -> PathBuf {
     let files = empty.join(shell(&empty, &archive).trim());
     shell(&files, "zcat share/man/man1/store-addsrv.1.gz | grep -q join");
     shell(&files, ". share/bash-completion/completions/client && complete -p client");
-    shell(&files, "ls lib/systemd/system/store-lb@.service etc/{default/store,store/store.toml}");
+    shell(
+        &files,
+        "ls lib/systemd/system/store-lb@.service etc/{default/store,store/{store.toml,redis.conf}}",
+    );
     files
 }
 
@@ -64,6 +67,7 @@ fn unpack(release: &Path, dir: &Path) -> PathBuf {
 #[derive(Default)]
 struct Image {
     root: PathBuf,
+    /// The one that the container is given.
     user: u32,
     workdir: String,
     variables: Vec<(String, String)>,
@@ -79,15 +83,14 @@ impl Image {
         let mut image = Image { root, ..Image::default() };
         for line in text.replace("\\\n", "").lines() {
             match line.split_once(' ') {
-                Some(("RUN", script)) if script.contains("packaging/build") => {
-                    let script = script.replace(" /image", &format!(" {}", image.root.display()));
-                    let copy =
-                        format!("mkdir -p $1; cp {}/{{store,client}} $1", programs.display());
-                    let script = format!("packaging/build() {{ {copy}; }}\n{script}");
+                Some(("RUN", script)) if script.contains(" /image") => {
+                    let copy = format!(
+                        "install -Dt /image/usr/bin {}/{{store,client}}",
+                        programs.display()
+                    );
+                    let script = format!("{copy}\n{script}")
+                        .replace(" /image", &format!(" {}", image.root.display()));
                     finish(Command::new("bash").args(["-ec", &script])).expect(0);
-                }
-                Some(("USER", user)) => {
-                    image.user = user.split(':').next().unwrap().parse().unwrap();
                 }
                 Some(("WORKDIR", dir)) => dir.clone_into(&mut image.workdir),
                 Some(("FROM", _)) => "/".clone_into(&mut image.workdir),
@@ -114,9 +117,6 @@ impl Image {
             fs::create_dir(image.root.join(folder)).unwrap();
         }
         fs::write(image.root.join("dev/null"), "").unwrap();
-        for folder in ["", "data", "key"] {
-            chown(image.root.join(folder), Some(image.user), Some(image.user)).unwrap();
-        }
         image
     }
 
@@ -208,7 +208,7 @@ fn a_release_runs_in_an_empty_container() {
     let _place = beside_another();
     let dir = TempDir::new().unwrap();
     let files = unpack(&release(dir.path()), dir.path());
-    let image = Image::make(dir.path().join("image"), &files.join("bin"));
+    let image = Image { user: 4242, ..Image::make(dir.path().join("image"), &files.join("bin")) };
     image.add_libraries();
 
     let [clients, servers] = [free_port(), free_port()];
@@ -257,6 +257,9 @@ fn the_image_takes_the_place_of_redis_and_returns_at_another_address() {
     let (mut first, mut client) = start(0, &image.default_command.join(" "));
     client.expect(&[("SET color blue", "+OK")]);
     assert!(image.root.join("data/store-data/cluster.key").exists(), "one volume has everything");
+    let process = fs::metadata(format!("/proc/{}", first.first_process().unwrap())).unwrap();
+    assert_eq!((process.uid(), process.gid()), (999, 999));
+    first.exec(&image, &["client", "get", "color"]).expect(0).says("color blue");
     first.stop();
 
     let (mut second, mut client) = start(1, "redis-server --requirepass x --appendonly yes");

@@ -40,6 +40,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Long options that also work with one dash.
 const SINGLE_DASH_NAMES: [&str; 6] = ["cip", "cport", "sip", "sport", "lbip", "lbport"];
 
+/// The commands that make the folders of nodes, beside the forms of `up`.
+const MAKING_NODES: [&str; 4] = ["addlb", "addsrv", "run", "restore"];
+
 fn main() -> ExitCode {
     if let Err(error) = process::image::run_tool() {
         complain!("store: this image cannot run that program: {error}");
@@ -50,6 +53,12 @@ fn main() -> ExitCode {
         process::signals::let_through();
     }
     let words = double_dashes(&SINGLE_DASH_NAMES, std::env::args_os());
+    let makes_nodes = sources::is_up(&words)
+        || words.get(1).is_some_and(|it| MAKING_NODES.iter().any(|name| it == name));
+    if let Err(error) = process::image_user::drop_privileges(makes_nodes) {
+        complain!("store: cannot leave root behind: {error}; give the container a user");
+        return ExitCode::FAILURE;
+    }
     let variables = sources::Variables::new(std::env::vars_os());
     let parsed = sources::parse(aliases::reword(&words), &variables);
     match parsed.and_then(|cli| run(cli.unwrap_or_else(|error| output::exit_with(&error)))) {

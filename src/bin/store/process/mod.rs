@@ -5,7 +5,7 @@
 //! | `signals`, `reexec` | how it ends, and how it starts anew |
 //! | `handover` | how its sockets get to the next process |
 //! | `lifeline` | its connection to a `store up --foreground` |
-//! | `image` | what differs in our container image |
+//! | `image`, `image_user` | what differs in our container image, and who it runs as there |
 //! | `open_files` | how many files it may open |
 //! | `pid_file` | how init scripts find it |
 //! | `logging` | the log of a node, and slow requests as spans |
@@ -13,6 +13,7 @@
 
 pub(crate) mod handover;
 pub(crate) mod image;
+pub(crate) mod image_user;
 pub(crate) mod lifeline;
 pub(crate) mod logging;
 pub(crate) mod open_files;
