@@ -11,6 +11,7 @@ extern crate client as store_client;
 
 mod access;
 mod administration;
+mod advice;
 mod bad_input;
 mod client_types;
 mod cluster;

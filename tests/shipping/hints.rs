@@ -46,6 +46,10 @@ const MENTIONS: &[&str] = &[
     "store config set {NOTIFY_KEYSPACE_EVENTS} '{events}'",
     // `moving_in/files.rs` plays this.
     "store migrate --from {snapshot}",
+    // These need the user's own arguments. `advice.rs` plays them.
+    "store redis-server",
+    "store redis-server --dir {dir}",
+    "store up --foreground",
     // `watch.rs` plays this.
     "client watch --list",
     // A line of the audit log, about Redis's command.

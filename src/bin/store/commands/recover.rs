@@ -2,9 +2,10 @@
 
 use tools::backup::restore::Survivor;
 
-use super::restore::{elsewhere, remember};
+use super::restore::{FURTHER_HOSTS, elsewhere, remember};
 use super::server_files::Files;
 use crate::data_dir::command_lock::{CommandLock, Work};
+use crate::data_dir::launcher::Launcher;
 use crate::data_dir::{DataDir, Node, Settings, owner};
 use crate::options::command_line::RecoverArgs;
 use crate::output::{self, CommandResult, Failure, say, suggestions, time};
@@ -48,14 +49,34 @@ pub(crate) fn run(args: &RecoverArgs) -> CommandResult {
     if !others.is_empty() {
         say!("Never start {} again; move their folders away.", others.join(" and "));
     }
-    say!("{}", elsewhere(&name));
+    advise(&data_dir, &name, &lbs);
+    Ok(())
+}
+
+/// Says how the new cluster starts: in the same way as the old one.
+fn advise(data_dir: &DataDir, name: &str, lbs: &[Node]) {
+    let own = Launcher::read(&data_dir.node(name).dir);
+    if let Some(host) = Launcher::read(data_dir.dir()).filter(|_| own.is_none()) {
+        return say!("Next, {host} starts it. {FURTHER_HOSTS}");
+    }
+    say!("{}", elsewhere(name));
+    if let Some(own) = own {
+        for lb in lbs {
+            let by_hand = || format!("`store start {}`", lb.name);
+            say!(
+                "Start {} by {}.",
+                lb.name,
+                Launcher::read(&lb.dir).map_or_else(by_hand, |it| it.to_string())
+            );
+        }
+        return say!("Start {name} by {own}. Further servers fetch everything from it.");
+    }
     say!(
         "Type next:\n  {}\n  {}\nand for each further server, which fetches everything from {name}:\n  {}",
         suggestions::line("store addlb"),
         suggestions::line(&format!("store addsrv --name {name}")),
         suggestions::line("store addsrv")
     );
-    Ok(())
 }
 
 /// The load balancers of the folder.

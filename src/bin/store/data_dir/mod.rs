@@ -6,6 +6,7 @@
 //!   cluster.key
 //!   requirepass          the file of users that `--requirepass` stands for
 //!   redis-files.json     which of Redis's files the store has loaded or written
+//!   launcher.json        what starts this host, unless a command does so in the background
 //!   commands.lock        held while a command starts nodes
 //!   lb-1/, srv-1/, ...
 //!     lock               held by the running process, holds its pid
@@ -18,10 +19,12 @@
 //! | `settings` | the recorded settings of a node |
 //! | `command_lock` | one command at a time on a data folder, and the rest of a killed one |
 //! | `last_exit` | why a node ended by itself |
+//! | `launcher` | what has started the nodes, and advice that fits it |
 //! | `owner` | the user that a folder belongs to |
 
 pub(crate) mod command_lock;
 pub(crate) mod last_exit;
+pub(crate) mod launcher;
 pub(crate) mod owner;
 pub(crate) mod settings;
 

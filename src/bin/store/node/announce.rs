@@ -51,10 +51,15 @@ pub(super) fn enable() {
     IS_ENABLED.store(true, Ordering::Relaxed);
 }
 
+/// Whether a command has started this process.
+pub(super) fn is_enabled() -> bool {
+    IS_ENABLED.load(Ordering::Relaxed)
+}
+
 impl Announcement {
     /// Sends this report, if a command listens.
     pub(super) fn send(&self) {
-        if IS_ENABLED.load(Ordering::Relaxed) {
+        if is_enabled() {
             self.send_to(std::io::stdout());
         }
     }

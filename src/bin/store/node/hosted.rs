@@ -11,6 +11,7 @@ use super::announce::Announcement;
 use super::auto_restart::{CALM, pause_after};
 use super::placement::{Hosting, Placement};
 use super::{lifecycle, load_balancer, server};
+use crate::data_dir::launcher::Launcher;
 use crate::data_dir::{DataDir, Node, last_exit};
 use crate::options::command_line::Command;
 use crate::options::sources;
@@ -21,6 +22,7 @@ use crate::process::{handover, reexec};
 /// would have. The caller holds the lock of its folder.
 pub(crate) fn run(words: Vec<OsString>, data_dir: &DataDir, node: &Node, hosting: &Arc<Hosting>) {
     let placement = &Placement::Hosted(Arc::clone(hosting));
+    Launcher::record(&node.dir, None);
     let result =
         sources::parse(words, &sources::Variables::new(std::env::vars_os())).and_then(|cli| {
             let cli = cli.map_err(|error| Failure::usage(error.to_string()))?;

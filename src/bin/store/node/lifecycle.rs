@@ -8,6 +8,7 @@ use tracing::{error, info};
 use super::announce::{self, Announcement};
 use super::auto_restart;
 use super::placement::Placement;
+use crate::data_dir::launcher::Launcher;
 use crate::data_dir::{Node, last_exit};
 use crate::output::{CommandResult, Failure};
 use crate::process::logging::writer::{self, LogFormat};
@@ -74,7 +75,12 @@ pub(crate) fn claim(node: &Node) -> CommandResult {
     if !is_ours {
         expect_stopped(node)?;
     }
-    Ok(folder_lock::lock_for_life(&node.dir).map_err(anyhow::Error::from)?)
+    folder_lock::lock_for_life(&node.dir).map_err(anyhow::Error::from)?;
+    Launcher::record(
+        &node.dir,
+        Launcher::of_process().filter(|_| !announce::is_enabled()).as_ref(),
+    );
+    Ok(())
 }
 
 /// Fails if a process runs on the folder.

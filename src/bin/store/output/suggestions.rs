@@ -13,6 +13,11 @@ use clap::Command;
 
 static COMPLETION: OnceLock<Completion> = OnceLock::new();
 
+static REPLACEMENT: OnceLock<Replacement> = OnceLock::new();
+
+/// Gives the words that take the place of a command in backquotes, if that is the wrong advice here.
+type Replacement = Box<dyn Fn(&str) -> Option<String> + Send + Sync>;
+
 /// What suggestions are completed with.
 struct Completion {
     /// Makes the definition of the command line.
@@ -28,9 +33,28 @@ pub(crate) fn init(definition: fn() -> Command, options: Vec<(&'static str, Stri
     let _ = COMPLETION.set(Completion { definition, options });
 }
 
+/// Asks `replacement` about each suggestion from now on. Only the first call counts.
+pub(crate) fn replace_by(replacement: Replacement) {
+    let _ = REPLACEMENT.set(replacement);
+}
+
+fn replaced(text: &str) -> String {
+    let mut result = String::new();
+    let mut rest = text;
+    while let Some((before, after)) = rest.split_once('`')
+        && let Some((command, after)) = after.split_once('`')
+    {
+        let instead = REPLACEMENT.get().and_then(|replacement| replacement(command));
+        result.extend([before, &instead.unwrap_or_else(|| format!("`{command}`"))]);
+        rest = after;
+    }
+    result + rest
+}
+
 /// Makes the commands in a text ready to be typed. A mere mention of a command stays as it is, as
 /// in "it was not written by `store backup`". Without a file, that command could not be run.
 pub(crate) fn typeable(text: &str) -> String {
+    let text = replaced(text);
     let parts = text.split('`').enumerate().map(|(place, part)| match place % 2 {
         1 if part.starts_with("store ") => line(part),
         _ => part.to_owned(),

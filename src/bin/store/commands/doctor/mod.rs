@@ -25,7 +25,7 @@ use ::cluster::health::{self, Kind};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::data_dir::{DataDir, Node, Settings, is_folder};
+use crate::data_dir::{DataDir, Node, Settings, is_folder, launcher};
 use crate::options::command_line::DoctorArgs;
 use crate::options::{RawOptions, ServerOptions};
 use crate::output::{CommandResult, Failure, emit, say, suggestions};
@@ -112,6 +112,7 @@ pub(crate) fn run(args: &DoctorArgs) -> CommandResult {
             data_dir.dir().display()
         )));
     }
+    launcher::fit_advice(&data_dir);
     let (nodes, mut findings) = nodes(&data_dir)?;
     findings.extend(folder::check(&data_dir, &nodes));
     findings.extend(access::check(&data_dir));

@@ -12,6 +12,7 @@ use base::os::time::unix_ms;
 use cluster::ids::ClusterId;
 use indicatif::HumanBytes;
 use lb::cluster::saved_state::{self, SavedState};
+use nix::unistd::Uid;
 use storage::backup_file;
 use storage::keystore_file::KeystoreFileError;
 use storage::replay::ReplayedState;
@@ -19,6 +20,7 @@ use tools::backup::restore::{self, Founder};
 use transport::ClusterKey;
 
 use crate::data_dir::command_lock::{CommandLock, Work};
+use crate::data_dir::launcher::{self, Launcher};
 use crate::data_dir::{DataDir, LOST_FOUND, RESTORING, ServerSettings, Settings, unreadable};
 use crate::node::sockets::{self, ListenAddresses, Port};
 use crate::options::command_line::RestoreArgs;
@@ -27,6 +29,10 @@ use crate::process::logging;
 
 /// The default name of a load balancer.
 const LB_NAME: &str = "lb-1";
+
+/// How the other hosts get into a cluster that was restored or recovered.
+pub(super) const FURTHER_HOSTS: &str = "With several hosts, name this one first in --join everywhere. On each \
+    other one, move the data folder away, and copy this host's cluster.key into a new one before its start.";
 
 /// Runs `store restore`.
 pub(crate) fn run(args: &RestoreArgs) -> CommandResult {
@@ -51,7 +57,32 @@ pub(crate) fn run(args: &RestoreArgs) -> CommandResult {
     }
     lock.done();
     made?;
+    advise(args, &data_dir);
+    Ok(())
+}
+
+/// Says how the new cluster starts. The folder is new, so only its place can tell the user's way.
+fn advise(args: &RestoreArgs, data_dir: &DataDir) {
     say!("{}", elsewhere(&args.name));
+    if let Some(launcher) = Launcher::expected(data_dir) {
+        if launcher != Launcher::Container && Uid::effective().is_root() {
+            say!(
+                "Its files are root's: `chown -R store: {}` lets the unit read them.",
+                suggestions::path(data_dir.dir())
+            );
+        }
+        if data_dir.dir() == Path::new(launcher::UNIT_DIR) {
+            say!(
+                "With one unit for each node, `systemctl start store-lb@{LB_NAME} store-server@{}` serves it.",
+                args.name
+            );
+        }
+        return say!("\nFor a whole host, {launcher} serves it. {FURTHER_HOSTS}");
+    }
+    let dir = suggestions::path(args.data_dir.dir());
+    say!(
+        "\nIn Redis's place, run `store redis-server --dir {dir}` with your usual arguments. {FURTHER_HOSTS}"
+    );
     say!("\nType next, for a whole cluster on this machine:\n  {}", suggestions::line("store up"));
     say!(
         "or, by hand:\n  {}\n  {}\nand then on this or other hosts, for each further server (it \
@@ -60,7 +91,6 @@ pub(crate) fn run(args: &RestoreArgs) -> CommandResult {
         suggestions::line(&format!("store addsrv --name {}", args.name)),
         suggestions::line("store addsrv")
     );
-    Ok(())
 }
 
 /// Creates the folder of a new cluster's first server. It gets its name in the last step, after
@@ -155,7 +185,9 @@ fn entries(data_dir: &DataDir) -> CommandResult<Vec<PathBuf>> {
 fn refuse_used(data_dir: &DataDir) -> CommandResult {
     let mut foreign = entries(data_dir)?;
     foreign.retain(|path| {
-        !["cluster.key", "commands.lock", LOST_FOUND].iter().any(|known| path.ends_with(known))
+        !["cluster.key", "commands.lock", launcher::FILE, LOST_FOUND]
+            .iter()
+            .any(|known| path.ends_with(known))
             && !is_left_over(path)
     });
     if let Some(path) = foreign.iter().min() {

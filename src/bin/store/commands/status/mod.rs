@@ -17,7 +17,7 @@ use cluster::status::Status;
 use serde_json::json;
 
 use crate::data_dir::last_exit::{self, LastExit};
-use crate::data_dir::{DataDir, Node, Settings};
+use crate::data_dir::{DataDir, Node, Settings, launcher};
 use crate::operator::Cluster;
 use crate::options::command_line::StatusArgs;
 use crate::output::{CommandResult, Failure, emit, say, table};
@@ -38,6 +38,7 @@ struct Observation {
 /// Runs the command.
 pub(crate) fn run(args: &StatusArgs) -> CommandResult {
     let cluster = Cluster::find(&args.cluster)?;
+    launcher::fit_advice(cluster.data_dir());
     if args.draws() {
         return watch::run(cluster, args.wide);
     }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use base::os::systemd;
+use base::os::{container, systemd};
 use cluster::readiness;
 use serde_json::json;
 use tracing::{error, warn};
@@ -13,6 +13,7 @@ use super::nodes::Nodes;
 use super::{POLL, host, redis};
 use crate::commands::redis_files;
 use crate::data_dir::command_lock::CommandLock;
+use crate::data_dir::launcher::Launcher;
 use crate::data_dir::{DataDir, Settings};
 use crate::operator::{self, Cluster};
 use crate::options::RawOptions;
@@ -55,6 +56,9 @@ pub(super) fn run(mut args: UpArgs, data_dir: &DataDir) -> CommandResult {
             if !std::mem::take(&mut is_started_by_others) {
                 start(&args, data_dir, is_part)?;
             }
+            let typed =
+                if args.is_redis_server { Launcher::RedisServer } else { Launcher::UpInForeground };
+            Launcher::record(data_dir.dir(), Some(&Launcher::of_process().unwrap_or(typed)));
             // Other hosts may join from now on.
             args.server.raw = args.server.raw.clone().without_alone();
             if is_one_process {
@@ -166,6 +170,7 @@ pub(super) fn announce(args: &UpArgs, client: SocketAddr) {
     let socket = port.unix_socket.filter(|_| port.entrances.is_unix_only);
     let at = socket.map_or(at.to_string(), |it| it.path.display().to_string());
     let message = format!("{READY} at {at}");
+    container::publish(client);
     systemd::started(&message);
     let line = match args.log_format {
         LogFormat::Text => message,

@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use crate::data_dir::DataDir;
+use crate::data_dir::launcher::Launcher;
 use crate::operator::{self, Cluster, access, query};
 use crate::options::RawOptions;
 use crate::options::command_line::UpArgs;
@@ -44,10 +45,12 @@ pub(crate) fn run(mut args: UpArgs) -> CommandResult {
     redis::prepare(&mut args, &data_dir)?;
     let nodes = Nodes::lock(&args, &data_dir)?;
     let is_down = || data_dir.nodes().is_ok_and(|all| all.iter().all(|it| it.running().is_none()));
-    let daemonizes =
-        redis::is_one_process(&args) && is_down() && lifeline::listener(data_dir.dir()).is_none();
+    let starts_host = is_down() && lifeline::listener(data_dir.dir()).is_none();
+    let daemonizes = starts_host && redis::is_one_process(&args);
     if daemonizes {
         one_process::daemonize(&nodes.supervisor)?;
+    } else if starts_host {
+        Launcher::record(data_dir.dir(), None);
     }
     start(&args, &data_dir, nodes, began).inspect_err(|_| {
         if daemonizes && is_down() {

@@ -1,0 +1,86 @@
+//! Commands advise the way in which the user has started. `tests/packages` has units and containers.
+
+use std::fs;
+
+use nix::sys::signal::Signal::SIGTERM;
+use support::background::{Background, own_ip};
+use support::cluster::PATIENCE;
+use support::eventually;
+use support::foreground::Foreground;
+use support::process::{command, store_program};
+use support::resp::Redis;
+
+use crate::foreground::start;
+
+const AGAIN: &str = "`store redis-server` with its usual arguments";
+
+#[test]
+fn status_and_restore_follow_the_last_start() {
+    let home = Background::new();
+    let mut up = start(&home, "redis-server --bind IP --port 5002", &[]);
+    Redis::open(home.lb).unwrap().expect(&[("SET color blue", "+OK")]);
+    assert!(!home.store("status").expect(0).says("--join").out.contains("addsrv"));
+    home.store("backup copy").expect(0);
+    home.store("stop lb-1").expect(0);
+    home.store("status").expect(3).complains("`store start lb-1`");
+    up.stop(SIGTERM);
+    home.store("status").expect(3).complains(AGAIN);
+    start(&home, "up --foreground --servers 1", &[]).stop(SIGTERM);
+    home.store("status").expect(3).complains("`store up --foreground` with");
+    home.store("up --servers 1").expect(0);
+    home.store("down").expect(0);
+    home.store("status").expect(3).complains("`store up` starts them");
+
+    let restored = home.store(&format!("restore copy --dir new --cip {0} --sip {0}", home.lb.ip()));
+    restored.expect(0).says("`store redis-server --dir new`");
+    let _up = start(&home, "redis-server --dir new --bind IP --port 5002", &[]);
+    Redis::open(home.lb).unwrap().expect(&[("GET color", "blue")]);
+}
+
+#[test]
+fn hosts_return_after_a_recovery_as_it_says() {
+    let home = Background::new();
+    let [lost, survivor] = [own_ip(), own_ip()];
+    let empty = |ip| {
+        let dir = home.cwd().join(format!("{ip}/store-data"));
+        let _ = fs::remove_dir_all(&dir);
+        fs::create_dir_all(&dir).unwrap();
+        fs::write(dir.join("cluster.key"), "7".repeat(64)).unwrap();
+    };
+    let host = |ip, first, second| {
+        let line = format!("redis-server --ip {ip} --dir {ip} --join {first},{second}");
+        Foreground::start(&mut command(
+            store_program(),
+            home.cwd(),
+            &Vec::from_iter(line.split(' ')),
+        ))
+    };
+    let shows = |text: &str| {
+        eventually(text, PATIENCE, || {
+            let status = home.store(&format!("status --dir {survivor}")).out;
+            status.find(text).ok_or(status)
+        })
+    };
+    let mut hosts = [lost, survivor].map(|ip| {
+        empty(ip);
+        host(ip, lost, survivor)
+    });
+    hosts.iter().for_each(Foreground::wait_until_ready);
+    Redis::open((lost, 6379).into()).unwrap().expect(&[("SET color blue", "+OK")]);
+    hosts[0].process.kill9();
+    shows(&format!("start it: {AGAIN}, or `store start srv-"));
+    hosts[1].process.kill9();
+
+    let name = survivor.to_string().replace('.', "-");
+    let recovered = home.store(&format!(
+        "recover {survivor}/store-data/srv-{name} --i-understand-data-may-be-lost"
+    ));
+    assert!(!recovered.expect(0).says(AGAIN).out.contains("addsrv"));
+    let first = host(survivor, survivor, lost);
+    first.wait_until_ready();
+    empty(lost);
+    let second = host(lost, survivor, lost);
+    second.wait_until_ready();
+    shows("2 of 2 voters");
+    Redis::open((lost, 6379).into()).unwrap().expect(&[("GET color", "blue")]);
+}
