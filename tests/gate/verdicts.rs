@@ -11,10 +11,11 @@ use tempfile::NamedTempFile;
 use crate::{ROOT, Repository, outcome};
 
 /// The programs that the scripts call.
-const STEPS: [&str; 19] = [
+const STEPS: [&str; 21] = [
     ".ci/install",
     ".ci/lint",
     "benches/run",
+    "packaging/build",
     "target/debug/simulator",
     "target/tools/bin/cargo",
     "target/tools/bin/git",
@@ -31,6 +32,7 @@ const STEPS: [&str; 19] = [
     "tests/clients/run_restarts",
     "tests/clients/run_redis",
     "tests/clients/run_watch",
+    "tests/packages/image",
 ];
 
 const SCRIPTS: [&str; 2] = ["run", "release"];
@@ -158,6 +160,17 @@ fn the_gate_calls_the_readme_s_command_strictly_and_on_its_own_build() {
     let run =
         gate.run("run", &[("STEP", TESTS), ("FAULT", "[[ $CI == true && ! -v STORE_PROGRAMS ]]")]);
     assert!(run.is_green && run.times(TESTS) == 1, "{run:#?}");
+}
+
+#[test]
+fn all_faults_run_once_on_the_programs_of_packages() {
+    let Some(gate) = Gate::new() else { return };
+    let step = format!("{TESTS} --test faults");
+    let run = gate.run(
+        "release",
+        &[("STEP", &step), ("FAULT", "[[ $STORE_PROGRAMS == */target/packaged ]]")],
+    );
+    assert!(run.is_green && run.times(&step) == 1, "{run:#?}");
 }
 
 #[test]
