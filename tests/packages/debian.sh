@@ -35,9 +35,9 @@ ln -s /proc/self/fd root/dev/fd
 
 # This systemd starts nothing but the test. The nodes do without its usual first steps, too.
 units=root/etc/systemd/system
-mkdir -p $units/store-server@.service.d $units/store-lb@.service.d
+mkdir -p $units/store.service.d $units/store-server@.service.d $units/store-lb@.service.d
 printf '[Unit]\nDefaultDependencies=no\n[Service]\nStandardError=append:/nodes.log\n' |
-    tee $units/store-server@.service.d/test.conf >$units/store-lb@.service.d/test.conf
+    tee $units/{store,store-server@}.service.d/test.conf >$units/store-lb@.service.d/test.conf
 ln -s /dev/null $units/network-online.target
 cat >$units/test.service <<'UNIT'
 [Unit]

@@ -12,6 +12,9 @@ gone() {
 there() {
     for path; do [ -e "$path" ] || { echo "$path is missing"; exit 1; }; done
 }
+has() { # WHAT EXPECTED FOUND
+    [[ $3 == *"$2"* ]] || is "$@"
+}
 state() {
     systemctl is-active "$1" || true
 }
@@ -86,9 +89,49 @@ exec 3<>/dev/tcp/127.0.0.2/26379
 printf 'PING\r\n' >&3
 is 'the sentinel' +PONG "$(head -c 5 <&3)"
 
-# Whoever has no data keeps nothing.
+systemctl stop store-server@srv-1
+has 'the advice for a node' 'systemctl start store-server@srv-1' "$(store status --dir /var/lib/store)"
 dpkg --remove store
 is 'the socket' inactive "$(state store-lb@lb-1.socket)"
+rm -r /var/lib/store/*
+
+# The unit for a whole host, with a redis.conf.
+dpkg --install new.deb
+is 'its file' '640 root store' "$(stat -c '%a %U %G' /etc/store/redis.conf)"
+sed -i -E 's/^#([a-z])/\1/' /etc/store/redis.conf
+printf '%s\n' 'daemonize yes' 'unixsocketgroup store' >>/etc/store/redis.conf
+redis() {
+    REDISCLI_AUTH=secret redis-cli "$@"
+}
+systemctl start store
+has 'without the password' NOAUTH "$(redis-cli get color)"
+is 'its socket' OK "$(redis -s /run/store/store.sock set color blue)"
+store backup /copy --dir /var/lib/store
+has 'an upgrade' 'systemctl restart store.service' "$(dpkg --install new.deb)"
+systemctl stop store
+start='`systemctl start store`'
+has status "$start" "$(store status --dir /var/lib/store 2>&1)"
+has recover "$start" "$(store recover /var/lib/store/store-data/srv-1 --i-understand-data-may-be-lost)"
+systemctl start store
+is 'after a recovery' blue "$(redis get color)"
+systemctl stop store
+rm -r /var/lib/store/*
+echo HOST_OPTIONS=--memory-only >>/etc/default/store
+sed -i 's/^requirepass/#&/' /etc/store/redis.conf
+systemctl start store
+is 'without a disk' OK "$(redis-cli set color red)"
+systemctl stop store
+gone /var/lib/store/store-data
+sed -i '$d' /etc/default/store
+restored=$(store restore /copy --dir /var/lib/store/store-data)
+has restore "$start" "$restored"
+eval "$(grep -o 'chown [^`]*' <<<"$restored")"
+systemctl start store
+is 'after a restore' blue "$(redis get color)"
+
+# Whoever has no data keeps nothing.
+dpkg --remove store
+is 'the host' inactive "$(state store)"
 rm -r /var/lib/store/*
 dpkg --purge store
 gone /var/lib/store /etc/store /etc/default/store

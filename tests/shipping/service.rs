@@ -231,7 +231,7 @@ fn units(dir: &Path) -> Vec<PathBuf> {
             .unwrap();
         path
     };
-    ["store-lb@.service", "store-server@.service"].map(unit).to_vec()
+    ["store.service", "store-lb@.service", "store-server@.service"].map(unit).to_vec()
 }
 
 #[test]
@@ -261,6 +261,6 @@ fn the_units_start_commands_that_exist() {
         let words: Vec<_> = line.split(' ').filter(|word| !word.starts_with('$')).collect();
         // Asked for help, a program first reads the words before.
         let help = finish(Command::new(words[0]).args(&words[1..]).arg("--help"));
-        help.expect(0).says("--foreground");
+        help.expect(0).says(if words[1] == "redis-server" { "REDIS.CONF" } else { "--foreground" });
     }
 }

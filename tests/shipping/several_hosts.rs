@@ -140,7 +140,8 @@ fn a_cluster_on_several_hosts_is_made_as_documented_and_outlives_their_restarts(
 fn page() -> [Vec<String>; 2] {
     let steps = super::documents::steps("docs/hosts.md".as_ref());
     let mut lines: Vec<_> = steps.into_iter().map(|step| step.line).collect();
-    let growing = lines.iter().position(|line| line.starts_with("store redis-server")).unwrap();
+    let growing =
+        lines.iter().position(|line| line.starts_with("store redis-server --ip")).unwrap();
     let growing = lines.split_off(growing);
     [lines, growing]
 }
