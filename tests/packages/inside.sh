@@ -117,9 +117,8 @@ is 'after a recovery' blue "$(redis get color)"
 systemctl stop store
 rm -r /var/lib/store/*
 echo HOST_OPTIONS=--memory-only >>/etc/default/store
-sed -i 's/^requirepass/#&/' /etc/store/redis.conf
 systemctl start store
-is 'without a disk' OK "$(redis-cli set color red)"
+is 'without a disk' OK "$(redis set color red)"
 systemctl stop store
 gone /var/lib/store/store-data
 sed -i '$d' /etc/default/store

@@ -104,8 +104,7 @@ fn rediss_flags_imply_it_only_where_nothing_can_be_written_and_no_store_is() {
     };
     finish(&mut inside("--appendonly no")).expect(2).complains("Read-only");
     finish(&mut inside("--save= --appendonly yes")).expect(2).complains("Read-only");
-    fs::write(home.cwd().join("users"), "default:pw").unwrap();
-    let mut up = Foreground::start(&mut inside("--save= --appendonly no --auth-file users"));
+    let mut up = Foreground::start(&mut inside("--save= --appendonly no --requirepass pw"));
     up.wait_until_ready();
     up.says("that implies --memory-only");
     let mut client = Redis::open(home.lb).unwrap();

@@ -1,12 +1,17 @@
 //! `--memory-only`: one process that has no data folder.
 
-use std::io::{self, BufRead, BufReader};
+use std::fs::{File, Permissions};
+use std::io::{self, BufRead, BufReader, Write};
+use std::os::fd::IntoRawFd;
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::Context;
+use base::os::files::FILE_MODE;
 use base::os::{shutdown, systemd};
+use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::sys::resource::{Resource, setrlimit};
 use nix::unistd::{AccessFlags, access};
 use storage::replay::ReplayedState;
@@ -91,6 +96,10 @@ fn serve(mut args: UpArgs, data_dir: &DataDir) -> CommandResult {
     open_files::raise_limit().map_err(Failure::usage)?;
     setrlimit(Resource::RLIMIT_CORE, 0, 0).context("cannot turn core dumps off")?;
     shutdown::forbid_save();
+    if let Some(password) = args.requirepass.take().filter(|it| !it.is_empty()) {
+        let users = file_in_memory(&format!("default:{}\n", password.replace(':', "\\:")))?;
+        args.server.raw = args.server.raw.with("auth_file", users);
+    }
     redis::prepare(&mut args, data_dir)?;
     args.ip = host::address(args.ip, &args, data_dir)?;
     let of_lb = nodes::of_first_lb(&args, &RawOptions::default());
@@ -99,6 +108,18 @@ fn serve(mut args: UpArgs, data_dir: &DataDir) -> CommandResult {
     let _pid_file = foreground::open_own_files(&args);
     tracing::info!("the data are in memory only, and end with this process");
     Ok(nodes.run(first_state(&args)?, |client| foreground::announce(&args, client))?)
+}
+
+/// The path of a file with this text, which is on no disk and lasts as long as this process.
+fn file_in_memory(text: &str) -> anyhow::Result<String> {
+    let make = || -> io::Result<File> {
+        let mut file = File::from(memfd_create("options", MFdFlags::MFD_CLOEXEC)?);
+        file.set_permissions(Permissions::from_mode(FILE_MODE))?;
+        file.write_all(text.as_bytes())?;
+        Ok(file)
+    };
+    let file = make().context("cannot keep the options in memory")?;
+    Ok(format!("/proc/self/fd/{}", file.into_raw_fd()))
 }
 
 /// The data that Redis would begin with. Its files stay as they are.
