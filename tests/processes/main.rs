@@ -11,6 +11,7 @@ extern crate client as store_client;
 
 mod access;
 mod administration;
+mod advice;
 mod bad_input;
 mod client_types;
 mod cluster;
@@ -29,6 +30,7 @@ mod golden_maker;
 mod input;
 mod long_strings;
 mod manual;
+mod memory_only;
 mod monitoring;
 mod operations;
 mod point_in_time;
