@@ -40,6 +40,7 @@ pub(super) struct Sentinel {
     epoch: u64,
     master_watch: Option<MasterWatch>,
     is_draining: bool,
+    is_cut_off: bool,
 }
 
 impl Sentinel {
@@ -64,6 +65,7 @@ impl Sentinel {
             epoch: 0,
             master_watch: None,
             is_draining: false,
+            is_cut_off: false,
         })
     }
 
@@ -103,6 +105,7 @@ impl Sentinel {
         if let Master::At(master) = balancer.master() {
             self.named = master;
         }
+        self.is_cut_off = balancer.master() == Master::Unknown;
         match balancer.master() {
             _ if self.is_draining => {}
             Master::At(_) => self.tell(false, false),
@@ -127,7 +130,9 @@ impl Sentinel {
             if self.named == self.own.client {
                 self.named = self.others.first().map_or(self.named, |other| other.client);
             }
-            self.tell(false, true);
+            // Redisson takes no close for an answer: it waits for its timeout, and only then asks
+            // another sentinel. So this one answers as long as it listens, if it knows a master.
+            self.tell(false, self.is_cut_off || self.named == self.own.client);
             tokio::time::sleep(LISTENS_AFTER_DRAIN).await;
         }
         drop(self.views);

@@ -54,11 +54,10 @@ fn all_sentinels_name_one_master_until_it_has_drained() {
     let switch = format!("+switch-master, mymaster {ip} 5002 {ip} 5012]");
     thread::scope(|scope| {
         scope.spawn(|| {
-            while asker.send(format!("{ASK}\r\n")).is_ok()
-                && let Ok((master, _)) = asker.reply_with_bytes()
-            {
-                assert_eq!(master, own, "a sentinel that stops leaves its clients to the others");
-            }
+            // Redisson would wait for its timeout after a question without an answer.
+            let next = std::iter::repeat_with(|| asker.ask(ASK)).find(|master| *master != own);
+            assert_eq!(next, Some(format!("[{ip}, 5012]")));
+            assert!(TcpStream::connect(home.lb).is_err());
         });
         scope.spawn(|| {
             assert_eq!(elsewhere.reply(), format!("[message, {switch}"));
