@@ -228,6 +228,11 @@ fn on_three_hosts_writes_count_once_and_the_leader_follows_the_master() {
 
     let first = await_colocation(&hosts);
     let (master, other) = (&hosts[first], &hosts[(first + 1) % 3]);
+    eventually("the other hosts are replicas", PATIENCE, || {
+        let [info, role] = [master.connect().ask("INFO replication"), other.connect().ask("ROLE")];
+        let follows = role.starts_with(&format!("[slave, {}, :6379,", master.address.ip()));
+        if follows && info.contains("connected_slaves:2") { Ok(()) } else { Err(info + &role) }
+    });
     count_during(master.address, || {
         master.store("restart --all");
         assert_eq!(await_colocation(&hosts), first);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cluster::control::{LbList, LbReport, LbState, ListedLb, ToServer};
 use model::limits::{LB_SILENT_AFTER, REPORT_INTERVAL};
+use model::settings::CLUSTER_CLIENTS;
 use protocol::resp::Shard;
 
 use super::Balancer;
@@ -67,13 +68,22 @@ impl Balancer {
         self.standing.master
     }
 
-    /// What the clients of Redis Cluster are told. They give up within moments, so they cannot wait for
-    /// a master: they get the one that the leader will name next, or else this load balancer.
+    /// The master and its replicas, for `SENTINEL`, `CLUSTER`, `ROLE` and `INFO`.
+    ///
+    /// Only a sentinel lets clients wait for a master. Those of Redis Cluster give up within moments,
+    /// so they get the one that the leader will name next, or else this load balancer.
     pub fn shard(&self) -> Shard {
         let Standing { list, master, .. } = &self.standing;
         let own = self.settings.client;
+        // Some clients refuse to write at a replica. So only a load balancer that clients are meant to
+        // discover has that role.
+        let includes_all = self.cluster_settings().0.get(CLUSTER_CLIENTS) == Some(true);
+        if !includes_all && !self.standing.is_sentinel {
+            return Shard::alone(own);
+        }
         let usable = list.balancers.iter().filter(|lb| {
             matches!(lb.state, LbState::Live | LbState::Restarting)
+                && (includes_all || lb.may_be_master)
                 && !(lb.is_master && *master == Master::Undecided)
                 && (own.ip().is_loopback() || !lb.client.ip().is_loopback())
                 && !self.serves_only_its_host()

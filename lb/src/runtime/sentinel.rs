@@ -15,7 +15,7 @@ use base::os::handover;
 use cluster::control::SentinelInfo;
 use frontend::{PortConfig, serve_sentinel};
 use model::settings::{SENTINEL_NAME, default_of};
-use protocol::resp::SentinelView;
+use protocol::resp::{SentinelView, Shard};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
@@ -37,10 +37,9 @@ pub(super) struct Sentinel {
     others: BTreeSet<SentinelInfo>,
     /// The master that it has named last.
     named: SocketAddr,
-    epoch: u64,
+    shard: Shard,
     master_watch: Option<MasterWatch>,
     is_draining: bool,
-    is_cut_off: bool,
 }
 
 impl Sentinel {
@@ -62,10 +61,9 @@ impl Sentinel {
             name: String::new(),
             others: BTreeSet::new(),
             named: client,
-            epoch: 0,
+            shard: Shard::alone(client),
             master_watch: None,
             is_draining: false,
-            is_cut_off: false,
         })
     }
 
@@ -74,7 +72,7 @@ impl Sentinel {
     }
 
     pub(super) fn names_no_master(&self) -> bool {
-        self.views.borrow().as_ref().is_some_and(|view| view.is_down)
+        self.views.borrow().as_ref().is_some_and(|view| view.shard.is_down)
     }
 
     pub(super) fn address(&self) -> SocketAddr {
@@ -85,7 +83,7 @@ impl Sentinel {
     pub(super) fn update(&mut self, balancer: &Balancer, inputs: &mpsc::Sender<Input>) {
         let name = balancer.cluster_settings().0.get(SENTINEL_NAME);
         self.name = name.unwrap_or_else(|| default_of(SENTINEL_NAME).to_owned());
-        self.epoch = balancer.lb_list().epoch;
+        self.shard = balancer.shard();
         let live = || balancer.registry().iter().filter(|entry| entry.contact == Contact::Live);
         // While it is cut off, it remembers that there are others.
         if live().next().is_some() {
@@ -105,7 +103,6 @@ impl Sentinel {
         if let Master::At(master) = balancer.master() {
             self.named = master;
         }
-        self.is_cut_off = balancer.master() == Master::Unknown;
         match balancer.master() {
             _ if self.is_draining => {}
             Master::At(_) => self.tell(false, false),
@@ -126,13 +123,14 @@ impl Sentinel {
         if handover::stays_open(self.own.client.port()) {
             self.tell(false, false);
         } else {
+            self.shard.replicas.remove(&self.own.client);
             // No leader has named another one. It would be the first, too.
             if self.named == self.own.client {
                 self.named = self.others.first().map_or(self.named, |other| other.client);
             }
             // Redisson takes no close for an answer: it waits for its timeout, and only then asks
             // another sentinel. So this one answers as long as it listens, if it knows a master.
-            self.tell(false, self.is_cut_off || self.named == self.own.client);
+            self.tell(false, self.shard.is_down || self.named == self.own.client);
             tokio::time::sleep(LISTENS_AFTER_DRAIN).await;
         }
         drop(self.views);
@@ -146,12 +144,12 @@ impl Sentinel {
     }
 
     fn tell(&self, is_down: bool, turns_away: bool) {
+        let mut shard = Shard { master: self.named, is_down, ..self.shard.clone() };
+        shard.replicas.remove(&self.named);
         let view = Some(SentinelView {
             name: self.name.clone(),
             own: self.own.sentinel,
-            master: self.named,
-            epoch: self.epoch,
-            is_down,
+            shard,
             turns_away,
             others: self.others.iter().map(|other| other.sentinel).collect(),
         });

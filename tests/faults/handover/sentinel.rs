@@ -88,6 +88,53 @@ fn all_sentinels_name_one_master_until_it_has_drained() {
 }
 
 #[test]
+fn sentinel_cluster_role_and_info_show_one_topology() {
+    let home = Background::new();
+    let ip = home.lb.ip();
+    up(&home, "--sentinel-port 26379");
+    let open = |port| Redis::open(at(&home, port)).unwrap();
+    let mut subscriber = open(26379);
+    subscriber.expect(&[("SENTINEL replicas mymaster", "[]")]);
+    subscriber.ask("PSUBSCRIBE +s[ld]*");
+    let event = |channel, port| {
+        let text = format!("slave {ip}:{port} {ip} {port} @ mymaster {ip} 5002");
+        format!("[pmessage, +s[ld]*, {channel}, {text}]")
+    };
+    home.store("addlb --name lb-2 --cport 5012 --sport 5011 --sentinel-port 26380").expect(0);
+    home.store("addlb --name lb-3 --cport 5022 --sport 5021").expect(0);
+    assert_eq!(subscriber.reply(), event("+slave", 5012));
+    for mut sentinel in [26379, 26380].map(open) {
+        wait_for(&mut sentinel, "SENTINEL master mymaster", "num-slaves, 1,");
+        wait_for(&mut sentinel, "INFO", ",slaves=1,");
+        let listed = sentinel.ask("SENTINEL replicas mymaster");
+        assert!(listed.starts_with(&format!("[[name, {ip}:5012, ip, {ip}, port, 5012,")));
+        assert!(listed.contains("flags, slave,") && listed.contains("master-port, 5002,"));
+    }
+    let [mut master, mut replica, mut plain] = [5002, 5012, 5022].map(open);
+    replica.expect(&[("SET a 1", "+OK")]);
+    let follows = format!("[slave, {ip}, :5002, connected, :");
+    let role = support::resp::ask_all(&mut replica, "MULTI; ROLE; EXEC");
+    assert!(role.contains(&follows) && !role.contains(":0]"), "{role}");
+    wait_for(&mut replica, "INFO", &format!("role:slave\r\nmaster_host:{ip}\r\nmaster_port:5002"));
+    wait_for(&mut master, "ROLE", &format!("[[{ip}, 5012, "));
+    let listed = format!("role:master\r\nconnected_slaves:1\r\nslave0:ip={ip},port=5012,");
+    wait_for(&mut master, "INFO replication", &listed);
+    wait_for(&mut plain, "INFO replication", "role:master\r\nconnected_slaves:0");
+
+    // Cluster clients also discover a load balancer without a Sentinel port.
+    home.store("config set cluster-clients true").expect(0);
+    assert_eq!(subscriber.reply(), event("+slave", 5022));
+    wait_for(&mut plain, "ROLE", &follows);
+    wait_for(&mut master, "CLUSTER NODES", ":5022@0 slave ");
+    home.store("stop lb-3").expect(0);
+    assert_eq!(subscriber.reply(), event("+sdown", 5022));
+    home.store("stop lb-1").expect(0);
+    wait_for(&mut replica, "INFO replication", "role:master\r\nconnected_slaves:0");
+    wait_for(&mut replica, "CLUSTER NODES", ":5012@0 myself,master ");
+    open(26380).expect(&[("SENTINEL slaves mymaster", "[]")]);
+}
+
+#[test]
 fn a_killed_master_is_replaced_and_missed_until_it_is_removed() {
     let home = Background::new();
     let ip = home.lb.ip();

@@ -75,7 +75,7 @@ impl Questions {
     /// The reply to a single `INFO` that no server answers. It has no role, so that a proxy which checks
     /// that takes another node.
     pub(super) fn info_without_cluster(&self) -> Option<Replies> {
-        let is_info = |it: &&Question| it.place.is_none() && it.spec.verb == Some(Verb::Info);
+        let is_info = |it: &&Question| it.place.is_none() && it.spec.name == "info";
         let info = self.all.first().filter(is_info)?;
         let is_named =
             |name: &str| info.arguments.iter().any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
@@ -119,7 +119,11 @@ impl Question {
     fn answer(&self, placeholder: &[u8], out: &mut Replies) {
         let arguments: Vec<_> = self.arguments.iter().map(|argument| &argument[..]).collect();
         self.node.show(self.state.clone());
-        let answer = if self.spec.verb == Some(Verb::Info) {
+        let answer = if self.spec.name == "role" {
+            let text = String::from_utf8_lossy(placeholder);
+            let offset = text.lines().find_map(|line| line.strip_prefix(':')?.parse().ok());
+            self.node.shard().role(offset.unwrap_or(0))
+        } else if self.spec.verb == Some(Verb::Info) {
             let text = String::from_utf8_lossy(placeholder);
             let sections = text.find('#').map_or("", |start| &text[start..]);
             Reply::Text(self.node.complete_info(&arguments, sections).into())

@@ -141,7 +141,7 @@ fn handle(state: &mut Dispatcher, command: Command<'_>, view: &SentinelView) -> 
         }
         (.., Err(error)) => error,
         (.., Ok(Some(Verb::Subscribe(_)))) if is_full => Reply::fixed_error(
-            "ERR too many subscriptions: only +switch-master and +sentinel have messages",
+            "ERR too many subscriptions: only +switch-master, +sentinel, +slave and +sdown have messages",
         ),
         // rueidis turns tracking on at each connection. A sentinel has no keys that could change.
         (

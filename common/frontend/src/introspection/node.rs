@@ -26,7 +26,7 @@ use crate::access::{Access, ClientAddress};
 
 /// Knows the other nodes at which a port's clients can go on.
 pub trait ShardSource: Debug + Send + Sync {
-    /// What `CLUSTER` tells now.
+    /// What `CLUSTER`, `ROLE` and `INFO` tell now.
     fn shard(&self) -> Shard;
 }
 
@@ -55,7 +55,7 @@ impl Registration {
     }
 
     /// A node without a source names itself, by the address that its client has reached.
-    fn shard(&self) -> Shard {
+    pub(crate) fn shard(&self) -> Shard {
         if let Some(source) = &self.shard_source {
             return source.shard();
         }
@@ -181,7 +181,7 @@ impl Registration {
 
     /// Puts the node's own fields into what a server has answered to `INFO`.
     pub(crate) fn complete_info(&self, sections: &[&[u8]], of_server: &str) -> String {
-        complete_info(&self.counters, sections, of_server)
+        complete_info(&self.counters, &self.shard(), sections, of_server)
     }
 
     /// Whether this monitor still has the user and the rights with which it began.
@@ -255,10 +255,21 @@ pub(super) fn needs_server(names: &[&[u8]]) -> bool {
 }
 
 /// The whole answer to `INFO` with these names of sections.
-pub(super) fn complete_info(counters: &Counters, names: &[&[u8]], of_server: &str) -> String {
+pub(super) fn complete_info(
+    counters: &Counters,
+    shard: &Shard,
+    names: &[&[u8]],
+    of_server: &str,
+) -> String {
     let texts = of_server.trim_end_matches(['\r', '\n']).split_terminator("\r\n\r\n");
     let mut sections: Vec<Vec<String>> =
         texts.map(|text| text.split("\r\n").map(str::to_owned).collect()).collect();
+    if let Some(lines) = sections.iter_mut().find(|lines| lines[0] == "# Replication") {
+        let offset =
+            lines.iter().find_map(|it| it.strip_prefix("master_repl_offset:")?.parse().ok());
+        lines.retain(|it| !it.starts_with("role:") && !it.starts_with("connected_slaves:"));
+        lines.splice(1..1, shard.replication(offset.unwrap_or(0)));
+    }
     for (title, _, lines) in SECTIONS.iter().filter(|(title, ..)| is_wanted(title, names)) {
         let head = format!("# {title}");
         let place_of = |head: &str| sections.iter().position(|section| section[0] == head);

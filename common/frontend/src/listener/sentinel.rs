@@ -171,7 +171,7 @@ impl Client {
     /// Tells a client that is turned away that there is no master, if it asks. After a close without a
     /// reply, phpredis connects again, and waits a minute for the reply without asking again.
     async fn deny_master(&mut self, view: &SentinelView) {
-        if view.is_down {
+        if view.shard.is_down {
             self.read_last_call().await;
             let input = self.input.to_ascii_lowercase();
             if memchr::memmem::find(&input, b"-addr-by-name").is_some() {

@@ -414,7 +414,7 @@ pub enum Verb {
     Echo,
     Exec,
     Hello,
-    /// A server answers it, and the connection adds the fields of its own node.
+    /// `INFO` and `ROLE`. A server answers, and the connection adds the fields of its own node.
     Info,
     Monitor,
     Multi,

@@ -3,13 +3,12 @@
 //! It only tells cluster clients where to connect. Every node serves all keys, so nothing is
 //! redirected, and a client with an outdated view comes to no harm.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use model::commands::help;
 use model::transaction::Reply;
 
-use super::sentinel::id;
+use super::shard::{Shard, id};
 
 /// Programs recognize a single Redis by this text.
 pub const CLUSTER_DISABLED: Reply =
@@ -23,27 +22,7 @@ const SLOTS: u16 = 16384;
 /// There is one shard, so its id is the same at every node, whichever is the master.
 const SHARD_ID: &str = "0000000000000000000000000000000000000001";
 
-/// The shard as one node sees it. All addresses are those for clients.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Shard {
-    /// The node itself.
-    pub own: SocketAddr,
-    /// The node that has all slots.
-    pub master: SocketAddr,
-    /// The others, which clients ask once the master is gone.
-    pub replicas: BTreeSet<SocketAddr>,
-    /// How often a master was named.
-    pub epoch: u64,
-    /// Whether clients should ask another node instead.
-    pub is_down: bool,
-}
-
 impl Shard {
-    /// The shard of a node that names only itself.
-    pub fn alone(own: SocketAddr) -> Self {
-        Shard { own, master: own, replicas: BTreeSet::new(), epoch: 0, is_down: false }
-    }
-
     /// The reply to the checked subcommand with this name.
     pub fn answer(&self, name: &str, arguments: &[&[u8]], has_tls: bool) -> Reply {
         match (name, arguments) {

@@ -8,6 +8,7 @@
 //! | `encode`, `scan` | replies to bytes, and the borders between these |
 //! | `refused`, `dropped` | refusals in the words of Redis |
 //! | `released` | the causes of errors from nodes of earlier releases |
+//! | `shard` | the master and its replicas, also for `ROLE` and `INFO` |
 //! | `sentinel`, `cluster` | what the clients of Sentinel and of Redis Cluster are told |
 //! | `xread` | the streams of watches |
 //!
@@ -23,17 +24,19 @@ mod refused;
 pub(crate) mod released;
 pub mod scan;
 mod sentinel;
+mod shard;
 #[cfg(test)]
 mod tests;
 mod xread;
 
-pub use cluster::{CLUSTER_DISABLED, Shard};
+pub use cluster::CLUSTER_DISABLED;
 pub use detect::{ARRAY, is_resp};
 pub use dropped::spread_errors;
 pub use inline::{quoted_byte, split as split_words};
 pub use refused::{Refused, are_writes_refused, has_failure, without_try_again};
 pub use scan::Popped;
 pub use sentinel::SentinelView;
+pub use shard::Shard;
 pub use xread::Xread;
 
 /// The answer to a connection above the limit. Clients know this text, and connect again.

@@ -1,10 +1,11 @@
-//! What a sentinel says of its master and of other sentinels.
+//! What a sentinel says of its master, of the replicas and of other sentinels.
 
 use std::net::SocketAddr;
 
 use model::commands::{REDIS_VERSION, quoting, wrong_arity};
 use model::transaction::Reply;
-use ring::digest::{SHA256, digest};
+
+use super::shard::{Shard, id};
 
 const NO_SUCH_MASTER: Reply = Reply::fixed_error("ERR No such master with that name");
 
@@ -36,11 +37,7 @@ pub struct SentinelView {
     /// The sentinel's own address.
     pub own: SocketAddr,
     /// Where clients should connect.
-    pub master: SocketAddr,
-    /// How often a master was named.
-    pub epoch: u64,
-    /// Whether they should ask another sentinel instead.
-    pub is_down: bool,
+    pub shard: Shard,
     /// Whether it closes all connections but those of subscribers, so that clients ask another.
     pub turns_away: bool,
     /// The other sentinels.
@@ -67,18 +64,22 @@ impl SentinelView {
         };
         // Valkey has a second name for each.
         match &*lower.replace("primaries", "masters").replace("primary", "master") {
-            "get-master-addr-by-name" if !is_known || self.is_down => Reply::NilArray,
+            "get-master-addr-by-name" if !is_known || self.shard.is_down => Reply::NilArray,
             _ if !is_known => NO_SUCH_MASTER,
-            "get-master-addr-by-name" => Reply::Array(words(self.master).map(Reply::bulk).into()),
+            "get-master-addr-by-name" => {
+                Reply::Array(words(self.shard.master).map(Reply::bulk).into())
+            }
             "master" => self.master(),
             "masters" => Reply::Array(vec![self.master()]),
             "sentinels" => {
                 let each = |at: &SocketAddr| instance(&id(*at), *at, "sentinel", &[]);
                 Reply::Array(self.others.iter().map(each).collect())
             }
-            "replicas" | "slaves" => Reply::Array(Vec::new()),
+            "replicas" | "slaves" => {
+                Reply::Array(self.shard.replicas.iter().map(|at| self.replica(*at)).collect())
+            }
             "myid" => Reply::bulk(id(self.own)),
-            "ckquorum" if self.is_down => {
+            "ckquorum" if self.shard.is_down => {
                 Reply::fixed_error("NOQUORUM this load balancer reaches no leader")
             }
             "ckquorum" => {
@@ -93,18 +94,34 @@ impl SentinelView {
     fn master(&self) -> Reply {
         let more = [
             ("role-reported", "master"),
-            ("config-epoch", &self.epoch.to_string()),
-            ("num-slaves", "0"),
+            ("config-epoch", &self.shard.epoch.to_string()),
+            ("num-slaves", &self.shard.replicas.len().to_string()),
             ("num-other-sentinels", &self.others.len().to_string()),
             ("quorum", "1"),
         ];
-        let flags = if self.is_down { "s_down,master" } else { "master" };
-        instance(&self.name, self.master, flags, &more)
+        let flags = if self.shard.is_down { "s_down,master" } else { "master" };
+        instance(&self.name, self.shard.master, flags, &more)
+    }
+
+    fn replica(&self, address: SocketAddr) -> Reply {
+        let [host, port] = words(self.shard.master);
+        let more = [
+            ("role-reported", "slave"),
+            ("master-link-down-time", "0"),
+            ("master-link-status", "ok"),
+            ("master-host", &host),
+            ("master-port", &port),
+            ("slave-priority", "100"),
+            ("slave-repl-offset", "0"),
+            ("replica-announced", "1"),
+        ];
+        let flags = if self.shard.is_down { "s_down,slave" } else { "slave" };
+        instance(&address.to_string(), address, flags, &more)
     }
 
     /// `INFO [section ...]`
     pub fn info(&self, asked: &[&[u8]]) -> Reply {
-        let SentinelView { name, own, master, .. } = self;
+        let SentinelView { name, own, shard, .. } = self;
         let server = format!(
             "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:sentinel\r\nrun_id:{}\r\n\
              tcp_port:{}\r\n",
@@ -113,9 +130,10 @@ impl SentinelView {
         );
         let sentinel = format!(
             "# Sentinel\r\nsentinel_masters:1\r\nsentinel_tilt:0\r\n\
-             master0:name={name},status={},address={},slaves=0,sentinels={}\r\n",
-            if self.is_down { "sdown" } else { "ok" },
-            words(*master).join(":"),
+             master0:name={name},status={},address={},slaves={},sentinels={}\r\n",
+            if self.shard.is_down { "sdown" } else { "ok" },
+            words(shard.master).join(":"),
+            shard.replicas.len(),
             self.others.len() + 1
         );
         let has = |name: &str| asked.iter().any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
@@ -127,27 +145,29 @@ impl SentinelView {
 
     /// What has happened since the view `old`, as channels and messages.
     pub fn events_since(&self, old: &SentinelView) -> Vec<(&'static str, String)> {
-        let (name, master) = (&self.name, words(self.master).join(" "));
-        let switch = (old.master != self.master).then(|| {
-            ("+switch-master", format!("{name} {} {master}", words(old.master).join(" ")))
+        let (name, master) = (&self.name, words(self.shard.master).join(" "));
+        let switch = (old.shard.master != self.shard.master).then(|| {
+            ("+switch-master", format!("{name} {} {master}", words(old.shard.master).join(" ")))
         });
         // Lettuce then subscribes at the sentinels that were down when it started.
         let joined = self.others.iter().filter(|at| !old.others.contains(at)).map(|at| {
             let address = words(*at).join(" ");
             ("+sentinel", format!("sentinel {} {address} @ {name} {master}", id(*at)))
         });
-        switch.into_iter().chain(joined).collect()
+        // Clients that read at replicas ask for them again after these.
+        let of_replica = |channel, at: &SocketAddr| {
+            (channel, format!("slave {at} {} @ {name} {master}", words(*at).join(" ")))
+        };
+        let [before, now] = [old, self].map(|view| &view.shard.replicas);
+        let added = now.difference(before).map(|at| of_replica("+slave", at));
+        let lost = before.difference(now).filter(|at| **at != self.shard.master);
+        let lost = lost.map(|at| of_replica("+sdown", at));
+        switch.into_iter().chain(joined).chain(added).chain(lost).collect()
     }
 }
 
 fn words(address: SocketAddr) -> [String; 2] {
     [address.ip().to_string(), address.port().to_string()]
-}
-
-/// Forty digits, as with Redis. All sentinels give an address the same.
-pub(super) fn id(address: SocketAddr) -> String {
-    let hash = digest(&SHA256, address.to_string().as_bytes());
-    hash.as_ref()[..20].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn instance(name: &str, address: SocketAddr, flags: &str, more: &[(&str, &str)]) -> Reply {

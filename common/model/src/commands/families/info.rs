@@ -139,7 +139,7 @@ pub(super) fn reset_stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Ok(Reply::OK)
 }
 
-/// As `ROLE`, it lists no replicas.
+/// As for `ROLE`, the client's node puts in its own role and replicas.
 fn replication(draft: &mut Draft<'_>, facts: &Facts) -> String {
     lines(&[
         ("role", &"master"),

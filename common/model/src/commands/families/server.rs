@@ -6,13 +6,14 @@ use crate::commands::arguments::{check_timeout, integer, is, number};
 use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::{NO_PERMISSION, NOT_IN_A_TRANSACTION, SYNTAX_ERROR};
 use crate::commands::spec::{
-    ANY_KEY, AT_LEADER, FAST, FORMAT_3, FULL_RIGHTS, NO_KEY, NO_SCRIPT, READ_ONLY, Spec, since,
+    ANY_KEY, AT_LEADER, FAST, FORMAT_3, FULL_RIGHTS, NO_KEY, NO_SCRIPT, READ_ONLY, Spec, Verb,
+    since,
 };
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("time", 1, NO_KEY, time).with(FAST | FORMAT_3),
     Spec::read("dbsize", 1, NO_KEY, dbsize).with(ANY_KEY | READ_ONLY | FAST | FORMAT_3),
-    Spec::read("role", 1, NO_KEY, role).with(NO_SCRIPT | FAST | FORMAT_3),
+    Spec::read("role", 1, NO_KEY, role).with(NO_SCRIPT | FAST | FORMAT_3).by(Verb::Info),
     Spec::read("wait", 3, NO_KEY, wait).with(FORMAT_3),
     Spec::read("waitaof", 4, NO_KEY, waitaof).with(FORMAT_3),
     Spec::read("save", 1, NO_KEY, save).with(SAVES),
@@ -35,7 +36,7 @@ fn dbsize(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Ok(Reply::count(draft.size(draft.db()).items))
 }
 
-/// It lists no replicas: a client has no need to find them.
+/// The client's node keeps the offset, and puts in its own role and replicas.
 fn role(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     let offset = Reply::count(draft.revision());
     Ok(Reply::Array(vec![Reply::bulk("master"), offset, Reply::Array(Vec::new())]))
