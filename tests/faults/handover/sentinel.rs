@@ -112,6 +112,8 @@ fn sentinel_cluster_role_and_info_show_one_topology() {
     }
     let [mut master, mut replica, mut plain] = [5002, 5012, 5022].map(open);
     replica.expect(&[("SET a 1", "+OK")]);
+    assert!(replica.ask("HELLO 3").contains("role, replica"));
+    assert!(master.ask("HELLO 2").contains("role, master"));
     let follows = format!("[slave, {ip}, :5002, connected, :");
     let role = support::resp::ask_all(&mut replica, "MULTI; ROLE; EXEC");
     assert!(role.contains(&follows) && !role.contains(":0]"), "{role}");

@@ -453,6 +453,8 @@ impl Dispatcher {
         if self.profile.mode != Mode::Sentinel {
             self.profile.mode =
                 if self.is_cluster_enabled() { Mode::Cluster } else { Mode::Standalone };
+            self.profile.is_at_replica =
+                self.node.as_ref().is_some_and(|it| it.shard().is_replica());
         }
         let (arguments, awaits_login) = (command.arguments(), self.max_value_bytes.is_none());
         let (greeting, credentials) = match verb {

@@ -100,7 +100,7 @@ impl Greeting {
             ("proto", Reply::count(profile.version())),
             ("id", Reply::count(profile.id)),
             ("mode", Reply::bulk(mode)),
-            ("role", Reply::bulk("master")),
+            ("role", Reply::bulk(if profile.is_at_replica { "replica" } else { "master" })),
             ("modules", Reply::Array(Vec::new())),
         ];
         let fields = fields

@@ -27,6 +27,7 @@ pub(super) struct Profile {
     pub(super) library_version: Bytes,
     /// What `HELLO` says of its node.
     pub(super) mode: Mode,
+    pub(super) is_at_replica: bool,
 }
 
 /// The kinds of Redis that a node can appear as.
@@ -49,6 +50,7 @@ impl Profile {
             library: Bytes::new(),
             library_version: Bytes::new(),
             mode: Mode::Standalone,
+            is_at_replica: false,
         }
     }
 
