@@ -94,6 +94,9 @@ pub const RDB_FILES: u32 = 5;
 /// The first version in which a leader that loses its majority logs which entries it has committed.
 pub const RESIGNATIONS: u32 = 6;
 
+/// The first version whose servers send an RDB file with only the functions.
+pub const FUNCTION_FILES: u32 = 6;
+
 /// The first version in which Unix times follow clocks that were set back, without an operator.
 pub const FOLLOWED_CLOCKS: u32 = 6;
 

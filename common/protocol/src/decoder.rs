@@ -97,6 +97,15 @@ pub enum BatchEnd {
     Closes,
 }
 
+/// The RDB file that a client asks for with `SYNC`.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct RdbRequest {
+    /// How its end is shown.
+    pub framing: RdbFraming,
+    /// Whether it has the libraries of functions, and no keys.
+    pub has_only_functions: bool,
+}
+
 /// How a client knows that it has a whole RDB file.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum RdbFraming {

@@ -21,7 +21,9 @@ use model::transaction::ReplyForm;
 
 use memcached::Memcached;
 
-pub use decoder::{BatchEnd, Decoder, Login, Notice, Parsed, RdbFraming, Unauthenticated};
+pub use decoder::{
+    BatchEnd, Decoder, Login, Notice, Parsed, RdbFraming, RdbRequest, Unauthenticated,
+};
 
 pub use replies::{ErrorCause, Mark, Relayed, Replies};
 pub use subscription::{Change, Topic};

@@ -137,7 +137,7 @@ impl ClientPort {
     pub(crate) fn rdb_source(self: Arc<Self>, endpoint: Endpoint) -> RdbSource {
         let relay =
             RdbRelay::new(endpoint, move || choose(&self.status(), None).unwrap_or_default());
-        RdbSource::new(move |framing| relay.reply(framing))
+        RdbSource::new(move |request| relay.reply(request))
     }
 
     fn status(&self) -> Status {

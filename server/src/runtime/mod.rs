@@ -225,7 +225,7 @@ impl Resources {
         let dir = Some(self.config.dir.as_path().into());
         let mut port_config = PortConfig { counters: Arc::clone(&counters), dir, ..port_config };
         let relay = RdbRelay::of_server(self.endpoint.clone())?;
-        port_config.rdb_source = Some(RdbSource::new(move |framing| relay.reply(framing)));
+        port_config.rdb_source = Some(RdbSource::new(move |request| relay.reply(request)));
         let access = Arc::clone(&port_config.access);
         access.set_settings(&Arc::default(), false);
         self.access = Arc::clone(&access);

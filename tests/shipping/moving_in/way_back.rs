@@ -112,6 +112,25 @@ fn a_file_has_the_oldest_version_that_holds_its_data() {
 }
 
 #[test]
+fn a_file_of_functions_has_no_keys() {
+    if !has_tools() {
+        return;
+    }
+    let cluster = TestCluster::start(1);
+    let mut ours = emptied(&cluster);
+    let code = "#!lua name=own\nredis.register_function('seven', function() return 7 end)";
+    assert_eq!(ours.call(&["FUNCTION", "LOAD", code]), "own");
+    ours.expect(&[
+        ("SET a 1", "+OK"),
+        ("REPLCONF rdb-filter-only keys", "-ERR Unsupported rdb-filter-only option: keys"),
+    ]);
+    let url = format!("redis://{}", cluster.lb_client());
+    run("redis-cli", cluster.cwd(), &["-u", &url, "--functions-rdb", "dump.rdb"]).expect(0);
+    let mut original = loaded(&cluster, "redis-server", "REDIS0010");
+    original.redis.expect(&[("DBSIZE", ":0"), ("FCALL seven 0", ":7")]);
+}
+
+#[test]
 fn only_a_user_with_all_rights_gets_a_file_and_no_replica_does() {
     if !has_tools() {
         return;

@@ -12,7 +12,7 @@ use model::transaction::{Reply, ReplyForm, Scope};
 use protocol::resp::encode::{INVALIDATIONS, put_bulk, put_number, put_push, refusal, replied};
 use protocol::resp::parse::{Limits, Parser, Step};
 use protocol::{
-    BatchEnd, Change, Decoder, Invalidation, Notice, Parsed, RdbFraming, Replies, Topic,
+    BatchEnd, Change, Decoder, Invalidation, Notice, Parsed, RdbRequest, Replies, Topic,
     TrackingOptions, Unauthenticated, resp,
 };
 use serde::{Deserialize, Serialize};
@@ -242,7 +242,7 @@ impl RedisDecoder {
     }
 
     /// Set if the client's last request asks for an RDB file.
-    pub(crate) fn wanted_rdb(&self) -> Option<RdbFraming> {
+    pub(crate) fn wanted_rdb(&self) -> Option<RdbRequest> {
         self.state.replica_options.wanted()
     }
 

@@ -1,10 +1,10 @@
 //! `REPLCONF` and `SYNC`, as far as `redis-cli --rdb` and its like need them. No writes follow the
 //! file, so a replica is turned away: it would fetch the file again and again.
 
-use model::commands::SYNTAX_ERROR;
+use model::commands::{SYNTAX_ERROR, quoting};
 use model::transaction::Reply;
-use protocol::RdbFraming;
 use protocol::resp::parse::Command;
+use protocol::{RdbFraming, RdbRequest};
 
 const NO_REPLICAS: Reply =
     Reply::fixed_error("ERR this store feeds no replicas: fetch a file with redis-cli --rdb");
@@ -12,14 +12,14 @@ const NO_REPLICAS: Reply =
 /// What a client has said with these commands.
 #[derive(Default, Debug)]
 pub(super) struct ReplicaOptions {
-    framing: RdbFraming,
+    request: RdbRequest,
     is_replica: bool,
     is_asked: bool,
 }
 
 impl ReplicaOptions {
-    pub(super) fn wanted(&self) -> Option<RdbFraming> {
-        self.is_asked.then_some(self.framing)
+    pub(super) fn wanted(&self) -> Option<RdbRequest> {
+        self.is_asked.then_some(self.request)
     }
 
     /// `REPLCONF [option value]...`
@@ -30,8 +30,16 @@ impl ReplicaOptions {
 
         for [option, value] in pairs {
             match &option.to_ascii_lowercase()[..] {
-                b"capa" if value.eq_ignore_ascii_case(b"eof") => self.framing = RdbFraming::Mark,
+                b"capa" if value.eq_ignore_ascii_case(b"eof") => {
+                    self.request.framing = RdbFraming::Mark;
+                }
                 b"capa" | b"rdb-only" => {}
+                b"rdb-filter-only" if value.eq_ignore_ascii_case(b"functions") => {
+                    self.request.has_only_functions = true;
+                }
+                b"rdb-filter-only" => {
+                    return Err(quoting("ERR Unsupported rdb-filter-only option: ", value, ""));
+                }
                 b"listening-port" => {
                     self.is_replica = true;
                     return Err(NO_REPLICAS);

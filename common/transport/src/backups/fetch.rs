@@ -10,7 +10,7 @@ use base::auth::cluster_key::ClusterKey;
 use bytes::Bytes;
 use cluster::control::{Party, Role};
 use cluster::status::{self, Status};
-use model::version::RDB_FILES;
+use model::version::{FUNCTION_FILES, RDB_FILES};
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
@@ -103,6 +103,7 @@ pub fn fetch<About: DeserializeOwned>(
         // If the link is gone, the next event says so.
         let _ = asks.send(match wanted {
             Wanted::Backup => ToMember::Backup { room },
+            Wanted::Functions => ToMember::Functions { room },
             Wanted::Rdb(format) => ToMember::Rdb { room, format: format.map(|it| it.to_string()) },
         });
         match receive(peer, &events, &asks, out, &mut progress) {
@@ -211,6 +212,11 @@ fn converse(
                 if wanted != Wanted::Backup && hello.versions.newest < RDB_FILES =>
             {
                 Err("its release writes no RDB files: upgrade it".to_owned())
+            }
+            Party::Member { .. }
+                if wanted == Wanted::Functions && hello.versions.newest < FUNCTION_FILES =>
+            {
+                Err("its release writes no file of functions alone: upgrade it".to_owned())
             }
             Party::Member { .. } => {
                 ask(&link, events.clone(), asks).await;

@@ -26,6 +26,8 @@ pub enum Wanted {
     Backup,
     /// An RDB file. Without a format, the cluster's settings decide.
     Rdb(Option<Format>),
+    /// An RDB file with the libraries of functions, and no keys.
+    Functions,
 }
 
 /// What is known about an RDB file before its first byte.
@@ -54,6 +56,11 @@ pub enum ToMember {
         room: u64,
         /// The name of a [`Format`]. `None`: as the cluster's settings say.
         format: Option<String>,
+    },
+    /// Asks for an RDB file with only the functions, from format 6 on.
+    Functions {
+        /// In bytes.
+        room: u64,
     },
     /// Asks for more bytes.
     More {

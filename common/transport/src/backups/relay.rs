@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use base::auth::cluster_key::ClusterKey;
 use bytes::Bytes;
-use protocol::RdbFraming;
+use protocol::{RdbFraming, RdbRequest};
 use serde::de::IgnoredAny;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
@@ -66,25 +66,26 @@ impl RdbRelay {
         Ok(RdbRelay::new(endpoint, move || vec![own]))
     }
 
-    fn start(&self, framing: RdbFraming, to: Sender<Bytes>) -> Result<(), String> {
+    fn start(&self, request: RdbRequest, to: Sender<Bytes>) -> Result<(), String> {
         let place = Arc::clone(&self.places).try_acquire_owned().map_err(|_| {
             format!("this node is sending {MAX_TRANSFERS} others: wait, or end one by CLIENT KILL")
         })?;
-        let mark = if framing == RdbFraming::Mark { Some(random_mark()?) } else { None };
+        let mark = if request.framing == RdbFraming::Mark { Some(random_mark()?) } else { None };
+        let wanted = if request.has_only_functions { Wanted::Functions } else { Wanted::Rdb(None) };
         let key = self.endpoint.key();
         let servers = Arc::clone(&self.servers);
         let thread = std::thread::Builder::new().name("rdb".to_owned()).spawn(move || {
             let _place = place;
-            if let Err(why) = relay(&*servers, &key, mark.as_deref(), &to) {
+            if let Err(why) = relay(&*servers, &key, wanted, mark.as_deref(), &to) {
                 refuse(&to, &why);
             }
         });
         thread.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
     }
     /// The reply in pieces: a framed file, or an error. This does not block.
-    pub fn reply(&self, framing: RdbFraming) -> Receiver<Bytes> {
+    pub fn reply(&self, request: RdbRequest) -> Receiver<Bytes> {
         let (to, pieces) = channel(PIECES_AHEAD);
-        if let Err(why) = self.start(framing, to.clone()) {
+        if let Err(why) = self.start(request, to.clone()) {
             refuse(&to, &why);
         }
         pieces
@@ -109,6 +110,7 @@ fn refuse(to: &Sender<Bytes>, why: &str) {
 fn relay(
     servers: &Servers,
     key: &ClusterKey,
+    wanted: Wanted,
     mark: Option<&str>,
     to: &Sender<Bytes>,
 ) -> Result<(), String> {
@@ -117,7 +119,7 @@ fn relay(
     let mut is_refused = false;
     while !is_refused && !to.is_closed() && Instant::now() < until {
         for server in servers() {
-            let Err(error) = relay_from(server, key, mark, to) else { return Ok(()) };
+            let Err(error) = relay_from(server, key, wanted, mark, to) else { return Ok(()) };
             if !is_refused {
                 why = error.to_string();
                 is_refused = matches!(error, FetchError::Refused { .. });
@@ -133,6 +135,7 @@ fn relay(
 fn relay_from(
     server: SocketAddr,
     key: &ClusterKey,
+    wanted: Wanted,
     mark: Option<&str>,
     to: &Sender<Bytes>,
 ) -> Result<(), FetchError> {
@@ -146,7 +149,7 @@ fn relay_from(
             send(mark.map_or_else(|| format!("${}\r\n", rdb.bytes), |it| format!("$EOF:{it}\r\n")));
         }
     };
-    match fetch(server, key, Wanted::Rdb(None), &mut Pieces(to), begin) {
+    match fetch(server, key, wanted, &mut Pieces(to), begin) {
         Ok(_) => mark.into_iter().map(str::to_owned).for_each(send),
         Err(error) if has_begun => tracing::warn!(%error, "an RDB file has ended early"),
         Err(error) => return Err(error),

@@ -24,6 +24,8 @@ type Visit<'a> = &'a mut dyn FnMut(Part<'_>) -> io::Result<()>;
 pub enum Items<'a> {
     /// Those of a keystore.
     Frozen(&'a Frozen),
+    /// Only its functions.
+    Functions(&'a Frozen),
     /// Those of the backup at this path. Only a few of them are in memory at a time.
     Backup(&'a Path),
 }
@@ -58,6 +60,10 @@ impl Items<'_> {
     fn each(self, visit: Visit<'_>) -> io::Result<()> {
         let path = match self {
             Items::Frozen(frozen) => return each_of(frozen, visit),
+            Items::Functions(frozen) => {
+                let mut libraries = frozen.items().flat_map(|item| libraries_in(&item));
+                return libraries.try_for_each(|code| visit(Part::Library(&code)));
+            }
             Items::Backup(path) => path,
         };
         let mut visited = Ok(());

@@ -81,6 +81,7 @@ impl OperatorReceiver {
             ToMember::Rdb { room, format } => {
                 (room, Some(Wanted::Rdb(format.as_deref().map(str::parse::<Format>).transpose()?)))
             }
+            ToMember::Functions { room } => (room, Some(Wanted::Functions)),
             ToMember::More { bytes } => (bytes, None),
         };
         let room = &self.asked.room;
@@ -114,6 +115,10 @@ impl Receive for OperatorReceiver {
     }
 }
 
+fn items_of(frozen: &Frozen, wanted: Wanted) -> Items<'_> {
+    if wanted == Wanted::Functions { Items::Functions(frozen) } else { Items::Frozen(frozen) }
+}
+
 impl BackupRequest {
     /// Refuses the backup.
     pub fn refuse(&self, why: &str, again: bool) {
@@ -135,9 +140,10 @@ impl BackupRequest {
     /// Sends a backup of `frozen`. A thread encodes it, only as fast as the operator reads it. The
     /// store continues to work meanwhile.
     pub async fn send(self, frozen: Frozen, meta: CheckpointMeta, about: BackupMeta) {
-        let (frozen, outline) = match self.wanted {
+        let wanted = self.wanted;
+        let (frozen, outline) = match wanted {
             Wanted::Backup => (frozen, None),
-            Wanted::Rdb(format) => match self.measure(frozen, format).await {
+            Wanted::Rdb(_) | Wanted::Functions => match self.measure(frozen).await {
                 Ok((frozen, outline)) => (frozen, Some(outline)),
                 Err(error) => return self.refuse(&error.to_string(), false),
             },
@@ -150,7 +156,7 @@ impl BackupRequest {
         let encoding = tokio::task::spawn_blocking(move || {
             let mut out = Chunks { sender, buffer: BytesMut::with_capacity(CHUNK_BYTES) };
             match outline {
-                Some(outline) => Items::Frozen(&frozen).write(&outline, &mut out)?,
+                Some(outline) => items_of(&frozen, wanted).write(&outline, &mut out)?,
                 None => storage::backup_file::write_to(out, &frozen, &meta, &about)?.flush()?,
             }
             Ok::<_, WriteError>(())
@@ -175,14 +181,12 @@ impl BackupRequest {
     }
 
     /// Makes the outline of an RDB file on a thread.
-    async fn measure(
-        &self,
-        frozen: Frozen,
-        format: Option<Format>,
-    ) -> io::Result<(Frozen, Outline)> {
+    async fn measure(&self, frozen: Frozen) -> io::Result<(Frozen, Outline)> {
+        let wanted = self.wanted;
+        let format = if let Wanted::Rdb(format) = wanted { format } else { None };
         let format = format.or_else(|| frozen.settings().get(RDB_FORMAT)).unwrap_or_default();
         let mut measuring = tokio::task::spawn_blocking(move || {
-            let outline = Items::Frozen(&frozen).outline(format)?;
+            let outline = items_of(&frozen, wanted).outline(format)?;
             Ok((frozen.without_history(), outline))
         });
         loop {

@@ -870,8 +870,8 @@ impl RedisSession {
             (Activity::Syncing(transfer), _) => transfer.advance(core, now, ending),
             // Until the cluster's users are known, anybody may seem to have all rights.
             _ if !core.is_confirmed && !core.is_overdue(now) => Some(Step::Wait),
-            (activity, Some(framing)) => {
-                *activity = Activity::Syncing(RdbTransfer::begin(core, now, framing)?.into());
+            (activity, Some(request)) => {
+                *activity = Activity::Syncing(RdbTransfer::begin(core, now, request)?.into());
                 None
             }
         }

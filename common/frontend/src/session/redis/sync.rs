@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use base::telemetry::audit;
 use bytes::Bytes;
-use protocol::{RdbFraming, Replies};
+use protocol::{RdbRequest, Replies};
 use tokio::sync::mpsc::Receiver;
 
 use crate::commands::RedisDecoder;
@@ -29,7 +29,7 @@ impl RdbTransfer {
     pub(super) fn begin(
         core: &mut Core<RedisDecoder>,
         now: Duration,
-        framing: RdbFraming,
+        request: RdbRequest,
     ) -> Option<Self> {
         let gate = &core.batcher.gate;
         let error = match &core.connection.config.rdb_source {
@@ -39,7 +39,7 @@ impl RdbTransfer {
             Some(source) => {
                 let user = gate.user().map_or(&b"client"[..], |(name, _)| name);
                 audit::note(&String::from_utf8_lossy(user), core.connection.client, "sync");
-                let pieces = source.reply(framing);
+                let pieces = source.reply(request);
                 return Some(RdbTransfer { pieces, has_begun: false });
             }
         };
