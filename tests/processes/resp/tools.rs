@@ -207,3 +207,21 @@ fn reads_before_a_write_count_as_reads() {
         assert_eq!(counts(), [reads + 3, writes + 1], "{write}");
     }
 }
+
+#[test]
+fn redis_cli_makes_its_help_from_command_docs() {
+    if !has(&["redis-cli"], "the help of redis-cli") {
+        return;
+    }
+    let cluster = TestCluster::start(1);
+    let url = format!("redis://{}", cluster.lb_client());
+    let help =
+        |name| support::process::run("redis-cli", cluster.cwd(), &["-u", &url, "help", name]);
+    help("zadd").says("key [NX|XX] [GT|LT] [CH] [INCR] score member [score member ...]");
+    help("sort").says("[LIMIT offset count] [GET pattern [GET pattern ...]] [ASC|DESC]");
+    help("zunion").says("[WEIGHTS weight [weight ...]] [AGGREGATE SUM|MIN|MAX]");
+    help("@list").says("INDOUBT COUNT").says("Counts the pops in doubt.");
+    let entry = "[get, [summary, Reads a string., group, string, arguments, \
+                 [[name, key, type, key, display_text, key, key_spec_index, :0]]]]";
+    Redis::open(cluster.lb_client()).unwrap().expect(&[("COMMAND DOCS none GET item.echo", entry)]);
+}

@@ -12,9 +12,7 @@ const FIRST_HEADING: &str = "## Commands of Valkey 9.1\n";
 /// The addresses are ours, Valkey's and Redis's.
 pub(super) fn assert_listed(addresses: [SocketAddr; 3]) {
     let mut sides = addresses.map(|address| Side::open(address, "2"));
-    let [mut ours, valkey, redis] = sides.each_mut().map(names);
-    // It only says that the store lacks it.
-    ours.remove("command|docs");
+    let [ours, valkey, redis] = sides.each_mut().map(names);
     let of_valkey = table(&mut sides[1], &(&valkey - &ours));
     let of_redis = table(&mut sides[2], &(&(&redis - &valkey) - &ours));
     let written = std::fs::read_to_string(PAGE).unwrap();

@@ -7,9 +7,9 @@ use super::arguments::is;
 use super::draft::{Answer, Reply};
 use super::errors::SYNTAX_ERROR;
 use super::spec::{Access, Keys, Rule, Spec};
-use super::{glob, labels};
+use super::{docs, glob, labels};
 
-/// Most names after `COMMAND INFO`. It is more than Redis has commands, and bounds the reply.
+/// Most names after `COMMAND INFO` or `DOCS`. It is more than Redis has commands, and bounds the reply.
 const MAX_NAMES: usize = 1024;
 
 /// Some libraries ask for this at each new connection.
@@ -29,7 +29,9 @@ pub fn describe(arguments: &[&[u8]]) -> Reply {
             let entry = |name| EACH.get(named(name)?.name).cloned();
             Reply::Array(rest.iter().map(|name| entry(name).unwrap_or(Reply::Nil)).collect())
         }
-        (b"info", _) => {
+        (b"docs", 0) => documents(Spec::all()),
+        (b"docs", 1..=MAX_NAMES) => documents(rest.iter().filter_map(|name| named(name))),
+        (b"info" | b"docs", _) => {
             Reply::error(format!("STORELIMIT ask for at most {MAX_NAMES} commands at once"))
         }
         (b"list", _) => list(rest).unwrap_or_else(|error| error),
@@ -37,8 +39,6 @@ pub fn describe(arguments: &[&[u8]]) -> Reply {
         (b"getkeysandflags", _) => {
             keys(rest, |key, flags| Reply::Array(vec![key, set_of(flags.split(' '))]))
         }
-        // After an error, redis-cli shows its own hints. After an empty reply, it shows none.
-        (b"docs", _) => Reply::fixed_error("ERR this store lacks COMMAND DOCS: use COMMAND INFO"),
         (b"help", _) => help("command"),
         _ => SYNTAX_ERROR,
     }
@@ -50,6 +50,15 @@ pub fn help(name: &str) -> Reply {
     let names = members.map(|member| member.name[name.len() + 1..].to_ascii_uppercase());
     let lines = ["Subcommands are:".to_owned()].into_iter().chain(names);
     Reply::Array(lines.map(|line| Reply::Status(line.into())).collect())
+}
+
+/// `COMMAND DOCS`
+fn documents(specs: impl Iterator<Item = &'static Spec>) -> Reply {
+    static ENTRIES: LazyLock<HashMap<&str, (Reply, Reply)>> = LazyLock::new(|| {
+        let entry = |spec| docs::entry(spec, |it| key_specifications(it).len());
+        with_subcommands().filter_map(|spec| Some((spec.name, entry(spec)?))).collect()
+    });
+    Reply::Map(specs.filter_map(|spec| ENTRIES.get(spec.name).cloned()).collect())
 }
 
 /// `COMMAND LIST [FILTERBY MODULE name | ACLCAT category | PATTERN pattern]`
@@ -129,9 +138,7 @@ fn key_specifications(spec: &Spec) -> Vec<Reply> {
 }
 
 fn key_specification(keys: Option<Keys>, flags: &'static str) -> Reply {
-    let map = |pairs: Vec<(&str, Reply)>| {
-        Reply::Map(pairs.into_iter().map(|(name, value)| (Reply::bulk(name), value)).collect())
-    };
+    let map = |pairs: Vec<(&str, Reply)>| Reply::named(pairs);
     let step = |kind, pairs| map(vec![("type", Reply::bulk(kind)), ("spec", map(pairs))]);
     let numbers = |kind, names: [&'static str; 3], numbers: [isize; 3]| {
         step(kind, names.into_iter().zip(numbers.map(Reply::count)).collect())

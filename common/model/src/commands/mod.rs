@@ -2,8 +2,8 @@
 //! 7.4; docs/redis.md lists the differences.
 //!
 //! Each file in `families/` has the rules of some commands, and their lines in the table. To add a
-//! command, write both. No format changes, because the log holds only effects. Every rule keeps to
-//! this:
+//! command, write both, and a line in `docs.txt`. No format changes, because the log holds only
+//! effects. Every rule keeps to this:
 //!
 //! - If it fails, it has changed nothing. Only scripts are exempt, as in Redis.
 //! - For a limit that Redis lacks, its error has the code [`STORELIMIT`](draft::Reply::is_limit).
@@ -15,6 +15,7 @@
 mod arguments;
 mod demand;
 mod description;
+mod docs;
 mod double;
 pub mod draft;
 mod errors;

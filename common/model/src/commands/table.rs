@@ -178,9 +178,7 @@ mod tests {
     /// Like "`GET`", "`CONFIG GET`" or "`SCRIPT` (`LOAD`, `FLUSH`)".
     fn entry(spec: &Spec) -> String {
         let code = |name: &str| format!("`{}`", name.replace('|', " ").to_uppercase());
-        // `COMMAND DOCS` only says that the store lacks it.
-        let members = spec.subcommands().filter(|member| member.name != "command|docs");
-        match &Vec::from_iter(members)[..] {
+        match &Vec::from_iter(spec.subcommands())[..] {
             [] => code(spec.name),
             [only] => code(only.name),
             members => {

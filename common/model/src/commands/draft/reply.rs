@@ -95,6 +95,11 @@ impl Reply {
         Reply::Integer(count.try_into().unwrap_or(i64::MAX))
     }
 
+    /// A map of fields with these names.
+    pub(crate) fn named<N: AsRef<[u8]>>(fields: impl IntoIterator<Item = (N, Reply)>) -> Reply {
+        Reply::Map(fields.into_iter().map(|(name, value)| (Reply::bulk(name), value)).collect())
+    }
+
     /// Whether it is a [`Reply::Error`].
     pub fn is_error(&self) -> bool {
         matches!(self, Reply::Error(_))
