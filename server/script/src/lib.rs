@@ -42,6 +42,7 @@ use model::transaction::{Aborted, Call, Interpreter, KillSwitch, Purpose, Reply,
 use limits::Limits;
 use machine::Machine;
 use meter::Meter;
+pub use meter::interpreter_bytes;
 use source::Kind;
 
 use crate::bytecode::Bytecodes;

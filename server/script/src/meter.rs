@@ -6,6 +6,7 @@
 //! Lua's collector is stopped, and runs only from here. So no finalizer runs where an error of it
 //! would jump over Rust's frames.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -21,6 +22,14 @@ const GARBAGE_BYTES: usize = 128 * 1024;
 
 /// Between runs, collections are repeated while each frees this much.
 const SHRINK_BYTES: usize = 32 * 1024;
+
+/// The sum of all `resting_bytes`.
+static RESTING_BYTES: AtomicUsize = AtomicUsize::new(0);
+
+/// The memory of this process's Lua states, after their last collections between runs.
+pub fn interpreter_bytes() -> u64 {
+    RESTING_BYTES.load(Ordering::Relaxed) as u64
+}
 
 /// What the hook and the library functions share.
 #[derive(Default)]
@@ -51,7 +60,19 @@ struct Readings {
     collect_at_bytes: usize,
 }
 
+impl Drop for Readings {
+    fn drop(&mut self) {
+        self.rest_at(0);
+    }
+}
+
 impl Readings {
+    fn rest_at(&mut self, bytes: usize) {
+        RESTING_BYTES.fetch_add(bytes, Ordering::Relaxed);
+        RESTING_BYTES
+            .fetch_sub(std::mem::replace(&mut self.resting_bytes, bytes), Ordering::Relaxed);
+    }
+
     fn abort(&mut self, reason: impl Into<Limit>) -> mlua::Error {
         self.aborted.get_or_insert_with(|| reason.into());
         mlua::Error::runtime("aborted")
@@ -129,7 +150,8 @@ impl Meter {
     /// Takes charge of a new Lua state.
     pub(crate) fn attach(&self, lua: &Lua) -> Result<()> {
         let mut readings = self.readings();
-        (readings.interval, readings.resting_bytes) = (0, collect(lua)?);
+        readings.rest_at(collect(lua)?);
+        readings.interval = 0;
         Ok(())
     }
 
@@ -160,7 +182,7 @@ impl Meter {
         while left > readings.resting_bytes + SHRINK_BYTES && left + SHRINK_BYTES < before {
             (before, left) = (left, collect(lua)?);
         }
-        readings.resting_bytes = left;
+        readings.rest_at(left);
         Ok(left <= MAX_CACHE_BYTES)
     }
 

@@ -279,6 +279,23 @@ impl<'a> Command<'a> {
         matches!(&self.action, Action::Effects(effects) if effects.swap().is_some())
     }
 
+    /// Whether it is a write or an eviction, and not the servers' own bookkeeping.
+    #[inline]
+    pub fn may_change_items(&self) -> bool {
+        match &self.action {
+            Action::Write(operation) | Action::Format0(operation) => {
+                !matches!(operation, Operation::OpenSession(_))
+            }
+            Action::Effects(effects) => !effects.changes.is_empty() || effects.flushes != 0,
+            Action::Bundle(_) | Action::Part(_) | Action::Evict { .. } => true,
+            Action::Check { .. }
+            | Action::Clock
+            | Action::Configure { .. }
+            | Action::Resign { .. }
+            | Action::Verdict { .. } => false,
+        }
+    }
+
     /// A command with this stamp.
     pub fn new(stamp: impl Into<Stamp>, id: Option<RequestId>, action: Action<'a>) -> Self {
         let Stamp { clock_ms, offset_ms, version } = stamp.into();

@@ -72,8 +72,11 @@ fn a_check_names_what_would_not_work_and_copies_nothing() {
     let cluster = TestCluster::start_with(1, "-m 2 -I 1500k");
     let mut ours = emptied(&cluster);
     let check = original.url() + " --check --follow";
-    play(&mut original.redis, "SET a 1; XGROUP CREATE s g $ MKSTREAM; MEMORY PURGE");
-    migrate(&cluster, &check).expect(0).says("2 items").says("Note: the store lacks MEMORY PURGE");
+    play(&mut original.redis, "SET a 1; XGROUP CREATE s g $ MKSTREAM; LATENCY DOCTOR");
+    migrate(&cluster, &check)
+        .expect(0)
+        .says("2 items")
+        .says("Note: the store lacks LATENCY DOCTOR");
     play(
         &mut original.redis,
         "SCRIPT DEBUG no; PFADD p a; PFDEBUG ENCODING p; SETRANGE huge 2000000 x;

@@ -100,7 +100,8 @@ const TIPS: &[(&str, &str)] = &[
         "client|info client|list cluster|info cluster|nodes cluster|shards cluster|slots dump \
          function|stats hrandfield hscan info lastsave latency|histogram latency|history \
          latency|latest object pttl scan spop srandmember sscan time ttl xadd xautoclaim xclaim \
-         xinfo|consumers xpending xtrim zrandmember zscan cluster|myshardid",
+         xinfo|consumers xpending xtrim zrandmember zscan cluster|myshardid memory|doctor \
+         memory|malloc-stats memory|stats",
     ),
     (
         "request_policy:all_nodes",
@@ -111,7 +112,7 @@ const TIPS: &[(&str, &str)] = &[
         "request_policy:all_shards",
         "dbsize flushall flushdb function|delete function|flush function|kill function|load \
          function|restore function|stats info keys ping randomkey script|exists script|kill wait \
-         waitaof",
+         waitaof memory|doctor memory|malloc-stats memory|purge memory|stats",
     ),
     ("request_policy:multi_shard", "del exists mget mset msetex touch unlink"),
     ("request_policy:special", "scan"),
@@ -122,12 +123,13 @@ const TIPS: &[(&str, &str)] = &[
         "response_policy:all_succeeded",
         "client|setinfo client|setname config|resetstat config|rewrite config|set flushall flushdb \
          function|delete function|flush function|load function|restore mset msetex ping \
-         script|flush script|load slowlog|reset",
+         script|flush script|load slowlog|reset memory|purge",
     ),
     ("response_policy:one_succeeded", "function|kill script|kill"),
     (
         "response_policy:special",
-        "function|stats info latency|histogram latency|history latency|latest randomkey scan",
+        "function|stats info latency|histogram latency|history latency|latest randomkey scan \
+         memory|doctor memory|malloc-stats memory|stats",
     ),
     ("nondeterministic_output", "randomkey slowlog|get slowlog|len"),
     (
@@ -160,7 +162,7 @@ pub(super) fn flags(spec: &Spec) -> impl Iterator<Item = &'static str> {
         ("pubsub", is_for_channels(spec)),
         ("noscript", spec.has(NO_SCRIPT) && !is_help(spec) && !among(FOR_SCRIPTS)),
         ("blocking", spec.has(BLOCKING) || among("wait waitaof")),
-        ("loading", needs_no_data),
+        ("loading", needs_no_data || among("memory|malloc-stats memory|purge")),
         ("stale", needs_no_data || runs_script || may_be_stale),
         ("skip_monitor", runs_script),
         ("skip_commandlog", among("exec")),

@@ -27,6 +27,7 @@ static FAMILIES: &[(&str, &[Spec])] = &[
     ("strings", families::subsequence::COMMANDS),
     ("keys", families::databases::COMMANDS),
     ("keys", families::objects::COMMANDS),
+    ("keys", families::memory::COMMANDS),
     ("channels", families::channels::COMMANDS),
     ("transactions", families::connection::TRANSACTIONS),
     ("scripts", families::scripts::COMMANDS),

@@ -50,5 +50,5 @@ pub use scope::Scope;
 pub use sightings::Sightings;
 pub use source::{
     Backlog, Baseline, DumpStatus, Facts, HistorySummary, HotKey, HotKeys, Measured, Saves, Size,
-    Source, Stored,
+    Source, Stored, Upkeep,
 };

@@ -4,8 +4,8 @@ use std::cell::Cell;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -252,6 +252,33 @@ pub struct Facts {
     pub hot_keys: HotKeys,
     /// That of the script which holds up the writes, if there is one.
     pub running_script: Option<KillSwitch>,
+    pub upkeep: Upkeep,
+}
+
+/// What a server does in the background, and the memory that it needs beside its items.
+#[derive(Clone, Default, Debug)]
+#[allow(missing_docs, reason = "the names say it")]
+pub struct Upkeep {
+    pub ticks_per_second: u64,
+    pub interpreter_bytes: u64,
+    pub client_buffer_bytes: u64,
+    /// The expired and flushed items whose memory is not freed yet.
+    pub dead_items: u64,
+    pub reclaimed_items: u64,
+    /// For how long the items have been moving closer together, if they are.
+    pub defragmenting_ms: Option<u64>,
+    /// `MEMORY PURGE` sets it, and the server clears it when it begins to defragment.
+    pub wants_purge: Arc<AtomicBool>,
+    pub over_limit_ms: u64,
+    /// The items with which the server has started.
+    pub loaded_items: u64,
+    /// The writes that it has applied since.
+    pub changes: u64,
+    pub checkpoints: u64,
+    pub checkpoint_bytes: u64,
+    pub checkpoint_took_ms: u64,
+    /// For how long a checkpoint has been under way, if one is.
+    pub checkpointing_ms: Option<u64>,
 }
 
 /// The values of `N` named totals at their last reset. Clones share them.
@@ -290,6 +317,11 @@ struct Numbers {
     ended: AtomicU64,
     written: AtomicU64,
     dump: Mutex<Option<DumpStatus>>,
+    /// The server's count of changes at the checkpoint that began last, and at the last save.
+    begun_changes: AtomicU64,
+    saved_changes: AtomicU64,
+    /// The count of all saves.
+    saves: AtomicU64,
 }
 
 /// The RDB file that a server in Redis's place writes with these checkpoints.
@@ -349,8 +381,24 @@ impl Saves {
         (self.0.ended.load(Relaxed) >= number).then(|| self.0.written.load(Relaxed) >= number)
     }
 
-    /// The server has frozen its state for a checkpoint.
-    pub fn begin(&self) {
+    /// The number of saves. With an RDB file, only the checkpoints that have written it count.
+    pub fn count(&self) -> u64 {
+        self.0.saves.load(Relaxed)
+    }
+
+    /// The server's count of changes at the last of them.
+    pub fn saved_changes(&self) -> u64 {
+        self.0.saved_changes.load(Relaxed)
+    }
+
+    /// How many checkpoints have failed since the last one that was written.
+    pub fn failures(&self) -> u64 {
+        self.0.ended.load(Relaxed).saturating_sub(self.0.written.load(Relaxed))
+    }
+
+    /// The server has frozen its state for a checkpoint, after so many changes.
+    pub fn begin(&self, changes: u64) {
+        self.0.begun_changes.store(changes, Relaxed);
         self.0.begun.fetch_add(1, Relaxed);
     }
 
@@ -359,6 +407,10 @@ impl Saves {
         let number = self.0.begun.load(Relaxed);
         if is_written {
             self.0.written.store(number, Relaxed);
+            if self.dump().as_ref().is_none_or(|dump| self.is_pending() && dump.error.is_none()) {
+                self.0.saves.fetch_add(1, Relaxed);
+                self.0.saved_changes.store(self.0.begun_changes.load(Relaxed), Relaxed);
+            }
         }
         self.0.ended.store(number, Relaxed);
     }
@@ -452,15 +504,17 @@ mod tests {
     #[test]
     fn a_checkpoint_that_began_earlier_does_not_count() {
         let saves = Saves::default();
-        saves.begin();
+        saves.begin(1);
         assert!(!saves.is_pending());
         let number = saves.request();
         saves.end(true);
         assert!(saves.is_pending());
         for is_written in [false, true] {
-            saves.begin();
+            saves.begin(2);
             saves.end(is_written);
             assert_eq!((saves.outcome(number), saves.is_pending()), (Some(is_written), false));
+            let figures = [saves.count(), saves.saved_changes(), saves.failures()];
+            assert_eq!(figures, if is_written { [2, 2, 0] } else { [1, 1, 1] });
         }
     }
 }

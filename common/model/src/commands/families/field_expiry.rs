@@ -67,10 +67,12 @@ pub(super) fn keep_pace(
 
 fn prune(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let mut hash = draft.open::<Hash>(&words[1])?;
+    let expired = hash.expired();
     while hash.expired() > 0 && draft.work_bytes() < Budget::TURN.work_bytes / 2 {
         remove_expired(draft, &mut hash, 1)?;
     }
-    draft.save_as("hexpired", hash).map(|()| Reply::OK)
+    let removed = expired - hash.expired();
+    draft.save_as("hexpired", hash).map(|()| Reply::count(removed))
 }
 
 /// The fields in `FIELDS count field...`. `invalid` is the error for a bad count.

@@ -378,7 +378,7 @@ impl Catalog {
         [self.libraries.len(), self.functions.len()]
     }
 
-    fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.libraries.packed_bytes() + self.functions.packed_bytes()
     }
 

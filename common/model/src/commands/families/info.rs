@@ -1,4 +1,5 @@
-//! `INFO`: the fields that clients and exporters read, where this store has a true value for them.
+//! `INFO`: the fields of the Redis version that the store reports.
+//!
 //! A server tells of the data and of itself. The client's node then puts in what concerns its own
 //! process and clients. Numbers that `stats` or the metrics have, too, come from the table in
 //! `common/frontend/src/introspection/statistics.rs`.
@@ -9,6 +10,7 @@ use bytes::Bytes;
 
 use super::channels::count_topics;
 use super::functions::Catalog;
+use super::memory::{ALLOCATOR, Breakdown, for_people, ratio};
 use crate::commands::arguments::is;
 use crate::commands::draft::{Answer, Draft, Facts, Reply};
 use crate::commands::errors::NO_PERMISSION;
@@ -38,30 +40,77 @@ const SECTIONS: [(&str, Section); 9] = [
     ("Keyspace", keyspace),
 ];
 
+/// For each section, the fields about parts of Redis that the store does not have: forks, replicas
+/// that follow a backlog, modules, expiry by samples, and one event loop. They are 0.
+const UNUSED: [(&str, &str); 4] = [
+    (
+        "Memory",
+        "used_memory_startup used_memory_vm_functions allocator_muzzy allocator_rss_bytes \
+         rss_overhead_bytes mem_not_counted_for_evict mem_replication_backlog \
+         mem_total_replication_buffers mem_clients_slaves mem_cluster_links mem_aof_buffer \
+         mem_overhead_db_hashtable_rehashing",
+    ),
+    (
+        "Persistence",
+        "current_cow_peak current_cow_size current_cow_size_age current_fork_perc \
+         current_save_keys_processed current_save_keys_total rdb_last_cow_size \
+         rdb_last_load_keys_expired aof_last_cow_size module_fork_in_progress \
+         module_fork_last_cow_size aof_buffer_length aof_pending_bio_fsync aof_delayed_fsync",
+    ),
+    (
+        "Stats",
+        "total_net_repl_input_bytes instantaneous_input_repl_kbps sync_partial_ok sync_partial_err \
+         expired_stale_perc expired_time_cap_reached_count expire_cycle_cpu_milliseconds \
+         latest_fork_usec total_forks migrate_cached_sockets slave_expires_tracked_keys \
+         unexpected_error_replies client_query_buffer_limit_disconnections reply_buffer_shrinks \
+         reply_buffer_expands eventloop_cycles eventloop_duration_sum eventloop_duration_cmd_sum \
+         instantaneous_eventloop_cycles_per_sec instantaneous_eventloop_duration_usec",
+    ),
+    (
+        "Replication",
+        "repl_backlog_active repl_backlog_size repl_backlog_first_byte_offset repl_backlog_histlen",
+    ),
+];
+
 fn info(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.charge(WORK_BYTES);
     let is_named = |name| words[1..].iter().any(|word| is(word, name));
     let wants_all = words.len() == 1 || ["default", "all", "everything"].into_iter().any(is_named);
     let facts = draft.facts();
     let wanted = SECTIONS.iter().filter(|(name, _)| wants_all || is_named(name));
-    let texts = wanted.map(|(name, section)| format!("# {name}\r\n{}", section(draft, &facts)));
+    let texts = wanted.map(|(name, section)| {
+        let unused = UNUSED.iter().filter(|row| row.0 == *name).flat_map(|row| row.1.split(' '));
+        let zeros: String = unused.flat_map(|field| [field, ":0\r\n"]).collect();
+        format!("# {name}\r\n{}{zeros}", section(draft, &facts))
+    });
     Ok(Reply::Text(texts.collect::<Vec<_>>().join("\r\n").into()))
 }
 
 fn server(draft: &mut Draft<'_>, facts: &Facts) -> String {
     lines(&[
         ("redis_version", &REDIS_VERSION),
+        // As in a Redis that was built outside of git, and not by GCC.
+        ("redis_git_sha1", &"00000000"),
+        ("redis_git_dirty", &0),
+        ("redis_build_id", &0),
+        ("gcc_version", &"0.0.0"),
         ("store_version", &env!("CARGO_PKG_VERSION")),
         ("store_cluster", &facts.cluster.escape_debug()),
         ("store_server", &facts.server_name.escape_debug()),
         ("redis_mode", &if draft.is_cluster_enabled() { "cluster" } else { "standalone" }),
         ("os", &format_args!("{} {}", std::env::consts::OS, std::env::consts::ARCH)),
         ("arch_bits", &usize::BITS),
+        ("monotonic_clock", &"POSIX clock_gettime"),
+        ("multiplexing_api", &if cfg!(target_os = "linux") { "epoll" } else { "kqueue" }),
+        ("atomicvar_api", &"rust-core"),
         ("process_id", &facts.pid),
         ("tcp_port", &facts.port),
         ("server_time_usec", &draft.now_ms().saturating_mul(1000)),
         ("uptime_in_seconds", &facts.uptime_s),
         ("uptime_in_days", &(facts.uptime_s / (24 * 60 * 60))),
+        ("hz", &facts.upkeep.ticks_per_second),
+        ("configured_hz", &facts.upkeep.ticks_per_second),
+        ("lru_clock", &(draft.now_ms() / 1000 % (1 << 24))),
     ])
 }
 
@@ -72,10 +121,11 @@ fn clients(_: &mut Draft<'_>, facts: &Facts) -> String {
 fn memory(draft: &mut Draft<'_>, facts: &Facts) -> String {
     let scripts = draft.size(SCRIPTS_DB);
     let [libraries, functions] = Catalog::open(draft).map_or([0; 2], |all| all.counts());
-    let ratio = match facts.memory_bytes {
-        0 => 0.0,
-        used => facts.resident_bytes as f64 / used as f64,
-    };
+    let parts = Breakdown::of(draft, facts);
+    let fragmentation = ratio(facts.resident_bytes, facts.memory_bytes);
+    let percent = |part: u64, whole| ratio(100 * part, whole) + "%";
+    let code_bytes = parts.script_bytes + parts.function_bytes;
+    let upkeep = &facts.upkeep;
     lines(&[
         ("used_memory", &facts.memory_bytes),
         ("used_memory_human", &for_people(facts.memory_bytes)),
@@ -83,26 +133,63 @@ fn memory(draft: &mut Draft<'_>, facts: &Facts) -> String {
         ("used_memory_rss_human", &for_people(facts.resident_bytes)),
         ("used_memory_peak", &facts.peak_memory_bytes),
         ("used_memory_peak_human", &for_people(facts.peak_memory_bytes)),
+        ("used_memory_peak_perc", &percent(facts.memory_bytes, facts.peak_memory_bytes)),
+        ("used_memory_overhead", &parts.overhead_bytes),
+        ("used_memory_dataset", &parts.dataset_bytes),
+        ("used_memory_dataset_perc", &percent(parts.dataset_bytes, facts.memory_bytes)),
+        ("allocator_allocated", &facts.memory_bytes),
+        ("allocator_active", &facts.resident_bytes),
+        ("allocator_resident", &facts.resident_bytes),
         ("total_system_memory", &facts.usable_bytes),
         ("total_system_memory_human", &for_people(facts.usable_bytes)),
-        ("used_memory_scripts", &scripts.bytes),
+        ("used_memory_lua", &upkeep.interpreter_bytes),
+        ("used_memory_lua_human", &for_people(upkeep.interpreter_bytes)),
+        ("used_memory_vm_eval", &upkeep.interpreter_bytes),
+        ("used_memory_vm_total", &upkeep.interpreter_bytes),
+        ("used_memory_vm_total_human", &for_people(upkeep.interpreter_bytes)),
+        ("used_memory_scripts_eval", &parts.script_bytes),
+        ("used_memory_functions", &parts.function_bytes),
+        ("used_memory_scripts", &code_bytes),
+        ("used_memory_scripts_human", &for_people(code_bytes)),
         ("number_of_cached_scripts", &scripts.items),
         ("number_of_functions", &functions),
         ("number_of_libraries", &libraries),
         ("maxmemory", &facts.memory_limit_bytes),
         ("maxmemory_human", &for_people(facts.memory_limit_bytes)),
         ("maxmemory_policy", &facts.policy.redis_name()),
-        ("mem_fragmentation_ratio", &format_args!("{ratio:.2}")),
+        ("allocator_frag_ratio", &fragmentation),
+        ("allocator_frag_bytes", &parts.uncounted_bytes),
+        ("allocator_rss_ratio", &"1.00"),
+        ("rss_overhead_ratio", &"1.00"),
+        ("mem_fragmentation_ratio", &fragmentation),
+        ("mem_fragmentation_bytes", &parts.uncounted_bytes),
+        ("mem_clients_normal", &upkeep.client_buffer_bytes),
+        ("mem_allocator", &ALLOCATOR),
+        ("active_defrag_running", &u8::from(upkeep.defragmenting_ms.is_some())),
+        ("lazyfree_pending_objects", &upkeep.dead_items),
+        ("lazyfreed_objects", &upkeep.reclaimed_items),
     ])
 }
 
 /// The log is what Redis calls an append-only file. A checkpoint rewrites it.
 fn persistence(_: &mut Draft<'_>, facts: &Facts) -> String {
     let status = |is_failing| if is_failing { "err" } else { "ok" };
+    let Facts { saves, upkeep, .. } = facts;
+    let seconds = |ms: Option<u64>| ms.map_or(-1, |ms| (ms / 1000).cast_signed());
+    let last_s = seconds((upkeep.checkpoints > 0).then_some(upkeep.checkpoint_took_ms));
+    let is_scheduled = u8::from(saves.is_rewriting() && !facts.is_checkpointing);
     lines(&[
         ("loading", &0),
         ("async_loading", &0),
+        ("rdb_changes_since_last_save", &upkeep.changes.saturating_sub(saves.saved_changes())),
         ("rdb_bgsave_in_progress", &u8::from(facts.saves.is_pending())),
+        ("rdb_last_bgsave_time_sec", &last_s),
+        (
+            "rdb_current_bgsave_time_sec",
+            &seconds(upkeep.checkpointing_ms.filter(|_| saves.is_pending())),
+        ),
+        ("rdb_saves", &saves.count()),
+        ("rdb_last_load_keys_loaded", &upkeep.loaded_items),
         ("rdb_last_save_time", &facts.saved_at_s),
         (
             "rdb_last_bgsave_status",
@@ -113,6 +200,13 @@ fn persistence(_: &mut Draft<'_>, facts: &Facts) -> String {
         ("aof_last_bgrewrite_status", &status(facts.is_checkpoint_failing)),
         ("aof_last_write_status", &status(facts.is_log_failing)),
         ("aof_current_size", &facts.log_bytes),
+        ("aof_base_size", &upkeep.checkpoint_bytes),
+        ("aof_rewrite_scheduled", &is_scheduled),
+        ("aof_pending_rewrite", &is_scheduled),
+        ("aof_last_rewrite_time_sec", &last_s),
+        ("aof_current_rewrite_time_sec", &seconds(upkeep.checkpointing_ms)),
+        ("aof_rewrites", &upkeep.checkpoints),
+        ("aof_rewrites_consecutive_failures", &saves.failures()),
     ])
 }
 
@@ -120,13 +214,15 @@ fn stats(draft: &mut Draft<'_>, facts: &Facts) -> String {
     // A count fails only past the limit of work, which then ends the whole transaction.
     let [channels, patterns, shards] =
         TopicKind::ALL.map(|kind| count_topics(draft, kind).unwrap_or(0));
-    let topics = lines(&[
+    let gauges = lines(&[
+        ("current_eviction_exceeded_time", &facts.upkeep.over_limit_ms),
+        ("current_active_defrag_time", &facts.upkeep.defragmenting_ms.unwrap_or(0)),
         ("pubsub_channels", &channels),
         ("pubsub_patterns", &patterns),
         ("pubsubshard_channels", &shards),
     ]);
     let totals = facts.baseline.since(facts.totals.clone());
-    String::from_iter(totals.iter().map(|(name, total)| lines(&[(name, total)]))) + &topics
+    String::from_iter(totals.iter().map(|(name, total)| lines(&[(name, total)]))) + &gauges
 }
 
 /// The server's part of `CONFIG RESETSTAT`.
@@ -144,7 +240,11 @@ fn replication(draft: &mut Draft<'_>, facts: &Facts) -> String {
     lines(&[
         ("role", &"master"),
         ("connected_slaves", &0),
+        ("master_failover_state", &"no-failover"),
+        ("master_replid", &format_args!("{:0>40}", facts.cluster)),
+        ("master_replid2", &"0".repeat(40)),
         ("master_repl_offset", &draft.revision()),
+        ("second_repl_offset", &-1),
         ("store_voters", &facts.voters),
     ])
 }
@@ -165,15 +265,4 @@ fn lines(fields: &[(&str, &dyn Display)]) -> String {
         _ = write!(text, "{name}:{value}\r\n");
     }
     text
-}
-
-/// A size as Redis prints it, such as `512B` or `1.25M`.
-fn for_people(bytes: u64) -> String {
-    match (bytes.max(1).ilog(1024) as usize).min(5) {
-        0 => format!("{bytes}B"),
-        power => {
-            let unit = ["K", "M", "G", "T", "P"][power - 1];
-            format!("{:.2}{unit}", bytes as f64 / (1_u64 << (10 * power)) as f64)
-        }
-    }
 }

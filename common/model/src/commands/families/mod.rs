@@ -20,6 +20,7 @@ pub(super) mod info;
 pub(super) mod items;
 pub(super) mod keys;
 pub(super) mod lists;
+pub(super) mod memory;
 pub(super) mod moves;
 pub(super) mod objects;
 mod overlay;

@@ -1,17 +1,14 @@
 //! The commands that tell how an item is stored. None of them counts as a use of the item.
 
 use bytes::Bytes;
-use collections::{Entries, Totals};
+use collections::Entries;
 
-use crate::commands::arguments::{integer, is, number};
+use crate::commands::arguments::integer;
 use crate::commands::draft::{Answer, Draft, Item, Reply};
-use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::spec::{BLIND, Keys, NO_KEY, Spec};
-use crate::limits::ITEM_OVERHEAD_BYTES;
 use crate::operation::ItemType;
 
-pub(crate) const COMMANDS: &[Spec] =
-    &[Spec::family("object", OBJECT), Spec::family("memory", MEMORY)];
+pub(crate) const COMMANDS: &[Spec] = &[Spec::family("object", OBJECT)];
 
 const OBJECT: &[Spec] = &[
     Spec::read("object|encoding", 3, KEY, encoding),
@@ -20,8 +17,6 @@ const OBJECT: &[Spec] = &[
     Spec::read("object|freq", 3, KEY, freq),
     Spec::read("object|help", 2, NO_KEY, help).with(BLIND),
 ];
-
-const MEMORY: &[Spec] = &[Spec::read("memory|usage", -3, KEY, usage)];
 
 const KEY: &[Keys] = &[Keys::at(2)];
 
@@ -86,20 +81,4 @@ fn help(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
         "    This text.",
     ];
     Ok(Reply::Array(lines.map(Reply::status).into()))
-}
-
-/// What the item counts for the memory limit. That is known without samples.
-fn usage(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    for option in words[3..].chunks(2) {
-        if !matches!(option, [name, count] if is(name, "samples") && number(count)? >= 0) {
-            return Err(SYNTAX_ERROR);
-        }
-    }
-    let Some(item) = draft.peek(&words[2]) else { return Ok(Reply::Nil) };
-    let value_bytes = match &item.tree {
-        None => item.value.len() as u64,
-        Some(_) if item.item_type == ItemType::String => item.string().len() as u64,
-        Some(it) => Totals::BYTES as u64 + it.tree().totals().memory_bytes(),
-    };
-    Ok(Reply::count(ITEM_OVERHEAD_BYTES + words[2].len() as u64 + value_bytes))
 }

@@ -142,6 +142,24 @@ fn the_server_commands_tell_the_facts() {
 }
 
 #[test]
+fn the_memory_doctor_names_what_is_short_or_wasted() {
+    let mut store = Store::new();
+    store.facts.memory_limit_bytes = 1000 << 20;
+    store.facts.usable_bytes = 1200 << 20;
+    for (used, resident, advice) in [
+        (1, 50, "No trouble"),
+        (950, 1000, "of maxmemory"),
+        (800, 1100, "Add memory"),
+        (9, 500, "PURGE"),
+    ] {
+        store.facts.memory_bytes = used << 20;
+        store.facts.resident_bytes = resident << 20;
+        let report = store.ask("memory doctor");
+        assert!(report.contains(advice) && report.lines().count() == 2, "{report}");
+    }
+}
+
+#[test]
 fn check_refuses_what_redis_does_not_queue() {
     let check =
         |line: &str| match check(Vec::from_iter(line.split(' ').map(str::as_bytes)).into_iter()) {

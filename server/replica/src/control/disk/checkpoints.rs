@@ -92,7 +92,7 @@ impl Checkpoints {
             return;
         }
         if self.frozen.is_none() && self.is_due(now, driver, log) {
-            self.frozen = freeze(driver).inspect(|_| driver.saves().begin());
+            self.frozen = freeze(driver).inspect(|_| driver.saves().begin(driver.changes()));
         }
         if let Some((state, meta)) = self.frozen.take_if(|(_, meta)| is_durable(driver, meta)) {
             self.is_writing = true;

@@ -118,6 +118,7 @@ impl Driver {
             self.apply_bundle(now, entry.index, command, job);
             return Ok(());
         }
+        self.local.telemetry.changes += u64::from(command.may_change_items());
         if !command.reads.is_empty() {
             self.reads.recalled.keep_early_reads(now, &self.local, command);
         }
@@ -174,6 +175,7 @@ impl Driver {
             }
             let applied = self.local.keystore.apply_member(member, hashes[number % PREFETCH_KEYS]);
             self.polls.waiters.signal_keys(&member.action);
+            self.local.telemetry.changes += u64::from(member.may_change_items());
             let leaves = |job: &Job| job.has_outlived_its_session() || job.batch.needs_outcome();
             let is_decisive = number + 1 == members.len()
                 || applied == Applied::Outdated

@@ -153,6 +153,11 @@ impl Driver {
         &self.local.telemetry.saves
     }
 
+    /// How many writes it has applied since its start.
+    pub fn changes(&self) -> u64 {
+        self.local.telemetry.changes
+    }
+
     /// The core, for statistics.
     pub fn node(&self) -> &Node {
         &self.local.node

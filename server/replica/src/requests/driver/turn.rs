@@ -1,5 +1,7 @@
 //! The timers and the output of a turn.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use cluster::control::{HandOver, ToPeer, Trouble};
 use cluster::forward::Ended;
 use raft::{Envelope, Event, Fetch, NodeId, Output, Persist, SnapshotTask, Time};
@@ -87,14 +89,21 @@ impl Driver {
         // A checkpoint shares the items, so they could not move.
         if !keystore.is_defragmenting()
             && !process.counters.is_checkpointing()
-            && self.defragmenter.is_due(
-                now.mono(),
-                keystore.memory_bytes(),
-                process.counters.resident_bytes(),
-            )
+            && (telemetry.wants_purge.swap(false, Relaxed)
+                || self.defragmenter.is_due(
+                    now.mono(),
+                    keystore.memory_bytes(),
+                    process.counters.resident_bytes(),
+                ))
         {
             keystore.defragment();
         }
+        telemetry.defragmenting.tick(now, keystore.is_defragmenting());
+        telemetry.checkpointing.tick(now, process.counters.is_checkpointing());
+        telemetry.over_limit.tick(
+            now,
+            keystore.limits().memory_bytes.is_some_and(|limit| keystore.memory_bytes() > limit),
+        );
         keystore.survey_longest();
         self.executor.tick(keystore);
         self.forwarding.unpark |= !self.forwarding.parked.is_empty();

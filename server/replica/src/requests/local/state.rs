@@ -53,6 +53,7 @@ impl LocalState {
         LocalState {
             node,
             committed: Committed::default(),
+            telemetry: Telemetry::new(&keystore),
             keystore,
             awaits_state: false,
             write_lock: None,
@@ -62,7 +63,6 @@ impl LocalState {
             versions: Versions::new(process.newest),
             obstacles: Obstacles::default(),
             progress: Progress::default(),
-            telemetry: Telemetry::default(),
             process,
         }
     }

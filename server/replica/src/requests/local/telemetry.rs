@@ -1,6 +1,7 @@
 //! What a server counts and remembers for its reports.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use base::telemetry::counts::{Counted, Counts};
 use cluster::control::{Backups, LbList, MemberInfo};
@@ -74,9 +75,45 @@ pub(crate) struct Telemetry {
     pub(crate) repeated: u64,
     /// The latest time by which reads have missed without an entry.
     pub(crate) hidden_ms: u64,
+    /// The items with which it has started.
+    pub(crate) loaded_items: u64,
+    /// The writes that it has applied since, also as a follower.
+    pub(crate) changes: u64,
+    pub(crate) evicted_scripts: u64,
+    /// The expired fields whose removal it has proposed.
+    pub(crate) pruned_fields: u64,
+    /// Set by `MEMORY PURGE`, which may run on another thread.
+    pub(crate) wants_purge: Arc<AtomicBool>,
+    pub(crate) defragmenting: Stopwatch,
+    pub(crate) checkpointing: Stopwatch,
+    pub(crate) over_limit: Stopwatch,
+}
+
+/// Measures for how long a condition holds, from tick to tick.
+#[derive(Default)]
+pub(crate) struct Stopwatch {
+    ticked_ms: u64,
+    /// `None` while the condition does not hold.
+    pub(crate) current_ms: Option<u64>,
+    pub(crate) total_ms: u64,
+}
+
+impl Stopwatch {
+    pub(crate) fn tick(&mut self, now: Now, holds: bool) {
+        let now_ms = now.mono_us / 1000;
+        let passed_ms = self.current_ms.map_or(0, |_| now_ms.saturating_sub(self.ticked_ms));
+        self.ticked_ms = now_ms;
+        self.total_ms += passed_ms;
+        self.current_ms = holds.then_some(self.current_ms.unwrap_or(0) + passed_ms);
+    }
 }
 
 impl Telemetry {
+    /// That of a server which starts with this keystore.
+    pub(crate) fn new(keystore: &Keystore) -> Self {
+        Telemetry { loaded_items: keystore.len(), ..Telemetry::default() }
+    }
+
     /// Counts writes that were refused for lack of memory.
     pub(crate) fn count_out_of_memory(&mut self, now: Now, writes: u64, keystore: &Keystore) {
         self.counts.add(Counted::StoreNoMemory, writes);
@@ -85,6 +122,7 @@ impl Telemetry {
 
     /// Counts what an entry has evicted.
     pub(crate) fn count_evicted(&mut self, evicted: Evicted) {
+        self.evicted_scripts += evicted.scripts;
         if evicted.items > 0 {
             self.counts.add(Counted::Evictions, evicted.items);
             self.counts.add(Counted::EvictedUnfetched, evicted.unread);

@@ -120,7 +120,7 @@ impl Channels {
             let mut missed_checks = same.map_or(0, |it| it.missed_checks + 1);
             if missed_checks >= CHECKS_PER_LEASE
                 && let Some(stamp) = local.stamp_for_own_transaction(now)
-                && executor.propose_own(now, local, stamp, &dropping(port, value))
+                && executor.propose_own(now, local, stamp, &dropping(port, value)).is_some()
             {
                 missed_checks = 0;
             }

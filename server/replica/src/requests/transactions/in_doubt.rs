@@ -68,7 +68,7 @@ impl InDoubt {
         if bytes > 2 * MOST_BYTES {
             self.long = Some(Batch::unheard(vec![Request::Transaction(settlements.transaction())]));
         } else if settlements.is_empty()
-            || !executor.propose_own(now, local, stamp, &settlements.transaction())
+            || executor.propose_own(now, local, stamp, &settlements.transaction()).is_none()
         {
             return;
         }

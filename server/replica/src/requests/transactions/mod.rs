@@ -12,9 +12,11 @@ pub(super) mod task;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use base::telemetry::counts::Counted;
 use cluster::control::Trouble;
 use frontend::statistics::STATISTICS;
-use model::limits::{DEFAULT_SCRIPT_TIME, MAX_SCRIPT_TIME};
+use model::commands::draft::Upkeep;
+use model::limits::{DEFAULT_SCRIPT_TIME, MAX_SCRIPT_TIME, REPORT_INTERVAL};
 use model::operation::Stamp;
 use model::settings::SCRIPT_TIME;
 use model::transaction::{Budget, Done, Facts, Reply, Transaction};
@@ -91,16 +93,16 @@ impl Executor {
     }
 
     /// Runs a transaction without a client, which limits its own work.
-    /// Returns whether its effects are proposed.
+    /// Returns its reply if its effects are proposed.
     pub(super) fn propose_own(
         &mut self,
         now: Now,
         local: &mut LocalState,
         stamp: Stamp,
         transaction: &Transaction,
-    ) -> bool {
+    ) -> Option<Reply> {
         if !self.look_ahead(local) {
-            return false;
+            return None;
         }
         let Executor { lookahead, scripts, .. } = self;
         let guard = Some(lookahead.guard());
@@ -108,7 +110,9 @@ impl Executor {
         // A turn's budget would refuse a field with a huge name.
         let done =
             transaction.run(&view, scripts, Budget::whole(stamp.version, DEFAULT_SCRIPT_TIME));
-        local.propose_stamped(now, stamp, Action::Effects(done.effects(guard, Reply::ENCODED_OK)))
+        local
+            .propose_stamped(now, stamp, Action::Effects(done.effects(guard, Reply::ENCODED_OK)))
+            .then_some(done.reply)
     }
 
     /// Brings the lookahead to the end of the log. Returns false if that has to wait until more is
@@ -207,6 +211,19 @@ fn facts(local: &LocalState) -> Facts {
     let LocalState { node, keystore, telemetry, obstacles, clock, process, .. } = local;
     let totals =
         STATISTICS.iter().filter_map(|it| Some((it.info?.1, it.of_requests(&telemetry.counts)?)));
+    let [moved, unmoved] = keystore.defragmented();
+    let own_totals = [
+        ("expired_subkeys", telemetry.pruned_fields),
+        ("expired_keys", keystore.expired()),
+        ("evicted_scripts", telemetry.evicted_scripts),
+        ("total_eviction_exceeded_time", telemetry.over_limit.total_ms),
+        // An item is one allocation.
+        ("active_defrag_hits", moved),
+        ("active_defrag_misses", unmoved),
+        ("active_defrag_key_hits", moved),
+        ("active_defrag_key_misses", unmoved),
+        ("total_active_defrag_time", telemetry.defragmenting.total_ms),
+    ];
     Facts {
         server_name: process.info.name.clone(),
         cluster: process.cluster.to_string(),
@@ -223,7 +240,7 @@ fn facts(local: &LocalState) -> Facts {
         memory_limit_bytes: keystore.limits().memory_bytes.unwrap_or(0),
         policy: keystore.limits().policy,
         cached_script_bytes: keystore.cached_script_bytes(),
-        totals: totals.chain([("expired_keys", keystore.expired())]).collect(),
+        totals: totals.chain(own_totals).collect(),
         baseline: telemetry.baseline.clone(),
         mean_deadlines_ms: std::array::from_fn(|db| keystore.mean_deadline_ms(db)),
         is_log_failing: obstacles.to_commits().is_some(),
@@ -237,5 +254,27 @@ fn facts(local: &LocalState) -> Facts {
         },
         hot_keys: telemetry.hot_keys.keys.clone(),
         running_script: local.running_script.clone(),
+        upkeep: upkeep(local),
+    }
+}
+
+fn upkeep(LocalState { keystore, telemetry, process, .. }: &LocalState) -> Upkeep {
+    let written = process.counters.written_to_disk();
+    Upkeep {
+        // A busy server ticks more often.
+        ticks_per_second: 1000 / REPORT_INTERVAL.as_millis() as u64,
+        interpreter_bytes: script::interpreter_bytes(),
+        client_buffer_bytes: process.counters.buffer_bytes(),
+        dead_items: keystore.unswept(),
+        reclaimed_items: telemetry.counts.of(Counted::Reclaimed),
+        defragmenting_ms: telemetry.defragmenting.current_ms,
+        wants_purge: telemetry.wants_purge.clone(),
+        over_limit_ms: telemetry.over_limit.current_ms.unwrap_or(0),
+        loaded_items: telemetry.loaded_items,
+        changes: telemetry.changes,
+        checkpoints: written.checkpoints,
+        checkpoint_bytes: written.checkpoint_bytes,
+        checkpoint_took_ms: written.checkpoint_took_ms,
+        checkpointing_ms: telemetry.checkpointing.current_ms,
     }
 }

@@ -7,7 +7,7 @@
 use model::commands::REMOVE_EXPIRED_FIELDS;
 use model::limits::MAX_ITEM_BYTES;
 use model::operation::Stamp;
-use model::transaction::{Builder, ReplyForm, Shape, Transaction};
+use model::transaction::{Builder, Reply, ReplyForm, Shape, Transaction};
 use raft::{Index, Term, Time};
 
 use super::Executor;
@@ -74,8 +74,13 @@ impl Pruning {
             Transaction::new(builder.body(Shape::Exec, 0), ReplyForm::Packed, MAX_ITEM_BYTES)
                 .expect("it is small and well-formed");
         // Even without effects, the entry brings the clock to the end of hashes that have expired.
-        if !executor.propose_own(now, local, stamp, &transaction) {
+        let Some(reply) = executor.propose_own(now, local, stamp, &transaction) else {
             return Some(DELAY_MS);
+        };
+        if let Reply::Array(replies) = reply {
+            let removed =
+                |it: &Reply| if let Reply::Integer(count) = it { count.unsigned_abs() } else { 0 };
+            local.telemetry.pruned_fields += replies.iter().map(removed).sum::<u64>();
         }
         self.proposed = (local.node.term(), local.node.last_index());
         None

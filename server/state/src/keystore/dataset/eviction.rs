@@ -100,6 +100,8 @@ pub struct Evicted {
     pub mortal: u64,
     /// Seconds between the last use of the last item and its eviction.
     pub idle_s: u64,
+    /// Number of evicted scripts.
+    pub scripts: u64,
 }
 
 /// An item that may be evicted.
@@ -283,6 +285,7 @@ impl Eviction {
             let item = data.keyspace.find_item(hash, key);
             let Some(item) = item.filter(|item| item.index() <= up_to) else { continue };
             let cost = SLOTS_PER_EVICTED + item.encoded_bytes() / BYTES_PER_SLOT;
+            evicted.scripts += u64::from(db == SCRIPTS_DB);
             if db != SCRIPTS_DB {
                 let (was_read, idle_s) = item.use_at(data.keyspace.now_ms(), false);
                 evicted.items += 1;

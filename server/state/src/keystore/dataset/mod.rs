@@ -148,6 +148,8 @@ pub(crate) struct Sweeper {
     pub(crate) swept: usize,
     /// The sweep moves items until it has passed so many.
     pub(crate) defragments_until: usize,
+    /// How many items it has moved, and how many had to stay.
+    pub(crate) moves: [u64; 2],
     pub(crate) reclaimed: Reclaimed,
     pub(crate) garbage: Garbage,
     /// Bytes of items that were still shared when the table dropped them.

@@ -259,7 +259,7 @@ impl Table {
 
     /// Moves a shard and its items into new memory of the size that they need, unless they are shared. Returns
     /// the work, in items of up to a slot's bytes.
-    pub(crate) fn defragment(&mut self, at: usize) -> usize {
+    pub(crate) fn defragment(&mut self, at: usize, moves: &mut [u64; 2]) -> usize {
         let (hasher, group) =
             (self.hasher, Arc::get_mut(&mut self.groups[at / SHARDS_PER_GROUP].0));
         let shard = group.map(|shards| &mut shards[at % SHARDS_PER_GROUP]);
@@ -268,10 +268,10 @@ impl Table {
         let (mut table, mut work) = (HashTable::with_capacity(old.len()), 1);
         let hash = |item: &Item| hasher.hash(item.key());
         for item in old {
-            let item = item
-                .moved()
-                .inspect(|it| work += 1 + it.bytes().len() / BYTES_PER_SLOT)
-                .unwrap_or(item);
+            let moved = item.moved();
+            moves[usize::from(moved.is_none())] += 1;
+            let item =
+                moved.inspect(|it| work += 1 + it.bytes().len() / BYTES_PER_SLOT).unwrap_or(item);
             table.insert_unique(hash(&item), item, hash);
         }
         *shard = if table.is_empty() {

@@ -152,8 +152,10 @@ impl Keystore {
         let (moves, first) = (self.is_defragmenting(), self.data.sweeper.swept);
         let cost = self.data.sweep_shard();
         let passed = (first..self.data.sweeper.swept).take_while(|_| moves);
-        cost + SLOTS_PER_MOVE
-            * passed.map(|shard| self.data.keyspace.table.defragment(shard % SHARDS)).sum::<usize>()
+        let defragment = |shard| {
+            self.data.keyspace.table.defragment(shard % SHARDS, &mut self.data.sweeper.moves)
+        };
+        cost + SLOTS_PER_MOVE * passed.map(defragment).sum::<usize>()
     }
 
     /// Lets the next round of the sweep move the items into new memory. The allocator fills one page after the
@@ -165,6 +167,16 @@ impl Keystore {
     /// Whether that round has not ended.
     pub fn is_defragmenting(&self) -> bool {
         self.data.sweeper.swept < self.data.sweeper.defragments_until
+    }
+
+    /// How many items such rounds have moved, and how many had to stay.
+    pub fn defragmented(&self) -> [u64; 2] {
+        self.data.sweeper.moves
+    }
+
+    /// The number of expired and flushed items that wait for the sweep.
+    pub fn unswept(&self) -> u64 {
+        self.data.sweeper.dead
     }
 
     /// Sweeps until the keystore is [settled](Keystore::is_settled). Use it where the time does not

@@ -1,0 +1,211 @@
+//! `MEMORY`, and the figures that it shares with `INFO memory`. They are those of the server that answers.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use collections::Totals;
+
+use super::functions::Catalog;
+use crate::commands::arguments::{is, number};
+use crate::commands::draft::{Answer, Draft, Facts, Reply};
+use crate::commands::errors::{NO_PERMISSION, SYNTAX_ERROR};
+use crate::commands::spec::{ANY_KEY, BLIND, FULL_RIGHTS, Keys, NO_KEY, Spec, since};
+use crate::limits::ITEM_OVERHEAD_BYTES;
+use crate::operation::{DATABASES, ItemType, SCRIPTS_DB};
+
+pub(crate) const COMMANDS: &[Spec] = &[Spec::family("memory", MEMORY)];
+
+const MEMORY: &[Spec] = &[
+    Spec::read("memory|usage", -3, &[Keys::at(2)], usage),
+    Spec::read("memory|stats", 2, NO_KEY, stats).with(ANY_KEY | since(6)),
+    Spec::read("memory|doctor", 2, NO_KEY, doctor).with(ANY_KEY | since(6)),
+    Spec::read("memory|malloc-stats", 2, NO_KEY, malloc_stats).with(ANY_KEY | since(6)),
+    Spec::read("memory|purge", 2, NO_KEY, purge).with(ANY_KEY | FULL_RIGHTS | since(6)),
+    Spec::read("memory|help", 2, NO_KEY, help).with(BLIND | since(6)),
+];
+
+/// That of the program `store`.
+pub(super) const ALLOCATOR: &str = "mimalloc";
+
+/// Collecting the figures takes about as long as copying this many bytes.
+const WORK_BYTES: usize = 16 * 1024;
+
+/// A process needs up to so much for its code, its threads and its buffers.
+const PROCESS_BYTES: u64 = 128 << 20;
+
+/// The parts of the memory that counts for the limit, and what the process has beside it.
+pub(super) struct Breakdown {
+    keys: u64,
+    pub(super) script_bytes: u64,
+    pub(super) function_bytes: u64,
+    /// The keys and values of the clients' databases.
+    pub(super) dataset_bytes: u64,
+    /// The rest of what counts.
+    pub(super) overhead_bytes: u64,
+    /// It may be negative, as the process is measured only every few seconds.
+    pub(super) uncounted_bytes: i64,
+}
+
+impl Breakdown {
+    pub(super) fn of(draft: &mut Draft<'_>, facts: &Facts) -> Self {
+        let sizes: Vec<_> = (0..DATABASES).map(|db| draft.size(db)).collect();
+        let keys: u64 = sizes.iter().map(|size| size.items).sum();
+        let bytes: u64 = sizes.iter().map(|size| size.bytes).sum();
+        let dataset_bytes =
+            bytes.saturating_sub(keys * ITEM_OVERHEAD_BYTES).min(facts.memory_bytes);
+        Breakdown {
+            keys,
+            script_bytes: draft.size(SCRIPTS_DB).bytes,
+            function_bytes: Catalog::open(draft).map_or(0, |all| all.bytes() as u64),
+            dataset_bytes,
+            overhead_bytes: facts.memory_bytes - dataset_bytes,
+            uncounted_bytes: facts.resident_bytes.cast_signed() - facts.memory_bytes.cast_signed(),
+        }
+    }
+}
+
+/// A quotient with two decimals. It is 0 without a divisor.
+pub(super) fn ratio(dividend: u64, divisor: u64) -> String {
+    format!("{:.2}", if divisor == 0 { 0.0 } else { dividend as f64 / divisor as f64 })
+}
+
+/// A size as Redis prints it, such as `512B` or `1.25M`.
+pub(super) fn for_people(bytes: u64) -> String {
+    match (bytes.max(1).ilog(1024) as usize).min(5) {
+        0 => format!("{bytes}B"),
+        power => {
+            let unit = ["K", "M", "G", "T", "P"][power - 1];
+            format!("{:.2}{unit}", bytes as f64 / (1_u64 << (10 * power)) as f64)
+        }
+    }
+}
+
+/// The allocator tells no figures, so all that the process has counts as the allocator's.
+fn stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    draft.charge(WORK_BYTES);
+    let facts = draft.facts();
+    let Facts { memory_bytes: used, resident_bytes: resident, peak_memory_bytes: peak, .. } = facts;
+    let parts = Breakdown::of(draft, &facts);
+    let count = |name: &str, number: u64| (name.to_owned(), Reply::count(number));
+    let double = |name: &str, text: String| (name.to_owned(), Reply::Double(text.into()));
+    let uncounted = |name: &str| (name.to_owned(), Reply::Integer(parts.uncounted_bytes));
+    let mut fields = vec![
+        count("peak.allocated", peak),
+        count("total.allocated", used),
+        count("startup.allocated", 0),
+        count("replication.backlog", 0),
+        count("clients.slaves", 0),
+        count("clients.normal", facts.upkeep.client_buffer_bytes),
+        count("cluster.links", 0),
+        count("aof.buffer", 0),
+        count("lua.caches", parts.script_bytes),
+        count("functions.caches", parts.function_bytes),
+    ];
+    for db in 0..DATABASES {
+        if let items @ 1.. = draft.size(db).items {
+            let main = count("overhead.hashtable.main", items * ITEM_OVERHEAD_BYTES);
+            let tables = Reply::named([main, count("overhead.hashtable.expires", 0)]);
+            fields.push((format!("db.{db}"), tables));
+        }
+    }
+    fields.extend([
+        count("overhead.db.hashtable.lut", 0),
+        count("overhead.db.hashtable.rehashing", 0),
+        count("overhead.total", parts.overhead_bytes),
+        count("db.dict.rehashing.count", 0),
+        count("keys.count", parts.keys),
+        count("keys.bytes-per-key", used.checked_div(parts.keys).unwrap_or(0)),
+        count("dataset.bytes", parts.dataset_bytes),
+        double("dataset.percentage", ratio(100 * parts.dataset_bytes, used)),
+        double("peak.percentage", ratio(100 * used, peak)),
+        count("allocator.allocated", used),
+        count("allocator.active", resident),
+        count("allocator.resident", resident),
+        count("allocator.muzzy", 0),
+        double("allocator-fragmentation.ratio", ratio(resident, used)),
+        uncounted("allocator-fragmentation.bytes"),
+        double("allocator-rss.ratio", ratio(1, 1)),
+        count("allocator-rss.bytes", 0),
+        double("rss-overhead.ratio", ratio(1, 1)),
+        count("rss-overhead.bytes", 0),
+        double("fragmentation", ratio(resident, used)),
+        uncounted("fragmentation.bytes"),
+    ]);
+    Ok(Reply::named(fields))
+}
+
+fn doctor(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    draft.charge(WORK_BYTES);
+    let facts = draft.facts();
+    let Facts { memory_bytes: used, resident_bytes: resident, .. } = facts;
+    let is_near = |bytes, limit: u64| limit > 0 && bytes > limit / 10 * 9;
+    let checks = [
+        (
+            is_near(used, facts.memory_limit_bytes),
+            "The items take over 90% of maxmemory. Raise it, unless eviction is what you want.\n",
+        ),
+        (
+            is_near(resident, facts.usable_bytes),
+            "The process has over 90% of the memory that it can get. Add memory, or lower maxmemory.\n",
+        ),
+        (
+            resident > PROCESS_BYTES + used + used / 2,
+            "The process is much larger than its items. After many deletes, MEMORY PURGE helps.\n",
+        ),
+    ];
+    let found: String = checks.iter().filter(|check| check.0).map(|check| check.1).collect();
+    let advice = if found.is_empty() { "No trouble with memory was found.\n" } else { &found };
+    let [used, resident] = [used, resident].map(for_people);
+    Ok(Reply::Text(format!("The items take {used}, and the process {resident}.\n{advice}").into()))
+}
+
+fn malloc_stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    draft.charge(WORK_BYTES);
+    let resident = draft.facts().resident_bytes;
+    Ok(Reply::Text(format!("allocator: {ALLOCATOR}\nresident: {resident}\n").into()))
+}
+
+/// The allocator gives free pages back by itself. This frees those that deletes have only thinned out.
+fn purge(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    if draft.scope().is_read_only {
+        return Err(NO_PERMISSION);
+    }
+    draft.charge(WORK_BYTES);
+    draft.facts().upkeep.wants_purge.store(true, Ordering::Relaxed);
+    Ok(Reply::OK)
+}
+
+fn help(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+    let lines = [
+        "MEMORY <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+        "DOCTOR",
+        "    Advice, if memory is short or wasted.",
+        "MALLOC-STATS",
+        "    The allocator's name, and the memory of the process.",
+        "PURGE",
+        "    Moves the items together in the background, so that memory goes back to the system.",
+        "STATS",
+        "    The parts of the memory, on the server that answers.",
+        "USAGE <key> [SAMPLES <count>]",
+        "    The bytes that the item counts for the memory limit.",
+        "HELP",
+        "    This text.",
+    ];
+    Ok(Reply::Array(lines.map(Reply::status).into()))
+}
+
+/// What the item counts for the memory limit. That is known without samples.
+fn usage(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    for option in words[3..].chunks(2) {
+        if !matches!(option, [name, count] if is(name, "samples") && number(count)? >= 0) {
+            return Err(SYNTAX_ERROR);
+        }
+    }
+    let Some(item) = draft.peek(&words[2]) else { return Ok(Reply::Nil) };
+    let value_bytes = match &item.tree {
+        None => item.value.len() as u64,
+        Some(_) if item.item_type == ItemType::String => item.string().len() as u64,
+        Some(it) => Totals::BYTES as u64 + it.tree().totals().memory_bytes(),
+    };
+    Ok(Reply::count(ITEM_OVERHEAD_BYTES + words[2].len() as u64 + value_bytes))
+}
