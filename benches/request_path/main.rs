@@ -131,7 +131,7 @@ impl World {
         for (session, origin) in &mut self.clients {
             if let Some(mut finished) = origin.0.lock().expect("no panic").take() {
                 let refusals =
-                    self.protocol.inspect(&finished.out, finished.requests.len(), &self.errors);
+                    self.protocol.inspect(&finished.out, &finished.requests, &self.errors);
                 assert!(finished.complete && refusals == 0, "{:?}", finished.out);
                 answered += finished.requests.len();
                 finished.out.clear();

@@ -89,7 +89,9 @@ pub use batch::{
 };
 pub use config::{DRAIN_WITHIN, KEEP_BYTES, MAX_PAUSE, PortConfig, PortOptions};
 pub use direct::{Direct, DirectServer};
-pub use introspection::{Counters, Sender, ShardSource, SlowLog, statistics, stats, usage};
+pub use introspection::{
+    Counters, Sender, ShardSource, SlowLog, set_config_file, statistics, stats, usage,
+};
 pub use isolation::{Isolation, Reach};
 pub use listener::{Listener, OVER_LIMIT, WATCHING, serve_sentinel};
 pub use polls::{Acks, Call, Unacked, Waiter, WaiterStep, channels, tracking, unsent_acks};

@@ -90,10 +90,10 @@ impl Protocol {
         }
     }
 
-    /// The same for the replies to so many requests. Replies without a refusal are final, so their errors
+    /// The same for the replies to these requests. Replies without a refusal are final, so their errors
     /// are added to `stats`, if the protocol has codes for them.
     #[inline]
-    pub fn inspect(self, replies: &Replies, requests: usize, stats: &ErrorStats) -> u64 {
+    pub fn inspect(self, replies: &Replies, requests: &[Request], stats: &ErrorStats) -> u64 {
         let refusals = self.count_refusals(replies);
         if self == Protocol::Resp && refusals == 0 {
             resp::scan::record_errors(replies, requests, stats);

@@ -43,6 +43,7 @@ fn tools_see_the_clients_of_their_node() {
         eventually("all wait", PATIENCE, || has_lines(&asker.ask("INFO"), &counts));
         let info = ask_all(&mut asker, "GET a; MULTI; SET b 1 EX 1000; INFO all; EXEC");
         has_lines(&info, &counts).unwrap();
+        has_lines(&info, &["total_blocking_keys:1", "clients_in_timeout_table:0"]).unwrap();
         let own = [format!("process_id:{pid}"), format!("tcp_port:{}", node.port())];
         has_lines(&info, &[&own[0], &own[1], "expired_keys:0"]).unwrap();
         has_lines(&info, &["pubsub_channels:2", "pubsub_patterns:1"]).unwrap();
@@ -224,4 +225,59 @@ fn redis_cli_makes_its_help_from_command_docs() {
     let entry = "[get, [summary, Reads a string., group, string, arguments, \
                  [[name, key, type, key, display_text, key, key_spec_index, :0]]]]";
     Redis::open(cluster.lb_client()).unwrap().expect(&[("COMMAND DOCS none GET item.echo", entry)]);
+}
+
+fn figure(client: &mut Redis, name: &str) -> u64 {
+    let info = client.ask("INFO");
+    let value = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    value.expect(name).parse().unwrap()
+}
+
+#[test]
+fn info_and_memory_follow_what_happens() {
+    let cluster = TestCluster::start(1);
+    let mut client = Redis::open(cluster.lb_client()).unwrap();
+    let mut asker = Redis::open(cluster.lb_client()).unwrap();
+    let mut shows = |lines: &[&str]| {
+        eventually("INFO shows it", PATIENCE, || has_lines(&asker.ask("INFO"), lines));
+    };
+    ask_all(&mut client, "FLUSHALL; SET a 123; SET b 4; SAVE");
+    shows(&["rdb_changes_since_last_save:0", "used_memory_dataset:6"]);
+    let stats = client.ask("MEMORY STATS");
+    assert!(stats.contains("keys.count, :2,") && stats.contains("dataset.bytes, :6,"), "{stats}");
+    // One pass may also have begun by itself.
+    for _ in 0..2 {
+        let before = figure(&mut client, "active_defrag_hits");
+        client.expect(&[("MEMORY PURGE", "+OK")]);
+        eventually("both items are moved", PATIENCE, || {
+            let hits = figure(&mut client, "active_defrag_hits");
+            if hits >= before + 2 { Ok(()) } else { Err(hits.to_string()) }
+        });
+    }
+    ask_all(&mut client, "INCR a; GET a; INCR b; DEL none");
+    shows(&["rdb_changes_since_last_save:2"]);
+
+    ask_all(&mut client, "HSET h a 1 b 2 c 3; HPEXPIRE h 50 FIELDS 2 a b; EVAL return 0");
+    ask_all(&mut client, "XGROUP CREATE s g $ MKSTREAM; WATCH a b");
+    shows(&["expired_subkeys:2", "watching_clients:1", "total_watched_keys:2"]);
+    for name in ["rdb_saves", "aof_base_size", "used_memory_lua"] {
+        assert!(figure(&mut client, name) > 0, "{name}");
+    }
+    let lines = ["BLPOP x y 900", "BRPOPLPUSH x z 0", "XREADGROUP GROUP g c BLOCK 0 STREAMS s >"];
+    let waiters = lines.map(|line| sending(cluster.lb_client(), line));
+    shows(&[
+        "total_blocking_keys:3",
+        "total_blocking_keys_on_nokey:1",
+        "clients_in_timeout_table:1",
+    ]);
+    drop(waiters);
+    shows(&["total_blocking_keys:0", "clients_in_timeout_table:0"]);
+
+    ask_all(&mut client, "CONFIG RESETSTAT; GET a; LLEN a; PING; LLEN a; BLPOP a 1");
+    let stats = client.ask("INFO commandstats");
+    for (name, rejected, failed) in [("get", 0, 0), ("llen", 0, 2), ("blpop", 0, 1)] {
+        let line = stats.lines().find(|line| line.starts_with(&format!("cmdstat_{name}:")));
+        let end = format!(",rejected_calls={rejected},failed_calls={failed}");
+        assert!(line.is_some_and(|line| line.ends_with(&end)), "{name}: {stats}");
+    }
 }

@@ -76,3 +76,22 @@ pub(super) fn assert_keys_are_found(addresses: [SocketAddr; 2]) {
         assert!(are_found, "{words:?}\n ours: {ours}\nRedis: {redis}");
     }
 }
+
+/// Each of Redis's fields must be in the same section of our `INFO`, and in our `MEMORY STATS`.
+pub(super) fn assert_figures_are_named(addresses: [SocketAddr; 2]) {
+    let [ours, redis] = addresses.map(|address| {
+        let mut side = Side::open(address, "2");
+        side.ask(&["set", "a", "1"]);
+        let stats = side.ask(&["memory", "stats"]).parts.into_iter().step_by(2);
+        let mut names: BTreeSet<_> = stats.map(|name| name.content).collect();
+        side.ask(&["config", "resetstat"]);
+        side.ask(&["get", "a"]);
+        for section in side.ask(&["info", "everything"]).content.split("# ") {
+            let title = section.lines().next().unwrap_or_default();
+            let fields = section.lines().filter_map(|line| line.split(':').next());
+            names.extend(fields.filter(|it| !it.is_empty()).map(|it| format!("{title} {it}")));
+        }
+        names
+    });
+    assert_eq!(&redis - &ours, BTreeSet::new());
+}

@@ -67,6 +67,13 @@ fn newer_commands_are_answered_as_by_valkey_or_redis_8() {
 }
 
 #[test]
+fn info_and_memory_stats_have_the_fields_of_redis() {
+    let Some(redis) = Stock::start_redis(&[]) else { return };
+    let cluster = TestCluster::start(1);
+    descriptions::assert_figures_are_named([cluster.lb_client(), redis.address]);
+}
+
+#[test]
 fn channels_are_answered_as_by_redis() {
     let Some(redis) = start_redis() else { return };
     let cluster = TestCluster::start(1);

@@ -28,7 +28,26 @@ fn size_in(file: &str, label: &str) -> Option<u64> {
 
 /// The time that processors have spent on this process: in the program, and in the system for it.
 pub fn processor_times() -> (Duration, Duration) {
-    let Ok(usage) = getrusage(UsageWho::RUSAGE_SELF) else { return Default::default() };
+    times_of(UsageWho::RUSAGE_SELF)
+}
+
+/// The same for its child processes that have ended.
+pub fn children_times() -> (Duration, Duration) {
+    times_of(UsageWho::RUSAGE_CHILDREN)
+}
+
+/// The same for its first thread. Zero if the system does not say.
+pub fn main_thread_times() -> (Duration, Duration) {
+    let path = format!("/proc/self/task/{}/stat", std::process::id());
+    let stat = fs::read_to_string(path).unwrap_or_default();
+    // Fields 14 and 15 count hundredths of a second. Field 2 is a name in parentheses.
+    let mut fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace().skip(11);
+    let mut next = || fields.next().and_then(|it| it.parse::<u64>().ok()).unwrap_or(0);
+    [next(), next()].map(|hundredths| Duration::from_millis(10 * hundredths)).into()
+}
+
+fn times_of(who: UsageWho) -> (Duration, Duration) {
+    let Ok(usage) = getrusage(who) else { return Default::default() };
     let times = [usage.user_time(), usage.system_time()];
     times.map(|time| Duration::from_micros(time.num_microseconds() as u64)).into()
 }

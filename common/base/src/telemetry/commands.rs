@@ -150,6 +150,16 @@ impl Calls {
         self.sum_us.load(Ordering::Relaxed)
     }
 
+    /// A bound on the duration of so many thousandths of them. It is a power of two.
+    pub fn quantile_us(&self, thousandths: u64) -> u64 {
+        let mut left = (self.count() * thousandths).div_ceil(1000);
+        let bucket = self.buckets().find(|(_, calls)| {
+            left = left.saturating_sub(*calls);
+            left == 0
+        });
+        bucket.map_or(0, |(bound_us, _)| bound_us)
+    }
+
     /// The buckets that have calls: the upper bound in microseconds, and the number of calls.
     pub fn buckets(&self) -> impl Iterator<Item = (u64, u64)> {
         let counts = self.buckets.iter().map(|calls| calls.load(Ordering::Relaxed));
@@ -167,9 +177,21 @@ const MAX_CODE_BYTES: usize = 32;
 /// data, and all users see the counts.
 const OTHER: &str = "OTHER";
 
-/// The number of error replies for each code, such as `WRONGTYPE`.
+/// The number of error replies for each code, such as `WRONGTYPE`, and for each command.
 #[derive(Default, Debug)]
-pub struct ErrorStats(Mutex<BTreeMap<String, u64>>);
+pub struct ErrorStats {
+    by_code: Mutex<BTreeMap<String, u64>>,
+    by_command: Mutex<BTreeMap<&'static str, Failures>>,
+}
+
+/// The error replies to one command.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Failures {
+    /// The calls that were refused before they ran.
+    pub rejected: u64,
+    /// The others.
+    pub failed: u64,
+}
 
 impl ErrorStats {
     /// Counts an error with this text.
@@ -177,7 +199,7 @@ impl ErrorStats {
         let word = text.split(|byte| *byte == b' ').next().unwrap_or_default();
         let is_code = (1..=MAX_CODE_BYTES).contains(&word.len())
             && word.iter().all(|byte| matches!(byte, b'A'..=b'Z' | b'_'));
-        let mut counts = locked(&self.0);
+        let mut counts = locked(&self.by_code);
         let fits = |code: &&str| counts.len() < MAX_CODES || counts.contains_key(*code);
         let code = str::from_utf8(word).ok().filter(|_| is_code).filter(fits).unwrap_or(OTHER);
         *counts.entry(code.to_owned()).or_default() += 1;
@@ -185,12 +207,26 @@ impl ErrorStats {
 
     /// The counts, by the codes of the errors.
     pub fn all(&self) -> BTreeMap<String, u64> {
-        locked(&self.0).clone()
+        locked(&self.by_code).clone()
+    }
+
+    /// Counts an error for its command.
+    pub fn add_failure(&self, spec: &Spec, is_rejected: bool) {
+        let mut all = locked(&self.by_command);
+        let failures = all.entry(spec.name).or_default();
+        failures.rejected += u64::from(is_rejected);
+        failures.failed += u64::from(!is_rejected);
+    }
+
+    /// Those counts, by the names of the commands.
+    pub fn failures(&self) -> BTreeMap<&'static str, Failures> {
+        locked(&self.by_command).clone()
     }
 
     /// Forgets all counts.
     pub fn reset(&self) {
-        locked(&self.0).clear();
+        locked(&self.by_code).clear();
+        locked(&self.by_command).clear();
     }
 }
 
@@ -217,6 +253,7 @@ mod tests {
         for calls in stats.all() {
             assert_eq!(Vec::from_iter(calls.buckets()), [(1, 2), (128, 2), (256, 2)]);
             assert_eq!((calls.count(), calls.sum_us()), (6, 510));
+            assert_eq!([333, 500, 999].map(|share| calls.quantile_us(share)), [1, 128, 256]);
         }
     }
 

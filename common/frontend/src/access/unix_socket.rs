@@ -34,7 +34,7 @@ pub struct UnixSocketFile {
 #[derive(Debug)]
 pub struct UnixSocket {
     listener: UnixListener,
-    path: PathBuf,
+    pub(crate) path: PathBuf,
     /// The device and the inode of the file. Another process may have replaced it by the end.
     identity: (u64, u64),
     /// Whether systemd has made it.

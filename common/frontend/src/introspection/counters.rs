@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, Weak};
+use std::sync::{Mutex, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use base::os::sync::locked;
@@ -13,6 +13,7 @@ use base::telemetry::vitals::Vitals;
 use cluster::control::WrittenToDisk;
 use model::commands::draft::Baseline;
 
+use super::awaited_keys::AwaitedKeys;
 use super::clients::Clients;
 use super::monitors::Monitors;
 use super::slow_log::{SlowLog, SlowRequests};
@@ -88,6 +89,9 @@ macro_rules! counters {
             pub(super) connections: Clients,
             pub(super) monitors: Monitors,
             pub(super) started: Started,
+            pub(crate) awaited_keys: Mutex<AwaitedKeys>,
+            /// The listening sockets, as `INFO` shows them.
+            pub(crate) listeners: OnceLock<Vec<String>>,
             /// The addresses of the connected clients, each with its number of connections.
             pub(crate) clients: Mutex<BTreeMap<ClientAddress, usize>>,
             pub(super) stats_baseline: Baseline,
@@ -164,6 +168,22 @@ counters! {
     memcached_requests
     /// The recent rate of all requests.
     requests_per_second
+    /// The recent rate of bytes from clients.
+    read_per_second
+    /// The recent rate of bytes to clients.
+    written_per_second
+    /// How often clients' sockets were read.
+    socket_reads
+    /// How often they were written to.
+    socket_writes
+    /// Those of the clients that were cut off because all together took too much memory.
+    evicted_connections
+    /// How many RDB files were begun for `SYNC`.
+    rdb_files
+    /// Their bytes.
+    rdb_bytes
+    /// The recent rate of those.
+    rdb_bytes_per_second
 }
 
 /// The newest batch has a weight of one in this many in the moving average.

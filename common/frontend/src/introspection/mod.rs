@@ -7,11 +7,14 @@
 //! | `slow_log` | slow requests: in the log, and for `SLOWLOG` and `LATENCY` |
 //! | `monitors` | `MONITOR` and `ACL` |
 //! | `statistics` | the table of numbers for `INFO`, `stats` and the metrics |
+//! | `info`, `awaited_keys` | the node's fields of `INFO`, and its count of blocked keys |
 //! | `stats`, `node` | memcached's `stats`, and Redis's commands about the node |
 
+mod awaited_keys;
 mod client;
 mod clients;
 pub(crate) mod counters;
+mod info;
 mod monitors;
 mod node;
 mod slow_log;
@@ -21,6 +24,7 @@ pub mod usage;
 
 pub(crate) use client::{Active, Client, ClientState, Load};
 pub use counters::Counters;
+pub use info::set_config_file;
 pub(crate) use node::Registration;
 pub use node::ShardSource;
 pub use slow_log::{Sender, SlowLog};

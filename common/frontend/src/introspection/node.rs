@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use base::os::shutdown::FinalSave;
-use base::os::usage::processor_times;
 use bytes::Bytes;
 use model::commands::{NO_PERMISSION, Spec, help};
 use model::response::Refusal;
@@ -20,8 +19,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::client::{Client, ClientState};
 use super::counters::Counters;
+use super::info::{complete_info, needs_server, reset_statistics};
 use super::slow_log::histograms;
-use super::statistics::named;
 use crate::access::{Access, ClientAddress};
 
 /// Knows the other nodes at which a port's clients can go on.
@@ -231,104 +230,4 @@ fn rule(name: &[u8], scope: &Scope) -> Vec<u8> {
     }
     let denied = if scope.is_read_only { " -@write -publish -spublish" } else { "" };
     [b"user ", name, b" on ~", &pattern, b"* &", &pattern, b"* +@all", denied.as_bytes()].concat()
-}
-
-// The fields of `INFO` that are about the client's own node. They are added to a server's answer,
-// and replace what that says of itself.
-
-/// A title, whether a server has more to tell, and the lines of this node.
-type Section = (&'static str, bool, fn(&Counters) -> Vec<String>);
-
-const SECTIONS: [Section; 6] = [
-    ("Server", true, |it| lines_of(it, "Server")),
-    ("Clients", false, |it| lines_of(it, "Clients")),
-    ("Stats", true, |it| lines_of(it, "Stats")),
-    ("CPU", false, cpu),
-    ("Commandstats", false, commands),
-    ("Errorstats", false, errors),
-];
-
-pub(super) fn needs_server(names: &[&[u8]]) -> bool {
-    let own = SECTIONS.iter().filter(|(_, needs_server, _)| !needs_server);
-    let is_own = |name: &&[u8]| own.clone().any(|it| name.eq_ignore_ascii_case(it.0.as_bytes()));
-    names.is_empty() || !names.iter().all(is_own)
-}
-
-/// The whole answer to `INFO` with these names of sections.
-pub(super) fn complete_info(
-    counters: &Counters,
-    shard: &Shard,
-    names: &[&[u8]],
-    of_server: &str,
-) -> String {
-    let texts = of_server.trim_end_matches(['\r', '\n']).split_terminator("\r\n\r\n");
-    let mut sections: Vec<Vec<String>> =
-        texts.map(|text| text.split("\r\n").map(str::to_owned).collect()).collect();
-    if let Some(lines) = sections.iter_mut().find(|lines| lines[0] == "# Replication") {
-        let offset =
-            lines.iter().find_map(|it| it.strip_prefix("master_repl_offset:")?.parse().ok());
-        lines.retain(|it| !it.starts_with("role:") && !it.starts_with("connected_slaves:"));
-        lines.splice(1..1, shard.replication(offset.unwrap_or(0)));
-    }
-    for (title, _, lines) in SECTIONS.iter().filter(|(title, ..)| is_wanted(title, names)) {
-        let head = format!("# {title}");
-        let place_of = |head: &str| sections.iter().position(|section| section[0] == head);
-        let end = place_of("# Keyspace").unwrap_or(sections.len());
-        let place = place_of(&head).unwrap_or_else(|| {
-            sections.insert(end, vec![head]);
-            end
-        });
-        let lines = lines(counters);
-        let is_replaced =
-            |old: &str| lines.iter().any(|new| new.split(':').next() == old.split(':').next());
-        sections[place].retain(|old| !is_replaced(old));
-        sections[place].extend(lines);
-    }
-    Vec::from_iter(sections.iter().map(|lines| lines.join("\r\n") + "\r\n")).join("\r\n")
-}
-
-fn is_wanted(title: &str, names: &[&[u8]]) -> bool {
-    let is_named = |word: &str| names.iter().any(|name| name.eq_ignore_ascii_case(word.as_bytes()));
-    [title, "all", "everything"].into_iter().any(is_named)
-        || title != "Commandstats" && (names.is_empty() || is_named("default"))
-}
-
-/// The node's part of `CONFIG RESETSTAT`. What the metrics show counts on.
-fn reset_statistics(counters: &Counters) {
-    counters.info_baseline.reset(named(counters, |it| Some(it.info.filter(|_| it.is_total)?.1)));
-    counters.forgotten_calls.add(counters.commands.reset());
-    counters.error_stats.reset();
-}
-
-/// The lines that the table of statistics has for a section.
-fn lines_of(counters: &Counters, section: &str) -> Vec<String> {
-    let fields = named(counters, |it| Some(it.info.filter(|(title, _)| *title == section)?.1));
-    counters
-        .info_baseline
-        .since(fields)
-        .iter()
-        .map(|(name, value)| format!("{name}:{value}"))
-        .collect()
-}
-
-fn cpu(_: &Counters) -> Vec<String> {
-    let (user, system) = processor_times();
-    let times = [("sys", system), ("user", user)];
-    times.map(|(name, time)| format!("used_cpu_{name}:{:.6}", time.as_secs_f64())).into()
-}
-
-fn commands(counters: &Counters) -> Vec<String> {
-    let lines = counters.commands.all().into_iter().map(|calls| {
-        let count = calls.count();
-        let sum_us = calls.sum_us();
-        let mean_us = sum_us as f64 / count.max(1) as f64;
-        let name = calls.spec.name;
-        format!("cmdstat_{name}:calls={count},usec={sum_us},usec_per_call={mean_us:.2}")
-    });
-    lines.collect()
-}
-
-fn errors(counters: &Counters) -> Vec<String> {
-    let counts = counters.error_stats.all();
-    counts.iter().map(|(code, count)| format!("errorstat_{code}:count={count}")).collect()
 }

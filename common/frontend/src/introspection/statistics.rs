@@ -5,6 +5,7 @@
 //! Texts, histograms and numbers with labels stay with the one output that has them. The counts of
 //! requests have memcached's names already: see [`Counted`].
 
+use base::os::sync::locked;
 use base::telemetry::counts::{Counted, Counts};
 use cluster::control::{Report, Role};
 
@@ -42,6 +43,7 @@ pub const STATISTICS: &[Statistic] = &[
     gauge(Port(Counters::tcp_port)).info("Server", "tcp_port"),
     gauge(Port(uptime_s)).info("Server", "uptime_in_seconds"),
     gauge(Port(|it| uptime_s(it) / (24 * 60 * 60))).info("Server", "uptime_in_days"),
+    gauge(Port(|it| is_threaded(it).into())).info("Server", "io_threads_active"),
     gauge(Port(Counters::resident_bytes))
         .metric("process_resident_memory_bytes", "Memory that the process takes."),
     gauge(Port(Counters::current_connections))
@@ -56,6 +58,21 @@ pub const STATISTICS: &[Statistic] = &[
     gauge(Port(|it| clients(it, |it| it.state.tracking.is_some())))
         .info("Clients", "tracking_clients"),
     gauge(Port(|it| clients(it, |it| it.state.is_subscribed()))).info("Clients", "pubsub_clients"),
+    gauge(Port(|it| clients(it, |it| it.state.watched > 0))).info("Clients", "watching_clients"),
+    gauge(Port(|it| of_clients(it, |it| it.state.watched).sum()))
+        .info("Clients", "total_watched_keys"),
+    gauge(Port(|it| locked(&it.awaited_keys).clients_with_timeout()))
+        .info("Clients", "clients_in_timeout_table"),
+    gauge(Port(|it| locked(&it.awaited_keys).keys())).info("Clients", "total_blocking_keys"),
+    gauge(Port(|it| locked(&it.awaited_keys).needed_keys()))
+        .info("Clients", "total_blocking_keys_on_nokey"),
+    gauge(Port(|it| of_clients(it, |it| it.load.input_bytes).max().unwrap_or(0)))
+        .info("Clients", "client_recent_max_input_buffer"),
+    gauge(Port(|it| of_clients(it, |it| it.load.output_bytes).max().unwrap_or(0)))
+        .info("Clients", "client_recent_max_output_buffer"),
+    // There is no cluster bus.
+    gauge(Port(|_| 0)).info("Clients", "cluster_connections"),
+    gauge(Port(Counters::buffer_bytes)).info("Memory", "mem_clients_normal"),
     total(Port(Counters::total_connections))
         .info("Stats", "total_connections_received")
         .stats("total_connections")
@@ -88,6 +105,18 @@ pub const STATISTICS: &[Statistic] = &[
     gauge(Port(Counters::tracked_items)).info("Stats", "tracking_total_items"),
     gauge(Port(Counters::tracked_prefixes)).info("Stats", "tracking_total_prefixes"),
     gauge(Port(|it| it.error_stats.all().values().sum())).info("Stats", "total_error_replies"),
+    total(Port(Counters::socket_reads)).info("Stats", "total_reads_processed"),
+    total(Port(Counters::socket_writes)).info("Stats", "total_writes_processed"),
+    total(Port(|it| if is_threaded(it) { it.socket_reads() } else { 0 }))
+        .info("Stats", "io_threaded_reads_processed"),
+    total(Port(|it| if is_threaded(it) { it.socket_writes() } else { 0 }))
+        .info("Stats", "io_threaded_writes_processed"),
+    total(Port(Counters::evicted_connections)).info("Stats", "evicted_clients"),
+    total(Port(|it| it.cut_off_connections().saturating_sub(it.evicted_connections())))
+        .info("Stats", "client_output_buffer_limit_disconnections"),
+    total(Port(Counters::rdb_files)).info("Stats", "sync_full"),
+    total(Port(Counters::rdb_bytes)).info("Stats", "total_net_repl_output_bytes"),
+    gauge(Port(restores)).info("Stats", "dump_payload_sanitizations"),
     total(Requests(|it| it.of(Counted::CmdGet))).metric("store_reads_total", "Keys read."),
     total(Requests(Counts::writes)).metric("store_writes_total", "Writes executed."),
     total(Requests(|it| it.of(Counted::CmdGet) + it.writes()))
@@ -189,6 +218,20 @@ fn uptime_s(counters: &Counters) -> u64 {
 /// Counts the clients of `CLIENT LIST` that match.
 fn clients(counters: &Counters, matches: fn(&Details) -> bool) -> u64 {
     counters.connections.all().iter().filter(|client| matches(&client.details())).count() as u64
+}
+
+/// A number for each of them.
+fn of_clients(counters: &Counters, read: fn(&Details) -> usize) -> impl Iterator<Item = u64> {
+    counters.connections.all().into_iter().map(move |client| read(&client.details()) as u64)
+}
+
+fn is_threaded(counters: &Counters) -> bool {
+    counters.threads() > 1
+}
+
+/// Each `RESTORE` checks its whole payload.
+fn restores(counters: &Counters) -> u64 {
+    counters.commands.all().iter().find(|it| it.spec.name == "restore").map_or(0, |it| it.count())
 }
 
 fn is_voter(report: &Report) -> bool {

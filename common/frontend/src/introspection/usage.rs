@@ -21,7 +21,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 pub fn watch(paths: Vec<PathBuf>, counters: &Arc<Counters>) {
     let counters = Arc::downgrade(counters);
     let measure = move || {
-        let mut requests = 0;
+        let mut totals = [0; 4];
         while let Some(counters) = counters.upgrade() {
             counters.usable_bytes.set(usable_bytes().unwrap_or(0));
             // In this order: once the free room is known, their sum counts.
@@ -33,9 +33,16 @@ pub fn watch(paths: Vec<PathBuf>, counters: &Arc<Counters>) {
             let (user, system) = processor_times();
             counters.user_us.set(user.as_micros() as u64);
             counters.system_us.set(system.as_micros() as u64);
-            let before = std::mem::replace(&mut requests, counters.requests());
-            let rate = requests.saturating_sub(before) as f64 / INTERVAL.as_secs_f64();
-            counters.requests_per_second.set(rate.round() as u64);
+            let rates = [
+                (&counters.requests_per_second, counters.requests()),
+                (&counters.read_per_second, counters.bytes_read()),
+                (&counters.written_per_second, counters.bytes_written()),
+                (&counters.rdb_bytes_per_second, counters.rdb_bytes()),
+            ];
+            for ((rate, total), before) in rates.into_iter().zip(&mut totals) {
+                let more = total.saturating_sub(std::mem::replace(before, total));
+                rate.set((more as f64 / INTERVAL.as_secs_f64()).round() as u64);
+            }
             drop(counters);
             thread::sleep(INTERVAL);
         }

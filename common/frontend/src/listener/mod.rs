@@ -79,6 +79,7 @@ impl Listener {
     ) {
         config.publish_limits();
         config.counters.tcp_port.set(listener.local_addr().map_or(0, |at| at.port().into()));
+        config.counters.listeners.get_or_init(|| sockets::describe(&listener, &config));
         let mut sockets = ListeningSockets::take(listener, &mut config);
         let is_reachable = sockets.are_reachable();
         let mut changes = config.access.changes();

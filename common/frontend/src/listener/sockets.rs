@@ -61,3 +61,12 @@ impl ListeningSockets {
         Poll::Pending
     }
 }
+
+/// The listening sockets of a port, in the words of `INFO`.
+pub(super) fn describe(first: &TcpListener, config: &PortConfig) -> Vec<String> {
+    let further = config.further_sockets.iter().map(|socket| socket.local_addr());
+    let addresses = [first.local_addr()].into_iter().chain(further).flatten();
+    let tcp = addresses.map(|at| format!("name=tcp,bind={},port={}", at.ip(), at.port()));
+    let unix = config.unix_socket.iter().map(|it| format!("name=unix,bind={}", it.path.display()));
+    tcp.chain(unix).collect()
+}

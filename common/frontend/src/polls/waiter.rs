@@ -200,6 +200,10 @@ impl Waiter {
         self.began
     }
 
+    pub(crate) fn command(&self) -> &Blocking {
+        &self.command
+    }
+
     /// Its command, with the time that is left.
     pub(crate) fn rest(&self, now: Duration) -> Blocking {
         let mut rest = self.command.clone();

@@ -372,7 +372,9 @@ impl<D: Decoder> Core<D> {
         }
         let missing = self.missing_bytes().filter(|_| self.wants_input(flow));
         let ending = self.connection.check_slow_client(now, undecoded, missing)?;
-        self.connection.config.counters.cut_off_connections.add(1);
+        let counters = &self.connection.config.counters;
+        counters.cut_off_connections.add(1);
+        counters.evicted_connections.add(matches!(ending, Ending::OverPortsBound).into());
         Some(ending)
     }
 

@@ -224,6 +224,7 @@ impl ReplySide {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(bytes) => {
                     self.counters.bytes_written.add(bytes as u64);
+                    self.counters.socket_writes.add(1);
                     left = left.saturating_sub(bytes);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -273,11 +274,8 @@ impl Finish for ReplySide {
                 .requests
                 .extend(Memcached::next_page(list, &mut finished.out).map(Request::List));
         }
-        let refusals = self.protocol.inspect(
-            &finished.out,
-            finished.requests.len(),
-            &self.counters.error_stats,
-        );
+        let refusals =
+            self.protocol.inspect(&finished.out, &finished.requests, &self.counters.error_stats);
         let mut slot = locked(&self.slot);
         // The task writes large replies, because it can wait for its turn. It also reports write errors.
         let writes = slot.may_write && finished.complete && finished.out.len() <= QUANTUM_BYTES;

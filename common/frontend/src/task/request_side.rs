@@ -126,6 +126,7 @@ impl RequestSide {
         let spare = input.capacity() - input.len();
         let mut bytes = ready!(self.poll_once(cx, input))?;
         self.counters.bytes_read.add(bytes as u64);
+        self.counters.socket_reads.add(1);
         if !is_trusted {
             // The buffer of an unauthenticated client does not grow.
         } else if self.tls.is_some() {

@@ -162,9 +162,12 @@ async fn info_has_the_fields_of_the_server_and_of_this_node() {
         ask_with(&running, &mut client, "INFO", &[Response::Refused(Refusal::NoLeader)]).await;
     assert_has(&refused, &["redis_version:", "loading:1", "connected_clients:1"]);
     assert!(!refused.contains("role:"), "{refused}");
-    let own = "$104 # Clients connected_clients:1 maxclients:10 blocked_clients:0 \
-               tracking_clients:0 pubsub_clients:0";
-    assert_eq!(ask(&running, &mut client, "INFO CLIENTS").await, own);
+    let own = "# Clients connected_clients:1 maxclients:10 blocked_clients:0 \
+               tracking_clients:0 pubsub_clients:0 watching_clients:0 total_watched_keys:0 \
+               clients_in_timeout_table:0 total_blocking_keys:0 total_blocking_keys_on_nokey:0 \
+               client_recent_max_input_buffer:0 client_recent_max_output_buffer:0 \
+               cluster_connections:0";
+    assert_eq!(ask(&running, &mut client, "INFO CLIENTS").await, format!("$321 {own}"));
     let many = format!("MULTI;{}EXEC", "INFO;".repeat(17));
     assert_has(&ask(&running, &mut client, &many).await, &["split it -EXECABORT"]);
 }

@@ -46,6 +46,20 @@ impl Blocking {
         }))
     }
 
+    /// Whether it also ends when its key is removed.
+    pub fn needs_its_keys(&self) -> bool {
+        self.words[0].eq_ignore_ascii_case(b"xreadgroup")
+    }
+
+    /// The keys at which it waits.
+    pub fn awaited_keys(&self) -> impl Iterator<Item = &[u8]> {
+        let words = self.words.iter().map(|word| &word[..]);
+        Spec::of(words.clone()).into_iter().flat_map(move |spec| {
+            let has_destination = matches!(spec.name, "blmove" | "brpoplpush");
+            spec.keys_of(words.clone()).take(if has_destination { 1 } else { usize::MAX })
+        })
+    }
+
     /// Whether its reply has the only copy of its elements, so that it needs a delivery tag.
     pub fn needs_ack(&self) -> bool {
         Origin::of(&self.words).is_some()

@@ -2,26 +2,45 @@
 
 use base::telemetry::commands::ErrorStats;
 use bytes::{Buf, BytesMut};
-use model::commands::integer;
+use model::commands::{Spec, integer};
 use model::request::Request;
 use model::response::Refusal;
-use model::transaction::{Footprint, Tracked};
+use model::transaction::{Footprint, Shape, Tracked};
 
 use crate::ErrorCause;
 use crate::replies::Replies;
 
-/// Adds the errors among the first `most` replies to `stats`. A value or a part of an array is none.
-pub fn record_errors(replies: &Replies, most: usize, stats: &ErrorStats) {
+/// Counts the errors among the replies to these requests. Without any requests, it counts only the codes.
+pub fn record_errors(replies: &Replies, requests: &[Request], stats: &ErrorStats) {
     // Many small replies are searched faster than they are read. Large values are skipped.
     let text = &replies.text[..];
     let may_be_error = |at: usize| (at == 0 || text[at - 1] == b'\n') && is_error(&text[at..]);
     if replies.len() > text.len() || memchr::memchr_iter(b'-', text).any(may_be_error) {
+        let most = if requests.is_empty() { usize::MAX } else { requests.len() };
+        let mut requests = requests.iter();
         visit_first(replies, most, |_, line| {
+            let request = requests.next();
             if is_error(line) {
                 stats.add(&line[1..]);
+                if let Some(spec) = request.and_then(command_of) {
+                    let is_rejected = REJECTIONS.iter().any(|code| line.starts_with(code));
+                    stats.add_failure(spec, is_rejected);
+                }
             }
         });
     }
+}
+
+/// Redis gives these errors before it runs a command.
+const REJECTIONS: [&[u8]; 4] = [b"-LOADING ", b"-MISCONF ", b"-NOPERM ", b"-OOM "];
+
+/// The command that the client has sent, unless the connection has answered it.
+fn command_of(request: &Request) -> Option<&'static Spec> {
+    let parts = request.transaction()?.parts();
+    if parts.shape != Shape::Single {
+        return Spec::named(b"exec");
+    }
+    Spec::of(parts.commands().next()?).filter(|spec| !spec.is_internal())
 }
 
 /// No code begins with a digit, so values that are negative numbers need no closer look.

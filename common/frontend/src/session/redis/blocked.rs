@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::os::sync::locked;
 use model::request::waiter::Blocking;
 use model::response::Refusal;
 use model::transaction::Transaction;
@@ -31,6 +32,7 @@ impl Drop for Blocked {
     fn drop(&mut self) {
         if let Some(counters) = &self.counters {
             counters.waiters.sub(1);
+            locked(&counters.awaited_keys).count(self.waiter.command(), -1);
         }
     }
 }
@@ -127,7 +129,9 @@ impl Blocked {
             }
             WaiterStep::Wait(until) => {
                 if waiter.is_queued() && counters.is_none() {
-                    counters.insert(core.connection.config.counters.clone()).waiters.add(1);
+                    let counters = counters.insert(core.connection.config.counters.clone());
+                    counters.waiters.add(1);
+                    locked(&counters.awaited_keys).count(waiter.command(), 1);
                 }
                 until.into_iter().for_each(|at| core.connection.wake_at(at));
                 WaiterOutcome::Pending(Some(Step::Wait))

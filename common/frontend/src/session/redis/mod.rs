@@ -289,8 +289,11 @@ impl RedisSession {
 
     /// The answer to a [`Step::Watch`], or the reply to a blocking command. These have had their pause.
     pub(super) fn handle_watched(&mut self, now: Duration, mut out: Replies) {
-        let refusals =
-            Protocol::Resp.inspect(&out, 1, &self.core.connection.config.counters.error_stats);
+        let refusals = Protocol::Resp.inspect(
+            &out,
+            &self.core.batcher.requests,
+            &self.core.connection.config.counters.error_stats,
+        );
         self.pause.end();
         let requests = self.core.take_polled(now);
         if self.gets_invalidations() {

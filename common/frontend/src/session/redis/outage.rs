@@ -418,11 +418,7 @@ impl Outage<'_> {
     fn deliver_worded(&mut self, now: Duration, out: Replies) {
         self.core.connection.read_at = now;
         if !out.is_empty() {
-            scan::record_errors(
-                &out,
-                usize::MAX,
-                &self.core.connection.config.counters.error_stats,
-            );
+            scan::record_errors(&out, &[], &self.core.connection.config.counters.error_stats);
             self.pipeline.deliver(now, self.core, (&[], out), Delivery::Pending);
         }
     }

@@ -66,7 +66,7 @@ impl Pipeline {
             }
         } else if delivery == Delivery::HasRefusals {
             let Connection { config, read_at, .. } = &core.connection;
-            scan::record_errors(&out, usize::MAX, &config.counters.error_stats);
+            scan::record_errors(&out, requests, &config.counters.error_stats);
             let is_late = now - core.exchange.began.min(*read_at) >= config.answer_within / 2;
             if let Some(out) = self.refused(now, (requests, out), core.has_more(), is_late) {
                 core.queue(now, out);

@@ -39,6 +39,7 @@ impl RdbTransfer {
             Some(source) => {
                 let user = gate.user().map_or(&b"client"[..], |(name, _)| name);
                 audit::note(&String::from_utf8_lossy(user), core.connection.client, "sync");
+                core.connection.config.counters.rdb_files.add(1);
                 let pieces = source.reply(request);
                 return Some(RdbTransfer { pieces, has_begun: false });
             }
@@ -62,6 +63,7 @@ impl RdbTransfer {
             Poll::Ready(None) => return core.connection.end(ending),
             Poll::Ready(Some(piece)) => {
                 self.has_begun = true;
+                core.connection.config.counters.rdb_bytes.add(piece.len() as u64);
                 queue_piece(core, now, piece);
             }
             Poll::Pending => {

@@ -1,0 +1,45 @@
+//! What the blocked clients of a port wait for, as far as `INFO clients` counts it.
+
+use std::collections::HashMap;
+use std::hash::BuildHasher;
+use std::time::Duration;
+
+use model::request::waiter::Blocking;
+
+#[derive(Default, Debug)]
+pub(crate) struct AwaitedKeys {
+    /// By the hash of a database and a key: its waiters, and those of them that end with the key.
+    waiters: HashMap<u64, [i64; 2]>,
+    with_timeout: i64,
+}
+
+impl AwaitedKeys {
+    /// `change` is 1 when the command begins to wait, and -1 when it ends.
+    pub(crate) fn count(&mut self, command: &Blocking, change: i64) {
+        // A wait without a limit has the longest duration, less its delay.
+        self.with_timeout += change * i64::from(command.timeout < Duration::MAX / 2);
+        let db = command.transaction.parts().db;
+        for key in command.awaited_keys() {
+            let hash = self.waiters.hasher().hash_one((db, key));
+            let [all, needing] = self.waiters.entry(hash).or_default();
+            *all += change;
+            *needing += change * i64::from(command.needs_its_keys());
+            if *all == 0 {
+                self.waiters.remove(&hash);
+            }
+        }
+    }
+
+    pub(super) fn clients_with_timeout(&self) -> u64 {
+        self.with_timeout.unsigned_abs()
+    }
+
+    pub(super) fn keys(&self) -> u64 {
+        self.waiters.len() as u64
+    }
+
+    /// The keys whose removal would end a wait.
+    pub(super) fn needed_keys(&self) -> u64 {
+        self.waiters.values().filter(|[_, needing]| *needing > 0).count() as u64
+    }
+}
