@@ -273,9 +273,11 @@ fn info_and_memory_follow_what_happens() {
     drop(waiters);
     shows(&["total_blocking_keys:0", "clients_in_timeout_table:0"]);
 
-    ask_all(&mut client, "CONFIG RESETSTAT; GET a; LLEN a; PING; LLEN a; BLPOP a 1");
+    ask_all(&mut client, "CONFIG RESETSTAT; GET a; LLEN a; PING; LLEN a; BLPOP a 1; TTL; SELECT x");
     let stats = client.ask("INFO commandstats");
-    for (name, rejected, failed) in [("get", 0, 0), ("llen", 0, 2), ("blpop", 0, 1)] {
+    for (name, rejected, failed) in
+        [("get", 0, 0), ("llen", 0, 2), ("blpop", 0, 1), ("ttl", 1, 0), ("select", 0, 1)]
+    {
         let line = stats.lines().find(|line| line.starts_with(&format!("cmdstat_{name}:")));
         let end = format!(",rejected_calls={rejected},failed_calls={failed}");
         assert!(line.is_some_and(|line| line.ends_with(&end)), "{name}: {stats}");

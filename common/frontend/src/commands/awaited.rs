@@ -130,6 +130,9 @@ impl Question {
         } else {
             self.node.answer(self.spec, &arguments)
         };
+        if answer.is_error() {
+            self.node.count_failure(self.spec, false);
+        }
         put_reply(&answer, self.form(), out);
     }
 

@@ -211,6 +211,7 @@ impl Dispatcher {
 
     /// Refuses a command. That aborts a `MULTI`, and a refused `EXEC` also ends it.
     pub(super) fn refuse(&mut self, command: Command<'_>, error: &Reply) -> Request {
+        self.count_failure(command, true);
         if let Some(queue) = &mut self.queue {
             queue.abort();
         }
@@ -311,7 +312,18 @@ impl Dispatcher {
             (_, false) => answer(verb, command, &mut self.profile),
             (_, true) => return self.enqueue(Some(verb), command),
         };
+        if reply.is_error() {
+            self.count_failure(command, false);
+        }
         Ok(self.reply(&reply))
+    }
+
+    #[cold]
+    fn count_failure(&self, command: Command<'_>, is_rejected: bool) {
+        let spec = Spec::of(command.words()).filter(|spec| !spec.is_internal());
+        if let (Some(node), Some(spec)) = (&self.node, spec) {
+            node.count_failure(spec, is_rejected);
+        }
     }
 
     fn discard(&mut self) {

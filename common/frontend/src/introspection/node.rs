@@ -145,6 +145,12 @@ impl Registration {
         Ok(())
     }
 
+    /// Counts an error that the connection itself gives to a command.
+    #[cold]
+    pub(crate) fn count_failure(&self, spec: &Spec, is_rejected: bool) {
+        self.counters.error_stats.add_failure(spec, is_rejected);
+    }
+
     /// A flag that is set while the node has monitors.
     pub(crate) fn is_monitored(&self) -> Arc<AtomicBool> {
         self.counters.monitors.exist.clone()

@@ -183,6 +183,7 @@ impl Directives {
         let operand = line.first_operand().filter(|_| is_sound).map(PathBuf::from);
         for file in config.into_iter().chain(operand) {
             self.read_file(&file, 0)?;
+            frontend::set_config_file(&file);
         }
         self.all.extend(variable("requirepass"));
         typed.into_iter().try_for_each(|directive| self.add(directive, 0))
