@@ -49,7 +49,7 @@ fn tools_see_the_clients_of_their_node() {
         has_lines(&info, &["pubsub_channels:2", "pubsub_patterns:1"]).unwrap();
         assert!(info.contains("cmdstat_blpop:calls=19,"), "{info}");
         let ttl_ms = info.split_once("db0:keys=2,expires=2,avg_ttl=").expect(&info).1;
-        let ttl_ms: u64 = ttl_ms.lines().next().unwrap().parse().unwrap();
+        let ttl_ms: u64 = ttl_ms.split(',').next().unwrap().parse().unwrap();
         assert!((800_000..=1_001_000).contains(&ttl_ms), "{ttl_ms}");
         let listed = asker.ask("CLIENT LIST TYPE pubsub");
         assert!(listed.contains(" flags=P db=0 sub=2 psub=1 ssub=0 "), "{listed}");
@@ -263,6 +263,11 @@ fn info_and_memory_follow_what_happens() {
     for name in ["rdb_saves", "aof_base_size", "used_memory_lua"] {
         assert!(figure(&mut client, name) > 0, "{name}");
     }
+    ask_all(&mut client, "HSET h d 4; HEXPIRE h 900 FIELDS 1 c; COPY h h DB 2; HDEL h c");
+    shows(&[
+        "db0:keys=4,expires=0,avg_ttl=0,subexpiry=0",
+        "db2:keys=1,expires=0,avg_ttl=0,subexpiry=1",
+    ]);
     let lines = ["BLPOP x y 900", "BRPOPLPUSH x z 0", "XREADGROUP GROUP g c BLOCK 0 STREAMS s >"];
     let waiters = lines.map(|line| sending(cluster.lb_client(), line));
     shows(&[

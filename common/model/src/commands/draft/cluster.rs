@@ -28,6 +28,11 @@ impl<'a> Draft<'a> {
         self.source.facts()
     }
 
+    /// See [`Source::hashes_with_deadlines`](super::Source::hashes_with_deadlines).
+    pub fn hashes_with_deadlines(&self, db: u8) -> u64 {
+        self.source.hashes_with_deadlines(db)
+    }
+
     /// See [`Source::longest`](super::Source::longest).
     pub fn longest(&self) -> &'a [Measured] {
         self.source.longest()

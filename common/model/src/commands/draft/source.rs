@@ -115,6 +115,11 @@ pub trait Source {
         None
     }
 
+    /// How many hashes of a database have a field that expires. Flushed ones count until they are swept.
+    fn hashes_with_deadlines(&self, _db: u8) -> u64 {
+        0
+    }
+
     /// What `INFO` and its like tell.
     fn facts(&self) -> Facts;
 

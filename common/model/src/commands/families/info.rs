@@ -254,7 +254,11 @@ fn keyspace(draft: &mut Draft<'_>, facts: &Facts) -> String {
         let size = Some(draft.size(db)).filter(|size| size.items > 0)?;
         let mean_ms = draft.last_ms_before(facts.mean_deadlines_ms[usize::from(db)]);
         let ttl_ms = mean_ms.map_or(0, |mean_ms| mean_ms - draft.now_ms());
-        Some(format!("db{db}:keys={},expires={},avg_ttl={ttl_ms}\r\n", size.items, size.expiring))
+        let hashes = draft.hashes_with_deadlines(db).min(size.items);
+        Some(format!(
+            "db{db}:keys={},expires={},avg_ttl={ttl_ms},subexpiry={hashes}\r\n",
+            size.items, size.expiring
+        ))
     });
     lines.collect()
 }

@@ -130,8 +130,8 @@ fn the_server_commands_tell_the_facts() {
          config get DATABASES save nothing -> [DATABASES=16, save=]
          set a 1 ex 5; set b 1; select 3; set a 1; dbsize -> [OK, OK, OK, OK, 1]",
     );
-    let keyspace =
-        "# Keyspace\r\ndb0:keys=2,expires=1,avg_ttl=0\r\ndb3:keys=1,expires=0,avg_ttl=0\r\n";
+    let keyspace = "# Keyspace\r\ndb0:keys=2,expires=1,avg_ttl=0,subexpiry=0\r\n\
+         db3:keys=1,expires=0,avg_ttl=0,subexpiry=0\r\n";
     let cluster = "# Cluster\r\ncluster_enabled:0\r\n";
     assert_eq!(store.ask("info KEYSPACE nothing cluster"), format!("{cluster}\r\n{keyspace}"));
     let all = store.ask("info");

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use collections::types::FieldDeadlines;
 
-use crate::keystore::items::{Item, Keyspace, Table};
+use crate::keystore::items::{DatabaseId, Item, Keyspace, Table};
 
 const MS_BITS: u32 = 9;
 const HASH_BITS: u32 = u64::BITS - MS_BITS;
@@ -155,13 +155,16 @@ impl Deadlines {
 pub(crate) struct ExpiringFields {
     by_deadline: BTreeSet<(u64, u64)>,
     /// An item gives up its tree before a change, so it cannot tell its old deadline.
-    by_item: BTreeMap<u64, u64>,
+    by_item: BTreeMap<u64, (u64, DatabaseId)>,
+    /// The number of those in each database.
+    counts: BTreeMap<DatabaseId, u64>,
 }
 
 impl ExpiringFields {
     /// Notes an item that has a tree, or takes the place of one with a tree.
     pub(crate) fn stored(&mut self, hash: u64, item: &Item) {
-        self.set(hash, item.field_deadlines().and_then(FieldDeadlines::first_ms));
+        let first_ms = item.field_deadlines().and_then(FieldDeadlines::first_ms);
+        self.set(hash, first_ms.map(|first_ms| (first_ms, item.database())));
     }
 
     #[inline]
@@ -174,17 +177,31 @@ impl ExpiringFields {
     pub(crate) fn merge(&mut self, mut other: ExpiringFields) {
         self.by_deadline.append(&mut other.by_deadline);
         self.by_item.append(&mut other.by_item);
+        for (database, count) in other.counts {
+            *self.counts.entry(database).or_default() += count;
+        }
     }
 
-    fn set(&mut self, hash: u64, first_ms: Option<u64>) {
-        let old_ms = match first_ms {
-            Some(first_ms) => self.by_item.insert(hash, first_ms),
+    fn set(&mut self, hash: u64, new: Option<(u64, DatabaseId)>) {
+        let old = match new {
+            Some(new) => self.by_item.insert(hash, new),
             None => self.by_item.remove(&hash),
         };
-        if old_ms != first_ms {
-            old_ms.map(|old_ms| self.by_deadline.remove(&(old_ms, hash)));
-            self.by_deadline.extend(first_ms.map(|first_ms| (first_ms, hash)));
+        if old == new {
+            return;
         }
+        if let Some((first_ms, database)) = old {
+            self.by_deadline.remove(&(first_ms, hash));
+            self.counts.entry(database).and_modify(|count| *count -= 1);
+        }
+        if let Some((first_ms, database)) = new {
+            self.by_deadline.insert((first_ms, hash));
+            *self.counts.entry(database).or_default() += 1;
+        }
+    }
+
+    pub(crate) fn count(&self, database: DatabaseId) -> u64 {
+        self.counts.get(&database).copied().unwrap_or(0)
     }
 
     #[inline]

@@ -310,6 +310,11 @@ impl Source for View<'_> {
         Some(&self.keystore.data.indexes.sightings)
     }
 
+    fn hashes_with_deadlines(&self, db: u8) -> u64 {
+        let data = &self.keystore.data;
+        data.indexes.expiring_fields.count(data.keyspace.table.databases.id(db))
+    }
+
     fn facts(&self) -> Facts {
         (self.facts)()
     }
