@@ -43,12 +43,13 @@ fn tools_see_the_clients_of_their_node() {
         eventually("all wait", PATIENCE, || has_lines(&asker.ask("INFO"), &counts));
         let info = ask_all(&mut asker, "GET a; MULTI; SET b 1 EX 1000; INFO all; EXEC");
         has_lines(&info, &counts).unwrap();
+        has_lines(&info, &["total_blocking_keys:1", "clients_in_timeout_table:0"]).unwrap();
         let own = [format!("process_id:{pid}"), format!("tcp_port:{}", node.port())];
         has_lines(&info, &[&own[0], &own[1], "expired_keys:0"]).unwrap();
         has_lines(&info, &["pubsub_channels:2", "pubsub_patterns:1"]).unwrap();
         assert!(info.contains("cmdstat_blpop:calls=19,"), "{info}");
         let ttl_ms = info.split_once("db0:keys=2,expires=2,avg_ttl=").expect(&info).1;
-        let ttl_ms: u64 = ttl_ms.lines().next().unwrap().parse().unwrap();
+        let ttl_ms: u64 = ttl_ms.split(',').next().unwrap().parse().unwrap();
         assert!((800_000..=1_001_000).contains(&ttl_ms), "{ttl_ms}");
         let listed = asker.ask("CLIENT LIST TYPE pubsub");
         assert!(listed.contains(" flags=P db=0 sub=2 psub=1 ssub=0 "), "{listed}");
@@ -205,5 +206,85 @@ fn reads_before_a_write_count_as_reads() {
         client.send(pipeline(&format!("GET a; GET a; GET a; {write}"))).unwrap();
         assert_eq!([(); 4].map(|()| client.reply()), ["nil", "nil", "nil", reply]);
         assert_eq!(counts(), [reads + 3, writes + 1], "{write}");
+    }
+}
+
+#[test]
+fn redis_cli_makes_its_help_from_command_docs() {
+    if !has(&["redis-cli"], "the help of redis-cli") {
+        return;
+    }
+    let cluster = TestCluster::start(1);
+    let url = format!("redis://{}", cluster.lb_client());
+    let help =
+        |name| support::process::run("redis-cli", cluster.cwd(), &["-u", &url, "help", name]);
+    help("zadd").says("key [NX|XX] [GT|LT] [CH] [INCR] score member [score member ...]");
+    help("sort").says("[LIMIT offset count] [GET pattern [GET pattern ...]] [ASC|DESC]");
+    help("zunion").says("[WEIGHTS weight [weight ...]] [AGGREGATE SUM|MIN|MAX]");
+    help("@list").says("INDOUBT COUNT").says("Counts the pops in doubt.");
+    let entry = "[get, [summary, Reads a string., group, string, arguments, \
+                 [[name, key, type, key, display_text, key, key_spec_index, :0]]]]";
+    Redis::open(cluster.lb_client()).unwrap().expect(&[("COMMAND DOCS none GET item.echo", entry)]);
+}
+
+fn figure(client: &mut Redis, name: &str) -> u64 {
+    let info = client.ask("INFO");
+    let value = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    value.expect(name).parse().unwrap()
+}
+
+#[test]
+fn info_and_memory_follow_what_happens() {
+    let cluster = TestCluster::start(1);
+    let mut client = Redis::open(cluster.lb_client()).unwrap();
+    let mut asker = Redis::open(cluster.lb_client()).unwrap();
+    let mut shows = |lines: &[&str]| {
+        eventually("INFO shows it", PATIENCE, || has_lines(&asker.ask("INFO"), lines));
+    };
+    ask_all(&mut client, "FLUSHALL; SET a 123; SET b 4; SAVE");
+    shows(&["rdb_changes_since_last_save:0", "used_memory_dataset:6"]);
+    let stats = client.ask("MEMORY STATS");
+    assert!(stats.contains("keys.count, :2,") && stats.contains("dataset.bytes, :6,"), "{stats}");
+    // One pass may also have begun by itself.
+    for _ in 0..2 {
+        let before = figure(&mut client, "active_defrag_hits");
+        client.expect(&[("MEMORY PURGE", "+OK")]);
+        eventually("both items are moved", PATIENCE, || {
+            let hits = figure(&mut client, "active_defrag_hits");
+            if hits >= before + 2 { Ok(()) } else { Err(hits.to_string()) }
+        });
+    }
+    ask_all(&mut client, "INCR a; GET a; INCR b; DEL none");
+    shows(&["rdb_changes_since_last_save:2"]);
+
+    ask_all(&mut client, "HSET h a 1 b 2 c 3; HPEXPIRE h 50 FIELDS 2 a b; EVAL return 0");
+    ask_all(&mut client, "XGROUP CREATE s g $ MKSTREAM; WATCH a b");
+    shows(&["expired_subkeys:2", "watching_clients:1", "total_watched_keys:2"]);
+    for name in ["rdb_saves", "aof_base_size", "used_memory_lua"] {
+        assert!(figure(&mut client, name) > 0, "{name}");
+    }
+    ask_all(&mut client, "HSET h d 4; HEXPIRE h 900 FIELDS 1 c; COPY h h DB 2; HDEL h c");
+    shows(&[
+        "db0:keys=4,expires=0,avg_ttl=0,subexpiry=0",
+        "db2:keys=1,expires=0,avg_ttl=0,subexpiry=1",
+    ]);
+    let lines = ["BLPOP x y 900", "BRPOPLPUSH x z 0", "XREADGROUP GROUP g c BLOCK 0 STREAMS s >"];
+    let waiters = lines.map(|line| sending(cluster.lb_client(), line));
+    shows(&[
+        "total_blocking_keys:3",
+        "total_blocking_keys_on_nokey:1",
+        "clients_in_timeout_table:1",
+    ]);
+    drop(waiters);
+    shows(&["total_blocking_keys:0", "clients_in_timeout_table:0"]);
+
+    ask_all(&mut client, "CONFIG RESETSTAT; GET a; LLEN a; PING; LLEN a; BLPOP a 1; TTL; SELECT x");
+    let stats = client.ask("INFO commandstats");
+    for (name, rejected, failed) in
+        [("get", 0, 0), ("llen", 0, 2), ("blpop", 0, 1), ("ttl", 1, 0), ("select", 0, 1)]
+    {
+        let line = stats.lines().find(|line| line.starts_with(&format!("cmdstat_{name}:")));
+        let end = format!(",rejected_calls={rejected},failed_calls={failed}");
+        assert!(line.is_some_and(|line| line.ends_with(&end)), "{name}: {stats}");
     }
 }

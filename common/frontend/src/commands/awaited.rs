@@ -81,7 +81,7 @@ impl Questions {
     /// The reply to a single `INFO` that no server answers. It has no role, so that a proxy which checks
     /// that takes another node.
     pub(super) fn info_without_cluster(&self) -> Option<Replies> {
-        let is_info = |it: &&Question| it.place.is_none() && it.spec.verb == Some(Verb::Info);
+        let is_info = |it: &&Question| it.place.is_none() && it.spec.name == "info";
         let info = self.all.first().filter(is_info)?;
         let is_named =
             |name: &str| info.arguments.iter().any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
@@ -138,6 +138,10 @@ impl Question {
             let (_, parts) = scan::parts_of(placeholder);
             let texts = Vec::from_iter(parts.into_iter().filter_map(text_of_bulk));
             self.node.parameters().get(&arguments, texts.as_chunks().0)
+        } else if self.spec.name == "role" {
+            let text = String::from_utf8_lossy(placeholder);
+            let offset = text.lines().find_map(|line| line.strip_prefix(':')?.parse().ok());
+            self.node.shard().role(offset.unwrap_or(0))
         } else if self.spec.verb == Some(Verb::Info) {
             let text = String::from_utf8_lossy(placeholder);
             let sections = text.find('#').map_or("", |start| &text[start..]);
@@ -145,6 +149,9 @@ impl Question {
         } else {
             self.node.answer(self.spec, &arguments)
         };
+        if answer.is_error() {
+            self.node.count_failure(self.spec, false);
+        }
         put_reply(&answer, self.form(), out);
     }
 

@@ -8,14 +8,17 @@
 //! | `monitors`, `client_pause` | `MONITOR` and `CLIENT PAUSE` |
 //! | `acl`, `acl_log`, `parameters` | the node's part in `ACL` and `CONFIG` |
 //! | `statistics` | the table of numbers for `INFO`, `stats` and the metrics |
+//! | `info`, `awaited_keys` | the node's fields of `INFO`, and its count of blocked keys |
 //! | `stats`, `node` | memcached's `stats`, and Redis's commands about the node |
 
 mod acl;
 mod acl_log;
+mod awaited_keys;
 mod client;
 mod client_pause;
 mod clients;
 pub(crate) mod counters;
+mod info;
 mod monitors;
 mod node;
 mod parameters;
@@ -26,6 +29,7 @@ pub mod usage;
 
 pub(crate) use client::{Active, Client, ClientState, Load};
 pub use counters::Counters;
+pub use info::set_config_file;
 pub(crate) use node::Registration;
 pub use node::ShardSource;
 pub(crate) use parameters::most_clients;

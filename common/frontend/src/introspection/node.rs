@@ -7,7 +7,6 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use base::os::shutdown::FinalSave;
-use base::os::usage::processor_times;
 use bytes::Bytes;
 use model::commands::acl::{Denial, Keyspace};
 use model::commands::{NO_PERMISSION, Spec, help};
@@ -23,14 +22,14 @@ use super::acl;
 use super::acl_log::Event;
 use super::client::{Client, ClientState};
 use super::counters::Counters;
+use super::info::{complete_info, needs_server, reset_statistics};
 use super::parameters::Parameters;
 use super::slow_log::histograms;
-use super::statistics::named;
 use crate::access::{Access, ClientAddress, Parameter};
 
 /// Knows the other nodes at which a port's clients can go on.
 pub trait ShardSource: Debug + Send + Sync {
-    /// What `CLUSTER` tells now.
+    /// What `CLUSTER`, `ROLE` and `INFO` tell now.
     fn shard(&self) -> Shard;
 }
 
@@ -59,7 +58,7 @@ impl Registration {
     }
 
     /// A node without a source names itself, by the address that its client has reached.
-    fn shard(&self) -> Shard {
+    pub(crate) fn shard(&self) -> Shard {
         if let Some(source) = &self.shard_source {
             return source.shard();
         }
@@ -207,6 +206,12 @@ impl Registration {
         Ok(())
     }
 
+    /// Counts an error that the connection itself gives to a command.
+    #[cold]
+    pub(crate) fn count_failure(&self, spec: &Spec, is_rejected: bool) {
+        self.counters.error_stats.add_failure(spec, is_rejected);
+    }
+
     /// A flag that is set while the node has monitors.
     pub(crate) fn is_monitored(&self) -> Arc<AtomicBool> {
         self.counters.monitors.exist.clone()
@@ -242,7 +247,7 @@ impl Registration {
 
     /// Puts the node's own fields into what a server has answered to `INFO`.
     pub(crate) fn complete_info(&self, sections: &[&[u8]], of_server: &str) -> String {
-        complete_info(&self.counters, sections, of_server)
+        complete_info(&self.counters, &self.shard(), sections, of_server)
     }
 
     /// Whether this monitor still has the user and the rights with which it began.
@@ -261,93 +266,4 @@ impl Drop for Registration {
         self.counters.connections.remove(&self.client);
         self.stop_monitoring();
     }
-}
-
-// The fields of `INFO` that are about the client's own node. They are added to a server's answer,
-// and replace what that says of itself.
-
-/// A title, whether a server has more to tell, and the lines of this node.
-type Section = (&'static str, bool, fn(&Counters) -> Vec<String>);
-
-const SECTIONS: [Section; 6] = [
-    ("Server", true, |it| lines_of(it, "Server")),
-    ("Clients", false, |it| lines_of(it, "Clients")),
-    ("Stats", true, |it| lines_of(it, "Stats")),
-    ("CPU", false, cpu),
-    ("Commandstats", false, commands),
-    ("Errorstats", false, errors),
-];
-
-pub(super) fn needs_server(names: &[&[u8]]) -> bool {
-    let own = SECTIONS.iter().filter(|(_, needs_server, _)| !needs_server);
-    let is_own = |name: &&[u8]| own.clone().any(|it| name.eq_ignore_ascii_case(it.0.as_bytes()));
-    names.is_empty() || !names.iter().all(is_own)
-}
-
-/// The whole answer to `INFO` with these names of sections.
-pub(super) fn complete_info(counters: &Counters, names: &[&[u8]], of_server: &str) -> String {
-    let texts = of_server.trim_end_matches(['\r', '\n']).split_terminator("\r\n\r\n");
-    let mut sections: Vec<Vec<String>> =
-        texts.map(|text| text.split("\r\n").map(str::to_owned).collect()).collect();
-    for (title, _, lines) in SECTIONS.iter().filter(|(title, ..)| is_wanted(title, names)) {
-        let head = format!("# {title}");
-        let place_of = |head: &str| sections.iter().position(|section| section[0] == head);
-        let end = place_of("# Keyspace").unwrap_or(sections.len());
-        let place = place_of(&head).unwrap_or_else(|| {
-            sections.insert(end, vec![head]);
-            end
-        });
-        let lines = lines(counters);
-        let is_replaced =
-            |old: &str| lines.iter().any(|new| new.split(':').next() == old.split(':').next());
-        sections[place].retain(|old| !is_replaced(old));
-        sections[place].extend(lines);
-    }
-    Vec::from_iter(sections.iter().map(|lines| lines.join("\r\n") + "\r\n")).join("\r\n")
-}
-
-fn is_wanted(title: &str, names: &[&[u8]]) -> bool {
-    let is_named = |word: &str| names.iter().any(|name| name.eq_ignore_ascii_case(word.as_bytes()));
-    [title, "all", "everything"].into_iter().any(is_named)
-        || title != "Commandstats" && (names.is_empty() || is_named("default"))
-}
-
-/// The node's part of `CONFIG RESETSTAT`. What the metrics show counts on.
-fn reset_statistics(counters: &Counters) {
-    counters.info_baseline.reset(named(counters, |it| Some(it.info.filter(|_| it.is_total)?.1)));
-    counters.forgotten_calls.add(counters.commands.reset());
-    counters.error_stats.reset();
-}
-
-/// The lines that the table of statistics has for a section.
-fn lines_of(counters: &Counters, section: &str) -> Vec<String> {
-    let fields = named(counters, |it| Some(it.info.filter(|(title, _)| *title == section)?.1));
-    counters
-        .info_baseline
-        .since(fields)
-        .iter()
-        .map(|(name, value)| format!("{name}:{value}"))
-        .collect()
-}
-
-fn cpu(_: &Counters) -> Vec<String> {
-    let (user, system) = processor_times();
-    let times = [("sys", system), ("user", user)];
-    times.map(|(name, time)| format!("used_cpu_{name}:{:.6}", time.as_secs_f64())).into()
-}
-
-fn commands(counters: &Counters) -> Vec<String> {
-    let lines = counters.commands.all().into_iter().map(|calls| {
-        let count = calls.count();
-        let sum_us = calls.sum_us();
-        let mean_us = sum_us as f64 / count.max(1) as f64;
-        let name = calls.spec.name;
-        format!("cmdstat_{name}:calls={count},usec={sum_us},usec_per_call={mean_us:.2}")
-    });
-    lines.collect()
-}
-
-fn errors(counters: &Counters) -> Vec<String> {
-    let counts = counters.error_stats.all();
-    counts.iter().map(|(code, count)| format!("errorstat_{code}:count={count}")).collect()
 }

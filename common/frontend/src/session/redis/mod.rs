@@ -294,8 +294,11 @@ impl RedisSession {
 
     /// The answer to a [`Step::Watch`], or the reply to a blocking command. These have had their pause.
     pub(super) fn handle_watched(&mut self, now: Duration, mut out: Replies) {
-        let refusals =
-            Protocol::Resp.inspect(&out, 1, &self.core.connection.config.counters.error_stats);
+        let refusals = Protocol::Resp.inspect(
+            &out,
+            &self.core.batcher.requests,
+            &self.core.connection.config.counters.error_stats,
+        );
         self.pause.end();
         let requests = self.core.take_polled(now);
         if self.gets_invalidations() {
@@ -886,8 +889,8 @@ impl RedisSession {
             (Activity::Syncing(transfer), _) => transfer.advance(core, now, ending),
             // Until the cluster's users are known, anybody may seem to have all rights.
             _ if !core.is_confirmed && !core.is_overdue(now) => Some(Step::Wait),
-            (activity, Some(framing)) => {
-                *activity = Activity::Syncing(RdbTransfer::begin(core, now, framing)?.into());
+            (activity, Some(request)) => {
+                *activity = Activity::Syncing(RdbTransfer::begin(core, now, request)?.into());
                 None
             }
         }

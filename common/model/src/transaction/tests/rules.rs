@@ -130,14 +130,32 @@ fn the_server_commands_tell_the_facts() {
          config get DATABASES save nothing -> [DATABASES=16, save=]
          set a 1 ex 5; set b 1; select 3; set a 1; dbsize -> [OK, OK, OK, OK, 1]",
     );
-    let keyspace =
-        "# Keyspace\r\ndb0:keys=2,expires=1,avg_ttl=0\r\ndb3:keys=1,expires=0,avg_ttl=0\r\n";
+    let keyspace = "# Keyspace\r\ndb0:keys=2,expires=1,avg_ttl=0,subexpiry=0\r\n\
+         db3:keys=1,expires=0,avg_ttl=0,subexpiry=0\r\n";
     let cluster = "# Cluster\r\ncluster_enabled:0\r\n";
     assert_eq!(store.ask("info KEYSPACE nothing cluster"), format!("{cluster}\r\n{keyspace}"));
     let all = store.ask("info");
     assert_eq!(all, store.ask("info everything"));
     for line in ["redis_version:7.4.0", "role:master", "loading:0", "maxmemory_human:1.50M"] {
         assert!(all.lines().any(|it| it == line), "{line}: {all}");
+    }
+}
+
+#[test]
+fn the_memory_doctor_names_what_is_short_or_wasted() {
+    let mut store = Store::new();
+    store.facts.memory_limit_bytes = 1000 << 20;
+    store.facts.usable_bytes = 1200 << 20;
+    for (used, resident, advice) in [
+        (1, 50, "No trouble"),
+        (950, 1000, "of maxmemory"),
+        (800, 1100, "Add memory"),
+        (9, 500, "PURGE"),
+    ] {
+        store.facts.memory_bytes = used << 20;
+        store.facts.resident_bytes = resident << 20;
+        let report = store.ask("memory doctor");
+        assert!(report.contains(advice) && report.lines().count() == 2, "{report}");
     }
 }
 
