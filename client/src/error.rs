@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use cluster::status::NodeKind;
+use model::operation::FIRST_HIGH_DB;
 use model::response::Refusal;
 use protocol::memcached::{PORT_CLOSED, SPEAK_TLS, UNAUTHENTICATED, refusal_of};
 
@@ -114,6 +115,14 @@ impl Error {
             | Error::OutcomeUnknown { .. }
             | Error::ListingBroken { .. } => false,
         }
+    }
+
+    /// A better text, if a node of an earlier release has taken a request in `db` for a malformed one.
+    pub(crate) fn missing_database(&self, db: u8) -> Option<String> {
+        let is_malformed =
+            matches!(self, Error::ClientError(text) if text.contains("bad command line format"));
+        (is_malformed && db >= FIRST_HIGH_DB)
+            .then(|| format!("this cluster has no database {db}: upgrade it, or use 0 to 15"))
     }
 }
 

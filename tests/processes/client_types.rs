@@ -116,7 +116,7 @@ fn strings_behave_alike_under_any_key_and_in_any_database() {
     };
     let plain = play("--db=0", "plain");
     assert_eq!(plain[18].2, "{\"key\":\"K\",\"value\":\"2\",\"flags\":7}\n");
-    for (db, key) in [("--db=0", "a b"), ("--db=0", &"z".repeat(4096)), ("--db=15", "plain")] {
+    for (db, key) in [("--db=0", "a b"), ("--db=0", &"z".repeat(4096)), ("--db=255", "plain")] {
         assert_eq!(play(db, key), plain, "{db} {key}");
     }
     store.client("set|a b|1").expect(2).complains("--db 0");
@@ -168,7 +168,7 @@ k 2
     assert_eq!(values, "{\"reply\":[\"\\u001b[2J\",null]}\n");
     for (script, code, why) in [
         ("lpush h a", 1, "Error: WRONGTYPE"),
-        ("select 16", 1, "out of range"),
+        ("select 256", 1, "out of range"),
         ("LPSH jobs a", 2, "exists: 'lpush'"),
         ("exec", 1, "no MULTI"),
         ("redis", 2, "needs a command"),

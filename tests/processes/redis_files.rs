@@ -92,7 +92,7 @@ fn an_aof_is_loaded_whole_or_not_at_all() {
     write(&home, "appendonlydir/a base", SNAPSHOT);
     // These commands ran before their keys expired.
     let one = pipeline(
-        "SET kept 1 PXAT 5; PERSIST kept; SET over 1 PXAT 5; INCR over; SELECT 2; SADD s a",
+        "SET kept 1 PXAT 5; PERSIST kept; SET over 1 PXAT 5; INCR over; SELECT 255; SADD s a",
     );
     write(&home, "appendonlydir/one", [b"#TS:1\r\n", &one[..]].concat());
     let refused = |why: &str| {
@@ -115,7 +115,7 @@ fn an_aof_is_loaded_whole_or_not_at_all() {
         let (mut up, mut client) = start(&home, "--appendonly yes");
         client.expect(&[
             ("MGET bob kept over", "[31, 1, nil]"),
-            ("SELECT 2", "+OK"),
+            ("SELECT 255", "+OK"),
             ("SCARD s", ":1"),
         ]);
         up.stop(SIGTERM);

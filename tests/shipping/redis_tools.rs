@@ -62,8 +62,8 @@ fn items() -> String {
 {{"key":"","value":"empty"}}
 {{"key":"{odd}","value":"odd","flags":1}}
 {{"key":"{long}","value":"long"}}
-{{"db":15,"key":"s*/plain","value":"other","expires_ms":{LATER_MS}}}
-{{"db":15,"key_base64":"/wAK","value_base64":"/w=="}}
+{{"db":255,"key":"s*/plain","value":"other","expires_ms":{LATER_MS}}}
+{{"db":255,"key_base64":"/wAK","value_base64":"/w=="}}
 "#
         )
 }
@@ -165,7 +165,7 @@ fn fill(original: &Stock) -> String {
         format!("SET {long} v"),
         "RPUSH list a".to_owned(),
         "ZADD sorted 1 a".to_owned(),
-        "SELECT 17".to_owned(),
+        "SELECT 256".to_owned(),
         "SET high v".to_owned(),
         "SELECT 3".to_owned(),
         "HSET user name Ada born 1815".to_owned(),
@@ -191,7 +191,7 @@ fn fill(original: &Stock) -> String {
 
 #[test]
 fn a_redis_comes_over_and_what_is_left_is_counted() {
-    let options = ["--databases", "20", "--requirepass", "s3/cret"];
+    let options = ["--databases", "300", "--requirepass", "s3/cret"];
     let Some(original) = Stock::start_redis(&options) else { return };
     let cluster = empty_cluster("-I 64k");
     let (items, at, lb) = (fill(&original), original.address, cluster.lb_client());
@@ -204,7 +204,7 @@ fn a_redis_comes_over_and_what_is_left_is_counted() {
     migrate(&format!("redis://{at}")).expect(3).complains("demands a login");
     migrate(&format!("redis://:secret@{at}")).expect(3).complains("password is wrong");
     migrate(&format!("redis://:secret@127.0.0.1:{}", free_port())).expect(3).complains("refused");
-    migrate(&format!("{url}/16")).expect(2).complains("0 to 15");
+    migrate(&format!("{url}/256")).expect(2).complains("0 to 255");
     migrate(&format!("{url} --serve 127.0.0.1:{}", free_port())).expect(2).complains("--serve");
     migrate(&format!("{url} --keys-from keys")).expect(2).complains("--keys-from");
     let by_tls = url.replace("redis:", "rediss:");
@@ -221,15 +221,15 @@ fn a_redis_comes_over_and_what_is_left_is_counted() {
         .says("Left: 1 of type hash: larger than")
         .says("Left: 1 of type string: larger than")
         .says("Left: 1 of type string: the key has more than 4096 bytes")
-        .says("Left: 1 in databases above 15");
+        .says("Left: 1 in databases that the cluster does not have");
     assert_same(&client(&cluster, "dump").expect(0).out, &items, 60_000);
 
     // Large collections are read in pages, also by a user who may only read.
     let mut redis = Redis::open(at).unwrap();
-    redis.expect(&[("AUTH s3/cret", "+OK"), ("SELECT 5", "+OK")]);
+    redis.expect(&[("AUTH s3/cret", "+OK"), ("SELECT 200", "+OK")]);
     collections::fill(&mut redis);
-    migrate(&format!("redis://{at}/5 --from-login login")).expect(0);
+    migrate(&format!("redis://{at}/200 --from-login login")).expect(0);
     let mut copy = Redis::open(lb).unwrap();
-    copy.ask("SELECT 5");
+    copy.ask("SELECT 200");
     collections::assert_copied(&mut redis, &mut copy);
 }

@@ -203,7 +203,13 @@ impl Upgrade<'_> {
     /// Asserts that a new server refuses the transactions that the release lacks, and says why.
     fn refuses_transactions(&self, server: &str) {
         if self.from.format >= FUNCTIONS {
-            // No command needs a later format.
+            let mut redis =
+                support::resp::Redis::open(self.cluster.client_address(server)).unwrap();
+            redis.expect(&[("SELECT 16", "+OK")]);
+            for line in ["SET early 1", "BLPOP early 0.1"] {
+                let reply = redis.ask(line);
+                assert!(reply.contains("finish the upgrade"), "{line}: {reply}");
+            }
             return;
         }
         if self.from.format >= COLLECTIONS {

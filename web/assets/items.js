@@ -51,7 +51,7 @@ import { ask } from "./session.js";
  * @property {string | null} other
  */
 
-export const DATABASES = 16;
+export const DATABASES = 256;
 /** @type {Cursors} */
 export const BEGINNING = { plain: "", other: "0" };
 

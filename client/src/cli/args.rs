@@ -6,8 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use base::input::{self, RedisUrl};
-use clap::{Args, Parser, Subcommand, value_parser};
-use model::operation::DATABASES;
+use clap::{Args, Parser, Subcommand};
 
 use super::exit::Stop;
 use super::lbs::{self, LbNames};
@@ -61,9 +60,8 @@ pub(crate) struct Arguments {
     /// Print results as JSON
     #[arg(long, global = true)]
     pub(crate) json: bool,
-    /// The database, 0 to 15 [default: 0]
+    /// The database, 0 to 255 [default: 0]
     #[arg(long, global = true, value_name = "N")]
-    #[arg(value_parser = value_parser!(u8).range(..i64::from(DATABASES)))]
     pub(crate) db: Option<u8>,
     /// The file of `bench --json FILE`: see `aliases.rs`.
     #[arg(skip)]

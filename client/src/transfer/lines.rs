@@ -31,7 +31,7 @@ use std::io::{self, Write};
 use base::input::expiry::FIRST_UNIX_TIME;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use model::operation::{DATABASES, ItemType};
+use model::operation::ItemType;
 use serde::{Deserialize, Serialize};
 
 use super::element::{Consumer, DumpedElement, Group, Past, Pending, StreamEntry};
@@ -375,9 +375,6 @@ pub(crate) fn parse_record(line: &[u8], number: u64) -> Result<Record, String> {
         return Err("there are both `expires` and `expires_ms`".into());
     }
     let db = db.unwrap_or(0);
-    if db >= DATABASES {
-        return Err(format!("`db` is {db}, but the databases are 0 to {}", DATABASES - 1));
-    }
     Ok(match contents {
         Contents::String(value) if is_entry && check_any_key(&key).is_ok() => {
             Record::Plain(Entry { key, value, flags, expires, line: number })
@@ -570,7 +567,7 @@ mod tests {
         }
         assert!(parse(br#"{"db":1,"key":"a","value":"x"}"#).is_err());
         for (members, why) in [
-            (r#""db":16,"value":"""#, "0 to 15"),
+            (r#""db":256,"value":"""#, "256"),
             (r#""hash":{}"#, "needs a field"),
             (r#""hash":{"a":"1","a":"2"}"#, "`a` twice"),
             (r#""hash":{"a":1}"#, "expected a string"),

@@ -7,7 +7,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use model::operation::{DATABASES, ItemType};
+use model::operation::ItemType;
 use protocol::memcached::refusal_of_line;
 use tokio::time::{Instant, sleep};
 
@@ -18,7 +18,7 @@ use super::spool::{Spool, Spooled, spool_failed};
 use crate::api::cluster::Cluster;
 use crate::api::keys::{SHORT_PAGE_KEYS, is_unknown};
 use crate::api::meta::ENCODED_KEY_BYTES;
-use crate::api::transaction::{Op, Reply, Transaction};
+use crate::api::transaction::{Op, Output, Reply, Transaction, TransactionError};
 use crate::connection::protocol::{Listed, parse_number};
 use crate::connection::{Connection, NoReply};
 use crate::error::Error;
@@ -149,15 +149,34 @@ impl Known {
 
 /// The databases that have items. All of them for a user who may not count the items of others.
 pub(super) async fn databases_in_use(from: &Cluster) -> Result<Vec<u8>, Error> {
-    let sizes = (0..DATABASES).flat_map(|db| [select(db), Op::command(["dbsize"])]);
+    // `DBSIZE` is refused for such a user.
+    let sizes = [Op::command(["dbsize"]), Op::command(["info", "keyspace"])];
     match from.transact(&Transaction::new().then(sizes)).await.map_err(Error::from) {
         Ok(done) => {
-            let is_empty = |db: &u8| done.results[2 * usize::from(*db) + 1].number() == Some(0);
-            Ok((0..DATABASES).filter(|db| !is_empty(db)).collect())
+            let Some(Output::Reply(Reply::Bytes(info))) = done.results.last() else {
+                return Err(TransactionError::misfit().into());
+            };
+            let number = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse().ok();
+            Ok(String::from_utf8_lossy(info).lines().filter_map(number).collect())
         }
-        Err(error) if error.is_refusal() => Ok((0..DATABASES).collect()),
+        Err(error) if error.is_refusal() => Ok((0..=last_database(from).await?).collect()),
         Err(error) => Err(error),
     }
+}
+
+/// The last database that can be selected, which depends on the cluster's release and its settings.
+pub(super) async fn last_database(cluster: &Cluster) -> Result<u8, TransactionError> {
+    let mut possible = 0..=u8::MAX;
+    let mut db = u8::MAX;
+    while possible.len() > 1 {
+        possible = match cluster.transact(&Transaction::new().then([select(db)])).await {
+            Ok(_) => db..=*possible.end(),
+            Err(TransactionError::Failed(_)) => *possible.start()..=db - 1,
+            Err(error) => return Err(error),
+        };
+        db = possible.start().midpoint(*possible.end()).saturating_add(1);
+    }
+    Ok(*possible.end())
 }
 
 // Receives all keys of a store at once, with memcached's command:

@@ -158,8 +158,8 @@ mod tests {
         let store = Fake::start(move |_, body| match &commands_of(body)[..] {
             [scan] if scan.contains(r" match \\a\\** ") => pages.next().unwrap(),
             // Only database 5 has items.
-            sizes @ [_, second, ..] if second == "dbsize" => {
-                met((0..sizes.len()).map(|at| Raw::Integer((at == 11).into())))
+            [first, _] if first == "dbsize" => {
+                met([Raw::Integer(0), Raw::bulk("# Keyspace\r\ndb5:keys=4,expires=0\r\n")])
             }
             [_, _, ..] => packed(&REPLY_TOO_LARGE),
             gets => {

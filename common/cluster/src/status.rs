@@ -514,7 +514,8 @@ pub struct Condition {
     pub data_disagree: bool,
     /// The blocking pops that no node has acknowledged in time.
     pub pops_in_doubt: u64,
-    /// The databases in which a move has ended without releasing the expiries, as bits.
+    /// The databases in which a move has ended without releasing the expiries, as bits. Bit 15 also
+    /// stands for all higher ones.
     pub unfinished_moves: u16,
     /// Whether Redis's folder has files that the store has neither loaded nor written.
     pub foreign_redis_files: bool,

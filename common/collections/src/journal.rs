@@ -32,7 +32,7 @@ pub struct Journaled {
     base: Tree,
     deferred: Option<Arc<Deferred>>,
     /// The database and the key of the stored tree that it began as. `None` if it is new.
-    pub origin: Option<(u8, Bytes)>,
+    pub origin: Option<(u16, Bytes)>,
     /// The last splices since then.
     journal: Option<Arc<Record>>,
 }
@@ -86,7 +86,7 @@ impl std::fmt::Debug for Record {
 
 impl Journaled {
     /// A tree without changes.
-    pub fn new(tree: Tree, origin: Option<(u8, Bytes)>) -> Self {
+    pub fn new(tree: Tree, origin: Option<(u16, Bytes)>) -> Self {
         Journaled { base: tree, deferred: None, origin, journal: None }
     }
 

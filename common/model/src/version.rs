@@ -11,7 +11,7 @@
 //! before them, and nodes send signs of progress, datagrams, and frames over 16 MiB. In version 5,
 //! a forwarded transaction names the version of its origin, a blocking pop has a delivery tag, and
 //! values may exceed the item size. In version 6, a leader without a majority logs its resignation,
-//! polls have a binary form, and answers have the causes of their errors.
+//! polls have a binary form, answers have the causes of their errors, and there are 256 databases.
 //!
 //! # To change a format
 //!
@@ -99,6 +99,9 @@ pub const FOLLOWED_CLOCKS: u32 = 6;
 
 /// The first version in which the causes of errors travel beside the replies.
 pub const ERROR_CAUSES: u32 = 6;
+
+/// The first version with the databases 16 to 255.
+pub const HIGH_DATABASES: u32 = 6;
 
 /// The first version in which a poll is a request of its own kind.
 pub const POLLS: u32 = 6;

@@ -47,7 +47,7 @@ use frontend::Wait;
 use model::limits::MAX_ROUTED_BYTES;
 use model::request::Left;
 use model::response::Refusal;
-use model::version::LARGE_VALUES;
+use model::version::HIGH_DATABASES;
 use transport::SendError;
 
 use crate::cluster::registry::LinkId;
@@ -341,7 +341,7 @@ impl<W: Wire> Router<W> {
             return self.give_up(job, Refusal::NoLeader);
         }
         let version = self.routes.version;
-        if version < LARGE_VALUES && job.exceeds(version) {
+        if version < HIGH_DATABASES && job.exceeds(version) {
             return self.give_up(job, Refusal::NotUpgraded);
         }
         if self.persists(now, &job) {

@@ -37,7 +37,7 @@ use model::operation::{
     Operation, OperationError, Stamp, check_any_packed, check_packed, put_fields,
 };
 use model::settings::Change;
-use model::transaction::Effects;
+use model::transaction::{Effects, Flushes};
 use model::version::{BUNDLES, LONG_WORK, NEWEST, RESIGNATIONS, TRANSACTIONS, rehearses};
 
 /// One decoded command; borrows from the entry's payload.
@@ -501,7 +501,7 @@ impl<'a> Bundle<'a> {
         let distance = take_number(&mut self.members)?;
         let reply = take_bytes(&mut self.members)?;
         let changes = take_bytes(&mut self.members)?;
-        Some((distance, Effects { guard: self.guard, flushes: 0, reply, changes }))
+        Some((distance, Effects { guard: self.guard, flushes: Flushes::NONE, reply, changes }))
     }
 
     fn encode(&self, out: &mut impl BufMut) {
@@ -608,7 +608,8 @@ mod tests {
 
     #[test]
     fn a_bundle_keeps_its_bytes_and_yields_its_members() {
-        let removal = Effects { guard: Some(3), flushes: 0, reply: b"r", changes: b"\0\0\x01k" };
+        let removal =
+            Effects { guard: Some(3), flushes: Flushes::NONE, reply: b"r", changes: b"\0\0\x01k" };
         let command = |version, sequence, action| {
             let id = RequestId { session: 1, sequence, done_below: 5 };
             Command::new(Stamp { version, ..Stamp::from(7) }, Some(id), action)

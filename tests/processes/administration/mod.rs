@@ -76,7 +76,7 @@ fn other_databases_can_be_browsed(admin: &Admin<'_>) {
     let delete = format!(r#"{{"db": 3, "key": "Kg==", "cas": {}}}"#, item["cas"]);
     assert_eq!(admin.post("/api/change", &delete).status, 200);
     assert!(ask("/api/item", r#"{"db": 3, "key": "Kg=="}"#).is_null());
-    for invalid in ["", r#"{"db": 16}"#, r#"{"key": "?"}"#, r#"{"valu": "dg=="}"#] {
+    for invalid in ["", r#"{"db": 256}"#, r#"{"key": "?"}"#, r#"{"valu": "dg=="}"#] {
         assert_eq!(admin.post("/api/change", invalid).status, 400, "{invalid}");
     }
 }
@@ -97,7 +97,7 @@ fn changes_can_be_followed(admin: &Admin<'_>) {
         place = news["place"].take();
     }
     assert_eq!(step("0@other-cluster".into())["is_stale"], true);
-    for invalid in ["", r#"{"db": 16}"#, r#"{"prefix": "?"}"#, r#"{"place": "1-0"}"#] {
+    for invalid in ["", r#"{"db": 256}"#, r#"{"prefix": "?"}"#, r#"{"place": "1-0"}"#] {
         assert_eq!(admin.post("/api/watch", invalid).status, 400, "{invalid}");
     }
 }

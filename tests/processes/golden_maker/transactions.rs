@@ -1,7 +1,7 @@
 //! The entries that only format 3 has.
 
-use model::operation::{ItemType, OpenSession, Operation, SCRIPTS_DB, pack_any_key};
-use model::transaction::{Edit, Effect, Effects, Put, Reply};
+use model::operation::{Db, ItemType, OpenSession, Operation, SCRIPTS_DB, pack_any_key};
+use model::transaction::{Edit, Effect, Effects, OwnedFlushes, Put, Reply};
 use raft::Body;
 use state::command::{Action, Payload, RequestId};
 
@@ -21,14 +21,24 @@ fn string(token: u32, middle: &[u8]) -> Put<'_> {
 fn effects(
     sequence: u64,
     guard: Option<u64>,
-    flushes: u32,
-    edits: &[(u8, &[u8], Edit<'_>)],
+    flushes: &[Db],
+    edits: &[(Db, &[u8], Edit<'_>)],
 ) -> Body<Payload> {
     let (mut reply, mut changes) = (Vec::new(), Vec::new());
     Reply::Array(vec![Reply::count(sequence), Reply::bulk("kept"), Reply::Nil]).encode(&mut reply);
     edits.iter().for_each(|&(db, key, edit)| Effect { db, key, edit }.encode(&mut changes));
     let id = Some(RequestId { session: SESSION, sequence, done_below: 1 });
-    named(SECOND, id, Action::Effects(Effects { guard, flushes, reply: &reply, changes: &changes }))
+    let flushes: OwnedFlushes = flushes.iter().copied().collect();
+    named(
+        SECOND,
+        id,
+        Action::Effects(Effects {
+            guard,
+            flushes: flushes.view(),
+            reply: &reply,
+            changes: &changes,
+        }),
+    )
 }
 
 pub(super) fn entries() -> Vec<Body<Payload>> {
@@ -54,11 +64,11 @@ pub(super) fn entries() -> Vec<Body<Payload>> {
     let never = [(0, &b"never"[..], Edit::Put(string(1, b"x")))];
     vec![
         command(SECOND, Operation::OpenSession(OpenSession { session: SESSION })),
-        effects(1, None, 0, &made),
-        effects(2, Some(0), 1 << 15, &changed),
+        effects(1, None, &[], &made),
+        effects(2, Some(0), &[15], &changed),
         // A repeat, and an entry whose leader has not expected that.
-        effects(2, Some(0), 0, &never),
-        effects(3, Some(0), 0, &never),
+        effects(2, Some(0), &[], &never),
+        effects(3, Some(0), &[], &never),
         entry(SECOND, Action::Evict { up_to: u64::MAX, keys: &evicted }),
     ]
 }

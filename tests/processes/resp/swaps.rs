@@ -1,8 +1,9 @@
 //! `SWAPDB` of large databases.
 
 use model::operation::lock_value;
-use support::cluster::TestCluster;
-use support::resp::{Redis, ask_all, pipeline};
+use support::cluster::{PATIENCE, TestCluster};
+use support::eventually;
+use support::resp::{Redis, ask_all, pipeline, subscriber};
 
 use super::blocking::blocked;
 use super::tracking::EVERYTHING;
@@ -63,4 +64,35 @@ fn a_large_swap_is_atomic_wakes_waiters_and_outlasts_a_restart() {
         let replies = ask_all(&mut Redis::open(node).unwrap(), lines);
         assert_eq!(replies, format!("{lock}; :4000000000123; :3000; +OK; :10; :1001"));
     }
+}
+
+#[test]
+fn high_databases_have_waiters_watches_and_notifications() {
+    let cluster = TestCluster::start(1);
+    let lb = cluster.lb_client();
+    let [mut writer, mut waiter, mut watcher] = [lb; 3].map(|node| {
+        let mut client = Redis::open(node).unwrap();
+        client.expect(&[("SELECT 255", "+OK")]);
+        client
+    });
+    writer.expect(&[("CONFIG SET notify-keyspace-events K$", "+OK")]);
+    let mut listener = subscriber(lb, "__keyspace@255__:k");
+    watcher.expect(&[("WATCH k", "+OK")]);
+    writer.expect(&[("SET k v", "+OK")]);
+    assert_eq!(listener.reply(), "[message, __keyspace@255__:k, set]");
+    assert!(!ask_all(&mut watcher, "MULTI; DEL k; EXEC").ends_with("[:1]"));
+    assert!(watcher.ask("XREAD STREAMS changes:k 0").contains("set"));
+
+    waiter.send(pipeline("BLPOP jobs 0")).unwrap();
+    eventually("the client waits", PATIENCE, || {
+        let info = writer.ask("INFO clients");
+        info.contains("blocked_clients:1").then_some(()).ok_or(info)
+    });
+    writer.expect(&[
+        ("SELECT 17", "+OK"),
+        ("RPUSH jobs a", ":1"),
+        ("SWAPDB 17 255", "+OK"),
+        ("GET k", "v"),
+    ]);
+    assert_eq!(waiter.reply(), "[jobs, a]");
 }

@@ -256,7 +256,7 @@ fn a_late_renewal_counts_and_a_lost_backlog_means_a_new_copy() {
 
 #[test]
 fn anything_but_a_true_copy_fails_and_lets_items_expire_again() {
-    let Some(mut original) = Original::start(&redis_server(), "--databases 17") else { return };
+    let Some(mut original) = Original::start(&redis_server(), "--databases 257") else { return };
     let cluster = TestCluster::start_with(1, "-I 1500k");
     let url = original.url();
     play(&mut original.redis, "SET a 1 EX 900; RPUSH b 1 2; SET c 1; SET d 1");
@@ -275,7 +275,7 @@ fn anything_but_a_true_copy_fails_and_lets_items_expire_again() {
     for end in [Signal::SIGINT, Signal::SIGHUP] {
         fails(&["stopped", end.as_str()], &mut |following, _| signal(following.child.id(), end));
     }
-    fails(&["SWAPDB"], &mut |_, _| play(&mut original.redis, "SWAPDB 1 16"));
+    fails(&["SWAPDB"], &mut |_, _| play(&mut original.redis, "SWAPDB 1 256"));
     fails(&["SETRANGE `c` in database 0", "max-item-size"], &mut |_, _| {
         play(&mut original.redis, "SETRANGE c 2000000 x");
     });

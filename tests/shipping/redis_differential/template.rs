@@ -140,7 +140,7 @@ impl Filler {
             "PATTERN" => return self.pattern(),
             "CURSOR" if !self.one_in(4) => &["0"],
             "CURSOR" => &["7", "x", "1x", "18446744073709551616"],
-            "DB" => &["0", "0", "0", "0", "1", "1", "15", "16", "-1", "2147483648"],
+            "DB" => &["0", "0", "0", "0", "1", "1", "15", "256", "-1", "2147483648"],
             _ => panic!("{placeholder} is no placeholder"),
         };
         self.dice.pick(choices).to_owned()

@@ -2,7 +2,8 @@
 
 use bytes::{Bytes, BytesMut};
 use model::operation::{
-    self, Delta, Fetch, Operation, Plain, SCRIPTS_DB, Store, StoreVerb, Terms, Touch, pack_key,
+    self, Db, Delta, Fetch, Operation, Plain, SCRIPTS_DB, Store, StoreVerb, Terms, Touch,
+    db_in_slot, pack_key, slot_of,
 };
 use raft::Index;
 
@@ -248,13 +249,13 @@ pub(crate) fn can_be_lock(key: Key) -> bool {
 }
 
 /// The key's database.
-pub(crate) fn db_of(key: Key) -> u8 {
-    (key / KEYS) as u8
+pub(crate) fn db_of(key: Key) -> Db {
+    db_in_slot(key / KEYS)
 }
 
 /// The key in `db` that has the same name as `key`.
-pub(crate) fn key_in(db: u8, key: Key) -> Key {
-    Key::from(db) * KEYS + key % KEYS
+pub(crate) fn key_in(db: Db, key: Key) -> Key {
+    slot_of(db) * KEYS + key % KEYS
 }
 
 /// The key's name.

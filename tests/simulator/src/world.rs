@@ -129,7 +129,7 @@ impl World {
             acks_before_sync: bug == Some(Bug::AckBeforeSync),
         };
         let clients = Clients::new(&plan);
-        let other_db = clients.transactions.as_ref().map_or(0, Workload::other_db);
+        let other_db = clients.transactions.as_ref().map_or(0, Workload::other_db) as u8;
         let mut world = World {
             times: Times::default(),
             settings_seen: SeenSettings::default(),

@@ -1,7 +1,6 @@
 //! Sends the key browser's commands to the store, and words its failures for people.
 
 use axum::http::StatusCode;
-use model::operation::DATABASES;
 use model::request::Request;
 use model::transaction::{Builder, Reply, ReplyForm, Shape, Transaction};
 
@@ -9,11 +8,6 @@ use super::MAX_ITEM_BYTES;
 use crate::node::Node;
 
 pub(super) type Failure = (StatusCode, String);
-
-pub(super) fn check_database(db: u8) -> Result<(), Failure> {
-    let unknown = || invalid(format!("the databases are 0 to {}", DATABASES - 1));
-    (db < DATABASES).then_some(()).ok_or_else(unknown)
-}
 
 pub(super) fn invalid(why: impl std::fmt::Display) -> Failure {
     (StatusCode::BAD_REQUEST, format!("The request is invalid: {why}.\n"))

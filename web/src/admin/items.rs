@@ -18,7 +18,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Answer;
-use super::calls::{Failure, call, check_database, invalid, refused, run, unexpected};
+use super::calls::{Failure, call, invalid, refused, run, unexpected};
 use super::collections::{self, Browsed};
 use crate::node::Node;
 
@@ -54,7 +54,6 @@ impl ItemQuery {
     /// The request and its key.
     fn parse(body: &[u8]) -> Result<(ItemQuery, Vec<u8>), Failure> {
         let asked: ItemQuery = serde_json::from_slice(body).map_err(invalid)?;
-        check_database(asked.db)?;
         let key = STANDARD.decode(&asked.key).map_err(invalid)?;
         Ok((asked, key))
     }
@@ -119,7 +118,7 @@ async fn describe(
             return None;
         };
         let bytes = if let Reply::Integer(bytes) = length { Some(bytes) } else { None };
-        let is_plain = name == ItemType::String.name() && is_plain_key(db, key);
+        let is_plain = name == ItemType::String.name() && is_plain_key(db.into(), key);
         let (encoded, name) = (STANDARD.encode(key), String::from_utf8_lossy(name));
         let row = || json!({ "key": encoded, "type": name, "bytes": bytes, "ttl_ms": ttl_ms });
         (with_plain || !is_plain).then(|| (*key, row()))

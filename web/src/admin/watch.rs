@@ -28,7 +28,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Answer;
-use super::calls::{Failure, check_database, invalid, refused, send, unexpected};
+use super::calls::{Failure, invalid, refused, send, unexpected};
 use super::collections::add_lengths;
 use super::items::pattern_of;
 use crate::node::Node;
@@ -55,7 +55,6 @@ struct WatchQuery {
 pub(super) async fn step(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
     let WatchQuery { db, prefix, pattern, item, place } =
         serde_json::from_slice(&body).map_err(invalid)?;
-    check_database(db)?;
     let decode = |text: String| STANDARD.decode(text).map(Bytes::from).map_err(invalid);
     let pattern = pattern.as_deref().map(pattern_of).transpose()?;
     let prefix = pattern.as_deref().map_or_else(|| decode(prefix), |it| Ok(prefix_of(it)))?;

@@ -2,7 +2,6 @@
 
 use model::commands::Spec;
 use model::limits::{MAX_COMMANDS, MAX_STRING_BYTES, MAX_TRANSACTION_BYTES, MAX_WORDS};
-use model::operation::DATABASES;
 use model::transaction::{self, Builder, Reply, ReplyForm, Shape};
 
 use super::error::TransactionError;
@@ -36,11 +35,9 @@ impl Transaction {
         Transaction::default()
     }
 
-    /// An empty transaction in one of the databases 0 to 15.
+    /// An empty transaction in one of the databases 0 to 255.
     pub fn in_database(db: u8) -> Self {
-        let flaw = (db >= DATABASES)
-            .then(|| format!("there is no database {db}: they are 0 to {}", DATABASES - 1));
-        Transaction { db, flaw, ..Transaction::default() }
+        Transaction { db, ..Transaction::default() }
     }
 
     /// Adds conditions. Without any, the operations of [`then`](Self::then) always run.
@@ -114,6 +111,9 @@ impl Transaction {
 
     /// Reads the answer to [`call`](Self::call).
     pub(super) fn done(&self, answer: Result<Answer, Error>) -> Result<Done, TransactionError> {
+        if let Some(why) = answer.as_ref().err().and_then(|it| it.missing_database(self.db)) {
+            return Err(TransactionError::Invalid(why));
+        }
         match answer.map_err(|error| TransactionError::of_request(error, self.body.bytes()))? {
             Answer::Transaction(Reply::Error(text)) => Err(TransactionError::of_reply(&text)),
             Answer::Transaction(reply) => self.results(reply).ok_or_else(TransactionError::misfit),

@@ -88,7 +88,7 @@ impl Cluster {
         self.command_in_database(0, words).await
     }
 
-    /// As [`command`](Self::command), in one of the databases 0 to 15.
+    /// As [`command`](Self::command), in one of the databases 0 to 255.
     ///
     /// # Errors
     /// Those of [`command`](Self::command).

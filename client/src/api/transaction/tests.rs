@@ -139,7 +139,6 @@ async fn what_exceeds_a_limit_is_not_sent() {
     let server = scripted([]);
     let (new, long) = (Transaction::new, [b'k'; 4097]);
     for (transaction, why) in [
-        (Transaction::in_database(16), "no database 16"),
         (new().then([Op::get(long)]), "a key has 4097 bytes"),
         (new().when([Condition::missing(long)]), "a key has 4097 bytes"),
         (new().otherwise([Op::command([""; 0])]), "no words"),

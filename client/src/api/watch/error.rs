@@ -56,8 +56,11 @@ pub enum WatchError {
 }
 
 impl WatchError {
-    /// The error for a request that has no reply.
-    pub(super) fn of_request(error: Error) -> Self {
+    /// The error for a request in `db` that has no reply.
+    pub(super) fn of_request(error: Error, db: u8) -> Self {
+        if let Some(why) = error.missing_database(db) {
+            return Self::Refused(why);
+        }
         match &error {
             Error::ClientError(text) if text.starts_with(UNKNOWN_COMMAND) => Self::Unsupported,
             Error::ServerError(text)

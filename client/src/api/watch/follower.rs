@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::limits::{LIST_DEADLINE, MAX_LONG_KEY_BYTES};
-use model::operation::{DATABASES, EventFormat};
+use model::operation::EventFormat;
 use model::request::poll::{EventsAnswer, EventsPoll};
 use model::request::watch::{ListItems, Page};
 use model::transaction::{Reply, Transaction};
@@ -185,14 +185,12 @@ pub(super) struct Source {
 
 impl Source {
     pub(super) fn new(cluster: Cluster, db: u8, prefix: &[u8]) -> Result<Self, WatchError> {
-        let why = if db >= DATABASES {
-            format!("there is no database {db}: they are 0 to {}", DATABASES - 1)
-        } else if prefix.len() > MAX_LONG_KEY_BYTES {
-            format!("the prefix is too long: a key has at most {MAX_LONG_KEY_BYTES} bytes")
-        } else {
-            return Ok(Source { cluster, db, prefixes: vec![Bytes::copy_from_slice(prefix)] });
-        };
-        Err(WatchError::Refused(why))
+        if prefix.len() > MAX_LONG_KEY_BYTES {
+            let why =
+                format!("the prefix is too long: a key has at most {MAX_LONG_KEY_BYTES} bytes");
+            return Err(WatchError::Refused(why));
+        }
+        Ok(Source { cluster, db, prefixes: vec![Bytes::copy_from_slice(prefix)] })
     }
 
     /// Asks for the newest revision and the id of the cluster.
@@ -256,7 +254,8 @@ impl Source {
     ) -> Result<T, WatchError> {
         let transaction = transaction.map_err(|reply| WatchError::of_reply(&reply))?;
         let call = Call::read(encode_transaction(transaction.body()), Expect::Transaction);
-        match self.cluster.run(call.waiting(wait)).await.map_err(WatchError::of_request)? {
+        let answer = self.cluster.run(call.waiting(wait)).await;
+        match answer.map_err(|error| WatchError::of_request(error, self.db))? {
             Answer::Transaction(reply) => read(&reply).ok_or_else(|| WatchError::of_reply(&reply)),
             other => Err(misfit(&other).into()),
         }

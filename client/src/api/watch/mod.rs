@@ -87,7 +87,7 @@ impl Cluster {
         self.mirror_in_database(0, prefix).await
     }
 
-    /// As [`mirror`](Self::mirror), in one of the databases 0 to 15.
+    /// As [`mirror`](Self::mirror), in one of the databases 0 to 255.
     ///
     /// # Errors
     /// The items could not be listed.

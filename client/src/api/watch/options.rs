@@ -36,7 +36,7 @@ impl WatchOptions {
         WatchOptions { start: Start::List, ..WatchOptions::default() }
     }
 
-    /// Watches one of the databases 0 to 15.
+    /// Watches one of the databases 0 to 255.
     pub fn in_database(self, db: u8) -> Self {
         WatchOptions { db, ..self }
     }

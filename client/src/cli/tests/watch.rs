@@ -100,7 +100,8 @@ $STORE_WATCH_KEY_BASE64,$STORE_WATCH_TYPE,$STORE_WATCH_FLAGS,$STORE_WATCH_EXPIRE
 
 #[test]
 fn what_cannot_work_is_said() {
-    for words in [&["k", "--from", "x"][..], &["k", "--from=1", "--list"], &["k", "--db=16"], &[]] {
+    for words in [&["k", "--from", "x"][..], &["k", "--from=1", "--list"], &["k", "--db=256"], &[]]
+    {
         assert_eq!(watch(words, []).0, USAGE, "{words:?}");
     }
     assert!(watch(&["k", "--from=11"], []).2.starts_with("Warning: 11 is in the future"));

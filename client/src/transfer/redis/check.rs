@@ -166,7 +166,7 @@ pub(super) async fn compare_settings(
             "it refuses CONFIG GET, so its settings are not compared: see to {NOTIFY_KEYSPACE_EVENTS}"
         )),
     }
-    let Limit(ours) = Limit::of(to).await?;
+    let ours = Limit::of(to).await?.string_bytes;
     let theirs = link.parameter("proto-max-bulk-len").await?.and_then(|it| it.parse().ok());
     if let Some(theirs) = theirs.filter(|theirs| *theirs > ours) {
         let [theirs, ours] = [theirs, ours].map(|bytes| size_text(bytes as u64));

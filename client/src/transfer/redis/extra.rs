@@ -10,7 +10,6 @@ use model::operation::{LOCK_SUFFIX, lock_holder};
 
 use super::journal::Journal;
 use super::report::{CopyError, Report, place};
-use super::target::databases;
 use crate::api::cluster::Cluster;
 use crate::api::transaction::{Op, Transaction};
 use crate::transfer::listing::{Keys, Known, databases_in_use};
@@ -58,7 +57,7 @@ impl Sweeper {
             return Ok(Sweeper::default());
         }
         let in_use =
-            databases_in_use(to).await?.into_iter().filter(|db| databases(only).contains(db));
+            databases_in_use(to).await?.into_iter().filter(|db| only.is_none_or(|it| it == *db));
         let copied = in_use.map(|db| (db, Known::default())).collect();
         let journal = Journal::begin(to, source, only).await?;
         if wish == ExtraKeys::RemoveStale && !journal.is_kept() {

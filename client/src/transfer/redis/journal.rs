@@ -45,7 +45,8 @@ impl Journal {
         };
         let source = printable(&source.as_bytes()[source.len().saturating_sub(MAX_NAME_BYTES)..]);
         let mut journal = Journal { first_token, ..Journal::default() };
-        for db in databases(only) {
+        // The cluster has sent a text for each of its databases.
+        for db in databases(only, u8::MAX).filter(|db| usize::from(*db) < texts.len()) {
             let Note { source: earlier, is_whole, mut copies } = match texts.get(usize::from(db)) {
                 Some(Reply::Bytes(text)) => serde_json::from_slice(text).unwrap_or_default(),
                 _ => Note::default(),

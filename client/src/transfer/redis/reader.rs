@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use base::os::time::unix_ms;
 use model::limits::MAX_LONG_KEY_BYTES;
-use model::operation::{DATABASES, ItemType};
+use model::operation::ItemType;
 
 use super::info::{Info, count_in};
 use super::link::{Link, Reply, SourceError};
@@ -108,7 +108,7 @@ impl Reader {
         let (mut keys, mut left) = (0_u64, Left::default());
         for (db, counts) in info.with_prefix("db") {
             let count = |name| count_in(counts, name).min(u32::MAX.into());
-            match db.parse().ok().filter(|db| *db < DATABASES) {
+            match db.parse().ok() {
                 db if only.is_some() && db != only => {}
                 None => left.in_other_databases += count("keys"),
                 Some(db) => {
@@ -130,7 +130,7 @@ impl Reader {
             lifetimes: Lifetimes::default(),
             left,
             db: 0,
-            limit: Limit(0),
+            limit: Limit { string_bytes: 0, last_db: 0 },
         })
     }
 
@@ -160,6 +160,11 @@ impl Reader {
         mut out: Outlet,
     ) -> Result<Left, SourceError> {
         self.limit = limit;
+        while let Some(last) = self.databases.last_entry().filter(|it| *it.key() > limit.last_db) {
+            let keys = self.info.count(&format!("db{}", last.remove_entry().0), "keys");
+            // A Redis that refuses `INFO` tells no number.
+            self.left.in_other_databases += keys.clamp(1, u32::MAX.into());
+        }
         for db in self.databases.keys().copied().collect::<Vec<_>>() {
             // A node of a Redis Cluster may refuse SELECT.
             if db != self.db {
@@ -233,7 +238,8 @@ impl Reader {
             match self.link.receive(0).await? {
                 Reply::Integer(length) => match usize::try_from(length) {
                     Ok(length)
-                        if length <= self.limit.0 || wanted.item_type != ItemType::String =>
+                        if length <= self.limit.string_bytes
+                            || wanted.item_type != ItemType::String =>
                     {
                         fitting.push(Wanted { length, ..wanted });
                     }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use base::input::size_text;
 use model::limits::{MAX_ITEM_BYTES, MAX_LONG_KEY_BYTES};
-use model::operation::DATABASES;
 use tokio::sync::mpsc;
 
 use super::link::SourceError;
@@ -135,8 +134,8 @@ impl Left {
             lines.push(format!("{count} of type {item_type}: {why}; for example {first}"));
         }
         if self.in_other_databases > 0 {
-            let (count, last) = (self.in_other_databases, DATABASES - 1);
-            lines.push(format!("{count} in databases above {last}, which the store does not have"));
+            let count = self.in_other_databases;
+            lines.push(format!("{count} in databases that the cluster does not have"));
         }
         if let (count @ 1.., why) = &self.libraries {
             lines.push(format!("{count} libraries of functions: {why}"));

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{BufReader, Seek};
 
 use model::limits::{MAX_LONG_KEY_BYTES, MAX_SCRIPTS_BYTES};
-use model::operation::{DATABASES, ItemType};
+use model::operation::ItemType;
 use model::rdb::{self, Element, Key, Section, Snapshot, ValueType};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
@@ -230,7 +230,7 @@ impl Loader {
 
     /// The item without its contents, unless it is left.
     fn head(self, key: Key, left: &mut Left) -> Option<(ItemType, Extended)> {
-        let Some(db) = u8::try_from(key.db).ok().filter(|db| *db < DATABASES) else {
+        let Some(db) = u8::try_from(key.db).ok().filter(|db| *db <= self.limit.last_db) else {
             left.in_other_databases += 1;
             return None;
         };

@@ -1,28 +1,38 @@
 //! The cluster that gets the items of a Redis.
 
-use std::ops::Range;
+use std::ops::RangeInclusive;
 
 use model::limits::MAX_ELEMENT_BYTES;
-use model::operation::{DATABASES, ItemType};
+use model::operation::ItemType;
 
 use super::report::CopyError;
 use crate::api::cluster::Cluster;
 use crate::api::transaction::{Reply, TransactionError, printable};
 use crate::error::Error;
+use crate::transfer::listing::last_database;
 
-/// The size of the largest string that a cluster takes.
+/// What a cluster takes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Limit(pub(super) usize);
+pub(super) struct Limit {
+    /// The size of the largest string.
+    pub(super) string_bytes: usize,
+    pub(super) last_db: u8,
+}
 
 impl Limit {
     pub(super) async fn of(cluster: &Cluster) -> Result<Limit, CopyError> {
         let bytes = parameter(cluster, "proto-max-bulk-len").await?.parse();
-        Ok(Limit(bytes.map_err(|_| TransactionError::misfit())?))
+        let string_bytes = bytes.map_err(|_| TransactionError::misfit())?;
+        Ok(Limit { string_bytes, last_db: last_database(cluster).await? })
     }
 
     /// For a string, or for each element of a collection.
     pub(super) fn bytes(self, item_type: ItemType) -> usize {
-        if item_type == ItemType::String { self.0 } else { self.0.min(MAX_ELEMENT_BYTES) }
+        if item_type == ItemType::String {
+            self.string_bytes
+        } else {
+            self.string_bytes.min(MAX_ELEMENT_BYTES)
+        }
     }
 }
 
@@ -35,8 +45,8 @@ pub(super) async fn parameter(cluster: &Cluster, name: &str) -> Result<String, C
 }
 
 /// The databases that are copied.
-pub(super) fn databases(only: Option<u8>) -> Range<u8> {
-    only.map_or(0..DATABASES, |db| db..db + 1)
+pub(super) fn databases(only: Option<u8>, last: u8) -> RangeInclusive<u8> {
+    only.map_or(0..=last, |db| db..=db)
 }
 
 /// `None` if the cluster's format lacks a command, or the user may not run it.

@@ -60,8 +60,8 @@ fn urls_are_read_and_never_show_their_login() {
         ("redis://:secret", "no host"),
         ("redis://u:secret@", "no host"),
         ("redis://h?password=secret", "no options"),
-        ("redis://h/secret", "from 0 to 15"),
-        ("redis://h/16", "from 0 to 15"),
+        ("redis://h/secret", "from 0 to 255"),
+        ("redis://h/256", "from 0 to 255"),
         ("redis://:secret%@h", "%25"),
     ] {
         let error = text.parse::<Url>().unwrap_err();
@@ -113,10 +113,10 @@ async fn items_that_change_meanwhile_or_cannot_be_copied_are_counted() {
         _ => ":2".into(),
     });
     let mut source = open(&format!("redis://{address}")).await.unwrap();
-    assert_eq!(source.keys(), Some(8));
+    assert_eq!(source.keys(), Some(13));
     let (out, mut batches) = mpsc::channel(99);
     let (outlet, wholes) = Outlet::new(Purpose::Copy);
-    let reading = source.reader.read(Limit(10), outlet);
+    let reading = source.reader.read(Limit { string_bytes: 10, last_db: 15 }, outlet);
     let left = tokio::join!(reading, send_parts(wholes, out, |_| {})).0.unwrap();
     let mut read = Vec::new();
     for record in std::iter::from_fn(|| batches.try_recv().ok()).flatten() {

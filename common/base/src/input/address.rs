@@ -209,7 +209,7 @@ impl RedisUrl {
             .map_err(|_| format!("the URL has no host, or a bad port: {FORM}"))?;
         let db = match db.trim_end_matches('/') {
             "" => None,
-            db => Some(db.parse().ok().filter(|db| *db < DATABASES).ok_or_else(|| {
+            db => Some(db.parse().map_err(|_| {
                 format!("the database must be a number from 0 to {}", DATABASES - 1)
             })?),
         };

@@ -101,7 +101,7 @@ fn unfinished_move(status: &Status) -> Vec<Finding> {
     let bits = newest.map_or(0, |said| said.condition.unfinished_moves);
     let place = match bits.count_ones() {
         0 => return Vec::new(),
-        1 => format!(" into database {}", bits.trailing_zeros()),
+        1 if bits.leading_zeros() > 0 => format!(" into database {}", bits.trailing_zeros()),
         _ => String::new(),
     };
     let cause = format!(

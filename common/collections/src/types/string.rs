@@ -39,7 +39,7 @@ impl Chunks {
     pub const LEAST_BYTES: usize = 4 * 1024;
 
     /// The chunks of these bytes. See [`Journaled::origin`].
-    pub fn new(string: &[u8], origin: Option<(u8, Bytes)>) -> Self {
+    pub fn new(string: &[u8], origin: Option<(u16, Bytes)>) -> Self {
         Chunks(Journaled::new(Chunks::tree_of(string), origin))
     }
 

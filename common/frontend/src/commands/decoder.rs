@@ -7,6 +7,7 @@ use base::telemetry::commands::Tally;
 use bytes::{BufMut, BytesMut};
 use model::commands::NO_PERMISSION;
 use model::commands::draft::longer_than;
+use model::operation::FIRST_HIGH_DB;
 use model::request::Request;
 use model::transaction::{Reply, ReplyForm, Scope};
 use protocol::resp::encode::{INVALIDATIONS, put_bulk, put_number, put_push, refusal, replied};
@@ -42,6 +43,9 @@ pub(crate) struct SavedCommands {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     peeks: bool,
     db: u8,
+    /// A release without high databases does not know this field, and so refuses the connection.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    uses_high_database: bool,
     name: Vec<u8>,
     library: Vec<u8>,
     library_version: Vec<u8>,
@@ -344,16 +348,20 @@ impl RedisDecoder {
         state.settle();
         let is_changing = state.subscriptions.as_ref().is_some_and(|it| it.is_changing());
         let tracking = state.tracking.as_ref();
+        let watched = state.watches.saved();
+        let mut databases = watched.iter().flatten().map(|it| it.db).chain([state.profile.db]);
+        let uses_high_database = databases.any(|db| db >= FIRST_HIGH_DB);
 
         (!is_changing && !parser.is_skipping() && !state.replying.skips()).then(|| SavedCommands {
             is_resp3: state.profile.form == ReplyForm::Resp3,
             is_muted: state.replying == Replying::Off,
             db: state.profile.db,
+            uses_high_database,
             peeks: state.profile.peeks,
             name: state.profile.name.to_vec(),
             library: state.profile.library.to_vec(),
             library_version: state.profile.library_version.to_vec(),
-            watched: state.watches.saved(),
+            watched,
             tracking: tracking.map(|it| Box::new(((*it.options).clone(), it.is_exception))),
         })
     }

@@ -161,7 +161,7 @@ impl Watches {
 /// A key as `WATCH` has seen it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct WatchedKey {
-    db: u8,
+    pub(super) db: u8,
     key: Box<[u8]>,
     since: u64,
     existed: bool,

@@ -8,7 +8,6 @@ use super::demand::FAR_FUTURE_MS;
 use super::draft::{Draft, Reply};
 use super::errors::{NOT_AN_INTEGER, SYNTAX_ERROR};
 use super::float::Float;
-use crate::operation::DATABASES;
 
 /// The number that is written in exactly this way: no `+`, no blank, no leading zero, no `-0`.
 #[inline]
@@ -129,8 +128,7 @@ pub fn database(word: &[u8]) -> Result<u8, Reply> {
         "ERR value is out of range, value must between -2147483648 and 2147483647",
     );
     let number = i32::try_from(number(word)?).map_err(|_| TOO_LARGE)?;
-    let db = u8::try_from(number).ok().filter(|db| *db < DATABASES);
-    db.ok_or(Reply::fixed_error("ERR DB index is out of range"))
+    u8::try_from(number).or(Err(Reply::fixed_error("ERR DB index is out of range")))
 }
 
 /// Whether a word is this name, in any case.

@@ -8,7 +8,6 @@ use rdb::{Element, Payload, ValueType};
 
 use super::{Spec, held_ms, integer};
 use crate::limits::MAX_ELEMENT_BYTES;
-use crate::operation::DATABASES;
 
 /// A command.
 pub type Words = Vec<Vec<u8>>;
@@ -29,6 +28,8 @@ end";
 pub struct Translator {
     /// The one database that is followed.
     only: Option<u8>,
+    /// The last database that can be followed.
+    pub last_db: u8,
     /// The selected database of the Redis.
     db: i64,
     /// Whether a `MULTI` has had no `EXEC` yet.
@@ -43,7 +44,7 @@ pub fn may_be_expiry(words: &Words) -> bool {
 impl Translator {
     /// For all databases, or `only` for one.
     pub fn new(only: Option<u8>) -> Self {
-        Translator { only, db: 0, is_in_multi: false }
+        Translator { only, last_db: u8::MAX, db: 0, is_in_multi: false }
     }
 
     /// The commands for one of the Redis, each with its database. An error says why there are none.
@@ -78,8 +79,11 @@ impl Translator {
                     "and sent the script, not its writes: set lua-replicate-commands",
                 ));
             }
+            (b"flushall", _) if self.only.is_none() && self.last_db == u8::MAX => {
+                return Ok(vec![(0, vec![name])]);
+            }
             (b"flushall", _) => {
-                let databases = self.only.map_or(0..DATABASES, |db| db..db + 1);
+                let databases = self.only.map_or(0..=self.last_db, |db| db..=db);
                 return Ok(databases.map(|db| (db, join(&[b"flushdb"], &[]))).collect());
             }
             (b"swapdb", both) if !both.iter().any(|db| is_followed(db)) => {}
@@ -96,9 +100,10 @@ impl Translator {
                         return Err(cannot("from another database: follow all of them"));
                     }
                 };
-                let db = u8::try_from(self.db).ok().filter(|db| *db < DATABASES);
-                let db =
-                    db.ok_or_else(|| cannot("in a database above 15, which the store lacks"))?;
+                let db = u8::try_from(self.db).ok().filter(|db| *db <= self.last_db);
+                let db = db.ok_or_else(|| {
+                    cannot(&format!("in database {}, which the store lacks", self.db))
+                })?;
                 return Ok(commands.into_iter().map(|words| (db, words)).collect());
             }
         }

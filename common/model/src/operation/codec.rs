@@ -2,7 +2,8 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::item::{SCRIPTS_DB, is_plain_key};
+use super::database::{CHANNELS_DB, Db, put_slot, take_slot};
+use super::item::is_plain_key;
 use crate::limits::MAX_KEY_BYTES;
 
 /// The reason why bytes are not a valid operation.
@@ -157,18 +158,19 @@ pub fn check_packed(mut packed: &[u8]) -> Result<(), OperationError> {
 }
 
 /// Appends a key of any database to packed keys. One that is not [plain](is_plain_key) has the form
-/// `0:u8 db:u8 length:u16 bytes`, since format 3.
-pub fn pack_any_key(db: u8, key: &[u8], out: &mut impl BufMut) {
+/// `0:u8 slot:number length:u16 bytes`, since format 3.
+pub fn pack_any_key(db: Db, key: &[u8], out: &mut impl BufMut) {
     if is_plain_key(db, key) {
         return pack_key(key, out);
     }
-    out.put_slice(&[0, db]);
+    out.put_u8(0);
+    put_slot(db, out);
     out.put_u16_le(key.len() as u16);
     out.put_slice(key);
 }
 
 /// The keys that [`pack_any_key`] has packed, each with its database.
-pub fn any_packed_keys(mut packed: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
+pub fn any_packed_keys(mut packed: &[u8]) -> impl Iterator<Item = (Db, &[u8])> {
     std::iter::from_fn(move || any_key(&mut packed).ok())
 }
 
@@ -184,8 +186,10 @@ pub fn check_any_packed(mut packed: &[u8]) -> Result<(), OperationError> {
     Ok(())
 }
 
-fn any_key<'a>(input: &mut &'a [u8]) -> Result<(u8, &'a [u8]), OperationError> {
-    let [0, db @ ..=SCRIPTS_DB, low, high, ref rest @ ..] = **input else {
+fn any_key<'a>(input: &mut &'a [u8]) -> Result<(Db, &'a [u8]), OperationError> {
+    let Some(mut rest) = input.strip_prefix(&[0]) else { return Ok((0, key(input)?)) };
+    let db = take_slot(&mut rest).filter(|db| *db != CHANNELS_DB);
+    let (Some(db), &[low, high, ref rest @ ..]) = (db, rest) else {
         return Ok((0, key(input)?));
     };
     *input = rest;

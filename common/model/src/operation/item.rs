@@ -3,23 +3,11 @@
 use collections::types::StringView;
 use collections::{Collection, Tree};
 
+use super::database::{DATABASES, Db};
 use crate::limits::MAX_KEY_BYTES;
-
-/// The number of databases that clients can select. memcached's clients use database 0.
-pub const DATABASES: u8 = 16;
-
-/// The database of loaded scripts. Each is a string under its SHA-1.
-pub const SCRIPTS_DB: u8 = DATABASES;
 
 /// The flags of a script that only `EVAL` has stored. Such a script may be evicted.
 pub const CACHED_SCRIPT: u32 = 1;
-
-/// The database of the subscriptions to channels, from format 4 on, of unacknowledged pops, and of
-/// the libraries of functions.
-pub const CHANNELS_DB: u8 = SCRIPTS_DB + 1;
-
-/// The number of databases with those of the scripts and the subscriptions.
-pub const ALL_DATABASES: usize = CHANNELS_DB as usize + 1;
 
 /// How the value of an item is to be read. All but strings are [`collections`].
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -82,7 +70,7 @@ impl ItemType {
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct ItemView<'a> {
     /// Its database.
-    pub db: u8,
+    pub db: Db,
     /// Its key.
     pub key: &'a [u8],
     /// Its type.
@@ -128,7 +116,7 @@ impl<'a> ItemView<'a> {
 
 /// Whether memcached's clients can name this key.
 #[inline]
-pub fn is_plain_key(db: u8, key: &[u8]) -> bool {
+pub fn is_plain_key(db: Db, key: &[u8]) -> bool {
     db == 0 && (1..=MAX_KEY_BYTES).contains(&key.len())
 }
 

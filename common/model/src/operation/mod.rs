@@ -40,6 +40,7 @@
 
 mod arithmetic;
 mod codec;
+mod database;
 mod delete;
 mod delete_prefix;
 mod event;
@@ -65,14 +66,17 @@ pub use codec::{
     Input, OperationError, any_packed_keys, check_any_packed, check_packed, pack_any_key, pack_key,
     packed_keys, put_fields,
 };
+pub use database::{
+    ALL_DATABASES, CHANNELS_DB, DATABASES, Db, FIRST_HIGH_DB, SCRIPTS_DB, db_in_slot, slot_of,
+};
+pub(crate) use database::{put_slot, take_slot};
 pub use delete::Delete;
 pub use delete_prefix::DeletePrefix;
 pub use event::{Event, EventFormat, EventId, EventKind, Events, REVISION_OFFSET};
 pub use flush::Flush;
 pub use item::{
-    ALL_DATABASES, CACHED_SCRIPT, CHANNELS_DB, Change, DATABASES, EXPIRY_STEP_MS, ItemType,
-    ItemView, LOCK_SUFFIX, Marks, NewValue, SCRIPTS_DB, Stamp, deadline_ms, is_plain_key,
-    lock_holder, lock_value, migration_mark, step_of,
+    CACHED_SCRIPT, Change, EXPIRY_STEP_MS, ItemType, ItemView, LOCK_SUFFIX, Marks, NewValue, Stamp,
+    deadline_ms, is_plain_key, lock_holder, lock_value, migration_mark, step_of,
 };
 pub use message::{Audience, Message, Messages, Omission, TopicKind};
 pub use meta::{Meta, Plain, Terms};

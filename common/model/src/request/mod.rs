@@ -17,7 +17,7 @@ use bytes::{Bytes, BytesMut};
 use crate::limits::MAX_LINE_BYTES;
 use crate::operation::{Fetch, Operation, Refresh, Touch, pack_key, packed_keys};
 use crate::transaction::{ReplyForm, Transaction};
-use crate::version::{ERROR_CAUSES, TRANSACTIONS};
+use crate::version::ERROR_CAUSES;
 use poll::Poll;
 
 /// One request of a client. Keys and values are slices of the received bytes.
@@ -259,8 +259,7 @@ impl Request {
     pub fn least_version(&self) -> u32 {
         match self.transaction() {
             Some(transaction) => transaction.least_version(),
-            None if self.poll().is_some() => TRANSACTIONS,
-            None => 0,
+            None => self.poll().map_or(0, Poll::least_version),
         }
     }
 

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::operation::{DATABASES, ItemType};
+use crate::operation::{DATABASES, Db, ItemType};
 use crate::version::COLLECTIONS;
 
 /// What a leader does when a write would exceed the memory limit.
@@ -164,7 +164,7 @@ impl KeyspaceEvents {
     pub fn announce(
         self,
         (class, event): (Class, &str),
-        (db, key): (u8, &[u8]),
+        (db, key): (Db, &[u8]),
         publish: &mut dyn FnMut(&[u8], &[u8]),
     ) {
         let event = event.as_bytes();

@@ -25,7 +25,7 @@ use collections::packing::{put_bytes, put_number, take_bytes, take_length, take_
 use collections::types::FieldDeadlines;
 
 use crate::commands::draft::Source;
-use crate::operation::{DATABASES, ItemType};
+use crate::operation::ItemType;
 
 /// How the replies of the commands become that of their transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -116,7 +116,7 @@ impl<'a> Parts<'a> {
     pub(super) fn of(mut body: &'a [u8]) -> Option<Self> {
         let shapes = [Shape::Single, Shape::Exec, Shape::Branch];
         let shape = *shapes.get(usize::from(take_u8(&mut body)? & SHAPE_BITS))?;
-        let db = take_u8(&mut body).filter(|db| *db < DATABASES)?;
+        let db = take_u8(&mut body)?;
         let (conditions, otherwise) = (take_bytes(&mut body)?, take_bytes(&mut body)?);
         Some(Parts { shape, db, conditions, then: Commands(body), otherwise: Commands(otherwise) })
     }
@@ -271,7 +271,7 @@ pub enum Test<'a> {
 impl<'a> Condition<'a> {
     /// Whether it is met.
     pub fn holds(&self, source: &dyn Source) -> bool {
-        match (self.test, source.get(self.db, self.key)) {
+        match (self.test, source.get(self.db.into(), self.key)) {
             (Test::Exists, Some(_)) | (Test::Missing, None) => true,
             (Test::Token(token), Some(item)) => item.cas == token,
             (Test::Value(value), Some(item)) => {
@@ -285,7 +285,7 @@ impl<'a> Condition<'a> {
                     && first_ms.is_none_or(|at| at > source.passed_ms())
             }
             (Test::Unchanged { since, existed }, None) => {
-                !existed && !source.was_stored_after(self.db, self.key, since)
+                !existed && !source.was_stored_after(self.db.into(), self.key, since)
             }
             (Test::Missing, Some(_)) | (Test::Exists | Test::Token(_) | Test::Value(_), None) => {
                 false
@@ -315,7 +315,7 @@ impl<'a> Condition<'a> {
     }
 
     pub(super) fn take(input: &mut &'a [u8]) -> Option<Self> {
-        let db = take_u8(input).filter(|db| *db < DATABASES)?;
+        let db = take_u8(input)?;
         let key = take_bytes(input)?;
         let test = match take_u8(input)? {
             0 => Test::Exists,

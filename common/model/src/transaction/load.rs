@@ -62,6 +62,6 @@ impl SnapshotPart {
 
     /// What stores its keys.
     pub fn effects(&self) -> Effects<'_> {
-        Effects { guard: None, flushes: 0, reply: Reply::ENCODED_OK, changes: &self.changes }
+        Effects { reply: Reply::ENCODED_OK, changes: &self.changes, ..Effects::default() }
     }
 }

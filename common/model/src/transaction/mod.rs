@@ -33,13 +33,15 @@ use bytes::{Bytes, BytesMut};
 use crate::commands::draft::WRONG_TYPE;
 use crate::commands::{self, Access, Spec};
 use crate::limits::{MAX_COMMANDS, MAX_PLAIN_TRANSACTION_BYTES, MAX_WORDS, Sizes};
-use crate::version::{LARGE_VALUES, LONG_WORK, NEWEST, TRANSACTIONS};
+use crate::operation::FIRST_HIGH_DB;
+use crate::version::{HIGH_DATABASES, LARGE_VALUES, LONG_WORK, NEWEST, TRANSACTIONS};
 use body::SHAPE_BITS;
 
 pub use crate::commands::draft::{
     Aborted, BYTES_PER_ITEM, Backlog, Base, Budget, Call, Draft, Edit, Effect, Effects, Facts,
-    Footprint, HistorySummary, Interpreter, Item, KillSwitch, Measured, Purpose, Put,
-    REPLY_TOO_LARGE, Reply, Scope, Script, Size, Source, Spliced, Stored, Swap,
+    Flushes, Footprint, HistorySummary, Interpreter, Item, KillSwitch, Measured, OwnedFlushes,
+    OwnedSwap, Purpose, Put, REPLY_TOO_LARGE, Reply, Scope, Script, Size, Source, Spliced, Stored,
+    Swap,
 };
 pub use body::{Builder, Commands, Condition, Parts, Shape, Test, Tracked, Words, put_single};
 pub use load::SnapshotPart;
@@ -300,8 +302,12 @@ impl Transaction {
         self.needs
     }
 
-    /// The oldest version whose servers take a transaction of its size.
+    /// The oldest version whose servers take a transaction of its size, and in its databases.
     pub fn least_version(&self) -> u32 {
+        let parts = self.parts();
+        if parts.db >= FIRST_HIGH_DB || parts.conditions().any(|it| it.db >= FIRST_HIGH_DB) {
+            return HIGH_DATABASES;
+        }
         match self.needs.long_work {
             false => TRANSACTIONS,
             true if self.body.len() <= MAX_PLAIN_TRANSACTION_BYTES => LONG_WORK,

@@ -7,7 +7,8 @@ use super::body::{Parts, Shape};
 use super::{ReplyForm, Transaction};
 use crate::commands;
 use crate::commands::draft::{
-    Aborted, BYTES_PER_ITEM, Budget, Draft, Effects, Interpreter, REPLY_TOO_LARGE, Reply, Source,
+    Aborted, BYTES_PER_ITEM, Budget, Draft, Effects, Interpreter, OwnedFlushes, REPLY_TOO_LARGE,
+    Reply, Source,
 };
 
 /// The reply to a transaction for whose effects the memory limit has no room.
@@ -37,19 +38,19 @@ pub struct Done {
     /// Whether it has read the revision. Its entry must then be the next one.
     pub knows_revision: bool,
     knows_time: bool,
-    flushes: u32,
+    flushes: OwnedFlushes,
     changes: Vec<u8>,
 }
 
 impl Done {
     /// Drops the effects. The client gets this error instead.
     pub fn abort(&mut self, error: Reply) {
-        (self.reply, self.flushes, self.changes) = (error, 0, Vec::new());
+        (self.reply, self.flushes, self.changes) = (error, OwnedFlushes::default(), Vec::new());
     }
 
     /// Whether it has changed anything.
     pub fn has_effects(&self) -> bool {
-        self.flushes != 0 || !self.changes.is_empty()
+        !self.flushes.view().is_empty() || !self.changes.is_empty()
     }
 
     /// Whether it has run to its end, and the log need keep nothing of it. The log does keep a time
@@ -61,7 +62,7 @@ impl Done {
 
     /// The effects, with the reply in its binary form.
     pub fn effects<'a>(&'a self, guard: Option<u64>, reply: &'a [u8]) -> Effects<'a> {
-        Effects { guard, flushes: self.flushes, reply, changes: &self.changes }
+        Effects { guard, flushes: self.flushes.view(), reply, changes: &self.changes }
     }
 }
 
@@ -75,14 +76,15 @@ impl Transaction {
     ) -> Done {
         let parts = self.parts();
         let mut draft = Draft::new(source, &self.scope, self.max_value_bytes, budget);
-        draft.select(parts.db);
+        draft.origin = self.origin;
         draft.peeks = self.peeks;
         draft.is_resp3 = self.form == ReplyForm::Resp3;
         draft.is_logged = self.needs.entry;
         let tracked_at = self.begin_footprint(&mut draft);
         let result = self.run_commands(&parts, source, &mut draft, interpreter);
         let ((keys_read, hits), work_bytes) = (draft.reads, draft.work_bytes());
-        let (flushes, changes, needs_room) = (0, Vec::new(), draft.needs_room);
+        let (flushes, changes, needs_room) =
+            (OwnedFlushes::default(), Vec::new(), draft.needs_room);
         let is_unfinished = result.is_err();
         let reply = result.unwrap_or_else(|Aborted(error)| error);
         let is_undone = is_unfinished
@@ -133,6 +135,10 @@ impl Transaction {
         draft: &mut Draft<'_>,
         interpreter: &mut dyn Interpreter,
     ) -> Result<Reply, Aborted> {
+        match draft.reach(parts.db) {
+            Ok(db) => draft.select(db),
+            Err(error) => return Ok(error),
+        };
         if self.is_large() {
             self.charge_request(parts, draft)?;
         }

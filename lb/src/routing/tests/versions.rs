@@ -1,22 +1,23 @@
 //! Servers with an older program.
 
 use model::transaction::{Builder, ReplyForm, Shape, Transaction};
-use model::version::{LONG_WORK, TRANSACTIONS};
+use model::version::{HIGH_DATABASES, LONG_WORK, TRANSACTIONS};
 
 use super::*;
 
 #[test]
 fn no_transaction_is_sent_while_a_server_cannot_read_it() {
-    is_refused(1, TRANSACTIONS - 1);
-    is_refused(10_001, LONG_WORK - 1);
+    is_refused(1, 0, TRANSACTIONS - 1);
+    is_refused(10_001, 0, LONG_WORK - 1);
+    is_refused(1, 16, HIGH_DATABASES - 1);
 }
 
-fn is_refused(commands: usize, version: u32) {
+fn is_refused(commands: usize, db: u8, version: u32) {
     let mut world = World::new(Policy::Leader);
     world.router.routes.version = version;
     let mut builder = Builder::default();
     (0..commands).for_each(|_| builder.then(&["get", "k"]));
-    let get = Transaction::new(builder.body(Shape::Exec, 0), ReplyForm::Resp2, 1).unwrap();
+    let get = Transaction::new(builder.body(Shape::Exec, db), ReplyForm::Resp2, 1).unwrap();
     let client = Client::default();
     let batch =
         Batch::new(vec![Request::Transaction(get)], BytesMut::new(), 0, Arc::new(client.clone()));

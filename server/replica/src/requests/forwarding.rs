@@ -26,7 +26,7 @@ use frontend::Wait;
 use model::limits::{MAX_BATCH_BYTES, MAX_FRAME_BYTES};
 use model::operation::{OpenSession, Operation};
 use model::response::Refusal;
-use model::version::{OLDEST, TRANSACTIONS};
+use model::version::{HIGH_DATABASES, OLDEST, TRANSACTIONS};
 use protocol::Replies;
 use raft::{Index, NodeId, Term};
 use state::command::Action;
@@ -99,7 +99,9 @@ impl Forwarding {
             return job.give_up(Refusal::NotUpgraded);
         }
         let version = local.versions.shared_with(leader);
-        if job.transactions().any(|it| it.least_version() > version.max(TRANSACTIONS)) {
+        if version < HIGH_DATABASES
+            && job.left().iter().any(|it| it.least_version() > version.max(TRANSACTIONS))
+        {
             return job.give_up(Refusal::NotUpgraded);
         }
         let requests = job.left().len();

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use collections::{Entries, Tree};
-use model::operation::ItemView;
+use model::operation::{Db, ItemView};
 use model::settings::ClusterSettings;
 
 use crate::keystore::dataset::Dataset;
@@ -64,7 +64,7 @@ impl Frozen {
         let counter = Arc::clone(&data.sweeper.kept);
         Frozen {
             groups: table.occupied_groups().map(|(at, group)| (at, group.clone())).collect(),
-            position: *position,
+            position: position.clone(),
             tombstones: Arc::clone(tombstones),
             is_settled: tombstones.is_empty(),
             hidden_items: position.sum.items.wrapping_sub(data.keyspace.len()),
@@ -83,7 +83,7 @@ impl Frozen {
     pub fn settled(mut self) -> Self {
         if !self.is_settled {
             self.is_settled = true;
-            let (alive, tombstones, hasher) = (self.position.alive, &self.tombstones, self.hasher);
+            let (alive, tombstones, hasher) = (&self.position.alive, &self.tombstones, self.hasher);
             let items = self.groups.iter().flat_map(|(_, group)| group.items(hasher));
             items
                 .filter(|item| alive.holds(item) && tombstones.hide(item))
@@ -125,7 +125,7 @@ impl Frozen {
     }
 
     /// The number of an item's database.
-    pub(crate) fn db_of(&self, item: &Item) -> u8 {
+    pub(crate) fn db_of(&self, item: &Item) -> Db {
         self.sections.databases.number(item.database())
     }
 
@@ -161,7 +161,15 @@ impl Frozen {
         let (alive, tombstones, hasher) = (self.position.alive, self.tombstones, self.hasher);
         let groups = self.groups.into_iter().filter(|(_, group)| !group.is_empty());
         groups.map(move |(number, group)| {
-            (number, LivingGroup { group, hasher, alive, tombstones: Arc::clone(&tombstones) })
+            (
+                number,
+                LivingGroup {
+                    group,
+                    hasher,
+                    alive: alive.clone(),
+                    tombstones: Arc::clone(&tombstones),
+                },
+            )
         })
     }
 
@@ -186,8 +194,8 @@ impl Frozen {
     }
 
     /// The index, the clock and the counters.
-    pub fn position(&self) -> Position {
-        self.position
+    pub fn position(&self) -> &Position {
+        &self.position
     }
 
     /// The hasher that has placed the keys in their groups.
@@ -240,11 +248,11 @@ impl Kept {
 /// groups.
 pub struct Restorer {
     /// As [`Table::put_group`] takes them.
-    groups: Vec<Option<Vec<(Shard, u32)>>>,
+    groups: Vec<Option<Vec<(Shard, u64)>>>,
     hasher: KeyHasher,
     expected: u64,
     sum: Sum,
-    sums: Box<Sums>,
+    sums: Sums,
     indexes: Indexes,
     /// An item whose tree is not complete yet.
     growing: Option<(Item, Tree)>,
@@ -292,13 +300,14 @@ impl Restorer {
         let expected = self.expected;
         let empty = || Shard::group(expected).into_iter().map(|shard| (shard, 0)).collect();
         let (shard, ids) = &mut self.groups[number].get_or_insert_with(empty)[shard_of(hash)];
-        *ids |= 1 << item.database().0;
+        *ids |= item.database().bit();
         if shard.get(hash, item.key()).is_some() {
             return Err("the same key twice");
         }
         let sum = Sum::of(&item);
-        // The indexes tell only internal databases by their numbers, and those equal their ids.
-        self.indexes.stored(hash, &item, &item.view_in(item.database().0), Replaced::default());
+        // The indexes tell only internal databases by their numbers, and those never change.
+        let head = item.view_in(item.database().first_number());
+        self.indexes.stored(hash, &item, &head, Replaced::default());
         self.sum.add(sum);
         self.sums.add(item.database(), item.step_ms(), sum);
         shard.insert(hash, item, self.hasher);
@@ -310,17 +319,17 @@ impl Restorer {
         let position = Position { sum: Sum::default(), ..position };
         let mut keyspace = Keyspace::new(Table::new(hasher), position, Sums::default());
         let mut indexes =
-            Indexes { removals: Removals::after(position.applied), ..Indexes::default() };
+            Indexes { removals: Removals::after(keyspace.position.applied), ..Indexes::default() };
         for part in parts {
             keyspace.position.sum.add(part.sum);
-            keyspace.sums.merge(*part.sums);
+            keyspace.sums.merge(&part.sums);
             indexes.merge(part.indexes);
             let groups = part.groups.into_iter().enumerate();
             for (number, shards) in groups.filter_map(|(number, group)| Some((number, group?))) {
                 keyspace.table.put_group(number, shards);
             }
         }
-        indexes.deadlines.pass(position.alive.clock_ms);
+        indexes.deadlines.pass(keyspace.clock_ms());
         Dataset::new(keyspace, indexes)
     }
 }

@@ -95,7 +95,7 @@ pub fn read_from<R: Read>(
         };
         let mut sections = std::mem::take(&mut blocks.sections);
         sections.program = std::mem::take(&mut blocks.program).freeze();
-        let keystore = Keystore::restored(start.hasher, start.position, parts, sections);
+        let keystore = Keystore::restored(start.hasher, start.position.clone(), parts, sections);
         let found = keystore.position().sum;
         if found.items != footer.items || found.items != start.position.sum.items {
             return Err(blocks.damaged(&footer.block, "there are more or fewer items than it says"));
@@ -288,8 +288,12 @@ pub fn read_in_parts<R: Read>(
     let empty = || Restorer::new(start.hasher, expected);
     let mut items = 0;
     let mut finish = |part| {
-        let part =
-            Keystore::restored(start.hasher, start.position, vec![part], Sections::default());
+        let part = Keystore::restored(
+            start.hasher,
+            start.position.clone(),
+            vec![part],
+            Sections::default(),
+        );
         items += part.position().sum.items;
         visit(&part);
     };

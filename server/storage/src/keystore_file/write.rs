@@ -187,7 +187,7 @@ fn stream<W: Write>(
     pace: &mut dyn FnMut(Progress) -> io::Result<()>,
 ) -> Result<(W, Written), WriteError> {
     let frozen = frozen.settled();
-    let position = frozen.position();
+    let position = frozen.position().clone();
     if meta.index != position.applied {
         return Err(WriteError::Index { meta: meta.index, keystore: position.applied });
     }

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use model::commands::{libraries_in, rdb_value};
-use model::operation::{DATABASES, ItemType};
+use model::operation::ItemType;
 use model::rdb::{Format, Outline, Record, SnapshotWriter, Value};
 use state::keystore::Frozen;
 use storage::backup_file::Opened;
@@ -81,16 +81,16 @@ pub fn about(outline: &Outline) -> AboutRdb {
 fn each_of(frozen: &Frozen, visit: Visit<'_>) -> io::Result<()> {
     let stamp = frozen.position().stamp();
     for item in frozen.items() {
-        if item.db >= DATABASES {
+        let Ok(db) = u8::try_from(item.db) else {
             libraries_in(&item).iter().try_for_each(|code| visit(Part::Library(code)))?;
             continue;
-        }
+        };
         let value = match item.item_type {
             ItemType::String => Value::String(item.string()),
             other => rdb_value(other, item.collection(), stamp.clock_ms, stamp.offset_ms + 1),
         };
         let expires_ms = with_own_deadline(item, stamp).deadline_ms.checked_sub(1);
-        visit(Part::Key(&Record { db: item.db, key: item.key, expires_ms, value }))?;
+        visit(Part::Key(&Record { db, key: item.key, expires_ms, value }))?;
     }
     Ok(())
 }

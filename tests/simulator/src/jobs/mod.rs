@@ -35,6 +35,7 @@ mod worker;
 
 use std::collections::BTreeMap;
 
+use model::operation::Db;
 use model::request::settlements::Settlements;
 
 use crate::clients::When;
@@ -62,7 +63,7 @@ pub(crate) use swapper::{COUNTER, SWAPPED};
 const MS: Micros = 1_000;
 
 /// No other client of these runs uses this database.
-const DB: u8 = 9;
+const DB: Db = 9;
 
 const CHANNELS: [&str; 3] = ["news.a", "news.b", "other"];
 

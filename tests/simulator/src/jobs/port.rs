@@ -234,7 +234,7 @@ impl Port {
             Sending::Library(commands) => {
                 let mut builder = Builder::default();
                 commands.iter().for_each(|words| builder.then(words));
-                let body = builder.body(Shape::Branch, DB);
+                let body = builder.body(Shape::Branch, DB as u8);
                 let transaction = Transaction::new(body, form, DEFAULT_MAX_VALUE_BYTES);
                 socket.transaction = Some(transaction.expect("it keeps to the limits"));
             }

@@ -2,6 +2,8 @@
 //!
 //! It first fills one of them, because small databases keep their numbers in a swap.
 
+use model::operation::Db;
+
 use super::Context;
 use super::client::{Sending, words};
 use super::finish::Phase;
@@ -10,7 +12,7 @@ use crate::rng::Rng;
 use crate::transactions::Value;
 
 /// No other client uses these databases.
-pub(crate) const SWAPPED: [u8; 2] = [10, 11];
+pub(crate) const SWAPPED: [Db; 2] = [10, 11];
 
 /// The key that counts in each of them.
 pub(crate) const COUNTER: Key = 1;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use model::operation::{ItemType, Marks, SCRIPTS_DB, Stamp, StoreVerb};
+use model::operation::{Db, ItemType, Marks, SCRIPTS_DB, Stamp, StoreVerb};
 use model::version::COLLECTIONS;
 use raft::Index;
 
@@ -203,7 +203,7 @@ impl Model {
         &mut self,
         items: BTreeMap<Key, Item>,
         changed: &BTreeSet<Key>,
-        flushed: &BTreeSet<u8>,
+        flushed: &BTreeSet<Db>,
     ) {
         self.items = items;
         self.lingering.retain(|key, _| !changed.contains(key) && !flushed.contains(&db_of(*key)));

@@ -13,7 +13,7 @@ use crate::history::{Key, db_of, key_in};
 use crate::jobs::{COUNTER, SWAPPED};
 
 /// The items after a swap.
-pub(super) fn swapped(items: BTreeMap<Key, Item>, swap: Swap) -> BTreeMap<Key, Item> {
+pub(super) fn swapped(items: BTreeMap<Key, Item>, swap: Swap<'_>) -> BTreeMap<Key, Item> {
     let new = |old| swap.changed().find(|db| swap.origin(*db) == old).unwrap_or(old);
     items.into_iter().map(|(key, item)| (key_in(new(db_of(key)), key), item)).collect()
 }

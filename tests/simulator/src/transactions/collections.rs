@@ -5,7 +5,7 @@
 //! In some runs, one of the types is strings that are long enough to have chunks.
 
 use bytes::Bytes;
-use model::operation::ItemType;
+use model::operation::{Db, ItemType};
 use model::transaction::Shape;
 
 use super::verbs::{Span, Verb};
@@ -38,7 +38,7 @@ pub(super) struct Collections {
     types: [ItemType; 2],
     /// The longest element. With the least of these sizes, a hash outgrows a leaf and stays packed.
     element_bytes: u64,
-    other_db: u8,
+    other_db: Db,
     /// The keys that memcached's requests use, too.
     shared: Vec<Key>,
     read_permille: u64,
@@ -62,7 +62,7 @@ impl Plan {
 
 impl Collections {
     /// `None` in a run without them.
-    pub(super) fn new(plan: &Plan, other_db: u8, shared: &[Key], reads: u64) -> Option<Self> {
+    pub(super) fn new(plan: &Plan, other_db: Db, shared: &[Key], reads: u64) -> Option<Self> {
         let rng = &mut Rng::new(plan.seed, 68);
         let mut types = [*rng.pick(&TYPES), *rng.pick(&TYPES)];
         if Rng::new(plan.seed, 166).chance(250) {
@@ -91,7 +91,7 @@ struct Inventor<'a> {
     rng: &'a mut Rng,
     number: OpId,
     item_type: ItemType,
-    db: u8,
+    db: Db,
 }
 
 impl Inventor<'_> {

@@ -34,6 +34,7 @@ mod verbs;
 mod workload;
 
 use bytes::Bytes;
+use model::operation::Db;
 use model::transaction::{ReplyForm, Shape};
 
 use crate::history::{Key, OpId, db_of};
@@ -74,7 +75,7 @@ pub(crate) enum Test {
 pub(crate) enum Command {
     /// Returns the [`tag`] of an operation.
     Echo(OpId),
-    Select(u8),
+    Select(Db),
     Get(Key),
     MultiGet(Vec<Key>),
     /// Reads the value and the cas token of an item that does not expire.
@@ -103,7 +104,7 @@ pub(crate) enum Command {
     HashIncrement(Key, Bytes, i64),
     HashDelete(Key, Bytes),
     HashGetAll(Key),
-    Flush(u8),
+    Flush(Db),
     /// `EVAL`, or `EVALSHA`.
     Eval {
         script: Script,
@@ -168,7 +169,7 @@ impl Command {
     }
 
     /// The database that must be selected for it, if it uses one.
-    fn db(&self) -> Option<u8> {
+    fn db(&self) -> Option<Db> {
         match self {
             Command::Flush(db) => Some(*db),
             _ => self.keys().first().map(|key| db_of(*key)),

@@ -22,11 +22,12 @@ impl Transaction {
                 Test::Value(ref value) => product::Test::Value(value),
                 Test::Unchanged { since, existed } => product::Test::Unchanged { since, existed },
             };
-            builder.when(Condition { db: db_of(*key), key: &key_name(*key), test });
+            builder.when(Condition { db: db_of(*key) as u8, key: &key_name(*key), test });
         }
         self.then.iter().for_each(|command| builder.then(&command.words()));
         self.otherwise.iter().for_each(|command| builder.otherwise(&command.words()));
-        let body = builder.body(self.shape, self.commands().find_map(Command::db).unwrap_or(0));
+        let body =
+            builder.body(self.shape, self.commands().find_map(Command::db).unwrap_or(0) as u8);
         let mut transaction = product::Transaction::new(body, self.form, MAX_VALUE_BYTES)
             .expect("the simulated clients keep to the limits");
         if self.is_logged {

@@ -9,6 +9,7 @@
 //! | large collections | see `collections` |
 
 use bytes::Bytes;
+use model::operation::Db;
 use model::transaction::{ReplyForm, Shape};
 
 use super::collections::Collections;
@@ -62,7 +63,7 @@ struct Mix {
     pipeline: u64,
     value_bytes: u64,
     accounts: Vec<Key>,
-    other_db: u8,
+    other_db: Db,
     /// The keys that memcached's requests use, too.
     shared: Vec<Key>,
 }
@@ -118,11 +119,16 @@ impl Plan {
     }
 }
 
+/// From this seed on, as in the nights, runs may use a database above 15. Tests and planted bugs rely
+/// on what the lower seeds play.
+const HIGH_DATABASES_FROM: u64 = 1_000_000_000;
+
 impl Workload {
     /// `None` in a run without transactions.
     pub(crate) fn new(plan: &Plan) -> Option<Self> {
         let (rng, work) = (&mut Rng::new(plan.seed, 61), &plan.work);
-        let other_db = rng.between(1, 15) as u8;
+        let is_high = plan.seed >= HIGH_DATABASES_FROM && !plan.faults.has(Fault::Upgrade);
+        let other_db = rng.between(1, if is_high { 30 } else { 15 }) as Db;
         let accounts_db = *rng.pick(&[0, other_db]);
         // The leader alone runs a transaction. It would pass on a flipped bit of its memory.
         let lasting = (work.registers + work.counters) as Key;
@@ -186,7 +192,7 @@ impl Workload {
     }
 
     /// The database that its transactions use besides database 0.
-    pub(crate) fn other_db(&self) -> u8 {
+    pub(crate) fn other_db(&self) -> Db {
         self.mix.other_db
     }
 
@@ -409,7 +415,7 @@ impl Inventor<'_> {
         self.rng.between(1, 60).cast_signed()
     }
 
-    fn db(&mut self) -> u8 {
+    fn db(&mut self) -> Db {
         *self.rng.pick(&[0, 0, self.mix.other_db])
     }
 

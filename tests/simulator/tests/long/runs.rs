@@ -48,6 +48,11 @@ fn a_few_dozen_seeds_break_no_rule() {
 }
 
 #[test]
+fn seeds_with_high_databases_break_no_rule() {
+    assert_eq!(failures(&hunt(Options::of_seed(1_000_000_000), 12)), Vec::<String>::new());
+}
+
+#[test]
 fn seeds_of_rare_cases_break_no_rule() {
     for seed in [
         770_282, 880_507, 881_621, 881_805, 990_055, 991_099, 995_901, 2_100_168, 2_100_238,

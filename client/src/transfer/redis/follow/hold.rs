@@ -3,6 +3,7 @@
 //! The holder renews it each second, and with each transaction. So one that was only frozen cannot
 //! apply its backlog after a repair.
 
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -13,25 +14,25 @@ use tokio::time::{Instant, sleep};
 use crate::api::cluster::Cluster;
 use crate::api::transaction::{Op, Reply, Transaction, TransactionError};
 use crate::error::Error;
-use crate::transfer::listing::Keys;
+use crate::transfer::listing::{Keys, last_database};
 use crate::transfer::redis::info::count_in;
 use crate::transfer::redis::report::CopyError;
-use crate::transfer::redis::target::{databases, if_offered};
+use crate::transfer::redis::target::if_offered;
 
 const RENEW_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct Hold {
     cluster: Cluster,
-    only: Option<u8>,
+    databases: RangeInclusive<u8>,
     id: i64,
     /// A cluster of format 4 has no marks.
     is_marked: AtomicBool,
 }
 
 impl Hold {
-    pub(super) fn new(cluster: &Cluster, only: Option<u8>) -> Hold {
-        Hold { cluster: cluster.clone(), only, id: rand::random(), is_marked: false.into() }
+    pub(super) fn new(cluster: &Cluster, databases: RangeInclusive<u8>) -> Hold {
+        Hold { cluster: cluster.clone(), databases, id: rand::random(), is_marked: false.into() }
     }
 
     /// Sets the mark. If another holder has it, this waits to see whether that one is alive.
@@ -86,7 +87,7 @@ impl Hold {
 
     fn operation(&self, verb: &str) -> Op {
         let words = ["move.hold".to_owned(), verb.to_owned(), self.id.to_string()];
-        Op::command(words.into_iter().chain(databases(self.only).map(|db| db.to_string())))
+        Op::command(words.into_iter().chain(self.databases.clone().map(|db| db.to_string())))
     }
 }
 
@@ -107,10 +108,17 @@ pub async fn repair(cluster: &Cluster) -> Result<(), CopyError> {
     cluster.transact(&Transaction::new().otherwise([Op::command([RELEASE_EXPIRIES, ""])])).await?;
     let deadline = Instant::now() + HOLD_LEASE + RENEW_EVERY;
     let mut outcome = Ok(());
-    for db in databases(None).map(Some) {
-        let hold = Hold::new(cluster, db);
+    let mut ranges = vec![0..=last_database(cluster).await?];
+    while let Some(databases) = ranges.pop() {
+        let hold = Hold::new(cluster, databases.clone());
         match hold.take_by(deadline).await {
-            Ok(()) => hold.during(release(cluster, db, true)).await?,
+            Ok(()) => hold.during(release(cluster, databases, true)).await?,
+            // The follower may have only some of them.
+            Err(CopyError::Unfit(_)) if databases.len() > 1 => {
+                let (first, last) = databases.into_inner();
+                let middle = first.midpoint(last);
+                ranges.extend([middle + 1..=last, first..=middle]);
+            }
             Err(CopyError::Unfit(why)) => {
                 outcome = outcome.and(Err(CopyError::Unfit(format!("{why}, and still runs"))));
             }
@@ -126,14 +134,14 @@ pub async fn repair(cluster: &Cluster) -> Result<(), CopyError> {
 /// Releases the held expiries. Without `of_fields`, it skips the databases in which no key has one.
 pub(super) async fn release(
     cluster: &Cluster,
-    only: Option<u8>,
+    databases: RangeInclusive<u8>,
     of_fields: bool,
 ) -> Result<(), Error> {
     let Reply::Bytes(info) = cluster.command(["info", "keyspace"]).await? else {
         return Err(Error::ListingBroken { cause: "the reply to INFO is no text".into() });
     };
     let info = String::from_utf8_lossy(&info);
-    for db in databases(only) {
+    for db in databases {
         match info.lines().find_map(|line| line.strip_prefix(&format!("db{db}:"))) {
             Some(counts) if count_in(counts, "expires") > 0 => {
                 sweep(cluster, db, None).await?;

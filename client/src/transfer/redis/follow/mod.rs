@@ -28,7 +28,6 @@ use super::info::Info;
 use super::link::{Link, Reply, SourceError, Url};
 use super::reader::Reader;
 use super::report::CopyError;
-use super::target::databases;
 use crate::api::cluster::Cluster;
 use crate::connection::access::Access;
 use hold::release;
@@ -93,12 +92,12 @@ impl Follower {
         to: &Cluster,
     ) -> Result<(Self, mpsc::UnboundedReceiver<Event>), CopyError> {
         let mut link = Link::open(url, access.clone()).await?;
-        let (shared, receiver) = Shared::new(url, access, to).await?;
+        let (shared, receiver) = Shared::new(url, access, &mut link, to).await?;
         if let Some(obstacle) = obstacles(&shared, &mut link, 0).await?.into_iter().next() {
             return Err(obstacle);
         }
         let info = Info::ask(&mut link, &[]).await?;
-        let keys = databases(url.db).map(|db| keys_in(&info, db)).fold(0, u64::saturating_add);
+        let keys = shared.databases().map(|db| keys_in(&info, db)).fold(0, u64::saturating_add);
         let shared = Arc::new(shared);
         Ok((Follower { shared, tasks: JoinSet::new(), link: Some(link), keys }, receiver))
     }
@@ -113,8 +112,8 @@ impl Follower {
         to: &Cluster,
         forecast: &mut Forecast,
     ) -> Result<(), CopyError> {
-        let (shared, _) = Shared::new(url, access, to).await?;
-        let mut link = shared.connect().await?;
+        let mut link = Link::open(url, access.clone()).await?;
+        let (shared, _) = Shared::new(url, access, &mut link, to).await?;
         // A snapshot has all databases.
         let all_bytes = Info::ask(&mut link, &[]).await?.number("used_memory_dataset");
         let bytes = all_bytes.filter(|_| url.db.is_some()).unwrap_or(forecast.bytes);
@@ -218,7 +217,8 @@ impl Follower {
             }
         }
         if comparison.differences == 0 {
-            release(&self.shared.cluster, self.shared.url.db, reader.has_expiring_fields()).await?;
+            release(&self.shared.cluster, self.shared.databases(), reader.has_expiring_fields())
+                .await?;
             if self.level().await?.has_writes_since(&first) {
                 let why = "a client has written to the Redis after the comparison";
                 return Err(CopyError::Unfit(why.to_owned()));
@@ -235,10 +235,10 @@ impl Follower {
     /// The cluster cannot be reached.
     pub async fn abandon(mut self) -> Result<(), CopyError> {
         self.stop().await;
-        let Shared { hold, cluster, url, .. } = &*self.shared;
+        let Shared { hold, cluster, .. } = &*self.shared;
         // A repair may have taken the mark away, and a snapshot may have come after that.
         hold.take().await?;
-        hold.during(release(cluster, url.db, true)).await?;
+        hold.during(release(cluster, self.shared.databases(), true)).await?;
         self.shared.end(false).await
     }
 

@@ -54,7 +54,8 @@ struct Replica<'a> {
 
 /// Receives until that is impossible.
 pub(super) async fn receive(shared: &Shared) -> Result<Infallible, CopyError> {
-    let translator = Translator::new(shared.url.db);
+    let mut translator = Translator::new(shared.url.db);
+    translator.last_db = shared.limit.last_db;
     let heard = Instant::now();
     let mut replica = Replica { shared, offset: None, translator, snapshots: 0, heard, lost: None };
     loop {

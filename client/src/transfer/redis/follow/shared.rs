@@ -1,5 +1,7 @@
 //! What the parts of a follower have in common.
 
+use model::operation::FIRST_HIGH_DB;
+use std::ops::RangeInclusive;
 use tokio::sync::{Mutex, mpsc, watch};
 
 use super::backlog::Backlog;
@@ -60,15 +62,21 @@ impl Shared {
     pub(super) async fn new(
         url: &Url,
         access: Access,
+        link: &mut Link,
         to: &Cluster,
     ) -> Result<(Shared, mpsc::UnboundedReceiver<Event>), CopyError> {
+        let mut limit = Limit::of(to).await?;
+        // Each transaction renews the hold on each database, so it spares those that the Redis lacks.
+        if let Some(Ok(count)) = link.parameter("databases").await?.map(|it| it.parse::<u8>()) {
+            limit.last_db = limit.last_db.min(count.max(FIRST_HIGH_DB) - 1);
+        }
         let (events, receiver) = mpsc::unbounded_channel();
         let shared = Shared {
             url: url.clone(),
             access,
             cluster: to.clone(),
-            limit: Limit::of(to).await?,
-            hold: Hold::new(to, url.db),
+            limit,
+            hold: Hold::new(to, databases(url.db, limit.last_db)),
             journal: Mutex::default(),
             backlog: Backlog::default(),
             writing: Mutex::default(),
@@ -76,6 +84,11 @@ impl Shared {
             events,
         };
         Ok((shared, receiver))
+    }
+
+    /// The databases that are followed.
+    pub(super) fn databases(&self) -> RangeInclusive<u8> {
+        databases(self.url.db, self.limit.last_db)
     }
 
     /// Tells the cluster of the move, before it gets any item.
@@ -109,11 +122,11 @@ impl Shared {
 
     /// Runs a command in each database that is followed. Returns each with the number in its reply.
     pub(super) async fn in_each(&self, command: &str) -> Result<Vec<(u8, u64)>, TransactionError> {
-        let all = databases(self.url.db).flat_map(|db| [select(db), Op::command([command])]);
+        let all = self.databases().flat_map(|db| [select(db), Op::command([command])]);
         let done =
             self.cluster.transact(&Transaction::new().then(all).then(self.hold.renewal())).await?;
         let numbers =
             done.results.as_chunks::<2>().0.iter().map(|pair| pair[1].number().unwrap_or(0));
-        Ok(databases(self.url.db).zip(numbers.map(i64::unsigned_abs)).collect())
+        Ok(self.databases().zip(numbers.map(i64::unsigned_abs)).collect())
     }
 }

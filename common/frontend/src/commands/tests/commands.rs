@@ -15,7 +15,7 @@ fn hello_and_select_decide_about_later_commands_until_reset() {
         ("HELLO x", "-ERR Protocol version is not an integer or out of range"),
         ("HELLO 3 AUTH me", "-ERR Syntax error in HELLO option 'AUTH'"),
         ("HELLO 3 SETNAME 'a b'", "-ERR Client names cannot contain spaces, ..."),
-        ("SELECT 16", "-ERR DB index is out of range"),
+        ("SELECT 256", "-ERR DB index is out of range"),
         ("GET k", "Resp2 db0 [GET,k]"),
         ("hello 3 setname app", "%7 $6 server $5 redis $7 version $5 7.4.0 $5 proto :3 ..."),
         ("SELECT 15", "+OK"),

@@ -5,8 +5,9 @@ use collections::types::{Chunks, FieldDeadlines, Hash, StringView, Type};
 use collections::{Collection, Contents, Entries, Journaled, Splice, Splices};
 
 use super::effects::{Base, Edit, Effect, Put, Spliced};
+use super::flushes::Flushes;
 use super::small_map::SmallMap;
-use crate::operation::{DATABASES, ItemType};
+use crate::operation::{DATABASES, Db, ItemType};
 
 /// Values from this length on are logged as a change of the old one.
 const SPLICED_FROM: usize = 256;
@@ -96,11 +97,11 @@ pub(super) struct Changed {
 }
 
 /// The changes by database and key. `None` for a removed item.
-pub(super) type Changes = SmallMap<(u8, Bytes), Option<Changed>>;
+pub(super) type Changes = SmallMap<(Db, Bytes), Option<Changed>>;
 
 /// Writes changes as effects.
-pub(super) struct Encoder<F> {
-    pub(super) flushes: u32,
+pub(super) struct Encoder<'a, F> {
+    pub(super) flushes: Flushes<'a>,
     /// The replicated clock minus Unix time.
     pub(super) offset_ms: u64,
     /// Longer effects are refused, so no further tree is written then.
@@ -111,7 +112,7 @@ pub(super) struct Encoder<F> {
     pub(super) old_value: F,
 }
 
-impl<F: Fn(u8, &[u8]) -> Option<Bytes>> Encoder<F> {
+impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
     pub(super) fn encode(&self, changes: &Changes, out: &mut Vec<u8>) {
         for (place, changed) in changes.iter() {
             let tree =
@@ -157,15 +158,15 @@ impl<F: Fn(u8, &[u8]) -> Option<Bytes>> Encoder<F> {
     }
 
     /// Whether a tree needs a hold to get from its origin to this place.
-    fn is_held(&self, origin @ (db, _): &(u8, Bytes), place: &(u8, Bytes)) -> bool {
-        origin != place || self.flushes & 1 << db != 0
+    fn is_held(&self, origin @ (db, _): &(Db, Bytes), place: &(Db, Bytes)) -> bool {
+        origin != place || self.flushes.contains(*db)
     }
 
     /// `held` counts the held trees that were used so far.
     #[inline(never)]
     fn encode_tree(
         &self,
-        place @ (db, key): &(u8, Bytes),
+        place @ (db, key): &(Db, Bytes),
         Changed { item, token }: &Changed,
         tree: &Journaled,
         held: &mut usize,
@@ -225,7 +226,7 @@ impl<F: Fn(u8, &[u8]) -> Option<Bytes>> Encoder<F> {
     #[inline(never)]
     fn encode_in_chunks(
         &self,
-        (db, key): &(u8, Bytes),
+        (db, key): &(Db, Bytes),
         Changed { item, token }: &Changed,
         out: &mut Vec<u8>,
     ) {
@@ -264,7 +265,7 @@ pub(super) fn deadline_after(last_ms: i64, offset_ms: u64) -> u64 {
 }
 
 /// The stored tree of which this one is logged as a change.
-fn origin(tree: &Journaled) -> Option<&(u8, Bytes)> {
+fn origin(tree: &Journaled) -> Option<&(Db, Bytes)> {
     tree.origin.as_ref().filter(|_| tree.changed_bytes() <= tree.bytes())
 }
 

@@ -1,20 +1,57 @@
 //! Flushes, measures and scans whole databases of a draft.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use super::budget::BYTES_PER_ITEM;
 use super::changes::{Changed, Item};
 use super::effects::{Edit, Effect};
+use super::flushes::OwnedFlushes;
 use super::items::{Draft, is_lock};
-use super::numbering::{Swap, Swapped};
+use super::numbering::{OwnedSwap, Swap, Swapped};
 use super::reply::Reply;
 use super::source::Size;
-use crate::operation::{CHANNELS_DB, ItemType};
+use crate::operation::{CHANNELS_DB, DATABASES, Db, FIRST_HIGH_DB, ItemType};
+use crate::version::HIGH_DATABASES;
 
 impl Draft<'_> {
+    /// The database that a client has named.
+    ///
+    /// # Errors
+    /// It is a high one, and a server or the client's node has an earlier release.
+    #[inline]
+    pub fn reach(&self, db: u8) -> Result<Db, Reply> {
+        if db < FIRST_HIGH_DB || self.has_high_databases() {
+            return Ok(db.into());
+        }
+        Err(Reply::fixed_error(
+            "STORELIMIT the databases from 16 on need the new release on all nodes, not executed: \
+             finish the upgrade",
+        ))
+    }
+
+    /// A read has the format of the last entry, which may be older than all servers are.
+    pub(crate) fn has_high_databases(&self) -> bool {
+        self.origin >= HIGH_DATABASES
+            && (self.version() >= HIGH_DATABASES
+                || !(self.is_logged || self.facts().has_server_without_high_databases))
+    }
+
+    /// The clients' databases, without the high ones that are known to be empty.
+    pub fn databases_in_use(&mut self) -> impl Iterator<Item = Db> + use<> {
+        self.has_read = true;
+        self.charge(self.changed.len() * BYTES_PER_ITEM / 8);
+        let changed = self.changed.iter().map(|((db, _), _)| *db);
+        let used =
+            changed.chain(self.numbering.swap().changed()).chain(self.source.high_databases());
+        let high = Db::from(FIRST_HIGH_DB)..DATABASES;
+        (0..high.start).chain(used.filter(|db| high.contains(db)).collect::<BTreeSet<_>>())
+    }
+
     /// Empties a database. In database 0, locks stay.
-    pub fn flush(&mut self, db: u8) {
-        self.flushes |= 1 << db;
+    pub fn flush(&mut self, db: Db) {
+        self.flushes.insert(db);
         self.charge(self.unapplied_keys(db) * BYTES_PER_ITEM / 8);
         for ((_, key), changed) in self.changed.iter_mut().filter(|((of, _), _)| *of == db) {
             changed.take_if(|Changed { item, .. }| {
@@ -34,7 +71,7 @@ impl Draft<'_> {
     }
 
     /// The size of a database. Only its number of items includes the changes so far.
-    pub fn size(&mut self, db: u8) -> Size {
+    pub fn size(&mut self, db: Db) -> Size {
         self.has_read = true;
         self.charge(self.unapplied_keys(db) * BYTES_PER_ITEM);
         let mut size = if self.is_flushed(db) {
@@ -61,7 +98,7 @@ impl Draft<'_> {
     pub fn scan(&mut self, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize) {
         self.has_read = true;
         let (db, prefix) = (self.db(), &self.scope().prefix);
-        let is_untouched = self.changed.is_empty() && self.flushes == 0;
+        let is_untouched = self.changed.is_empty() && self.flushes.view().is_empty();
         let (next, mut examined) =
             self.numbering.scan(self.source, (db, cursor), &mut |key, item_type| {
                 let now = || match self.change_of(db, &Bytes::copy_from_slice(key)) {
@@ -85,7 +122,7 @@ impl Draft<'_> {
     }
 
     /// The number of changed keys that a pass over a database examines.
-    fn unapplied_keys(&self, db: u8) -> usize {
+    fn unapplied_keys(&self, db: Db) -> usize {
         self.changed.len() + self.source.unapplied_keys(self.numbering.swap().origin(db))
     }
 }
@@ -115,7 +152,7 @@ impl Draft<'_> {
     ///
     /// # Errors
     /// An item would replace a lock, or the transaction has changed one. Also as [`Draft::step`].
-    pub fn swap(&mut self, both: [u8; 2]) -> Result<(), Reply> {
+    pub fn swap(&mut self, both: [Db; 2]) -> Result<(), Reply> {
         let [one, other] = both.map(|db| self.size(db));
         let is_small =
             one.items + other.items <= SMALL_ITEMS && one.bytes + other.bytes <= SMALL_BYTES;
@@ -127,17 +164,18 @@ impl Draft<'_> {
         }
     }
 
-    fn renumber(&mut self, both: [u8; 2]) -> Result<(), Reply> {
+    fn renumber(&mut self, both: [Db; 2]) -> Result<(), Reply> {
         let step = Swap::NONE.then(both);
-        let new = || Box::new(Swapped { swap: Swap::NONE, locks: self.source.locks() });
+        let step = step.view();
+        let new = || Box::new(Swapped { swap: OwnedSwap::default(), locks: self.source.locks() });
         let locks = self.numbering.0.get_or_insert_with(new).locks.len();
         self.spend((locks + self.changed.len()) * BYTES_PER_ITEM)?;
         if both.contains(&0) {
             self.check_locks(step.origin(0))?;
         }
         let Some(swapped) = &mut self.numbering.0 else { unreachable!("it was just set") };
-        swapped.swap = swapped.swap.then(both);
-        self.flushes = step.origins(self.flushes);
+        swapped.swap = swapped.swap.view().then(both);
+        self.flushes = step.origins(self.flushes.view());
         for ((db, key), mut changed) in self.changed.drain() {
             let origin = changed.as_mut().and_then(|it| it.item.tree.as_mut()?.origin.as_mut());
             if let Some((db, _)) =
@@ -151,7 +189,7 @@ impl Draft<'_> {
     }
 
     /// Checks that the locks can stay while database `other` gets the number 0.
-    fn check_locks(&self, other: u8) -> Result<(), Reply> {
+    fn check_locks(&self, other: Db) -> Result<(), Reply> {
         for key in self.numbering.0.iter().flat_map(|swapped| &swapped.locks) {
             if self.change_of(0, key).is_some() {
                 return Err(LOCK_CHANGED);
@@ -167,15 +205,15 @@ impl Draft<'_> {
 
     /// Appends the effect of all swaps. Returns the flushes by the numbers before them.
     #[cold]
-    pub(super) fn encode_swap(&self, out: &mut Vec<u8>) -> u32 {
+    pub(super) fn encode_swap(&self, out: &mut Vec<u8>) -> OwnedFlushes {
         let swap = self.numbering.swap();
         if swap != Swap::NONE {
             Effect { db: CHANNELS_DB, key: b"", edit: Edit::Swap(swap) }.encode(out);
         }
-        swap.origins(self.flushes)
+        swap.origins(self.flushes.view())
     }
 
-    fn move_items(&mut self, [one, other]: [u8; 2]) -> Result<(), Reply> {
+    fn move_items(&mut self, [one, other]: [Db; 2]) -> Result<(), Reply> {
         let of_one = self.within(one, |draft| draft.leaving(other))?;
         let of_other = self.within(other, |draft| draft.leaving(one))?;
         for (db, items) in [(one, &of_one), (other, &of_other)] {
@@ -193,7 +231,7 @@ impl Draft<'_> {
     }
 
     /// The items that go from the selected database to `to`.
-    fn leaving(&mut self, to: u8) -> Result<Vec<(Bytes, Item)>, Reply> {
+    fn leaving(&mut self, to: Db) -> Result<Vec<(Bytes, Item)>, Reply> {
         let mut items = Vec::new();
         let mut cursor = 0;
         loop {
@@ -217,6 +255,6 @@ impl Draft<'_> {
     }
 }
 
-fn stays(db: u8, key: &[u8], item: &Item) -> bool {
+fn stays(db: Db, key: &[u8], item: &Item) -> bool {
     is_lock((db, key), item.item_type, item.string(), item.expires_ms.is_some().into())
 }

@@ -2,12 +2,12 @@
 //!
 //! ```text
 //! effects  has_guard:u8 [guard:u64] flushes:number reply:bytes change*
-//! change   0 db:u8 key:bytes                                          the item is removed
-//!          1 db:u8 key:bytes deadline_ms:number                       only its deadline changes
-//!          2 db:u8 key:bytes deadline_ms:number type:u8 flags:number token:number
+//! change   0 slot  key:bytes                                          the item is removed
+//!          1 slot  key:bytes deadline_ms:number                       only its deadline changes
+//!          2 slot  key:bytes deadline_ms:number type:u8 flags:number token:number
 //!            front:number back:number middle:bytes                    it gets a new value
-//!          3 db:u8 key:bytes                                          its tree is held
-//!          4 db:u8 key:bytes deadline_ms:number type:u8 flags:number token:number
+//!          3 slot  key:bytes                                          its tree is held
+//!          4 slot  key:bytes deadline_ms:number type:u8 flags:number token:number
 //!            base:number is_last:u8 tree_bytes:number splices:bytes   it gets a new tree
 //!          5 17 channel:bytes audience:u8 payload:bytes               a message is published
 //!          6 17 name:bytes value:bytes                                a setting changes
@@ -15,7 +15,7 @@
 //! base     0 the empty tree; 1 the item's own; 2 + n the tree that was held n-th
 //! ```
 //!
-//! The flushes come first: bit n stands for database n. Then each key has one change. A new value
+//! The flushes come first: bit n stands for slot n. Then each key has one change. A new value
 //! keeps `front` and `back` bytes of the old one, so a small change of a large item is a small entry.
 //!
 //! Format 4 adds trees. The holds precede all other changes, so `RENAME` moves a tree of any size by
@@ -29,17 +29,24 @@
 //!
 //! Format 5 also adds the swap, which can only be the first change. Byte n of its 16 origins is the old
 //! number of database n. So the flushes have the old numbers, and all other changes the new ones.
+//!
+//! A [slot](crate::operation::slot_of) is a number that names a database. Format 6 adds those from 18 on,
+//! and swaps with up to 256 origins.
 
 use bytes::BufMut;
 use collections::Splices;
 
+use super::flushes::Flushes;
 use super::numbering::Swap;
 use crate::limits::{MAX_CHANNEL_BYTES, MAX_LONG_KEY_BYTES};
-use crate::operation::{ALL_DATABASES, Audience, ItemType, put_fields};
+use crate::operation::{Audience, Db, ItemType, put_fields, put_slot, take_slot};
 use collections::packing::{put_bytes, put_number, take_bytes, take_length, take_number, take_u8};
 
-/// Most bytes of effects before those of their reply.
+/// Most bytes of effects before those of their reply, unless they flush a high database.
 const FIELDS_BYTES: usize = 24;
+
+/// Most of these bytes besides the flushes.
+const OTHER_FIELDS_BYTES: usize = 19;
 
 /// The effects of a transaction, and its reply.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -47,8 +54,8 @@ pub struct Effects<'a> {
     /// Which earlier entries the leader has expected to be skipped. The effects count only if it was
     /// right. `None`: they depend on no state.
     pub guard: Option<u64>,
-    /// The databases that are emptied, a bit for each.
-    pub flushes: u32,
+    /// The databases that are emptied.
+    pub flushes: Flushes<'a>,
     /// The reply in its [binary form](super::Reply::encode).
     pub reply: &'a [u8],
     /// The changes, each as [`Effect::encode`] writes it.
@@ -59,7 +66,7 @@ pub struct Effects<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Effect<'a> {
     /// The database.
-    pub db: u8,
+    pub db: Db,
     /// The key.
     pub key: &'a [u8],
     /// The change.
@@ -84,7 +91,7 @@ pub enum Edit<'a> {
     /// No item changes. The key is the name of a setting, which gets this value.
     Configure(&'a [u8]),
     /// The databases get other numbers. Locks stay in database 0.
-    Swap(Swap),
+    Swap(Swap<'a>),
 }
 
 /// The new content of a large collection, or of a string in chunks.
@@ -160,9 +167,9 @@ impl<'a> Effects<'a> {
 
     /// The database and the key of the first change.
     #[inline]
-    pub fn first_key(&self) -> Option<(u8, &'a [u8])> {
-        let [_, db, rest @ ..] = self.changes else { return None };
-        Some((*db, take_bytes(&mut { rest })?))
+    pub fn first_key(&self) -> Option<(Db, &'a [u8])> {
+        let mut rest = self.changes.get(1..)?;
+        Some((take_slot(&mut rest)?, take_bytes(&mut rest)?))
     }
 
     /// Whether the first change is an [`Edit::Splice`].
@@ -173,7 +180,7 @@ impl<'a> Effects<'a> {
 
     /// How they swap databases, if they do.
     #[inline]
-    pub fn swap(&self) -> Option<Swap> {
+    pub fn swap(&self) -> Option<Swap<'a>> {
         let [7, _, 0, rest @ ..] = self.changes else { return None };
         Swap::decode(take_bytes(&mut { rest })?)
     }
@@ -181,7 +188,7 @@ impl<'a> Effects<'a> {
     /// Whether they flush or swap databases, and so change items that they do not name.
     #[inline]
     pub fn change_databases(&self) -> bool {
-        self.flushes != 0 || self.changes.first() == Some(&7)
+        !self.flushes.is_empty() || self.changes.first() == Some(&7)
     }
 
     /// The changes, each with the length of its binary form.
@@ -194,23 +201,24 @@ impl<'a> Effects<'a> {
     }
 
     /// The databases that are emptied.
-    pub fn flushed(&self) -> impl Iterator<Item = u8> + use<> {
-        let flushes = self.flushes;
-        let end = (u32::BITS - flushes.leading_zeros()) as u8;
-        (0..end).filter(move |db| flushes & 1 << db != 0)
+    #[inline]
+    pub fn flushed(&self) -> impl Iterator<Item = Db> + use<'a> {
+        self.flushes.databases()
     }
 
     /// The most bytes of the binary form.
     pub fn encoded_bytes(&self) -> usize {
-        FIELDS_BYTES + self.reply.len() + self.changes.len()
+        FIELDS_BYTES.max(self.flushes.bytes() + OTHER_FIELDS_BYTES)
+            + self.reply.len()
+            + self.changes.len()
     }
 
     /// Appends the binary form.
     pub fn encode(&self, out: &mut impl BufMut) {
-        put_fields::<FIELDS_BYTES>(out, |out| {
+        put_fields::<{ OTHER_FIELDS_BYTES + Flushes::MOST_BYTES }>(out, |out| {
             out.put_u8(u8::from(self.guard.is_some()));
             self.guard.into_iter().for_each(|guard| out.put_u64_le(guard));
-            put_number(self.flushes.into(), out);
+            self.flushes.encode(out);
             put_number(self.reply.len() as u64, out);
         });
         out.put_slice(self.reply);
@@ -224,7 +232,7 @@ impl<'a> Effects<'a> {
             1 => Some(u64::from_le_bytes(input.split_off(..8)?.try_into().ok()?)),
             _ => return None,
         };
-        let flushes = take_number(&mut input).filter(|bits| bits >> ALL_DATABASES == 0)? as u32;
+        let flushes = Flushes::take(&mut input)?;
         let (reply, changes) = (take_bytes(&mut input)?, input);
         while !input.is_empty() {
             Effect::take(&mut input)?;
@@ -246,12 +254,12 @@ impl<'a> Effect<'a> {
             Edit::Configure(_) => 6,
             Edit::Swap(_) => 7,
         });
-        out.put_u8(self.db);
+        put_slot(self.db, out);
         put_bytes(self.key, out);
         match self.edit {
             Edit::Remove | Edit::Hold => {}
             Edit::Splice(spliced) => spliced.encode(out),
-            Edit::Swap(swap) => put_bytes(&swap.0, out),
+            Edit::Swap(swap) => put_bytes(swap.0, out),
             Edit::Configure(value) => put_bytes(value, out),
             Edit::Publish(audience, payload) => {
                 out.put_u8(audience as u8);
@@ -272,7 +280,7 @@ impl<'a> Effect<'a> {
     #[inline(always)]
     fn take(input: &mut &'a [u8]) -> Option<Self> {
         let code = take_u8(input)?;
-        let db = take_u8(input).filter(|db| usize::from(*db) < ALL_DATABASES)?;
+        let db = take_slot(input)?;
         let key = take_bytes(input).filter(|key| {
             key.len() <= MAX_LONG_KEY_BYTES || (code == 5 && key.len() <= MAX_CHANNEL_BYTES)
         })?;

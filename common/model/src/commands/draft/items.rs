@@ -6,6 +6,7 @@ use collections::{Journaled, LEAF_BYTES};
 
 use super::budget::{BYTES_PER_ITEM, Budget};
 use super::changes::{Changed, Changes, Encoder, Item, deadline_after};
+use super::flushes::OwnedFlushes;
 use super::footprint::Footprint;
 use super::interpreter::Aborted;
 use super::names::check_stream_name;
@@ -14,9 +15,9 @@ use super::reply::{REPLY_TOO_LARGE, Reply};
 use super::scope::Scope;
 use super::source::{HistorySummary, Learned, Source, Stored};
 use crate::limits::{MAX_ELEMENT_BYTES, MAX_LONG_KEY_BYTES, MAX_STRING_BYTES, Sizes};
-use crate::operation::{ItemType, ItemView, Stamp};
+use crate::operation::{Db, ItemType, ItemView, Stamp};
 use crate::settings::{Class, ClusterSettings, KeyspaceEvents};
-use crate::version::COLLECTIONS;
+use crate::version::{COLLECTIONS, NEWEST};
 
 /// The memory of a change besides its key and its value.
 const CHANGE_BYTES: usize = 192;
@@ -36,11 +37,11 @@ pub struct Draft<'a> {
     scope: &'a Scope,
     max_value_bytes: usize,
     budget: Budget,
-    db: u8,
+    db: Db,
     pub(super) changed: Changes,
     /// The memory of `changed`.
     changed_bytes: usize,
-    pub(super) flushes: u32,
+    pub(super) flushes: OwnedFlushes,
     /// What it has published and configured, as effects.
     pub(super) messages: Vec<u8>,
     pub(super) changed_settings: Option<Box<ClusterSettings>>,
@@ -61,6 +62,8 @@ pub struct Draft<'a> {
     pub(crate) is_in_script: bool,
     /// Whether the transaction gets an entry of the log.
     pub(crate) is_logged: bool,
+    /// The newest format of its client's node.
+    pub(crate) origin: u32,
     /// Whether it has run a command that the memory limit may refuse.
     pub(crate) needs_room: bool,
     /// Set if its client tracks the keys that it reads.
@@ -86,7 +89,7 @@ impl<'a> Draft<'a> {
             db: 0,
             changed: Changes::new(),
             changed_bytes: 0,
-            flushes: 0,
+            flushes: OwnedFlushes::default(),
             messages: Vec::new(),
             changed_settings: None,
             events: source.keyspace_events(),
@@ -99,6 +102,7 @@ impl<'a> Draft<'a> {
             peeks: false,
             is_in_script: false,
             is_logged: false,
+            origin: NEWEST,
             needs_room: false,
             footprint: None,
             learned: Learned::default(),
@@ -155,17 +159,22 @@ impl<'a> Draft<'a> {
     }
 
     /// The selected database.
-    pub fn db(&self) -> u8 {
+    pub fn db(&self) -> Db {
         self.db
     }
 
+    /// The same outside of the internal databases, where all commands begin.
+    pub fn client_db(&self) -> u8 {
+        u8::try_from(self.db).expect("clients cannot select an internal database")
+    }
+
     /// Selects a database. Returns the one before.
-    pub fn select(&mut self, db: u8) -> u8 {
+    pub fn select(&mut self, db: Db) -> Db {
         std::mem::replace(&mut self.db, db)
     }
 
     /// Does some work in another database.
-    pub fn within<T>(&mut self, db: u8, work: impl FnOnce(&mut Self) -> T) -> T {
+    pub fn within<T>(&mut self, db: Db, work: impl FnOnce(&mut Self) -> T) -> T {
         let selected = self.select(db);
         let result = work(self);
         self.select(selected);
@@ -276,7 +285,7 @@ impl<'a> Draft<'a> {
         self.has_read = true;
         self.charge(self.source.history_bytes());
         match self.within_limits() {
-            Ok(()) => self.source.history(self.db, prefix),
+            Ok(()) => self.source.history(self.client_db(), prefix),
             Err(_) => HistorySummary::default(),
         }
     }
@@ -355,47 +364,47 @@ impl<'a> Draft<'a> {
 
     /// Ends the draft: appends its changes, as [`Effects`](super::Effects) have them. Returns the
     /// flushes. `has_state`: the source is the very state that they will be applied to.
-    pub(crate) fn encode(&mut self, has_state: bool, out: &mut Vec<u8>) -> u32 {
+    pub(crate) fn encode(&mut self, has_state: bool, out: &mut Vec<u8>) -> OwnedFlushes {
         debug_assert!(has_state || !self.has_read, "a command that counts as blind has read");
         let old_value = |db, key: &[u8]| Some(has_state.then(|| self.stored(db, key))??.value);
         let encoder = Encoder {
-            flushes: self.flushes,
+            flushes: self.flushes.view(),
             offset_ms: self.now.offset_ms,
             most_bytes: self.budget.effects_bytes,
             most_flat_bytes: self.most_flat_bytes(),
             old_value,
         };
-        let flushes = if self.numbering.0.is_some() { self.encode_swap(out) } else { self.flushes };
+        let renumbered = self.numbering.0.is_some().then(|| self.encode_swap(out));
         encoder.encode(&self.changed, out);
         if out.is_empty() {
             std::mem::swap(out, &mut self.messages);
         } else if !self.messages.is_empty() {
             out.extend_from_slice(&self.messages);
         }
-        flushes
+        renumbered.unwrap_or_else(|| std::mem::take(&mut self.flushes))
     }
 
-    pub(super) fn is_flushed(&self, db: u8) -> bool {
-        self.flushes & 1 << db != 0
+    pub(super) fn is_flushed(&self, db: Db) -> bool {
+        self.flushes.view().contains(db)
     }
 
     /// The item of the source, also if a flush has removed it.
     #[inline]
-    pub(super) fn in_source(&self, db: u8, key: &[u8]) -> Option<Stored> {
+    pub(super) fn in_source(&self, db: Db, key: &[u8]) -> Option<Stored> {
         self.source.get(self.numbering.origin(db, key), key)
     }
 
     /// The item of the source, unless a flush has removed it.
-    pub(super) fn stored(&self, db: u8, key: &[u8]) -> Option<Stored> {
+    pub(super) fn stored(&self, db: Db, key: &[u8]) -> Option<Stored> {
         self.in_source(db, key).filter(|stored| self.stays(db, key, stored))
     }
 
-    fn stays(&self, db: u8, key: &[u8], it: &Stored) -> bool {
+    fn stays(&self, db: Db, key: &[u8], it: &Stored) -> bool {
         let place = || (self.numbering.origin(db, key), key);
         !self.is_flushed(db) || is_lock(place(), it.item_type, it.string(), it.deadline_ms)
     }
 
-    pub(super) fn change_of(&self, db: u8, key: &Bytes) -> Option<Option<&Changed>> {
+    pub(super) fn change_of(&self, db: Db, key: &Bytes) -> Option<Option<&Changed>> {
         if self.changed.is_empty() {
             return None;
         }
@@ -432,7 +441,7 @@ impl<'a> Draft<'a> {
 
 /// See [`ItemView::is_lock`].
 pub(super) fn is_lock(
-    (db, key): (u8, &[u8]),
+    (db, key): (Db, &[u8]),
     item_type: ItemType,
     string: StringView<'_>,
     deadline_ms: u64,

@@ -13,7 +13,7 @@
 //! | `strings` | reads and changes of strings, in one piece or in chunks |
 //! | `numbering` | the exchange of two databases |
 //! | `changes`, `small_map` | how the changes are kept, and become effects |
-//! | `effects`, `reply`, `footprint` | the results, in the forms that the log holds |
+//! | `effects`, `flushes`, `reply`, `footprint` | the results, in the forms that the log holds |
 
 mod budget;
 mod changes;
@@ -21,6 +21,7 @@ mod cluster;
 mod consumers;
 mod databases;
 mod effects;
+mod flushes;
 mod footprint;
 mod interpreter;
 mod items;
@@ -38,12 +39,13 @@ mod strings;
 pub use budget::{BYTES_PER_ITEM, Budget};
 pub use changes::{Item, equal_ends};
 pub use effects::{Base, Edit, Effect, Effects, Put, Spliced};
+pub use flushes::{Flushes, OwnedFlushes};
 pub use footprint::Footprint;
 pub use interpreter::{Aborted, Call, Interpreter, KillSwitch, Purpose, RunningFunction, Script};
 pub use items::{Draft, longer_than};
 pub use messages::{may_hear, may_subscribe, subject};
 pub use names::{CHANGES_PREFIX, check_stream_name};
-pub use numbering::Swap;
+pub use numbering::{OwnedSwap, Swap};
 pub use open::Open;
 pub use reply::{Answer, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
 pub use scope::Scope;

@@ -4,6 +4,8 @@
 //! replicates that. Here the leader keeps it in memory, and stores it in the stream once a minute. So
 //! after a failover, `idle` is at most a minute too high, until the consumer asks again.
 
+use crate::operation::Db;
+
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -25,7 +27,7 @@ pub struct Sightings {
 }
 
 impl Sightings {
-    pub(super) fn place(&self, key: (u8, &[u8]), stored: &Consumer) -> (u64, u64) {
+    pub(super) fn place(&self, key: (Db, &[u8]), stored: &Consumer) -> (u64, u64) {
         (stored.seen_ms, self.hasher.hash_one((key, stored)))
     }
 

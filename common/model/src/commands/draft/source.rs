@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -15,7 +15,7 @@ use collections::types::{FieldDeadlines, StringView};
 use super::interpreter::KillSwitch;
 use super::sightings::Sightings;
 use crate::limits::MAX_LONG_KEY_BYTES;
-use crate::operation::{DATABASES, EventId, ItemType, Stamp};
+use crate::operation::{DATABASES, Db, EventId, FIRST_HIGH_DB, ItemType, Stamp};
 use crate::settings::{ClusterSettings, EvictionPolicy, KeyspaceEvents};
 
 /// An item of the keystore.
@@ -71,15 +71,15 @@ pub trait Source {
     fn random(&self) -> u64;
 
     /// The item under `key`.
-    fn get(&self, db: u8, key: &[u8]) -> Option<Stored>;
+    fn get(&self, db: Db, key: &[u8]) -> Option<Stored>;
 
     /// Like [`Source::get`], and the item counts as used, so it is evicted later.
-    fn read(&self, db: u8, key: &[u8]) -> Option<Stored> {
+    fn read(&self, db: Db, key: &[u8]) -> Option<Stored> {
         self.get(db, key)
     }
 
     /// Whether a key without an item may have had one that was stored after `revision`.
-    fn was_stored_after(&self, db: u8, key: &[u8], revision: u64) -> bool;
+    fn was_stored_after(&self, db: Db, key: &[u8], revision: u64) -> bool;
 
     /// The keys of the [locks](crate::operation::ItemView::is_lock).
     fn locks(&self) -> BTreeSet<Bytes> {
@@ -87,18 +87,23 @@ pub trait Source {
     }
 
     /// The size of a database.
-    fn size(&self, db: u8) -> Size;
+    fn size(&self, db: Db) -> Size;
+
+    /// The [high](FIRST_HIGH_DB) databases that may have items.
+    fn high_databases(&self) -> Vec<Db> {
+        (FIRST_HIGH_DB.into()..DATABASES).filter(|db| self.size(*db).items > 0).collect()
+    }
 
     /// The number of keys that entries have changed which are not applied yet. [`Source::size`]
     /// examines each.
-    fn unapplied_keys(&self, _db: u8) -> usize {
+    fn unapplied_keys(&self, _db: Db) -> usize {
         0
     }
 
     /// Visits the keys in one small part of a database, and returns the cursor of the next part and
     /// the number of items that it has examined. Cursor 0 is the first part, and follows the last.
     /// A cursor of another server begins anew.
-    fn scan(&self, db: u8, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize);
+    fn scan(&self, db: Db, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize);
 
     /// The cursor of a random part, for [`Source::scan`].
     fn random_cursor(&self) -> u64 {
@@ -106,7 +111,7 @@ pub trait Source {
     }
 
     /// The seconds since the item under `key` was last used on this server.
-    fn idle_s(&self, _db: u8, _key: &[u8]) -> u64 {
+    fn idle_s(&self, _db: Db, _key: &[u8]) -> u64 {
         0
     }
 
@@ -240,8 +245,9 @@ pub struct Facts {
     pub totals: Vec<(&'static str, u64)>,
     /// The totals of `INFO` at the last `CONFIG RESETSTAT`.
     pub baseline: Baseline,
-    /// For each database; 0 if none of its items expires.
-    pub mean_deadlines_ms: [u64; DATABASES as usize],
+    /// For each database with items that expire.
+    pub mean_deadlines_ms: BTreeMap<Db, u64>,
+    pub has_server_without_high_databases: bool,
     pub is_log_failing: bool,
     pub is_checkpoint_failing: bool,
     pub is_checkpointing: bool,

@@ -64,7 +64,7 @@ fn not_alone(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
 /// `XINFO STREAM`. The ids are those of the whole history, the entries those of the prefix.
 pub(super) fn describe(draft: &mut Draft<'_>, prefix: &[u8]) -> Answer {
     let prefix = draft.scope().narrow(prefix).ok_or(NO_PERMISSION)?;
-    let (db, summary) = (draft.db(), draft.history(prefix));
+    let (db, summary) = (draft.client_db(), draft.history(prefix));
     let id = |id: &dyn ToString| Reply::bulk(id.to_string());
     let entry = |encoded: &[u8]| {
         let Some(event) = Events(encoded).find_map(|it| it.for_prefix(db, prefix)) else {

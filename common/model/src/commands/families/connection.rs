@@ -72,6 +72,6 @@ fn echo(_: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 }
 
 fn select(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    draft.select(database(&words[1])?);
+    draft.select(draft.reach(database(&words[1])?)?);
     Ok(Reply::OK)
 }

@@ -16,7 +16,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
 ];
 
 fn move_item(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let (key, db) = (&words[1], database(&words[2])?);
+    let (key, db) = (&words[1], draft.reach(database(&words[2])?)?);
     if db == draft.db() {
         return Err(SAME_OBJECT);
     }
@@ -38,7 +38,7 @@ fn swapdb(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
             return Err(Reply::error(format!("ERR invalid {which} DB index")));
         }
     }
-    let both = [database(&words[1])?, database(&words[2])?];
+    let both = [draft.reach(database(&words[1])?)?, draft.reach(database(&words[2])?)?];
     if both[0] != both[1] {
         draft.swap(both)?;
         unacked::swap(draft, both)?;

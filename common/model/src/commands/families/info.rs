@@ -13,7 +13,7 @@ use crate::commands::arguments::is;
 use crate::commands::draft::{Answer, Draft, Facts, Reply};
 use crate::commands::errors::NO_PERMISSION;
 use crate::commands::spec::{ANY_KEY, FORMAT_3, NO_KEY, Spec, Verb};
-use crate::operation::{DATABASES, SCRIPTS_DB, TopicKind};
+use crate::operation::{SCRIPTS_DB, TopicKind};
 
 pub(crate) const COMMANDS: &[Spec] =
     &[Spec::read("info", -1, NO_KEY, info).with(ANY_KEY | FORMAT_3).by(Verb::Info)];
@@ -150,9 +150,9 @@ fn replication(draft: &mut Draft<'_>, facts: &Facts) -> String {
 }
 
 fn keyspace(draft: &mut Draft<'_>, facts: &Facts) -> String {
-    let lines = (0..DATABASES).filter_map(|db| {
+    let lines = draft.databases_in_use().filter_map(|db| {
         let size = Some(draft.size(db)).filter(|size| size.items > 0)?;
-        let mean_ms = draft.last_ms_before(facts.mean_deadlines_ms[usize::from(db)]);
+        let mean_ms = facts.mean_deadlines_ms.get(&db).and_then(|ms| draft.last_ms_before(*ms));
         let ttl_ms = mean_ms.map_or(0, |mean_ms| mean_ms - draft.now_ms());
         Some(format!("db{db}:keys={},expires={},avg_ttl={ttl_ms}\r\n", size.items, size.expiring))
     });

@@ -9,7 +9,7 @@ use crate::commands::errors::{SAME_OBJECT, SYNTAX_ERROR};
 use crate::commands::spec::{
     ALL_KEYS, ANY_KEY, DENY_OOM, FAST, FORMAT_3, FULL_RIGHTS, NO_KEY, ONE_KEY, Spec, TWO_KEYS,
 };
-use crate::operation::DATABASES;
+use crate::operation::{DATABASES, Db};
 use crate::settings::Class;
 
 pub(crate) const COMMANDS: &[Spec] = &[
@@ -86,7 +86,8 @@ fn copy(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         if is(option, "replace") {
             replaces = true;
         } else {
-            db = database(options.next().filter(|_| is(option, "db")).ok_or(SYNTAX_ERROR)?)?;
+            let word = options.next().filter(|_| is(option, "db")).ok_or(SYNTAX_ERROR)?;
+            db = draft.reach(database(word)?)?;
         }
     }
     if db == draft.db() && from == to {
@@ -113,11 +114,14 @@ fn flushall(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     flush(draft, words, 0..DATABASES)
 }
 
-fn flush(draft: &mut Draft<'_>, words: &[Bytes], databases: std::ops::Range<u8>) -> Answer {
+fn flush(draft: &mut Draft<'_>, words: &[Bytes], databases: std::ops::Range<Db>) -> Answer {
     if !is_flush_mode(&words[1..]) {
         return Err(SYNTAX_ERROR);
     }
     unacked::forget(draft, &databases)?;
-    databases.for_each(|db| draft.flush(db));
+    match databases.len() {
+        1 => draft.flush(databases.start),
+        _ => draft.databases_in_use().for_each(|db| draft.flush(db)),
+    }
     Ok(Reply::OK)
 }

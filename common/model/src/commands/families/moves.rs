@@ -19,7 +19,7 @@ use crate::commands::arguments::{is, number};
 use crate::commands::draft::{Answer, Draft, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::spec::{ANY_KEY, FULL_RIGHTS, INTERNAL, NO_KEY, Spec, since};
-use crate::operation::{CHANNELS_DB, DATABASES};
+use crate::operation::{CHANNELS_DB, FIRST_HIGH_DB};
 use crate::version::MOVES;
 
 pub(crate) const COMMANDS: &[Spec] = &[
@@ -43,11 +43,11 @@ pub const HELD_BY_OTHER: &str = "BUSY another `store migrate`";
 /// No memory limit concerns the texts.
 const MAX_NOTE_BYTES: usize = 2048;
 
-/// The databases whose holder is gone, as bits.
+/// The databases whose holder is gone, as bits. The last bit also stands for all higher ones.
 pub fn abandoned_holds(holds: &Hash, now_ms: i64) -> u16 {
     let abandoned =
-        (0..DATABASES).filter(|db| matches!(holder(holds, *db, now_ms), Some((_, false))));
-    abandoned.fold(0, |bits, db| bits | 1 << db)
+        (0..=u8::MAX).filter(|db| matches!(holder(holds, *db, now_ms), Some((_, false))));
+    abandoned.fold(0, |bits, db| bits | 1 << db.min(FIRST_HIGH_DB - 1))
 }
 
 /// Its id, and whether it is alive. The cluster's time may have been set back.
@@ -58,7 +58,7 @@ fn holder(holds: &Hash, db: u8, now_ms: i64) -> Option<(i64, bool)> {
 }
 
 fn database(word: &Bytes) -> Result<u8, Reply> {
-    u8::try_from(number(word)?).ok().filter(|db| *db < DATABASES).ok_or(SYNTAX_ERROR)
+    u8::try_from(number(word)?).or(Err(SYNTAX_ERROR))
 }
 
 fn hold(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
@@ -100,7 +100,8 @@ fn note(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 fn notes(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     let notes = draft.within(CHANNELS_DB, |draft| draft.open::<Hash>(&NOTES))?;
     let mut parts = vec![Reply::Integer(draft.last_token().cast_signed())];
-    for db in 0..DATABASES {
+    let last = if draft.has_high_databases() { u8::MAX } else { FIRST_HIGH_DB - 1 };
+    for db in 0..=last {
         parts.push(draft.bulk(notes.get(&[db]).unwrap_or_default())?);
     }
     Ok(Reply::Array(parts))

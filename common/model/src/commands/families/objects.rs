@@ -67,7 +67,7 @@ fn idletime(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 /// The uses in about the last minute. Redis has a logarithm here, and only while it evicts by that.
 fn freq(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.charge(FACTS_WORK_BYTES);
-    let uses = draft.facts().hot_keys.uses(draft.db(), &words[2]);
+    let uses = draft.facts().hot_keys.uses(draft.client_db(), &words[2]);
     Ok(draft.peek(&words[2]).map_or(Reply::Nil, |_| Reply::count(uses)))
 }
 

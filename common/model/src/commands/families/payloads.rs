@@ -17,7 +17,7 @@ use crate::commands::families::field_expiry::LATEST_MS;
 use crate::commands::families::held_expiry::held_ms;
 use crate::commands::families::keys::put_anew;
 use crate::commands::spec::{DENY_OOM, ONE_KEY, Spec};
-use crate::operation::{DATABASES, ItemType};
+use crate::operation::{DATABASES, Db, ItemType};
 use crate::settings::Class;
 
 pub(crate) const COMMANDS: &[Spec] = &[
@@ -179,7 +179,7 @@ pub(crate) fn load_key(
     if expires_ms.is_some_and(|ms| ms < draft.now_ms()) {
         return Ok(());
     }
-    let db = u8::try_from(key.db).ok().filter(|db| *db < DATABASES);
+    let db = Db::try_from(key.db).ok().filter(|db| *db < DATABASES);
     draft.select(db.ok_or_else(|| format!("this store has {DATABASES} databases"))?);
     let name = Bytes::copy_from_slice(key.name.as_ref().ok_or("its name is too long")?);
     let mut value = Restored::empty(&key.value_type)?;

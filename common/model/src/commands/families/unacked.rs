@@ -24,7 +24,7 @@ use crate::commands::draft::{Answer, Draft, Open, Reply, WRONG_TYPE};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::spec::{ANY_KEY, FULL_RIGHTS, INTERNAL, NO_KEY, NO_SCRIPT, Spec, since};
 use crate::commands::{double, glob};
-use crate::operation::{CHANNELS_DB, ItemType};
+use crate::operation::{CHANNELS_DB, Db, ItemType};
 use crate::version::DELIVERY_TAGS;
 
 pub(crate) const COMMANDS: &[Spec] = &[
@@ -180,7 +180,7 @@ pub struct UnackedPop<'a> {
     /// When its key would have expired; 0 for never.
     expires_ms: u64,
     /// The database of its key.
-    pub db: u8,
+    pub db: Db,
     /// Where it took the elements.
     pub origin: Origin,
     /// Its key.
@@ -221,7 +221,7 @@ impl<'a> UnackedPop<'a> {
             revision: take_number(input)?,
             popped_ms: take_number(input)?,
             expires_ms: take_number(input)?,
-            db: take_u8(input)?,
+            db: take_u8(input)?.into(),
             origin: *Origin::ALL.get(usize::from(take_u8(input)?))?,
             key: take_bytes(input)?,
             packed: value,
@@ -233,7 +233,7 @@ impl<'a> UnackedPop<'a> {
         for number in [self.revision, self.popped_ms, self.expires_ms] {
             put_number(number, &mut value);
         }
-        value.put_slice(&[self.db, self.origin as u8]);
+        value.put_slice(&[self.db as u8, self.origin as u8]);
         put_bytes(self.key, &mut value);
         value.put_slice(self.packed);
         value
@@ -359,13 +359,13 @@ fn tags_of(
 }
 
 /// Forgets the pops of databases that are flushed.
-pub(crate) fn forget(draft: &mut Draft<'_>, databases: &Range<u8>) -> Result<(), Reply> {
+pub(crate) fn forget(draft: &mut Draft<'_>, databases: &Range<Db>) -> Result<(), Reply> {
     let tags = tags_of(draft, |pop, _| databases.contains(&pop.db))?;
     settle_pops(draft, &tags, &[]).map(drop)
 }
 
 /// Lets the pops of two databases that are swapped follow their keys.
-pub(crate) fn swap(draft: &mut Draft<'_>, [one, other]: [u8; 2]) -> Result<(), Reply> {
+pub(crate) fn swap(draft: &mut Draft<'_>, [one, other]: [Db; 2]) -> Result<(), Reply> {
     let before = open(draft)?;
     let mut unacked = open(draft)?;
     for pop in UnackedPop::all(&before) {

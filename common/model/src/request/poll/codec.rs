@@ -16,7 +16,7 @@ use collections::packing::{put_bytes, put_number, take_bytes, take_number, take_
 
 use super::{ChangesPoll, EventsPoll, KeysPoll, MessagesPoll, Poll, QueueTicket};
 use crate::limits::MAX_POLL_WAIT;
-use crate::operation::{DATABASES, EventFormat, EventId};
+use crate::operation::{EventFormat, EventId};
 
 impl Poll {
     /// Appends its binary form.
@@ -63,7 +63,7 @@ impl Poll {
         let poll = match take_u8(input)? {
             0 => Poll::Events(EventsPoll {
                 after: take_place(input)?,
-                db: take_db(input)?,
+                db: take_u8(input)?,
                 format: match take_u8(input)? {
                     3 => EventFormat::V3,
                     4 => EventFormat::V4,
@@ -75,7 +75,7 @@ impl Poll {
                 prefixes: take_list(encoded, input)?,
             }),
             1 => Poll::Keys(KeysPoll {
-                db: take_db(input)?,
+                db: take_u8(input)?,
                 ticket: Some(QueueTicket {
                     term: take_number(input)?,
                     number: take_number(input)?,
@@ -106,10 +106,6 @@ fn put_place(place: EventId, out: &mut Vec<u8>) {
 
 fn take_place(input: &mut &[u8]) -> Option<EventId> {
     Some(EventId { revision: take_number(input)?, number: take_number(input)?.try_into().ok()? })
-}
-
-fn take_db(input: &mut &[u8]) -> Option<u8> {
-    take_u8(input).filter(|db| *db < DATABASES)
 }
 
 fn take_time(input: &mut &[u8]) -> Option<Duration> {

@@ -25,8 +25,9 @@ use collections::packing::{put_bytes, put_number, take_bytes, take_number, take_
 use super::waiter::{Blocking, replace_ids};
 use crate::commands::{Demand, Spec};
 use crate::limits::{MAX_POLL_WAIT, MAX_WATCHED_BYTES, MAX_WATCHED_PREFIXES};
-use crate::operation::{Event, EventFormat, EventId, Events};
+use crate::operation::{Event, EventFormat, EventId, Events, FIRST_HIGH_DB};
 use crate::transaction::Reply;
+use crate::version::{HIGH_DATABASES, TRANSACTIONS};
 
 /// The leader keeps the poll of a port for this long if there is nothing new.
 const PORT_WAIT: Duration = Duration::from_secs(1);
@@ -48,6 +49,15 @@ impl Poll {
     /// Whether only the leader answers it.
     pub fn needs_leader(&self) -> bool {
         !matches!(self, Poll::Events(_))
+    }
+
+    /// The oldest version whose servers can read it.
+    pub fn least_version(&self) -> u32 {
+        match self {
+            Poll::Events(EventsPoll { db: FIRST_HIGH_DB.., .. })
+            | Poll::Keys(KeysPoll { db: FIRST_HIGH_DB.., .. }) => HIGH_DATABASES,
+            Poll::Events(_) | Poll::Keys(_) | Poll::Messages(_) | Poll::Changes(_) => TRANSACTIONS,
+        }
     }
 
     /// Its stage, if it is the poll of a waiter.

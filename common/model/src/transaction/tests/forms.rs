@@ -5,6 +5,7 @@ use proptest::test_runner::RngSeed;
 
 use crate::limits::DEFAULT_MAX_VALUE_BYTES;
 use crate::operation::ItemType;
+use crate::transaction::OwnedFlushes;
 use crate::transaction::*;
 
 fn transaction(body: Bytes) -> Result<Transaction, TransactionError> {
@@ -52,10 +53,11 @@ proptest! {
         let (item_type, middle) = (ItemType::Hash, &middle[..]);
         let put = Put { deadline_ms, item_type, flags, token, front, back, middle };
         let edits = [Edit::Remove, Edit::Deadline(deadline_ms), Edit::Put(put)];
-        let all = edits.map(|edit| Effect { db: 16, key: &key, edit });
+        let all = edits.map(|edit| Effect { db: 255, key: &key, edit });
         let (mut changes, mut encoded) = (Vec::new(), Vec::new());
         all.iter().for_each(|effect| effect.encode(&mut changes));
-        let effects = Effects { guard, flushes: 1 << 16 | 2, reply: &key, changes: &changes };
+        let flushes = OwnedFlushes::from_iter([1, 16]);
+        let effects = Effects { guard, flushes: flushes.view(), reply: &key, changes: &changes };
         effects.encode(&mut encoded);
         prop_assert!(encoded.len() <= effects.encoded_bytes());
         prop_assert_eq!(Effects::decode(&encoded), Some(effects));

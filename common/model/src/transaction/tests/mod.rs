@@ -27,7 +27,7 @@ use collections::types::Chunks;
 use collections::{Remains, Tree};
 
 use crate::limits::DEFAULT_MAX_VALUE_BYTES;
-use crate::operation::{ItemType, Stamp};
+use crate::operation::{Db, ItemType, Stamp};
 use crate::transaction::{
     Aborted, Base, Budget, Builder, Call, Done, Edit, Facts, Interpreter, Reply, ReplyForm, Scope,
     Script, Shape, Size, Source, Stored, Swap, Transaction,
@@ -46,7 +46,7 @@ const BUDGET: Budget = Budget {
 /// A keystore, with the client that uses it.
 #[derive(Clone)]
 struct Store {
-    items: BTreeMap<(u8, Vec<u8>), Stored>,
+    items: BTreeMap<(Db, Vec<u8>), Stored>,
     now_ms: u64,
     version: u32,
     random: Cell<u64>,
@@ -161,7 +161,7 @@ impl Store {
         }
     }
 
-    fn live(&self, db: u8) -> impl Iterator<Item = (&[u8], &Stored)> {
+    fn live(&self, db: Db) -> impl Iterator<Item = (&[u8], &Stored)> {
         self.reads.update(|reads| reads + 1);
         let items = self.items.range((db, Vec::new())..(db + 1, Vec::new()));
         items.map(|((_, key), item)| (&key[..], item)).filter(|(_, item)| self.is_live(item))
@@ -196,16 +196,16 @@ impl Source for Store {
         self.random.get() ^ self.random.get() >> 32
     }
 
-    fn get(&self, db: u8, key: &[u8]) -> Option<Stored> {
+    fn get(&self, db: Db, key: &[u8]) -> Option<Stored> {
         self.reads.update(|reads| reads + 1);
         self.items.get(&(db, key.to_vec())).filter(|item| self.is_live(item)).cloned()
     }
 
-    fn was_stored_after(&self, _: u8, _: &[u8], _: u64) -> bool {
+    fn was_stored_after(&self, _: Db, _: &[u8], _: u64) -> bool {
         false
     }
 
-    fn size(&self, db: u8) -> Size {
+    fn size(&self, db: Db) -> Size {
         self.live(db).fold(Size::default(), |size, (key, item)| Size {
             items: size.items + 1,
             expiring: size.expiring + u64::from(item.deadline_ms != 0),
@@ -214,7 +214,7 @@ impl Source for Store {
     }
 
     /// A part has 500 items.
-    fn scan(&self, db: u8, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize) {
+    fn scan(&self, db: Db, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize) {
         let part = self.live(db).skip(cursor as usize).take(500);
         let examined = part.map(|(key, item)| visit(key, item.item_type)).count();
         (if examined == 500 { cursor + 500 } else { 0 }, examined)

@@ -8,6 +8,7 @@ use proptest::test_runner::{RngAlgorithm, TestRng};
 use super::*;
 use crate::commands::{Access, Spec};
 use crate::limits::MAX_LONG_KEY_BYTES;
+use crate::operation::Db;
 
 const KEYS: &[&str] = &["string", "hash", "list", "set", "zset", "stream", "missing"];
 const NUMBERS: &[&str] = &["0", "1", "1", "7", "-1", "1.5", "9223372036854775807"];
@@ -153,10 +154,13 @@ fn every_command_keeps_the_promises_of_its_line() {
             store.reads.set(0);
             let done = store.run(&transaction);
             let effects = done.effects(None, &[]);
-            let is_unchanged = effects.flushes == 0 && effects.changes.is_empty();
+            let is_unchanged = effects.flushes.is_empty() && effects.changes.is_empty();
             let is_named = |db, key| {
                 db == crate::operation::CHANNELS_DB
-                    || transaction.keys().any(|named| named == (db, key))
+                    || transaction
+                        .keys()
+                        .map(|(db, key)| (Db::from(db), key))
+                        .any(|named| named == (db, key))
             };
 
             assert!(needs.state || store.reads.get() == 0, "{words:?} is not blind");

@@ -127,7 +127,7 @@ fn the_server_commands_tell_the_facts() {
          waitaof 0 0 -1 -> ERR timeout is negative
          role -> [master, 77, []]
          config get maxmem* MAXMEMORY -> [maxmemory=1572864, maxmemory-policy=allkeys-lru]
-         config get DATABASES save nothing -> [DATABASES=16, save=]
+         config get DATABASES save nothing -> [DATABASES=256, save=]
          set a 1 ex 5; set b 1; select 3; set a 1; dbsize -> [OK, OK, OK, OK, 1]",
     );
     let keyspace =

@@ -25,8 +25,8 @@ fn scripts_stay_until_they_are_flushed() {
          script exists {PING} {upper} x; evalsha_ro {upper} 0 -> [[1, 1, 0], [PONG]]
          script flush; script exists {PING} -> [OK, [0]]
          script load ping; evalsha {PING} 0 -> [{PING}, [PONG]]
-         select 16 -> ERR DB index is out of range
-         copy a a db 16 -> ERR DB index is out of range"
+         select 256 -> ERR DB index is out of range
+         copy a a db 256 -> ERR DB index is out of range"
     ));
 }
 

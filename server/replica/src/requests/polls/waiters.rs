@@ -13,11 +13,11 @@ use bytes::Bytes;
 use cluster::forward::Ended;
 use model::commands::{Demand, Want};
 use model::limits::{MAX_ITEM_BYTES, MAX_POLLS, MAX_POLLS_BYTES};
-use model::operation::DATABASES;
+use model::operation::{Db, FIRST_HIGH_DB};
 use model::request::poll::{Answer, KeysAnswer, KeysPoll, QueueTicket, WaiterStage};
 use model::response::Refusal;
 use model::transaction::{Budget, Draft, Scope};
-use model::version::{COLLECTIONS, RECEIPTS};
+use model::version::{COLLECTIONS, HIGH_DATABASES, RECEIPTS};
 use raft::{Index, Time};
 use state::command::Action;
 use state::keystore::Lookahead;
@@ -87,6 +87,7 @@ impl Waiters {
         deadline: Time,
     ) {
         let KeysPoll { ticket, db, stay, tag, .. } = *poll;
+        let db = Db::from(db);
         ticket.into_iter().for_each(|ticket| self.queues.remove(ticket));
         let Some(mut demand) = poll.demand() else {
             return job.finish_with(&Answer::Left.into_reply());
@@ -119,10 +120,11 @@ impl Waiters {
     }
 
     /// Issues a ticket, and reads the keys of a new waiter.
-    fn first_answer(&mut self, local: &LocalState, db: u8, demand: &mut Demand) -> KeysAnswer {
+    fn first_answer(&mut self, local: &LocalState, db: Db, demand: &mut Demand) -> KeysAnswer {
         self.issued += 1;
         let ticket = QueueTicket { term: local.node.term(), number: self.issued };
-        let is_refused = local.version() < COLLECTIONS;
+        let needed = if db < Db::from(FIRST_HIGH_DB) { COLLECTIONS } else { HIGH_DATABASES };
+        let is_refused = local.version() < needed;
         read(local, None, db, |draft| KeysAnswer {
             ticket,
             ids: demand.resolve_ids(draft),
@@ -188,7 +190,7 @@ pub(crate) fn waiter_stage(job: &Job) -> Option<WaiterStage> {
 fn read<T>(
     local: &LocalState,
     lookahead: Option<&Lookahead>,
-    db: u8,
+    db: Db,
     read: impl FnOnce(&mut Draft<'_>) -> T,
 ) -> T {
     let view = view_of(local, lookahead, local.keystore.present());
@@ -261,7 +263,7 @@ fn answer(Parked { job, poll, .. }: Parked<Waiter>, is_ready: bool) {
 
 /// Elements that are meant for a woken waiter.
 struct Claim {
-    db: u8,
+    db: Db,
     key: Bytes,
     want: Want,
     count: usize,
@@ -284,7 +286,7 @@ struct Queue {
 /// All queues. A ticket has a poll or a claim, never both.
 #[derive(Default)]
 struct Queues {
-    by_key: [BTreeMap<Bytes, BTreeMap<Want, Queue>>; DATABASES as usize],
+    by_key: BTreeMap<Db, BTreeMap<Bytes, BTreeMap<Want, Queue>>>,
     table: Table<QueueTicket, Waiter>,
     groups: Groups,
     /// When the roll calls so far are over, at their pace.
@@ -294,7 +296,7 @@ struct Queues {
     /// The claims by the tags of their pops. A first poll that was sent twice may have two.
     claim_tags: BTreeSet<(u64, QueueTicket)>,
     /// Keys that may have new elements for their waiters.
-    ready_keys: BTreeSet<(u8, Bytes)>,
+    ready_keys: BTreeSet<(Db, Bytes)>,
 }
 
 impl Queues {
@@ -316,17 +318,15 @@ impl Queues {
     }
 
     /// Notes that this key may have new elements.
-    fn signal_key_as_ready(&mut self, db: u8, key: &[u8]) {
-        if let Some((key, _)) =
-            self.by_key.get(usize::from(db)).and_then(|it| it.get_key_value(key))
-        {
+    fn signal_key_as_ready(&mut self, db: Db, key: &[u8]) {
+        if let Some((key, _)) = self.by_key.get(&db).and_then(|it| it.get_key_value(key)) {
             self.ready_keys.insert((db, key.clone()));
         }
     }
 
     /// The same for all keys.
     fn signal_all_as_ready(&mut self) {
-        for (db, keys) in (0..).zip(&self.by_key) {
+        for (&db, keys) in &self.by_key {
             self.ready_keys.extend(keys.keys().map(|key| (db, key.clone())));
         }
     }
@@ -392,13 +392,13 @@ impl Queues {
     }
 
     /// Wakes waiters of the ready keys. `supply` counts the elements for a queue.
-    fn serve_ready_keys(&mut self, now: Time, supply: impl Fn(u8, &Bytes, &Want) -> usize) {
+    fn serve_ready_keys(&mut self, now: Time, supply: impl Fn(Db, &Bytes, &Want) -> usize) {
         let mut steps = 0;
         while steps < STEPS
             && let Some((db, key)) = self.ready_keys.pop_first()
         {
             steps += 1;
-            let queues = self.by_key[usize::from(db)].get(&key).into_iter().flatten();
+            let queues = self.by_key.get(&db).and_then(|it| it.get(&key)).into_iter().flatten();
             let unclaimed: Vec<_> = queues
                 .filter(|(_, queue)| !queue.waiting.is_empty())
                 .map(|(want, it)| (want.clone(), supply(db, &key, want).saturating_sub(it.claimed)))
@@ -421,11 +421,11 @@ impl Queues {
     fn wake_first(
         &mut self,
         now: Time,
-        (db, key, want): (u8, &Bytes, &Want),
+        (db, key, want): (Db, &Bytes, &Want),
         elements: usize,
     ) -> Option<usize> {
         let ticket = loop {
-            let (rank, id) = *self.by_key[usize::from(db)].get(key)?.get(want)?.waiting.first()?;
+            let (rank, id) = *self.by_key.get(&db)?.get(key)?.get(want)?.waiting.first()?;
             if self.groups.get(id).waiting.contains(&rank) {
                 break rank;
             }
@@ -489,8 +489,8 @@ impl Queues {
     }
 
     /// Has all polls of a queue answered, unless that was done too recently.
-    fn call_roll(&mut self, now: Time, (db, key, want): (u8, &Bytes, &Want)) {
-        let queue = self.by_key[usize::from(db)].get_mut(key).and_then(|it| it.get_mut(want));
+    fn call_roll(&mut self, now: Time, (db, key, want): (Db, &Bytes, &Want)) {
+        let queue = self.by_key.get_mut(&db).and_then(|it| it.get_mut(key)?.get_mut(want));
         let may_call = self.roll_calls_until <= now + ROLL_CALL_AHEAD_US;
         let Some(queue) = queue.filter(|it| may_call && it.trusted_until <= now) else { return };
         queue.trusted_until = now + CLAIM_US;
@@ -536,8 +536,8 @@ impl Queues {
     }
 
     /// Changes a queue, which exists only while it has a waiter or a claim.
-    fn edit<T>(&mut self, db: u8, key: &Bytes, want: &Want, edit: impl FnOnce(&mut Queue) -> T) {
-        let keys = &mut self.by_key[usize::from(db)];
+    fn edit<T>(&mut self, db: Db, key: &Bytes, want: &Want, edit: impl FnOnce(&mut Queue) -> T) {
+        let keys = self.by_key.entry(db).or_default();
         let queues = keys.entry(key.clone()).or_default();
         let queue = queues.entry(want.clone()).or_default();
         edit(queue);
@@ -564,13 +564,13 @@ const PLACE_BYTES: usize = 128;
 /// What the waiters of a group wait for.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Wanted {
-    db: u8,
+    db: Db,
     /// Sorted, as many workers shuffle their queues. The pop still goes by its own order.
     wants: Vec<(Bytes, Want)>,
 }
 
 impl Wanted {
-    fn new(db: u8, mut wants: Vec<(Bytes, Want)>) -> Self {
+    fn new(db: Db, mut wants: Vec<(Bytes, Want)>) -> Self {
         wants.sort_unstable();
         wants.dedup();
         Wanted { db, wants }

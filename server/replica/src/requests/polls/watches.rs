@@ -20,7 +20,7 @@ use std::ops::Bound::{Included, Unbounded};
 
 use bytes::Bytes;
 use model::limits::MAX_POLLS;
-use model::operation::{DATABASES, Event, EventId};
+use model::operation::{Event, EventId};
 use model::request::poll::{Answer, EventsAnswer, EventsPoll};
 use model::transaction::Reply;
 use raft::{NodeId, Time};
@@ -221,7 +221,7 @@ struct Watch {
 struct Waiting {
     table: Table<u64, Watch>,
     last_number: u64,
-    by_prefix: [Prefixes; DATABASES as usize],
+    by_prefix: BTreeMap<u8, Prefixes>,
     by_start: BTreeSet<(EventId, u64)>,
 }
 
@@ -230,7 +230,7 @@ impl Waiting {
         self.last_number += 1;
         let number = self.last_number;
         for prefix in &watch.poll.request.prefixes {
-            let prefixes = &mut self.by_prefix[usize::from(watch.poll.request.db)];
+            let prefixes = self.by_prefix.entry(watch.poll.request.db).or_default();
             prefixes.entry(prefix.clone()).or_default().insert(number);
         }
         self.by_start.insert((watch.poll.request.after, number));
@@ -239,7 +239,7 @@ impl Waiting {
 
     fn remove(&mut self, number: u64) -> Option<Parked<Watch>> {
         let watch = self.table.remove(number)?;
-        let prefixes = &mut self.by_prefix[usize::from(watch.poll.request.db)];
+        let prefixes = self.by_prefix.entry(watch.poll.request.db).or_default();
         for prefix in &watch.poll.request.prefixes {
             if prefixes.get_mut(prefix).is_some_and(|all| all.remove(&number) && all.is_empty()) {
                 prefixes.remove(prefix);
@@ -265,7 +265,7 @@ impl Waiting {
     /// Takes a poll with a prefix that the event concerns.
     #[inline]
     fn take_concerned(&mut self, event: Event<'_>) -> Option<Parked<Watch>> {
-        let prefixes = self.by_prefix.get(usize::from(event.db))?;
+        let prefixes = self.by_prefix.get(&event.db)?;
         let within = || {
             let next = prefixes.range::<[u8], _>((Included(event.key), Unbounded)).next();
             next.filter(|(prefix, _)| prefix.starts_with(event.key)).map(|(_, numbers)| numbers)

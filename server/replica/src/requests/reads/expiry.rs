@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 
 use model::commands::Spec;
 use model::commands::draft::CHANGES_PREFIX;
-use model::operation::{Target, packed_keys};
+use model::operation::{Db, Target, packed_keys};
 use model::request::Request;
 use model::transaction::{Transaction, Words};
 use raft::{Body, Index};
@@ -80,9 +80,9 @@ fn reads_any_key(job: &Job) -> bool {
 }
 
 /// The keys that its reads name, each with its database.
-pub(super) fn named_keys(job: &Job) -> impl Iterator<Item = (u8, &[u8])> {
+pub(super) fn named_keys(job: &Job) -> impl Iterator<Item = (Db, &[u8])> {
     let plain = job.keys_to_read().map(|key| (0, key));
-    plain.chain(job.transactions().flat_map(Transaction::keys))
+    plain.chain(job.transactions().flat_map(Transaction::keys)).map(|(db, key)| (db.into(), key))
 }
 
 /// The commands in this server's log that are not applied yet.
@@ -100,7 +100,7 @@ fn is_stuck(now: Now, local: &mut LocalState) -> bool {
 /// Returns the batch if the time that a majority was told is enough to answer it.
 fn without_the_log(local: &mut LocalState, job: Box<Job>, time_ms: u64) -> Result<Box<Job>, Step> {
     let promised_ms = local.clock.promised_ms();
-    let matters = |db: u8, key: &[u8]| {
+    let matters = |db: Db, key: &[u8]| {
         let ends = [local.keystore.end_of(db, key), local.keystore.next_field_end(db, key, 0)];
         ends.into_iter().flatten().any(|at| at <= promised_ms)
             && (reads_any_key(&job) || named_keys(&job).any(|read| read == (db, key)))
@@ -143,7 +143,7 @@ pub(super) struct Unapplied {
     /// The last of them.
     pub(super) through: Index,
     clock_ms: u64,
-    keys: BTreeSet<(u8, Box<[u8]>)>,
+    keys: BTreeSet<(Db, Box<[u8]>)>,
 }
 
 impl Unapplied {

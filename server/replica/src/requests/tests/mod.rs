@@ -13,6 +13,7 @@ mod follow_ups;
 mod forwarding;
 mod full;
 mod harness;
+mod high_databases;
 mod in_doubt;
 mod integrity;
 mod large;

@@ -18,7 +18,7 @@ use model::limits::{DEFAULT_SCRIPT_TIME, MAX_SCRIPT_TIME};
 use model::operation::Stamp;
 use model::settings::SCRIPT_TIME;
 use model::transaction::{Budget, Done, Facts, Reply, Transaction};
-use model::version::TRANSACTIONS;
+use model::version::{HIGH_DATABASES, TRANSACTIONS};
 use raft::{Index, Term};
 use script::Scripts;
 use state::command::Action;
@@ -207,6 +207,7 @@ fn facts(local: &LocalState) -> Facts {
     let LocalState { node, keystore, telemetry, obstacles, clock, process, .. } = local;
     let totals =
         STATISTICS.iter().filter_map(|it| Some((it.info?.1, it.of_requests(&telemetry.counts)?)));
+    let mut members = node.membership().members.keys();
     Facts {
         server_name: process.info.name.clone(),
         cluster: process.cluster.to_string(),
@@ -225,7 +226,9 @@ fn facts(local: &LocalState) -> Facts {
         cached_script_bytes: keystore.cached_script_bytes(),
         totals: totals.chain([("expired_keys", keystore.expired())]).collect(),
         baseline: telemetry.baseline.clone(),
-        mean_deadlines_ms: std::array::from_fn(|db| keystore.mean_deadline_ms(db)),
+        mean_deadlines_ms: keystore.mean_deadlines_ms().collect(),
+        has_server_without_high_databases: members
+            .any(|id| !local.versions.may_share(*id, HIGH_DATABASES)),
         is_log_failing: obstacles.to_commits().is_some(),
         is_checkpoint_failing: obstacles.trouble == Some(Trouble::NoCheckpoint),
         is_checkpointing: process.counters.is_checkpointing(),

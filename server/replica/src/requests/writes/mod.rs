@@ -153,7 +153,7 @@ fn answer_effects(local: &mut LocalState, job: &mut Job, command: &Command<'_>, 
     let stored = stored_by(effects);
     let counts = &mut local.telemetry.counts;
     counts.add(
-        if effects.flushes == 0 { Counted::CmdSet } else { Counted::CmdFlush },
+        if effects.flushes.is_empty() { Counted::CmdSet } else { Counted::CmdFlush },
         job.is_at_write().into(),
     );
     counts.add(Counted::TotalItems, stored as u64);

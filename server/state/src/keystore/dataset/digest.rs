@@ -40,7 +40,7 @@ impl Digest {
             sessions.digest(keyspace.position.version).wrapping_add(settings).wrapping_add(swaps);
         let tombstones = Arc::clone(&keyspace.tombstones);
         let until = if tombstones.is_empty() { swept } else { swept + SHARDS };
-        Digest { position: keyspace.position, tables, tombstones, until }
+        Digest { position: keyspace.position.clone(), tables, tombstones, until }
     }
 
     /// Subtracts an item that has left the table or was changed.
@@ -56,8 +56,9 @@ impl Digest {
     }
 
     pub(crate) fn number(&self) -> u64 {
-        let Position { applied, cas_counter, alive, offset_ms, flush_at_ms, skips, sum, .. } =
-            self.position;
+        let Position {
+            applied, cas_counter, ref alive, offset_ms, flush_at_ms, skips, sum, ..
+        } = self.position;
         let Sum { items, contents, .. } = sum;
         let numbers = [applied, cas_counter, alive.clock_ms, flush_at_ms, items, contents];
         // Without an offset, skips and settings, this is the digest of format 1.

@@ -19,9 +19,7 @@
 
 use std::collections::BTreeMap;
 
-use model::operation::{
-    CHANNELS_DB, DATABASES, EventKind, SCRIPTS_DB, any_packed_keys, pack_any_key,
-};
+use model::operation::{CHANNELS_DB, EventKind, SCRIPTS_DB, any_packed_keys, pack_any_key};
 use model::response::Prefetcher;
 use model::settings::{Class, EvictionPolicy};
 
@@ -256,7 +254,8 @@ impl Eviction {
             EvictionPolicy::None => 0,
             EvictionPolicy::Lru => data.keyspace.len(),
             EvictionPolicy::VolatileLru => {
-                (0..DATABASES).map(|db| data.keyspace.size(db).expiring).sum()
+                let sums = &data.keyspace.sums;
+                sums.in_use().map(|db| sums.size(db).expiring).sum()
             }
         }
     }

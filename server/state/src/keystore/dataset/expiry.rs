@@ -21,7 +21,7 @@
 
 use std::sync::Arc;
 
-use model::operation::{EXPIRY_STEP_MS, EventKind, ItemView, NewValue, SCRIPTS_DB, Stamp};
+use model::operation::{Db, EXPIRY_STEP_MS, EventKind, ItemView, NewValue, SCRIPTS_DB, Stamp};
 use model::response::Missing;
 use model::version::COLLECTIONS;
 
@@ -71,7 +71,7 @@ impl Dataset {
     }
 
     /// Flushes all items of a database but locks.
-    pub(crate) fn flush(&mut self, db: u8) {
+    pub(crate) fn flush(&mut self, db: Db) {
         self.feeds.history.removed(EventKind::Flush, db, b"");
         let database = self.keyspace.table.databases.id(db);
         self.keyspace.table.skip_in_scans(database);
@@ -83,7 +83,7 @@ impl Dataset {
             self.indexes.script_cache.clear(&mut self.sweeper.garbage);
         }
         Arc::make_mut(&mut self.keyspace.tombstones).clear(database);
-        self.keyspace.position.alive.flushed[database.index()] = self.keyspace.position.applied;
+        *self.keyspace.position.alive.flushed.entry(database) = self.keyspace.position.applied;
         let sum = self.keyspace.sums.clear(database, &mut self.sweeper.garbage);
         self.keyspace.position.sum.subtract(sum);
         let gone = sum.items.saturating_sub(locks.len() as u64);
@@ -138,7 +138,7 @@ impl Dataset {
             self.keyspace.table.occupied_groups().flat_map(|(_, group)| group.items(hasher));
         let mortal =
             groups.filter(|item| item.deadline_ms() != 0 || item.field_deadlines().is_some());
-        let keys: Vec<(u8, Box<[u8]>)> =
+        let keys: Vec<(Db, Box<[u8]>)> =
             mortal.map(|item| (self.keyspace.table.db_of(item), item.key().into())).collect();
         for (db, key) in keys {
             let hash = self.keyspace.table.hash_in(db, &key);

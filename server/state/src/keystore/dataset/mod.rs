@@ -52,7 +52,7 @@ impl Dataset {
     /// A copy with all that a transaction reads. It shares the items.
     pub(crate) fn fork(&self) -> Self {
         let Keyspace { table, position, tombstones, sums, .. } = &self.keyspace;
-        let keyspace = Keyspace::new(table.clone(), *position, sums.sizes_only());
+        let keyspace = Keyspace::new(table.clone(), position.clone(), sums.sizes_only());
         let mut fork = Dataset::new(keyspace, Indexes::default());
         fork.keyspace.tombstones = Arc::clone(tombstones);
         fork.indexes.locks = self.indexes.locks.clone();

@@ -62,7 +62,7 @@ pub(crate) trait WriteTarget {
 
     fn flush_at(&mut self, at_ms: u64);
 
-    fn swap(&mut self, swap: Swap);
+    fn swap(&mut self, swap: Swap<'_>);
 
     /// Takes a message. It changes no item.
     fn publish(&mut self, _: Audience, _channel: &[u8], _payload: &[u8]) {}

@@ -52,7 +52,7 @@ impl WriteTarget for Dataset {
         self.keyspace.position.flush_at_ms = at_ms;
     }
 
-    fn swap(&mut self, swap: Swap) {
+    fn swap(&mut self, swap: Swap<'_>) {
         self.swap_databases(swap);
     }
 
@@ -247,7 +247,7 @@ impl Dataset {
 impl Dataset {
     /// Locks stay in database 0, with their tokens. The leader has made sure that they replace no item.
     #[cold]
-    fn swap_databases(&mut self, swap: Swap) {
+    fn swap_databases(&mut self, swap: Swap<'_>) {
         let locks = if swap.origin(0) == 0 { Vec::new() } else { self.locks_with_prefix(b"") };
         for lock in &locks {
             self.remove(EventKind::Delete, self.keyspace.table.hash_of(lock), lock.key());
@@ -258,8 +258,10 @@ impl Dataset {
             self.store(None, self.keyspace.table.hash(lock.key), lock, NewValue::Whole(lock.value));
         }
         // No watch passes these gaps, so none sees the locks go.
-        swap.changed().for_each(|db| self.feeds.history.leave_out_database(db));
-        let is_swapped = |prefix: &[u8]| prefix.first().is_none_or(|db| swap.origin(*db) != *db);
+        swap.changed().for_each(|db| self.feeds.history.leave_out_database(db as u8));
+        let is_swapped = |prefix: &[u8]| {
+            prefix.first().is_none_or(|&db| swap.origin(db.into()) != u16::from(db))
+        };
         if self.indexes.keys.prefix().is_some_and(is_swapped) {
             self.indexes.keys.discard();
         }

@@ -11,7 +11,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use model::operation::{EventKind, Stamp};
+use model::operation::{Db, EventKind, Stamp};
 use model::settings::KeyspaceEvents;
 
 use super::history::History;
@@ -48,7 +48,7 @@ pub(super) struct Expiries {
     /// The first deadline whose item is not found yet.
     next: Due,
     /// Items with one deadline, by the entry that has stored them, their database and their key.
-    found: BinaryHeap<Reverse<(u64, u8, ByKey)>>,
+    found: BinaryHeap<Reverse<(u64, Db, ByKey)>>,
     found_ms: u64,
 }
 

@@ -5,7 +5,7 @@ pub(super) mod history;
 pub(super) mod notifications;
 mod ring;
 
-use model::operation::{Audience, EventId, Stamp};
+use model::operation::{Audience, Db, EventId, Stamp};
 use model::settings::{Class, KeyspaceEvents};
 
 use crate::keystore::items::{Garbage, Keyspace, Share};
@@ -33,7 +33,7 @@ impl Feeds {
 
     /// Publishes a notification of the current entry, if the settings ask for its class.
     #[inline]
-    pub(crate) fn notify(&mut self, keyspace: &Keyspace, event: (Class, &str), key: (u8, &[u8])) {
+    pub(crate) fn notify(&mut self, keyspace: &Keyspace, event: (Class, &str), key: (Db, &[u8])) {
         if self.keyspace_events.is_on() {
             let at = &keyspace.position;
             self.keyspace_events.in_format(at.version).announce(event, key, &mut |to, payload| {

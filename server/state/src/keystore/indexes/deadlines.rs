@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use collections::types::FieldDeadlines;
+use model::operation::Db;
 
 use crate::keystore::items::{Item, Keyspace, Table};
 
@@ -197,7 +198,7 @@ impl ExpiringFields {
         keyspace: &Keyspace,
         until_ms: u64,
         most: usize,
-    ) -> Vec<(u8, Bytes)> {
+    ) -> Vec<(Db, Bytes)> {
         let due = self.by_deadline.range(..=(until_ms, u64::MAX));
         let due: Vec<u64> = due.take(most).map(|(_, hash)| *hash).collect();
         let mut keys = Vec::new();

@@ -8,7 +8,7 @@
 //! A leaf has copies of its keys, so it keeps no value alive. Keys and prefixes here begin with their
 //! database: see [`index_key`].
 //!
-//! **Invariant.** A [complete](KeyIndex::covers) index has the key of every item in the table that
+//! **Invariant.** A [complete](KeyIndex::covers) index has the key of every item of a client that
 //! begins with its prefix. That includes expired items, because a write may reuse their place. It
 //! may have more keys: removals do not tell it, and a listing drops those that it meets.
 
@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, btree_map};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use model::limits::MAX_LONG_KEY_BYTES;
+use model::operation::Db;
 
 use crate::keystore::items::{Keyspace, SHARDS};
 
@@ -114,7 +115,7 @@ impl KeyIndex {
 
     /// Adds a key of the table, if it belongs here. Returns the cost in slots.
     #[inline]
-    pub(crate) fn add(&mut self, db: u8, key: &[u8]) -> usize {
+    pub(crate) fn add(&mut self, db: Db, key: &[u8]) -> usize {
         match self.state {
             IndexState::Absent | IndexState::Outdated => 0,
             IndexState::Building { .. } | IndexState::Complete { .. } => self.insert(db, key),
@@ -122,7 +123,9 @@ impl KeyIndex {
     }
 
     #[inline(never)]
-    fn insert(&mut self, db: u8, key: &[u8]) -> usize {
+    fn insert(&mut self, db: Db, key: &[u8]) -> usize {
+        // Nobody lists the internal databases.
+        let Ok(db) = u8::try_from(db) else { return 0 };
         if self.prefix.split_first().is_some_and(|(of, rest)| *of != db || !key.starts_with(rest)) {
             return 0;
         }

@@ -14,7 +14,6 @@ use std::sync::Arc;
 
 use model::operation::LOCK_SUFFIX;
 
-use super::keys::index_key;
 use crate::keystore::items::{DatabaseId, Item};
 
 /// The keys of all locks in the table. A key stays until its item leaves the table, even if that has
@@ -23,6 +22,10 @@ use crate::keystore::items::{DatabaseId, Item};
 /// Each key follows the id of its database, because a swap can make any of them database 0.
 #[derive(Clone, Default)]
 pub(crate) struct Locks(Arc<BTreeSet<Vec<u8>>>);
+
+fn with_id(database: DatabaseId, key: &[u8]) -> Vec<u8> {
+    [&database.0.to_be_bytes(), key].concat()
+}
 
 impl Locks {
     /// Notes an item that was put into the table.
@@ -43,7 +46,7 @@ impl Locks {
 
     #[inline(never)]
     fn set(&mut self, item: &Item, is_lock: bool) {
-        let key = index_key(item.database().0, item.key());
+        let key = with_id(item.database(), item.key());
         match (self.0.contains(&key), is_lock) {
             (false, true) => Arc::make_mut(&mut self.0).insert(key),
             (true, false) => Arc::make_mut(&mut self.0).remove(&key),
@@ -56,9 +59,10 @@ impl Locks {
         database: DatabaseId,
         prefix: &[u8],
     ) -> impl Iterator<Item = &[u8]> {
-        let prefix = index_key(database.0, prefix);
+        let prefix = with_id(database, prefix);
         let keys = self.0.range::<[u8], _>((Included(&prefix[..]), Unbounded));
-        keys.take_while(move |key| key.starts_with(&prefix)).map(|key| &key[1..])
+        keys.take_while(move |key| key.starts_with(&prefix))
+            .map(|key| &key[size_of::<DatabaseId>()..])
     }
 
     pub(crate) fn merge(&mut self, other: Locks) {

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use collections::types::{List, SortedSet, Stream, Type};
 use collections::{Collection, Entries};
 use model::commands::glob;
-use model::operation::ItemType;
+use model::operation::{Db, ItemType};
 use model::transaction::{Backlog, Measured};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -281,7 +281,7 @@ struct Mark {
 }
 
 /// Measures a queue. `marks` are those of its last measurement, and are replaced.
-fn measure(db: u8, item: &Item, marks: &mut Vec<Mark>, now_ms: u64) -> Measured {
+fn measure(db: Db, item: &Item, marks: &mut Vec<Mark>, now_ms: u64) -> Measured {
     let old = std::mem::take(marks);
     let mut undrained_secs = |new: Mark| {
         let has_stood = |old: &&Mark| {
@@ -299,7 +299,8 @@ fn measure(db: u8, item: &Item, marks: &mut Vec<Mark>, now_ms: u64) -> Measured 
         _ => of_list(&List::of(entries), &mut undrained_secs),
     };
     let key = Bytes::copy_from_slice(item.key());
-    Measured { item_type: item.item_type(), db, key, length, backlog }
+    // The internal databases have no queues.
+    Measured { item_type: item.item_type(), db: db as u8, key, length, backlog }
 }
 
 fn of_list(list: &List, undrained_secs: impl FnOnce(Mark) -> u64) -> (usize, Backlog) {

@@ -68,7 +68,7 @@ impl Indexes {
         self.locks.removed(item);
         self.deadlines.change(hash, item.deadline_ms(), 0);
         self.expiring_fields.removed(hash, item);
-        if item.database() == DatabaseId(SCRIPTS_DB) {
+        if item.database() == DatabaseId::first_of(SCRIPTS_DB) {
             self.script_cache.removed(item);
         }
     }

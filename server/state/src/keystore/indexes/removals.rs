@@ -110,7 +110,10 @@ mod tests {
         }
         assert!((0..250_000).all(|key| removals.may_have_had(hash(key), 999 + key)));
         assert!((250_000..350_000).all(|key| !removals.may_have_had(hash(key), 999)));
-        assert!((1..16).all(|db| !removals.may_have_had(in_db(hash(7), DatabaseId(db)), 999)));
+        assert!(
+            (1..model::operation::ALL_DATABASES)
+                .all(|db| !removals.may_have_had(in_db(hash(7), DatabaseId(db)), 999))
+        );
     }
 
     #[test]

@@ -1,96 +1,148 @@
 //! Which number each database has. `SWAPDB` changes only that, so it takes no time for each item.
 //!
 //! Clients, the log and events name a database by its *number*. Its items, their hashes and their sums
-//! have its *id*, which never changes. The two are equal until the first swap:
+//! have its *id*, which never changes. Until the first swap, that is the [slot](slot_of) of its number:
 //!
 //! ```text
 //! number   0 1 2        SWAPDB 0 2        0 1 2
 //! id       0 1 2                          2 1 0
 //! ```
 //!
-//! A checkpoint has `id:u8 swapped_at:u64` for each of the clients' 16 numbers, little-endian.
+//! A checkpoint has `first_number:u8 swapped_at:u64` for each of the clients' numbers, little-endian:
+//! for the first 16, and from format 6 on up to the last one that was ever swapped.
 
-use bytes::{Buf, BufMut};
-use model::operation::{ALL_DATABASES, DATABASES};
+use bytes::BufMut;
+use model::operation::{DATABASES, Db, FIRST_HIGH_DB, db_in_slot, slot_of};
 use model::transaction::Swap;
 
 /// See the top of this file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
-pub(crate) struct DatabaseId(pub(crate) u8);
+pub(crate) struct DatabaseId(pub(crate) u16);
 
 impl DatabaseId {
-    /// Its place in an array of all databases.
+    /// The id that goes with a number until that is swapped.
     #[inline(always)]
-    pub(crate) fn index(self) -> usize {
-        self.0.into()
+    pub(crate) const fn first_of(db: Db) -> Self {
+        DatabaseId(slot_of(db))
+    }
+
+    /// The number that it has until it is swapped.
+    #[inline(always)]
+    pub(crate) fn first_number(self) -> Db {
+        db_in_slot(self.0)
+    }
+
+    /// Its bit in a set. All ids from 63 on share the highest one.
+    pub(crate) fn bit(self) -> u64 {
+        1 << self.0.min(63)
     }
 
     /// Whether it holds scripts or subscriptions. Such a database is never swapped.
     pub(crate) fn is_internal(self) -> bool {
-        self.0 >= DATABASES
+        self.first_number() >= DATABASES
+    }
+}
+
+/// A value for each database, up to the last one that has needed one.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct PerDatabase<T>(Vec<T>);
+
+impl<T: Default> PerDatabase<T> {
+    #[inline(always)]
+    pub(crate) fn get(&self, id: DatabaseId) -> Option<&T> {
+        self.0.get(usize::from(id.0))
+    }
+
+    #[inline(always)]
+    pub(crate) fn entry(&mut self, id: DatabaseId) -> &mut T {
+        if usize::from(id.0) >= self.0.len() {
+            self.grow(id);
+        }
+        &mut self.0[usize::from(id.0)]
+    }
+
+    #[cold]
+    fn grow(&mut self, id: DatabaseId) {
+        self.0.resize_with(usize::from(id.0) + 1, T::default);
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (DatabaseId, &T)> {
+        (0..).map(DatabaseId).zip(&self.0)
+    }
+
+    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        self.0.iter_mut()
     }
 }
 
 /// The ids of the databases by their numbers. It is part of the replicated state.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Databases {
-    ids: [DatabaseId; ALL_DATABASES],
-    swapped_at: [u64; ALL_DATABASES],
-}
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Databases(Vec<Numbered>);
 
-impl Default for Databases {
-    fn default() -> Self {
-        let ids = std::array::from_fn(|db| DatabaseId(db as u8));
-        Databases { ids, swapped_at: [0; ALL_DATABASES] }
-    }
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Numbered {
+    id: DatabaseId,
+    swapped_at: u64,
 }
 
 impl Databases {
     #[inline(always)]
-    pub(crate) fn id(&self, db: u8) -> DatabaseId {
-        self.ids[usize::from(db)]
+    pub(crate) fn id(&self, db: Db) -> DatabaseId {
+        self.0.get(usize::from(db)).map_or(DatabaseId::first_of(db), |it| it.id)
     }
 
-    pub(crate) fn number(&self, id: DatabaseId) -> u8 {
-        self.ids.iter().take_while(|other| **other != id).count() as u8
+    /// Follows the cycle of swaps that the database is part of.
+    pub(crate) fn number(&self, id: DatabaseId) -> Db {
+        let mut db = id.first_number();
+        while self.id(db) != id {
+            db = self.id(db).first_number();
+        }
+        db
     }
 
     /// The index of the last entry that gave this number to another database; 0 for none.
     #[inline(always)]
-    pub(crate) fn swapped_at(&self, db: u8) -> u64 {
-        self.swapped_at[usize::from(db)]
+    pub(crate) fn swapped_at(&self, db: Db) -> u64 {
+        self.0.get(usize::from(db)).map_or(0, |it| it.swapped_at)
+    }
+
+    /// The numbers that were swapped after the entry at `index`.
+    pub(crate) fn swapped_after(&self, index: u64) -> impl Iterator<Item = u8> {
+        (0..=u8::MAX).zip(&self.0).filter(move |(_, it)| it.swapped_at > index).map(|(db, _)| db)
     }
 
     /// Applies the swap of the entry at `index`.
-    pub(crate) fn swap(&mut self, swap: Swap, index: u64) {
-        let before = *self;
+    pub(crate) fn swap(&mut self, swap: Swap<'_>, index: u64) {
+        let before = self.clone();
         for db in swap.changed() {
-            self.ids[usize::from(db)] = before.id(swap.origin(db));
-            self.swapped_at[usize::from(db)] = index;
+            let missing = self.0.len() as Db..(db + 1).max(FIRST_HIGH_DB.into());
+            self.0.extend(missing.map(|db| Numbered { id: before.id(db), swapped_at: 0 }));
+            self.0[usize::from(db)] =
+                Numbered { id: before.id(swap.origin(db)), swapped_at: index };
         }
     }
 
     /// The form for a checkpoint. `None` if there was no swap.
     pub fn encode(&self) -> Option<Vec<u8>> {
-        (*self != Databases::default()).then(|| {
+        (!self.0.is_empty()).then(|| {
             let mut out = Vec::new();
-            for db in 0..DATABASES {
-                out.put_u8(self.id(db).0);
-                out.put_u64_le(self.swapped_at(db));
+            for Numbered { id, swapped_at } in &self.0 {
+                out.put_u8(id.first_number() as u8);
+                out.put_u64_le(*swapped_at);
             }
             out
         })
     }
 
     /// Decodes that form. `None` if the bytes are invalid.
-    pub fn decode(mut bytes: &[u8]) -> Option<Self> {
-        let mut databases = Databases::default();
-        for db in 0..usize::from(DATABASES) {
-            databases.ids[db] = DatabaseId(bytes.try_get_u8().ok()?);
-            databases.swapped_at[db] = bytes.try_get_u64_le().ok()?;
-        }
-        let has_all = (0..DATABASES).all(|id| databases.ids.contains(&DatabaseId(id)));
-        (has_all && bytes.is_empty()).then_some(databases)
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (rows, []) = bytes.as_chunks::<9>() else { return None };
+        Swap::decode(&Vec::from_iter(rows.iter().map(|row| row[0])))?;
+        let numbered = rows.iter().map(|&[db, index @ ..]| Numbered {
+            id: DatabaseId::first_of(db.into()),
+            swapped_at: u64::from_le_bytes(index),
+        });
+        Some(Databases(numbered.collect()))
     }
 }
 
@@ -102,7 +154,7 @@ mod tests {
     fn only_a_form_with_each_id_once_is_valid() {
         let mut databases = Databases::default();
         assert_eq!(databases.encode(), None);
-        databases.swap(Swap::NONE.then([0, 2]), 258);
+        databases.swap(Swap::NONE.then([0, 2]).view(), 258);
         let mut bytes = databases.encode().unwrap();
         assert_eq!(bytes[..19], *b"\x02\x02\x01\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0\0");
         assert_eq!(Databases::decode(&bytes), Some(databases));

@@ -12,7 +12,8 @@
 //!   or marks, bit 7 if there is an `early_ms` or, where `deadline` is 0, a `deadline_ms`.
 //! - The first `klen` is 0 if the item has a tree or is not [plain](ItemView::is_plain), from format 3
 //!   on. Then the header has the database, the type, and the length of the key. For both, the
-//!   [id](DatabaseId) of the database stands in for its number.
+//!   [id](DatabaseId) of the database stands in for its number. From format 6 on, bit 6 of `type` is
+//!   the ninth bit of that id.
 //! - The highest bit of `type` says that the item has a [`Tree`], which only format 4 has. Its value is
 //!   then the [`Totals`] of that tree, so the hash of these bytes covers all entries. From format 5 on, a
 //!   string may have one: with its chunks, or [detached].
@@ -37,7 +38,7 @@ use collections::types::{Chunks, FieldDeadlines};
 use collections::{Entry, Totals, Tree};
 use model::limits::{ITEM_OVERHEAD_BYTES, MAX_KEY_BYTES, MAX_LONG_KEY_BYTES};
 use model::operation::{
-    CHANNELS_DB, EXPIRY_STEP_MS, ItemType, ItemView, Marks, NewValue, is_plain_key, step_of,
+    ALL_DATABASES, Db, EXPIRY_STEP_MS, ItemType, ItemView, Marks, NewValue, is_plain_key, step_of,
 };
 use triomphe::{Arc, ThinArc};
 
@@ -137,7 +138,8 @@ impl Item {
         let whole = match (key, bytes.get(layout.extension_at()..)?) {
             (0, [db, code, low, high, rest @ ..]) => {
                 let key = usize::from(u16::from_le_bytes([*low, *high]));
-                let is_known = *db <= CHANNELS_DB && ItemType::of_code(code & !TREE).is_some();
+                let is_known = id_of(*db, *code).0 < ALL_DATABASES
+                    && ItemType::of_code(code & TYPE_BITS).is_some();
                 let has_totals = rest.len() == key + Totals::BYTES;
                 is_known
                     && key <= MAX_LONG_KEY_BYTES.min(rest.len())
@@ -313,8 +315,11 @@ impl Item {
 
     #[inline(always)]
     pub(crate) fn database(&self) -> DatabaseId {
-        let id = || self.bytes()[self.layout().extension_at()];
-        DatabaseId(if self.has_short_header() { 0 } else { id() })
+        if self.has_short_header() {
+            return DatabaseId(0);
+        }
+        let at = self.layout().extension_at();
+        id_of(self.bytes()[at], self.bytes()[at + 1])
     }
 
     #[inline]
@@ -322,7 +327,7 @@ impl Item {
         if self.has_short_header() {
             return ItemType::String;
         }
-        ItemType::of_code(self.bytes()[self.layout().extension_at() + 1] & !TREE)
+        ItemType::of_code(self.bytes()[self.layout().extension_at() + 1] & TYPE_BITS)
             .unwrap_or_default()
     }
 
@@ -404,7 +409,7 @@ impl Item {
 
     /// Its fields, where its database has the number `db`.
     #[inline]
-    pub(crate) fn view_in(&self, db: u8) -> ItemView<'_> {
+    pub(crate) fn view_in(&self, db: Db) -> ItemView<'_> {
         ItemView { db, ..self.view() }
     }
 
@@ -496,6 +501,15 @@ const CLAIMED: u8 = 2;
 
 /// The bit in the type of an item that has a tree.
 pub(super) const TREE: u8 = 0x80;
+
+/// The bit of `type` that belongs to the id of the database.
+const NINTH_ID_BIT: u8 = 0x40;
+const TYPE_BITS: u8 = NINTH_ID_BIT - 1;
+
+#[inline(always)]
+fn id_of(db: u8, code: u8) -> DatabaseId {
+    DatabaseId(u16::from_le_bytes([db, u8::from(code & NINTH_ID_BIT != 0)]))
+}
 
 /// The first byte of an item, and its `deadline`: where its parts begin.
 #[derive(Clone, Copy)]
@@ -603,10 +617,9 @@ impl Header {
         if (ItemView { db: database.0, ..*item }).is_plain() && item.tree.is_none() {
             header.bytes[1] = item.key.len() as u8;
         } else {
-            header.put(&[
-                database.0,
-                item.item_type.code() | if item.tree.is_some() { TREE } else { 0 },
-            ]);
+            let [db, ninth] = database.0.to_le_bytes();
+            let tree = if item.tree.is_some() { TREE } else { 0 };
+            header.put(&[db, item.item_type.code() | tree | (ninth * NINTH_ID_BIT)]);
             header.put(&(item.key.len() as u16).to_le_bytes());
         }
         header

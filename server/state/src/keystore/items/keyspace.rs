@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::operation::{CHANNELS_DB, SCRIPTS_DB, Stamp};
+use model::operation::{CHANNELS_DB, Db, SCRIPTS_DB, Stamp};
 use model::transaction::Size;
 
 use super::item::Item;
@@ -48,12 +48,12 @@ impl Keyspace {
     }
 
     #[inline]
-    pub(crate) fn get(&self, db: u8, key: &[u8]) -> Option<&Item> {
+    pub(crate) fn get(&self, db: Db, key: &[u8]) -> Option<&Item> {
         self.find_item(self.table.hash_in(db, key), key)
     }
 
     #[inline]
-    pub(crate) fn size(&self, db: u8) -> Size {
+    pub(crate) fn size(&self, db: Db) -> Size {
         self.sums.size(self.table.databases.id(db))
     }
 
@@ -78,7 +78,7 @@ impl Keyspace {
         Stamp { clock_ms: self.now_ms(), ..self.position.stamp() }
     }
 
-    pub(crate) fn end_of(&self, db: u8, key: &[u8]) -> Option<u64> {
+    pub(crate) fn end_of(&self, db: Db, key: &[u8]) -> Option<u64> {
         let item = self.table.get_in(db, key)?;
         let stays = db != 0 || (self.position.keeps_locks() && item.view().is_lock());
         let ends = [item.deadline_ms(), if stays { 0 } else { self.position.flush_at_ms }];

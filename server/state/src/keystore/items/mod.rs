@@ -11,8 +11,8 @@ pub(super) mod table;
 
 pub(super) use budget::{BYTES_PER_SLOT, Budget, Garbage};
 pub use budget::{Share, Work};
-pub(super) use databases::DatabaseId;
 pub use databases::Databases;
+pub(super) use databases::{DatabaseId, PerDatabase};
 pub use hash::KeyHasher;
 pub(super) use item::{ByKey, Head, Item, whole};
 pub(super) use keyspace::Keyspace;

@@ -6,16 +6,16 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
-use model::operation::{ALL_DATABASES, Stamp};
+use model::operation::Stamp;
 use model::response::Missing;
 use model::version::OLDEST;
 
-use super::databases::DatabaseId;
+use super::databases::{DatabaseId, PerDatabase};
 use super::item::Item;
 use super::sums::Sum;
 
 /// The replicated state besides the items and the sessions.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Position {
     /// Index of the last entry applied.
     pub applied: u64,
@@ -50,7 +50,7 @@ impl Position {
     /// The time and the format of the last entry.
     #[inline]
     pub fn stamp(&self) -> Stamp {
-        let Position { alive, offset_ms, version, .. } = *self;
+        let Position { ref alive, offset_ms, version, .. } = *self;
         Stamp { clock_ms: alive.clock_ms, offset_ms, version }
     }
 
@@ -73,12 +73,12 @@ impl Position {
 }
 
 /// The state that decides whether an item is alive.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Alive {
     /// The replicated clock: the highest time of any entry so far.
     pub clock_ms: u64,
     /// For the id of each database: items that were stored before this index are flushed.
-    pub flushed: [u64; ALL_DATABASES],
+    pub flushed: PerDatabase<u64>,
     /// This is not replicated, and ends with the next entry.
     pub hidden: Hidden,
 }
@@ -103,7 +103,7 @@ impl Alive {
 
     #[inline(always)]
     fn is_flushed(&self, item: &Item) -> bool {
-        item.index() < self.flushed[item.database().index()]
+        self.flushed.get(item.database()).is_some_and(|index| item.index() < *index)
     }
 
     /// Whether the item must stay in the table, and belongs in a checkpoint.

@@ -3,11 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use model::operation::ALL_DATABASES;
 use model::transaction::Size;
 
 use super::budget::Garbage;
-use super::databases::DatabaseId;
+use super::databases::{DatabaseId, PerDatabase};
 use super::item::Item;
 
 /// The sums over some items.
@@ -47,25 +46,31 @@ impl Sum {
 /// See the top of this file. Step 0 stands for items that never expire.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Sums {
-    /// For each database: all items, and the number of those that expire.
-    databases: [(Sum, u64); ALL_DATABASES],
-    /// For each database: the items that expire, by their step.
-    steps: [BTreeMap<u64, Sum>; ALL_DATABASES],
-    /// For each database: the sum of the steps of its items, in milliseconds.
-    step_totals: [u128; ALL_DATABASES],
+    databases: PerDatabase<DatabaseSums>,
     /// The first of all steps, and its database.
     first: Option<(u64, DatabaseId)>,
+}
+
+#[derive(Clone, Default, Debug)]
+struct DatabaseSums {
+    all: Sum,
+    /// The number of the items that expire.
+    expiring: u64,
+    /// Those items by their step.
+    steps: BTreeMap<u64, Sum>,
+    /// The sum of their steps, in milliseconds.
+    step_total: u128,
 }
 
 impl Sums {
     #[inline]
     pub(crate) fn add(&mut self, db: DatabaseId, step_ms: u64, sum: Sum) {
-        let (all, expiring) = &mut self.databases[db.index()];
+        let DatabaseSums { all, expiring, steps, step_total } = self.databases.entry(db);
         all.add(sum);
         if step_ms != 0 {
             *expiring += sum.items;
-            self.step_totals[db.index()] += u128::from(step_ms) * u128::from(sum.items);
-            self.steps[db.index()].entry(step_ms).or_default().add(sum);
+            *step_total += u128::from(step_ms) * u128::from(sum.items);
+            steps.entry(step_ms).or_default().add(sum);
             if self.first.is_none_or(|(first_ms, _)| step_ms < first_ms) {
                 self.first = Some((step_ms, db));
             }
@@ -74,17 +79,16 @@ impl Sums {
 
     #[inline]
     pub(crate) fn subtract(&mut self, db: DatabaseId, step_ms: u64, sum: Sum) {
-        let (all, expiring) = &mut self.databases[db.index()];
+        let DatabaseSums { all, expiring, steps, step_total } = self.databases.entry(db);
         all.subtract(sum);
         if step_ms != 0
-            && let Some(step) = self.steps[db.index()].get_mut(&step_ms)
+            && let Some(step) = steps.get_mut(&step_ms)
         {
             *expiring = expiring.saturating_sub(sum.items);
-            let total = &mut self.step_totals[db.index()];
-            *total = total.saturating_sub(u128::from(step_ms) * u128::from(sum.items));
+            *step_total = step_total.saturating_sub(u128::from(step_ms) * u128::from(sum.items));
             step.subtract(sum);
             if step.items == 0 {
-                self.steps[db.index()].remove(&step_ms);
+                steps.remove(&step_ms);
                 if self.first == Some((step_ms, db)) {
                     self.find_first();
                 }
@@ -94,42 +98,45 @@ impl Sums {
 
     /// A copy that knows only the [sizes](Sums::size).
     pub(crate) fn sizes_only(&self) -> Sums {
-        Sums { databases: self.databases, ..Sums::default() }
+        let mut copy = Sums::default();
+        for (db, &DatabaseSums { all, expiring, .. }) in self.databases.iter() {
+            *copy.databases.entry(db) = DatabaseSums { all, expiring, ..DatabaseSums::default() };
+        }
+        copy
     }
 
     /// Adds the sums of other items.
-    pub(crate) fn merge(&mut self, other: Sums) {
-        for ((all, expiring), (sum, more)) in self.databases.iter_mut().zip(other.databases) {
-            all.add(sum);
-            *expiring += more;
-        }
-        self.step_totals.iter_mut().zip(other.step_totals).for_each(|(total, more)| *total += more);
-        for (steps, more) in self.steps.iter_mut().zip(other.steps) {
-            more.into_iter().for_each(|(at, sum)| steps.entry(at).or_default().add(sum));
+    pub(crate) fn merge(&mut self, other: &Sums) {
+        for (db, more) in other.databases.iter() {
+            let DatabaseSums { all, expiring, steps, step_total } = self.databases.entry(db);
+            all.add(more.all);
+            *expiring += more.expiring;
+            *step_total += more.step_total;
+            more.steps.iter().for_each(|(at, sum)| steps.entry(*at).or_default().add(*sum));
         }
         self.find_first();
     }
 
     fn find_first(&mut self) {
-        let databases = self.steps.iter().zip((0..).map(DatabaseId));
-        self.first = databases.filter_map(|(steps, db)| Some((*steps.keys().next()?, db))).min();
+        let databases = self.databases.iter();
+        self.first = databases.filter_map(|(db, it)| Some((*it.steps.keys().next()?, db))).min();
     }
 
     /// Takes out the items of the next step, if that has ended by `clock_ms`.
     #[inline]
     pub(crate) fn expire(&mut self, clock_ms: u64) -> Option<Sum> {
         let (step_ms, db) = self.first.filter(|(step_ms, _)| *step_ms <= clock_ms)?;
-        let sum = *self.steps[db.index()].get(&step_ms)?;
+        let sum = *self.databases.get(db)?.steps.get(&step_ms)?;
         self.subtract(db, step_ms, sum);
         Some(sum)
     }
 
     /// Takes out all items of a database.
     pub(crate) fn clear(&mut self, db: DatabaseId, garbage: &mut Garbage) -> Sum {
-        garbage.add(std::mem::take(&mut self.steps[db.index()]).into_iter(), 1);
+        let DatabaseSums { all, steps, .. } = std::mem::take(self.databases.entry(db));
+        garbage.add(steps.into_iter(), 1);
         self.find_first();
-        self.step_totals[db.index()] = 0;
-        std::mem::take(&mut self.databases[db.index()]).0
+        all
     }
 
     #[inline]
@@ -137,13 +144,24 @@ impl Sums {
         self.first.map(|(step_ms, _)| step_ms)
     }
 
-    pub(crate) fn mean_step_ms(&self, db: DatabaseId) -> u64 {
-        let db = db.index();
-        self.step_totals[db].checked_div(self.databases[db].1.into()).map_or(0, |mean| mean as u64)
+    /// `None` if no item of the database expires.
+    pub(crate) fn mean_step_ms(&self, db: DatabaseId) -> Option<u64> {
+        let sums = self.databases.get(db)?;
+        Some(sums.step_total.checked_div(sums.expiring.into())? as u64)
     }
 
+    /// The clients' databases that have items.
+    pub(crate) fn in_use(&self) -> impl Iterator<Item = DatabaseId> {
+        let used = self.databases.iter().filter(|(db, it)| it.all.items > 0 && !db.is_internal());
+        used.map(|(db, _)| db)
+    }
+
+    #[inline]
     pub(crate) fn size(&self, db: DatabaseId) -> Size {
-        let (Sum { items, memory_bytes: bytes, .. }, expiring) = self.databases[db.index()];
-        Size { items, expiring, bytes }
+        self.databases.get(db).map_or_else(Size::default, |it| Size {
+            items: it.all.items,
+            expiring: it.expiring,
+            bytes: it.all.memory_bytes,
+        })
     }
 }

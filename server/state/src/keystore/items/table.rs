@@ -23,13 +23,13 @@ use std::hint::black_box;
 
 use collections::{Splices, Tree};
 use hashbrown::HashTable;
-use model::operation::{ALL_DATABASES, ItemType};
+use model::operation::{ALL_DATABASES, Db, ItemType};
 use model::response::PREFETCH_KEYS;
 use model::transaction::Edit;
 use triomphe::Arc;
 
 use super::budget::BYTES_PER_SLOT;
-use super::databases::{DatabaseId, Databases};
+use super::databases::{DatabaseId, Databases, PerDatabase};
 use super::hash::KeyHasher;
 use super::item::Item;
 use crate::command::{Action, Command};
@@ -40,6 +40,8 @@ pub const GROUPS: usize = 1 << GROUP_BITS;
 const SHARD_BITS: u32 = 5;
 pub(crate) const SHARDS_PER_GROUP: usize = 1 << SHARD_BITS;
 pub(crate) const SHARDS: usize = GROUPS * SHARDS_PER_GROUP;
+
+const _: () = assert!(ALL_DATABASES as usize <= GROUPS, "a key needs a group for each database");
 
 /// The shards of one group.
 type Shards = [Shard; SHARDS_PER_GROUP];
@@ -70,7 +72,7 @@ impl Group {
 /// A key in a database, with its hash.
 #[derive(Clone, Copy)]
 pub(crate) struct HashedKey<'a> {
-    pub(crate) db: u8,
+    pub(crate) db: Db,
     pub(crate) key: &'a [u8],
     pub(crate) hash: u64,
 }
@@ -82,7 +84,7 @@ pub(crate) struct Table {
     /// The shards that may have items. A sweep skips the others.
     occupied: ShardSet,
     /// For each id: the shards that may have living items of that database. A scan skips the others.
-    scanned: [ShardSet; ALL_DATABASES],
+    scanned: PerDatabase<ShardSet>,
     pub(crate) databases: Databases,
     hasher: KeyHasher,
     empty: Shard,
@@ -109,13 +111,13 @@ impl Table {
     }
 
     /// The number of an item's database.
-    pub(crate) fn db_of(&self, item: &Item) -> u8 {
+    pub(crate) fn db_of(&self, item: &Item) -> Db {
         self.databases.number(item.database())
     }
 
     /// The index of the entry since which database `db` has had this item.
     #[inline(always)]
-    pub(crate) fn changed_at(&self, db: u8, item: &Item) -> u64 {
+    pub(crate) fn changed_at(&self, db: Db, item: &Item) -> u64 {
         item.index().max(self.databases.swapped_at(db))
     }
 
@@ -127,7 +129,7 @@ impl Table {
 
     /// The hash of a key in any database. It is valid until the next swap.
     #[inline]
-    pub(crate) fn hash_in(&self, db: u8, key: &[u8]) -> u64 {
+    pub(crate) fn hash_in(&self, db: Db, key: &[u8]) -> u64 {
         in_db(self.hasher.hash(key), self.databases.id(db))
     }
 
@@ -137,7 +139,7 @@ impl Table {
     }
 
     #[inline]
-    pub(crate) fn get_in(&self, db: u8, key: &[u8]) -> Option<&Item> {
+    pub(crate) fn get_in(&self, db: Db, key: &[u8]) -> Option<&Item> {
         self.get(self.hash_in(db, key), key)
     }
 
@@ -185,7 +187,7 @@ impl Table {
     #[inline(always)]
     fn occupy(&mut self, database: DatabaseId, shard: usize) {
         self.occupied.insert(shard);
-        self.scanned[database.index()].insert(shard);
+        self.scanned.entry(database).insert(shard);
     }
 
     pub(crate) fn remove(&mut self, hash: u64, key: &[u8]) -> Option<Item> {
@@ -193,20 +195,20 @@ impl Table {
         let shard = self.shard_mut(hash);
         let item = shard.remove(hash, key, hasher)?;
         if shard.len() == 0 {
-            self.scanned[item.database().index()].remove(position_of(hash));
+            self.scanned.entry(item.database()).remove(position_of(hash));
         }
         Some(item)
     }
 
     /// Lets scans skip all items that a database has now, because they are flushed.
     pub(crate) fn skip_in_scans(&mut self, database: DatabaseId) {
-        self.scanned[database.index()] = ShardSet::default();
+        *self.scanned.entry(database) = ShardSet::default();
     }
 
     /// Whether [`Table::next_items_of`] passes an item with this key, alive or not.
-    pub(crate) fn is_scanned(&self, db: u8, key: &[u8]) -> bool {
+    pub(crate) fn is_scanned(&self, db: Db, key: &[u8]) -> bool {
         let hash = self.hash_in(db, key);
-        self.scanned[self.databases.id(db).index()].contains(position_of(hash))
+        self.scanned.get(self.databases.id(db)).is_some_and(|it| it.contains(position_of(hash)))
             && self.get(hash, key).is_some()
     }
 
@@ -222,7 +224,7 @@ impl Table {
         database: DatabaseId,
         at: usize,
     ) -> (usize, impl Iterator<Item = &Item>) {
-        self.items_of(self.scanned[database.index()].first_from(at), at)
+        self.items_of(self.scanned.get(database).and_then(|it| it.first_from(at)), at)
     }
 
     fn items_of(&self, found: Option<usize>, at: usize) -> (usize, impl Iterator<Item = &Item>) {
@@ -248,8 +250,8 @@ impl Table {
             let shards = Arc::make_mut(&mut self.groups[group].0);
             let table = shards[number].whole(self.hasher);
             gone.extend(table.extract_if(|item| is_gone(item)));
-            self.scanned.iter_mut().for_each(|shards| shards.remove(found));
-            table.iter().for_each(|item| self.scanned[item.database().index()].insert(found));
+            self.scanned.values_mut().for_each(|shards| shards.remove(found));
+            table.iter().for_each(|item| self.scanned.entry(item.database()).insert(found));
         }
         if self.groups[group].0[number].len() == 0 {
             self.occupied.remove(found);
@@ -282,12 +284,15 @@ impl Table {
         work
     }
 
-    /// Sets the shards of a group. Each comes with a bit for the id of each database that it has.
-    pub(crate) fn put_group(&mut self, number: usize, shards: Vec<(Shard, u32)>) {
+    /// Sets the shards of a group. Each comes with the [bits](DatabaseId::bit) of its databases.
+    pub(crate) fn put_group(&mut self, number: usize, shards: Vec<(Shard, u64)>) {
         debug_assert_eq!(shards.len(), SHARDS_PER_GROUP);
-        for (at, (_, ids)) in shards.iter().enumerate().filter(|(_, (_, ids))| *ids != 0) {
-            for id in (0..ALL_DATABASES as u8).filter(|id| ids & 1 << id != 0) {
-                self.occupy(DatabaseId(id), number * SHARDS_PER_GROUP + at);
+        for (at, (shard, ids)) in (number * SHARDS_PER_GROUP..).zip(&shards) {
+            if ids.leading_zeros() == 0 {
+                shard.items(self.hasher).for_each(|item| self.occupy(item.database(), at));
+            } else {
+                let all = (0..).map(DatabaseId).take_while(|id| id.bit() <= *ids);
+                all.filter(|id| ids & id.bit() != 0).for_each(|id| self.occupy(id, at));
             }
         }
         let mut shards = shards.into_iter();

@@ -1,6 +1,7 @@
 //! What each server does between entries: limits, eviction, the sweep, and the index of keys.
 
 use bytes::Bytes;
+use model::operation::Db;
 
 use super::Keystore;
 use crate::keystore::dataset::{KeystoreLimits, Reclaimed, Sweeper, Victims};
@@ -79,7 +80,7 @@ impl Keystore {
 
     /// The databases and keys of hashes with fields that expire up to `until_ms`, earliest first.
     /// It examines at most so many hashes, and forgets the dead ones among them.
-    pub fn hashes_to_prune(&mut self, until_ms: u64, most: usize) -> Vec<(u8, Bytes)> {
+    pub fn hashes_to_prune(&mut self, until_ms: u64, most: usize) -> Vec<(Db, Bytes)> {
         self.data.indexes.expiring_fields.due(&self.data.keyspace, until_ms, most)
     }
 

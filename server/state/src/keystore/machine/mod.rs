@@ -61,7 +61,7 @@ impl Keystore {
         let mut data = Restorer::finish(hasher, at, items);
         data.feeds.history = history.unwrap_or(data.feeds.history);
         data.feeds.ring = ring.unwrap_or(data.feeds.ring);
-        data.keyspace.table.databases = databases;
+        data.keyspace.table.databases = databases.clone();
         data.settings = settings;
         data.apply_settings();
         data.feeds.history.restore_swaps(&databases);
@@ -108,7 +108,7 @@ impl Keystore {
         let sections = Sections {
             sessions: self.sessions.clone(),
             settings: Arc::clone(self.settings()),
-            databases: self.data.keyspace.table.databases,
+            databases: self.data.keyspace.table.databases.clone(),
             history: Some(self.history().after_gaps()),
             ring: Some(self.ring().clone()),
             parts: self.series.parts.iter().cloned().collect(),

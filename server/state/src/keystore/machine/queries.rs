@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use collections::Tree;
-use model::operation::{EXPIRY_STEP_MS, Event, EventFormat, EventId, ItemView, Stamp};
+use model::operation::{Db, EXPIRY_STEP_MS, Event, EventFormat, EventId, ItemView, Stamp};
 use model::request::poll::{EventsPoll, TooOld};
 use model::response::{Found, Items, Missing};
 use model::settings::{ClusterSettings, KeyspaceEvents};
@@ -27,7 +27,7 @@ impl Keystore {
 
     /// The item of any type under `key` in a database, if it is alive.
     #[inline]
-    pub fn get_in(&self, db: u8, key: &[u8]) -> Option<ItemView<'_>> {
+    pub fn get_in(&self, db: Db, key: &[u8]) -> Option<ItemView<'_>> {
         self.data.keyspace.get(db, key).map(|item| item.view_in(db))
     }
 
@@ -43,7 +43,7 @@ impl Keystore {
     }
 
     /// The size of a database. Items count as in [`Keystore::len`].
-    pub fn size(&self, db: u8) -> Size {
+    pub fn size(&self, db: Db) -> Size {
         self.data.keyspace.size(db)
     }
 
@@ -59,8 +59,8 @@ impl Keystore {
     }
 
     /// The index, the clock and the counters that a checkpoint records.
-    pub fn position(&self) -> Position {
-        self.data.keyspace.position
+    pub fn position(&self) -> &Position {
+        &self.data.keyspace.position
     }
 
     /// Index of the last entry applied.
@@ -189,7 +189,7 @@ impl Keystore {
     }
 
     /// When the item under `key` expires or is flushed, if it is alive by the replicated clock.
-    pub fn end_of(&self, db: u8, key: &[u8]) -> Option<u64> {
+    pub fn end_of(&self, db: Db, key: &[u8]) -> Option<u64> {
         self.data.keyspace.end_of(db, key)
     }
 
@@ -201,16 +201,18 @@ impl Keystore {
 
     /// When the next field of the hash under `key` expires, after the replicated clock and after
     /// `after_ms`.
-    pub fn next_field_end(&self, db: u8, key: &[u8], after_ms: u64) -> Option<u64> {
+    pub fn next_field_end(&self, db: Db, key: &[u8], after_ms: u64) -> Option<u64> {
         self.first_field_deadline_ms()?;
         let item = self.data.keyspace.table.get_in(db, key)?;
         let deadlines = item.field_deadlines().filter(|_| self.data.keyspace.is_alive(item))?;
         deadlines.first_after(after_ms.max(self.clock_ms()))
     }
 
-    /// The mean deadline of the items that expire in a database, up to a step late. 0 without any.
-    pub fn mean_deadline_ms(&self, db: usize) -> u64 {
-        self.data.keyspace.sums.mean_step_ms(self.data.keyspace.table.databases.id(db as u8))
+    /// For each database with items that expire: their mean deadline, up to a step late.
+    pub fn mean_deadlines_ms(&self) -> impl Iterator<Item = (Db, u64)> {
+        let sums = &self.data.keyspace.sums;
+        let databases = &self.data.keyspace.table.databases;
+        sums.in_use().filter_map(|id| Some((databases.number(id), sums.mean_step_ms(id)?)))
     }
 
     /// The long and the public lists, streams and sorted sets: in this order, each by falling length.

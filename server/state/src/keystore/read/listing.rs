@@ -194,7 +194,7 @@ impl Cursor {
                     return true;
                 }
                 let key = &indexed[1..];
-                let hash = table.hash_in(indexed[0], key);
+                let hash = table.hash_in(indexed[0].into(), key);
                 let item = frozen.get(hash, key);
                 has_more = visit(key, item, &mut cost).then_some(true);
                 // The index drops the keys of removed items.
@@ -321,8 +321,8 @@ impl ItemListing {
         let (cost, has_more) = self.cursor.advance(data, &self.frozen, slots, |key, item, cost| {
             *cost += SLOTS_PER_KEY;
             let Some(item) = item else { return false };
-            let ItemView { db, item_type, flags, cas, deadline_ms, tree, .. } =
-                item.view_in(self.list.db);
+            let ItemView { item_type, flags, cas, deadline_ms, tree, .. } = item.view();
+            let db = self.list.db;
             let value =
                 (!self.list.skips_values).then(|| event_value(item.view(), self.most_value_bytes));
             let has_chunks = item_type == ItemType::String && tree.is_some();

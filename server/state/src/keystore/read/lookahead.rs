@@ -24,14 +24,14 @@ use std::sync::OnceLock;
 use collections::{Remains, Splices, Tree};
 use hashbrown::HashTable;
 use model::limits::ITEM_OVERHEAD_BYTES;
-use model::operation::{ALL_DATABASES, EventKind, ItemView, NewValue, Stamp, any_packed_keys};
+use model::operation::{Db, EventKind, ItemView, NewValue, Stamp, any_packed_keys};
 use model::settings::{ClusterSettings, KeyspaceEvents};
 use model::transaction::Swap;
 
 use crate::command::{Action, Command, RequestId, change_of};
 use crate::keystore::dataset::Dataset;
 use crate::keystore::dataset::rules::{EditContext, WriteTarget, splice_work_bytes};
-use crate::keystore::items::{HashedKey, Head, Item, KeyHasher, Table};
+use crate::keystore::items::{DatabaseId, HashedKey, Head, Item, KeyHasher, PerDatabase, Table};
 use crate::keystore::machine::Keystore;
 use crate::keystore::machine::apply::skips_with;
 use crate::keystore::sessions::Known;
@@ -51,8 +51,8 @@ pub struct Lookahead {
     flush_at_ms: u64,
     pub(crate) cas_counter: u64,
     skips: u64,
-    /// For each database, the last change of each key.
-    pub(crate) changed: [Unapplied<Changed>; ALL_DATABASES],
+    /// For the slot of each number, the last change of each key.
+    changed: PerDatabase<Unapplied<Changed>>,
     wipes: Vec<Wipe>,
     /// The settings with their notifications, if an entry changes them.
     pub(crate) settings: Option<(ClusterSettings, KeyspaceEvents)>,
@@ -72,7 +72,7 @@ pub struct Lookahead {
 /// A flush, or the delete of a prefix.
 struct Wipe {
     index: u64,
-    db: u8,
+    db: Db,
     prefix: Box<[u8]>,
 }
 
@@ -126,7 +126,7 @@ impl Lookahead {
             self.wipes.retain(|wipe| wipe.index > applied);
             self.ids.prune(applied);
             self.bytes = (self.wipes.len() + self.ids.len()) as u64 * ITEM_OVERHEAD_BYTES;
-            for changed in &mut self.changed {
+            for changed in self.changed.values_mut() {
                 changed.prune(applied);
                 self.bytes += changed.values().map(Changed::bytes).sum::<u64>();
             }
@@ -189,15 +189,29 @@ impl Lookahead {
         }
     }
 
+    #[inline]
+    pub(crate) fn changes_in(&self, db: Db) -> Option<&Unapplied<Changed>> {
+        self.changed.get(DatabaseId::first_of(db))
+    }
+
+    #[inline]
+    pub(crate) fn change_of(&self, db: Db, key: &[u8]) -> Option<&Row<Changed>> {
+        self.changes_in(db)?.get(key)
+    }
+
+    pub(crate) fn changed_databases(&self) -> impl Iterator<Item = Db> {
+        self.changed.iter().filter(|(_, it)| it.len() > 0).map(|(id, _)| id.first_number())
+    }
+
     /// The item that an entry with the time `clock_ms` would find.
     pub(crate) fn get<'a>(
         &'a self,
         keystore: &'a Keystore,
-        (db, key): (u8, &[u8]),
+        (db, key): (Db, &[u8]),
         clock_ms: u64,
     ) -> Option<&'a Item> {
         let keyspace = &keystore.data.keyspace;
-        let item = match self.changed[usize::from(db)].get(key) {
+        let item = match self.change_of(db, key) {
             Some(changed) => changed.value.item(&keyspace.table)?,
             None => keyspace.table.get_in(db, key).filter(|item| keyspace.keeps(item))?,
         };
@@ -213,13 +227,13 @@ impl Lookahead {
     }
 
     /// Whether the items that the keystore has in this database are flushed by `clock_ms`.
-    pub(crate) fn flushes(&self, keystore: &Keystore, db: u8, clock_ms: u64) -> bool {
+    pub(crate) fn flushes(&self, keystore: &Keystore, db: Db, clock_ms: u64) -> bool {
         let flushes =
             |it: &Wipe| it.index > keystore.applied() && it.db == db && it.prefix.is_empty();
         (db == 0 && self.is_flush_due(clock_ms)) || self.wipes.iter().any(flushes)
     }
 
-    fn current<'a>(&'a self, keystore: &'a Keystore, db: u8, key: &[u8]) -> Option<&'a Item> {
+    fn current<'a>(&'a self, keystore: &'a Keystore, db: Db, key: &[u8]) -> Option<&'a Item> {
         self.get(keystore, (db, key), self.clock_ms)
     }
 
@@ -256,7 +270,7 @@ impl Lookahead {
         }
     }
 
-    fn wipe(&mut self, db: u8, prefix: &[u8]) {
+    fn wipe(&mut self, db: Db, prefix: &[u8]) {
         self.wipes.push(Wipe { index: self.through, db, prefix: prefix.into() });
         self.bytes += ITEM_OVERHEAD_BYTES;
         if db == 0 && prefix.is_empty() {
@@ -264,10 +278,10 @@ impl Lookahead {
         }
     }
 
-    fn set(&mut self, keystore: &Keystore, db: u8, new: Changed) {
+    fn set(&mut self, keystore: &Keystore, db: Db, new: Changed) {
         self.bytes += new.bytes();
         let hasher = keystore.data.keyspace.table.hasher();
-        let old = self.changed[usize::from(db)].insert(hasher, self.through, new);
+        let old = self.changed.entry(DatabaseId::first_of(db)).insert(hasher, self.through, new);
         self.bytes -= old.map_or(0, |old| old.bytes());
     }
 }
@@ -292,7 +306,7 @@ impl WriteTarget for Ahead<'_> {
     }
 
     fn last_stored(&self, HashedKey { db, key, .. }: HashedKey<'_>) -> Option<&Item> {
-        let changed = self.lookahead.changed[usize::from(db)].get(key);
+        let changed = self.lookahead.change_of(db, key);
         let table = &self.dataset().keyspace.table;
         changed.map_or_else(|| table.get_in(db, key), |it| it.value.item(table))
     }
@@ -318,14 +332,14 @@ impl WriteTarget for Ahead<'_> {
         self.lookahead.flush_at_ms = at_ms;
     }
 
-    fn swap(&mut self, _: Swap) {
+    fn swap(&mut self, _: Swap<'_>) {
         unreachable!("the lookahead waits until a swap is applied");
     }
 
     fn defer(&mut self, item: ItemView<'_>, splices: Splices<'_>) -> bool {
         let ItemView { db, key, .. } = item;
         let Ahead { lookahead, keystore } = self;
-        let earlier = lookahead.changed[usize::from(db)].get(key);
+        let earlier = lookahead.change_of(db, key);
         let is_busy = earlier.is_some_and(|earlier| earlier.index > keystore.applied());
         if is_busy || splices.0.len() > Deferred::MOST_BYTES {
             return false;
@@ -338,7 +352,7 @@ impl WriteTarget for Ahead<'_> {
     }
 
     fn take_tree(&mut self, at: HashedKey<'_>, _: Splices<'_>) -> Option<Tree> {
-        match self.lookahead.changed[usize::from(at.db)].get_mut(at.key) {
+        match self.lookahead.changed.entry(DatabaseId::first_of(at.db)).get_mut(at.key) {
             Some(Changed::Stored(item)) => item.take_tree(),
             Some(Changed::Deferred(deferred)) => {
                 self.lookahead.copied_bytes += deferred.result_bytes;

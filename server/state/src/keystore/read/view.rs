@@ -8,7 +8,7 @@ use collections::Totals;
 use collections::types::Chunks;
 use model::commands::draft::Sightings;
 use model::limits::ITEM_OVERHEAD_BYTES;
-use model::operation::{DATABASES, ItemType, ItemView, SCRIPTS_DB, Stamp};
+use model::operation::{DATABASES, Db, FIRST_HIGH_DB, ItemType, ItemView, SCRIPTS_DB, Stamp};
 use model::settings::{ClusterSettings, KeyspaceEvents};
 use model::transaction::{
     BYTES_PER_ITEM, Done, Edit, Effect, Effects, Facts, HistorySummary, Measured, Size, Source,
@@ -16,7 +16,7 @@ use model::transaction::{
 };
 use model::version::LARGE_VALUES;
 
-use super::lookahead::{Keyed, Lookahead};
+use super::lookahead::{Keyed, Lookahead, Unapplied};
 use crate::command::{Fragment, Piece};
 use crate::keystore::dataset::rules::splice_work_bytes;
 use crate::keystore::items::{Item, Keyspace, SHARDS, hash};
@@ -50,7 +50,7 @@ impl View<'_> {
     pub fn encode_reply(&self, done: &Done, out: &mut Vec<u8>) {
         let effects = done.effects(None, &[]);
         let may_refer = done.reply.bytes() > ReferringReply::LEAST_BYTES
-            && effects.flushes == 0
+            && effects.flushes.is_empty()
             && self.now.version >= LARGE_VALUES;
         if may_refer
             && let Some((db @ ..DATABASES, key)) = effects.first_key()
@@ -90,7 +90,7 @@ impl View<'_> {
                 }
             }
             let db = swap.origin(db);
-            if effects.flushes & 1 << db == 0 {
+            if !effects.flushes.contains(db) {
                 old += self.item(db, key).map_or(0, Item::memory_bytes);
             }
         }
@@ -149,7 +149,7 @@ impl View<'_> {
     }
 
     #[inline]
-    fn item(&self, db: u8, key: &[u8]) -> Option<&Item> {
+    fn item(&self, db: Db, key: &[u8]) -> Option<&Item> {
         match self.lookahead {
             Some(lookahead) => lookahead.get(self.keystore, (db, key), self.now.clock_ms),
             None => self.keyspace().get(db, key),
@@ -157,15 +157,14 @@ impl View<'_> {
     }
 
     /// The item that the table has under `key`, alive or not.
-    fn in_table(&self, db: u8, key: &[u8]) -> Option<&Item> {
+    fn in_table(&self, db: Db, key: &[u8]) -> Option<&Item> {
         self.keyspace().table.get_in(db, key)
     }
 
     /// The keys that the lookahead has changed.
-    fn changed(&self, db: u8) -> impl Iterator<Item = &[u8]> {
-        self.lookahead
-            .into_iter()
-            .flat_map(move |it| it.changed[usize::from(db)].values().map(Keyed::key))
+    fn changed(&self, db: Db) -> impl Iterator<Item = &[u8]> {
+        let changes = self.lookahead.and_then(|it| it.changes_in(db));
+        changes.into_iter().flat_map(Unapplied::values).map(Keyed::key)
     }
 
     /// The cursor of the first shard. The order of a table depends on its seed, so the cursors of
@@ -176,7 +175,7 @@ impl View<'_> {
     }
 
     #[inline(always)]
-    fn stored(&self, db: u8, item: &Item) -> Stored {
+    fn stored(&self, db: Db, item: &Item) -> Stored {
         let ItemView { item_type, flags, deadline_ms, cas, tree, .. } = item.view();
         let tree = tree.map(|tree| Box::new(tree.clone()));
         let (value, revision) = (item.share_value(), self.keyspace().table.changed_at(db, item));
@@ -184,8 +183,8 @@ impl View<'_> {
     }
 
     /// Like [`Source::was_stored_after`], for the database that has this number now.
-    fn has_had(&self, db: u8, key: &[u8], revision: u64) -> bool {
-        let changed = self.lookahead.and_then(|it| it.changed[usize::from(db)].get(key));
+    fn has_had(&self, db: Db, key: &[u8], revision: u64) -> bool {
+        let changed = self.lookahead.and_then(|it| it.change_of(db, key));
         let hash = self.keyspace().table.hash_in(db, key);
         changed.is_some_and(|changed| changed.index > revision)
             || self.keyspace().table.get(hash, key).is_some_and(|item| item.index() > revision)
@@ -218,11 +217,11 @@ impl Source for View<'_> {
         hash::chained(numbers.map(u64::to_le_bytes).as_flattened(), seed)
     }
 
-    fn get(&self, db: u8, key: &[u8]) -> Option<Stored> {
+    fn get(&self, db: Db, key: &[u8]) -> Option<Stored> {
         self.item(db, key).map(|item| self.stored(db, item))
     }
 
-    fn read(&self, db: u8, key: &[u8]) -> Option<Stored> {
+    fn read(&self, db: Db, key: &[u8]) -> Option<Stored> {
         let item = self.item(db, key)?;
         item.use_at(self.now.clock_ms, true);
         if db == SCRIPTS_DB {
@@ -231,13 +230,13 @@ impl Source for View<'_> {
         Some(self.stored(db, item))
     }
 
-    fn was_stored_after(&self, db: u8, key: &[u8], revision: u64) -> bool {
-        let is_swapped = |db: &u8| self.keyspace().table.databases.swapped_at(*db) > revision;
-        if !is_swapped(&db) {
+    fn was_stored_after(&self, db: Db, key: &[u8], revision: u64) -> bool {
+        let databases = &self.keyspace().table.databases;
+        if databases.swapped_at(db) <= revision {
             return self.has_had(db, key, revision);
         }
         // Any of these may have had the number meanwhile.
-        let mut swapped = (0..DATABASES).filter(is_swapped);
+        let mut swapped = databases.swapped_after(revision).map(Db::from);
         swapped.any(|db| self.item(db, key).is_some() || self.has_had(db, key, revision))
     }
 
@@ -248,12 +247,12 @@ impl Source for View<'_> {
         keys.filter(is_lock).map(Bytes::copy_from_slice).collect()
     }
 
-    fn size(&self, db: u8) -> Size {
+    fn size(&self, db: Db) -> Size {
         let Self { keystore, lookahead, now, .. } = *self;
         let is_flushed = lookahead.is_some_and(|it| it.flushes(keystore, db, now.clock_ms));
         let mut size = if is_flushed { Size::default() } else { keystore.size(db) };
         let mut spared = if is_flushed && db == 0 { self.locks() } else { BTreeSet::new() };
-        spared.retain(|key| lookahead.is_some_and(|it| it.changed[0].get(key).is_none()));
+        spared.retain(|key| lookahead.is_some_and(|it| it.change_of(0, key).is_none()));
         for key in self.changed(db).chain(spared.iter().map(|key| &key[..])) {
             let counts =
                 |item: &&Item| !is_flushed && keystore.data.keyspace.position.alive.holds(item);
@@ -271,11 +270,18 @@ impl Source for View<'_> {
         size
     }
 
-    fn unapplied_keys(&self, db: u8) -> usize {
-        self.lookahead.map_or(0, |lookahead| lookahead.changed[usize::from(db)].len())
+    fn high_databases(&self) -> Vec<Db> {
+        let Keyspace { sums, table, .. } = self.keyspace();
+        let applied = sums.in_use().map(|id| table.databases.number(id));
+        let used = applied.chain(self.lookahead.into_iter().flat_map(Lookahead::changed_databases));
+        used.filter(|db| (FIRST_HIGH_DB.into()..DATABASES).contains(db)).collect()
     }
 
-    fn scan(&self, db: u8, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize) {
+    fn unapplied_keys(&self, db: Db) -> usize {
+        self.lookahead.and_then(|it| it.changes_in(db)).map_or(0, Unapplied::len)
+    }
+
+    fn scan(&self, db: Db, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize) {
         let first = self.first_cursor();
         let at = cursor.checked_sub(first).filter(|at| *at < SHARDS as u64).unwrap_or(0) as usize;
         let table = &self.keyspace().table;
@@ -302,7 +308,7 @@ impl Source for View<'_> {
         self.first_cursor() + self.random() % SHARDS as u64
     }
 
-    fn idle_s(&self, db: u8, key: &[u8]) -> u64 {
+    fn idle_s(&self, db: Db, key: &[u8]) -> u64 {
         self.item(db, key).map_or(0, |item| item.use_at(self.now.clock_ms, false).1)
     }
 

@@ -2,7 +2,7 @@
 
 use model::operation::Events;
 use model::request::poll::{EventsPoll, TooOld};
-use model::transaction::{Edit, Effect, Effects, Put, Reply};
+use model::transaction::{Edit, Effect, Effects, Flushes, Put, Reply};
 
 use super::databases::{NOW, put};
 use super::*;
@@ -17,7 +17,12 @@ fn store_many(keystore: &mut Keystore, count: u64) {
         let edit = Edit::Put(Put { deadline_ms: NOW.clock_ms + 1 + number % 3, ..put(b"") });
         Effect { db: 0, key: key.as_bytes(), edit }.encode(&mut changes);
     }
-    let effects = Effects { guard: None, flushes: 0, reply: Reply::ENCODED_OK, changes: &changes };
+    let effects = Effects {
+        guard: None,
+        flushes: Flushes::NONE,
+        reply: Reply::ENCODED_OK,
+        changes: &changes,
+    };
     keystore.apply(keystore.applied() + 1, &Command::new(NOW, None, Action::Effects(effects)));
 }
 

@@ -1,11 +1,13 @@
 //! Databases, types and keys of any length; the effects of transactions, and their replies.
 
 use model::limits::MAX_LONG_KEY_BYTES;
-use model::operation::{CHANNELS_DB, DeletePrefix, Flush, ItemType, Store, StoreVerb};
+use model::operation::{CHANNELS_DB, Db, DeletePrefix, Flush, ItemType, Store, StoreVerb};
 use model::request::poll::EventsPoll;
 use model::response::Items;
 use model::settings::EvictionPolicy;
-use model::transaction::{Condition, Edit, Effect, Effects, Facts, Put, Reply, Source, Swap, Test};
+use model::transaction::{
+    Condition, Edit, Effect, Effects, Facts, Flushes, OwnedFlushes, Put, Reply, Source, Swap, Test,
+};
 
 use super::restart::there_and_back;
 use super::*;
@@ -28,14 +30,20 @@ fn act(keystore: &mut Keystore, id: Option<RequestId>, action: Action<'_>) -> Ap
     keystore.apply(keystore.applied() + 1, &Command::decode(&bytes).unwrap())
 }
 
-fn change(keystore: &mut Keystore, flushes: u32, edits: &[(u8, &[u8], Edit<'_>)]) {
+fn change(keystore: &mut Keystore, flushes: &[Db], edits: &[(Db, &[u8], Edit<'_>)]) {
     let mut changes = Vec::new();
     edits.iter().for_each(|&(db, key, edit)| Effect { db, key, edit }.encode(&mut changes));
-    let effects = Effects { guard: None, flushes, reply: Reply::ENCODED_OK, changes: &changes };
+    let flushes: OwnedFlushes = flushes.iter().copied().collect();
+    let effects = Effects {
+        guard: None,
+        flushes: flushes.view(),
+        reply: Reply::ENCODED_OK,
+        changes: &changes,
+    };
     assert_eq!(act(keystore, None, Action::Effects(effects)), Applied::Done(Outcome::Stored));
 }
 
-fn value<'a>(keystore: &'a Keystore, db: u8, key: &[u8]) -> Option<&'a [u8]> {
+fn value<'a>(keystore: &'a Keystore, db: Db, key: &[u8]) -> Option<&'a [u8]> {
     keystore.get_in(db, key).map(|item| item.value)
 }
 
@@ -48,21 +56,25 @@ fn each_database_has_its_own_keys_of_any_length() {
     let (mut keystore, long) = (keystore(), vec![0; MAX_LONG_KEY_BYTES]);
     let keys = [&b""[..], b"k", &long[..250], &long[..251], &long];
     let all = || (0..=SCRIPTS_DB).flat_map(|db| keys.map(|key| (db, key)));
-    all().for_each(|(db, key)| change(&mut keystore, 0, &[(db, key, Edit::Put(put(&[db])))]));
+    all().for_each(|(db, key)| {
+        change(&mut keystore, &[], &[(db, key, Edit::Put(put(&db.to_le_bytes())))])
+    });
     for keystore in [&keystore, &there_and_back(&keystore.freeze())] {
-        all().for_each(|(db, key)| assert_eq!(value(keystore, db, key), Some(&[db][..])));
-        assert_eq!((keystore.len(), keystore.size(7).items), (16 * 5, 5));
+        all().for_each(|(db, key)| {
+            assert_eq!(value(keystore, db, key), Some(&db.to_le_bytes()[..]))
+        });
+        assert_eq!((keystore.len(), keystore.size(7).items), (256 * 5, 5));
     }
 
     act(&mut keystore, None, Action::Write(Operation::Flush(Flush { exptime: 0 })));
-    change(&mut keystore, 1 << 3, &[(3, b"k", Edit::Put(put(b"new")))]);
+    change(&mut keystore, &[3], &[(3, b"k", Edit::Put(put(b"new")))]);
     let prefix = &b"k"[..];
     act(&mut keystore, None, Action::Write(Operation::DeletePrefix(DeletePrefix { prefix })));
     keystore.settle();
     assert_eq!([0, 1, 3].map(|db| keystore.size(db).items), [0, 5, 1]);
     assert_eq!(
         [0, 1, 3].map(|db| value(&keystore, db, b"k")),
-        [None, Some(&[1][..]), Some(b"new")]
+        [None, Some(&[1, 0][..]), Some(b"new")]
     );
     assert_eq!(there_and_back(&keystore.freeze()).digest(), keystore.digest());
 }
@@ -71,7 +83,7 @@ fn each_database_has_its_own_keys_of_any_length() {
 fn memcached_misses_a_hash_or_replaces_it() {
     let mut keystore = keystore();
     let hash = Put { item_type: ItemType::Hash, ..put(b"\x01a\x01b") };
-    change(&mut keystore, 0, &[(0, b"h", Edit::Put(hash))]);
+    change(&mut keystore, &[], &[(0, b"h", Edit::Put(hash))]);
     assert!(keystore.get(b"h").is_none() && keystore.look(b"h", true).is_err());
     let mut store = |verb| {
         let store = Store { verb, key: &b"h"[..], flags: 0, exptime: 0, value: b"x" };
@@ -85,8 +97,8 @@ fn memcached_misses_a_hash_or_replaces_it() {
 #[test]
 fn eviction_takes_items_of_all_databases_but_no_scripts() {
     let (mut keystore, long) = (keystore(), [7; 300]);
-    let items = [(0, &b"plain"[..]), (0, &long), (5, b""), (SCRIPTS_DB, b"script")];
-    change(&mut keystore, 0, &items.map(|(db, key)| (db, key, Edit::Put(put(b"v")))));
+    let items = [(0, &b"plain"[..]), (0, &long), (255, b""), (SCRIPTS_DB, b"script")];
+    change(&mut keystore, &[], &items.map(|(db, key)| (db, key, Edit::Put(put(b"v")))));
     keystore.set_limits(KeystoreLimits { memory_bytes: Some(1), policy: EvictionPolicy::Lru });
     let Victims { up_to, keys, .. } = keystore.choose_victims(1 << 20, b"other").unwrap();
     act(&mut keystore, None, Action::Evict { up_to, keys: &keys });
@@ -100,14 +112,14 @@ fn eviction_takes_items_of_all_databases_but_no_scripts() {
 fn a_key_that_came_and_went_is_noticed_among_many_others() {
     let mut keystore = keystore();
     let come_and_go = |keystore: &mut Keystore, key: &[u8]| {
-        change(keystore, 0, &[(1, key, Edit::Put(put(b"v")))]);
-        change(keystore, 0, &[(1, key, Edit::Remove)]);
+        change(keystore, &[], &[(1, key, Edit::Put(put(b"v")))]);
+        change(keystore, &[], &[(1, key, Edit::Remove)]);
     };
     come_and_go(&mut keystore, b"before");
     let since = keystore.applied();
     come_and_go(&mut keystore, b"deleted");
-    change(&mut keystore, 0, &[(2, b"flushed", Edit::Put(put(b"v")))]);
-    change(&mut keystore, 1 << 2, &[(1, b"in one entry", Edit::Remove)]);
+    change(&mut keystore, &[], &[(2, b"flushed", Edit::Put(put(b"v")))]);
+    change(&mut keystore, &[2], &[(1, b"in one entry", Edit::Remove)]);
     let keys = [(1, "before"), (1, "never"), (1, "deleted"), (2, "flushed"), (1, "in one entry")];
     let stored =
         |it: &Keystore| keys.map(|(db, key)| view(it).was_stored_after(db, key.as_bytes(), since));
@@ -118,15 +130,15 @@ fn a_key_that_came_and_went_is_noticed_among_many_others() {
     assert_eq!(stored(&there_and_back(&keystore.freeze())), [true; 5], "a checkpoint cannot tell");
 }
 
-fn swap(keystore: &mut Keystore, both: [u8; 2]) {
-    change(keystore, 0, &[(CHANNELS_DB, b"", Edit::Swap(Swap::NONE.then(both)))]);
+fn swap(keystore: &mut Keystore, both: [Db; 2]) {
+    change(keystore, &[], &[(CHANNELS_DB, b"", Edit::Swap(Swap::NONE.then(both).view()))]);
 }
 
 #[test]
 fn a_swap_changes_the_watched_keys_that_either_database_has() {
     let mut keystore = keystore();
     let items = [(0, b"0"), (1, b"1"), (2, b"2")];
-    change(&mut keystore, 0, &items.map(|(db, key)| (db, &key[..], Edit::Put(put(b"v")))));
+    change(&mut keystore, &[], &items.map(|(db, key)| (db, &key[..], Edit::Put(put(b"v")))));
     let since = keystore.applied();
     for _ in 0..2 {
         swap(&mut keystore, [0, 1]);
@@ -142,10 +154,10 @@ fn a_swap_changes_the_watched_keys_that_either_database_has() {
 fn a_swap_ends_only_the_watches_of_its_databases_also_after_a_restart() {
     let mut keystore = keystore();
     let before = keystore.history_end();
-    change(&mut keystore, 0, &[(2, b"k", Edit::Put(put(b"v")))]);
+    change(&mut keystore, &[], &[(2, b"k", Edit::Put(put(b"v")))]);
     swap(&mut keystore, [0, 1]);
     let after = keystore.history_end();
-    change(&mut keystore, 0, &[(0, b"k", Edit::Put(put(b"v")))]);
+    change(&mut keystore, &[], &[(0, b"k", Edit::Put(put(b"v")))]);
     for keystore in [&keystore, &there_and_back(&keystore.freeze())] {
         let has_event = [(0, before), (1, before), (2, before), (0, after)].map(|(db, place)| {
             let poll = EventsPoll { db, prefixes: vec!["k".into()], ..EventsPoll::default() };
@@ -159,7 +171,7 @@ fn a_swap_ends_only_the_watches_of_its_databases_also_after_a_restart() {
 fn a_swap_outdates_the_choice_of_victims() {
     let mut keystore = keystore();
     let mortal = Put { deadline_ms: NOW.clock_ms + 9000, ..put(b"cached") };
-    change(&mut keystore, 0, &[(0, b"k", Edit::Put(mortal)), (1, b"k", Edit::Put(put(b"kept")))]);
+    change(&mut keystore, &[], &[(0, b"k", Edit::Put(mortal)), (1, b"k", Edit::Put(put(b"kept")))]);
     let policy = EvictionPolicy::VolatileLru;
     keystore.set_limits(KeystoreLimits { memory_bytes: Some(1), policy });
     let Victims { up_to, keys, .. } = keystore.choose_victims(1, b"").unwrap();
@@ -180,9 +192,9 @@ fn a_swap_outdates_the_choice_of_victims() {
 fn a_scan_skips_flushed_items_and_other_databases() {
     let mut keystore = keystore();
     for key in 0..2000_u16 {
-        change(&mut keystore, 0, &[(key as u8 % 2, &key.to_le_bytes(), Edit::Put(put(b"")))]);
+        change(&mut keystore, &[], &[(key as Db % 2, &key.to_le_bytes(), Edit::Put(put(b"")))]);
     }
-    change(&mut keystore, 1, &[(0, b"k", Edit::Put(put(b"")))]);
+    change(&mut keystore, &[0], &[(0, b"k", Edit::Put(put(b"")))]);
     for keystore in [&keystore, &there_and_back(&keystore.freeze())] {
         let mut keys = Vec::new();
         let (cursor, _) = view(keystore).scan(0, 0, &mut |key, _| keys.push(key.to_vec()));
@@ -195,8 +207,9 @@ fn a_scan_skips_flushed_items_and_other_databases() {
 fn the_cursor_of_another_server_begins_anew() {
     let [one, other] = [1, 2].map(|seed| {
         let mut keystore = Keystore::seeded(KeystoreLimits::default(), seed);
-        (0..=255)
-            .for_each(|key| change(&mut keystore, 0, &[(key % 2, &[key], Edit::Put(put(b"")))]));
+        (0..=255).for_each(|key| {
+            change(&mut keystore, &[], &[(Db::from(key % 2), &[key], Edit::Put(put(b"")))])
+        });
         keystore
     });
     let (mut cursor, mut seen) = (0, std::collections::BTreeSet::new());
@@ -220,7 +233,8 @@ fn a_repeat_gets_its_whole_reply_while_the_budget_lasts() {
         let (mut reply, mut changes) = (Vec::new(), Vec::new());
         Reply::bulk(text).encode(&mut reply);
         Effect { db: 0, key: b"k", edit: Edit::Put(put(text)) }.encode(&mut changes);
-        let effects = Effects { guard: None, flushes: 0, reply: &reply, changes: &changes };
+        let effects =
+            Effects { guard: None, flushes: Flushes::NONE, reply: &reply, changes: &changes };
         let id = Some(RequestId { session, sequence: 1, done_below: 1 });
         let Applied::Done(outcome) = act(keystore, id, Action::Effects(effects)) else { panic!() };
         keystore.reply_to(&Command::new(NOW, id, Action::Effects(effects)), &effects, outcome)
@@ -235,5 +249,22 @@ fn a_repeat_gets_its_whole_reply_while_the_budget_lasts() {
         assert_eq!(run(keystore, 1, b"again"), None, "the oldest has made room");
         assert_eq!(run(keystore, 2, b"again"), Some(Reply::bulk([2; 1000])));
         assert_eq!(value(keystore, 0, b"k"), Some(&[3; 1000][..]), "neither is applied again");
+    }
+}
+
+#[test]
+fn high_databases_keep_their_swapped_numbers_over_a_restart() {
+    let mut keystore = keystore();
+    let items = [(0, b"a"), (16, b"b"), (255, b"c"), (SCRIPTS_DB, b"d")];
+    change(&mut keystore, &[], &items.map(|(db, it)| (db, &b"k"[..], Edit::Put(put(it)))));
+    swap(&mut keystore, [0, 255]);
+    swap(&mut keystore, [16, 255]);
+    let restored = there_and_back(&keystore.freeze());
+    assert_eq!(restored.digest(), keystore.digest());
+    let mut found = Vec::from_iter(restored.freeze().items().map(|it| (it.db, it.value[0])));
+    found.sort_unstable();
+    assert_eq!(found, [(0, b'c'), (16, b'a'), (255, b'b'), (SCRIPTS_DB, b'd')]);
+    for (db, _) in items {
+        assert_eq!(view(&restored).scan(db, 0, &mut |key, _| assert_eq!(key, b"k")).1, 1);
     }
 }

@@ -1,9 +1,9 @@
 //! The events are those of the changes, the same on all replicas, and read without gaps.
 
-use model::operation::{Event, EventKind, Events, ItemType, pack_any_key};
+use model::operation::{Db, Event, EventKind, Events, ItemType, pack_any_key};
 use model::request::poll::{EventsPoll, TooOld};
 use model::request::watch::ListItems;
-use model::transaction::{Edit, Effect, Effects, Put, Reply};
+use model::transaction::{Edit, Effect, Effects, OwnedFlushes, Put, Reply};
 use proptest::sample::select;
 
 use super::databases::{NOW, put};
@@ -22,7 +22,7 @@ enum Change {
 
 #[derive(Clone, Debug)]
 enum Step {
-    Transaction(u32, BTreeMap<(u8, &'static str), Change>),
+    Transaction(OwnedFlushes, BTreeMap<(Db, &'static str), Change>),
     Store(StoreVerb, &'static str, i64),
     Touch(&'static str, i64),
     Flush(i64),
@@ -42,9 +42,10 @@ fn steps() -> impl Strategy<Value = Vec<(Step, u8)>> {
     ];
     let key = (select(&[0, 0, 1, SCRIPTS_DB][..]), select(&KEYS[..]));
     let verbs = vec![StoreVerb::Set, StoreVerb::Add, StoreVerb::APPEND];
+    let flushes = vec![0..0, 0..0, 0..0, 0..0, 0..0, 1..2, 0..2];
     let step = prop_oneof![
-        6 => (select(&[0, 0, 0, 0, 0, 2, 3][..]), proptest::collection::btree_map(key, change, 1..5))
-            .prop_map(|(flushes, changes)| Step::Transaction(flushes, changes)),
+        6 => (select(flushes), proptest::collection::btree_map(key, change, 1..5))
+            .prop_map(|(flushes, changes)| Step::Transaction(flushes.collect(), changes)),
         6 => (select(verbs), plain(), exptime()).prop_map(|(a, b, c)| Step::Store(a, b, c)),
         2 => (plain(), exptime()).prop_map(|(key, exptime)| Step::Touch(key, exptime)),
         1 => (0..2i64).prop_map(Step::Flush),
@@ -59,7 +60,7 @@ fn steps() -> impl Strategy<Value = Vec<(Step, u8)>> {
 fn play(keystore: &mut Keystore, step: &Step) {
     let (mut clock_ms, mut packed) = (keystore.clock_ms().max(NOW.clock_ms), Vec::new());
     let action = match *step {
-        Step::Transaction(flushes, ref changes) => {
+        Step::Transaction(ref flushes, ref changes) => {
             let at = |life: Option<u64>| life.map_or(0, |ms| clock_ms + ms);
             for (&(db, key), change) in changes {
                 let edit = match *change {
@@ -73,7 +74,7 @@ fn play(keystore: &mut Keystore, step: &Step) {
             }
             Action::Effects(Effects {
                 guard: None,
-                flushes,
+                flushes: flushes.view(),
                 reply: Reply::ENCODED_OK,
                 changes: &packed,
             })

@@ -3,10 +3,12 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use model::operation::{
-    Arithmetic, CHANNELS_DB, Delete, DeletePrefix, Delta, Fetch, Flush, ItemType, Store, StoreVerb,
-    Touch, lock_value, pack_any_key,
+    Arithmetic, CHANNELS_DB, Db, Delete, DeletePrefix, Delta, Fetch, Flush, ItemType, Store,
+    StoreVerb, Touch, lock_value, pack_any_key,
 };
-use model::transaction::{Edit, Effect, Effects, Facts, Put, Reply, Source, Stored, Swap};
+use model::transaction::{
+    Edit, Effect, Effects, Facts, OwnedFlushes, Put, Reply, Source, Stored, Swap,
+};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -47,7 +49,7 @@ impl World {
         [self.below(100).to_string(), lock_value("me", 1)][self.below(2) as usize].clone().into()
     }
 
-    fn effect(&mut self, db: u8, key: &[u8], changes: &mut Vec<u8>) {
+    fn effect(&mut self, db: Db, key: &[u8], changes: &mut Vec<u8>) {
         let (value, deadline_ms) =
             (self.value(), (self.now.clock_ms + self.below(3000)) * self.below(2));
         let item_type = [ItemType::String, ItemType::Hash][self.below(4) as usize / 3];
@@ -65,6 +67,7 @@ impl World {
         let (mut keys, mut changes) = (Vec::new(), Vec::new());
         let verb = [StoreVerb::Set, StoreVerb::Add, StoreVerb::APPEND, StoreVerb::PREPEND];
         let verb = verb[self.below(4) as usize];
+        let flushes: OwnedFlushes;
         let action = match self.below(20) {
             0..4 => Action::Write(Operation::Store(Store {
                 verb,
@@ -94,19 +97,20 @@ impl World {
                 // No leader chooses a lock.
                 [KEYS[0], KEYS[4]]
                     .iter()
-                    .for_each(|key| pack_any_key(exptime as u8, key, &mut keys));
+                    .for_each(|key| pack_any_key(exptime as Db, key, &mut keys));
                 Action::Evict { up_to: self.lagging.applied(), keys: &keys }
             }
             _ => {
                 for _ in 0..=self.below(3) {
-                    let (db, key) = (self.below(2) as u8, KEYS[self.below(5) as usize]);
+                    let (db, key) = (self.below(2) as Db, KEYS[self.below(5) as usize]);
                     self.effect(db, key, &mut changes);
                 }
-                let flushes = self.below(40).saturating_sub(36) as u32;
+                let bits = self.below(40).saturating_sub(36);
+                flushes = (0..2).filter(|db| bits & 1 << db != 0).collect();
                 let guard = Some(self.lookahead.guard());
                 Action::Effects(Effects {
                     guard,
-                    flushes,
+                    flushes: flushes.view(),
                     reply: Reply::ENCODED_OK,
                     changes: &changes,
                 })
@@ -148,7 +152,8 @@ impl World {
 
     /// Swaps the two databases. The lookahead goes on once that is applied.
     fn swap(&mut self) {
-        let (mut changes, edit) = (Vec::new(), Edit::Swap(Swap::NONE.then([0, 1])));
+        let swap = Swap::NONE.then([0, 1]);
+        let (mut changes, edit) = (Vec::new(), Edit::Swap(swap.view()));
         Effect { db: CHANNELS_DB, key: b"", edit }.encode(&mut changes);
         let effects = Effects { changes: &changes, ..Effects::default() };
         for entry in self.unapplied.drain(..) {
@@ -178,7 +183,7 @@ impl World {
     }
 }
 
-fn keys_of(view: &View<'_>, db: u8) -> BTreeSet<Vec<u8>> {
+fn keys_of(view: &View<'_>, db: Db) -> BTreeSet<Vec<u8>> {
     let (mut keys, mut cursor) = (BTreeSet::new(), None);
     while cursor != Some(0) {
         let visit = &mut |key: &[u8], _| assert!(keys.insert(key.to_vec()));

@@ -334,9 +334,9 @@ proptest! {
         let restored = there_and_back(&keystore.freeze());
         keystore.sweep(usize::MAX);
         // A restore leaves out flushed items, so it needs no record of the flush.
-        let mut expected = keystore.position();
+        let mut expected = keystore.position().clone();
         expected.alive.flushed = Default::default();
-        prop_assert_eq!(restored.position(), expected);
+        prop_assert_eq!(restored.position(), &expected);
         prop_assert_eq!(restored.digest(), keystore.digest());
         prop_assert_eq!(&contents(&restored.freeze()), &model.items);
         for (frozen, then) in &frozen {

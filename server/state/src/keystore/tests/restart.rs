@@ -5,7 +5,7 @@ use super::*;
 /// The keystore that a server has after it has restarted from `frozen`.
 pub(super) fn there_and_back(frozen: &Frozen) -> Keystore {
     let frozen = frozen.clone().settled();
-    let (hasher, mut position) = (frozen.hasher(), frozen.position());
+    let (hasher, mut position) = (frozen.hasher(), frozen.position().clone());
     (position.alive.hidden, position.alive.flushed) = Default::default();
     let mut sessions = Vec::new();
     frozen.sections.sessions.encode(&mut sessions);
@@ -28,7 +28,7 @@ pub(super) fn there_and_back(frozen: &Frozen) -> Keystore {
     }
     let sessions = Sessions::decode(&sessions).unwrap();
     let sections = Sections { sessions, databases, history: Some(history), ..Sections::default() };
-    let keystore = Keystore::restored(hasher, position, vec![restorer], sections);
+    let keystore = Keystore::restored(hasher, position.clone(), vec![restorer], sections);
     assert_eq!(keystore.position().sum, position.sum);
     keystore
 }

@@ -338,7 +338,9 @@ fn a_block_of_an_unknown_kind_is_damage() {
 
 fn with_swap_and_message() -> Keystore {
     let (mut keystore, mut changes) = (keystore(300, 100), Vec::new());
-    for edit in [Edit::Swap(Swap::NONE.then([0, 7])), Edit::Publish(Audience::Channel, b"hello")] {
+    for edit in
+        [Edit::Swap(Swap::NONE.then([0, 7]).view()), Edit::Publish(Audience::Channel, b"hello")]
+    {
         Effect { db: CHANNELS_DB, key: b"", edit }.encode(&mut changes);
     }
     let action = Action::Effects(Effects { changes: &changes, ..Effects::default() });

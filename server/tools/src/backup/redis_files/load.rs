@@ -249,7 +249,7 @@ impl Loader {
         let held = items.filter(|it| {
             it.deadline_ms != 0 || (it.item_type == ItemType::Hash && it.tree.is_some())
         });
-        let keys = Vec::from_iter(held.map(|it| (it.db, it.key.to_vec())));
+        let keys = Vec::from_iter(held.map(|it| (it.db as u8, it.key.to_vec())));
         // While it lives, each change would keep a copy.
         drop(frozen);
         keys.into_iter()

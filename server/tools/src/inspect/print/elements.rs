@@ -8,7 +8,7 @@ use model::collections::types::{
     StreamPart, Type,
 };
 use model::collections::{Collection, Entries, Entry, Splice};
-use model::operation::{ItemType, PageCursor, Stamp, read_page};
+use model::operation::{Db, ItemType, PageCursor, Stamp, read_page};
 use model::transaction::{Base, Spliced};
 
 /// Something that a collection has. Deadlines are Unix milliseconds.
@@ -141,7 +141,7 @@ pub(super) struct TreeEdit<'a> {
     /// Whether it begins without entries.
     pub(super) is_new: bool,
     /// The database and the key of another item, if it begins with the entries of that.
-    pub(super) from: Option<(u8, &'a [u8])>,
+    pub(super) from: Option<(Db, &'a [u8])>,
     pub(super) splices: Vec<ShownSplice<'a>>,
 }
 
@@ -157,13 +157,13 @@ pub(super) struct ShownSplice<'a> {
 /// Reads the changes of trees in one transaction, in their order.
 #[derive(Default)]
 pub(super) struct TreeEdits<'a> {
-    held: Vec<(u8, &'a [u8])>,
+    held: Vec<(Db, &'a [u8])>,
     /// Those of the stream that is being changed, if its changes have had them.
     common_names: &'a [u8],
 }
 
 impl<'a> TreeEdits<'a> {
-    pub(super) fn hold(&mut self, db: u8, key: &'a [u8]) {
+    pub(super) fn hold(&mut self, db: Db, key: &'a [u8]) {
         self.held.push((db, key));
     }
 

@@ -5,7 +5,8 @@ use std::io::{self, Write};
 use model::collections::types::Element;
 use model::commands::double_text;
 use model::operation::{
-    DATABASES, Description, ItemType, Operation, Stamp, any_packed_keys, deadline_ms,
+    CHANNELS_DB, Db, Description, ItemType, Operation, SCRIPTS_DB, Stamp, any_packed_keys,
+    deadline_ms,
 };
 use model::transaction::{Edit, Effect, Effects, Put};
 use raft::{Body, Entry, Membership, Suffrage};
@@ -36,7 +37,7 @@ struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     op: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    db: Option<u8>,
+    db: Option<Db>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -49,7 +50,7 @@ struct Line<'a> {
     keys_hex: Vec<String>,
     /// The database of each, if one is not in database 0.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    dbs: Vec<u8>,
+    dbs: Vec<Db>,
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     item_type: Option<&'static str>,
     /// Those of a hash, in the place of its value.
@@ -84,7 +85,7 @@ struct Line<'a> {
     dismissed: Vec<Dismissed>,
     /// The databases that a transaction empties.
     #[serde(skip_serializing_if = "Option::is_none")]
-    flushed: Option<Vec<u8>>,
+    flushed: Option<Vec<Db>>,
     /// For each database, its number before a swap.
     #[serde(skip_serializing_if = "Option::is_none")]
     origins: Option<Vec<u8>>,
@@ -105,6 +106,17 @@ struct Line<'a> {
     splices: Option<Vec<ShownSplice<'a>>>,
 }
 
+/// Programs know the internal databases as 16 and 17, so these trade numbers with the clients' ones.
+fn shown_db(db: Db) -> Db {
+    match db {
+        SCRIPTS_DB => 16,
+        CHANNELS_DB => 17,
+        16 => SCRIPTS_DB,
+        17 => CHANNELS_DB,
+        _ => db,
+    }
+}
+
 #[derive(Serialize)]
 struct Member {
     id: u64,
@@ -121,8 +133,8 @@ struct Dismissed {
 }
 
 impl<'a> Line<'a> {
-    fn key(mut self, db: u8, key: &'a [u8]) -> Self {
-        self.db = Some(db).filter(|db| *db != 0);
+    fn key(mut self, db: Db, key: &'a [u8]) -> Self {
+        self.db = Some(shown_db(db)).filter(|db| *db != 0);
         (self.key, self.key_hex) = text_or_hex(key);
         self
     }
@@ -217,7 +229,7 @@ fn command_line<'a>(command: &'a Command<'a>) -> Line<'a> {
         }
         Action::Effects(effects) => Line {
             op: Some("transaction"),
-            flushed: Some(effects.flushed().collect()),
+            flushed: Some(effects.flushed().map(shown_db).collect()),
             changes: Some(change_lines(command.stamp(), effects)),
             ..line
         },
@@ -269,7 +281,7 @@ fn change_line<'a>(
             Line { op: Some(audience.verb()), ..line }.value(payload)
         }
         Edit::Swap(swap) => {
-            let origins = Some((0..DATABASES).map(|db| swap.origin(db)).collect());
+            let origins = Some(swap.all_origins().to_vec());
             Line { op: Some("swap"), origins, ..Line::default() }
         }
         Edit::Hold => {
@@ -309,9 +321,9 @@ fn hex_if_binary(packed: &[u8]) -> Vec<String> {
     any_packed_keys(packed).filter(|_| is_binary).map(|(_, key)| hex_text(key)).collect()
 }
 
-fn databases(packed: &[u8]) -> Vec<u8> {
+fn databases(packed: &[u8]) -> Vec<Db> {
     let has_others = any_packed_keys(packed).any(|(db, _)| db != 0);
-    any_packed_keys(packed).filter(|_| has_others).map(|(db, _)| db).collect()
+    any_packed_keys(packed).filter(|_| has_others).map(|(db, _)| shown_db(db)).collect()
 }
 
 fn operation_line<'a>(

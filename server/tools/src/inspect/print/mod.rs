@@ -39,7 +39,8 @@
 //! | item | `db`, `key`, `type`, `value`, `fields` or `elements`, `flags`, `cas`, `deadline_ms` |
 //! | one of a hash's `fields` | `name`, `value`, `deadline_ms` |
 //!
-//! `db` is left out for database 0, and is 16 for scripts and 17 for channels. A message has the
+//! `db` is left out for database 0, and is 16 for scripts and 17 for channels. So the clients'
+//! databases 16 and 17 appear as 256 and 257, except in `origins`. A message has the
 //! `op` `publish` or `spublish`, and its channel as `key`. `type` is left out for strings. Bytes
 //! that are not UTF-8 are in `key_hex`, `value_hex`, `name_hex` and so on. If one of `keys` is not
 //! UTF-8, `keys_hex` has all of them. `dbs` has the database of each evicted key, unless all are in
@@ -275,7 +276,7 @@ pub(crate) fn with_own_deadline(item: ItemView<'_>, stamp: Stamp) -> ItemView<'_
 
 /// Such a transaction has an entry only for its reply.
 fn changes_nothing(effects: &Effects<'_>) -> bool {
-    effects.flushes == 0 && effects.changes.is_empty()
+    effects.flushes.is_empty() && effects.changes.is_empty()
 }
 
 // A transaction that takes several entries is printed with its last one, where it takes effect.

@@ -5,7 +5,8 @@ use std::io::{self, Write};
 use model::collections::types::Element;
 use model::commands::double_text;
 use model::operation::{
-    CHANNELS_DB, Description, ItemType, Operation, SCRIPTS_DB, Stamp, any_packed_keys, packed_keys,
+    CHANNELS_DB, Db, Description, ItemType, Operation, SCRIPTS_DB, Stamp, any_packed_keys,
+    packed_keys,
 };
 use model::transaction::{Edit, Effect, Effects};
 use raft::{Body, Entry, Index, Suffrage};
@@ -208,7 +209,7 @@ pub(super) fn item_line(
 }
 
 /// Nothing for database 0. It cannot be taken for a key: one that begins with `(` is quoted.
-fn put_database(out: &mut Vec<u8>, db: u8) {
+fn put_database(out: &mut Vec<u8>, db: Db) {
     match db {
         0 => {}
         CHANNELS_DB => out.extend_from_slice(b"(channels) "),
@@ -218,7 +219,7 @@ fn put_database(out: &mut Vec<u8>, db: u8) {
 }
 
 /// A database, a key and a blank.
-fn put_place(out: &mut Vec<u8>, db: u8, key: &[u8]) {
+fn put_place(out: &mut Vec<u8>, db: Db, key: &[u8]) {
     put_database(out, db);
     put_key(out, key);
     out.push(b' ');

@@ -95,7 +95,7 @@ fn pool(settings: &[Setting]) -> Result<Pool, String> {
             ("redis", [value]) if boolean(value) == Ok(true) => is_redis = true,
             ("redis", _) => return Err(wrong("must be true or false")),
             ("redis_db", value) => {
-                let number = value.concat().parse().ok().filter(|db| *db < DATABASES);
+                let number = value.concat().parse().ok();
                 db = number.ok_or_else(|| wrong(&format!("must be 0 to {}", DATABASES - 1)))?;
             }
             ("redis_auth", _) => has_password = true,

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use model::operation::{CACHED_SCRIPT, ItemType, Marks};
+use model::operation::{CACHED_SCRIPT, Db, ItemType, Marks};
 use model::transaction::{ReplyForm, Shape};
 use raft::Index;
 
@@ -32,7 +32,7 @@ pub(super) struct Store {
     /// The keys that it has stored an item under.
     pub(super) stored: BTreeSet<Key>,
     /// The databases that it has emptied.
-    pub(super) flushed: BTreeSet<u8>,
+    pub(super) flushed: BTreeSet<Db>,
     /// Whether its cluster writes a format without lists and the like.
     pub(super) is_older: bool,
     /// The keys whose items had no deadline before it.
@@ -207,7 +207,7 @@ impl Store {
         Ok(Value::Integer(number))
     }
 
-    fn flush(&mut self, db: u8) -> Value {
+    fn flush(&mut self, db: Db) -> Value {
         self.items.retain(|key, item| db_of(*key) != db || item.is_lock(*key));
         // What only this transaction has made a lock is stored anew.
         let items = self.items.iter_mut().filter(|(key, _)| db_of(**key) == db);

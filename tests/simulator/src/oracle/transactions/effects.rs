@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use model::operation::{CHANNELS_DB, EventKind, ItemType, SCRIPTS_DB};
+use model::operation::{CHANNELS_DB, Db, EventKind, ItemType, SCRIPTS_DB};
 use model::transaction::{Base, Edit, Effect, Effects, Put, Shape, Spliced, Swap};
 use raft::Index;
 
@@ -27,7 +27,7 @@ pub(in crate::oracle) struct Entry {
     pub(in crate::oracle) items: BTreeMap<Key, Item>,
     /// The keys of its changes.
     pub(in crate::oracle) changed: BTreeSet<Key>,
-    pub(in crate::oracle) flushed: BTreeSet<u8>,
+    pub(in crate::oracle) flushed: BTreeSet<Db>,
     /// The cas tokens of its new values.
     tokens: Vec<u64>,
 }
@@ -123,7 +123,7 @@ impl Entry {
         clock_ms: u64,
     ) -> Option<Self> {
         let (index, mut items) = (model.applied, model.items.clone());
-        let flushed: BTreeSet<u8> = effects.flushed().collect();
+        let flushed: BTreeSet<Db> = effects.flushed().collect();
         items.retain(|key, item| !flushed.contains(&db_of(*key)) || item.is_lock(*key));
         if let Some(swap) = effects.swap() {
             items = swapped(items, swap);

@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use model::operation::{ItemType, Stamp};
-use model::transaction::{Edit, Effect, Effects, Put, Reply, Shape};
+use model::transaction::{Edit, Effect, Effects, Flushes, Put, Reply, Shape};
 use model::version::TRANSACTIONS;
 use raft::Body;
 use state::command::{self, Payload};
@@ -63,7 +63,8 @@ impl Story {
             });
             Effect { db: 0, key: &key_name(*key), edit }.encode(&mut packed);
         }
-        let effects = Effects { guard: self.guard, flushes: 0, reply, changes: &packed };
+        let effects =
+            Effects { guard: self.guard, flushes: Flushes::NONE, reply, changes: &packed };
         let stamp = Stamp { clock_ms: 1, offset_ms: 0, version: TRANSACTIONS };
         command::Command::new(stamp, None, command::Action::Effects(effects)).encode(&mut bytes);
         Payload(bytes.freeze())

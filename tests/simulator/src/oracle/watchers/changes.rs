@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use model::collections::types::Chunks;
 use model::collections::{Entries, LEAF_BYTES};
-use model::operation::StoreVerb;
+use model::operation::{Db, StoreVerb};
 use model::operation::{Event, EventId, EventKind, ItemType, SCRIPTS_DB, Stamp};
 use model::version::{COLLECTIONS, TRANSACTIONS};
 use raft::Index;
@@ -21,6 +21,8 @@ type Items = BTreeMap<Key, Item>;
 #[derive(Clone, Debug)]
 pub(super) struct Change {
     head: Event<'static>,
+    /// Unlike that of an event, it may be the database of the scripts.
+    db: Db,
     key: Bytes,
     value: Bytes,
     /// The item's deadline on the replicated clock, if the clock has caused this event. Then it
@@ -38,7 +40,16 @@ impl Change {
         let Item { item_type, flags, cas, .. } = *item;
         let deadline_ms = item.deadline_ms.map_or(0, |ms| ms.saturating_sub(offset_ms).max(1));
         let (kind, db) = (EventKind::Set, db_of(key));
-        let head = Event { id, kind, db, item_type, flags, cas, deadline_ms, ..Event::default() };
+        let head = Event {
+            id,
+            kind,
+            db: db as u8,
+            item_type,
+            flags,
+            cas,
+            deadline_ms,
+            ..Event::default()
+        };
         let value = match (item_type, &item.stored) {
             (ItemType::Hash, Some(stored)) => pack(&stored.elements(item_type).unwrap_or_default()),
             (ItemType::String, _) => item.value.clone(),
@@ -47,6 +58,7 @@ impl Change {
         let may_be_deferred = item.is_string() && item.is_tree();
         Change {
             head,
+            db,
             key: key_name(key),
             value,
             due_ms: None,
@@ -75,9 +87,9 @@ impl Change {
     }
 
     /// Whether it may change an item with this prefix.
-    pub(super) fn concerns(&self, db: u8, prefix: &[u8]) -> bool {
+    pub(super) fn concerns(&self, db: Db, prefix: &[u8]) -> bool {
         let is_wide = matches!(self.head.kind, EventKind::Flush | EventKind::DeletePrefix);
-        self.head.db == db
+        self.db == db
             && (self.key.starts_with(prefix) || (is_wide && prefix.starts_with(&self.key)))
     }
 }
@@ -121,7 +133,7 @@ impl Changes {
     }
 
     /// The entry has flushed a database, and left the locks among these items.
-    pub(in crate::oracle) fn flushed(&mut self, db: u8, items: &Items) {
+    pub(in crate::oracle) fn flushed(&mut self, db: Db, items: &Items) {
         self.cleared(removal(EventKind::Flush, db, Bytes::new()), items);
     }
 
@@ -201,7 +213,7 @@ impl Changes {
     }
 
     fn push(&mut self, mut change: Change) {
-        if change.head.db != SCRIPTS_DB {
+        if change.db != SCRIPTS_DB {
             change.head.id = self.next;
             let is_long_hash =
                 change.head.item_type == ItemType::Hash && change.value.len() > LEAF_BYTES;
@@ -227,7 +239,7 @@ impl Changes {
         let change = &self.all[self.all.binary_search_by_key(&id, Change::id).ok()?];
         let mut later = self.between(id, EventId::end_of(applied)).iter();
         let ends_it = |it: &Change| {
-            it.head.kind != EventKind::Deadline && it.concerns(change.head.db, &change.key)
+            it.head.kind != EventKind::Deadline && it.concerns(change.db, &change.key)
         };
         ((change.may_be_deferred || change.may_have_chunks) && later.any(ends_it)).then_some(change)
     }
@@ -240,7 +252,7 @@ impl Changes {
 }
 
 /// An event without an item.
-fn removal(kind: EventKind, db: u8, key: Bytes) -> Change {
-    let (head, value) = (Event::new(kind, db, b""), Bytes::new());
-    Change { head, key, value, due_ms: None, may_be_deferred: false, may_have_chunks: false }
+fn removal(kind: EventKind, db: Db, key: Bytes) -> Change {
+    let (head, value) = (Event::new(kind, db as u8, b""), Bytes::new());
+    Change { head, db, key, value, due_ms: None, may_be_deferred: false, may_have_chunks: false }
 }

@@ -184,7 +184,7 @@ impl Judge<'_> {
             return Ok(());
         };
         let changes = self.changes.between(poll.after, polled.through).iter();
-        let dues = changes.filter(|it| it.concerns(poll.db, b"")).filter_map(|it| it.due_ms);
+        let dues = changes.filter(|it| it.concerns(poll.db.into(), b"")).filter_map(|it| it.due_ms);
         let first_ms = dues.filter(|ms| *ms > true_ms(since) + EXPIRY_WITHIN_MS).min();
         let late_ms = first_ms.map_or(0, |ms| true_ms(step.ret.at).saturating_sub(ms));
         let rule = "an expiry is reported in time";
@@ -199,7 +199,7 @@ impl Judge<'_> {
         require(is_whole, RULE, || format!("it is as of {id}; has more: {}", page.has_more))?;
         let is_wanted = |key| {
             let name = key_name(key);
-            db_of(key) == list.db
+            db_of(key) == u16::from(list.db)
                 && name.starts_with(&list.prefix)
                 && list.after.as_ref().is_none_or(|after| name > *after)
         };
@@ -264,7 +264,7 @@ impl Judge<'_> {
 }
 
 fn is_wanted(poll: &EventsPoll, change: &Change) -> bool {
-    poll.prefixes.iter().any(|prefix| change.concerns(poll.db, prefix))
+    poll.prefixes.iter().any(|prefix| change.concerns(poll.db.into(), prefix))
 }
 
 const TOO_OLD: &str = "a watcher is too old only if it is";

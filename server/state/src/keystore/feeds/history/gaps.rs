@@ -16,7 +16,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::operation::{DATABASES, EventId, EventKind};
+use model::operation::{EventId, EventKind};
 use model::request::poll::EventsPoll;
 
 use super::History;
@@ -90,8 +90,8 @@ impl History {
 
     /// Adds the gaps of the swaps that a checkpoint records, each at the end of its entry.
     pub(crate) fn restore_swaps(&mut self, databases: &Databases) {
-        for db in (0..DATABASES).filter(|db| databases.swapped_at(*db) > 0) {
-            let last = EventId::end_of(self.revision_of(databases.swapped_at(db)));
+        for db in databases.swapped_after(0) {
+            let last = EventId::end_of(self.revision_of(databases.swapped_at(db.into())));
             if last > self.oldest {
                 self.gaps.push(Arc::new(Gap::of_swap(last, db)));
                 self.newest = self.newest.max(last);

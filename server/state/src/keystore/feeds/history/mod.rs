@@ -20,7 +20,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use model::limits::{DEFAULT_HISTORY_BYTES, DEFAULT_MAX_VALUE_BYTES, MAX_PAGE_BYTES};
 use model::operation::{
-    DATABASES, Event, EventId, EventKind, Events, ItemType, ItemView, REVISION_OFFSET, Stamp,
+    Db, Event, EventId, EventKind, Events, ItemType, ItemView, REVISION_OFFSET, Stamp,
 };
 use model::request::poll::{EventsPoll, TooOld};
 use model::settings::{ClusterSettings, HISTORY_SIZE, MAX_ITEM_SIZE};
@@ -290,20 +290,19 @@ impl History {
         was_shown: bool,
     ) {
         let ItemView { db, key, item_type, flags, cas, value, .. } = item;
+        // The internal databases have no events.
+        let Ok(db) = u8::try_from(db) else { return };
         let deadline_ms = stamp.deadline_in_unix_ms(item.deadline_ms);
         let event = Event { deadline_ms, ..Event::new(kind, db, key) };
         if (1..=stamp.clock_ms).contains(&item.deadline_ms) {
             if was_shown {
-                self.removed(EventKind::Expire, db, key);
+                self.removed(EventKind::Expire, item.db, key);
             }
-        } else if (item_type != ItemType::String || item.tree.is_some())
-            && kind == EventKind::Set
-            && db < DATABASES
-        {
+        } else if (item_type != ItemType::String || item.tree.is_some()) && kind == EventKind::Set {
             let value = &self.recorded_value(item);
             let omits_value = item_type == ItemType::String;
             self.push_collection(Event { item_type, flags, cas, value, omits_value, ..event });
-        } else if db < DATABASES {
+        } else {
             let is_set = kind == EventKind::Set;
             self.push(if is_set { Event { item_type, flags, cas, value, ..event } } else { event });
         }
@@ -315,8 +314,8 @@ impl History {
     }
 
     /// Records that an item is gone, or those of a prefix.
-    pub(crate) fn removed(&mut self, kind: EventKind, db: u8, key: &[u8]) {
-        if db < DATABASES {
+    pub(crate) fn removed(&mut self, kind: EventKind, db: Db, key: &[u8]) {
+        if let Ok(db) = u8::try_from(db) {
             self.push(Event::new(kind, db, key));
         }
     }

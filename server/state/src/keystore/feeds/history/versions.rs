@@ -301,7 +301,7 @@ impl History {
     fn value_of(&self, table: &Table, event: Event<'_>) -> Option<(Vec<u8>, usize)> {
         let Event { db, key, item_type, cas: mut token, .. } = event;
         // It may be flushed or expired, but it has left no version before it is swept.
-        let stored = table.get_in(db, key).map(Item::view).filter(|it| {
+        let stored = table.get_in(db.into(), key).map(Item::view).filter(|it| {
             it.item_type == item_type && (item_type == ItemType::Hash || it.tree.is_some())
         });
         let mut undos = Vec::new();

@@ -39,7 +39,7 @@ fn edited<T: Type>(item_type: ItemType, old: T, change: impl FnOnce(&mut T)) -> 
         panic!("packed")
     };
     let splices = encoded(tree.splices());
-    let [text, json] = printed(0, &[edit("k", item_type, Base::Own, &splices)], false);
+    let [text, json] = printed(&[], &[edit("k", item_type, Base::Own, &splices)], false);
     let json: Value = serde_json::from_str(&json).unwrap();
     (text["3 k ".len()..].trim_end().to_owned(), json["changes"][0]["splices"].clone())
 }
@@ -177,7 +177,7 @@ fn an_edit_tells_where_its_tree_comes_from() {
         edit("moved", ItemType::List, Base::Held(0), &[]),
         edit("new", ItemType::Stream, Base::Empty, &splices),
     ];
-    let [text, json] = printed(0, &effects, false).map(|line| line.replace(&long(), "…"));
+    let [text, json] = printed(&[], &effects, false).map(|line| line.replace(&long(), "…"));
     let start = "3 moved (edit list from (db 3) old)\n3 new (edit stream new (at end insert ";
     assert!(text.starts_with(start), "{text}");
     let group =

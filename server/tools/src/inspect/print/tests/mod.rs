@@ -4,10 +4,10 @@ mod collections;
 
 use bytes::Bytes;
 use model::operation::{
-    Arithmetic, Delete, DeletePrefix, Delta, Fetch, Flush, OpenSession, Operation, Plain, Refresh,
-    SCRIPTS_DB, Store, StoreVerb, Terms, Touch, pack_key,
+    Arithmetic, Db, Delete, DeletePrefix, Delta, Fetch, Flush, OpenSession, Operation, Plain,
+    Refresh, SCRIPTS_DB, Store, StoreVerb, Terms, Touch, pack_key,
 };
-use model::transaction::{Edit, Effect, Put, Swap};
+use model::transaction::{Edit, Effect, OwnedFlushes, Put, Swap};
 use raft::{Body, Entry, Membership, NodeId};
 use state::command::{Action, Command, Payload};
 use state::keystore::{Keystore, KeystoreLimits};
@@ -193,17 +193,24 @@ fn every_write_has_its_line() {
 
 #[test]
 fn a_swap_has_a_line_for_each_database() {
-    let edit = Edit::Swap(Swap::NONE.then([0, 2]));
-    let [text, json] = printed(0, &[Effect { db: CHANNELS_DB, key: b"", edit }], false);
+    let swap = Swap::NONE.then([0, 2]);
+    let edit = Edit::Swap(swap.view());
+    let [text, json] = printed(&[], &[Effect { db: CHANNELS_DB, key: b"", edit }], false);
     assert_eq!(text, "3 (swap from db 2)\n3 (db 2) (swap from db 0)\n");
     assert!(json.contains(r#""changes":[{"op":"swap","origins":[2,1,0,3,"#), "{json}");
 }
 
 /// The text and the JSON of an entry with these effects.
-fn printed(flushes: u32, effects: &[Effect<'_>], all: bool) -> [String; 2] {
+fn printed(flushes: &[Db], effects: &[Effect<'_>], all: bool) -> [String; 2] {
     let (mut changes, mut bytes) = (Vec::new(), Vec::new());
     effects.iter().for_each(|effect| effect.encode(&mut changes));
-    let action = Action::Effects(Effects { guard: None, flushes, reply: &[0], changes: &changes });
+    let flushes: OwnedFlushes = flushes.iter().copied().collect();
+    let action = Action::Effects(Effects {
+        guard: None,
+        flushes: flushes.view(),
+        reply: &[0],
+        changes: &changes,
+    });
     let write = Command::write(1, None, Operation::Delete(Delete { key: b"k".as_slice() }));
     Command { action, version: model::version::TRANSACTIONS, ..write }.encode(&mut bytes);
     let entry = Entry { index: 3, term: 1, body: Body::Command(Payload(bytes.into())) };
@@ -259,13 +266,13 @@ fn every_effect_has_its_line() {
     ] {
         let head = r#""index":3,"term":1,"clock_ms":1,"op":"transaction","flushed":[]"#;
         let json = format!("{{{head},\"changes\":[{{{json}}}]}}\n");
-        assert_eq!(printed(0, &[effect], false), [format!("3 {text}\n"), json]);
+        assert_eq!(printed(&[], &[effect], false), [format!("3 {text}\n"), json]);
     }
-    let [text, json] = printed(0b101, &[effect(2, "k", Edit::Put(put))], false);
+    let [text, json] = printed(&[0, 2], &[effect(2, "k", Edit::Put(put))], false);
     assert_eq!(text, "3 (flush)\n3 (db 2) (flush)\n3 (db 2) k v\n");
     assert!(json.contains(r#""flushed":[0,2]"#), "{json}");
-    assert_eq!(printed(0, &[], false), ["", ""]);
-    assert_eq!(printed(0, &[], true)[0], "3 (transaction)\n");
+    assert_eq!(printed(&[], &[], false), ["", ""]);
+    assert_eq!(printed(&[], &[], true)[0], "3 (transaction)\n");
 }
 
 #[test]
@@ -286,4 +293,11 @@ fn every_value_is_one_line() {
     let mut key = Vec::new();
     put_key(&mut key, b"a b");
     assert_eq!(key, b"\"a b\"");
+}
+
+#[test]
+fn database_16_is_not_taken_for_that_of_the_scripts() {
+    let [text, json] = printed(&[SCRIPTS_DB, 16, 255], &[], false);
+    assert!(["(script)", "(db 16)", "(db 255)"].iter().all(|it| text.contains(it)), "{text}");
+    assert!(json.contains(r#""flushed":[16,256,255]"#), "{json}");
 }

@@ -1,0 +1,126 @@
+//! The databases that a transaction empties.
+//!
+//! The set is a number of any length, whose bit n stands for the database in [slot](slot_of) n. Each
+//! byte has 7 bits, the lowest first; its highest bit says that another byte follows.
+
+use bytes::BufMut;
+
+use crate::operation::{ALL_DATABASES, Db, db_in_slot, slot_of};
+
+const BITS: u16 = 7;
+const CONTINUES: u8 = 0x80;
+
+/// A set of databases in its binary form. The empty one has no bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Flushes<'a>(&'a [u8]);
+
+impl<'a> Flushes<'a> {
+    /// No database is emptied.
+    pub const NONE: Self = Flushes(&[]);
+
+    pub(super) const MOST_BYTES: usize = ALL_DATABASES.div_ceil(BITS) as usize;
+
+    /// Whether it has no database.
+    #[inline]
+    pub fn is_empty(self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether this database is emptied.
+    #[inline]
+    pub fn contains(self, db: Db) -> bool {
+        !self.is_empty() && self.has_slot(slot_of(db))
+    }
+
+    /// The databases, in the order of their slots.
+    #[inline]
+    pub(super) fn databases(self) -> impl Iterator<Item = Db> + use<'a> {
+        self.slots().map(db_in_slot)
+    }
+
+    #[inline]
+    fn slots(self) -> impl Iterator<Item = u16> + use<'a> {
+        (0..self.0.len() as u16 * BITS).filter(move |slot| self.has_slot(*slot))
+    }
+
+    fn has_slot(self, slot: u16) -> bool {
+        self.0.get(usize::from(slot / BITS)).is_some_and(|bits| bits & 1 << (slot % BITS) != 0)
+    }
+
+    #[inline]
+    pub(super) fn bytes(self) -> usize {
+        self.0.len()
+    }
+
+    #[inline]
+    pub(super) fn encode(self, out: &mut impl BufMut) {
+        if self.is_empty() { out.put_u8(0) } else { out.put_slice(self.0) }
+    }
+
+    #[inline]
+    pub(super) fn take(input: &mut &'a [u8]) -> Option<Self> {
+        if let Some(rest) = input.strip_prefix(&[0]) {
+            *input = rest;
+            return Some(Flushes::NONE);
+        }
+        let last = input.iter().take(Self::MOST_BYTES).position(|bits| bits & CONTINUES == 0)?;
+        let flushes = Flushes(input.split_off(..=last)?);
+        (flushes.slots().last()? < ALL_DATABASES).then_some(flushes)
+    }
+}
+
+/// [`Flushes`] that can grow.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct OwnedFlushes(Vec<u8>);
+
+impl OwnedFlushes {
+    /// The set as effects have it.
+    #[inline]
+    pub fn view(&self) -> Flushes<'_> {
+        Flushes(&self.0)
+    }
+
+    pub(super) fn insert(&mut self, db: Db) {
+        let slot = slot_of(db);
+        let at = usize::from(slot / BITS);
+        while self.0.len() <= at {
+            if let Some(last) = self.0.last_mut() {
+                *last |= CONTINUES;
+            }
+            self.0.push(0);
+        }
+        self.0[at] |= 1 << (slot % BITS);
+    }
+}
+
+impl FromIterator<Db> for OwnedFlushes {
+    fn from_iter<I: IntoIterator<Item = Db>>(databases: I) -> Self {
+        let mut flushes = OwnedFlushes::default();
+        databases.into_iter().for_each(|db| flushes.insert(db));
+        flushes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use collections::packing::put_number;
+
+    use super::*;
+    use crate::operation::SCRIPTS_DB;
+
+    #[test]
+    fn the_databases_of_format_5_are_the_same_number_as_there() {
+        let mut number = Vec::new();
+        put_number(1 << 16 | 1 << 15 | 1, &mut number);
+        assert_eq!(OwnedFlushes::from_iter([15, SCRIPTS_DB, 0]).0, number);
+    }
+
+    #[test]
+    fn only_slots_that_exist_are_taken() {
+        let mut bytes = OwnedFlushes::from_iter([255, 16]).0;
+        assert!(Flushes::take(&mut &bytes[..]).unwrap().databases().eq([16, 255]));
+        assert_eq!(Flushes::take(&mut &bytes[..9]), None);
+        *bytes.last_mut().unwrap() <<= 1;
+        assert_eq!(Flushes::take(&mut &bytes[..]), None);
+    }
+}

@@ -1,0 +1,71 @@
+//! The databases from 16 on, which need format 6.
+
+use model::operation::EventKind;
+use raft::NodeId;
+
+use super::*;
+
+#[test]
+fn they_are_apart_from_the_scripts_and_from_each_other() {
+    let mut cluster = Cluster::led(3);
+    let loaded = cluster.command(1, "script load return(0)").text().unwrap();
+    let sha = loaded.strip_prefix("$40").unwrap().trim();
+    let all = [0, 16, 17, 126, 254, 255];
+    for db in all {
+        cluster
+            .command(2, &format!("select {db}; incrby k {db}; dbsize"))
+            .is(&format!("*3 +OK :{db} :1"));
+    }
+    cluster.command(2, "select 16; flushdb; select 255; move k 16").is("*4 +OK +OK +OK :1");
+    cluster.command(2, "select 16; copy k k db 255; pexpire k 9000").is("*3 +OK :1 :1");
+    cluster.elect(3);
+    let info = cluster.command(3, "info keyspace").text().unwrap();
+    assert!(all.iter().all(|db| info.contains(&format!("db{db}:keys=1,"))), "{info}");
+    assert_eq!(info.matches("avg_ttl=0").count(), all.len() - 1, "{info}");
+    cluster.command(3, &format!("flushall, evalsha {sha} 0")).is("+OK :0");
+    assert_eq!(cluster.driver(3).local.keystore.len(), 0);
+}
+
+#[test]
+fn flushall_finds_those_that_are_in_use_and_spares_the_others() {
+    let many: String = (0..101).map(|key| format!(" {key} v")).collect();
+    // The database gets its items in an entry that is not applied yet, or in the same transaction.
+    for next in [",", ";"] {
+        for fill in ["copy 0 0 db 200", "swapdb 0 200"] {
+            let mut cluster = Cluster::led(3);
+            cluster.command(1, &format!("mset{many}")).is("+OK");
+            let before = cluster.driver(1).local.keystore.history().newest();
+            let lines = format!("{fill}{next} flushall");
+            let answers = Vec::from_iter(lines.split(", ").map(|line| cluster.submit(1, line)));
+            for answer in &answers {
+                cluster.wait_for(answer);
+            }
+            let keystore = &cluster.driver(1).local.keystore;
+            assert_eq!(keystore.len(), 0, "{fill}{next}");
+            let events = keystore.history().events_after(before).unwrap();
+            assert_eq!(events.filter(|it| it.kind == EventKind::Flush).count(), 17);
+        }
+    }
+}
+
+#[test]
+fn they_are_refused_while_a_member_is_older() {
+    let mut cluster = Cluster::new(3);
+    cluster.driver(1).handle_link_up(NodeId(2), 5);
+    cluster.elect(1);
+    cluster.command(1, "set k v").is("+OK");
+    let script = "eval redis.pcall('select',16)redis.call('del','k') 0";
+    for line in [
+        "select 16; del k",
+        "select 16; get k",
+        "move k 16",
+        "copy k k db 17",
+        "swapdb 0 255",
+        script,
+    ] {
+        assert!(cluster.command(1, line).text().unwrap().contains("finish the upgrade"), "{line}");
+    }
+    cluster.driver(1).handle_link_up(NodeId(2), 6);
+    cluster.command(1, "select 16; exists k").is("*2 +OK :0");
+    cluster.command(1, "move k 16").is(":1");
+}
