@@ -39,13 +39,13 @@ use body::SHAPE_BITS;
 
 pub use crate::commands::draft::{
     Aborted, BYTES_PER_ITEM, Backlog, Base, Budget, Call, Draft, Edit, Effect, Effects, Facts,
-    Flushes, Footprint, HistorySummary, Interpreter, Item, KillSwitch, Measured, OwnedFlushes,
-    OwnedSwap, Purpose, Put, REPLY_TOO_LARGE, Reply, Scope, Script, Size, Source, Spliced, Stored,
-    Swap,
+    Flushes, Footprint, HistorySummary, Interpreter, Item, KillSwitch, Measured, OUT_OF_MEMORY,
+    OwnedFlushes, OwnedSwap, Purpose, Put, REPLY_TOO_LARGE, Reply, Scope, Script, Size, Source,
+    Spliced, Stored, Swap,
 };
 pub use body::{Builder, Commands, Condition, Parts, Shape, Test, Tracked, Words, put_single};
 pub use load::SnapshotPart;
-pub use run::{Done, OUT_OF_MEMORY};
+pub use run::Done;
 
 /// See [`Transaction::is_large`].
 const LARGE_BYTES: usize = 32 * 1024;

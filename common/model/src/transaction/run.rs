@@ -7,13 +7,9 @@ use super::body::{Parts, Shape};
 use super::{ReplyForm, Transaction};
 use crate::commands;
 use crate::commands::draft::{
-    Aborted, BYTES_PER_ITEM, Budget, Draft, Effects, Interpreter, OwnedFlushes, REPLY_TOO_LARGE,
-    Reply, Source,
+    Aborted, BYTES_PER_ITEM, Budget, Draft, Effects, Interpreter, OUT_OF_MEMORY, OwnedFlushes,
+    REPLY_TOO_LARGE, Reply, Source,
 };
-
-/// The reply to a transaction for whose effects the memory limit has no room.
-pub const OUT_OF_MEMORY: Reply =
-    Reply::fixed_error("OOM command not allowed when used memory > 'maxmemory'.");
 
 const TOO_MANY_CHANGES: Reply = Reply::fixed_error(
     "STORELIMIT the changes and the reply of the transaction are too large, not executed: split it",
@@ -68,15 +64,43 @@ impl Done {
 
 impl Transaction {
     /// Runs it. Nothing changes in `source`. A transaction that exceeds a limit has no effects.
+    #[inline]
     pub fn run(
         &self,
         source: &dyn Source,
         interpreter: &mut dyn Interpreter,
         budget: Budget,
     ) -> Done {
+        self.run_with(source, interpreter, budget, false)
+    }
+
+    /// Runs it again, after the memory limit has refused its effects. Now a script gets that error from
+    /// its call, and may catch it. If it does not, the whole transaction is refused.
+    #[cold]
+    pub fn run_in_full_store(
+        &self,
+        source: &dyn Source,
+        interpreter: &mut dyn Interpreter,
+        budget: Budget,
+    ) -> Done {
+        let mut done = self.run_with(source, interpreter, budget, true);
+        if done.needs_room {
+            done.abort(OUT_OF_MEMORY);
+        }
+        done
+    }
+
+    fn run_with(
+        &self,
+        source: &dyn Source,
+        interpreter: &mut dyn Interpreter,
+        budget: Budget,
+        is_full: bool,
+    ) -> Done {
         let parts = self.parts();
         let mut draft = Draft::new(source, &self.scope, self.max_value_bytes, budget);
         draft.origin = self.origin;
+        draft.is_full = is_full;
         draft.peeks = self.peeks;
         draft.is_resp3 = self.form == ReplyForm::Resp3;
         draft.is_logged = self.needs.entry;

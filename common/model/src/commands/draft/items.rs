@@ -66,6 +66,8 @@ pub struct Draft<'a> {
     pub(crate) origin: u32,
     /// Whether it has run a command that the memory limit may refuse.
     pub(crate) needs_room: bool,
+    /// Whether that limit has refused an earlier run.
+    pub(crate) is_full: bool,
     /// Set if its client tracks the keys that it reads.
     pub(crate) footprint: Option<Box<Footprint>>,
     pub(crate) learned: Learned,
@@ -104,6 +106,7 @@ impl<'a> Draft<'a> {
             is_logged: false,
             origin: NEWEST,
             needs_room: false,
+            is_full: false,
             footprint: None,
             learned: Learned::default(),
         }

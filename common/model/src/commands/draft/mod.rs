@@ -47,7 +47,7 @@ pub use messages::{may_hear, may_subscribe, subject};
 pub use names::{CHANGES_PREFIX, check_stream_name};
 pub use numbering::{OwnedSwap, Swap};
 pub use open::Open;
-pub use reply::{Answer, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
+pub use reply::{Answer, OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
 pub use scope::Scope;
 pub use sightings::Sightings;
 pub use source::{

@@ -51,6 +51,10 @@ pub enum Reply {
 pub const REPLY_TOO_LARGE: Reply =
     Reply::fixed_error("STORELIMIT the reply is too large, not executed: ask for less at once");
 
+/// The reply to a transaction for whose effects the memory limit has no room.
+pub const OUT_OF_MEMORY: Reply =
+    Reply::fixed_error("OOM command not allowed when used memory > 'maxmemory'.");
+
 /// The error for a command whose key has an item of another type.
 pub const WRONG_TYPE: Reply =
     Reply::fixed_error("WRONGTYPE Operation against a key holding the wrong kind of value");

@@ -10,7 +10,8 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use crate::commands::arguments::{is_flush_mode, number};
 use crate::commands::draft::{
-    Aborted, Answer, BYTES_PER_ITEM, Draft, Interpreter, Item, Purpose, Reply, Script,
+    Aborted, Answer, BYTES_PER_ITEM, Draft, Interpreter, Item, OUT_OF_MEMORY, Purpose, Reply,
+    Script,
 };
 use crate::commands::errors::{NO_PERMISSION, quoting};
 use crate::commands::spec::{
@@ -116,6 +117,9 @@ pub(super) fn run_with_flags(
     let is_resp3 = draft.is_resp3;
     let mut is_admitted = flags.is_some_and(ScriptFlags::allows_oom);
     draft.needs_room |= flags.is_some() && !is_admitted;
+    if draft.is_full && draft.needs_room {
+        return Ok(OUT_OF_MEMORY);
+    }
     draft.is_in_script = true;
     let result = interpreter.run(script, &mut |words, is_resp3| {
         draft.is_resp3 = is_resp3;
@@ -129,6 +133,8 @@ pub(super) fn run_with_flags(
     draft.select(selected);
     draft.is_resp3 = is_resp3;
     draft.is_in_script = false;
+    draft.needs_room |=
+        draft.is_full && matches!(&result, Ok(Reply::Error(text)) if text.starts_with(b"OOM "));
     result
 }
 
@@ -193,6 +199,9 @@ fn call(draft: &mut Draft<'_>, words: &[Bytes], may_write: bool, is_admitted: &m
             if (spec.access == Access::Write || spec.has(WRITES_IN_REDIS)) && !may_write =>
         {
             "ERR Write commands are not allowed from read-only scripts."
+        }
+        Rule::Plain(_) if draft.is_full && spec.needs_room() && !*is_admitted => {
+            return Err(OUT_OF_MEMORY);
         }
         Rule::Plain(rule) => {
             draft.needs_room |= spec.needs_room() && !*is_admitted;

@@ -57,6 +57,8 @@ pub(crate) struct Job {
     pub(super) needs_entries: bool,
     /// The position of a read that needs more than a turn.
     pub(super) long_read: Option<usize>,
+    /// The position of a long script that runs again, because the memory limit has refused it.
+    pub(super) refused_script: Option<usize>,
     /// The reply to the long transaction that was proposed last, unless its entry has that.
     pub(super) encoded_reply: Option<Box<Replies>>,
     /// Whether it was forwarded, and each request gets one key. Such a batch is cut while it is
@@ -108,6 +110,7 @@ impl Job {
             checkpoint: None,
             needs_entries: false,
             long_read: None,
+            refused_script: None,
             encoded_reply: None,
             refused,
             no_session: 0,
@@ -230,6 +233,7 @@ impl Job {
     /// Forgets the refusals, since another server may have room for these writes.
     pub(super) fn clear_refusals(&mut self) {
         self.refused.clear();
+        self.refused_script = None;
     }
 
     /// Why the request at the cursor is refused, if it is.

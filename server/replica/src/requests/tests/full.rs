@@ -2,9 +2,11 @@
 
 use model::operation::SCRIPTS_DB;
 use model::settings::EvictionPolicy;
+use model::transaction::Budget;
 use state::keystore::KeystoreLimits;
 
 use super::*;
+use crate::requests::Thresholds;
 
 const OOM: &str = "-OOM command not allowed when used memory > 'maxmemory'.";
 
@@ -111,5 +113,32 @@ fn volatile_lru_evicts_only_items_that_expire() {
         cluster
             .command(1, "config get maxmemory-policy")
             .is("*2 $16 maxmemory-policy $12 volatile-lru");
+    }
+}
+
+#[test]
+fn a_script_may_catch_the_error_of_a_full_store_and_pop() {
+    let catches = "eval return{redis.pcall('set','k',('v'):rep(99)),redis.call('lpop','q')} 0";
+    let fails = catches.replace("pcall", "call");
+    // With the small budget, all scripts run on a thread.
+    for work_bytes in [Budget::TURN.work_bytes, 1200] {
+        let mut cluster = Cluster::led(3);
+        cluster.command(1, "rpush q a b c d").is(":4");
+        cluster.make_full(EvictionPolicy::None, 2);
+        let turn = Budget { work_bytes, ..Budget::TURN };
+        cluster.driver(1).set_thresholds(Thresholds { turn, ..Thresholds::default() });
+        for (id, line, reply) in [
+            (1, catches.to_owned(), format!("*2 {OOM} $1 a")),
+            (2, fails.clone(), OOM.to_owned()),
+            (2, catches.to_owned(), format!("*2 {OOM} $1 b")),
+            (1, format!("lpop q; {fails}"), OOM.to_owned()),
+            (1, format!("set other 1; {catches}"), OOM.to_owned()),
+            (1, catches.replace("return", "#!lua\nreturn"), OOM.to_owned()),
+            (2, "llen q, dbsize".to_owned(), ":2 :1".to_owned()),
+        ] {
+            let answer = cluster.command(id, &line);
+            cluster.wait_for(&answer);
+            answer.is(&reply);
+        }
     }
 }

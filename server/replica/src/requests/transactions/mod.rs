@@ -90,6 +90,21 @@ impl Executor {
         done
     }
 
+    /// Like [`Executor::run`], for [`Transaction::run_in_full_store`].
+    #[cold]
+    pub(super) fn run_in_full_store(
+        &mut self,
+        local: &LocalState,
+        transaction: &Transaction,
+        now: Stamp,
+    ) -> Done {
+        let view = View { facts: &|| facts(local), ..view_of(local, Some(&self.lookahead), now) };
+        let done = transaction.run_in_full_store(&view, &mut self.scripts, self.thresholds.turn);
+        let work_bytes = done.work_bytes.min(2 * Budget::TURN.work_bytes);
+        self.pacing.charge(work_bytes, Some(self.scripts.take_time()));
+        done
+    }
+
     /// Runs a transaction without a client, which limits its own work.
     /// Returns whether its effects are proposed.
     pub(super) fn propose_own(
@@ -168,6 +183,8 @@ impl Executor {
         Task {
             number: TASKS.fetch_add(1, Ordering::Relaxed),
             is_exposed: job.attempt.is_exposed(),
+            is_full: job.refused_script == Some(position),
+            position,
             transaction: transaction.clone(),
             protocol: job.batch.protocol,
             keystore: local.keystore.fork(),

@@ -30,6 +30,10 @@ pub struct Task {
     pub(crate) id: Option<RequestId>,
     /// Whether an earlier sending may have executed it.
     pub(super) is_exposed: bool,
+    /// Whether the memory limit has refused an earlier run.
+    pub(super) is_full: bool,
+    /// Its position in its batch.
+    pub(crate) position: usize,
     pub(super) facts: Facts,
     pub(crate) scripts: Scripts,
     pub(super) budget: Budget,
@@ -66,7 +70,8 @@ impl Task {
         let facts = &|| self.facts.clone();
         let lookahead = self.lookahead.as_ref();
         let view = View { keystore: &self.keystore, lookahead, now: self.stamp, facts };
-        let done = self.transaction.run(&view, &mut self.scripts, self.budget);
+        let run = if self.is_full { Transaction::run_in_full_store } else { Transaction::run };
+        let done = run(&self.transaction, &view, &mut self.scripts, self.budget);
         self.scripts.take_time();
         let Done { keys_read, hits, needs_room, .. } = done;
         let mut ran = Ran { number: self.number, keys_read, hits, needs_room, ..Ran::default() };

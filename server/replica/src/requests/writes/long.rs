@@ -42,6 +42,7 @@ const MOST_RUNNING: usize = 4;
 
 struct Write {
     job: Box<Job>,
+    position: usize,
     term: Term,
     stamp: Stamp,
     id: Option<RequestId>,
@@ -51,8 +52,17 @@ struct Write {
 }
 
 enum Stage {
-    Running { number: u64, stalled_at: Duration },
-    Proposing { entries: VecDeque<Payload>, growth: u64, was_refused: bool },
+    Running {
+        number: u64,
+        stalled_at: Duration,
+    },
+    /// The memory limit has refused its script, which may catch that error in another run.
+    Refused,
+    Proposing {
+        entries: VecDeque<Payload>,
+        growth: u64,
+        was_refused: bool,
+    },
 }
 
 impl Write {
@@ -96,7 +106,8 @@ impl LongWrites {
     #[inline]
     pub(crate) fn is_due(&self, node: &Node) -> bool {
         let Some(write) = &self.write else { return !self.blocked.is_empty() };
-        matches!(write.stage, Stage::Proposing { was_refused: false, .. }) && has_room(node)
+        matches!(write.stage, Stage::Refused | Stage::Proposing { was_refused: false, .. })
+            && has_room(node)
     }
 
     /// Keeps the write, which locks the log.
@@ -137,7 +148,7 @@ impl LongWrites {
         mut task: Task,
         job: Box<Job>,
     ) {
-        let Task { number, stamp, id, .. } = task;
+        let Task { number, stamp, id, position, .. } = task;
         let limits = Limits::whole(script_time(local));
         let lookahead = std::mem::take(&mut executor.lookahead);
         let has_script = task.transaction.needs().interpreter;
@@ -146,7 +157,7 @@ impl LongWrites {
         let stage = Stage::Running { number, stalled_at };
         let term = local.node.term();
         let mut write =
-            Write { job, term, stamp, id, guard: lookahead.guard(), stage, script: None };
+            Write { job, position, term, stamp, id, guard: lookahead.guard(), stage, script: None };
         if has_script && executor.running >= MOST_RUNNING {
             write.abort(&NO_THREAD);
         } else {
@@ -195,7 +206,10 @@ impl LongWrites {
             write.stage = Stage::Proposing { entries: ran.entries, growth, was_refused: false };
         } else {
             local.telemetry.count_out_of_memory(now, 1, &local.keystore);
-            write.abort(&OUT_OF_MEMORY);
+            match write.script {
+                Some(_) => write.stage = Stage::Refused,
+                None => write.abort(&OUT_OF_MEMORY),
+            }
         }
         self.lock(local, write);
     }
@@ -220,6 +234,10 @@ impl LongWrites {
                     "a script has stalled: it has no effect, and its thread is abandoned"
                 );
                 write.abort(&Limits::whole(script_time(local)).too_slow());
+            }
+            Stage::Refused => {
+                write.job.refused_script = Some(write.position);
+                return Step::Route(write.job);
             }
             Stage::Proposing { entries, growth, was_refused } => {
                 while has_room(&local.node)

@@ -208,7 +208,16 @@ impl Proposer<'_> {
             if proposed.reply_bytes + done.reply.bytes() > job.reply_room() {
                 done.abort(REPLY_TOO_LARGE);
             }
-            let growth = self.admit(now, stamp, &mut done, net_growth);
+            let mut growth = self.admit(now, stamp, &mut done, net_growth);
+            if growth.is_none() && interpreter && !self.is_repeat(stamp, job.id_of(position)) {
+                done = self.executor.run_in_full_store(self.local, transaction, stamp);
+                let fits = proposed.reply_bytes + done.reply.bytes() <= job.reply_room();
+                if done.is_unfinished || is_large_read(&done) || !fits {
+                    return Stop::Long(position);
+                }
+                growth = self.admit(now, stamp, &mut done, net_growth);
+            }
+            let growth = growth.unwrap_or(0);
             proposed.reply_bytes += done.reply.bytes();
             if may_omit(self.local, &done) {
                 proposed.unlogged.push((position, done));
@@ -366,20 +375,20 @@ impl Proposer<'_> {
     }
 
     /// Makes room for the effects, or drops them all. Returns by how much they make the keystore
-    /// grow. `earlier` is that of the entries before them in their batch.
-    fn admit(&mut self, now: Now, stamp: Stamp, done: &mut Done, earlier: i64) -> i64 {
+    /// grow, if they stay. `earlier` is that of the entries before them in their batch.
+    fn admit(&mut self, now: Now, stamp: Stamp, done: &mut Done, earlier: i64) -> Option<i64> {
         if self.local.keystore.limits().memory_bytes.is_none() {
-            return 0;
+            return Some(0);
         }
         let view = view_of(self.local, Some(&self.executor.lookahead), stamp);
         let growth = view.growth_by(&done.effects(None, &[]));
         let under_way = self.writes.proposals.cost().growth.cast_signed() + earlier;
         let LocalState { keystore, telemetry, .. } = self.local;
         if self.writes.admission.admit_effects(keystore, growth, under_way) || !done.needs_room {
-            return growth;
+            return Some(growth);
         }
         telemetry.count_out_of_memory(now, 1, keystore);
         done.abort(OUT_OF_MEMORY);
-        0
+        None
     }
 }
