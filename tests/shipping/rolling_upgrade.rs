@@ -205,7 +205,13 @@ impl Upgrade<'_> {
         if self.from.format >= FUNCTIONS {
             let mut redis =
                 support::resp::Redis::open(self.cluster.client_address(server)).unwrap();
-            redis.expect(&[("SELECT 16", "+OK")]);
+            let mut monitor =
+                support::resp::Redis::open(self.cluster.client_address(server)).unwrap();
+            monitor.expect(&[("MONITOR", "+OK")]);
+            redis.expect(&[
+                ("EVAL return{redis.call('echo','a'),2} 0", "[a, :2]"),
+                ("SELECT 16", "+OK"),
+            ]);
             for line in ["SET early 1", "BLPOP early 0.1"] {
                 let reply = redis.ask(line);
                 assert!(reply.contains("finish the upgrade"), "{line}: {reply}");

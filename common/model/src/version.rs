@@ -100,6 +100,9 @@ pub const FOLLOWED_CLOCKS: u32 = 6;
 /// The first version in which the causes of errors travel beside the replies.
 pub const ERROR_CAUSES: u32 = 6;
 
+/// The first version in which a node can ask for the calls of scripts, for its monitors.
+pub const SCRIPT_CALLS: u32 = 6;
+
 /// The first version with the databases 16 to 255.
 pub const HIGH_DATABASES: u32 = 6;
 

@@ -83,3 +83,26 @@ fn monitors_are_few_and_one_that_does_not_read_is_closed() {
     client.expect(&[("MONITOR", "+OK"), ("PING", "+PONG")]);
     assert_eq!(seen(&mut client, 1), "0 PING");
 }
+
+#[test]
+fn a_monitor_sees_what_scripts_call_at_any_node() {
+    let cluster = TestCluster::start(3);
+    let works = "EVAL redis.call('select',20)return{redis.call('echo','a'),2} 0";
+    let fails = "EVAL redis.call('set','k','v')redis.call('lpop','k') 0";
+    let calls = "20 select 20; 20 echo a";
+    for node in cluster.nodes() {
+        let [mut client, mut monitor] = [node; 2].map(|node| Redis::open(node).unwrap());
+        assert!(ask_all(&mut client, "HELLO 3; DEL none").ends_with(":0"));
+        monitor.expect(&[("MONITOR", "+OK")]);
+        assert!(client.ask(fails).starts_with("-WRONGTYPE"));
+        assert_eq!(seen(&mut monitor, 2), format!("0 {fails}; 0 set k v"));
+        assert!(monitor.reply().ends_with(r#" [0 lua] "lpop" "k""#));
+        for tracking in ["off", "on"] {
+            let lines = format!("CLIENT TRACKING {tracking}; GET none; MULTI; {works}; EXEC");
+            assert!(ask_all(&mut client, &lines).ends_with("+OK; +QUEUED; [[a, :2]]"));
+            assert!(seen(&mut monitor, 7).ends_with(&format!("0 EXEC; {calls}")));
+        }
+        monitor.expect(&[("RESET", "+RESET")]);
+        client.expect(&[(works, "[a, :2]")]);
+    }
+}

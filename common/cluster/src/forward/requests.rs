@@ -19,6 +19,7 @@
 //! transaction with origin   origin:u8, then as above. The origin is the newest version of the node
 //!              that has taken it from its client. Bit 7: a delivery tag:u64 follows
 //!              max_value_bytes. Bit 7 of the form: it peeks. Since version 5
+//!              Bit 5 of the form: it is monitored. Since version 6
 //! poll       its binary form as a value. Since version 6; before, it is a transaction
 //! replied    the bytes as a value. Since version 3
 //! stats      what as a value
@@ -36,7 +37,9 @@ use model::request::poll::Poll;
 use model::request::{Confirm, Form, Keys, List, ListForm, Request};
 use model::response::Refusal;
 use model::transaction::{Needs, ReplyForm, Scope, Transaction, TransactionError};
-use model::version::{COLLECTIONS, DELIVERY_TAGS, NEWEST, NUMBERED_ORIGIN, POLLS, TRANSACTIONS};
+use model::version::{
+    COLLECTIONS, DELIVERY_TAGS, NEWEST, NUMBERED_ORIGIN, POLLS, SCRIPT_CALLS, TRANSACTIONS,
+};
 use protocol::{Replies, memcached};
 
 /// `noreply` of a request, or `silent` of an answered one.
@@ -75,6 +78,7 @@ const POLL: u8 = 25;
 
 /// [`Transaction::peeks`], in the byte of the form.
 const PEEKS: u8 = 0x80;
+const MONITORED: u8 = 0x20;
 
 /// By their codes.
 const REPLY_FORMS: [ReplyForm; 3] = [ReplyForm::Packed, ReplyForm::Resp2, ReplyForm::Resp3];
@@ -263,6 +267,8 @@ fn put_transaction_head(transaction: &Transaction, version: u32, out: &mut impl 
         if version >= NUMBERED_ORIGIN {
             let bits = bits | u8::from(has_tag) << 7;
             let form = *form as u8 | if transaction.peeks { PEEKS } else { 0 };
+            let is_monitored = transaction.is_monitored && version >= SCRIPT_CALLS;
+            let form = form | if is_monitored { MONITORED } else { 0 };
             out.put_slice(&[TRANSACTION_WITH_ORIGIN, origin as u8, form, bits]);
         } else {
             out.put_slice(&[TRANSACTION, *form as u8, bits | u8::from(origin >= COLLECTIONS) << 7]);
@@ -393,6 +399,8 @@ impl Decoder<'_> {
         let has_tag = kind == TRANSACTION_WITH_ORIGIN && bits >> 7 != 0;
         let delivery_tag = if has_tag { u64::from_le_bytes(self.array()?) } else { 0 };
         let (prefix, body) = (self.value()?, self.value()?);
+        let is_monitored = form & MONITORED != 0;
+        let form = form & !MONITORED;
         let peeks = form & PEEKS != 0;
         let form = REPLY_FORMS.get(usize::from(form & !PEEKS)).ok_or(TransactionError::Malformed);
         let transaction = form.and_then(|form| {
@@ -406,6 +414,7 @@ impl Decoder<'_> {
         });
         let mut transaction =
             transaction.map_err(|why| DecodeError::Transaction(self.index, why))?;
+        transaction.is_monitored = is_monitored;
         transaction.peeks = peeks;
         transaction.scope = Scope { prefix, is_read_only: bits & 1 != 0 };
         transaction.delivery_tag = delivery_tag;

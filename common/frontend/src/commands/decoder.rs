@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use base::telemetry::commands::Tally;
 use bytes::{BufMut, BytesMut};
@@ -237,6 +238,12 @@ impl RedisDecoder {
     /// Notes that such a batch is answered.
     pub(crate) fn end_muted_batch(&mut self) {
         self.state.replying = self.state.replying.next();
+    }
+
+    /// Whether its node has a monitor.
+    #[inline]
+    pub(crate) fn is_monitored(&self) -> bool {
+        self.state.is_monitored.load(Ordering::Relaxed)
     }
 
     /// Whether the client gets the commands of the others.

@@ -12,7 +12,7 @@ use base::os::sync::locked;
 use base::telemetry::audit;
 use bytes::Bytes;
 use model::limits::MAX_UNREAD_MESSAGE_BYTES;
-use model::transaction::Reply;
+use model::transaction::{Reply, ScriptCalls};
 
 use super::client::{Client, User};
 use crate::access::ClientAddress;
@@ -77,14 +77,30 @@ impl Monitors {
         db: u8,
         words: &mut dyn ExactSizeIterator<Item = &[u8]>,
     ) {
-        let user = sender.user();
         let source = match sender.origin() {
             ClientAddress::Tcp(_) => format!("{db} {}", sender.address),
             ClientAddress::Unix { .. } => {
                 format!("{db} unix:{}", sender.address.trim_end_matches(":0"))
             }
         };
-        let line = line(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(), &source, words);
+        self.show_from(sender, &source, words);
+    }
+
+    /// The same for the encoded calls of its scripts.
+    pub(super) fn show_calls(&self, sender: &Client, calls: &[u8]) {
+        for (db, words) in ScriptCalls::decode(calls) {
+            self.show_from(sender, &format!("{db} lua"), &mut words.into_iter());
+        }
+    }
+
+    fn show_from(
+        &self,
+        sender: &Client,
+        source: &str,
+        words: &mut dyn ExactSizeIterator<Item = &[u8]>,
+    ) {
+        let user = sender.user();
+        let line = line(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(), source, words);
         for monitor in locked(&self.by_id).values_mut().filter(|it| it.user.sees(&user)) {
             monitor.push(&line);
         }

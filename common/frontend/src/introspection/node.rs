@@ -156,6 +156,11 @@ impl Registration {
         self.counters.monitors.show(&self.client, db, words);
     }
 
+    /// Shows them what its scripts have called.
+    pub(crate) fn show_calls(&self, calls: &[u8]) {
+        self.counters.monitors.show_calls(&self.client, calls);
+    }
+
     /// Makes this connection a monitor.
     ///
     /// # Errors

@@ -40,8 +40,8 @@ use body::SHAPE_BITS;
 pub use crate::commands::draft::{
     Aborted, BYTES_PER_ITEM, Backlog, Base, Budget, Call, Draft, Edit, Effect, Effects, Facts,
     Flushes, Footprint, HistorySummary, Interpreter, Item, KillSwitch, Measured, OUT_OF_MEMORY,
-    OwnedFlushes, OwnedSwap, Purpose, Put, REPLY_TOO_LARGE, Reply, Scope, Script, Size, Source,
-    Spliced, Stored, Swap,
+    OwnedFlushes, OwnedSwap, Purpose, Put, REPLY_TOO_LARGE, Reply, Scope, Script, ScriptCalls,
+    Size, Source, Spliced, Stored, Swap,
 };
 pub use body::{Builder, Commands, Condition, Parts, Shape, Test, Tracked, Words, put_single};
 pub use load::SnapshotPart;
@@ -63,6 +63,8 @@ pub struct Transaction {
     publishes: bool,
     /// Whether the items that it reads do not count as used: `CLIENT NO-TOUCH`.
     pub peeks: bool,
+    /// Whether its reply is to come with the [`ScriptCalls`].
+    pub is_monitored: bool,
     /// The form of the answer.
     pub form: ReplyForm,
     /// The limit for values of the port that has received it: see [`Sizes::of`].
@@ -196,6 +198,7 @@ impl Transaction {
             publishes,
             is_logged_read: false,
             peeks: false,
+            is_monitored: false,
             form,
             max_value_bytes,
             scope: Scope::default(),
@@ -239,6 +242,7 @@ impl Transaction {
             publishes: spec.publishes(),
             is_logged_read: false,
             peeks: false,
+            is_monitored: false,
             form,
             max_value_bytes,
             scope,
@@ -272,6 +276,7 @@ impl Transaction {
             publishes: false,
             is_logged_read: false,
             peeks: false,
+            is_monitored: false,
             form,
             max_value_bytes,
             scope: Scope::default(),

@@ -8,7 +8,7 @@ use super::{ReplyForm, Transaction};
 use crate::commands;
 use crate::commands::draft::{
     Aborted, BYTES_PER_ITEM, Budget, Draft, Effects, Interpreter, OUT_OF_MEMORY, OwnedFlushes,
-    REPLY_TOO_LARGE, Reply, Source,
+    REPLY_TOO_LARGE, Reply, ScriptCalls, Source,
 };
 
 const TOO_MANY_CHANGES: Reply = Reply::fixed_error(
@@ -42,6 +42,18 @@ impl Done {
     /// Drops the effects. The client gets this error instead.
     pub fn abort(&mut self, error: Reply) {
         (self.reply, self.flushes, self.changes) = (error, OwnedFlushes::default(), Vec::new());
+    }
+
+    /// Wraps the reply, unless that could exceed a limit. Nodes act on the errors of limits, so these
+    /// stay bare.
+    #[cold]
+    fn add_calls(&mut self, calls: ScriptCalls, budget: Budget) {
+        let bytes = self.reply.bytes() + ScriptCalls::MOST_BYTES;
+        let fits =
+            bytes <= budget.reply_bytes && self.changes.len() + bytes <= budget.effects_bytes;
+        if fits && !self.is_unfinished && !self.reply.is_limit() {
+            self.reply = calls.around(std::mem::replace(&mut self.reply, Reply::Nil));
+        }
     }
 
     /// Whether it has changed anything.
@@ -101,6 +113,9 @@ impl Transaction {
         let mut draft = Draft::new(source, &self.scope, self.max_value_bytes, budget);
         draft.origin = self.origin;
         draft.is_full = is_full;
+        if self.is_monitored {
+            draft.calls = Some(Box::default());
+        }
         draft.peeks = self.peeks;
         draft.is_resp3 = self.form == ReplyForm::Resp3;
         draft.is_logged = self.needs.entry;
@@ -135,6 +150,9 @@ impl Transaction {
         if is_logged && done.changes.len() + done.reply.bytes() > budget.effects_bytes {
             done.abort(if done.has_effects() { TOO_MANY_CHANGES } else { REPLY_TOO_LARGE });
             done.is_unfinished = true;
+        }
+        if let Some(calls) = draft.calls.take() {
+            done.add_calls(*calls, budget);
         }
         done
     }

@@ -1,11 +1,11 @@
 //! Finds the replies among encoded bytes, which may come from another node.
 
 use base::telemetry::commands::ErrorStats;
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use model::commands::integer;
 use model::request::Request;
 use model::response::Refusal;
-use model::transaction::{Footprint, Tracked};
+use model::transaction::{Footprint, ScriptCalls, Tracked, Transaction};
 
 use crate::ErrorCause;
 use crate::replies::Replies;
@@ -149,23 +149,50 @@ impl Popped {
 
 /// Removes the footprints from the replies to these requests. `None` if one is malformed.
 pub fn take_footprints(requests: &[Request], replies: &mut Replies) -> Option<Vec<Footprint>> {
-    let mut footprints = Vec::new();
+    let is_wrapped = |it: &Transaction, reply: &Replies| {
+        it.tracked() != Tracked::Nothing && reply.chunk().starts_with(b"*")
+    };
+    take_first_parts(requests, replies, is_wrapped)?
+        .iter()
+        .map(|it| Footprint::decode(it))
+        .collect()
+}
+
+/// The same for the encoded [`ScriptCalls`], which come before a footprint.
+pub fn take_script_calls(requests: &[Request], replies: &mut Replies) -> Option<Vec<Bytes>> {
+    /// Enough for the two lines before the mark, and the mark.
+    const HEAD_BYTES: usize = 16 + ScriptCalls::MARK.len();
+    take_first_parts(requests, replies, |transaction, reply| {
+        let head = Vec::from_iter(reply.parts().flatten().copied().take(HEAD_BYTES));
+        let first =
+            head.strip_prefix(b"*2\r\n$").and_then(|it| it.splitn(2, |byte| *byte == b'\n').nth(1));
+        transaction.is_monitored && first.is_some_and(|it| it.starts_with(ScriptCalls::MARK))
+    })
+}
+
+/// Replaces each wrapped reply, an array of two, with its second part. Returns the first parts.
+fn take_first_parts(
+    requests: &[Request],
+    replies: &mut Replies,
+    is_wrapped: impl Fn(&Transaction, &Replies) -> bool,
+) -> Option<Vec<Bytes>> {
+    let mut firsts = Vec::new();
     let mut bare = replies.successor();
     let answered =
         requests.iter().filter(|it| !matches!(it, Request::Replied(it) if it.is_empty()));
     for (request, length) in answered.zip(lengths(replies)) {
         let later_bytes = replies.len().checked_sub(length)?;
-        let is_tracked = request.transaction().is_some_and(|it| it.tracked() != Tracked::Nothing);
-        if is_tracked && replies.chunk().starts_with(b"*") {
+        if request.transaction().is_some_and(|it| is_wrapped(it, replies)) {
             take_count(replies).filter(|parts| *parts == 2)?;
             let bytes = take_count(replies).filter(|bytes| bytes + 2 <= replies.len())?;
-            footprints.push(Footprint::decode(&replies.copy_to_bytes(bytes + 2))?);
+            firsts.push(replies.copy_to_bytes(bytes));
+            replies.advance(2);
         }
         pass_on(replies.len().checked_sub(later_bytes)?, replies, &mut bare);
     }
     pass_on(replies.len(), replies, &mut bare);
     *replies = bare;
-    Some(footprints)
+    Some(firsts)
 }
 
 /// Takes the first line of an array or a bulk string, and returns its number.

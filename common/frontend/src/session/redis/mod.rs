@@ -10,6 +10,7 @@
 //! | `blocked` | a blocking command |
 //! | `subscription` | channels |
 //! | `caching` | invalidations, and the fences that keep them in order |
+//! | `monitored` | the calls of scripts, for `MONITOR` |
 //! | `sync` | an RDB file |
 //!
 //! Invariants, which the simulator checks:
@@ -21,6 +22,7 @@ mod arrivals;
 mod blocked;
 mod caching;
 mod follow_ups;
+mod monitored;
 mod outage;
 mod pipeline;
 mod states;
@@ -51,6 +53,7 @@ use crate::polls::{Call, Unacked, Waiter, unblocked, watch};
 use blocked::{Blocked, WaiterOutcome, blocking};
 use caching::{Caching, Invalidator, Shown, is_target};
 use follow_ups::FollowUps;
+use monitored::Monitored;
 use outage::{Outage, Pause, max_pause};
 use pipeline::Pipeline;
 use states::{OnLogin, OnOutage, OnRestart, Rules, SessionState};
@@ -89,6 +92,7 @@ pub struct RedisSession {
     pause: Pause,
     pipeline: Pipeline,
     follow_ups: FollowUps,
+    monitored: Monitored,
     subscription: Subscription,
     caching: Option<Box<Caching>>,
     /// What the replies to the current batch show, if the client gets invalidations.
@@ -110,6 +114,7 @@ impl RedisSession {
             pause: Pause::new(&core.connection.config),
             pipeline,
             follow_ups: FollowUps::default(),
+            monitored: Monitored::default(),
             subscription: Subscription::default(),
             caching: None,
             shown: None,
@@ -204,6 +209,7 @@ impl RedisSession {
     #[inline]
     pub(super) fn take_batch(&mut self, now: Duration, mut origin: Arc<dyn Finish>) -> Batch {
         if self.core.exchange.is_out {
+            origin = self.monitored.send(&mut self.core, origin);
             let mut batch = self.follow_ups.take_batch(now, &mut self.core, origin);
             batch.wants_place = true;
             self.pause.lend_patience(&self.core, now, &mut batch);
@@ -215,6 +221,7 @@ impl RedisSession {
         if let Some(caching) = &mut self.caching {
             origin = caching.send(now, &mut self.core.batcher.requests, origin);
         }
+        origin = self.monitored.send(&mut self.core, origin);
         let mut batch = self.core.take_batch(now, origin, self.pipeline.refuses_rest());
         batch.protocol = Protocol::Resp;
         batch.wants_place = true;

@@ -13,6 +13,7 @@ use super::names::check_stream_name;
 use super::numbering::Numbering;
 use super::reply::{REPLY_TOO_LARGE, Reply};
 use super::scope::Scope;
+use super::script_calls::ScriptCalls;
 use super::source::{HistorySummary, Learned, Source, Stored};
 use crate::limits::{MAX_ELEMENT_BYTES, MAX_LONG_KEY_BYTES, MAX_STRING_BYTES, Sizes};
 use crate::operation::{Db, ItemType, ItemView, Stamp};
@@ -70,6 +71,8 @@ pub struct Draft<'a> {
     pub(crate) is_full: bool,
     /// Set if its client tracks the keys that it reads.
     pub(crate) footprint: Option<Box<Footprint>>,
+    /// Set if its client's node has a monitor.
+    pub(crate) calls: Option<Box<ScriptCalls>>,
     pub(crate) learned: Learned,
 }
 
@@ -108,6 +111,7 @@ impl<'a> Draft<'a> {
             needs_room: false,
             is_full: false,
             footprint: None,
+            calls: None,
             learned: Learned::default(),
         }
     }
@@ -290,6 +294,16 @@ impl<'a> Draft<'a> {
         match self.within_limits() {
             Ok(()) => self.source.history(self.client_db(), prefix),
             Err(_) => HistorySummary::default(),
+        }
+    }
+
+    /// Notes a command that a script has called, if a monitor wants to see it.
+    #[inline]
+    pub(crate) fn note_call(&mut self, words: &[Bytes]) {
+        if let Some(calls) = &mut self.calls
+            && let Ok(db) = u8::try_from(self.db)
+        {
+            calls.add(db, words);
         }
     }
 

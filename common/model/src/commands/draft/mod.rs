@@ -13,7 +13,7 @@
 //! | `strings` | reads and changes of strings, in one piece or in chunks |
 //! | `numbering` | the exchange of two databases |
 //! | `changes`, `small_map` | how the changes are kept, and become effects |
-//! | `effects`, `flushes`, `reply`, `footprint` | the results, in the forms that the log holds |
+//! | `effects`, `flushes`, `reply`, `footprint`, `script_calls` | the results, in the forms that the log holds |
 
 mod budget;
 mod changes;
@@ -31,6 +31,7 @@ mod numbering;
 mod open;
 mod reply;
 mod scope;
+mod script_calls;
 mod sightings;
 mod small_map;
 mod source;
@@ -49,6 +50,7 @@ pub use numbering::{OwnedSwap, Swap};
 pub use open::Open;
 pub use reply::{Answer, OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
 pub use scope::Scope;
+pub use script_calls::ScriptCalls;
 pub use sightings::Sightings;
 pub use source::{
     Backlog, Baseline, DumpStatus, Facts, HistorySummary, HotKey, HotKeys, Measured, Saves, Size,

@@ -217,8 +217,8 @@ fn take<B: Buf>(input: &mut B, depth: usize) -> Option<Reply> {
         let length = usize::try_from(number(input)?).ok()?;
         (length <= input.remaining()).then(|| input.copy_to_bytes(length))
     };
-    // A transaction puts two arrays around the replies of its commands.
-    let part = |input: &mut B| (depth < MAX_REPLY_DEPTH + 2).then(|| take(input, depth + 1))?;
+    // A transaction puts up to three arrays around the replies of its commands.
+    let part = |input: &mut B| (depth < MAX_REPLY_DEPTH + 3).then(|| take(input, depth + 1))?;
     let parts = |input: &mut B| -> Option<Vec<Reply>> {
         (0..number(input)?).map(|_| part(input)).collect()
     };

@@ -206,7 +206,9 @@ fn call(draft: &mut Draft<'_>, words: &[Bytes], may_write: bool, is_admitted: &m
         Rule::Plain(rule) => {
             draft.needs_room |= spec.needs_room() && !*is_admitted;
             *is_admitted |= spec.access == Access::Write && !spec.has(PUBLISHES);
-            return spec.run(rule, draft, words);
+            let answer = spec.run(rule, draft, words);
+            draft.note_call(words);
+            return answer;
         }
     }))
 }

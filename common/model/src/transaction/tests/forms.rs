@@ -103,6 +103,6 @@ fn a_transaction_over_a_limit_is_refused() {
 #[test]
 fn a_reply_that_is_nested_too_deeply_is_refused() {
     let nested = |depth| [[11, 1].repeat(depth), vec![1]].concat();
-    assert!(Reply::decode(&nested(crate::limits::MAX_REPLY_DEPTH + 2)).is_some());
+    assert!(Reply::decode(&nested(crate::limits::MAX_REPLY_DEPTH + 3)).is_some());
     assert_eq!(Reply::decode(&nested(100_000)), None);
 }

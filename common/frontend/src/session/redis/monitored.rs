@@ -1,0 +1,75 @@
+//! Asks for the [calls of scripts](model::transaction::ScriptCalls) while the node has a monitor, and
+//! takes them out of the replies.
+
+use std::sync::{Arc, Weak};
+
+use model::request::Request;
+use protocol::resp::scan;
+
+use crate::batch::{Finish, Finished, LogPlace};
+use crate::commands::RedisDecoder;
+use crate::introspection::Registration;
+use crate::session::core::Core;
+
+/// The origin of a batch with monitored scripts.
+struct Showing {
+    origin: Arc<dyn Finish>,
+    /// A batch may outlive its connection.
+    node: Weak<Registration>,
+}
+
+impl Finish for Showing {
+    fn finish(&self, mut finished: Finished) {
+        if finished.complete {
+            let calls = scan::take_script_calls(&finished.requests, &mut finished.out);
+            finished.complete = calls.is_some();
+            if let Some(node) = self.node.upgrade() {
+                calls.iter().flatten().for_each(|calls| node.show_calls(calls));
+            }
+        }
+        self.origin.finish(finished);
+    }
+
+    fn take_place(&self, place: LogPlace) {
+        self.origin.take_place(place);
+    }
+}
+
+/// The part of a session that does so.
+#[derive(Default)]
+pub(super) struct Monitored {
+    /// Whether it has ever asked. Such a request may be sent again after the last monitor has left.
+    has_asked: bool,
+}
+
+impl Monitored {
+    /// Prepares the requests that are about to leave, and returns their new origin.
+    #[inline]
+    pub(super) fn send(
+        &mut self,
+        core: &mut Core<RedisDecoder>,
+        origin: Arc<dyn Finish>,
+    ) -> Arc<dyn Finish> {
+        if self.has_asked || core.batcher.decoder.is_monitored() {
+            self.ask(core, origin)
+        } else {
+            origin
+        }
+    }
+
+    #[cold]
+    fn ask(&mut self, core: &mut Core<RedisDecoder>, origin: Arc<dyn Finish>) -> Arc<dyn Finish> {
+        let Some(node) = &core.batcher.registration else { return origin };
+        let mut asks = false;
+        for request in &mut core.batcher.requests {
+            if let Request::Transaction(it) = request
+                && it.needs().interpreter
+            {
+                it.is_monitored |= core.batcher.decoder.is_monitored();
+                asks |= it.is_monitored;
+            }
+        }
+        self.has_asked |= asks;
+        if asks { Arc::new(Showing { origin, node: Arc::downgrade(node) }) } else { origin }
+    }
+}

@@ -1,0 +1,107 @@
+//! The commands that the scripts of a transaction have called, for `MONITOR`.
+//!
+//! Scripts run at the leader, and monitors are at the client's node. While that node has one, it asks
+//! for the array `[calls, reply]`, and unwraps it. A server of an earlier release is not asked, so the
+//! calls begin with a mark that tells them from a script's own reply.
+//!
+//! ```text
+//! calls  mark (db:u8 words:bytes)*        the words are word:bytes*
+//! ```
+
+use bytes::Bytes;
+use collections::packing::{put_bytes, take_bytes, take_u8};
+
+use super::reply::Reply;
+
+/// A longer word is cut.
+const MOST_WORD_BYTES: usize = 1024;
+
+/// No word is added to longer calls. They are part of the reply, which the log keeps.
+const ENOUGH_BYTES: usize = 16 * 1024;
+
+/// See the top of this file.
+#[derive(Default, Debug)]
+pub struct ScriptCalls {
+    encoded: Vec<u8>,
+    /// The number of the calls that are left out, and the database of the first.
+    omitted: Option<(u64, u8)>,
+}
+
+impl ScriptCalls {
+    /// The first bytes of the binary form.
+    pub const MARK: &[u8] = b"\xff\0calls of scripts\0\xff";
+
+    /// A reply grows by less than this.
+    pub(crate) const MOST_BYTES: usize = ENOUGH_BYTES + 2 * MOST_WORD_BYTES;
+
+    #[cold]
+    pub(crate) fn add(&mut self, db: u8, words: &[Bytes]) {
+        if self.encoded.len() >= ENOUGH_BYTES {
+            self.omitted.get_or_insert((0, db)).0 += 1;
+            return;
+        }
+        let mut packed = Vec::new();
+        for (at, word) in words.iter().enumerate() {
+            if self.encoded.len() + packed.len() >= ENOUGH_BYTES {
+                put_bytes(
+                    format!("... ({} more arguments)", words.len() - at).as_bytes(),
+                    &mut packed,
+                );
+                break;
+            }
+            match word.split_at_checked(MOST_WORD_BYTES) {
+                None | Some((_, [])) => put_bytes(word, &mut packed),
+                Some((shown, rest)) => {
+                    let note = format!("... ({} more bytes)", rest.len());
+                    put_bytes(&[shown, note.as_bytes()].concat(), &mut packed);
+                }
+            }
+        }
+        self.push(db, &packed);
+    }
+
+    fn push(&mut self, db: u8, packed: &[u8]) {
+        self.encoded.push(db);
+        put_bytes(packed, &mut self.encoded);
+    }
+
+    /// The array of these calls and `reply`.
+    pub(crate) fn around(mut self, reply: Reply) -> Reply {
+        if let Some((count, db)) = self.omitted {
+            let mut packed = Vec::new();
+            put_bytes(format!("... ({count} more calls)").as_bytes(), &mut packed);
+            self.push(db, &packed);
+        }
+        Reply::Array(vec![Reply::Bulk([Self::MARK, &self.encoded].concat().into()), reply])
+    }
+
+    /// The database and the words of each call in the first part of such an array.
+    pub fn decode(bytes: &[u8]) -> impl Iterator<Item = (u8, Vec<&[u8]>)> {
+        let mut rest = bytes.strip_prefix(Self::MARK).unwrap_or_default();
+        std::iter::from_fn(move || {
+            let db = take_u8(&mut rest)?;
+            let mut packed = take_bytes(&mut rest)?;
+            Some((db, std::iter::from_fn(|| take_bytes(&mut packed)).collect()))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_calls_are_bounded_and_say_what_they_leave_out() {
+        let mut calls = ScriptCalls::default();
+        let words = vec![Bytes::from(vec![0; MOST_WORD_BYTES + 5]); 20];
+        (0..4).for_each(|db| calls.add(db, &words));
+        let reply = calls.around(Reply::Nil);
+        assert!(reply.bytes() < ScriptCalls::MOST_BYTES);
+        let Reply::Array(parts) = reply else { panic!("no array") };
+        let Reply::Bulk(encoded) = &parts[0] else { panic!("no calls") };
+        let calls = Vec::from_iter(ScriptCalls::decode(encoded));
+        assert!(calls[0].1[0].ends_with(b"\0... (5 more bytes)"));
+        assert_eq!(calls[0].1[16], b"... (4 more arguments)");
+        assert_eq!(calls[1..], [(1, vec![&b"... (3 more calls)"[..]])]);
+    }
+}
