@@ -34,17 +34,19 @@ use crate::commands::acl::{Denial, KeyUse};
 use crate::commands::draft::WRONG_TYPE;
 use crate::commands::{self, Access, Spec};
 use crate::limits::{MAX_COMMANDS, MAX_PLAIN_TRANSACTION_BYTES, MAX_WORDS, Sizes};
-use crate::version::{ACLS, LARGE_VALUES, LONG_WORK, NEWEST, TRANSACTIONS};
+use crate::operation::FIRST_HIGH_DB;
+use crate::version::{ACLS, HIGH_DATABASES, LARGE_VALUES, LONG_WORK, NEWEST, TRANSACTIONS};
 use body::SHAPE_BITS;
 
 pub use crate::commands::draft::{
     Aborted, BYTES_PER_ITEM, Backlog, Base, Budget, Call, Draft, Edit, Effect, Effects, Facts,
-    Footprint, HistorySummary, Interpreter, Item, KillSwitch, Measured, Purpose, Put,
-    REPLY_TOO_LARGE, Reply, Scope, Script, Size, Source, Spliced, Stored, Swap,
+    Flushes, Footprint, HistorySummary, Interpreter, Item, KillSwitch, Measured, OUT_OF_MEMORY,
+    OwnedFlushes, OwnedSwap, Purpose, Put, REPLY_TOO_LARGE, Reply, Scope, Script, ScriptCalls,
+    Size, Source, Spliced, Stored, Swap,
 };
 pub use body::{Builder, Commands, Condition, Parts, Shape, Test, Tracked, Words, put_single};
 pub use load::SnapshotPart;
-pub use run::{Done, OUT_OF_MEMORY};
+pub use run::Done;
 
 /// See [`Transaction::is_large`].
 const LARGE_BYTES: usize = 32 * 1024;
@@ -64,6 +66,8 @@ pub struct Transaction {
     needs_acls: bool,
     /// Whether the items that it reads do not count as used: `CLIENT NO-TOUCH`.
     pub peeks: bool,
+    /// Whether its reply is to come with the [`ScriptCalls`].
+    pub is_monitored: bool,
     /// The form of the answer.
     pub form: ReplyForm,
     /// The limit for values of the port that has received it: see [`Sizes::of`].
@@ -200,6 +204,7 @@ impl Transaction {
             needs_acls,
             is_logged_read: false,
             peeks: false,
+            is_monitored: false,
             form,
             max_value_bytes,
             scope: Scope::default(),
@@ -244,6 +249,7 @@ impl Transaction {
             needs_acls: spec.changes_users(),
             is_logged_read: false,
             peeks: false,
+            is_monitored: false,
             form,
             max_value_bytes,
             scope,
@@ -278,6 +284,7 @@ impl Transaction {
             needs_acls: false,
             is_logged_read: false,
             peeks: false,
+            is_monitored: false,
             form,
             max_value_bytes,
             scope: Scope::default(),
@@ -308,8 +315,12 @@ impl Transaction {
         self.needs
     }
 
-    /// The oldest version whose servers take a transaction of its size, and can enforce its rights.
+    /// The oldest version whose servers take a transaction of its size, in its databases, and with its rights.
     pub fn least_version(&self) -> u32 {
+        let parts = self.parts();
+        if parts.db >= FIRST_HIGH_DB || parts.conditions().any(|it| it.db >= FIRST_HIGH_DB) {
+            return HIGH_DATABASES;
+        }
         match self.needs.long_work {
             _ if self.needs_acls || self.scope.rules.is_some() => ACLS,
             false => TRANSACTIONS,

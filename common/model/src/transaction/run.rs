@@ -7,12 +7,9 @@ use super::body::{Parts, Shape};
 use super::{ReplyForm, Transaction};
 use crate::commands;
 use crate::commands::draft::{
-    Aborted, BYTES_PER_ITEM, Budget, Draft, Effects, Interpreter, REPLY_TOO_LARGE, Reply, Source,
+    Aborted, BYTES_PER_ITEM, Budget, Draft, Effects, Interpreter, OUT_OF_MEMORY, OwnedFlushes,
+    REPLY_TOO_LARGE, Reply, ScriptCalls, Source,
 };
-
-/// The reply to a transaction for whose effects the memory limit has no room.
-pub const OUT_OF_MEMORY: Reply =
-    Reply::fixed_error("OOM command not allowed when used memory > 'maxmemory'.");
 
 const TOO_MANY_CHANGES: Reply = Reply::fixed_error(
     "STORELIMIT the changes and the reply of the transaction are too large, not executed: split it",
@@ -37,19 +34,31 @@ pub struct Done {
     /// Whether it has read the revision. Its entry must then be the next one.
     pub knows_revision: bool,
     knows_time: bool,
-    flushes: u32,
+    flushes: OwnedFlushes,
     changes: Vec<u8>,
 }
 
 impl Done {
     /// Drops the effects. The client gets this error instead.
     pub fn abort(&mut self, error: Reply) {
-        (self.reply, self.flushes, self.changes) = (error, 0, Vec::new());
+        (self.reply, self.flushes, self.changes) = (error, OwnedFlushes::default(), Vec::new());
+    }
+
+    /// Wraps the reply, unless that could exceed a limit. Nodes act on the errors of limits, so these
+    /// stay bare.
+    #[cold]
+    fn add_calls(&mut self, calls: ScriptCalls, budget: Budget) {
+        let bytes = self.reply.bytes() + ScriptCalls::MOST_BYTES;
+        let fits =
+            bytes <= budget.reply_bytes && self.changes.len() + bytes <= budget.effects_bytes;
+        if fits && !self.is_unfinished && !self.reply.is_limit() {
+            self.reply = calls.around(std::mem::replace(&mut self.reply, Reply::Nil));
+        }
     }
 
     /// Whether it has changed anything.
     pub fn has_effects(&self) -> bool {
-        self.flushes != 0 || !self.changes.is_empty()
+        !self.flushes.view().is_empty() || !self.changes.is_empty()
     }
 
     /// Whether it has run to its end, and the log need keep nothing of it. The log does keep a time
@@ -61,28 +70,60 @@ impl Done {
 
     /// The effects, with the reply in its binary form.
     pub fn effects<'a>(&'a self, guard: Option<u64>, reply: &'a [u8]) -> Effects<'a> {
-        Effects { guard, flushes: self.flushes, reply, changes: &self.changes }
+        Effects { guard, flushes: self.flushes.view(), reply, changes: &self.changes }
     }
 }
 
 impl Transaction {
     /// Runs it. Nothing changes in `source`. A transaction that exceeds a limit has no effects.
+    #[inline]
     pub fn run(
         &self,
         source: &dyn Source,
         interpreter: &mut dyn Interpreter,
         budget: Budget,
     ) -> Done {
+        self.run_with(source, interpreter, budget, false)
+    }
+
+    /// Runs it again, after the memory limit has refused its effects. Now a script gets that error from
+    /// its call, and may catch it. If it does not, the whole transaction is refused.
+    #[cold]
+    pub fn run_in_full_store(
+        &self,
+        source: &dyn Source,
+        interpreter: &mut dyn Interpreter,
+        budget: Budget,
+    ) -> Done {
+        let mut done = self.run_with(source, interpreter, budget, true);
+        if done.needs_room {
+            done.abort(OUT_OF_MEMORY);
+        }
+        done
+    }
+
+    fn run_with(
+        &self,
+        source: &dyn Source,
+        interpreter: &mut dyn Interpreter,
+        budget: Budget,
+        is_full: bool,
+    ) -> Done {
         let parts = self.parts();
         let mut draft = Draft::new(source, &self.scope, self.max_value_bytes, budget);
-        draft.select(parts.db);
+        draft.origin = self.origin;
+        draft.is_full = is_full;
+        if self.is_monitored {
+            draft.calls = Some(Box::default());
+        }
         draft.peeks = self.peeks;
         draft.is_resp3 = self.form == ReplyForm::Resp3;
         draft.is_logged = self.needs.entry;
         let tracked_at = self.begin_footprint(&mut draft);
         let result = self.run_commands(&parts, source, &mut draft, interpreter);
         let ((keys_read, hits), work_bytes) = (draft.reads, draft.work_bytes());
-        let (flushes, changes, needs_room) = (0, Vec::new(), draft.needs_room);
+        let (flushes, changes, needs_room) =
+            (OwnedFlushes::default(), Vec::new(), draft.needs_room);
         let is_unfinished = result.is_err();
         let reply = result.unwrap_or_else(|Aborted(error)| error);
         let is_undone = is_unfinished
@@ -110,6 +151,9 @@ impl Transaction {
             done.abort(if done.has_effects() { TOO_MANY_CHANGES } else { REPLY_TOO_LARGE });
             done.is_unfinished = true;
         }
+        if let Some(calls) = draft.calls.take() {
+            done.add_calls(*calls, budget);
+        }
         done
     }
 
@@ -133,6 +177,10 @@ impl Transaction {
         draft: &mut Draft<'_>,
         interpreter: &mut dyn Interpreter,
     ) -> Result<Reply, Aborted> {
+        match draft.reach(parts.db) {
+            Ok(db) => draft.select(db),
+            Err(error) => return Ok(error),
+        };
         if self.is_large() {
             self.charge_request(parts, draft)?;
         }

@@ -51,6 +51,10 @@ pub enum Reply {
 pub const REPLY_TOO_LARGE: Reply =
     Reply::fixed_error("STORELIMIT the reply is too large, not executed: ask for less at once");
 
+/// The reply to a transaction for whose effects the memory limit has no room.
+pub const OUT_OF_MEMORY: Reply =
+    Reply::fixed_error("OOM command not allowed when used memory > 'maxmemory'.");
+
 /// The error for a command whose key has an item of another type.
 pub const WRONG_TYPE: Reply =
     Reply::fixed_error("WRONGTYPE Operation against a key holding the wrong kind of value");
@@ -218,8 +222,8 @@ fn take<B: Buf>(input: &mut B, depth: usize) -> Option<Reply> {
         let length = usize::try_from(number(input)?).ok()?;
         (length <= input.remaining()).then(|| input.copy_to_bytes(length))
     };
-    // A transaction puts two arrays around the replies of its commands.
-    let part = |input: &mut B| (depth < MAX_REPLY_DEPTH + 2).then(|| take(input, depth + 1))?;
+    // A transaction puts up to three arrays around the replies of its commands.
+    let part = |input: &mut B| (depth < MAX_REPLY_DEPTH + 3).then(|| take(input, depth + 1))?;
     let parts = |input: &mut B| -> Option<Vec<Reply>> {
         (0..number(input)?).map(|_| part(input)).collect()
     };

@@ -20,7 +20,7 @@ use model::limits::{DEFAULT_SCRIPT_TIME, MAX_SCRIPT_TIME, REPORT_INTERVAL};
 use model::operation::Stamp;
 use model::settings::SCRIPT_TIME;
 use model::transaction::{Budget, Done, Facts, Reply, Transaction};
-use model::version::TRANSACTIONS;
+use model::version::{HIGH_DATABASES, TRANSACTIONS};
 use raft::{Index, Term};
 use script::Scripts;
 use state::command::Action;
@@ -89,6 +89,21 @@ impl Executor {
         let script_time = transaction.needs().interpreter.then(|| scripts.take_time());
         // A run ends before the work that would take it far beyond its budget.
         pacing.charge(done.work_bytes.min(2 * Budget::TURN.work_bytes), script_time);
+        done
+    }
+
+    /// Like [`Executor::run`], for [`Transaction::run_in_full_store`].
+    #[cold]
+    pub(super) fn run_in_full_store(
+        &mut self,
+        local: &LocalState,
+        transaction: &Transaction,
+        now: Stamp,
+    ) -> Done {
+        let view = View { facts: &|| facts(local), ..view_of(local, Some(&self.lookahead), now) };
+        let done = transaction.run_in_full_store(&view, &mut self.scripts, self.thresholds.turn);
+        let work_bytes = done.work_bytes.min(2 * Budget::TURN.work_bytes);
+        self.pacing.charge(work_bytes, Some(self.scripts.take_time()));
         done
     }
 
@@ -172,6 +187,8 @@ impl Executor {
         Task {
             number: TASKS.fetch_add(1, Ordering::Relaxed),
             is_exposed: job.attempt.is_exposed(),
+            is_full: job.refused_script == Some(position),
+            position,
             transaction: transaction.clone(),
             protocol: job.batch.protocol,
             keystore: local.keystore.fork(),
@@ -224,6 +241,7 @@ fn facts(local: &LocalState) -> Facts {
         ("active_defrag_key_misses", unmoved),
         ("total_active_defrag_time", telemetry.defragmenting.total_ms),
     ];
+    let mut members = node.membership().members.keys();
     Facts {
         server_name: process.info.name.clone(),
         cluster: process.cluster.to_string(),
@@ -242,7 +260,9 @@ fn facts(local: &LocalState) -> Facts {
         cached_script_bytes: keystore.cached_script_bytes(),
         totals: totals.chain(own_totals).collect(),
         baseline: telemetry.baseline.clone(),
-        mean_deadlines_ms: std::array::from_fn(|db| keystore.mean_deadline_ms(db)),
+        mean_deadlines_ms: keystore.mean_deadlines_ms().collect(),
+        has_server_without_high_databases: members
+            .any(|id| !local.versions.may_share(*id, HIGH_DATABASES)),
         is_log_failing: obstacles.to_commits().is_some(),
         is_checkpoint_failing: obstacles.trouble == Some(Trouble::NoCheckpoint),
         is_checkpointing: process.counters.is_checkpointing(),
