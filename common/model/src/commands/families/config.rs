@@ -157,6 +157,11 @@ fn change(
                 "can't set immutable config: change it in redis.conf, and restart".to_owned()
             );
         }
+        let asks_for_file =
+            name == "appendonly" && is(new.as_bytes(), "yes") || name == "save" && !new.is_empty();
+        if asks_for_file && draft.facts().saves.is_memory_only() {
+            return Err("this store writes no file: start it without --memory-only".to_owned());
+        }
         let is_secret = catalog::is_among(name, catalog::PASSWORDS) && !new.is_empty();
         let value = syntax::check(name, &[if is_secret { REDACTED } else { new }])?;
         let is_new = draft.settings().parameter(name) != Some(&value);

@@ -26,7 +26,7 @@ pub const OF_FILES: &str =
     "aof-load-truncated appenddirname appendfilename appendonly dbfilename save";
 
 /// Why the directives about durability have no effect.
-pub const DURABLE: &str = "every write is on disk before its reply";
+pub const DURABLE: &str = "a store with files syncs every write";
 
 /// The parameters that ports obey as soon as `CONFIG SET` has changed them.
 pub const OF_PORTS: &str =

@@ -100,6 +100,12 @@ fn serve(mut args: UpArgs, data_dir: &DataDir) -> CommandResult {
         let users = file_in_memory(&format!("default:{}\n", password.replace(':', "\\:")))?;
         args.server.raw = args.server.raw.with("auth_file", users);
     }
+    if let Some(text) = args.redis_directives.take() {
+        // `CONFIG GET` must promise no file.
+        let is_true = |line: &&str| !line.starts_with("appendonly ") && !line.starts_with("save ");
+        let text = Vec::from_iter(text.lines().filter(is_true)).join("\n");
+        args.server.raw = args.server.raw.with("directives_file", file_in_memory(&text)?);
+    }
     redis::prepare(&mut args, data_dir)?;
     args.ip = host::address(args.ip, &args, data_dir)?;
     let of_lb = nodes::of_first_lb(&args, &RawOptions::default());
