@@ -7,7 +7,7 @@ local helpers, globals = ...
 local error, type, select, next, ipairs = error, type, select, next, ipairs
 local lower = string.lower
 
-local NAME = "server.register_function"
+local NAME = "redis.register_function"
 
 local function fail(text) error({ err = "ERR " .. text }) end
 

@@ -125,6 +125,8 @@ function globals.unpack(t, first, last)
     local from, to = tonumber(first) or 1, tonumber(last) or #t
     if not (is_index(from) and is_index(to)) then error("too many results to unpack") end
   end
+  -- Each argument takes a place on the stack from the results.
+  if first == nil and last == nil then return unpack(t) end
   return unpack(t, first, last)
 end
 

@@ -58,6 +58,7 @@ fn errors_are_worded_as_in_redis() {
         return {pcall(redis.call, 'bad')} => [nil 'WRONGTYPE no']
         return {xpcall(function() redis.call('bad') end, type)} => [nil 'table']
         return {xpcall(function() return 1, 2 end, type)} => [1 1 2]
+        local t = {} for i = 1, 7999 do t[i] = 1 end return #{unpack(t)} => 7999
         return select('#', pcall(unpack, {}, 1, 100)) => 101
         return {pcall(error, 'x')} => [nil 'x']
         return {pcall(error, {code=3})} => [nil []]
