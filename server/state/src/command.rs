@@ -286,7 +286,7 @@ impl<'a> Command<'a> {
             Action::Write(operation) | Action::Format0(operation) => {
                 !matches!(operation, Operation::OpenSession(_))
             }
-            Action::Effects(effects) => !effects.changes.is_empty() || effects.flushes != 0,
+            Action::Effects(effects) => !effects.changes.is_empty() || !effects.flushes.is_empty(),
             Action::Bundle(_) | Action::Part(_) | Action::Evict { .. } => true,
             Action::Check { .. }
             | Action::Clock

@@ -101,7 +101,6 @@ pub const STATISTICS: &[Statistic] = &[
         .metric("store_errors_total", "Requests answered with SERVER_ERROR."),
     total(Port(Counters::logins)).stats("auth_cmds").metric("store_logins_total", "Logins tried."),
     total(Port(Counters::failed_logins))
-        .info("Stats", "acl_access_denied_auth")
         .stats("auth_errors")
         .metric("store_logins_failed_total", "Logins with a wrong name or password."),
     gauge(Port(Counters::requests_per_second)).info("Stats", "instantaneous_ops_per_sec"),

@@ -188,16 +188,6 @@ impl<B: AsRef<[u8]>> Operation<B> {
         if let Target::Item(key) = self.target() { Some(key) } else { None }
     }
 
-    /// Whether it concerns only keys with this prefix.
-    pub fn stays_within(&self, prefix: &[u8]) -> bool {
-        match self.target() {
-            Target::Item(key) | Target::Prefix(key) => key.starts_with(prefix),
-            Target::Items(keys) => packed_keys(keys).all(|key| key.starts_with(prefix)),
-            Target::All(_) => prefix.is_empty(),
-            Target::Session(_) => true,
-        }
-    }
-
     /// The storage command in it, if it has one.
     pub fn store(&self) -> Option<&Store<B>> {
         let (Operation::Store(store) | Operation::Meta(Meta { write: Plain::Store(store), .. })) =

@@ -36,7 +36,7 @@ use crate::output::CommandResult;
 /// Runs a command.
 pub(crate) fn dispatch(command: Command) -> CommandResult {
     match command {
-        Command::Up(args) => up::run(args),
+        Command::Up(args) => up::run(*args),
         Command::Healthcheck => healthcheck::run(),
         Command::Addlb(args) => addlb::run(&args),
         Command::Addsrv(args) => addsrv::run(&args),

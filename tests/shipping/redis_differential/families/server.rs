@@ -65,7 +65,7 @@ pub(crate) const FAMILY: Family = Family {
         },
         Difference {
             reason: "there is no HELP to point to, so the error lists the subcommands",
-            example: "script nothing",
+            example: "module nothing",
             ours: "'. This store lacks it",
             redis: "-ERR unknown subcommand '",
         },

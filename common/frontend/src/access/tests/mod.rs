@@ -8,10 +8,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::operation::{Delete, DeletePrefix, Flush, Operation, Store, StoreVerb};
+use model::operation::{Delete, DeletePrefix, Flush, Operation};
 use model::request::{Form, Keys, Request};
-use protocol::Decoder as _;
-use protocol::memcached::Memcached;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -1,5 +1,6 @@
 //! A tracker whose leader and connections are played by the test.
 
+use bytes::Bytes;
 use model::operation::EventId;
 use model::request::poll::{Answer, Changed, ChangesAnswer};
 use model::response::Refusal;

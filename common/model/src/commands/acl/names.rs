@@ -17,10 +17,10 @@ const ELSEWHERE: &str = "\
     cluster|failover cluster|flushslots cluster|forget cluster|getkeysinslot cluster|links \
     cluster|meet cluster|replicas cluster|replicate cluster|reset cluster|saveconfig \
     cluster|set-config-epoch cluster|setslot cluster|slaves cluster|slot-stats commandlog \
-    commandlog|get commandlog|help commandlog|len commandlog|reset config|help debug failover \
+    commandlog|get commandlog|help commandlog|len commandlog|reset debug failover \
     hotkeys increx latency|doctor latency|graph lolwut migrate module|help module|load \
     module|loadex module|unload pfdebug pfselftest psync replicaof restore-asking script|debug \
-    script|help slaveof trimslots xcfgset xidmprecord xnack";
+    slaveof trimslots xcfgset xidmprecord xnack";
 
 const UNKNOWN: &str = "Unknown command or category name in ACL";
 

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use super::effects::{Edit, Effect};
 use super::items::Draft;
 use super::source::{Facts, Measured};
-use crate::operation::CHANNELS_DB;
+use crate::operation::{CHANNELS_DB, Db};
 use crate::settings::{CLUSTER_CLIENTS, ClusterSettings, Entry, NOTIFY_KEYSPACE_EVENTS};
 
 impl<'a> Draft<'a> {
@@ -31,7 +31,7 @@ impl<'a> Draft<'a> {
     }
 
     /// See [`Source::hashes_with_deadlines`](super::Source::hashes_with_deadlines).
-    pub fn hashes_with_deadlines(&self, db: u8) -> u64 {
+    pub fn hashes_with_deadlines(&self, db: Db) -> u64 {
         self.source.hashes_with_deadlines(db)
     }
 

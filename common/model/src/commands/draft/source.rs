@@ -121,7 +121,7 @@ pub trait Source {
     }
 
     /// How many hashes of a database have a field that expires. Flushed ones count until they are swept.
-    fn hashes_with_deadlines(&self, _db: u8) -> u64 {
+    fn hashes_with_deadlines(&self, _db: Db) -> u64 {
         0
     }
 

@@ -29,6 +29,7 @@ const CONFIG: &[Spec] = &[
     Spec::write("config|set", -4, NO_KEY, config_set)
         .with(NO_SCRIPT | FULL_RIGHTS)
         .by(Verb::Configure),
+    Spec::connection("config|help", 2, NO_KEY, Verb::Node),
     // Each change is durable already.
     Spec::read("config|rewrite", 2, NO_KEY, |_, _| Ok(Reply::OK)).with(NO_SCRIPT),
     Spec::read("config|resetstat", 2, NO_KEY, reset_stats)

@@ -16,7 +16,7 @@ use crate::commands::draft::{
 use crate::commands::errors::{NO_PERMISSION, quoting};
 use crate::commands::spec::{
     ANY_KEY, Access, BLIND, FORMAT_3, FULL_RIGHTS, Keys, NO_KEY, NO_SCRIPT, PUBLISHES, READ_ONLY,
-    Rule, Spec, WRITES_IN_REDIS, since,
+    Rule, Spec, Verb, WRITES_IN_REDIS, since,
 };
 use crate::limits::MAX_SCRIPTS_BYTES;
 use crate::operation::{CACHED_SCRIPT, ItemType, SCRIPTS_DB};
@@ -33,6 +33,7 @@ const SCRIPT: &[Spec] = &[
     Spec::script("script|load", 3, NO_KEY, load).with(FORMAT_3),
     Spec::read("script|exists", -3, NO_KEY, exists).with(NO_SCRIPT | ANY_KEY | FORMAT_3),
     Spec::write("script|flush", -2, NO_KEY, flush).with(NO_SCRIPT | BLIND | FULL_RIGHTS | FORMAT_3),
+    Spec::connection("script|help", 2, NO_KEY, Verb::Node),
     Spec::read("script|kill", 2, NO_KEY, kill).with(NO_SCRIPT | FULL_RIGHTS | since(5)),
     Spec::read("script|show", 3, NO_KEY, show).with(NO_SCRIPT | ANY_KEY | FULL_RIGHTS | since(5)),
 ];

@@ -175,10 +175,7 @@ fn check_refuses_what_redis_does_not_queue() {
     assert_eq!(check("get"), "ERR wrong number of arguments for 'get' command");
     assert_eq!(check("config"), "ERR wrong number of arguments for 'config' command");
     assert_eq!(check("config get"), "ERR wrong number of arguments for 'config|get' command");
-    assert_eq!(
-        check("config reload"),
-        "ERR unknown subcommand 'reload'. This store lacks it: it has CONFIG GET, CONFIG SET, CONFIG REWRITE, CONFIG RESETSTAT."
-    );
+    assert_eq!(check("config reload"), "ERR unknown subcommand 'reload'. Try CONFIG HELP.");
     for name in ["ft.info", "item.get", "\0get", "get\0", "", "script|load", "xxxxxxxxxxxxxxxxxget"]
     {
         assert_eq!(check(&format!("{name} a")), unknown(name));

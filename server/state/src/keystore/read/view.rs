@@ -316,7 +316,7 @@ impl Source for View<'_> {
         Some(&self.keystore.data.indexes.sightings)
     }
 
-    fn hashes_with_deadlines(&self, db: u8) -> u64 {
+    fn hashes_with_deadlines(&self, db: Db) -> u64 {
         let data = &self.keystore.data;
         data.indexes.expiring_fields.count(data.keyspace.table.databases.id(db))
     }

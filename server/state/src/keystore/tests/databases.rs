@@ -57,11 +57,11 @@ fn each_database_has_its_own_keys_of_any_length() {
     let keys = [&b""[..], b"k", &long[..250], &long[..251], &long];
     let all = || (0..=SCRIPTS_DB).flat_map(|db| keys.map(|key| (db, key)));
     all().for_each(|(db, key)| {
-        change(&mut keystore, &[], &[(db, key, Edit::Put(put(&db.to_le_bytes())))])
+        change(&mut keystore, &[], &[(db, key, Edit::Put(put(&db.to_le_bytes())))]);
     });
     for keystore in [&keystore, &there_and_back(&keystore.freeze())] {
         all().for_each(|(db, key)| {
-            assert_eq!(value(keystore, db, key), Some(&db.to_le_bytes()[..]))
+            assert_eq!(value(keystore, db, key), Some(&db.to_le_bytes()[..]));
         });
         assert_eq!((keystore.len(), keystore.size(7).items), (256 * 5, 5));
     }
@@ -208,7 +208,7 @@ fn the_cursor_of_another_server_begins_anew() {
     let [one, other] = [1, 2].map(|seed| {
         let mut keystore = Keystore::seeded(KeystoreLimits::default(), seed);
         (0..=255).for_each(|key| {
-            change(&mut keystore, &[], &[(Db::from(key % 2), &[key], Edit::Put(put(b"")))])
+            change(&mut keystore, &[], &[(Db::from(key % 2), &[key], Edit::Put(put(b"")))]);
         });
         keystore
     });

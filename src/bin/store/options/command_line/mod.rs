@@ -57,7 +57,7 @@ pub(crate) struct Cli {
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
     /// Run a whole cluster on this machine: a load balancer and servers
-    Up(UpArgs),
+    Up(Box<UpArgs>),
     /// Add a load balancer as a background process
     Addlb(AddLbArgs),
     /// Add a server as a background process and register it
