@@ -80,7 +80,7 @@ fn a_url_in_the_wrong_form_or_place_is_refused_without_its_password() {
     let url = format!("redis://ada:hunter2@{}", home.lb);
     fs::write(home.cwd().join("store.toml"), format!("join = \"{url}\"\n")).unwrap();
     for (line, why) in [
-        ("client --lb URL/16 get a", "from 0 to 15"),
+        ("client --lb URL/256 get a", "from 0 to 255"),
         ("client --lb URL?password=hunter2 get a", "no options"),
         ("client --lb URL/1,URL/2 get a", "the same scheme"),
         ("client --lb redis://ada:hunter2 get a", "no host"),

@@ -159,6 +159,7 @@ fn a_user_with_a_prefix_keeps_it_under_acl_commands() {
          ACL GETUSER shop -> prefix=shop/
          AUTH admin pw -> -WRONGPASS",
     );
+    assert_eq!(admin.call(&["CONFIG", "SET", "requirepass", ""]), "+OK");
     play(
         &mut shop,
         "AUTH shop pw; SET shop/a 1; KEYS * -> +OK; +OK; [shop/a]
@@ -227,4 +228,13 @@ fn an_acl_file_is_loaded_and_saved() {
     fs::write(&file, first).unwrap();
     let (_up, mut client) = start(&home, "aclfile users.acl");
     play(&mut client, "AUTH admin pw; ACL USERS -> +OK; [admin, default]");
+}
+
+#[test]
+fn no_line_of_a_file_turns_requirepass_off() {
+    let home = Background::new();
+    fs::write(home.cwd().join("users.acl"), "user default on nopass ~* &* +@all").unwrap();
+    let (_up, mut client) = start(&home, "aclfile users.acl\nrequirepass pw");
+    play(&mut client, "GET a -> -NOAUTH\nAUTH pw; ACL LOAD -> +OK; +OK");
+    play(&mut Redis::open(home.lb).unwrap(), "GET a -> -NOAUTH\nAUTH pw; GET a -> +OK; nil");
 }

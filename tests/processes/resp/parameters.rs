@@ -49,6 +49,17 @@ fn config_set_overrides_the_file_until_that_changes() {
 }
 
 #[test]
+fn the_last_database_passes_through_rediss_snapshot() {
+    let home = Background::new();
+    let (mut up, mut client) = start(&home, "databases 256");
+    play(&mut client, "SELECT 16; SET k a; SELECT 255; SET k b; SAVE -> +OK; +OK; +OK; +OK; +OK");
+    up.stop(SIGTERM);
+    std::fs::remove_dir_all(home.home()).unwrap();
+    let (_up, mut client) = start(&home, "databases 256");
+    play(&mut client, "GET k; SELECT 16; GET k; SELECT 255; GET k -> nil; +OK; a; +OK; b");
+}
+
+#[test]
 fn client_pause_holds_writes_until_it_ends() {
     let cluster = TestCluster::start(1);
     let [mut admin, mut writer] = [cluster.lb_client(); 2].map(|node| Redis::open(node).unwrap());

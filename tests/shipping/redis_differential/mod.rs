@@ -29,7 +29,7 @@ use support::stock::{REDIS_8, Stock, VALKEY};
 /// `None`, and a loud word, without Redis 7.4.
 fn start_redis() -> Option<Stock> {
     // Redis keeps the order of the fields in a small hash, if their values are short enough.
-    Stock::start_redis(&["--hash-max-listpack-value", "1000000"])
+    Stock::start_redis(&["--hash-max-listpack-value", "1000000", "--databases", "256"])
 }
 
 fn further_time() -> Duration {

@@ -3,17 +3,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::commands::acl::{Password, Renames, User, defined_users};
-use model::settings::{AUTH_FILE, ClusterSettings, DEFAULT_USER, RedisConf};
+use model::commands::acl::{Password, Renames, User};
+use model::settings::{ClusterSettings, DEFAULT_USER, RedisConf, USER};
 
 use super::hashing::PasswordCheck;
 use super::users::{Rights, Users};
 
 /// The users in force at a port.
 pub(crate) struct Accounts {
-    with_rules: BTreeMap<Vec<u8>, (User, Arc<Rights>)>,
+    with_rules: BTreeMap<Vec<u8>, Arc<Account>>,
     /// The other users, and the salted passwords of those above.
     logins: Users,
+    /// Whether a client has made `default` what it is. Only then do clients without a login stay when
+    /// it gets a password.
+    is_default_by_client: bool,
+}
+
+struct Account {
+    user: User,
+    rights: Arc<Rights>,
+    /// While this stays the same, its rules are not read again.
+    stored: String,
 }
 
 impl Accounts {
@@ -23,46 +33,77 @@ impl Accounts {
         settings: &ClusterSettings,
         before: Option<&Accounts>,
     ) -> Option<Accounts> {
-        let conf_for =
-            |name: &str| if own.get(name).is_some() { own } else { settings.redis_conf() };
-        let renames = Renames::parse(conf_for("rename-command").all("rename-command"));
-        let mut users = defined_users(settings, conf_for("user"));
-        if file.is_none() && !settings.needs_login_by(conf_for("user")) {
+        // No setting opens a port that is closed by a file which the cluster does not have.
+        let shared = settings.redis_conf();
+        let closes = |conf: RedisConf<'_>| ClusterSettings::default().needs_login_by(conf);
+        let is_stricter = closes(own) && !closes(shared);
+        let has_users = shared.get("user").or(shared.get("aclfile")).is_some();
+        let conf = if has_users && !is_stricter { shared } else { own };
+        let is_default = |name: &[u8]| name == DEFAULT_USER.as_bytes();
+        let is_requirepass = |file: &Users| {
+            file.rights().all(|it| is_default(&it.name))
+                && settings.file_users().any(|it| is_default(&it.name))
+        };
+        let needs_login =
+            is_stricter || settings.needs_login_by(conf) || !file.is_none_or(is_requirepass);
+
+        let renaming = if own.get("rename-command").is_some() { own } else { shared };
+        let renames = Renames::parse(renaming.all("rename-command"));
+        let open = User::open().stored();
+        let mut users = BTreeMap::from_iter(
+            settings.acl_users(conf).map(|(name, text)| (name.as_bytes(), text)),
+        );
+        if !needs_login {
             if users.is_empty() && renames.is_empty() {
                 return None;
             }
-            let is_defined = settings.acl_users(conf_for("user")).any(|it| it.0 == DEFAULT_USER);
-            users.extend((!is_defined).then(|| (DEFAULT_USER.to_owned(), User::open())));
+            users.entry(DEFAULT_USER.as_bytes()).or_insert(&open);
         }
-        // No setting opens a port that is closed by a file which the cluster does not have.
-        let none = ClusterSettings::default();
-        let is_stricter = file.is_some()
-            && settings.entry(AUTH_FILE).is_none_or(|it| it.value.is_empty())
-            || none.needs_login_by(own) && !none.needs_login_by(settings.redis_conf());
-        if is_stricter && let Some(default) = users.get_mut(DEFAULT_USER) {
-            default.is_nopass = false;
-        }
-        let before = before.map(|it| &it.logins);
-        let mut logins = Users::in_force(file, settings, before);
-        let named =
-            BTreeSet::from_iter(settings.acl_users(conf_for("user")).map(|it| it.0.as_bytes()));
-        logins.restrict(|name| !named.contains(name), &renames);
+        let old_logins = before.map(|it| &it.logins);
+        let mut logins = Users::in_force(file, settings, old_logins);
+        logins.restrict(|name| !users.contains_key(name), &renames);
         let mut with_rules = BTreeMap::new();
-        for (name, user) in users {
-            let rights = Rights::of(name.as_bytes(), &user, &renames);
-            for password in user.passwords.iter().filter(|_| user.is_enabled) {
+        for (name, stored) in users {
+            let old = before.and_then(|it| it.with_rules.get(name)).filter(|old| {
+                old.stored == stored
+                    && old.rights.scope.renames().map_or(renames.is_empty(), |it| *it == renames)
+            });
+            let new = || {
+                let mut user = User::from_stored(stored)?;
+                user.is_nopass &= !(is_default(name) && user.is_enabled && needs_login);
+                let rights = Rights::of(name, &user, &renames);
+                Some(Arc::new(Account { user, rights, stored: stored.to_owned() }))
+            };
+            let Some(account) = old.filter(|_| !is_default(name)).cloned().or_else(new) else {
+                continue;
+            };
+            for password in account.user.passwords.iter().filter(|_| account.user.is_enabled) {
                 if let Password::Salted(hash) = password {
-                    logins.add(Arc::clone(&rights), hash.clone(), before);
+                    logins.add(Arc::clone(&account.rights), hash.clone(), old_logins);
                 }
             }
-            with_rules.insert(name.into_bytes(), (user, rights));
+            with_rules.insert(name.to_vec(), account);
         }
-        Some(Accounts { with_rules, logins })
+        let default = settings.entry(&format!("{USER}{DEFAULT_USER}"));
+        Some(Accounts {
+            with_rules,
+            logins,
+            is_default_by_client: default.is_some_and(|it| it.source.is_client()),
+        })
+    }
+
+    fn account(&self, name: &[u8]) -> Option<(&User, &Arc<Rights>)> {
+        self.with_rules.get(name).map(|it| (&it.user, &it.rights))
+    }
+
+    /// Whether there is a user with this name and with ACL rules.
+    pub(super) fn has_rules(&self, name: &[u8]) -> bool {
+        self.with_rules.contains_key(name)
     }
 
     /// The rights of a client that has not logged in, if it has any.
     pub(super) fn anonymous(&self) -> Option<Arc<Rights>> {
-        let (user, rights) = self.with_rules.get(DEFAULT_USER.as_bytes())?;
+        let (user, rights) = self.account(DEFAULT_USER.as_bytes())?;
         (user.is_enabled && user.is_nopass).then(|| Arc::clone(rights))
     }
 
@@ -74,7 +115,10 @@ impl Accounts {
         has_logged_in: bool,
     ) -> Option<Arc<Rights>> {
         let (name, created) = old.map_or((DEFAULT_USER.as_bytes(), 0), |it| (&it.name, it.created));
-        let rights = match self.with_rules.get(name) {
+        let rights = match self.account(name) {
+            _ if (old.is_none() || !has_logged_in) && !self.is_default_by_client => {
+                return self.anonymous();
+            }
             Some((_, rights)) => Some(rights).filter(|it| it.created == created),
             None => self.logins.like(old.filter(|_| has_logged_in)?),
         };
@@ -88,7 +132,7 @@ impl Accounts {
 
     /// Returns the rights of the user with that name, if the password is known to be right.
     pub(super) fn log_in(&self, name: &[u8], password: &[u8]) -> Option<Arc<Rights>> {
-        match self.with_rules.get(name).filter(|(user, _)| user.is_enabled) {
+        match self.account(name).filter(|(user, _)| user.is_enabled) {
             Some((user, rights))
                 if user.is_nopass || user.passwords.contains(&Password::of(password)) =>
             {
@@ -100,7 +144,7 @@ impl Accounts {
 
     /// The user with this name.
     pub(crate) fn get(&self, name: &[u8]) -> Option<User> {
-        self.with_rules.get(name).map(|it| it.0.clone()).or_else(|| self.logins.as_acl(name))
+        self.with_rules.get(name).map(|it| it.user.clone()).or_else(|| self.logins.as_acl(name))
     }
 
     /// The names of all users.
@@ -115,8 +159,8 @@ impl Accounts {
     /// The lines of an ACL file for the users with rules.
     pub(crate) fn lines(&self) -> impl Iterator<Item = Vec<u8>> {
         let each = self.with_rules.iter();
-        each.map(|(name, (user, _))| {
-            [b"user ", &name[..], b" ", user.rules().join(" ").as_bytes()].concat()
+        each.map(|(name, it)| {
+            [b"user ", &name[..], b" ", it.user.rules().join(" ").as_bytes()].concat()
         })
     }
 
@@ -141,5 +185,44 @@ impl Accounts {
             ]
             .concat()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use model::settings::REDIS_CONF;
+
+    use super::*;
+
+    const OPEN: &str = "user default 0\ton\tnopass\t+get";
+    const CLOSED: &str = "user default 0\ton\t+get";
+    const APP: &str = "user app 0\ton\tnopass";
+
+    fn accounts(file: Option<&Users>, own: &str, shared: &str) -> Accounts {
+        let mut settings = ClusterSettings::default();
+        settings.apply(1, settings.adoption([(REDIS_CONF.into(), shared.into())].into()));
+        Accounts::in_force((file, RedisConf(own)), &settings, None).unwrap()
+    }
+
+    #[test]
+    fn a_port_is_closed_if_its_own_files_or_the_cluster_say_so() {
+        let file = Users::parse(Path::new("users"), b"default:pw").unwrap().0;
+        for (file, own, shared, is_open) in [
+            (None, APP, OPEN, true),
+            (None, APP, CLOSED, false),
+            (None, OPEN, CLOSED, false),
+            (None, CLOSED, APP, false),
+            (Some(&file), OPEN, OPEN, false),
+        ] {
+            let all = accounts(file, own, shared);
+            assert_eq!(
+                [all.anonymous().is_some(), all.continued(None, false).is_some()],
+                [is_open; 2],
+                "{own} and {shared}"
+            );
+        }
+        assert!(accounts(None, APP, CLOSED).log_in(b"app", b"").is_none());
     }
 }

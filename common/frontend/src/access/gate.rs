@@ -215,9 +215,9 @@ impl Gate {
         }
     }
 
-    /// Whether a login would succeed by the rules so far.
+    /// Whether a login would succeed by the rules so far. ACL rules are the cluster's to confirm.
     pub(crate) fn would_accept(&self, name: &[u8], password: &[u8]) -> bool {
-        self.users.as_ref().is_some_and(|users| {
+        self.users.as_ref().filter(|users| !users.has_rules(name)).is_some_and(|users| {
             users.log_in(name, password).is_some() || users.password_check(name, password).is_some()
         })
     }

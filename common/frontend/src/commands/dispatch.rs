@@ -656,6 +656,11 @@ impl Dispatcher {
         let mut concerns_node = true;
         let file: Vec<u8>;
         match commands::check(command.words())?.name {
+            "acl|setuser" if node.is_only_own_user(words[2]) => {
+                return Err(Reply::fixed_error(
+                    "ERR only a file of this node has that user: change it there, or give the file to the servers",
+                ));
+            }
             "acl|load" => {
                 file = node.read_acl_file()?;
                 words = vec![LOAD_USERS.as_bytes(), &file];

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use model::commands::acl::{Denial, Keyspace};
 use model::commands::{NO_PERMISSION, Spec, help};
 use model::response::Refusal;
+use model::settings::DEFAULT_USER;
 use model::transaction::Reply;
 use protocol::Invalidation;
 use protocol::resp::encode::refusal;
@@ -154,6 +155,15 @@ impl Registration {
         }
     }
 
+    /// Whether only this node's files have a user, so that the leader would take it for a new one.
+    pub(crate) fn is_only_own_user(&self, name: &[u8]) -> bool {
+        let is_implied = name == DEFAULT_USER.as_bytes() && !self.access.needs_login();
+        self.knows_users()
+            && !is_implied
+            && self.access.accounts().is_some_and(|all| all.get(name).is_some())
+            && !self.access.settings().user_names().contains(name)
+    }
+
     /// See [`Access::await_settings`].
     pub(crate) fn await_settings(&self, version: u64) {
         self.access.await_settings(version);
@@ -195,7 +205,7 @@ impl Registration {
             ));
         }
         let user = self.client.user();
-        if !user.has_logged_in() && !self.knows_users() {
+        if !(self.knows_users() || user.has_logged_in() && self.access.needs_login()) {
             return Err(refusal(Refusal::NoLeader));
         }
         // The users may have become known since the client was let in.

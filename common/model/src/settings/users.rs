@@ -88,6 +88,11 @@ impl ClusterSettings {
         definitions(self.value_or_default(AUTH_FILE), self.redis_conf()).into_keys().collect()
     }
 
+    /// Whether the servers have `--auth-file` or `requirepass`.
+    pub fn has_file_of_users(&self) -> bool {
+        !self.value_or_default(AUTH_FILE).is_empty()
+    }
+
     /// Whether clients must log in. The removal of the last user does not end that.
     pub fn needs_login(&self) -> bool {
         self.needs_login_by(self.redis_conf())
@@ -96,12 +101,16 @@ impl ClusterSettings {
     /// The same at a node that goes by this `conf`.
     pub fn needs_login_by(&self, conf: RedisConf<'_>) -> bool {
         if let Some((_, rules)) = self.acl_users(conf).find(|(name, _)| *name == DEFAULT_USER) {
-            return !["on", "nopass"].iter().all(|flag| rules.split('\t').any(|it| it == *flag));
+            // Only a client can turn the password of a file of users off.
+            let is_closed =
+                self.has_file_of_users() && !self.overrides_user(DEFAULT_USER.as_bytes());
+            return is_closed
+                || !["on", "nopass"].iter().all(|flag| rules.split('\t').any(|it| it == *flag));
         }
         let is_of_acls = |value: &str| {
             value.starts_with(ACL_USER) || [DELETED_USER, IN_REDIS_CONF].contains(&value)
         };
-        !self.value_or_default(AUTH_FILE).is_empty()
+        self.has_file_of_users()
             || self.overrides_user(DEFAULT_USER.as_bytes())
             || self.user_entries().any(|(_, entry)| !is_of_acls(&entry.value))
     }
@@ -122,10 +131,7 @@ impl ClusterSettings {
             ruled.extend(new.keys().cloned().chain([DEFAULT_USER.to_owned()]));
         }
         // The first file of users ends an open `default`, even if it lacks that user.
-        if self.value_or_default(AUTH_FILE).is_empty()
-            && !after(AUTH_FILE).is_empty()
-            && !self.needs_login()
-        {
+        if !self.has_file_of_users() && !after(AUTH_FILE).is_empty() && !self.needs_login() {
             new.entry(DEFAULT_USER.to_owned()).or_default();
         }
         let names =

@@ -13,8 +13,8 @@ use frontend::{AccessFiles, copy_of_users};
 use model::commands::glob::MAX_PATTERN_BYTES;
 use model::limits::MAX_SCRIPT_TIME;
 use model::settings::{
-    ALL, AUTH_FILE, BACKUP_TO, CLUSTER_CLIENTS, Change, ClusterSettings, Conflict, KeyspaceEvents,
-    NOTIFY_KEYSPACE_EVENTS, PUBLIC_QUEUES, Prefixes, RDB_FORMAT, REDIS_CONF, REQUIRE_TLS,
+    ALL, AUTH_FILE, BACKUP_TO, CLUSTER_CLIENTS, Change, ClusterSettings, Conflict, DEFAULT_USER,
+    KeyspaceEvents, NOTIFY_KEYSPACE_EVENTS, PUBLIC_QUEUES, Prefixes, RDB_FORMAT, REQUIRE_TLS,
     RETURN_IN_DOUBT, RequiredTls, SCRIPT_TIME, SENTINEL_NAME, SINCE_VERSION, Shown, Source,
     TOO_MANY_USERS, USER, VOTERS,
 };
@@ -41,17 +41,26 @@ pub(crate) fn run(args: &SettingsArgs) -> CommandResult {
         (ConfigAction::Get, name, None) => get(args, name),
         (ConfigAction::Set, Some(name), Some(value)) => {
             let value = read(&args.cluster, name, value)?;
-            let status = change(&args.cluster, [(name.to_owned(), Some(value))].into())?;
+            // A client may have given `default` rules without a password.
+            let default = format!("{USER}{DEFAULT_USER}");
+            let is_open = |it: ClusterSettings| !it.needs_login() && it.entry(&default).is_some();
+            let closes =
+                name == AUTH_FILE && !value.is_empty() && is_open(settings(&args.cluster)?);
+            let values = [(name.to_owned(), Some(value))]
+                .into_iter()
+                .chain(closes.then_some((default, None)));
+            let status = change(&args.cluster, values.collect())?;
             tell(&status, name, args.json)
         }
         (ConfigAction::Unset, Some(name), None) => {
             let names = match name {
                 USERS => {
                     let settings = settings(&args.cluster)?;
-                    let added = settings.user_entries().map(|(name, _)| format!("{USER}{name}"));
+                    let added =
+                        settings.user_entries().filter(|(_, it)| it.source != Source::Options);
                     added
+                        .map(|(name, _)| format!("{USER}{name}"))
                         .chain([AUTH_FILE.to_owned()])
-                        .chain(settings.entry(REDIS_CONF).map(|_| REDIS_CONF.to_owned()))
                         .collect()
                 }
                 name => vec![name.to_owned()],

@@ -74,11 +74,14 @@ pub(crate) fn run(args: &UserArgs) -> CommandResult {
 /// Changes a user that has ACL rules. The cluster key can so undo what has locked all clients out.
 fn change_acl_user(args: &UserArgs, name: &str, settings: &ClusterSettings) -> CommandResult {
     let user = defined_users(settings, settings.redis_conf()).remove(name);
+    // An operator's entry would hide all later changes of the file.
+    let conf = settings.redis_conf();
+    let is_of_file = conf.get("aclfile").is_some() || conf.users().any(|it| it.0 == name);
     let (value, done) = match (args.action, user) {
         (UserAction::Remove, _) => {
             (DELETED_USER.to_owned(), "is removed, and its connections are closed")
         }
-        (UserAction::Passwd, Some(mut user)) if !keeps_a_password(args) => {
+        (UserAction::Passwd, Some(mut user)) if !keeps_a_password(args) && !is_of_file => {
             user.passwords.clear();
             user.add_password(Password::Salted(password(args, name)?));
             (format!("{ACL_USER}{}", user.stored()), "has a new password")

@@ -74,7 +74,7 @@ impl Rules {
         let (selectors, renames) = text.split_once('\n')?.1.split_once('\n')?;
         let selectors = selectors.split_terminator('\t').map(|rules| {
             let mut selector = Selector::default();
-            rules.split(' ').try_for_each(|rule| selector.apply(rule)).ok().map(|()| selector)
+            rules.split(' ').try_for_each(|rule| selector.restore(rule)).ok().map(|()| selector)
         });
         Some(Rules {
             text: text.to_owned(),

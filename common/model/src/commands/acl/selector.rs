@@ -114,6 +114,17 @@ impl Selector {
         Ok(())
     }
 
+    /// Applies one of [`Selector::rules`]. These have no pattern twice, so none is searched for.
+    pub(super) fn restore(&mut self, rule: &str) -> Result<(), &'static str> {
+        let mut keys = std::mem::take(&mut self.keys);
+        let mut channels = std::mem::take(&mut self.channels);
+        let result = self.apply(rule);
+        keys.append(&mut self.keys);
+        channels.append(&mut self.channels);
+        (self.keys, self.channels) = (keys, channels);
+        result
+    }
+
     fn add_keys(&mut self, rule: &str) -> Result<(), &'static str> {
         if self.all_keys {
             return Err(AFTER_ALL_KEYS);

@@ -248,7 +248,13 @@ impl User {
     pub fn from_stored(text: &str) -> Option<User> {
         let mut parts = text.split('\t');
         let mut user = User { created: parts.next()?.parse().ok()?, ..User::new(false) };
-        parts.try_for_each(|rule| user.apply(rule.as_bytes(), false)).ok().map(|()| user)
+        for rule in parts {
+            match rule.starts_with(['~', '%', '&']) {
+                true => user.selectors[0].restore(rule).ok()?,
+                false => user.apply(rule.as_bytes(), false).ok()?,
+            }
+        }
+        Some(user)
     }
 
     /// The reply to `ACL GETUSER`.

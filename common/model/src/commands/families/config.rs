@@ -14,7 +14,7 @@ use crate::commands::errors::{SYNTAX_ERROR, not_upgraded, quoting};
 use crate::commands::glob;
 use crate::commands::spec::{ANY_KEY, FORMAT_3, FULL_RIGHTS, NO_KEY, NO_SCRIPT, Spec, Verb, since};
 use crate::limits::MAX_SLOW_REQUESTS;
-use crate::operation::DATABASES;
+use crate::operation::{DATABASES, FIRST_HIGH_DB};
 use crate::settings::directives::{REDACTED, catalog, parameters, syntax};
 use crate::settings::{
     BY_CLIENT, DEFAULT_USER, EVICT, EvictionPolicy, KeyspaceEvents, MEMORY_LIMIT,
@@ -53,7 +53,10 @@ fn known(draft: &Draft<'_>) -> Vec<(&'static str, String)> {
         ("appendfsync", "always".to_owned()),
         ("appendonly", if facts.saves.is_memory_only() { "no" } else { "yes" }.to_owned()),
         ("cluster-enabled", if draft.is_cluster_enabled() { "yes" } else { "no" }.to_owned()),
-        ("databases", DATABASES.to_string()),
+        (
+            "databases",
+            if draft.has_high_databases() { DATABASES } else { FIRST_HIGH_DB.into() }.to_string(),
+        ),
         ("maxmemory", setting(MEMORY_LIMIT).unwrap_or(facts.memory_limit_bytes.to_string())),
         ("maxmemory-policy", policy.redis_name().to_owned()),
         (NOTIFY_KEYSPACE_EVENTS, setting(NOTIFY_KEYSPACE_EVENTS).unwrap_or_default()),
@@ -123,8 +126,11 @@ fn config_set(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     {
         return Err(not_upgraded("config|set"));
     }
-    if let Some(password) = password {
-        let mut user = users::find(draft, DEFAULT_USER).unwrap_or_else(User::open);
+    // Without a user `default`, there is no password to turn off.
+    if let Some(password) = password
+        && let Some(mut user) =
+            users::find(draft, DEFAULT_USER).or_else(|| (!password.is_empty()).then(User::open))
+    {
         user.is_nopass = password.is_empty();
         user.passwords = Vec::from_iter((!user.is_nopass).then(|| Password::of(password)));
         users::store(draft, vec![(DEFAULT_USER.to_owned(), Some(user))])?;

@@ -11,7 +11,7 @@ use crate::commands::draft::{Answer, Draft, Facts, Reply};
 use crate::commands::errors::{NO_PERMISSION, SYNTAX_ERROR};
 use crate::commands::spec::{ANY_KEY, BLIND, FULL_RIGHTS, Keys, NO_KEY, Spec, since};
 use crate::limits::ITEM_OVERHEAD_BYTES;
-use crate::operation::{DATABASES, ItemType, SCRIPTS_DB};
+use crate::operation::{ItemType, SCRIPTS_DB};
 
 pub(crate) const COMMANDS: &[Spec] = &[Spec::family("memory", MEMORY)];
 
@@ -48,7 +48,7 @@ pub(super) struct Breakdown {
 
 impl Breakdown {
     pub(super) fn of(draft: &mut Draft<'_>, facts: &Facts) -> Self {
-        let sizes: Vec<_> = (0..DATABASES).map(|db| draft.size(db)).collect();
+        let sizes: Vec<_> = draft.databases_in_use().map(|db| draft.size(db)).collect();
         let keys: u64 = sizes.iter().map(|size| size.items).sum();
         let bytes: u64 = sizes.iter().map(|size| size.bytes).sum();
         let dataset_bytes =
@@ -101,7 +101,7 @@ fn stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
         count("lua.caches", parts.script_bytes),
         count("functions.caches", parts.function_bytes),
     ];
-    for db in 0..DATABASES {
+    for db in draft.databases_in_use() {
         if let items @ 1.. = draft.size(db).items {
             let main = count("overhead.hashtable.main", items * ITEM_OVERHEAD_BYTES);
             let tables = Reply::named([main, count("overhead.hashtable.expires", 0)]);

@@ -68,7 +68,9 @@ fn change(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 pub(super) fn find(draft: &Draft<'_>, name: &str) -> Option<User> {
     let settings = draft.settings();
     if let Some((_, text)) = settings.acl_users(settings.redis_conf()).find(|it| it.0 == name) {
-        return User::from_stored(text);
+        let mut user = User::from_stored(text)?;
+        user.is_nopass &= !(name == DEFAULT_USER && user.is_enabled && settings.needs_login());
+        return Some(user);
     }
     let logins = Vec::from_iter(settings.users().filter(|it| it.name == name.as_bytes()));
     let Some(first) = logins.first() else {
@@ -154,6 +156,15 @@ fn load(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let settings = draft.settings();
     let mut new = parse_file(&words[1], settings.gives_all_channels())
         .map_err(|why| Reply::error(format!("ERR the ACL file, {why}. No user was changed")))?;
+    // As at a start, `nopass` ends no login that comes from elsewhere.
+    let has_other_logins = settings.has_file_of_users() || settings.added_users().next().is_some();
+    if let Some(default) = new
+        .get_mut(DEFAULT_USER)
+        .filter(|it| it.is_nopass && has_other_logins && settings.needs_login())
+    {
+        default.is_nopass = false;
+        default.passwords = find(draft, DEFAULT_USER).map(|it| it.passwords).unwrap_or_default();
+    }
     let mut users = Vec::new();
     for (name, old) in settings.acl_users(settings.redis_conf()) {
         match new.get_mut(name) {

@@ -288,7 +288,7 @@ mod tests {
             ("hash_tag: {}", "in quotes"),
             ("hash_tag: '{'", "two characters"),
             ("hashtag: '{}'", "is no setting"),
-            ("redis_db: 16", "0 to 15"),
+            ("redis_db: 256", "0 to 255"),
             ("redis_db: 1\n  redis_auth: secret", "SELECT before AUTH"),
             ("servers: [h:1:1]", "is there twice"),
             ("servers: [h:1]", "write HOST:PORT:WEIGHT"),
