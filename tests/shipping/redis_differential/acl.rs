@@ -36,7 +36,11 @@ pub(super) fn assert_alike(addresses: [SocketAddr; 2]) {
         let is_plain = spec.keys.iter().all(|it| matches!(it, model::commands::Keys::Range { .. }));
         if is_plain && spec.subcommands().next().is_none() {
             let all = name.split('|').chain(std::iter::repeat("K")).map(str::to_owned);
-            lines.push(all.take(spec.arity.unsigned_abs() as usize).collect());
+            // Valkey checks no key of a `PFMERGE` without a source.
+            lines.push(
+                all.take(spec.arity.unsigned_abs() as usize + usize::from(name == "pfmerge"))
+                    .collect(),
+            );
         }
     }
     let rule = |rng: &mut StdRng| match [&commands, &categories]

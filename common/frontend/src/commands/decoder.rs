@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering;
 
 use base::telemetry::commands::Tally;
 use bytes::{BufMut, BytesMut};
-use model::commands::NO_PERMISSION;
 use model::commands::acl::Denial;
 use model::commands::draft::longer_than;
+use model::commands::{NO_PERMISSION, Spec, Verb};
 use model::operation::FIRST_HIGH_DB;
 use model::request::Request;
 use model::transaction::{Reply, ReplyForm, Scope};
@@ -227,6 +227,13 @@ impl RedisDecoder {
     /// The reply to the last batch, if that asks for a report that tools need in an outage.
     pub(crate) fn info_without_cluster(&self) -> Option<Replies> {
         self.state.pending.as_ref()?.0.questions.info_without_cluster()
+    }
+
+    /// Whether it has paused before a command that only the node answers.
+    pub(crate) fn asks_node(&self, input: &[u8]) -> bool {
+        self.state.is_paused
+            && Spec::of(self.parser.command(input).words())
+                .is_some_and(|it| it.verb == Some(Verb::Node))
     }
 
     /// Makes it pause before all commands but those for data, or ends that.

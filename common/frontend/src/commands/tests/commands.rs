@@ -68,8 +68,8 @@ fn client_tells_of_the_connection() {
         (&format!("CLIENT SETNAME {}", "n".repeat(1025)), "-ERR Client names cannot be longer ..."),
         ("CLIENT SETNAME app\r\nSELECT 3", "+OK | +OK"),
         ("CLIENT ID 1", "-ERR wrong number of arguments for 'client|id' command"),
-        ("CLIENT PAUSE 1", "-ERR unknown subcommand 'PAUSE'. Try CLIENT HELP."),
-        ("CLIENT HELP", "*16 +Subcommands are: +CACHING ..."),
+        ("CLIENT REST 1", "-ERR unknown subcommand 'REST'. Try CLIENT HELP."),
+        ("CLIENT HELP", "*19 +Subcommands are: +CACHING ..."),
     ]);
 }
 

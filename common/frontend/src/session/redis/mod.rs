@@ -625,7 +625,7 @@ impl RedisSession {
             return self.await_input(now);
         }
         self.core.refill(now);
-        if self.core.awaits_rules(now) {
+        if self.core.awaits_rules(now) || self.awaits_users(now) {
             return Some(Step::Wait);
         }
         if self.core.is_long_to_decode() {
@@ -633,6 +633,21 @@ impl RedisSession {
         }
         self.decode();
         None
+    }
+
+    /// Whether the next command waits for the cluster's settings: the node cannot answer it without them,
+    /// or it would be decoded by names that may be outdated.
+    #[inline]
+    fn awaits_users(&mut self, now: Duration) -> bool {
+        let Core { batcher, connection, is_confirmed, .. } = &self.core;
+        // Without any settings, as while a server loads, the names are those of the node's own file.
+        let has_old_names = || {
+            batcher.gate.scope().is_some_and(|it| it.renames().is_some())
+                && connection.config.access.settings().version() > 0
+        };
+        !is_confirmed
+            && (batcher.decoder.asks_node(&connection.inbox.input) || has_old_names())
+            && !self.core.is_overdue(now)
     }
 
     /// Tells the node and the tracker what the decoded commands have changed.

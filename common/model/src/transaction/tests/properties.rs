@@ -44,6 +44,7 @@ const EXAMPLES: &[&str] = &[
     "channels.register 1 7 all channels string 1",
     "config get *",
     "config set maxmemory 7mb",
+    "settings.change acl setuser app on",
     "function list withcode",
     "geoadd zset 7 1 0",
     "georadius zset 1 1 1e9 km store missing",
@@ -182,8 +183,8 @@ fn every_command_keeps_the_promises_of_its_line() {
     let of_functions =
         "fcall fcall_ro function|delete function|kill function|load function|restore";
     assert!(of_functions.split(' ').all(|name| never_succeeded.remove(name)));
-    // No random word is the SHA-1 of a script, or a subcommand of `SCRIPT`, and no script runs.
-    let of_scripts = ["evalsha", "evalsha_ro", "script", "script|kill", "script|show"];
+    // No random word is the SHA-1 of a script, and no script runs.
+    let of_scripts = ["evalsha", "evalsha_ro", "script|kill", "script|show"];
     // Watches are no part of transactions.
     let of_watches = ["changes.list", "changes.poll", "waiters.poll"];
     assert_eq!(never_succeeded, of_scripts.into_iter().chain(of_watches).collect());
