@@ -118,7 +118,7 @@ pub fn root() -> PathBuf {
 }
 
 /// The extensions of files that a build reads. Those of the dashboard are part of the program.
-const READ: [&str; 8] = ["rs", "toml", "lock", "lua", "html", "css", "js", "svg"];
+const READ: [&str; 9] = ["rs", "toml", "lock", "lua", "txt", "html", "css", "js", "svg"];
 
 /// All files below `root` that a build reads, relative to `root`, in order.
 fn sources(root: &Path) -> io::Result<Vec<PathBuf>> {
