@@ -17,7 +17,7 @@ const WORD_BYTES: usize = ITEM_OVERHEAD_BYTES as usize;
 
 /// The servers' memory limit, and the sizes of what was stored.
 pub(super) struct EvictionBound {
-    limit: Option<u64>,
+    pub(super) limit: Option<u64>,
     largest_item: u64,
     /// The largest value in a request. An `append` adds it to an item.
     largest_value: u64,

@@ -22,6 +22,10 @@ const WRONG_TYPE: &str = "WRONGTYPE";
 /// The code of an error that drops its whole transaction, also from within a script.
 const LIMIT: &str = "STORELIMIT";
 
+/// The commands that a full store refuses.
+const ADDING: &str = "APPEND COPY HINCRBY HSET INCRBY LPUSH LSET RPUSH SADD SET SETRANGE SUNIONSTORE \
+    XADD ZADD ZINCRBY";
+
 /// The reply to a command, or the code of its error.
 type Reply<T = Value> = Result<T, &'static str>;
 
@@ -35,6 +39,8 @@ pub(super) struct Store {
     pub(super) flushed: BTreeSet<Db>,
     /// Whether its cluster writes a format without lists and the like.
     pub(super) is_older: bool,
+    /// Whether the memory limit refuses what its scripts add.
+    pub(super) is_full: bool,
     /// The keys whose items had no deadline before it.
     lasting: BTreeSet<Key>,
     /// The last entry before it.
@@ -51,6 +57,7 @@ impl Store {
             stored: BTreeSet::new(),
             flushed: BTreeSet::new(),
             is_older: false,
+            is_full: false,
             lasting,
             revision,
             clock_ms,
@@ -158,13 +165,26 @@ impl Store {
             }
             Command::EvalEach { by_sha, number, commands } => {
                 self.find(Script::Each, *by_sha)?;
-                tagged(*number, self.execute_all(commands))
+                tagged(*number, self.call_each(commands))
             }
         })
     }
 
     fn execute_all(&mut self, commands: &[Command]) -> Vec<Value> {
         commands.iter().map(|it| self.execute(it).unwrap_or_else(Value::error)).collect()
+    }
+
+    /// As in Redis, a full store refuses the calls that add data, until the script has made another write.
+    fn call_each(&mut self, commands: &[Command]) -> Vec<Value> {
+        let mut refuses = self.is_full;
+        let call = |command: &Command| {
+            if refuses && ADDING.split(' ').any(|name| command.words()[0] == name) {
+                return Value::error("OOM");
+            }
+            refuses &= command.only_reads();
+            self.execute(command).unwrap_or_else(Value::error)
+        };
+        commands.iter().map(call).collect()
     }
 
     fn collection(&mut self, key: Key, verb: &Verb) -> Reply {

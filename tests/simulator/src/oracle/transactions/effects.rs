@@ -191,6 +191,7 @@ impl Entry {
         // What only reads may get an entry for its place in a pipeline, and need not be refused.
         let may_run = case.transaction.commands().all(Command::only_reads);
         store.is_older = self.index < case.collections_from && !may_run;
+        store.is_full = case.is_full(&self.reply);
         let reply = store.run(case.transaction, holds);
         if reply != self.reply {
             let what = format!(" has the reply {:?}, the log leads to {reply:?}", self.reply);

@@ -98,6 +98,7 @@ pub(super) struct Case<'a> {
     pub(super) watches: &'a Watches,
     /// The first entry in a format with lists and the like.
     pub(super) collections_from: Index,
+    pub(super) has_memory_limit: bool,
     pub(super) number: OpId,
     pub(super) transaction: &'a Transaction,
 }
@@ -109,6 +110,11 @@ impl Case<'_> {
 
     fn holds(&self, items: &BTreeMap<Key, Item>, revision: u64) -> Holds {
         self.watches.holds(self.history, (self.op(), self.transaction), items, revision)
+    }
+
+    /// Whether this is the reply of a script that has met the memory limit.
+    fn is_full(&self, reply: &Value) -> bool {
+        self.has_memory_limit && reply.parts().contains(&Value::error("OOM"))
     }
 
     fn violation(&self, rule: &'static str, what: impl std::fmt::Display) -> Violation {
@@ -177,6 +183,7 @@ impl Case<'_> {
         let gives = |holds, is_older| {
             let mut after = store.clone();
             after.is_older = is_older;
+            after.is_full = self.is_full(told);
             let reply = after.run(self.transaction, holds);
             // An `EVAL` loads its script even if that fails.
             let is_data = |(key, _): &(&Key, &Item)| db_of(**key) != SCRIPTS_DB;

@@ -16,7 +16,8 @@ use crate::transactions::{Transaction, Value};
 impl Replay<'_> {
     pub(super) fn case<'a>(&'a self, number: OpId, transaction: &'a Transaction) -> Case<'a> {
         let Replay { history, ref watches, collections_from, .. } = *self;
-        Case { history, watches, collections_from, number, transaction }
+        let has_memory_limit = self.eviction.limit.is_some();
+        Case { history, watches, collections_from, has_memory_limit, number, transaction }
     }
 
     /// Checks and applies the entry of a transaction that takes effect.
