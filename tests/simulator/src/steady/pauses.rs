@@ -44,12 +44,13 @@ impl World {
         let lines = || answer.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end);
         let says = |why| lines().any(|line| is_refusal(line, why));
         let took = self.now - arrived;
-        // A write without a reply cannot say that its outcome is unknown.
+        // A write without a reply cannot say that its outcome is unknown. If its batch was split, the
+        // answer comes only when the later slices are done.
         let is_silent = self.requests.get(&batch).is_some_and(|it| it.iter().any(Request::noreply));
         let is_excused = took >= REQUEST_DEADLINE.as_micros() as Micros
             || self.steady.pauses.loaded_at >= arrived
             || self.lbs[lb].port.as_ref().is_none_or(|port| port.stops.is_some())
-            || (is_silent && self.steady.pauses.session_ended_at[lb] == self.now)
+            || (is_silent && self.steady.pauses.session_ended_at[lb] >= arrived)
             || says(Refusal::OutcomeUnknown);
         if !is_excused && says(Refusal::NoLeader) {
             let what = format!("lb-{} says \"no leader\" of batch {batch} after {took} µs", lb + 1);
