@@ -66,6 +66,7 @@ class Redis(Original):
         # Debian's redis-server is a link to this program, which goes by the name that it is called.
         program = shutil.which("redis-server") or shutil.which("redis-check-rdb")
         command = ["redis-server", "--bind", ip, "--save", "", "--protected-mode", "no"]
+        command += ["--databases", "256"]
         return subprocess.Popen(command, executable=program, stdout=subprocess.DEVNULL)
 
 
