@@ -46,6 +46,7 @@
 //! - No migration to another address. If a peer's address changes, it is dialled again.
 
 pub mod backups;
+mod congestion;
 mod datagrams;
 mod endpoint;
 mod error;

@@ -10,6 +10,7 @@ use quinn::{EndpointConfig, IdleTimeout, MtuDiscoveryConfig, TransportConfig, Va
 use quinn_proto::HashedConnectionIdGenerator;
 use ring::hmac;
 
+use super::congestion::LossTolerant;
 use super::lanes::Lane;
 use super::tls;
 
@@ -143,7 +144,7 @@ pub(crate) fn with_keep_alive(silence_limit: Duration, interval: Duration) -> Ar
         .receive_window(VarInt::from_u32(LANE_WINDOW_BYTES * lanes))
         .send_window(SEND_WINDOW_BYTES)
         .datagram_receive_buffer_size(None)
-        .congestion_controller_factory(Arc::new(congestion))
+        .congestion_controller_factory(Arc::new(LossTolerant(Arc::new(congestion))))
         .initial_rtt(INITIAL_RTT)
         .packet_threshold(LOST_BEHIND_PACKETS)
         .time_threshold(LOST_AFTER_ROUND_TRIPS)

@@ -1,0 +1,148 @@
+//! Congestion control: CUBIC, but on a long path a few lost packets are not taken for congestion.
+//!
+//! CUBIC shrinks its window at each loss. With a round trip of 100 ms and 1% loss, it sends about
+//! 200 kB/s, however fast the path is, and a standby in another region falls behind for good. A path that
+//! is really full shows that in one of two ways, and CUBIC is told of both:
+//!
+//! | the queue before the bottleneck is | sign |
+//! | --- | --- |
+//! | long | round trips take longer |
+//! | short | the share of lost packets grows with the rate |
+
+use std::any::Any;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quinn::congestion::{Controller, ControllerFactory, Cubic, CubicConfig};
+use quinn_proto::RttEstimator;
+
+/// On a shorter path, CUBIC is fast enough in spite of losses, and a queue is hard to tell from a busy
+/// processor.
+const LONG_ROUND_TRIP: Duration = Duration::from_millis(10);
+
+/// A larger share of lost bytes is congestion.
+const TOLERATED_PERCENT: u64 = 4;
+
+/// That share is measured over up to so many packets.
+const HORIZON_PACKETS: u32 = 2_000;
+
+/// Makes the controller of each link.
+pub(crate) struct LossTolerant(pub(crate) Arc<CubicConfig>);
+
+impl ControllerFactory for LossTolerant {
+    fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
+        let cubic = Cubic::new(Arc::clone(&self.0), now, mtu);
+        // The first loss alone is no large share.
+        let path = Path { acked_bytes: cubic.initial_window(), ..Path::default() };
+        Box::new(Filtered { cubic, path })
+    }
+}
+
+/// What the latest packets have shown.
+#[derive(Clone, Default)]
+struct Path {
+    is_long_and_empty: bool,
+    acked_packets: u32,
+    acked_bytes: u64,
+    lost_bytes: u64,
+}
+
+impl Path {
+    fn acked(&mut self, bytes: u64, round_trip: Duration, best: Duration) {
+        self.is_long_and_empty = best >= LONG_ROUND_TRIP && round_trip < best + best / 2;
+        self.acked_packets += 1;
+        self.acked_bytes += bytes;
+        if self.acked_packets == HORIZON_PACKETS {
+            self.acked_packets /= 2;
+            self.acked_bytes /= 2;
+            self.lost_bytes /= 2;
+        }
+    }
+
+    /// Notes a loss, and returns whether it means congestion. Without bytes, a router has said so (ECN).
+    fn lost(&mut self, bytes: u64) -> bool {
+        self.lost_bytes += bytes;
+        bytes == 0
+            || !self.is_long_and_empty
+            || self.lost_bytes * 100 > self.acked_bytes * TOLERATED_PERCENT
+    }
+}
+
+#[derive(Clone)]
+struct Filtered {
+    cubic: Cubic,
+    path: Path,
+}
+
+impl Controller for Filtered {
+    fn on_ack(
+        &mut self,
+        now: Instant,
+        sent: Instant,
+        bytes: u64,
+        app_limited: bool,
+        rtt: &RttEstimator,
+    ) {
+        self.path.acked(bytes, rtt.get(), rtt.min());
+        self.cubic.on_ack(now, sent, bytes, app_limited, rtt);
+    }
+
+    fn on_congestion_event(
+        &mut self,
+        now: Instant,
+        sent: Instant,
+        is_persistent: bool,
+        lost_bytes: u64,
+    ) {
+        if self.path.lost(lost_bytes) || is_persistent {
+            self.cubic.on_congestion_event(now, sent, is_persistent, lost_bytes);
+        }
+    }
+
+    fn on_mtu_update(&mut self, mtu: u16) {
+        self.cubic.on_mtu_update(mtu);
+    }
+
+    fn window(&self) -> u64 {
+        self.cubic.window()
+    }
+
+    fn initial_window(&self) -> u64 {
+        self.cubic.initial_window()
+    }
+
+    fn clone_box(&self) -> Box<dyn Controller> {
+        Box::new(self.clone())
+    }
+
+    fn into_any(self: Box<Self>) -> Box<dyn Any> {
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether a loss means congestion, once one packet in `every` has been lost for a while.
+    fn is_congested(path: &mut Path, every: u32, round_trip_ms: u64, best_ms: u64) -> bool {
+        for packet in 1..=5_000 {
+            path.acked(1_400, Duration::from_millis(round_trip_ms), Duration::from_millis(best_ms));
+            if packet % every == 0 {
+                path.lost(1_400);
+            }
+        }
+        path.lost(1_400)
+    }
+
+    #[test]
+    fn only_rare_losses_on_a_long_path_without_a_queue_are_ignored() {
+        let path = &mut Path::default();
+        assert!(!is_congested(path, 100, 105, 100));
+        assert!(path.lost(0), "a router's mark");
+        assert!(is_congested(path, 100, 160, 100), "a queue");
+        assert!(is_congested(path, 100, 2, 2), "a short path");
+        assert!(is_congested(path, 10, 105, 100), "many losses");
+        assert!(!is_congested(path, 100, 105, 100), "they are over");
+    }
+}
