@@ -130,6 +130,7 @@ fn replica(now: Now, id: NodeId) -> Replica {
         peer: at(6000 + id.0),
         client: at(7000 + id.0),
         incarnation: None,
+        standby: false,
     };
     let voters = (1..=SERVERS).map(|id| (NodeId(id), info_bytes(&info(NodeId(id)))));
     let membership = Membership::of_voters(voters);

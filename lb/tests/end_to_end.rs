@@ -151,6 +151,7 @@ impl Server {
             peer: socket.local_addr().unwrap(),
             client: ([127, 0, 0, 1], 7000 + number).into(),
             incarnation: None,
+            standby: false,
         };
         let report = Report::fresh(info, 1000 + u32::from(number));
         let report = Arc::new(Mutex::new(report));

@@ -37,6 +37,8 @@ pub struct ServerConfig {
     pub lbs: Vec<Remote>,
     /// A cluster given by a configuration file instead of a load balancer.
     pub fixed: Option<FixedCluster>,
+    /// It joins its cluster as a standby.
+    pub standby: bool,
     /// The interval of a leader's heartbeats.
     pub heartbeat: Duration,
     /// Range of the election timeout.
@@ -107,6 +109,7 @@ impl ServerConfig {
             key_file,
             lbs: Vec::new(),
             fixed: None,
+            standby: false,
             heartbeat: Duration::from_millis(50),
             election_timeout: (Duration::from_millis(200), Duration::from_millis(400)),
             election_timeout_limit: Duration::from_secs(2),

@@ -280,6 +280,7 @@ pub(crate) fn controls() -> Vec<Vec<u8>> {
         peer: address,
         client: address,
         incarnation: None,
+        standby: false,
     };
     let record = MemberRecord { id, voter: true, info: info() };
     let report = report(cluster, &record);

@@ -54,6 +54,7 @@ impl Stranger {
             peer: self.address,
             client,
             incarnation: None,
+            standby: false,
         }
     }
 

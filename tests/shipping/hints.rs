@@ -25,6 +25,8 @@ const MENTIONS: &[&str] = &[
     "store keystore",
     "store verify",
     "store reset-time",
+    "store switchover",
+    "store switchover --help",
     // `health.rs` and `settings.rs` play these.
     "store config",
     "store config set memory-limit {mebibytes}",

@@ -92,6 +92,7 @@ function showBackups(backups, now) {
  */
 function word(server) {
   if (server.vote === "removed") return "removed";
+  if (server.standby && isLive(server)) return "standby";
   return isLive(server) ? server.role ?? server.state : "down";
 }
 
@@ -103,6 +104,7 @@ function word(server) {
  */
 function row(name, server, state) {
   const live = isLive(server);
+  const lag = server.standby_lag;
   /** @type {(label: string, value: number | null | undefined, format: (value: number) => string) => Node} */
   const figure = (label, value, format) =>
     element("td", { class: "number", "data-label": label }, value == null ? "–" : format(value));
@@ -113,7 +115,9 @@ function row(name, server, state) {
     element("td", { class: "role" }, badge, ...trouble),
     element("td", { class: "address" }, server.client),
     figure("Term", server.term, String),
-    figure("Lag", live ? server.lag : null, count),
+    lag
+      ? figure("Lag", lag.ms, (ms) => `${(ms / 1000).toFixed(1)} s, ${bytes(lag.bytes)}`)
+      : figure("Lag", live ? server.lag : null, count),
     figure("Items", server.keys, count),
     figure("Memory", server.resident_bytes || null, bytes),
     figure("Disk", server.disk_bytes || null, bytes),

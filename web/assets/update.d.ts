@@ -48,6 +48,8 @@ export interface Server extends ClusterNode {
   state: "live" | "fresh" | "silent" | "stopped";
   role: string | null;
   vote: "voter" | "learner" | "removed" | null;
+  standby: boolean;
+  standby_lag: { ms: number; bytes: number } | null;
   term?: number;
   lag?: number | null;
   trouble?: string | null;

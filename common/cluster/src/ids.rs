@@ -75,8 +75,53 @@ random_id! {
     ClusterId
 }
 
+/// The id of a recovered cluster shows its descent, so every node can tell which of two clusters has
+/// replaced the other:
+///
+/// ```text
+/// | 48 bits, drawn anew | 16 bits, one more with each recovery | 64 bits, inherited |
+/// ```
+impl ClusterId {
+    /// The id of a cluster that takes the place of this one.
+    #[must_use]
+    pub fn successor(self, random: u64) -> ClusterId {
+        let (generation, family) = self.descent();
+        let generation = u128::from(generation.wrapping_add(1));
+        ClusterId(u128::from(random) << 80 | generation << 64 | u128::from(family))
+    }
+
+    /// Whether this cluster has taken the place of `other`, by one recovery or several.
+    pub fn supersedes(self, other: ClusterId) -> bool {
+        let ((own, family), (theirs, their_family)) = (self.descent(), other.descent());
+        family == their_family && own.wrapping_sub(theirs).cast_signed() > 0
+    }
+
+    fn descent(self) -> (u16, u64) {
+        ((self.0 >> 64) as u16, self.0 as u64)
+    }
+}
+
 random_id! {
     /// The id of a server's folder. It is drawn when the folder is created. A wiped folder gets
     /// another one, so a server that lost its disk is never taken for the one that voted.
     FolderId
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_supersedes_its_ancestors_and_no_other() {
+        for first in [0, 7, 0x7fff << 64, u128::MAX].map(ClusterId) {
+            let (second, twin) = (first.successor(1), first.successor(u64::MAX));
+            let third = second.successor(3);
+            assert!(
+                second.supersedes(first) && third.supersedes(first) && third.supersedes(second)
+            );
+            assert!(!first.supersedes(first) && !first.supersedes(second));
+            assert!(second != twin && !second.supersedes(twin) && !twin.supersedes(second));
+            assert!(!second.supersedes(ClusterId(first.0 ^ 1)));
+        }
+    }
 }

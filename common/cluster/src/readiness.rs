@@ -102,7 +102,7 @@ where
     serves_clients("server", report.closed.as_deref())
 }
 
-/// Whether the server votes, follows a leader and can write its log.
+/// Whether the server votes or is a standby, follows a leader and can write its log.
 fn takes_part(report: &Report) -> Result<(), NotReady> {
     let refills = |trouble| matches!(trouble, Trouble::DataDiffer | Trouble::Repairing);
     let trouble = report.trouble.filter(|trouble| trouble.prevents_leading());
@@ -118,6 +118,9 @@ fn takes_part(report: &Report) -> Result<(), NotReady> {
     }
     if let Some(name) = trouble.map(Trouble::name) {
         return Needs::Time.because(format!("the server is fetching its data again: {name}"));
+    }
+    if report.members.iter().any(|member| member.id == id && member.info.standby) {
+        return Ok(());
     }
     // A promotion that is not committed can be lost with its leader.
     let votes = report.members.iter().any(|member| member.id == id && member.voter);
@@ -160,7 +163,10 @@ mod tests {
     fn fresh() -> Report {
         let (peer, client) = (([127, 0, 0, 1], 6001).into(), ([127, 0, 0, 1], 7001).into());
         let (folder, name) = (FolderId(1), "srv-1".to_owned());
-        Report::fresh(MemberInfo { folder, name, peer, client, incarnation: None }, 1)
+        Report::fresh(
+            MemberInfo { folder, name, peer, client, incarnation: None, standby: false },
+            1,
+        )
     }
 
     fn follower() -> Report {

@@ -152,7 +152,14 @@ mod tests {
     fn status(pid: u32, reads: u64) -> Status {
         let address = "127.0.0.1:1".parse().unwrap();
         let (folder, name) = (FolderId(1), "srv-1".to_owned());
-        let info = MemberInfo { folder, name, peer: address, client: address, incarnation: None };
+        let info = MemberInfo {
+            folder,
+            name,
+            peer: address,
+            client: address,
+            incarnation: None,
+            standby: false,
+        };
         let mut report = Report::fresh(info, pid);
         report.member = Some((ClusterId(1), ServerId(1)));
         report.counts.add(Counted::CmdGet, reads);

@@ -19,8 +19,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::control::{
-    Backups, ListedLb, MemberInfo, MemberRecord, Queue, Report, Role, Trouble, WatchCounts,
-    WrittenToDisk,
+    Backups, ListedLb, MemberInfo, MemberRecord, Queue, Report, Role, StandbyLag, Trouble,
+    WatchCounts, WrittenToDisk,
 };
 use super::ids::{ClusterId, FolderId, ServerId};
 
@@ -154,7 +154,7 @@ pub enum State {
 pub enum Vote {
     /// It votes.
     Voter,
-    /// It does not vote yet. It will, once it has caught up.
+    /// It does not vote. Unless it is a standby, it will once it has caught up.
     Learner,
     /// It was a member, but is none any more.
     Removed,
@@ -182,6 +182,12 @@ pub struct Server {
     pub id: Option<ServerId>,
     /// Its place in the membership.
     pub vote: Option<Vote>,
+    /// Whether it is a standby.
+    #[serde(default)]
+    pub standby: bool,
+    /// How far it is behind as a standby, if the leader knows.
+    #[serde(default)]
+    pub standby_lag: Option<StandbyLag>,
     /// The id of its folder.
     pub folder: FolderId,
     /// Its TCP address for clients.
@@ -271,6 +277,9 @@ pub struct Said {
     /// Why it serves no clients, if it cannot honour the cluster's settings.
     #[serde(default)]
     pub closed: Option<String>,
+    /// Whether it was started with `--standby`.
+    #[serde(default)]
+    pub standby_option: bool,
     /// Milliseconds since this report.
     pub heard_ms: u64,
 }
@@ -409,7 +418,10 @@ pub fn servers(
     // A live server keeps its own name, even if another one had it before.
     all.sort_by_key(|(_, server)| !server.state.is_live());
     let mut servers = BTreeMap::new();
-    for (info, server) in all {
+    let lags = leader.map_or(&[][..], |leader| &leader.standbys);
+    for (info, mut server) in all {
+        server.standby_lag =
+            lags.iter().find(|(id, _)| Some(*id) == server.id).map(|(_, lag)| *lag);
         let name = match (servers.contains_key(&info.name), server.id) {
             (false, _) => info.name.clone(),
             (true, Some(id)) => format!("{}#{id}", info.name),
@@ -435,6 +447,8 @@ impl Server {
             role: None,
             id: record.map(|record| record.id),
             vote: record.map(|record| if record.voter { Vote::Voter } else { Vote::Learner }),
+            standby: record.is_some_and(|record| record.info.standby),
+            standby_lag: None,
             folder: info.folder,
             client: info.client,
             peer: info.peer,
@@ -484,6 +498,7 @@ impl Server {
             settings_version: report.settings.version,
             conflicts: report.settings.conflicts.clone(),
             closed: report.closed.clone(),
+            standby_option: report.info.standby,
             heard_ms: heard.ago.as_millis() as u64,
         });
         self
@@ -616,7 +631,7 @@ mod tests {
         let address = |port: u64| SocketAddr::from(([127, 0, 0, 1], port as u16));
         let (peer, client) = (address(6000 + id), address(7000 + id));
         let (folder, name) = (FolderId(u128::from(id)), format!("srv-{id}"));
-        let info = MemberInfo { folder, name, peer, client, incarnation: None };
+        let info = MemberInfo { folder, name, peer, client, incarnation: None, standby: false };
         MemberRecord { id: ServerId(id), voter: id != 3, info }
     }
 

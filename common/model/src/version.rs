@@ -118,6 +118,9 @@ pub const COLOCATION: u32 = 6;
 /// The first version with Redis's ACLs, and with all parameters of `CONFIG SET`.
 pub const ACLS: u32 = 6;
 
+/// The first version in which a member can be a standby.
+pub const STANDBYS: u32 = 6;
+
 /// The versions that a program speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Versions {

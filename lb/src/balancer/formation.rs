@@ -40,7 +40,9 @@ impl Balancer {
                 "a member of cluster {cluster} to report here: another load balancer knows it"
             )));
         }
-        let able = |entry: &&&Entry| entry.report.may_found && entry.is_reached();
+        let able = |entry: &&&Entry| {
+            entry.report.may_found && entry.is_reached() && !entry.report.info.standby
+        };
         // Another load balancer may know a cluster whose members do not know this one.
         let unheard = fresh.iter().filter(able).find_map(|entry| entry.report.unheard.first());
         if let Some(lb) = unheard {

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use cluster::control::{MemberRecord, ToServer, Waiting};
 use cluster::ids::{FolderId, ServerId};
+use model::version::STANDBYS;
 
 use super::{Balancer, Output};
 use crate::cluster::bootstrap::{BOOTSTRAP_WAIT, Decision};
 use crate::cluster::events::Severity;
+use crate::cluster::leader::known_leader;
 use crate::cluster::registry::{Entry, LinkId, RepeatedRequest};
 
 /// A request without visible effect is repeated after this time.
@@ -54,6 +56,9 @@ impl Balancer {
         let folder = entry.report.info.folder;
         let Some(cluster) = self.cluster() else {
             return match self.founding() {
+                _ if entry.report.info.standby => Need::Wait(Waiting::for_what(
+                    "the voters to form a cluster, as it is a standby",
+                )),
                 Decision::Wait(_) if !entry.report.may_found => Need::Wait(Waiting::for_what(
                     "a cluster, which only the load balancer with the smallest address of its list may found",
                 )),
@@ -70,6 +75,11 @@ impl Balancer {
         }
         let place = match (place, leader) {
             (Some(place), _) => place,
+            (None, Some(_)) if entry.report.info.standby && !self.knows_standbys() => {
+                return Need::Wait(Waiting::for_what(
+                    "all servers to run a release that has standbys",
+                ));
+            }
             (None, Some(leader)) => return Need::Admission { leader },
             // The saved state is the best source only until a member of the cluster has reported.
             (None, None) => match self.persistence.known().voter(folder) {
@@ -89,6 +99,16 @@ impl Balancer {
             voters,
             campaign: starts && leader.is_none(),
         })
+    }
+
+    /// Whether the server that gets the orders knows standbys. Earlier releases would
+    /// drop the flag from an admission, and the server would get a vote.
+    pub(super) fn knows_standbys(&self) -> bool {
+        let Some(leading) = self.cluster().and_then(|it| known_leader(&self.registry, it)) else {
+            return false;
+        };
+        let is_new = |entry: &Entry| entry.report.newest_format >= STANDBYS;
+        leading.seen.or_else(|| leading.relay()).is_some_and(is_new)
     }
 
     /// The first membership, for one of the first voters; empty for a server that joins later.
@@ -150,7 +170,7 @@ impl Balancer {
                 self.stop_dismissed(link, &name);
             }
             Need::Admission { leader } => {
-                let admit = entry.admission();
+                let admit = entry.admission(&[]);
                 self.ask(folder, leader, admit);
             }
             Need::Adoption(adopt) => self.ask(folder, link, adopt),
@@ -286,7 +306,11 @@ impl Balancer {
                 None if self.registry.is_dismissed(cluster, &entry.report.info) => {
                     dismissed.push((link, entry.name().to_owned()));
                 }
-                Some(_) | None => requests.push((folder, leader_link, entry.admission())),
+                None if entry.report.info.standby && !self.knows_standbys() => {}
+                Some(_) | None => {
+                    let admit = entry.admission(self.registry.dismissed(cluster));
+                    requests.push((folder, leader_link, admit));
+                }
             }
         }
         for (link, name) in dismissed {

@@ -83,6 +83,7 @@ impl Balancer {
         }
         let usable = list.balancers.iter().filter(|lb| {
             matches!(lb.state, LbState::Live | LbState::Restarting)
+                && !lb.is_standby
                 && (includes_all || lb.may_be_master)
                 && !(lb.is_master && *master == Master::Undecided)
                 && (own.ip().is_loopback() || !lb.client.ip().is_loopback())
@@ -182,6 +183,7 @@ impl Balancer {
             state: self.standing.state,
             may_be_master: self.standing.is_sentinel && !self.serves_only_its_host(),
             is_master: false,
+            is_standby: false,
         }
     }
 

@@ -103,6 +103,11 @@ impl Balancer {
             let why = "the leader is of an earlier release, and keeps no list of load balancers";
             return self.send(from, ToServer::Operated(OrderOutcome::Refused(why.to_owned())));
         }
+        if matches!(wanted, Order::Switchover { .. }) && !self.knows_standbys() {
+            let why =
+                "the leader is of an earlier release: start all servers with the new one first";
+            return self.send(from, ToServer::Operated(OrderOutcome::Refused(why.to_owned())));
+        }
         self.operators.next_number += 1;
         let number = self.operators.next_number;
         let asked = PendingOrder { operator: from, over, at: self.now, wanted: wanted.clone() };
@@ -131,7 +136,14 @@ impl Balancer {
     /// Why the server that is to lead cannot do so now. Clients would wait while the leader tries to
     /// hand over.
     fn unable_to_lead(&self, wanted: &Order) -> Option<String> {
-        let Order::Transfer { to: Some(to) } = wanted else { return None };
+        match wanted {
+            Order::Transfer { to } => self.trouble_of(to.as_ref()?),
+            Order::Switchover { to, .. } => to.iter().find_map(|server| self.trouble_of(server)),
+            _ => None,
+        }
+    }
+
+    fn trouble_of(&self, to: &str) -> Option<String> {
         let id = to.strip_prefix('#').unwrap_or(to).parse().ok().map(ServerId);
         let live = || self.registry.iter().filter(|entry| entry.is_live());
         let has_id = |entry: &&Entry| id.is_some() && entry.report.member.map(|(_, id)| id) == id;
@@ -173,6 +185,9 @@ impl Balancer {
             }
             (Order::Configure { change }, OrderOutcome::Done(_)) => {
                 format!("an operator has changed the settings: {}", change.in_words())
+            }
+            (Order::Switchover { to, .. }, OrderOutcome::Done(_)) => {
+                format!("an operator has moved the voters to {}", to.join(", "))
             }
             _ => return,
         };
@@ -225,6 +240,9 @@ fn in_words(order: &Order) -> String {
         Order::RemoveLb { name } => format!("removelb {name}"),
         Order::Transfer { to: None } => "transfer".to_owned(),
         Order::Transfer { to: Some(to) } => format!("transfer {to}"),
+        Order::Switchover { to, force } => {
+            format!("switchover {}{}", to.join(" "), if *force { " --force" } else { "" })
+        }
         Order::BackUp => "backup".to_owned(),
         Order::ResetTime => "reset-time".to_owned(),
         Order::Configure { change } => change.in_words(),

@@ -86,6 +86,7 @@ mod tests {
                 peer: ([127, 0, 0, 1], 6000 + number).into(),
                 client: ([127, 0, 0, 1], 7000 + number).into(),
                 incarnation: None,
+                standby: false,
             })
             .collect()
     }

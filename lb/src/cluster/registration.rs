@@ -56,6 +56,12 @@ pub(crate) fn judge(context: &Context<'_>, link: LinkId, report: &Report) -> Adm
     if let (Some((cluster, _)), Some(ours)) = (report.member, context.cluster)
         && cluster != ours
     {
+        if ours.supersedes(cluster) {
+            let name = &report.info.name;
+            return Admission::Refuse(format!(
+                "{name} belongs to cluster {cluster}, whose place the recovered cluster {ours} has taken"
+            ));
+        }
         return Admission::Refuse(format!(
             "{name} belongs to cluster {cluster}, this load balancer to cluster {ours}: register it \
              with a load balancer of its own cluster. If {name} was restored or recovered just now, \

@@ -116,10 +116,17 @@ impl Entry {
         &self.report.info.name
     }
 
-    /// The request that the leader take this server in.
-    pub(crate) fn admission(&self) -> ToServer {
-        let Report { info, incarnations, .. } = &self.report;
-        ToServer::Admit { info: info.clone(), incarnations: incarnations.clone() }
+    /// The request that the leader take this server in. If it returns by itself, it stays what it was,
+    /// as a switchover may have overruled its option. `dismissed` are those that operators have removed.
+    pub(crate) fn admission(&self, dismissed: &[MemberRecord]) -> ToServer {
+        let Report { info, incarnations, members, .. } = &self.report;
+        let before = members.iter().find(|member| member.info.folder == info.folder);
+        let before = before.filter(|before| dismissed.iter().all(|it| it.id != before.id));
+        let standby = before.map_or(info.standby, |before| before.info.standby);
+        ToServer::Admit {
+            info: MemberInfo { standby, ..info.clone() },
+            incarnations: incarnations.clone(),
+        }
     }
 }
 

@@ -152,6 +152,7 @@ mod tests {
             peer: "127.0.0.1:6001".parse().unwrap(),
             client: "127.0.0.1:7001".parse().unwrap(),
             incarnation: None,
+            standby: false,
         };
         SavedState {
             cluster: Some(ClusterId(9)),

@@ -94,6 +94,11 @@ impl Membership {
                 }
                 member.suffrage = Suffrage::Voter;
             }
+            Change::Assign { id, member } => {
+                next.members.insert(id, member).ok_or(ChangeError::Unknown(id))?;
+                next.voters().next().ok_or(ChangeError::LastVoter(id))?;
+                next.next_id += u64::from(self.is_voter(id) && !next.is_voter(id));
+            }
             Change::Remove(id) => next.drop_member(id)?,
             Change::Dismiss { id, info } => {
                 next.drop_member(id)?;

@@ -110,6 +110,7 @@ impl Network {
                 peer: *peer,
                 client: NO_CLIENTS,
                 incarnation: None,
+                standby: false,
             },
         });
         let members: Vec<_> = members.collect();

@@ -195,9 +195,18 @@ impl Member {
             Arrival::Link { link, hello: Hello { from: Party::Operator { name }, .. } } => {
                 return super::network::operators::listen(&link, &name, &devices.resources.inbox);
             }
+            Arrival::Link { link, hello: Hello { from: Party::Member { cluster, .. }, .. } }
+                if replica.driver().process().cluster.supersedes(cluster) =>
+            {
+                let why = "a recovered cluster has taken the place of the caller's";
+                return drop(tokio::spawn(super::close_after_hello(link, why)));
+            }
             Arrival::Link { link, hello } => {
                 let acknowledged = match &hello.from {
-                    Party::Member { id, .. } => replica.acknowledged(NodeId(id.0)),
+                    Party::Member { cluster, id, .. } => {
+                        replica.handle_input(now, Input::Met(*cluster), devices);
+                        replica.acknowledged(NodeId(id.0))
+                    }
                     _ => None,
                 };
                 let accepted = devices.transport.accept(&link, &hello, acknowledged);

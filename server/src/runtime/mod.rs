@@ -406,17 +406,23 @@ fn files_of(config: &ServerConfig) -> Vec<PathBuf> {
 async fn accept(endpoint: Endpoint, inbox: Arc<Inbox>) {
     while let Some((link, hello)) = endpoint.accept().await {
         match hello.from {
-            Party::LoadBalancer { .. } => drop(tokio::spawn(answer_probe(link))),
+            // It checks the address of a fresh server.
+            Party::LoadBalancer { .. } => {
+                tokio::spawn(close_after_hello(
+                    link,
+                    "servers dial load balancers, not the reverse",
+                ));
+            }
             _ => inbox.push(Arrival::Link { link, hello }),
         }
     }
 }
 
-/// A load balancer dials only to check the address of a fresh server, and closes the link once it
-/// has read the hello. A close from this side would discard a hello that is still under way.
-async fn answer_probe(link: Link) {
+/// For a caller that only needs this server's hello, and closes the link once it has read that. A close
+/// from this side would discard a hello that is still under way.
+async fn close_after_hello(link: Link, why: &'static str) {
     let _ = tokio::time::timeout(PROBE_TIMEOUT, link.closed()).await;
-    link.close("servers dial load balancers, not the reverse");
+    link.close(why);
 }
 
 async fn stop_on(shutdown: CancellationToken, inbox: Arc<Inbox>, direct: Option<Arc<Direct>>) {
@@ -461,6 +467,7 @@ impl Resources {
         match ending {
             Ending::Stopped | Ending::Rejoins(_) => Ok(()),
             Ending::Removed(why) => Err(self.removed(why).into()),
+            Ending::Superseded(by) => Err(storage::superseded::record(&self.config.dir, by).into()),
             Ending::Restart(why) => Err(why.into()),
             Ending::Refused(why) => Err(anyhow::anyhow!(why)),
         }

@@ -11,6 +11,7 @@
 //! | [`keystore_file`] | the checkpoint of the keystore |
 //! | [`backup_file`] | a checkpoint with its origin |
 //! | [`identity`] | the folder of a server, and its identity |
+//! | [`superseded`] | the mark of a server whose cluster was replaced by a recovered one |
 //! | [`replay`] | the state that checkpoint and log amount to |
 
 pub mod backup_file;
@@ -21,3 +22,4 @@ pub mod keystore_file;
 pub mod log_file;
 pub mod recovery;
 pub mod replay;
+pub mod superseded;

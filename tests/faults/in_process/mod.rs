@@ -101,6 +101,7 @@ impl Trio {
                     client: free.next().unwrap(),
                     peer: free.next().unwrap(),
                     incarnation: None,
+                    standby: false,
                 },
             });
         }

@@ -113,7 +113,8 @@ fn memberships(identity: &Identity) -> Vec<Membership> {
     let Identity { folder, peer, client, .. } = *identity;
     let incarnation = identity.incarnations.last();
     let info = |name: &str| {
-        let info = MemberInfo { folder, name: name.to_owned(), peer, client, incarnation };
+        let info =
+            MemberInfo { folder, name: name.to_owned(), peer, client, incarnation, standby: false };
         serde_json::to_vec(&info).unwrap_or_default().into()
     };
     let alone = Membership::of_voters([(NodeId(1), info("srv-1"))]);

@@ -17,6 +17,7 @@ use crate::operator::{Afterwards, Wish};
 use crate::oracle::Violation;
 use crate::process::Input;
 use crate::queue::Micros;
+use crate::regions::is_standby;
 use crate::rng::Rng;
 use crate::world::World;
 
@@ -337,7 +338,7 @@ impl World {
             && self.hosts.iter().all(|host| {
                 host.unlisted || host.disk.id.is_some_and(|id| members.contains_key(&id))
             })
-            && members.keys().all(|id| membership.is_voter(*id))
+            && members.keys().all(|id| membership.is_voter(*id) || is_standby(membership, *id))
             && members.keys().all(|id| {
                 self.homes.get(id).is_some_and(|host| self.hosts[*host].disk.id == Some(*id))
             })

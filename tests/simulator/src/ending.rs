@@ -222,7 +222,8 @@ impl World {
     fn end_round(&mut self) {
         let Some(leader) = self.leader().filter(|_| self.now < self.plan.churn_until) else {
             self.ending.stage = Stage::Over;
-            return self.judge();
+            self.judge();
+            return self.meet_other_clusters();
         };
         let when = self.when();
         let actions = vec![(Action::Get { keys: self.keys(), with_cas: false }, false)];

@@ -108,10 +108,14 @@ pub enum Fault {
     DeposedLeader,
     /// A majority of the servers crashes for some seconds, and the leader does not.
     LoneLeader,
+    /// The link between the two regions is cut, for longer than a voter may be silent.
+    RegionCut,
+    /// An operator moves the voters to the other region, and may give up halfway.
+    Switchover,
 }
 
 /// Every kind, in order of declaration.
-pub const ALL_FAULTS: [Fault; 44] = [
+pub const ALL_FAULTS: [Fault; 46] = [
     Fault::Loss,
     Fault::Delay,
     Fault::Reorder,
@@ -156,6 +160,8 @@ pub const ALL_FAULTS: [Fault; 44] = [
     Fault::Configure,
     Fault::DeposedLeader,
     Fault::LoneLeader,
+    Fault::RegionCut,
+    Fault::Switchover,
 ];
 
 impl Fault {
@@ -223,6 +229,8 @@ impl Fault {
             Fault::GreedyClients => "greedy-clients",
             Fault::LongAbsence => "long-absence",
             Fault::Configure => "configure",
+            Fault::RegionCut => "region-cut",
+            Fault::Switchover => "switchover",
             Fault::LoneLeader => "lone-leader",
             Fault::DeposedLeader => "deposed-leader",
         }

@@ -135,6 +135,7 @@ fn info_of(host: usize, folder: u64) -> (MemberInfo, Arc<[u8]>) {
         peer: ([10, 0, 0, number], 6001).into(),
         client: ([10, 0, 0, number], 7001).into(),
         incarnation: None,
+        standby: false,
     };
     let bytes = membership::info_bytes(&info);
     (info, bytes)
@@ -177,11 +178,19 @@ impl Host {
         host
     }
 
+    /// Gives a fresh host the option `--standby`.
+    pub(crate) fn make_standby(&mut self) {
+        self.info.0.standby = true;
+        self.begin_fresh_incarnation();
+    }
+
     /// Starts over with an empty folder.
     pub(crate) fn begin_anew(&mut self, disk: Disk) {
         self.disk = disk;
         self.folder += 1;
+        let standby = self.info.0.standby;
         self.info = info_of(self.number, self.folder);
+        self.info.0.standby = standby;
         self.unlisted = false;
         self.earlier = None;
         self.put_back = false;

@@ -37,6 +37,7 @@
 //! | `nemesis` | the faults, by [`Fault`] |
 //! | `restarts`, `greed` | servers that return soon after a crash; greedy clients |
 //! | `absence` | a server that stays away for minutes |
+//! | `regions` | standbys in a distant region, switchovers, and the meeting with a recovered cluster |
 //! | `busy` | clients that hardly pause |
 //! | `ending` | the end of all faults, and the recovery |
 //! | `late_minority` | a recovery in which some servers return only when the others serve |
@@ -96,6 +97,7 @@
 //! | ---: | --- |
 //! | 10 | many transactions at once, and little room for sessions. A leader then runs most of them on entries that it has not applied |
 //! | 13 | followers that crash again and again, leaders that fail step by step, or damaged logs after a power cut |
+//! | 16 | standbys in another region |
 //! | 20 | clients that hardly pause. Only then does a leader batch its appends to some followers |
 //! | 40 | a server that stays away until it needs a snapshot |
 //! | 40 | no fault, but a slow disk, processor, network or reader of logs. Clients must hardly notice |
@@ -146,6 +148,7 @@ mod paths;
 mod plan;
 mod process;
 mod queue;
+mod regions;
 mod restarts;
 mod rng;
 mod rot;

@@ -83,6 +83,8 @@ impl World {
             Fault::CrashLeader => self.crash(leader.unwrap_or(host), length),
             Fault::CrashAll => self.cut_power(length, rng),
             Fault::LoneLeader => self.leave_leader_alone(rng),
+            Fault::RegionCut => self.cut_regions(length),
+            Fault::Switchover => self.switch_over(length, rng),
             Fault::SlowSync => self.disk_mode(host, DiskMode::Slow, length),
             Fault::Configure => self.configure(host, length, rng),
             Fault::Upgrade => self.change_program(host, length, rng),

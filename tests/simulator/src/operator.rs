@@ -37,6 +37,8 @@ pub(crate) enum Wish {
     Leave(NodeId, Afterwards),
     /// Transfer leadership to another server.
     Transfer,
+    /// Make the servers on these hosts the voters.
+    Switchover(std::ops::Range<usize>),
     /// Change the cluster's settings.
     Configure(Change),
 }
@@ -83,7 +85,7 @@ impl Operators {
         self.at_work.iter().any(wants)
     }
 
-    /// Whether no removal is ordered.
+    /// Whether no removal or switchover is ordered.
     pub(crate) fn want_nobody_gone(&self) -> bool {
         let transfers =
             |operator: &Operator| matches!(operator.wish, Wish::Transfer | Wish::Configure(_));
@@ -152,6 +154,11 @@ impl World {
         let wanted = match operator.wish {
             _ if operator.hand_over => Order::Transfer { to: None },
             Wish::Transfer => Order::Transfer { to: None },
+            Wish::Switchover(ref hosts) => {
+                let to = self.hosts[hosts.clone()].iter().map(|it| it.member_info().name.clone());
+                self.steady.begin_anew(self.now);
+                Order::Switchover { to: to.collect(), force: false }
+            }
             Wish::Configure(ref change) => Order::Configure { change: change.clone() },
             Wish::Forget(id) | Wish::Leave(id, _) => {
                 Order::Remove { server: format!("#{}", id.0), force: false, only_look: false }
@@ -180,6 +187,7 @@ impl World {
         match (&operator.wish, outcome) {
             _ if std::mem::take(&mut operator.hand_over) => {}
             (Wish::Transfer, outcome) => done = !matches!(outcome, OrderOutcome::Pending(_)),
+            (Wish::Switchover(_), outcome) => done = matches!(outcome, OrderOutcome::Done(_)),
             (Wish::Configure(_), OrderOutcome::Refused(_)) => operator.until = self.now,
             (_, OrderOutcome::Done(_) | OrderOutcome::Unknown(_) | OrderOutcome::Stops(_)) => {
                 done = true;
@@ -203,6 +211,7 @@ impl World {
                     self.queue.push(self.now + after, Event::StartOver(id));
                 }
                 Wish::Leave(id, Afterwards::GoesOn(after)) => self.let_go_on(id, after),
+                Wish::Switchover(_) => self.switched_over(),
                 Wish::Configure(change) => self.acknowledge(change),
                 _ => {}
             }

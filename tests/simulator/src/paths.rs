@@ -13,6 +13,9 @@ use crate::rng::Rng;
 /// A lost packet is repeated after this time: four round trips on a path with 50 ms more.
 const REPEATED_AFTER: Micros = 200_000;
 
+/// Packets in a thousand that are lost between regions, and repeated after four round trips.
+const LOST_BETWEEN_REGIONS: u64 = 10;
+
 /// How slow the network of a host is.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HostNetwork {
@@ -51,18 +54,21 @@ impl Measured {
 /// The paths of all pairs of hosts.
 pub(crate) struct Paths {
     pub(crate) hosts: [HostNetwork; MAX_HOSTS],
+    /// The first host of the second region, and the delay between the regions.
+    pub(crate) border: (usize, Micros),
     measured: [[Measured; MAX_HOSTS]; MAX_HOSTS],
 }
 
 impl Paths {
     pub(crate) fn new() -> Self {
         let measured = [[Measured::default(); MAX_HOSTS]; MAX_HOSTS];
-        Paths { hosts: [HostNetwork::FINE; MAX_HOSTS], measured }
+        Paths { hosts: [HostNetwork::FINE; MAX_HOSTS], border: (0, 0), measured }
     }
 
     /// Makes all paths as fast as usual.
     pub(crate) fn heal(&mut self) {
         self.hosts.fill(HostNetwork::FINE);
+        self.border = (0, 0);
     }
 
     fn late(&self, from: usize, to: usize) -> Micros {
@@ -85,6 +91,10 @@ impl Paths {
         if now >= measured.under_way.0 {
             measured.late = measured.late(now);
             measured.under_way = (now + round_trip, round_trip);
+        }
+        let (border, distance) = self.border;
+        if (from < border) != (to < border) {
+            return distance + if rng.chance(LOST_BETWEEN_REGIONS) { 8 * distance } else { 0 };
         }
         self.late(from, to) + if is_lost { REPEATED_AFTER } else { 0 }
     }

@@ -52,6 +52,8 @@ pub(crate) struct Plan {
     pub(crate) servers: usize,
     /// Number of hosts. Those beyond `servers` join later.
     pub(crate) hosts: usize,
+    /// So many of the last hosts are in another region, and join as standbys.
+    pub(crate) standbys: usize,
     /// The end of the faults. After that, the cluster must recover.
     pub(crate) faults_end: Micros,
     pub(crate) faults: FaultSet,
@@ -184,6 +186,7 @@ impl Plan {
             seed,
             servers,
             hosts: servers + spares,
+            standbys: 0,
             faults_end: rng.between(4, 14) * SECOND,
             faults,
             fault_gap: if hectic { rng.between(60, 300) } else { rng.between(300, 2500) } * MS,
@@ -226,12 +229,17 @@ impl Plan {
             slow: None,
         };
         let plan = relays.shape(plan).with_slowness().with_busy_leaders();
-        plan.with_restarts().with_damage().with_absence().with_transactions().with_jobs()
+        plan.with_restarts()
+            .with_damage()
+            .with_absence()
+            .with_standbys()
+            .with_transactions()
+            .with_jobs()
     }
 
     /// Makes this a long run of `length`, in which servers join, leave, die and return.
     pub(crate) fn churn_for(&mut self, length: Micros) {
-        self.slow = None;
+        (self.slow, self.standbys) = (None, 0);
         let rng = &mut Rng::new(self.seed, 6);
         self.churn_until = length;
         self.servers = self.servers.clamp(3, 5);
@@ -349,6 +357,8 @@ fn draw_faults(rng: &mut Rng) -> FaultSet {
         Fault::Configure,
         Fault::DeposedLeader,
         Fault::LoneLeader,
+        Fault::RegionCut,
+        Fault::Switchover,
     ];
     let drawn = ALL_FAULTS.into_iter().filter(|fault| !later.contains(fault));
     let set = drawn

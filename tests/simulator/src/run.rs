@@ -83,6 +83,8 @@ pub struct Report {
     pub watches: WatchCounts,
     /// What the clients of queues and channels have met with.
     pub jobs: JobCounts,
+    /// The switchovers that were completed.
+    pub switchovers: u32,
     /// Equal for identical runs.
     pub fingerprint: u64,
     /// The timeline, if it was recorded.
@@ -131,6 +133,7 @@ pub fn run(options: Options) -> Report {
         transactions: world.counts,
         watches: world.watchers.counts,
         jobs: world.clients.history.jobs.counts,
+        switchovers: world.regions.switchovers,
         fingerprint: world.fingerprint,
         trace: world.out.watch.trace.take(),
     }

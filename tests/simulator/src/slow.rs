@@ -174,7 +174,7 @@ impl Plan {
 
     /// Makes this a run without faults, with the default timings.
     pub(crate) fn calm_down(&mut self) {
-        self.slow = None;
+        (self.slow, self.standbys) = (None, 0);
         self.servers = if self.servers > 3 { 5 } else { 3 };
         self.hosts = self.servers;
         self.lbs = 0;

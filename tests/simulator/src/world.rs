@@ -31,6 +31,7 @@ use crate::paths::Paths;
 use crate::plan::Plan;
 use crate::process::{Input, Process};
 use crate::queue::{Micros, Queue};
+use crate::regions::Regions;
 use crate::rng::Rng;
 use crate::routing::Customers;
 use crate::settings::SeenSettings;
@@ -83,6 +84,7 @@ pub(crate) struct World {
     /// This host pauses for this long when it sends the next message.
     pub(crate) pause_on_send: Option<(usize, Micros)>,
     pub(crate) absence: Option<Absence>,
+    pub(crate) regions: Regions,
     pub(crate) healed: bool,
     /// Number of finished rounds.
     pub(crate) round: u32,
@@ -161,6 +163,7 @@ impl World {
             fault_number: 0,
             pause_on_send: None,
             absence: None,
+            regions: Regions::default(),
             healed: false,
             round: 0,
             allowed_ever,
@@ -169,6 +172,7 @@ impl World {
             counts: Counts::default(),
             plan,
         };
+        world.open_regions();
         world.open(&first);
         world
     }
@@ -410,6 +414,7 @@ impl World {
         self.check_digest(host);
         self.check_work(host);
         self.check_series(host);
+        self.check_standbys(host);
         self.settle_with_lbs(host);
         if let Some(ending) = self.out.ended.take() {
             self.ended(host, &ending);

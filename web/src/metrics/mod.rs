@@ -208,7 +208,10 @@ fn balancer(lb: &Balancer, text: &mut Exposition) {
 fn servers(status: &Status, text: &mut Exposition) {
     type Of = fn(&Server) -> u64;
     let is_leader: Of = |server| u64::from(server.role == Some(Role::Leader));
-    let of_server: [(&str, &str, Of); 3] = [
+    let of_server: [(&str, &str, Of); 4] = [
+        ("store_lb_server_standby", "Whether the server is a standby.", |server| {
+            u64::from(server.standby)
+        }),
         ("store_lb_server_live", "Whether the server is in contact.", |server| {
             u64::from(server.state.is_live())
         }),
@@ -222,6 +225,15 @@ fn servers(status: &Status, text: &mut Exposition) {
             status.servers.iter().map(|(name, server)| ([("server", &**name)], value(server)));
         text.each(name, Type::Gauge, help, values);
     }
+    let lags = status
+        .servers
+        .iter()
+        .filter_map(|(name, it)| Some(([("server", &**name)], it.standby_lag?)));
+    let seconds = lags.clone().map(|(labels, lag)| (labels, lag.ms as f64 / 1000.0));
+    let help = "Age of the oldest entry that the standby lacks.";
+    text.each("store_lb_standby_lag_seconds", Type::Gauge, help, seconds);
+    let bytes = lags.map(|(labels, lag)| (labels, lag.bytes));
+    text.each("store_lb_standby_lag_bytes", Type::Gauge, "Bytes that the standby lacks.", bytes);
     type Told = fn(&Said) -> u64;
     let of_report: [(&str, Type, &str, Told); 10] = [
         ("store_lb_server_term", Type::Gauge, "The server's Raft term.", |said| said.term),

@@ -31,6 +31,9 @@ pub struct ListedLb {
     pub may_be_master: bool,
     /// Whether sentinels name it.
     pub is_master: bool,
+    /// Whether all servers on its host are standbys. Sentinels then name it only if no other serves.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_standby: bool,
 }
 
 /// What a load balancer does.

@@ -17,8 +17,8 @@ use super::ids::{ClusterId, FolderId, ServerId};
 pub use balancers::{LbList, LbReport, LbState, ListedLb};
 pub use peer::ToPeer;
 pub use report::{
-    Backups, Cause, DriverCounts, HandOver, Queue, Report, SentinelInfo, Shipped, Waiting,
-    WatchCounts, WrittenBackup, WrittenToDisk,
+    Backups, Cause, DriverCounts, HandOver, Queue, Report, SentinelInfo, Shipped, StandbyLag,
+    Waiting, WatchCounts, WrittenBackup, WrittenToDisk,
 };
 
 /// The first frame on every link, in both directions.
@@ -122,12 +122,16 @@ pub struct MemberInfo {
     /// incarnation that reports. Format 0 calls it `run`.
     #[serde(alias = "run")]
     pub incarnation: Option<Incarnation>,
+    /// In the membership: it is a learner that is neither promoted, nor removed for its silence. In a
+    /// report: it was started with `--standby`. Since version 6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub standby: bool,
 }
 
 impl MemberInfo {
-    /// Whether `other` has the same folder, name and addresses. The incarnation does not matter.
+    /// Whether `other` has the same folder, name and addresses.
     pub fn is_found_like(&self, other: &MemberInfo) -> bool {
-        let MemberInfo { folder, name, peer, client, incarnation: _ } = self;
+        let MemberInfo { folder, name, peer, client, incarnation: _, standby: _ } = self;
         (folder, name, peer, client) == (&other.folder, &other.name, &other.peer, &other.client)
     }
 }
@@ -315,6 +319,13 @@ pub enum Order {
     Transfer {
         /// The new leader's name or id. The default is the voter that is furthest along.
         to: Option<String>,
+    },
+    /// Make these members the voters, and all others standbys. Since version 6.
+    Switchover {
+        /// Their names or ids.
+        to: Vec<String>,
+        /// Do it even if a single voter is left.
+        force: bool,
     },
     /// Have a server write the next scheduled backup now.
     BackUp,

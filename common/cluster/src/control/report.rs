@@ -128,6 +128,18 @@ pub struct Report {
     /// The newest list of load balancers that it has seen. `None` if it, or its leader, keeps none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lb_list: Option<LbList>,
+    /// If it leads: the lag of each standby that has answered it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub standbys: Vec<(ServerId, StandbyLag)>,
+}
+
+/// The part of the leader's log that a standby has not acknowledged as durable.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct StandbyLag {
+    /// The age of its oldest entry, in milliseconds.
+    pub ms: u64,
+    /// Its size.
+    pub bytes: u64,
 }
 
 /// A load balancer that speaks Sentinel's protocol.
@@ -263,6 +275,7 @@ impl Report {
             newest_format: model::version::NEWEST,
             sentinels: Vec::new(),
             lb_list: None,
+            standbys: Vec::new(),
             info,
             member: None,
             role: Role::Fresh,

@@ -89,7 +89,14 @@ mod tests {
             let peer = ([127, 0, 0, 1], 1).into();
             let incarnation = Some(Incarnation { count: 1, nonce });
             let name = String::new();
-            let info = MemberInfo { folder: FolderId(1), name, peer, client: peer, incarnation };
+            let info = MemberInfo {
+                folder: FolderId(1),
+                name,
+                peer,
+                client: peer,
+                incarnation,
+                standby: false,
+            };
             MemberRecord { id: ServerId(id), voter, info }
         };
         Mandate::digest_of(&members.iter().map(record).collect::<Vec<_>>())

@@ -76,6 +76,7 @@ kinds! {
     ServerAway "server-away" Warning None;
     ServerTrouble "server-trouble" Warning None;
     ServerBehind "server-behind" Warning None;
+    StandbyBehind "standby-behind" Warning None;
     LbAway "lb-away" Warning None;
     LeaderRelayed "leader-relayed" Warning None;
     FewerVoters "fewer-voters" Warning None;
@@ -99,6 +100,7 @@ kinds! {
     ServerJoining "server-joining" Hint None;
     ClientCertificateExpiring "client-certificate-expiring" Hint None;
     OptionOverridden "option-overridden" Hint Some("settings");
+    StandbyOptionDiffers "standby-option-differs" Hint None;
     NoBackups "no-backups" Hint Some("backups");
     OpenToAll "open-to-all" Hint Some("access");
     VersionsDiffer "versions-differ" Hint Some("version");

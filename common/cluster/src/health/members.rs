@@ -50,7 +50,8 @@ fn no_cluster(status: &Status) -> Finding {
         let advice = "start its load balancer, and as many servers as that expects";
         return Finding::new(Kind::NoCluster, "there is no cluster yet", advice);
     };
-    let (live, expected, peer) = (status.live().count(), lb.expect, lb.peer);
+    let (live, expected, peer) =
+        (status.live().filter(|it| !it.2.standby_option).count(), lb.expect, lb.peer);
     let advice = match live < expected {
         true => format!("add a server with `store addsrv --join {peer}`"),
         false => "if this lasts, server.log of the servers says what they wait for".to_owned(),
@@ -89,6 +90,9 @@ fn server(status: &Status, name: &str, server: &Server) -> Option<Finding> {
     if let Some(trouble) = said.trouble {
         let cause = format!("{name} has a problem: {}", trouble.name());
         return Some(Finding::new(Kind::ServerTrouble, cause, remedy(trouble)));
+    }
+    if server.standby {
+        return None;
     }
     if server.vote != Some(Vote::Voter) {
         let advice = "it will once it has caught up; if this lasts, look at its server.log";

@@ -12,6 +12,7 @@
 //! | file | judges |
 //! | --- | --- |
 //! | `members.rs` | the leader, the voters, and each server's part in replication, load balancers |
+//! | `standbys.rs` | the lag of standbys, and the option that makes them |
 //! | `capacity.rs` | the memory limit, the memory of processes, connections |
 //! | `nodes.rs` | certificates, settings, open ports, versions |
 //! | `nodes.rs` | the cluster's time, and the nodes' clocks |
@@ -26,6 +27,7 @@ mod data;
 mod finding;
 mod members;
 mod nodes;
+mod standbys;
 #[cfg(test)]
 mod tests;
 
@@ -40,6 +42,7 @@ pub use finding::{Finding, Kind, Severity};
 pub fn findings(status: &Status) -> Vec<Finding> {
     let checks = [
         members::check,
+        standbys::check,
         capacity::check,
         nodes::check,
         nodes::check_clocks,

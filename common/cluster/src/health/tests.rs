@@ -24,7 +24,7 @@ fn address(port: u64) -> SocketAddr {
 fn member(id: u64) -> MemberRecord {
     let (peer, client) = (address(6000 + id), address(7000 + id));
     let (folder, name) = (FolderId(id.into()), format!("srv-{id}"));
-    let info = MemberInfo { folder, name, peer, client, incarnation: None };
+    let info = MemberInfo { folder, name, peer, client, incarnation: None, standby: false };
     MemberRecord { id: ServerId(id), voter: true, info }
 }
 
@@ -95,7 +95,14 @@ fn says(status: &Status, words: &[&str]) {
 fn another_load_balancer_that_is_silent() {
     let with = |number: u64, state| {
         let (name, client) = (format!("lb-{number}"), address(4992 + 10 * number));
-        let lb = ListedLb { name, client, state, may_be_master: false, is_master: false };
+        let lb = ListedLb {
+            name,
+            client,
+            state,
+            may_be_master: false,
+            is_master: false,
+            is_standby: false,
+        };
         let list = LbList { balancers: vec![lb], ..LbList::default() };
         three(|_, report| report.lb_list = Some(list.clone()))
     };

@@ -317,6 +317,7 @@ mod tests {
             peer: at(number),
             client: at(number),
             incarnation: None,
+            standby: false,
         };
         let member = |number: u16| MemberRecord {
             id: ServerId(number.into()),

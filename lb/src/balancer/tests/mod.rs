@@ -37,6 +37,7 @@ fn info(number: u16) -> MemberInfo {
         peer: ([127, 0, 0, 1], 6000 + number).into(),
         client: ([127, 0, 0, 1], 7000 + number).into(),
         incarnation: None,
+        standby: false,
     }
 }
 

@@ -163,6 +163,14 @@ pub enum Change {
     },
     /// Make a learner a voter.
     Promote(NodeId),
+    /// Give a member its vote or take it, and replace its info in the same entry. The driver judges
+    /// whether a new voter keeps up. Taking a vote uses up an id, so no membership ever recurs.
+    Assign {
+        /// The member.
+        id: NodeId,
+        /// Its new suffrage and info.
+        member: Member,
+    },
     /// Remove a voter or a learner.
     Remove(NodeId),
     /// Remove a member, and remember that this was on purpose.

@@ -264,7 +264,9 @@ impl<P: Payload> Node<P> {
         let Role::Leader(leader) = &mut self.role else { return true };
         let Some(peer) = leader.peer(from) else { return false };
         let before = core::mem::replace(&mut peer.last_contact, now);
-        self.note_silence(now.saturating_sub(before));
+        if peer.voter {
+            self.note_silence(now.saturating_sub(before));
+        }
         true
     }
 

@@ -241,19 +241,21 @@ impl Backups {
         })
     }
 
-    /// Chooses a server that has a schedule: one that is free, has not failed last, rather a follower,
-    /// and the one that is furthest along.
+    /// Chooses a server that has a schedule: one that is free, has not failed last, rather a follower
+    /// than the leader or a standby, and the one that is furthest along.
     fn choose_for_backup(&self, now: Now, driver: &Driver) -> Option<NodeId> {
         let peers = driver.node().status().peers;
         let followers = peers.iter().filter_map(|peer| {
             let (at, backups) = self.others.get(&peer.id)?;
             let follows = peer.state == PeerState::Replicate && elapsed(now, *at) < SILENT_AFTER;
             let has_trouble = (backups.is_busy, backups.failed.is_some());
-            follows.then_some((has_trouble, false, Reverse(peer.matched), peer.id))
+            let is_standby = driver.roster().is_standby(peer.id);
+            follows.then_some((has_trouble, (is_standby, false), Reverse(peer.matched), peer.id))
         });
         let own = driver.published().backups.as_ref();
-        let own = own
-            .map(|own| ((own.is_busy, own.failed.is_some()), true, Reverse(0), driver.node().id()));
+        let own = own.map(|own| {
+            ((own.is_busy, own.failed.is_some()), (false, true), Reverse(0), driver.node().id())
+        });
         followers.chain(own).min().map(|(_, _, _, id)| id)
     }
 

@@ -78,6 +78,8 @@ pub enum Input {
     LinkLost(NodeId),
     /// A member refuses this server's participation, for this reason.
     TurnedAway(String),
+    /// A server of this cluster, which may be another one, is at the other end of a new link.
+    Met(cluster::ids::ClusterId),
     /// The process of the leader of this term has ended.
     LeaderGone {
         /// The server that led.

@@ -1,7 +1,7 @@
 //! Progress reports of a new server to the command that started it: it is a member, it catches up,
 //! it votes.
 //!
-//! Nothing else depends on these reports. They end when the server votes.
+//! Nothing else depends on these reports. They end when the server votes, or is a standby in sync.
 
 use std::time::Duration;
 
@@ -103,6 +103,10 @@ impl Joining {
             let replaces = std::mem::take(&mut self.replaces);
             return devices.tell(Progress::Voter { id, role, replaces });
         }
+        if own.is_some_and(|own| own.info.standby) && applied >= commit {
+            self.is_over = true;
+            return devices.tell(Progress::Standby { id });
+        }
         self.tell_progress(now, applied, commit, devices);
     }
 
@@ -152,7 +156,8 @@ mod tests {
     fn membership(index: Index, members: &[(u64, u16)]) -> Entry<Payload> {
         let voters = members.iter().map(|&(id, port)| {
             let (folder, name, peer) = (FolderId(id.into()), "srv".into(), ([0; 4], port).into());
-            let info = MemberInfo { folder, name, peer, client: peer, incarnation: None };
+            let info =
+                MemberInfo { folder, name, peer, client: peer, incarnation: None, standby: false };
             (NodeId(id), info_bytes(&info))
         });
         Entry { index, term: 1, body: Body::Membership(Membership::of_voters(voters)) }

@@ -40,7 +40,7 @@
 //! | --- | --- |
 //! | `disk/` | who writes a batch; checkpoints; snapshots; what to do while the disk takes no writes |
 //! | `network/` | who dials; the frames between servers; whether the leader's process has ended |
-//! | `membership/` | who is admitted, promoted and removed; this server's own place; the load balancers' master |
+//! | `membership/` | who is admitted, promoted and removed; standbys; this server's own place; the load balancers' master |
 //! | `pending_member`, `joining`, `shutdown` | the wait for a cluster; progress until the server votes; hand-over and stop |
 //! | `health/` | whether this server is slow, or its data differ from the others' |
 //! | `colocation.rs` | when leadership moves to the host that sentinels name |
@@ -89,6 +89,7 @@ use health::divergence::Divergence;
 use joining::Joining;
 use membership::Members;
 use membership::balancers::Balancers;
+use membership::standbys::LagMeter;
 use membership::tracker::{self, Tracker};
 use network::leader_watch::leader_gone;
 use network::messages::Forwarders;
@@ -174,6 +175,7 @@ pub struct Replica {
     actions: Actions,
     files: Files,
     members: Members,
+    lags: LagMeter,
     tracker: Tracker,
     balancers: Balancers,
     in_force: InForce,
@@ -205,6 +207,7 @@ impl Replica {
                 true => Members::fixed(),
                 false => Members::new(config.dead_after),
             },
+            lags: LagMeter::default(),
             tracker: Tracker::default(),
             balancers: Balancers::default(),
             in_force: InForce::new(&driver),
@@ -291,6 +294,7 @@ impl Replica {
                 driver.handle_link_lost(now, peer);
             }
             Input::TurnedAway(why) => shutdown.refuse(why),
+            Input::Met(cluster) => shutdown.end_if_superseded(cluster, driver),
             Input::LeaderGone { leader, term } => leader_gone(now, leader, term, driver, devices),
             Input::Syncing(mark) => files.log.syncing(mark),
             Input::Synced { mark, took } => self.synced(now, mark, took, devices),
@@ -488,6 +492,7 @@ impl Replica {
         if !self.shutdown.takes_nothing() {
             self.members.tick(driver, now);
         }
+        self.lags.tick(now, driver, files.log.written_bytes());
         self.balancers.tick(now, driver, devices);
         devices.prune_links(driver);
         files.note_commit(driver, devices);

@@ -7,8 +7,9 @@
 use std::net::SocketAddr;
 
 use cluster::control::{Order, OrderOutcome, ToLb, ToPeer, ToServer};
+use model::version::STANDBYS;
 
-use super::membership::not_handed_on;
+use super::membership::{not_handed_on, switchover};
 use super::network::tell_peer;
 use super::{Devices, Replica};
 use crate::requests::Now;
@@ -23,6 +24,13 @@ impl Replica {
         devices: &mut D,
     ) {
         let answer = match self.driver.local.other_leader() {
+            // An earlier release would drop the flag, and give the server a vote.
+            Some(leader)
+                if matches!(&order, ToServer::Admit { info, .. } if info.standby)
+                    && !self.driver.local.versions.shares(leader, STANDBYS) =>
+            {
+                None
+            }
             Some(leader) => {
                 let refusal = not_handed_on(&self.driver, &order);
                 let order = ToPeer::Order { lb, order: Box::new(order) };
@@ -42,6 +50,12 @@ impl Replica {
         order: &ToServer,
         devices: &mut D,
     ) -> Option<ToLb> {
+        if let ToServer::Operate { number, wanted: Order::Switchover { to, force }, .. } = order {
+            return Some(ToLb::Operated {
+                number: *number,
+                outcome: self.switch_over(now, to, *force),
+            });
+        }
         if let ToServer::Operate { number, wanted, .. } = order
             && let Some(outcome) = self.handle_order(now, wanted, devices)
         {
@@ -54,6 +68,17 @@ impl Replica {
             self.settings().want_fewer_voters(now);
         }
         answer
+    }
+
+    fn switch_over(&mut self, now: Now, to: &[String], force: bool) -> OrderOutcome {
+        match switchover::step(now, to, force, &mut self.driver, &self.lags) {
+            Ok(voters) if self.settings().want_voters(now, voters.len()) => {
+                let leader = &self.driver.process().info.name;
+                OrderOutcome::Done(format!("Voters: {}. {leader} leads", voters.join(", ")))
+            }
+            Ok(_) => OrderOutcome::Pending(switchover::COMMITTING.to_owned()),
+            Err(outcome) => outcome,
+        }
     }
 
     /// Carries out an operator's order, unless it concerns the members. A cluster without a load
@@ -74,7 +99,10 @@ impl Replica {
             Order::ResetTime => Some(self.driver.local.reset_time(now)),
             Order::Configure { change } => Some(self.settings().configure(now, change)),
             Order::ReadSettings => Some(self.settings().read_settings()),
-            Order::Remove { .. } | Order::Transfer { .. } | Order::Introduce { .. } => None,
+            Order::Remove { .. }
+            | Order::Transfer { .. }
+            | Order::Switchover { .. }
+            | Order::Introduce { .. } => None,
         }
     }
 }

@@ -164,6 +164,7 @@ mod tests {
             peer: ([127, 0, 0, 1], number).into(),
             client: ([127, 0, 0, 1], number + 100).into(),
             incarnation: None,
+            standby: false,
         }
     }
 

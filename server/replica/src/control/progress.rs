@@ -73,6 +73,11 @@ pub enum Progress {
         /// there.
         replaces: Vec<ServerId>,
     },
+    /// The server is a standby, and has everything that the leader had committed. The start is over.
+    Standby {
+        /// The server's id.
+        id: ServerId,
+    },
     /// The disk is damaged. The other servers send what is missing.
     Repairing {
         /// The damage, and its consequences.

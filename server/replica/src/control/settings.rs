@@ -329,6 +329,20 @@ impl SettingsHandler<'_> {
         }
     }
 
+    /// An operator has chosen so many voters. Returns whether the settings say so.
+    pub(super) fn want_voters(&mut self, now: Now, count: usize) -> bool {
+        if self.leading(now).proposed.is_some() || !leads_with_all_applied(self.driver) {
+            return false;
+        }
+        let is_set = self.driver.keystore().settings().get(VOTERS) == Some(count);
+        if !is_set {
+            // Otherwise the next call tries again.
+            let _ =
+                self.propose(now, &Change::of(Source::Membership, VOTERS, Some(count.to_string())));
+        }
+        is_set
+    }
+
     fn propose(&mut self, now: Now, change: &Change) -> Result<(), OrderOutcome> {
         self.driver.local.configure(now, change)?;
         audit(change);

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use cluster::control::HandOver;
-use cluster::ids::ServerId;
+use cluster::ids::{ClusterId, ServerId};
 use raft::{Time, TransferError};
 
 use crate::control::ClientPort;
@@ -29,6 +29,8 @@ pub enum Ending {
     Rejoins(ServerId),
     /// An operator has removed it. The text says why it must not return by itself.
     Removed(String),
+    /// This recovered cluster has taken the place of its own. It must never serve again.
+    Superseded(ClusterId),
     /// Its state in memory is no longer usable.
     Restart(NeedsRestart),
     /// It must not or cannot take part until a person has looked at it.
@@ -87,6 +89,13 @@ impl Shutdown {
     /// Ends the replica until a person has looked at it.
     pub(crate) fn refuse(&mut self, why: String) {
         self.end(Ending::Refused(why));
+    }
+
+    /// Ends the replica for good if `met` was recovered from its cluster.
+    pub(crate) fn end_if_superseded(&mut self, met: ClusterId, driver: &Driver) {
+        if met.supersedes(driver.process().cluster) {
+            self.ending = Some(Ending::Superseded(met));
+        }
     }
 
     /// Whether the replica ends for another reason than to rejoin.

@@ -20,6 +20,7 @@ use cluster::ids::FolderId;
 use frontend::{Batch, Direct, DirectServer, Service};
 use model::limits::REPORT_INTERVAL;
 use model::request::WriteIds;
+use model::version::STANDBYS;
 use replica::control::Input;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -189,6 +190,17 @@ pub(crate) async fn keep_registered(
             looked_up = Some(Instant::now());
         }
         match dial(&endpoint, &addresses).await {
+            // It would have this server admitted as a voter.
+            Ok((link, hello))
+                if reports.borrow().info.standby && hello.versions.newest < STANDBYS =>
+            {
+                link.close("a standby needs a later release");
+                let why = format!(
+                    "load balancer {remote} is of a release without standbys: upgrade it first"
+                );
+                tell(&progress, &mut told, lb, true, why);
+                tokio::time::sleep(KNOWN_PAUSE).await;
+            }
             Ok((
                 link,
                 Hello { from: Party::LoadBalancer { process, client, sentinel, .. }, versions },

@@ -442,8 +442,14 @@ mod tests {
 
     fn record(id: u64, peer: SocketAddr) -> MemberRecord {
         let name = format!("srv-{id}");
-        let info =
-            MemberInfo { folder: FolderId(id.into()), name, peer, client: peer, incarnation: None };
+        let info = MemberInfo {
+            folder: FolderId(id.into()),
+            name,
+            peer,
+            client: peer,
+            incarnation: None,
+            standby: false,
+        };
         MemberRecord { id: ServerId(id), voter: true, info }
     }
 

@@ -6,7 +6,7 @@ use base::os::dns::Remote;
 use cluster::control::{Hello, Incarnation, MemberInfo, Party, Report};
 use cluster::ids::{ClusterId, ServerId};
 use storage::identity::{Folder, FolderError, Identity};
-use storage::log_file;
+use storage::{log_file, superseded};
 
 use super::quarantine;
 use crate::config::{self, Progress, ProgressFn, ServerConfig};
@@ -14,6 +14,7 @@ use crate::config::{self, Progress, ProgressFn, ServerConfig};
 /// Opens the folder. If its identity is damaged or outdated, the data are set aside, and the server
 /// starts as a new one.
 pub(crate) fn open_folder(config: &ServerConfig, progress: &ProgressFn) -> anyhow::Result<Folder> {
+    superseded::check(&config.dir)?;
     let why = match Folder::open(&config.dir) {
         Err(error @ FolderError::Damaged { .. }) => error.to_string(),
         opened => {
@@ -80,7 +81,7 @@ pub(crate) fn identify(
         incarnation = known.incarnations.last();
         tracing::warn!(%error, "this start could not be recorded: it counts as the one before it");
     }
-    Ok(MemberInfo { folder: own, name, peer, client, incarnation })
+    Ok(MemberInfo { folder: own, name, peer, client, incarnation, standby: config.standby })
 }
 
 /// The cluster that a folder belongs to, and the server's id in it.

@@ -214,7 +214,7 @@ fn apply(
 fn info_of(identity: &Identity) -> std::sync::Arc<[u8]> {
     let Identity { folder, peer, client, .. } = *identity;
     let (name, incarnation) = (identity.name.clone(), identity.incarnations.last());
-    let info = MemberInfo { folder, name, peer, client, incarnation };
+    let info = MemberInfo { folder, name, peer, client, incarnation, standby: false };
     serde_json::to_vec(&info).unwrap_or_default().into()
 }
 
@@ -334,16 +334,10 @@ impl Survivor {
         losses
     }
 
-    /// The names of the other members, or their ids if a name cannot be read.
-    pub fn others(&self) -> Vec<String> {
-        let own = self.identity.server.map(|id| NodeId(id.0));
-        let others = self.membership().members.iter().filter(|(id, _)| Some(**id) != own);
-        others
-            .map(|(id, member)| match serde_json::from_slice::<MemberInfo>(&member.info) {
-                Ok(info) => info.name,
-                Err(_) => format!("server {id}"),
-            })
-            .collect()
+    /// The members that it knows, with itself.
+    pub fn members(&self) -> Vec<MemberInfo> {
+        let members = self.membership().members.values();
+        members.filter_map(|member| serde_json::from_slice(&member.info).ok()).collect()
     }
 
     fn membership(&self) -> &Membership {
@@ -351,13 +345,12 @@ impl Survivor {
         memberships.last().map_or(&snapshot.membership, |(_, membership)| membership)
     }
 
-    /// Makes the server the only voter of a new cluster. All entries in its log count from then on,
+    /// Makes the server the only voter of the new `cluster`. All entries in its log count from then on,
     /// committed or not, because they may have been acknowledged.
     ///
     /// # Errors
     /// Those of the disk. It can then be called again.
-    pub fn recover(self) -> anyhow::Result<ClusterId> {
-        let cluster = ClusterId(rand::random());
+    pub fn recover(self, cluster: ClusterId) -> anyhow::Result<()> {
         let server = self.identity.server.context("the server has no id")?;
         let id = NodeId(server.0);
         let (last, commit) = (self.last(), self.commit());
@@ -389,7 +382,7 @@ impl Survivor {
         let entry = Entry { index: first.index + 1, term, body: Body::Membership(membership) };
         log.append(Some(HardState { term, vote: Some(id) }), &[first, entry], commit)?;
         log.sync()?;
-        Ok(cluster)
+        Ok(storage::superseded::clear(folder.dir())?)
     }
 }
 

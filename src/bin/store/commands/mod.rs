@@ -25,6 +25,7 @@ mod server_files;
 mod start;
 mod status;
 mod stop;
+mod switchover;
 mod transfer;
 mod up;
 mod user;
@@ -50,6 +51,7 @@ pub(crate) fn dispatch(command: Command) -> CommandResult {
         Command::Stop(args) => stop::run(&args),
         Command::Down(args) => down::run(&args),
         Command::Removesrv(args) => removesrv::run(&args),
+        Command::Switchover(args) => switchover::run(&args),
         Command::Transfer(args) => transfer::run(&args),
         Command::Removelb(args) => removelb::run(&args),
         Command::ResetTime(args) => reset_time::run(&args),

@@ -288,7 +288,7 @@ mod tests {
         let member = |number: u16| {
             let (folder, name) = (FolderId(number.into()), format!("srv-{number}"));
             let (peer, client) = (at(number), at(number));
-            let info = MemberInfo { folder, name, peer, client, incarnation: None };
+            let info = MemberInfo { folder, name, peer, client, incarnation: None, standby: false };
             MemberRecord { id: ServerId(number.into()), voter: number <= voters, info }
         };
         let members: Vec<_> = (1..=voters + learners).map(member).collect();

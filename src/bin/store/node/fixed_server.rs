@@ -46,6 +46,9 @@ pub(crate) fn serve_member(
     ClusterKey::load_or_create(&key_file).map_err(Failure::usage_of)?;
     let advice = |_: &str| format!("its address comes from {}", paths.config.display());
     let options = options(&args.server, &cluster, &own)?;
+    if options.standby {
+        return Err(Failure::usage("all servers of a fixed cluster vote: leave out --standby"));
+    }
     let listen = options.listen;
     let sockets = ListenAddresses::at(client, peer).bind(listen, advice, &[])?;
     let http = sockets::bind_http(options.http, listen.unwrap_or(client.ip()))?;
@@ -88,6 +91,7 @@ pub(crate) fn serve_member(
         | Progress::Rejoins { .. }
         | Progress::Syncing { .. }
         | Progress::Voter { .. }
+        | Progress::Standby { .. }
         | Progress::Removed
         | Progress::NotRegistered { .. }
         | Progress::SetAside { .. } => {}
@@ -186,6 +190,7 @@ fn fixed_cluster(file: &ClusterFile, pid: u64) -> FixedCluster {
             peer: peer.address(),
             client: client.address(),
             incarnation: None,
+            standby: false,
         };
         members.push(MemberRecord { id, voter: true, info });
         if [peer, client].iter().any(|remote| matches!(remote, Remote::Named { .. })) {

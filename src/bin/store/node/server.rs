@@ -240,7 +240,7 @@ impl Recorder {
                 }
                 self.record(true);
             }
-            Progress::Voter { .. } => self.record(true),
+            Progress::Voter { .. } | Progress::Standby { .. } => self.record(true),
             Progress::Removed => {
                 if let Err(error) = self.node.record_removed() {
                     warn!("`store up` will start it again: {error}");

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::race;
-use cluster::control::{Order, OrderOutcome, Role, ToLb, ToServer};
+use cluster::control::{Order, OrderOutcome, Party, Role, ToLb, ToServer};
+use cluster::ids::ClusterId;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout_at};
 use transport::{ClusterKey, Endpoint, Lane, Link, Receive};
@@ -74,6 +75,14 @@ pub(crate) fn introduce(
             other => Err(Failure::refused(format!("an odd answer: {other:?}"))),
         }
     })
+}
+
+/// The cluster of the server at `peer`, if that answers as its leader.
+pub(crate) async fn cluster_led_at(peer: SocketAddr, key: ClusterKey) -> Option<ClusterId> {
+    let (endpoint, link, party) = query::greet(peer, &key).await.ok()?;
+    let Party::Member { cluster, .. } = party else { return None };
+    let outcome = OrderChannel::over(endpoint, link).ask(&Order::ReadSettings).await;
+    matches!(outcome, Ok(OrderOutcome::Done(_))).then_some(cluster)
 }
 
 pub(crate) fn run(
@@ -163,6 +172,11 @@ impl OrderChannel {
         let done = give(self).await;
         endpoint.close().await;
         done
+    }
+
+    /// Gives the next answer the whole time of an order.
+    pub(crate) fn renew(&mut self) {
+        self.until = Instant::now() + TIMEOUT;
     }
 
     pub(crate) async fn ask(&mut self, wanted: &Order) -> CommandResult<OrderOutcome> {

@@ -52,6 +52,14 @@ pub(crate) struct ServerOptions {
     /// The leader removes a voter after this time of silence, if two voters remain; 0: never
     #[arg(long, default_value = "30s", value_parser = input::duration, value_name = "TIME")]
     pub(super) dead_after: Duration,
+    /// Join as a standby, which follows the log and does not vote, e.g. in another region. A member keeps
+    /// its role: `store switchover` changes that
+    #[arg(
+        long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, value_name = "BOOL",
+        default_value = "false", default_missing_value = "true", hide_possible_values = true,
+        value_parser = BoolishValueParser::new()
+    )]
+    pub(crate) standby: bool,
     /// Largest value, e.g. 512k or 2m; at most 8m. It limits Redis's clients only if it is given
     #[arg(short = 'I', long, default_value = "1m", value_parser = values::item_size, value_name = "SIZE")]
     max_item_size: usize,
@@ -136,6 +144,7 @@ impl ServerOptions {
             election_timeout_limit: self.election_timeout_limit,
             lease_reads: self.reads == Reads::Lease,
             dead_after: self.dead_after,
+            standby: self.standby,
             max_value_bytes: self.max_item_size,
             checkpoint_after_bytes: self.checkpoint_after,
             keep_log: self.keep_log && backup_to.is_none(),

@@ -302,7 +302,11 @@ impl<'a> Watchdog<'a> {
         }
         node.readable_settings().filter(|settings| match settings {
             Settings::LoadBalancer(_) => true,
-            Settings::Server(server) => server.registered && !server.removed,
+            Settings::Server(server) => {
+                server.registered
+                    && !server.removed
+                    && storage::superseded::check(&node.dir).is_ok()
+            }
             Settings::Fixed(_) => false,
         })
     }

@@ -143,6 +143,14 @@ impl Startup {
                 Progress::Syncing { applied, commit, snapshot } => {
                     bar.show(&name, applied, commit, snapshot);
                 }
+                Progress::Standby { id } => {
+                    bar.clear();
+                    self.is_member = true;
+                    let after = began.elapsed().as_secs_f64();
+                    reporter.tell(&format!(
+                        "{name} is a standby: server {id}, in sync after {after:.2} s."
+                    ));
+                }
                 Progress::Voter { id, role, replaces } => {
                     bar.clear();
                     self.is_member = true;
@@ -268,7 +276,7 @@ impl Registrations {
                     self.until = self.until.min(now + PEERS);
                 }
             }
-            Progress::Voter { .. } => {
+            Progress::Voter { .. } | Progress::Standby { .. } => {
                 self.has_vote = true;
                 self.until = self.until.min(now + VOTES_ALREADY);
             }

@@ -59,6 +59,8 @@ pub(crate) struct Log {
     latency: Duration,
     /// Bytes written since the last checkpoint began.
     grown_bytes: u64,
+    /// The same since the start.
+    written_bytes: u64,
     tail: Tail,
     /// The last index that is in the log-file or on its way there.
     last: Index,
@@ -73,7 +75,17 @@ impl Log {
         let (unsynced, is_placing, average, latency, noted_commit) = Default::default();
         let (last, grown_bytes) = (*entries.end(), found.replayed_bytes);
         let tail = Tail::new(entries, found.log_bytes, tail_bytes);
-        Log { unsynced, is_placing, average, latency, grown_bytes, tail, last, noted_commit }
+        Log {
+            unsynced,
+            is_placing,
+            average,
+            latency,
+            grown_bytes,
+            written_bytes: 0,
+            tail,
+            last,
+            noted_commit,
+        }
     }
 
     /// From now on, checkpoints leave `tail_bytes` of the log in place.
@@ -108,6 +120,7 @@ impl Log {
         self.noted_commit = self.noted_commit.max(persist.commit.min(self.last));
         let bytes = persist.entries.iter().map(entry_bytes).sum::<u64>();
         self.grown_bytes += bytes;
+        self.written_bytes += bytes;
         // Its sync also waits for the bytes of the batch before it.
         let left = |it: &Unsynced| {
             it.allowance.saturating_sub(Duration::from_micros(now.saturating_sub(it.began)))
@@ -179,6 +192,11 @@ impl Log {
     /// Bytes of the log since the last checkpoint began.
     pub(crate) fn grown_bytes(&self) -> u64 {
         self.grown_bytes
+    }
+
+    /// Bytes that this process has written to the log.
+    pub(crate) fn written_bytes(&self) -> u64 {
+        self.written_bytes
     }
 
     /// Notes that a checkpoint of the whole log begins.
@@ -426,8 +444,8 @@ impl WriteErrors {
         let status = driver.node().status();
         let tried = self.handed_over.is_some_and(|at| elapsed(now, at) < HAND_OVER_EVERY);
         let others_have_room = self.is_on_reserve
-            && self.followers.is_empty()
-            && !status.peers.is_empty()
+            && self.followers.keys().all(|id| driver.roster().is_standby(*id))
+            && status.peers.iter().any(|peer| !driver.roster().is_standby(peer.id))
             && elapsed(now, self.followed_at) >= REPORT_LASTS;
         if (status.commit > status.durable || others_have_room) && !tried {
             self.handed_over = Some(now.mono_us);

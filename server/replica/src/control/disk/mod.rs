@@ -116,7 +116,7 @@ impl Files {
         shutdown: &mut Shutdown,
         devices: &mut (impl LogStore + SnapshotStore + LoadBalancers),
     ) {
-        let sent = self.snapshots.oldest_sent(now, devices);
+        let sent = self.snapshots.oldest_sent(now, driver, devices);
         let is_rewrite = driver.saves().is_rewriting();
         driver.saves().end(result.is_ok());
         match result {

@@ -46,6 +46,10 @@ const STUCK_AFTER: Duration = Duration::from_secs(300);
 /// No chunk is read for a peer that has not answered for so many of the longest election timeouts.
 const SILENT_AFTER_TIMEOUTS: Time = 2;
 
+/// The log after a standby's snapshot outlasts so many checkpoints. Between two, the log grows by the
+/// size of the data. So a standby that needs longer is slower than the writes, and would never catch up.
+const STANDBY_CHECKPOINTS: u32 = 2;
+
 /// A snapshot that has arrived. It is whole, and durable beside the keystore-file.
 #[derive(Debug)]
 pub struct Arrived {
@@ -92,6 +96,8 @@ struct Sending {
     furthest: Option<(Index, u64)>,
     /// The time at which it first asked for that one.
     advanced: Time,
+    /// The checkpoints that have ended since the first chunk of this snapshot.
+    checkpoints: u32,
 }
 
 impl Sending {
@@ -157,9 +163,11 @@ impl Snapshots {
     }
 
     /// The index of the oldest snapshot that is being sent. Its receiver needs the log after it.
+    /// Call it once at the end of each checkpoint.
     pub(crate) fn oldest_sent(
         &mut self,
         now: Now,
+        driver: &Driver,
         devices: &mut impl SnapshotStore,
     ) -> Option<Index> {
         self.sending.retain(|peer, sending| {
@@ -169,7 +177,13 @@ impl Snapshots {
             }
             stays
         });
-        self.sending.values().filter_map(|sending| sending.index).min()
+        let needed = self.sending.iter_mut().filter_map(|(peer, sending)| {
+            sending.checkpoints += 1;
+            let is_outrun =
+                sending.checkpoints > STANDBY_CHECKPOINTS && driver.roster().is_standby(*peer);
+            sending.index.filter(|_| !is_outrun)
+        });
+        needed.min()
     }
 
     /// Removes an arriving snapshot whose transfer was abandoned. After its last chunk, it may be
@@ -252,7 +266,10 @@ impl Snapshots {
     ) {
         if let Some(sending) = self.sending.get_mut(&peer) {
             sending.is_reading = false;
-            sending.index = chunk.as_ref().ok().map(|chunk| chunk.meta.index);
+            let index = chunk.as_ref().ok().map(|chunk| chunk.meta.index);
+            if std::mem::replace(&mut sending.index, index) != index {
+                sending.checkpoints = 0;
+            }
         }
         let chunk = chunk.unwrap_or_else(|unread| {
             match unread {

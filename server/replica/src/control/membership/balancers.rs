@@ -10,7 +10,7 @@
 //! and can change while no write commits.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use cluster::control::{LbList, LbReport, LbState, ListedLb, OrderOutcome, ToPeer};
@@ -73,6 +73,7 @@ impl Balancers {
         driver: &mut Driver,
         devices: &mut (impl Links + LoadBalancers),
     ) {
+        self.0.standby_hosts = standby_hosts(driver);
         let has_changed = self.0.handle_tick(now.mono(), leads(driver));
         if has_changed || is_kept(driver) != driver.published_mut().lb_list.is_some() {
             self.publish(driver, devices);
@@ -120,6 +121,18 @@ impl Balancers {
     }
 }
 
+/// The addresses for clients at which all servers are standbys.
+fn standby_hosts(driver: &Driver) -> Vec<IpAddr> {
+    if !driver.roster().has_standbys() {
+        return Vec::new();
+    }
+    let members = driver.roster().in_force();
+    let hosts = |standby: bool| {
+        members.iter().filter(move |it| it.info.standby == standby).map(|it| it.info.client.ip())
+    };
+    hosts(true).filter(|host| hosts(false).all(|other| other != *host)).collect()
+}
+
 /// This server's term, if it leads.
 fn leads(driver: &Driver) -> Option<Term> {
     driver.node().is_leader().then(|| driver.node().term())
@@ -139,6 +152,7 @@ fn is_kept(driver: &Driver) -> bool {
 // | has ended for a restart | keeps it for `RESTART_WITHIN` |
 // | has stopped, or is no sentinel any more | names the first live one that is |
 // | was not heard for `LB_SILENT_AFTER` | does the same, and lists it as silent |
+// | is on a standby's host | names another one as soon as that serves |
 // | was seen to end by another sentinel | waits only for `GONE_AFTER` |
 
 /// The next process of a load balancer must report within this time.
@@ -164,6 +178,7 @@ struct ListKeeper {
     /// The term in which this server leads, and since when.
     leading: Option<(Term, Duration)>,
     ticked_at: Duration,
+    standby_hosts: Vec<IpAddr>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -264,10 +279,14 @@ impl ListKeeper {
         all.retain(|lb| lb.state != LbState::Stopped && !self.has_moved(lb));
         for lb in &mut all {
             lb.is_master &= lb.may_be_master && !is_silent(lb);
+            lb.is_standby = self.standby_hosts.contains(&lb.client.ip());
+        }
+        if all.iter().any(|lb| lb.may_be_master && lb.state == LbState::Live && !lb.is_standby) {
+            all.iter_mut().for_each(|lb| lb.is_master &= !lb.is_standby);
         }
         if !all.iter().any(|lb| lb.is_master) {
             let fit = all.iter_mut().filter(|lb| lb.may_be_master && lb.state == LbState::Live);
-            if let Some(next) = fit.min_by_key(|lb| lb.client.ip().is_loopback()) {
+            if let Some(next) = fit.min_by_key(|lb| (lb.is_standby, lb.client.ip().is_loopback())) {
                 next.is_master = true;
                 self.list.epoch += 1;
             }
@@ -303,6 +322,7 @@ mod tests {
             state,
             may_be_master: true,
             is_master: false,
+            is_standby: false,
         }
     }
 
@@ -335,6 +355,20 @@ mod tests {
             };
             self.keeper.list.balancers.iter().map(show).collect::<Vec<_>>().join(", ")
         }
+    }
+
+    #[test]
+    fn the_host_of_a_standby_is_the_master_only_while_no_other_serves() {
+        let mut server = Server::leader();
+        let mut master = |standbys: &[u8], live: &[u8]| {
+            server.keeper.standby_hosts =
+                standbys.iter().map(|it| lb(*it, Live).client.ip()).collect();
+            server.hears(4_000, &Vec::from_iter(live.iter().map(|it| lb(*it, Live))));
+            server.keeper.list.master().unwrap().name.clone()
+        };
+        assert_eq!(master(&[1, 2], &[1, 2, 3]), "lb-3");
+        assert_eq!(master(&[1, 2], &[1, 2]), "lb-1");
+        assert_eq!(master(&[1, 2], &[1, 2, 3]), "lb-3");
     }
 
     #[test]

@@ -219,6 +219,7 @@ mod tests {
             peer: address(id),
             client: address(id),
             incarnation: incarnation.map(|(count, nonce)| Incarnation { count, nonce }),
+            standby: false,
         };
         MemberRecord { id: ServerId(id), voter: true, info }
     }

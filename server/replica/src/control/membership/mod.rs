@@ -13,6 +13,8 @@ pub(super) mod balancers;
 pub mod gate;
 mod incarnations;
 mod operator;
+pub(super) mod standbys;
+pub(super) mod switchover;
 #[cfg(test)]
 mod tests;
 pub(super) mod tracker;
@@ -99,6 +101,10 @@ impl Members {
                 replaced(driver.node().id(), now, &status.peers, || driver.roster().in_force())
             }
         };
+        // A standby is not promoted, and goes only if another server has taken its place.
+        status
+            .peers
+            .retain(|peer| !driver.roster().is_standby(peer.id) || replaced.contains(&peer.id));
         let gone = gone(now, voters, &status.peers, &replaced, self.dead_after);
         if let Some((id, name)) = gone.map(|id| (id, name_of(driver, id)))
             && driver.node_mut().change(now.mono_us, Change::Remove(id)).is_ok()
@@ -161,6 +167,11 @@ impl Members {
         if driver.roster().in_force().iter().any(|member| member.info.folder == info.folder) {
             return None;
         }
+        if info.standby
+            && let Err(why) = standbys::require_format(driver, now)
+        {
+            return Some(Err(why));
+        }
         let change = Change::AddLearner { info: info_bytes(info) };
         driver.node_mut().change(now.mono_us, change).err().map(|error| Err(error.to_string()))
     }
@@ -181,7 +192,8 @@ fn note_addresses(driver: &mut Driver, now: Now, info: &MemberInfo, incarnations
 
 /// Proposes the addresses in `info` for `member`.
 fn update_addresses(driver: &mut Driver, now: Now, member: &MemberRecord, info: &MemberInfo) {
-    let info = MemberInfo { incarnation: member.info.incarnation, ..info.clone() };
+    let MemberInfo { incarnation, standby, .. } = member.info;
+    let info = MemberInfo { incarnation, standby, ..info.clone() };
     let change = driver.roster().update_of(member.id, &info);
     if driver.node_mut().change(now.mono_us, change).is_ok() {
         let (server, name, peer) = (member.id.0, &info.name, info.peer);
@@ -265,14 +277,16 @@ pub struct Assignment {
 /// Whether a member of cluster `own` ends after a refusal by a load balancer.
 ///
 /// A load balancer of this cluster decides that. One of another cluster does not know this
-/// cluster's members. It only counts if there is no leader, and no other load balancer to ask.
+/// cluster's members. It only counts if there is no leader, and no other load balancer to ask. One of a
+/// cluster that this one has superseded never counts.
 pub fn stops_after_refusal(
     driver: &Driver,
     own: ClusterId,
     by: Option<ClusterId>,
     lbs: usize,
 ) -> bool {
-    by.is_none_or(|by| by == own) || (driver.node().leader().is_none() && lbs <= 1)
+    let has_no_other = driver.node().leader().is_none() && lbs <= 1;
+    by.is_none_or(|by| by == own || (has_no_other && !own.supersedes(by)))
 }
 
 fn name_of(driver: &Driver, id: NodeId) -> String {
@@ -320,6 +334,7 @@ pub fn not_handed_on(driver: &Driver, order: &ToServer) -> Option<ToLb> {
     let what = match wanted {
         Order::Remove { .. } | Order::RemoveLb { .. } => "removal",
         Order::Transfer { .. } => "transfer",
+        Order::Switchover { .. } => "switchover",
         Order::BackUp => "backup",
         Order::ResetTime => "reset of the time",
         Order::Configure { .. } => "change",

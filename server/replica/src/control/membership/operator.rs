@@ -31,6 +31,7 @@ impl Members {
             Order::Transfer { to } => hand_over(driver, now, to.as_deref()),
             // The replica or the load balancer carries these out.
             Order::BackUp
+            | Order::Switchover { .. }
             | Order::RemoveLb { .. }
             | Order::ResetTime
             | Order::Configure { .. }
@@ -122,7 +123,7 @@ fn look(driver: &Driver, now: Now, server: &str) -> OrderOutcome {
 }
 
 /// The member that a removal concerns, else the answer to the operator.
-fn meant(driver: &Driver, now: Now, server: &str) -> Result<MemberRecord, OrderOutcome> {
+pub(super) fn meant(driver: &Driver, now: Now, server: &str) -> Result<MemberRecord, OrderOutcome> {
     let found = find(&driver.roster().in_force(), server);
     // Until a removal is committed it may be undone, so the name may still mean the removed member.
     let leaves = |old: &MemberRecord| found.iter().all(|member| member.id != old.id);
@@ -184,6 +185,11 @@ fn hand_over(driver: &mut Driver, now: Now, to: Option<&str>) -> OrderOutcome {
             "{name} was not heard lately: start it first, or name another server"
         ));
     }
+    if driver.roster().is_standby(to) {
+        return OrderOutcome::Refused(format!(
+            "{name} is a standby: it can lead only after a switchover, see `store switchover --help`"
+        ));
+    }
     if !status.membership.is_voter(to) {
         return OrderOutcome::Refused(format!("{name} is a learner: it can lead once it votes"));
     }
@@ -208,7 +214,7 @@ fn find(members: &[MemberRecord], server: &str) -> Vec<MemberRecord> {
     members.iter().filter(|member| Some(member.id.0) == id).cloned().collect()
 }
 
-fn is_live(driver: &Driver, now: Now, member: &MemberRecord) -> bool {
+pub(super) fn is_live(driver: &Driver, now: Now, member: &MemberRecord) -> bool {
     let id = NodeId(member.id.0);
     let peers = driver.node().status().peers;
     id == driver.node().id()

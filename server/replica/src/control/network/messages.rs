@@ -165,11 +165,12 @@ impl Replica {
             ToServer::Refused { why, cluster, dismissed } => {
                 let refused = format!("load balancer {lb} refused this server: {why}");
                 let own = self.driver.process().cluster;
+                self.shutdown.end_if_superseded(cluster.unwrap_or(own), &self.driver);
                 if dismissed && cluster == Some(own) {
                     self.shutdown.end(Ending::Removed(refused));
                 } else if stops_after_refusal(&self.driver, own, cluster, self.config.lbs) {
                     self.shutdown.refuse(refused);
-                } else {
+                } else if cluster.is_some_and(|it| !it.supersedes(own) && !own.supersedes(it)) {
                     tracing::warn!(%lb, why, "a load balancer of another cluster, not listened to");
                 }
             }

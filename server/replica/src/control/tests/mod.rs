@@ -189,6 +189,7 @@ impl Alone {
             peer: ([127, 0, 0, 1], 6001).into(),
             client: ([127, 0, 0, 1], 7001).into(),
             incarnation: None,
+            standby: false,
         };
         let now = Now { mono_us: SECOND, wall_ms: 1_700_000_000_000 };
         let membership = Membership::of_voters([(id, info_bytes(&info))]);

@@ -77,15 +77,37 @@ impl Roster<'_> {
         dismissed(self.node.membership())
     }
 
-    /// The change that gives a member this record. It counts a new address for clients as a move.
+    /// Whether a member is a standby, by the membership in force.
+    pub fn is_standby(self, id: NodeId) -> bool {
+        !self.node.membership().is_voter(id) && self.info_of(id).is_some_and(|info| info.standby)
+    }
+
+    /// Whether any member is a standby, by the membership in force.
+    pub fn has_standbys(self) -> bool {
+        self.node.membership().members.keys().any(|id| self.is_standby(*id))
+    }
+
+    /// The change that gives a member this record.
     pub fn update_of(self, id: ServerId, info: &MemberInfo) -> Change {
         let id = NodeId(id.0);
+        Change::Update { id, info: self.next_record(id, info) }
+    }
+
+    /// The change that makes a member a standby, or else a voter.
+    pub(crate) fn assignment_of(self, member: &MemberRecord, standby: bool) -> Change {
+        let id = NodeId(member.id.0);
+        let info = self.next_record(id, &MemberInfo { standby, ..member.info.clone() });
+        let suffrage = if standby { raft::Suffrage::Learner } else { raft::Suffrage::Voter };
+        Change::Assign { id, member: raft::Member { suffrage, info } }
+    }
+
+    /// Encodes a member's next record. It counts a new address for clients as a move.
+    fn next_record(self, id: NodeId, info: &MemberInfo) -> Arc<[u8]> {
         let moves = self.node.membership().members.get(&id).map_or(0, |member| {
             let has_moved = info_of(&member.info).is_none_or(|old| old.client != info.client);
             moves_of(&member.info) + u64::from(has_moved)
         });
-        let info = if moves == 0 { info_bytes(info) } else { moved_bytes(info, moves) };
-        Change::Update { id, info }
+        if moves == 0 { info_bytes(info) } else { moved_bytes(info, moves) }
     }
 }
 

@@ -114,6 +114,7 @@ pub(crate) fn make_report(local: &LocalState, backlog: Backlog, uptime_secs: u64
         newest_format: process.newest,
         sentinels: Vec::new(),
         lb_list: published.lb_list.clone(),
+        standbys: published.standbys.clone(),
     }
 }
 
@@ -211,6 +212,7 @@ const STEP: u64 = 10_000;
 ///
 /// It is derived from the membership alone, so all servers agree on it. The index of the membership's
 /// entry cannot serve, as checkpoints do not keep it. Each id goes one way: learner, voter, removed.
+/// A voter that becomes a standby goes one step back, but uses up an id, which counts as two.
 /// So the steps of all ids only ever grow, and between two steps, the moves do.
 fn list_version(membership: &Membership) -> u64 {
     let removed = (membership.next_id - 1).saturating_sub(membership.members.len() as u64);
@@ -230,7 +232,7 @@ pub(crate) fn answer_discovery(local: &LocalState, elasticache: bool, to: &mut R
     let mut servers: Vec<SocketAddr> = Vec::new();
     if let Some(leader) = local.node.leader() {
         let mut members = local.roster().in_force();
-        members.sort_by_key(|member| member.id.0 != leader.0);
+        members.sort_by_key(|member| (member.id.0 != leader.0, member.info.standby));
         servers.extend(members.iter().map(|member| member.info.client));
     }
     to.send(Response::Servers(&servers));

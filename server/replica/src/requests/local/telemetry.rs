@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use base::telemetry::counts::{Counted, Counts};
-use cluster::control::{Backups, LbList, MemberInfo};
-use cluster::ids::ClusterId;
+use cluster::control::{Backups, LbList, MemberInfo, StandbyLag};
+use cluster::ids::{ClusterId, ServerId};
 use frontend::Counters;
 use model::commands::draft::{Baseline, Saves};
 use model::request::hot_keys::Sampler;
@@ -43,6 +43,8 @@ pub struct Published {
     pub backups: Option<Backups>,
     /// The list of load balancers, if one is kept.
     pub lb_list: Option<LbList>,
+    /// If this server leads: the lag of each standby that has answered.
+    pub standbys: Vec<(ServerId, StandbyLag)>,
     /// The settings in force.
     pub settings: SettingsReport,
     /// Whether this server was slow within the last seconds.

@@ -276,7 +276,7 @@ fn an_embedded_replica_is_converted_whatever_call_fails() {
     let members = [1, 2, 3].map(|id: u64| {
         let (peer, client) = (crate::NO_CLIENTS, crate::NO_CLIENTS);
         let (folder, name) = (FolderId(id.into()), id.to_string());
-        let info = MemberInfo { folder, name, peer, client, incarnation: None };
+        let info = MemberInfo { folder, name, peer, client, incarnation: None, standby: false };
         MemberRecord { id: ServerId(id), voter: true, info }
     });
     let (members, named) = (members.into(), Vec::new());

@@ -95,6 +95,16 @@ impl View {
             });
             out.push_str(&format!("Load balancers: {}.\n", each.collect::<Vec<_>>().join(", ")));
         }
+        for (name, server) in servers.iter().filter(|(_, server)| server.standby) {
+            out.push_str(&match server.standby_lag {
+                Some(lag) => format!(
+                    "Standby {name}: {:.1} s and {} behind.\n",
+                    lag.ms as f64 / 1000.0,
+                    size(lag.bytes)
+                ),
+                None => format!("Standby {name}: no leader tells its lag.\n"),
+            });
+        }
         if let Some(backups) = backup_schedule::describe(&self.status) {
             out.push_str(&format!("Backups: {backups}.\n"));
         }
@@ -162,6 +172,7 @@ pub(super) mod tests {
             peer: at(6000 + number),
             client: at(7000 + number),
             incarnation: None,
+            standby: false,
         };
         let member =
             |number| MemberRecord { id: ServerId(number), voter: true, info: info(number) };
@@ -353,6 +364,7 @@ const COLUMNS: &[Column] = &[
     Column::number("ID", |row| Some(row.server.id?.to_string())).wide(),
     Column::text("ROLE", |row| match row.server.vote {
         Some(Vote::Removed) => Some("removed".to_owned()),
+        _ if row.server.standby => Some("standby".to_owned()),
         _ => Some(row.server.role?.name().to_owned()),
     }),
     Column::text("STATE", |row| Some(state(row.server).to_owned())),

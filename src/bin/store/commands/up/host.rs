@@ -111,6 +111,19 @@ pub(super) fn count(args: &UpArgs) -> usize {
     BTreeSet::from_iter(args.join.iter().map(Remote::address).chain(own(args))).len().max(1)
 }
 
+/// A new standby needs a cluster to follow.
+pub(super) fn check_standby(args: &UpArgs, data_dir: &DataDir) -> CommandResult {
+    match args.server.values.server.standby
+        && args.join.is_empty()
+        && data_dir.servers()?.is_empty()
+    {
+        true => {
+            Err(Failure::usage("a standby follows a cluster: name the hosts of that with --join"))
+        }
+        false => Ok(()),
+    }
+}
+
 /// Only the first host of `--join` makes a key. Another one would shut itself out.
 pub(super) fn may_make_key(args: &UpArgs, data_dir: &DataDir) -> CommandResult {
     match args.join.first().filter(|first| Some(first.address()) != own(args)) {
@@ -201,7 +214,9 @@ pub(super) fn check_others(args: &UpArgs, data_dir: &DataDir) -> CommandResult {
         if needs_key && hosts::has_other_key(data_dir, other) {
             return Some(format!("{other} of --join has another cluster key than this host"));
         }
-        let theirs = hosts::status_at(data_dir, &[other])?.cluster.filter(|it| *it != own)?;
+        // After a recovery, the servers of the earlier cluster stop by themselves.
+        let is_rival = |it: &ClusterId| *it != own && !own.supersedes(*it);
+        let theirs = hosts::status_at(data_dir, &[other])?.cluster.filter(is_rival)?;
         Some(format!("{other} of --join has the cluster {theirs}, and this host has {own}"))
     };
     let others = args.join.iter().map(|it| it.address()).filter(|it| Some(*it) != self::own(args));

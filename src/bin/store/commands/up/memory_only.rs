@@ -59,6 +59,7 @@ fn needs_disk(args: &UpArgs) -> Option<&'static str> {
     let options = [
         ("--join", !args.join.is_empty()),
         ("--servers", args.servers.is_some_and(|servers| servers > 1)),
+        ("--standby", args.server.values.server.standby),
         ("--demo", args.demo),
         ("--backup-to", args.server.raw.get("backup_to").is_some_and(|place| !place.is_empty())),
         ("--keep-log", args.server.values.server.keep_log),

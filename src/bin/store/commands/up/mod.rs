@@ -39,6 +39,7 @@ pub(crate) fn run(mut args: UpArgs) -> CommandResult {
         return memory_only::run(args);
     }
     let data_dir = DataDir::create(args.data_dir.dir())?;
+    host::check_standby(&args, &data_dir)?;
     if args.foreground || reexec::began_empty().is_some() {
         return foreground::run(args, &data_dir);
     }

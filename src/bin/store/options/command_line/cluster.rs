@@ -114,6 +114,25 @@ pub(crate) struct TransferArgs {
     pub(crate) cluster: ClusterArgs,
 }
 
+/// `store switchover`.
+#[derive(Args, Debug)]
+#[command(after_help = "Example:\n  store switchover srv-4 srv-5 srv-6\n\n\
+    The named servers become the voters, and all others standbys. Clients go on, and no write is\n\
+    lost. After an interruption, run it again.")]
+pub(crate) struct SwitchoverArgs {
+    /// All servers that shall vote, by name or id
+    pub(crate) servers: Vec<String>,
+    /// Do it even if only one of three or more servers would vote
+    #[arg(long)]
+    pub(crate) force: bool,
+    /// Give up after this time
+    #[arg(long, default_value = "60s", value_parser = values::period, value_name = "TIME")]
+    pub(crate) timeout: Duration,
+    /// The cluster.
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+}
+
 /// `store migrate`.
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  \

@@ -180,8 +180,9 @@ pub(crate) struct RestoreArgs {
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  store recover store-data/srv-2\n\n\
     Use this only if a majority of the servers is lost for ever. The surviving server becomes a new\n\
-    cluster with its data. Writes that it had not received are lost, even acknowledged ones. Never\n\
-    start the old members again: add new servers with `store addsrv`.")]
+    cluster with its data. Writes that it had not received are lost, even acknowledged ones. Old\n\
+    members stop when they meet the new cluster: add new servers with `store addsrv`.\n\n\
+    A standby is not recovered while its leader answers: use `store switchover` then.")]
 pub(crate) struct RecoverArgs {
     /// The surviving server's folder, e.g. store-data/srv-2
     pub(crate) dir: PathBuf,

@@ -8,7 +8,16 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Look and configure", &["status", "doctor", "config", "user"]),
     (
         "Change the cluster",
-        &["addlb", "addsrv", "run", "removelb", "removesrv", "transfer", "reset-time"],
+        &[
+            "addlb",
+            "addsrv",
+            "run",
+            "removelb",
+            "removesrv",
+            "transfer",
+            "switchover",
+            "reset-time",
+        ],
     ),
     ("Copy and recover data", &["backup", "restore", "recover", "migrate", "rebalance"]),
     ("Read files", &["log", "keystore", "verify"]),

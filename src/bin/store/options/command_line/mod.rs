@@ -86,6 +86,8 @@ pub(crate) enum Command {
     Removelb(RemoveLbArgs),
     /// Hand leadership to another server
     Transfer(TransferArgs),
+    /// Move the voters to other servers, such as the standbys of another region
+    Switchover(SwitchoverArgs),
     /// Set a cluster's time that is ahead back to that of its servers' clocks
     ResetTime(ClusterArgs),
     /// Print a server's log-file: `<index> <key> <value>`
@@ -158,6 +160,7 @@ impl Command {
             Command::Doctor(args) => Some(&args.cluster),
             Command::Backup(args) => Some(&args.cluster),
             Command::Removesrv(args) => Some(&args.cluster),
+            Command::Switchover(args) => Some(&args.cluster),
             Command::Transfer(args) => Some(&args.cluster),
             Command::Config(args) => Some(&args.cluster),
             Command::User(args) => Some(&args.cluster),
@@ -216,6 +219,7 @@ impl Command {
             | Command::User(_)
             | Command::Removelb(_)
             | Command::ResetTime(_)
+            | Command::Switchover(_)
             | Command::Transfer(_) => &self.cluster()?.data_dir,
         };
         unless_default(data_dir.dir())

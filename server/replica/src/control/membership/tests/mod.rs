@@ -20,6 +20,7 @@ fn info(number: u16) -> MemberInfo {
         peer: ([127, 0, 0, 1], 6000 + number).into(),
         client: ([127, 0, 0, 1], 7000 + number).into(),
         incarnation: None,
+        standby: false,
     }
 }
 
@@ -198,6 +199,7 @@ fn leader_of(incarnation: Option<Incarnation>) -> (Driver, crate::requests::Acti
         peer: ([127, 0, 0, 1], 6001).into(),
         client: ([127, 0, 0, 1], 7001).into(),
         incarnation: None,
+        standby: false,
     };
     let membership = raft::Membership::of_voters([(NodeId(1), info_bytes(&info))]);
     let mut driver = driver_of(MemberInfo { incarnation, ..info }, membership);

@@ -113,6 +113,7 @@ fn info(id: u64) -> MemberInfo {
         peer: ([127, 0, 0, 1], 7000 + id as u16).into(),
         client: ([127, 0, 0, 1], 11000 + id as u16).into(),
         incarnation: None,
+        standby: false,
     }
 }
 

@@ -1,12 +1,19 @@
 //! `store recover`: makes a new cluster from a surviving server.
 
+mod remains;
+
+use cluster::ids::ClusterId;
+use storage::identity::Identity;
+use storage::superseded;
 use tools::backup::restore::Survivor;
 
+use self::remains::Remains;
 use super::restore::{FURTHER_HOSTS, elsewhere, remember};
 use super::server_files::Files;
 use crate::data_dir::command_lock::{CommandLock, Work};
 use crate::data_dir::launcher::Launcher;
 use crate::data_dir::{DataDir, Node, Settings, owner};
+use crate::operator::query;
 use crate::options::command_line::RecoverArgs;
 use crate::output::{self, CommandResult, Failure, say, suggestions, time};
 use crate::process::logging;
@@ -28,17 +35,39 @@ pub(crate) fn run(args: &RecoverArgs) -> CommandResult {
     owner::become_that_of(&dir)?;
     let data_dir = DataDir::at(dir.parent().unwrap_or(&dir))?;
     let mut lock = CommandLock::wait(&data_dir)?;
+    refuse_following_standby(&files.node)?;
     let lbs = stopped_load_balancers(&data_dir)?;
     let survivor = Survivor::open(&dir)?;
-    describe(&survivor);
-    if !args.i_understand_data_may_be_lost && !confirmed()? {
-        return Err(Failure::refused("nothing was changed"));
+    let Identity { name, folder, cluster: lost, .. } = survivor.identity().clone();
+    let lost = lost.expect("a survivor has a cluster");
+    let (own, others): (Vec<_>, Vec<_>) =
+        survivor.members().into_iter().partition(|it| it.folder == folder);
+    let look = || {
+        let remains = Remains::ask(&data_dir, lost, &others)?;
+        match remains.leader.as_ref().filter(|_| own.iter().any(|own| own.standby)) {
+            Some(leader) => Err(remains::refusal(lost, leader)),
+            None => Ok(remains),
+        }
+    };
+    let mut remains = look()?;
+    let others = Vec::from_iter(others.iter().map(|it| it.name.as_str()));
+    describe(&survivor, &others, &remains);
+    if !args.i_understand_data_may_be_lost {
+        if !confirmed()? {
+            return Err(Failure::refused("nothing was changed"));
+        }
+        // The answer may have taken a long time.
+        stopped_load_balancers(&data_dir)?;
+        remains = look()?;
     }
-    // The answer may have taken a long time.
-    stopped_load_balancers(&data_dir)?;
+    // A copy that is made beside a running cluster must not stop that.
+    let cluster = match remains.leader.is_none() && superseded::check(&dir).is_ok() {
+        true => lost.successor(rand::random()),
+        false => ClusterId(rand::random()),
+    };
     lock.note(Work::Recovers)?;
-    let (name, others) = (survivor.identity().name.clone(), survivor.others());
-    let cluster = survivor.recover()?;
+    let reach = time::shown(survivor.clock_ms());
+    survivor.recover(cluster)?;
     for lb in &lbs {
         remember(&data_dir, &lb.name, cluster)?;
     }
@@ -46,11 +75,24 @@ pub(crate) fn run(args: &RecoverArgs) -> CommandResult {
     let act = format!("recover: it is alone in cluster {cluster}");
     logging::note_act(&data_dir.node(&name).log_path(), &act);
     say!("{name} is the only voter of the new cluster {cluster}.");
+    say!("Its data reach up to {reach}.");
     if !others.is_empty() {
         say!("Never start {} again; move their folders away.", others.join(" and "));
     }
     advise(&data_dir, &name, &lbs);
     Ok(())
+}
+
+/// Spares the operator stopping a standby that cannot be recovered anyway.
+fn refuse_following_standby(node: &Node) -> CommandResult {
+    let Some(settings) = node.running().and_then(|_| node.readable_settings()) else {
+        return Ok(());
+    };
+    let Ok(report) = query::current(settings.client()) else { return Ok(()) };
+    let is_standby =
+        report.members.iter().any(|it| it.info.folder == report.info.folder && it.info.standby);
+    let leader = remains::leader_of(&report).filter(|_| is_standby);
+    leader.map_or(Ok(()), |leader| Err(remains::refusal(leader.1, &leader)))
 }
 
 /// Says how the new cluster starts: in the same way as the old one.
@@ -95,11 +137,10 @@ fn stopped_load_balancers(data_dir: &DataDir) -> CommandResult<Vec<Node>> {
     }
 }
 
-fn describe(survivor: &Survivor) {
+fn describe(survivor: &Survivor, others: &[&str], remains: &Remains) {
     let identity = survivor.identity();
     let last = survivor.last();
     let cluster = identity.cluster.map_or("-".to_owned(), |id| id.to_string());
-    let others = survivor.others();
     let others = if others.is_empty() { "none".to_owned() } else { others.join(", ") };
     let rows = [
         ("server", format!("{} of cluster {cluster}", identity.name)),
@@ -115,12 +156,23 @@ fn describe(survivor: &Survivor) {
     for loss in survivor.losses() {
         say!("{:>24}  {loss}", "damaged");
     }
+    if let Some((leader, _)) = &remains.leader {
+        say!("{:>24}  {leader}, whose cluster goes on beside the new one", "still leading");
+    }
+    for further in remains.reports.iter().filter(|it| it.last_index > last.index) {
+        say!(
+            "{:>24}  {}, up to entry {}",
+            "has a longer log",
+            further.info.name,
+            further.last_index
+        );
+    }
     say!(
         "\nThis makes a new cluster of what this server holds. Do it only if the majority of the \
          servers is lost for ever:\n\
          - What was acknowledged, but had not reached this server, is lost.\n\
-         - If other members still run, or start again, there are two clusters from then on, with \
-         different data.\n\
+         - If other members still run, or start again, there are two clusters with different data, \
+         until they meet this one. Keep clients away from them.\n\
          - There is no way back: copy the folder first."
     );
 }

@@ -1,0 +1,39 @@
+//! The lag of standbys, and the option that makes them.
+
+use super::finding::{Finding, Kind};
+use crate::status::{Said, Server, Status};
+
+/// A standby with this lag is behind. Lost packets on a long path explain about a second.
+const BEHIND_MS: u64 = 10_000;
+
+pub(super) fn check(status: &Status) -> Vec<Finding> {
+    let of_server = |(name, server, said)| {
+        let found = behind(name, server).into_iter().chain(option_differs(name, server, said));
+        found.map(move |finding| finding.at(name))
+    };
+    status.live().flat_map(of_server).collect()
+}
+
+fn behind(name: &str, server: &Server) -> Option<Finding> {
+    let lag = server.standby_lag.filter(|lag| lag.ms >= BEHIND_MS)?;
+    Some(Finding::new(
+        Kind::StandbyBehind,
+        format!("the standby {name} lacks the writes of the last {} s", lag.ms / 1000),
+        "if the lag does not shrink, its disk or its link to the leader is too slow for the writes",
+    ))
+}
+
+/// A switchover or a recovery changes no command line.
+fn option_differs(name: &str, server: &Server, said: &Said) -> Option<Finding> {
+    (server.vote.is_some() && server.standby != said.standby_option).then(|| {
+        let (is, other, option) = match server.standby {
+            true => ("standby", "voter", "--standby"),
+            false => ("voter", "standby", "--standby=false"),
+        };
+        Finding::new(
+            Kind::StandbyOptionDiffers,
+            format!("{name} is a {is}, but after the loss of its disk it would join as a {other}"),
+            format!("give it {option} at its next start"),
+        )
+    })
+}

@@ -1,0 +1,129 @@
+//! Standbys: learners that stay learners, usually in another region.
+//!
+//! The leader measures their lag on its own clock. Every server notes when its log had which length, so
+//! a new leader also knows the age of the entries before its term.
+
+use cluster::control::StandbyLag;
+use cluster::ids::ServerId;
+use model::settings::{Change, Source, VOTERS};
+use model::version::STANDBYS;
+use raft::{Index, PeerState, PeerStatus, Time};
+
+use crate::requests::{Driver, Now};
+
+/// With so many marks, some of the older ones are dropped.
+const MAX_MARKS: usize = 1024;
+
+/// The marks that stay tell an age to within one part in so many.
+const PRECISION: Time = 16;
+
+/// Checks that no server of an earlier release can lead any more, as it would promote a standby.
+///
+/// # Errors
+/// What the cluster waits for.
+pub(super) fn require_format(driver: &mut Driver, now: Now) -> Result<(), String> {
+    if driver.keystore().stamp().version >= STANDBYS {
+        return Ok(());
+    }
+    if driver.local.version() < STANDBYS {
+        return Err(
+            "standbys need the new program at all servers: start them with it first".to_owned()
+        );
+    }
+    // Any entry has the new format, and this one changes no value. The next call repeats a failure.
+    let wanted = driver.keystore().settings().get(VOTERS);
+    let _ = driver.local.configure(now, &Change::of(Source::Membership, VOTERS, wanted));
+    Err("the cluster is changing to the new format".to_owned())
+}
+
+/// The last time that the log was seen to end at an index.
+#[derive(Clone, Copy, Debug)]
+struct Mark {
+    at: Time,
+    last: Index,
+    /// The bytes that this process had written to the log by then.
+    written_bytes: u64,
+}
+
+/// How this server's log has grown.
+#[derive(Default, Debug)]
+pub(crate) struct LagMeter {
+    /// Sorted by time and by index.
+    marks: Vec<Mark>,
+}
+
+impl LagMeter {
+    /// Notes the end of the log, and publishes the lags. Call it several times a second.
+    pub(crate) fn tick(&mut self, now: Now, driver: &mut Driver, written_bytes: u64) {
+        self.note(Mark { at: now.mono_us, last: driver.node().last_index(), written_bytes });
+        let mut lags = Vec::new();
+        if driver.roster().has_standbys() {
+            let peers = driver.node().status().peers.into_iter();
+            for peer in peers.filter(|peer| driver.roster().is_standby(peer.id)) {
+                lags.extend(self.lag_of(&peer, driver).map(|lag| (ServerId(peer.id.0), lag)));
+            }
+        }
+        driver.published_mut().standbys = lags;
+    }
+
+    /// `None` until the peer has told this leader what it has.
+    pub(super) fn lag_of(&self, peer: &PeerStatus, driver: &Driver) -> Option<StandbyLag> {
+        let lag = self.lag_behind(peer.matched)?;
+        match peer.state {
+            PeerState::Snapshot { offset, .. } if peer.alive_at.is_some() => {
+                let bytes = driver.keystore().memory_bytes().saturating_sub(offset);
+                Some(StandbyLag { bytes, ..lag })
+            }
+            _ => (peer.matched > 0).then_some(lag),
+        }
+    }
+
+    fn note(&mut self, mark: Mark) {
+        self.marks.truncate(self.marks.partition_point(|known| known.last < mark.last));
+        if self.marks.len() >= MAX_MARKS {
+            self.marks
+                .dedup_by(|later, kept| (later.at - kept.at) * PRECISION < mark.at - later.at);
+        }
+        self.marks.push(mark);
+    }
+
+    /// The lag of a log that ends at `last`. It is rounded up, but does not reach back before this process.
+    fn lag_behind(&self, last: Index) -> Option<StandbyLag> {
+        let covered = self.marks.partition_point(|mark| mark.last <= last);
+        let (then, now) = (self.marks.get(covered.saturating_sub(1))?, self.marks.last()?);
+        Some(StandbyLag {
+            ms: (now.at - then.at) / 1000,
+            bytes: now.written_bytes - then.written_bytes,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn mark(ms: u64, last: Index) -> Mark {
+        Mark { at: ms * 1000, last, written_bytes: last * 100 }
+    }
+
+    #[test]
+    fn a_pause_of_the_writes_is_no_lag() {
+        let mut meter = LagMeter::default();
+        for (ms, last) in [(0, 5), (60_000, 5), (60_050, 8), (60_300, 8)] {
+            meter.note(mark(ms, last));
+        }
+        assert_eq!(meter.lag_behind(5), Some(StandbyLag { ms: 300, bytes: 300 }));
+        assert_eq!(meter.lag_behind(8), Some(StandbyLag::default()));
+    }
+
+    #[test]
+    fn a_lag_of_hours_is_known_with_bounded_memory() {
+        let mut meter = LagMeter::default();
+        (0..=500_000).for_each(|tick| meter.note(mark(tick * 50, tick)));
+        assert!(meter.marks.len() <= MAX_MARKS);
+        for ticks in [1, 20, 2_000, 77_777, 500_000] {
+            let ms = meter.lag_behind(500_000 - ticks).unwrap().ms;
+            assert!((ticks * 50..=ticks * 58).contains(&ms), "{ms} ms for {ticks} ticks");
+        }
+    }
+}

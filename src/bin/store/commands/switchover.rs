@@ -1,0 +1,51 @@
+//! `store switchover`: moves the voters to other servers.
+
+use std::time::Instant;
+
+use cluster::control::{Order, OrderOutcome};
+
+use crate::operator::orders::{self, OrderChannel, RETRY_AFTER};
+use crate::options::command_line::SwitchoverArgs;
+use crate::output::{CommandResult, Failure, complain};
+
+/// Runs `store switchover`. The leader takes one step for each repetition of the order.
+pub(crate) fn run(args: &SwitchoverArgs) -> CommandResult {
+    let to = args.servers.iter().flat_map(|list| list.split(',')).map(orders::ordered).collect();
+    let order = Order::Switchover { to, force: args.force };
+    let began = Instant::now();
+    let mut told: Vec<String> = Vec::new();
+    loop {
+        // Whether the link has carried an answer, and was then lost.
+        let mut may_resume = false;
+        let result = orders::run(&args.cluster, async |mut channel: OrderChannel| {
+            loop {
+                channel.renew();
+                let outcome = channel.ask(&order).await?;
+                may_resume = false;
+                let state = match outcome {
+                    OrderOutcome::Done(text) => return Ok(format!("{text}.")),
+                    OrderOutcome::Pending(state) => state,
+                    OrderOutcome::Unknown(why) | OrderOutcome::Refused(why) => {
+                        return Err(Failure::refused(why));
+                    }
+                    other => return Err(Failure::refused(format!("an odd answer: {other:?}"))),
+                };
+                if began.elapsed() >= args.timeout {
+                    return Err(Failure::unreachable(format!(
+                        "not done within {} s: {state}. Run it again to continue, or with the former voters to go back",
+                        args.timeout.as_secs()
+                    )));
+                }
+                if !told.contains(&state) {
+                    complain!("store: {state}");
+                    told.push(state);
+                }
+                may_resume = true;
+                tokio::time::sleep(RETRY_AFTER).await;
+            }
+        });
+        if !may_resume {
+            return result;
+        }
+    }
+}
