@@ -2,20 +2,22 @@
 //! few minutes, on a machine that has no other work.
 //!
 //! ```text
-//! cargo bench --bench pauses -- failovers commands slow-servers slow-networks
+//! cargo bench --bench pauses -- failovers commands slow-servers slow-networks regions
 //! ```
 
 mod commands;
 mod failovers;
 mod onset;
+mod regions;
 mod slow_networks;
 mod slow_servers;
 
-const TABLES: [(&str, fn()); 4] = [
+const TABLES: [(&str, fn()); 5] = [
     ("failovers", failovers::measure),
     ("commands", commands::measure),
     ("slow-servers", slow_servers::measure),
     ("slow-networks", slow_networks::measure),
+    ("regions", regions::measure),
 ];
 
 fn main() {

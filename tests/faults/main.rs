@@ -52,6 +52,7 @@ mod power_cut;
 mod punctual;
 mod quic_paths;
 mod redis_crate;
+mod regions;
 mod relays;
 mod repair;
 mod routing;

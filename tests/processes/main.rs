@@ -45,6 +45,7 @@ mod restarts;
 mod security;
 mod settings;
 mod shell;
+mod standbys;
 mod statistics;
 mod strangers;
 mod transactions;

@@ -73,6 +73,15 @@ impl Switch {
         self.paths.lock().unwrap_or_else(PoisonError::into_inner)[host].fill(path);
     }
 
+    /// The same for all that two hosts send to each other.
+    ///
+    /// # Panics
+    /// When there is no such host.
+    pub fn set_between(&self, one: usize, other: usize, path: Path) {
+        let mut paths = self.paths.lock().unwrap_or_else(PoisonError::into_inner);
+        (paths[one][other], paths[other][one]) = (path, path);
+    }
+
     /// The same for all that this host receives.
     ///
     /// # Panics

@@ -28,6 +28,14 @@ const PROBLEMS: &[(&str, &[(&str, &str)])] = &[
     ("NotServing NodeNotReady", &[("store_ready", "0x15")]),
     ("NotServing NodeDown", &[("store_", "_x15"), ("up{", "0x15")]),
     ("ServerAway NoSpareServer", &[(r#"_live{server="srv-2""#, "0x15")]),
+    (
+        "StandbyAway NoSpareServer",
+        &[
+            (r#"_live{server="srv-2""#, "0x15"),
+            (r#"_voter{server="srv-2""#, "0x15"),
+            (r#"_standby{server="srv-2""#, "1x15"),
+        ],
+    ),
     ("ServerTrouble", &[(r#"_trouble{server="srv-2""#, "1x15")]),
     ("ServerBehind", &[(r#"_lag_entries{server="srv-2""#, "200000x15")]),
     ("LeaderChanges", &[("_term{", "1+1x15")]),
@@ -62,6 +70,7 @@ const FINDINGS: &[(&str, &str)] = &[
     ("BackupFailing", "backup-failing"),
     ("CertificateExpired", "certificate-expired"),
     ("CertificateExpiring", "certificate-expiring"),
+    ("StandbyBehind", "standby-behind"),
     ("LbAway", "lb-away"),
     ("NodeClosed", "node-closed"),
     ("MemoryNearLimit", "memory-near-limit"),

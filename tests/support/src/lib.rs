@@ -41,6 +41,7 @@ pub mod preload;
 pub mod process;
 pub mod proxy;
 pub mod pulse;
+pub mod regions;
 pub mod releases;
 pub mod resp;
 mod running;
