@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. docs/monitoring.md says what to do about each.
+# Alert rules for Prometheus. docs/reference/monitoring.md says what to do about each.
 #
 # It is enough to scrape load balancers. Targets with the same labels `job` and `cluster` are one
 # cluster, and each alert has these labels.
