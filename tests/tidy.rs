@@ -117,7 +117,7 @@ struct Ban {
     why: &'static str,
 }
 
-/// Where files may lie; see docs/architecture.md.
+/// Where files may lie; see docs/internals/architecture.md.
 const ROOMS: &[&str] = &[
     "src/bin/client.rs",
     "src/bin/store/",
@@ -135,6 +135,7 @@ const ROOMS: &[&str] = &[
     ".ci/",
     ".cargo/",
     "README.md",
+    "CHANGELOG.md",
     "CONTRIBUTING.md",
     "LICENSE",
     "Cargo.toml",
@@ -297,10 +298,10 @@ fn links_in_documents_lead_somewhere() {
     let mut dead = Vec::new();
     for (name, path) in files() {
         let is_page = name.starts_with("docs/") && name.ends_with(".md");
-        if !is_page && !["README.md", "CONTRIBUTING.md"].contains(&name.as_str()) {
+        if !is_page && !["README.md", "CHANGELOG.md", "CONTRIBUTING.md"].contains(&name.as_str()) {
             continue;
         }
-        let own = path.file_name().unwrap().to_str().unwrap();
+        let own = name.trim_start_matches("docs/");
         if is_page && own != "SUMMARY.md" && !summary.contains(&format!("({own})")) {
             dead.push(format!("{name} is not in docs/SUMMARY.md"));
         }
@@ -309,7 +310,7 @@ fn links_in_documents_lead_somewhere() {
         for link in links.filter(|link| !link.starts_with("http")) {
             let (file, wanted) = link.split_once('#').unwrap_or((link, ""));
             let to = if file.is_empty() { path.clone() } else { path.with_file_name(file) };
-            let leaves = is_page && link.starts_with("..");
+            let leaves = is_page && link.matches("../").count() > own.matches('/').count();
             if leaves || !to.exists() || !wanted.is_empty() && !has_anchor(&to, wanted) {
                 dead.push(format!("{name}: {link}"));
             }
@@ -325,7 +326,7 @@ fn every_file_has_a_room() {
         .map(|(name, _)| name)
         .filter(|name| !ROOMS.iter().any(|room| name.starts_with(room)))
         .collect();
-    assert_none("files in no room of docs/architecture.md", &homeless);
+    assert_none("files in no room of docs/internals/architecture.md", &homeless);
 }
 
 /// If you change code that a mutant changes, update its patch, too. This test only applies the

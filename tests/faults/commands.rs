@@ -250,7 +250,7 @@ fn wrong_words_end_with_2_and_say_what_is_right() {
     }
 }
 
-/// The kinds are those of docs/commands.md.
+/// The kinds are those of docs/reference/commands.md.
 #[test]
 fn exit_codes_say_what_kind_of_answer_it_was() {
     let home = Background::new();

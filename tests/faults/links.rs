@@ -22,7 +22,7 @@ use support::trio::{SERVERS, Trio};
 const CLIENTS: usize = 8;
 
 /// Sets a value at the server that leads now. Through a follower, it would cross one link in both
-/// directions, which is too slow on these paths: see "Network" in `docs/sizing.md`.
+/// directions, which is too slow on these paths: see "Network" in `docs/reference/sizing.md`.
 fn set_at_leader(addresses: &[SocketAddr; SERVERS], key: &str, value: &str) -> Result<(), String> {
     match Connection::open(addresses[leader_among(addresses)]).and_then(|mut it| it.set(key, value))
     {

@@ -94,8 +94,8 @@ fn metrics_are_those_that_are_documented() {
     let found: BTreeSet<_> = texts.iter().flat_map(|text| metrics(text)).collect();
 
     let read = |name: &str| fs::read_to_string(format!("docs/{name}")).unwrap();
-    let manual = read("monitoring.md");
-    assert_eq!(names(&manual), found, "the tables of docs/monitoring.md are complete");
+    let manual = read("reference/monitoring.md");
+    assert_eq!(names(&manual), found, "the tables of docs/reference/monitoring.md are complete");
     let parts = ["_bucket", "_sum", "_count"];
     for file in ["monitoring/alerts.yml", "monitoring/grafana.json"] {
         for name in names(&read(file)) {

@@ -4,7 +4,7 @@
 //! (`STORE_MUTATIONS=10000000` sends so many).
 //!
 //! In an answer, `<cas>` stands for any number. What is newer than memcached 1.6.18, and what
-//! differs for a reason, is marked; the reasons are in `docs/memcached-differences.md`.
+//! differs for a reason, is marked; the reasons are in `docs/reference/memcached-differences.md`.
 
 use crate::differential::{self, mutated};
 use std::io::{Read, Write};
@@ -20,7 +20,7 @@ use support::stock::Stock;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum At {
     Both,
-    /// Not at memcached 1.6.18: newer than that, or a line of docs/memcached-differences.md.
+    /// Not at memcached 1.6.18: newer than that, or a line of docs/reference/memcached-differences.md.
     Ours,
     /// Not asked of memcached: its answer depends on timing, or it is the last on that connection.
     OursAlone,

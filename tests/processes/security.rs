@@ -64,7 +64,7 @@ fn the_cluster_key_is_replaced_while_clients_write() {
     assert!(refused.code != 0 && refused.err.contains("different cluster.key"), "{refused:?}");
 }
 
-/// Makes an authority and a certificate by the commands of `docs/security.md`.
+/// Makes an authority and a certificate by the commands of `docs/reference/security.md`.
 #[test]
 fn certificates_take_the_place_of_the_key_while_clients_write() {
     if !support::has(&["openssl"], "certificates for nodes") {
@@ -75,7 +75,7 @@ fn certificates_take_the_place_of_the_key_while_clients_write() {
     let strangers = cluster.cwd().join("strangers");
     fs::create_dir(&strangers).unwrap();
     fs::copy(home.join("cluster.key"), strangers.join("cluster.key")).unwrap();
-    let page = fs::read_to_string("docs/security.md").unwrap().replace("\\\n", "");
+    let page = fs::read_to_string("docs/reference/security.md").unwrap().replace("\\\n", "");
     let (_, section) = page.split_once("\n## Certificates for nodes\n").unwrap();
     let section = section.split("\n## ").next().unwrap();
     let script: Vec<_> = section.lines().filter_map(|line| line.strip_prefix("$ ")).collect();

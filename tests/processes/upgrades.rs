@@ -2,7 +2,7 @@
 //! other, and back again, under load and without an error. The cluster uses the new formats only
 //! once all servers read them. From then on, the old program refuses to start.
 //!
-//! A debug build plays the newer program. `docs/upgrades.md` has the promises.
+//! A debug build plays the newer program. `docs/reference/upgrades.md` has the promises.
 
 use std::net::SocketAddr;
 

@@ -6,16 +6,19 @@
 //! # apt install FILE             a command of root
 //! ```
 //!
-//! Each page is played from its beginning to its end, with a cluster at the default addresses, in an
-//! empty folder and a network of its own. [`ELSEWHERE`] lists the commands that are left out.
+//! Each page is played from its beginning to its end, in an empty folder and a network of its own.
+//! Most begin with a cluster at the default addresses. [`ELSEWHERE`] lists the commands that are
+//! left out.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 
 use support::background::Background;
+use support::foreground::Foreground;
 use support::namespace::Namespace;
-use support::process::Finished;
+use support::process::{Finished, command};
 use support::skipped;
 
 /// The commands that are not played here, by their beginning, with the test that has them or the
@@ -40,13 +43,13 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("redis_exporter ", "resp/tools.rs"),
     ("store rebalance ", "scaling/mod.rs"),
     ("store up --backup-to ", "scheduled_backups.rs"),
-    ("store verify /mnt/backups", "scheduled_backups.rs"),
     ("store restore --from ", "scheduled_backups.rs"),
     ("store verify s3:", "scheduled_backups.rs"),
     ("export AWS_ACCESS_KEY_ID=", "scheduled_backups.rs"),
     ("store restore monday.backup --dir new-data --log ", "point_in_time.rs"),
     ("etcdctl ", "it needs an etcd"),
     ("cargo build ", "it builds for minutes"),
+    ("cargo install ", "it builds for minutes"),
     ("cargo test ", "it runs this test"),
     ("UPDATE_GOLDEN=1 cargo test ", "it runs other tests"),
     ("benches/", "it measures for minutes"),
@@ -61,9 +64,8 @@ const INSTEAD: &[(&str, &str)] = &[
     ("kill -9 PID", r"kill -9 $(store status | sed -n '1s/.*(pid \([0-9]*\).*/\1/p')"),
     ("--cip B --sip B --join A:5001", "--cip 127.0.0.2 --sip 127.0.0.2 --join 127.0.0.1:5001"),
     // So it prints as on a terminal.
-    ("redis-cli -p ", "redis-cli --no-raw -p "),
-    // A restored cluster has the same ports.
-    ("store down", "store down --dir new-data; store down"),
+    ("redis-cli ", "redis-cli --no-raw "),
+    ("set backup-to /mnt/backups", "set backup-to $PWD/backups"),
     // It asks, and here is nobody to answer.
     (
         "store recover store-data/srv-2",
@@ -72,7 +74,7 @@ const INSTEAD: &[(&str, &str)] = &[
 ];
 
 /// Commands whose output is an example. Only the words of its first line are compared.
-const EXAMPLES: &[&str] = &["store status", "store addsrv", "client gets "];
+const EXAMPLES: &[&str] = &["store status", "client gets "];
 
 /// The exit code of a shell for a program that is not installed.
 const NOT_INSTALLED: i32 = 127;
@@ -155,6 +157,17 @@ impl Reader {
         self.network.types(self.home.cwd(), &format!("exec 2>&1\n{line}"))
     }
 
+    /// Starts the Redis that the reader wants to replace, with one key.
+    fn starts_redis(&self) -> Foreground {
+        fs::write(self.home.cwd().join("redis.conf"), "appendonly yes\n").unwrap();
+        let mut words: Vec<_> = self.network.prefix().iter().map(String::as_str).collect();
+        words.extend(["redis-server", "redis.conf"]);
+        let redis = Foreground::start(&mut command(words[0], self.home.cwd(), &words[1..]));
+        redis.says("Ready to accept connections");
+        self.types("redis-cli set greeting hello").expect(0).says("OK");
+        redis
+    }
+
     /// Plays a command. Returns whether the reader can go on: not if its program is missing.
     fn follows(&self, page: &Path, Step { line, shown }: &Step) -> bool {
         let mut done = self.types(line);
@@ -194,8 +207,15 @@ fn play(page: &Path, steps: &[Step]) {
     fs::write(file("photo.jpg"), "a photo").unwrap();
     fs::write(file("backup.sh"), "#!/bin/sh\n").unwrap();
     fs::set_permissions(file("backup.sh"), PermissionsExt::from_mode(0o755)).unwrap();
-    let up = Step { line: "store up".to_owned(), shown: String::new() };
-    for step in std::iter::once(&up).chain(steps) {
+    let has_redis = page.ends_with("replace-redis.md");
+    if has_redis && !support::has(&["redis-server", "redis-cli"], "replacing a Redis") {
+        return;
+    }
+    let _redis = has_redis.then(|| reader.starts_redis());
+    if !has_redis && !page.ends_with("try-it.md") {
+        reader.types("store up").expect(0);
+    }
+    for step in steps {
         if !reader.follows(page, step) {
             return;
         }
@@ -204,9 +224,9 @@ fn play(page: &Path, steps: &[Step]) {
 
 /// README.md and the pages of `docs/`.
 fn pages() -> Vec<PathBuf> {
-    let mut pages = support::tracked_files(":(glob)docs/*.md");
+    let mut pages = support::tracked_files(":(glob)docs/**/*.md");
     // several_hosts.rs plays this one.
-    pages.retain(|page| !page.ends_with("hosts.md"));
+    pages.retain(|page| !page.ends_with("high-availability.md"));
     pages.push("README.md".into());
     pages
 }
@@ -223,13 +243,44 @@ fn the_commands_in_the_documents_work_as_printed() {
                 .any(|suite| Path::new(suite).join(reason).exists());
         assert!(is_there, "{reason} is gone");
     }
+    // With all clusters at once, hashing a password would outlast the timeout of `client`.
+    let pages = Mutex::new(pages);
+    let next = || pages.lock().unwrap().pop();
     std::thread::scope(|scope| {
-        for (mut steps, page) in pages {
-            steps.retain(|step| !is_elsewhere(step));
-            if steps.is_empty() {
-                continue;
-            }
-            scope.spawn(move || play(&page, &steps));
+        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(|| {
+                while let Some((mut steps, page)) = next() {
+                    steps.retain(|step| !is_elsewhere(step));
+                    if !steps.is_empty() {
+                        play(&page, &steps);
+                    }
+                }
+            });
         }
     });
+}
+
+/// Readers search the page for the text that they see. In its tables, `…` stands for a name or a
+/// number, and a first word in capitals is the code of an error.
+#[test]
+fn the_messages_of_troubleshooting_are_those_of_the_programs() {
+    let mut sources = String::new();
+    for file in support::tracked_files("*.rs") {
+        if !file.to_string_lossy().contains("tests") {
+            let text = fs::read_to_string(file).unwrap();
+            sources.extend(text.split("\\\n").map(str::trim_start));
+        }
+    }
+    let page = fs::read_to_string("docs/troubleshooting.md").unwrap();
+    let rows = page.split("\n\n").filter(|it| it.starts_with("| message |")).flat_map(str::lines);
+    let cells = rows.filter_map(|row| row.split('|').nth(1));
+    let messages = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2));
+    let parts = messages.flat_map(|message| match message.split_once(' ') {
+        Some((code, rest)) if code.bytes().all(|it| it.is_ascii_uppercase()) => [code, rest],
+        _ => ["", message],
+    });
+    let mut parts: Vec<_> = parts.flat_map(|part| part.split('…')).map(str::trim).collect();
+    assert!(!parts.is_empty(), "the page has no table of messages");
+    parts.retain(|part| !sources.contains(part));
+    assert!(parts.is_empty(), "no program says {parts:#?}");
 }

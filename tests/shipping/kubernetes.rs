@@ -1,5 +1,5 @@
 //! The manifests of `packaging/kubernetes`, played without a cluster, and the commands of
-//! `docs/kubernetes.md`. Load balancers and servers are replaced, their number changes, names lead
+//! `docs/reference/kubernetes.md`. Load balancers and servers are replaced, their number changes, names lead
 //! to other addresses, and a volume is lost, while clients write without an error. Needs root, `ip` and `nft`.
 
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ const SERVERS: &str = "store";
 
 /// The commands in a section of the page, in their order.
 fn commands(section: &str) -> Vec<String> {
-    let page = fs::read_to_string("docs/kubernetes.md").unwrap();
+    let page = fs::read_to_string("docs/reference/kubernetes.md").unwrap();
     let (_, section) =
         page.split_once(&format!("\n## {section}\n")).expect("there is this section");
     let section = section.split("\n## ").next().unwrap();

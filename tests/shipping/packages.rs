@@ -74,9 +74,11 @@ fn the_debian_package_has_what_its_documents_link_to() {
     finish(Command::new("dpkg-deb").arg("--extract").arg(deb).arg(dir.path())).expect(0);
     let share = dir.path().join("usr/share");
     assert!(share.join("store/alerts.yml").is_file() && share.join("store/grafana.json").is_file());
-    let pages = support::tracked_files(":(glob)docs/*.md");
+    let pages = support::tracked_files(":(glob)docs/**/*.md");
     let pages = pages.iter().map(|page| share.join("doc/store").join(page));
-    for page in pages.chain([share.join("doc/store/README.md")]) {
+    for page in
+        pages.chain(["README.md", "CHANGELOG.md"].map(|it| share.join("doc/store").join(it)))
+    {
         for link in fs::read_to_string(&page).unwrap().split("](").skip(1) {
             let file = link.split([')', '#']).next().unwrap();
             assert!(file.contains("://") || page.with_file_name(file).exists(), "{page:?}: {file}");

@@ -1,4 +1,4 @@
-//! A cluster on several hosts, made with the commands of `docs/hosts.md`. A host that restarts
+//! A cluster on several hosts, made with the commands of `docs/high-availability.md`. A host that restarts
 //! starts only its own nodes.
 //!
 //! Each host is a network namespace with a data folder. This needs root, `ip` and `nft`.
@@ -136,9 +136,9 @@ fn a_cluster_on_several_hosts_is_made_as_documented_and_outlives_their_restarts(
     wrong_port.complains(&format!("servers register with it at {a}:5001"));
 }
 
-/// The commands of `docs/hosts.md`: those for three hosts, and those for growing from one.
+/// The commands of `docs/high-availability.md`: those for three hosts, and those for growing from one.
 fn page() -> [Vec<String>; 2] {
-    let steps = super::documents::steps("docs/hosts.md".as_ref());
+    let steps = super::documents::steps("docs/high-availability.md".as_ref());
     let mut lines: Vec<_> = steps.into_iter().map(|step| step.line).collect();
     let growing =
         lines.iter().position(|line| line.starts_with("store redis-server --ip")).unwrap();

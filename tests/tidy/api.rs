@@ -1,4 +1,4 @@
-//! New types of the public API can grow: see "The Rust API" in docs/compatibility.md.
+//! New types of the public API can grow: see "The Rust API" in docs/reference/compatibility.md.
 //!
 //! A released type keeps its shape, because a program may name all its fields or variants.
 //! `#[non_exhaustive]` would break such a program, and even `..Default::default()`.

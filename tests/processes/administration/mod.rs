@@ -319,7 +319,7 @@ impl Proxy {
             CertificateParams::new(vec![SITE.to_owned()]).unwrap().self_signed(&key).unwrap();
         fs::write(dir.join("store.pem"), cert.pem()).unwrap();
         fs::write(dir.join("store.key"), key.serialize_pem()).unwrap();
-        let manual = fs::read_to_string("docs/monitoring.md").unwrap();
+        let manual = fs::read_to_string("docs/reference/monitoring.md").unwrap();
         let example = manual.split("```nginx\n").nth(1).unwrap().split("```").next().unwrap();
         let example = example
             .replace("listen 443", &format!("listen 127.0.0.1:{port}"))

@@ -1,7 +1,7 @@
 //! Random requests that a server and a memcached must answer alike.
 //!
 //! The seed determines the bytes of a connection, valid or not, and their division into pieces.
-//! Requests whose answers may differ are left out: those in docs/memcached-differences.md,
+//! Requests whose answers may differ are left out: those in docs/reference/memcached-differences.md,
 //! those that show cas tokens, and those that depend on the current second. So numbers are changed
 //! but never read, and times are 0, far away or over.
 

@@ -1,4 +1,4 @@
-//! The alerts of `docs/monitoring/alerts.yml` fire from the scrape of `docs/monitoring.md`, and only
+//! The alerts of `docs/monitoring/alerts.yml` fire from the scrape of `docs/monitoring-and-alerts.md`, and only
 //! for the cluster that has the problem.
 //!
 //! `promtool` plays each alert in its real time, on a load balancer's own series with a few values
@@ -271,7 +271,7 @@ fn each_alert_fires_from_the_series_of_a_load_balancer_for_its_cluster_alone() {
 
 /// Starts a Prometheus with the manual's configuration, and these load balancers as its targets.
 fn prometheus(dir: &Path, address: SocketAddr, targets: [SocketAddr; 2]) -> Running {
-    let manual = fs::read_to_string("docs/monitoring.md").unwrap();
+    let manual = fs::read_to_string("docs/monitoring-and-alerts.md").unwrap();
     let config = manual.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap();
     let config = config.replace("192.168.1.10:5080", &targets[0].to_string());
     let config = config.replace("192.168.2.10:5080", &targets[1].to_string());

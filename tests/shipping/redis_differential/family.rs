@@ -64,7 +64,7 @@ impl Compared {
     pub(crate) const RANDOM: Compared = Compared::By(|_, [ours, redis]| ours.has_shape_of(redis));
 }
 
-/// A known difference from Redis. docs/redis.md has them for users.
+/// A known difference from Redis. docs/reference/redis-differences.md has them for users.
 pub(crate) struct Difference {
     pub(crate) reason: &'static str,
     /// Commands with `; ` between them. The last one shows it.

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use super::descriptions::names;
 use super::sides::Side;
 
-const PAGE: &str = "docs/missing-commands.md";
+const PAGE: &str = "docs/reference/missing-commands.md";
 const FIRST_HEADING: &str = "## Commands of Valkey 9.1\n";
 
 /// The addresses are ours, Valkey's and Redis's.

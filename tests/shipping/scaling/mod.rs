@@ -1,4 +1,4 @@
-//! Several clusters behind twemproxy, and `store rebalance`: what docs/scaling.md promises.
+//! Several clusters behind twemproxy, and `store rebalance`: what docs/reference/scaling.md promises.
 
 mod rebalance;
 mod twemproxy;
