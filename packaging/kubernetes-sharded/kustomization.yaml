@@ -1,4 +1,4 @@
-# Three clusters behind twemproxy, each in a namespace of its own. docs/scaling.md says how to make
+# Three clusters behind twemproxy, each in a namespace of its own. docs/reference/scaling.md says how to make
 # the namespaces and keys, and how to add a cluster.
 #
 # Clients use store-proxy:11211 (memcached) or store-proxy:6379 (Redis).

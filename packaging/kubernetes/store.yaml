@@ -3,7 +3,7 @@
 #   kubectl create secret generic store-key --from-literal=cluster.key="$(openssl rand -hex 32)"
 #   kubectl apply -f packaging/kubernetes/store.yaml
 #
-# Clients use store-lb:5002. docs/kubernetes.md has the rest: scaling, upgrades, lost machines and
+# Clients use store-lb:5002. docs/reference/kubernetes.md has the rest: scaling, upgrades, lost machines and
 # volumes.
 apiVersion: v1
 kind: Service
@@ -170,7 +170,7 @@ spec:
             - {name: http, containerPort: 7080}
           # Without a livenessProbe: a removed server answers nothing, and must not be restarted.
           readinessProbe: {httpGet: {path: /ready, port: http}, periodSeconds: 2, timeoutSeconds: 2}
-          # 1.25 times the memory limit of the items, and 512 MiB: see docs/sizing.md.
+          # 1.25 times the memory limit of the items, and 512 MiB: see docs/reference/sizing.md.
           # The limit adds room for slow clients, and for a large value on its way.
           resources: {requests: {cpu: 500m, memory: 1Gi}, limits: {memory: 3Gi}}
           securityContext:
