@@ -66,7 +66,9 @@ mod tests;
 #[cfg(feature = "cli")]
 pub mod transfer;
 #[cfg(feature = "cli")]
-#[deprecated(note = "use the names at the root of the crate: docs/compatibility.md maps them")]
+#[deprecated(
+    note = "use the names at the root of the crate: docs/reference/compatibility.md maps them"
+)]
 pub mod v0;
 
 pub use api::cluster::{Cluster, Outcome};

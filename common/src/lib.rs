@@ -6,7 +6,7 @@ pub use cluster;
 
 macro_rules! moved {
     ($($old:ident { $($today:tt)+ })*) => {$(
-        #[deprecated(note = "docs/compatibility.md says where this is now")]
+        #[deprecated(note = "docs/reference/compatibility.md says where this is now")]
         #[doc(hidden)]
         pub mod $old {
             pub use $($today)+;

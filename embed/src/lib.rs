@@ -101,5 +101,5 @@ pub use server::embedding::{
 
 /// The example of the manual is a test.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/embed.md")]
+#[doc = include_str!("../../docs/reference/embed.md")]
 struct Manual;

@@ -22,7 +22,7 @@
 //! {"key":"jobs","part":2,"parts":2,"list":["c"]}
 //! ```
 //!
-//! `docs/commands.md` has all members.
+//! `docs/reference/commands.md` has all members.
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};

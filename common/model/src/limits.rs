@@ -1,5 +1,5 @@
 //! Bounds of items, requests and connections, with their reasons. Many others stand beside the code
-//! that enforces them. `docs/limits.md` lists those that users meet.
+//! that enforces them. `docs/reference/limits.md` lists those that users meet.
 
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 //!
 //! Each program speaks a range of versions, and says so in its hello. A
 //! leader writes the newest version that all members speak. So two releases can run side by side in
-//! one cluster. `docs/upgrades.md` has the promises, and what each version brings for users.
+//! one cluster. `docs/reference/upgrades.md` has the promises, and `CHANGELOG.md` the releases.
 //!
 //! A member that the leader has not met yet counts as one that speaks only the oldest version.
 //!
@@ -16,7 +16,7 @@
 //! # To change a format
 //!
 //! 1. Raise `NEWEST`, and keep reading what was there before. Give the version its bits in the
-//!    stamps of entries (`server/state/src/command.rs`), and a golden folder (`docs/testing.md`).
+//!    stamps of entries (`server/state/src/command.rs`), and a golden folder (`docs/internals/testing.md`).
 //! 2. Write the new form only once the cluster's version has reached it. Then every server can read
 //!    it, also one that starts from a file or a snapshot. Messages in JSON may get new fields at
 //!    any time: old programs ignore them, and new programs need a default.

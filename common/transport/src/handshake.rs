@@ -26,7 +26,7 @@ pub(crate) enum Setback {
 /// The reason for refusing the first release. Both sides log it.
 const FORMAT_0: &str = "one side is of the release b67f1a9, which cannot run in one cluster with \
     later ones: stop all nodes, then start all with the newer program; their data is kept \
-    (docs/upgrades.md)";
+    (docs/reference/upgrades.md)";
 
 /// The common part of the hellos of all versions.
 #[derive(Deserialize)]

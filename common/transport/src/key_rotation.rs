@@ -1,4 +1,4 @@
-//! Takes over a new cluster key while a process runs. `docs/security.md` has the steps.
+//! Takes over a new cluster key while a process runs. `docs/reference/security.md` has the steps.
 
 use std::path::PathBuf;
 use std::sync::Mutex;

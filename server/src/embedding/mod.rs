@@ -10,7 +10,7 @@ mod config;
 mod error;
 mod network;
 mod replica;
-#[deprecated(note = "use the crate `store-embed`: docs/compatibility.md maps the names")]
+#[deprecated(note = "use the crate `store-embed`: docs/reference/compatibility.md maps the names")]
 pub mod v0;
 
 use raft::Index;

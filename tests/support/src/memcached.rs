@@ -5,7 +5,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// The timeout that `docs/guarantees.md` recommends to clients.
+/// The timeout that `docs/reference/guarantees.md` recommends to clients.
 pub const ANSWER: Duration = Duration::from_secs(5);
 
 /// One connection.

@@ -1,4 +1,4 @@
-//! `/metrics`. `docs/monitoring.md` lists every name, and `tests/processes/monitoring.rs` compares the two.
+//! `/metrics`. `docs/reference/monitoring.md` lists every name, and `tests/processes/monitoring.rs` compares the two.
 
 mod exposition;
 mod findings;

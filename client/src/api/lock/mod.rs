@@ -23,7 +23,7 @@
 //! **The token** is the cas token that `add` gave to the item. All tokens come from one counter,
 //! which never goes back, so each holder has a larger token than all earlier ones. A holder that
 //! stands still for longer than the time limit does not know that it has lost the lock. The system
-//! that receives its writes can notice it by the token. See `docs/locks.md`.
+//! that receives its writes can notice it by the token. See `docs/reference/locks.md`.
 //!
 //! **Order**: see `queue.rs`. **Waiting**: see `queue.rs`.
 

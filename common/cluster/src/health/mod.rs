@@ -20,7 +20,7 @@
 //! | `data.rs` | pops in doubt |
 //! | `data.rs` | unfinished moves from a Redis |
 //!
-//! A new check needs a [`Kind`], a test, and a row in `docs/health.md`.
+//! A new check needs a [`Kind`], a test, and a row in `docs/reference/health.md`.
 
 mod capacity;
 mod data;

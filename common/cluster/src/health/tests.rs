@@ -378,7 +378,7 @@ fn findings_survive_the_way_as_json() {
 
 #[test]
 fn the_manual_lists_each_kind_with_its_severity() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/health.md");
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/health.md");
     let page = std::fs::read_to_string(page).unwrap();
     for kind in Kind::ALL {
         let row = format!("| `{}` | {} |", kind.name(), kind.severity().name());

@@ -1,6 +1,6 @@
 //! The table of a node's numbers. A row says where one comes from, and what it is called in Redis's
 //! `INFO`, in memcached's `stats`, and at `/metrics`. A new number needs only its row, and a metric also a
-//! line in `docs/monitoring.md`.
+//! line in `docs/reference/monitoring.md`.
 //!
 //! Texts, histograms and numbers with labels stay with the one output that has them. The counts of
 //! requests have memcached's names already: see [`Counted`].

@@ -1,5 +1,5 @@
 //! Redis's commands. Names, arguments, replies, errors and the order of checks are those of Redis
-//! 7.4; docs/redis.md lists the differences.
+//! 7.4; docs/reference/redis-differences.md lists the differences.
 //!
 //! Each file in `families/` has the rules of some commands, and their lines in the table. To add a
 //! command, write both, and a line in `docs.txt`. No format changes, because the log holds only

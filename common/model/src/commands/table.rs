@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn the_manual_has_todays_commands() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/redis.md");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/redis.md");
         let written = std::fs::read_to_string(&path).unwrap();
         let (before, table) = written.split_once(HEAD).expect("the head of the table");
         let (_, after) = table.split_once("\n\n").expect("an empty line after the table");
@@ -214,7 +214,7 @@ mod tests {
         }
         assert!(
             written == page,
-            "the table of commands in docs/redis.md is stale: UPDATE_GOLDEN=1 cargo test -p \
+            "the table of commands in docs/reference/redis.md is stale: UPDATE_GOLDEN=1 cargo test -p \
              store-model the_manual"
         );
     }

@@ -57,7 +57,7 @@ impl Memcached {
     /// Whether widespread clients take an error for a miss after these requests, and wait for nothing
     /// but items. `earlier` requests of the batch are answered already.
     /// libmemcached takes an error after a `get` for a miss, and PHP and Python with it.
-    /// docs/memcached.md has the others.
+    /// docs/reference/memcached.md has the others.
     #[inline]
     pub fn hides_errors(
         asked: Option<&Vec<RequestHead>>,

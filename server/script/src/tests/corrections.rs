@@ -1,4 +1,4 @@
-//! The corrections of `build.rs`, and the other protections that `docs/security.md` names.
+//! The corrections of `build.rs`, and the other protections that `docs/reference/security.md` names.
 
 use bytes::Bytes;
 use mlua::{Function, Lua};

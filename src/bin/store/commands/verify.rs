@@ -14,8 +14,8 @@ use crate::output::{CommandResult, Failure, emit, say, table};
 
 /// Advice about damaged files.
 const WAY_OUT: &str = "\
-A server repairs itself from the others when it starts, or says why it cannot; docs/files.md tells
-what each finding means. Of a backup, use another copy, or take a new one with `store backup`.";
+A server repairs itself from the others when it starts, or says why it cannot; docs/troubleshooting.md
+tells what each finding means. Of a backup, use another copy, or take a new one with `store backup`.";
 
 /// Advice about files that could not be read.
 const UNREAD: &str = "What is UNREADABLE may be intact: check it again when it can be read.";

@@ -108,7 +108,7 @@ fn instead_of(data_dir: &DataDir, command: &str) -> Option<String> {
     match command.split(' ').collect::<Vec<_>>()[..] {
         ["store", "up"] => for_all(data_dir),
         ["store", "addsrv", ..] if !command.contains("--name") => host.map(|_| {
-            "a further host, which names this one in --join (see hosts.md in the manual)".to_owned()
+            "a further host, which names this one in --join (see high-availability.md in the manual)".to_owned()
         }),
         ["store", "start", name] => {
             let dir = data_dir.node(name).dir;

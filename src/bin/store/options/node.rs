@@ -7,7 +7,7 @@
 //! 3. the one that uses that field.
 //!
 //! Its variable, its key in the configuration file, its record in the node's folder and its help follow
-//! from the first. `UPDATE_GOLDEN=1 cargo test --bin store reference` adds it to `docs/options.md`.
+//! from the first. `UPDATE_GOLDEN=1 cargo test --bin store reference` adds it to `docs/reference/options.md`.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};

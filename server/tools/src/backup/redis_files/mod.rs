@@ -1,4 +1,4 @@
-//! Redis's own files, for a store that takes its place. docs/redis-files.md has the rules.
+//! Redis's own files, for a store that takes its place. docs/reference/redis-files.md has the rules.
 //!
 //! | file | contents |
 //! | --- | --- |

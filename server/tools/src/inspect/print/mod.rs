@@ -6,7 +6,7 @@
 //! from the server itself.
 //!
 //! The lines of text and of JSON are an interface: fields may be added, and none may change.
-//! docs/files.md has the rules for quotes.
+//! docs/reference/files.md has the rules for quotes.
 //!
 //! # Text
 //!

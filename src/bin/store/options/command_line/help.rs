@@ -48,7 +48,7 @@ Examples:
   store redis-server /etc/redis/redis.conf --port 6380
   store redis-server --join a,b,c --requirepass secret   on each of the hosts a, b and c
 
-It also takes the options of `store up --help`. docs/configuration.md lists all directives.";
+It also takes the options of `store up --help`. docs/reference/configuration.md lists all directives.";
 
 /// The `program`, with these pages.
 pub(crate) fn with_pages(program: Command) -> Command {

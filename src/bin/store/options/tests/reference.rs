@@ -1,4 +1,4 @@
-//! Makes `docs/options.md` from the definitions of the command lines.
+//! Makes `docs/reference/options.md` from the definitions of the command lines.
 
 use std::path::Path;
 
@@ -193,12 +193,12 @@ fn sections(program: &Command) -> String {
 fn the_reference_has_todays_options() {
     let page =
         [INTRODUCTION, &sections(&Cli::command()), &sections(&client::command_line())].concat();
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/options.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/options.md");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(&path, &page).unwrap();
     }
     assert!(
         std::fs::read_to_string(&path).is_ok_and(|written| written == page),
-        "docs/options.md is stale: UPDATE_GOLDEN=1 cargo test --bin store reference"
+        "docs/reference/options.md is stale: UPDATE_GOLDEN=1 cargo test --bin store reference"
     );
 }
