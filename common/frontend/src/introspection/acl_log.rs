@@ -9,7 +9,7 @@ use model::commands::draft::Answer;
 use model::commands::{NOT_AN_INTEGER, double_text, integer};
 use model::transaction::Reply;
 
-use super::slow_log::MOST_LOG_ENTRIES;
+use super::slow_requests::MOST_LOG_ENTRIES;
 
 /// As in Redis, an event joins an equal one among so many entries, if that was this recently.
 const COMPARED_ENTRIES: usize = 10;

@@ -12,15 +12,27 @@ use base::telemetry::histogram::Histogram;
 use base::telemetry::vitals::Vitals;
 use cluster::control::WrittenToDisk;
 use model::commands::draft::Baseline;
+use model::settings::directives::REDACTED;
+use model::transaction::Reply;
 
 use super::acl_log::AclLog;
 use super::awaited_keys::AwaitedKeys;
 use super::client_pause::ClientPause;
 use super::clients::Clients;
 use super::monitors::Monitors;
-use super::parameters::LastPassword;
-use super::slow_log::{SlowLog, SlowRequests};
+use super::slow_log::SlowLog;
+use super::slow_requests::SlowRequests;
 use crate::access::{Access, ClientAddress};
+
+/// The password of the last `CONFIG SET requirepass` at a port. The cluster has only its hash.
+#[derive(Default)]
+pub(super) struct LastPassword(pub(super) Mutex<Vec<u8>>);
+
+impl std::fmt::Debug for LastPassword {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(REDACTED)
+    }
+}
 
 /// A number that threads share. It orders nothing else.
 #[derive(Debug, Default)]
@@ -198,6 +210,11 @@ const BATCHES: u64 = 256;
 const SYNCS: u64 = 16;
 
 impl Counters {
+    /// The entries of `SLOWLOG GET`, of all users. They have keys and values.
+    pub fn all_slow_requests(&self) -> Vec<Reply> {
+        self.slow_requests.of_all_users()
+    }
+
     /// Has all connections of the port polled.
     pub(crate) fn wake_connections(&self) {
         self.connections.all().iter().for_each(|client| client.wake());

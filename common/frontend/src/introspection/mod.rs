@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `counters`, `usage` | the numbers, and the thread that measures the process |
 //! | `client`, `clients` | the connections: `CLIENT LIST`, `KILL` and `UNBLOCK` |
-//! | `slow_log` | slow requests: in the log, and for `SLOWLOG` and `LATENCY` |
+//! | `slow_log`, `slow_requests` | slow requests: in the log, and for `SLOWLOG` and `LATENCY` |
 //! | `monitors`, `client_pause` | `MONITOR` and `CLIENT PAUSE` |
 //! | `acl`, `acl_log`, `parameters` | the node's part in `ACL` and `CONFIG` |
 //! | `statistics` | the table of numbers for `INFO`, `stats` and the metrics |
@@ -23,6 +23,7 @@ mod monitors;
 mod node;
 mod parameters;
 mod slow_log;
+mod slow_requests;
 pub mod statistics;
 pub mod stats;
 pub mod usage;

@@ -25,7 +25,7 @@ use super::client::{Client, ClientState};
 use super::counters::Counters;
 use super::info::{complete_info, needs_server, reset_statistics};
 use super::parameters::Parameters;
-use super::slow_log::histograms;
+use super::slow_requests::histograms;
 use crate::access::{Access, ClientAddress, Parameter};
 
 /// Knows the other nodes at which a port's clients can go on.

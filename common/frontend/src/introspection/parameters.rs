@@ -1,7 +1,5 @@
 //! A node's part in `CONFIG GET` and `CONFIG SET`: the parameters that only its host knows.
 
-use std::sync::Mutex;
-
 use base::os::sync::locked;
 use model::commands::acl::Password;
 use model::commands::{config_set_failed, glob, integer};
@@ -19,16 +17,6 @@ const AS_IN_THE_FILE: &str = "appendfsync appendonly databases save slowlog-max-
 
 /// The open files that `maxclients` leaves for the log, for links, and for a second port.
 const OWN_FILES: u64 = 512;
-
-/// The password of the last `CONFIG SET requirepass` at a port. The cluster has only its hash.
-#[derive(Default)]
-pub(super) struct LastPassword(Mutex<Vec<u8>>);
-
-impl std::fmt::Debug for LastPassword {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(REDACTED)
-    }
-}
 
 /// The parameters as one client sees them.
 pub(crate) struct Parameters<'a> {
