@@ -17,7 +17,7 @@ use replica::control::Input;
 use tools::backup::serve::BackupRequest;
 use transport::{Lane, Link};
 
-use super::network::reply_path::LoneRead;
+use super::network::lone_read::LoneRead;
 
 /// A link to a load balancer, with its number in this process.
 pub(crate) struct LbLink {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cluster::control::{Hello, OrderOutcome, Party};
 use cluster::ids::{ClusterId, ServerId};
 use frontend::Access;
-use model::settings::{BACKUP_EVERY, BACKUP_TO, ClusterSettings, KEEP, KEEP_LOG, Options};
+use model::settings::Options;
 use model::version::Versions;
 use raft::NodeId;
 use replica::control::Wrote;
@@ -25,7 +25,7 @@ use super::inbox::{Arrival, Inbox, Share};
 use super::startup::Disk;
 use super::startup::identity::{hello_of, incarnations_of};
 use super::{Resources, spawn};
-use crate::config::{BackupPlan, Progress};
+use crate::config::Progress;
 
 pub(super) struct Member {
     pub(super) replica: Replica,
@@ -54,7 +54,7 @@ impl Member {
         if let Some(why) = stale_here(&driver, &incarnations_of(&resources.folder)) {
             anyhow::bail!("its own log says: {why}");
         }
-        resources.backups = backup_plan(&resources, driver.keystore().settings());
+        resources.backups = backup_writer::plan(&resources, driver.keystore().settings());
         let plan = resources.backups.as_ref();
         let is_new = resources.config.fixed.is_some() && driver.node().status().last_index == 0;
         driver.published_mut().backups =
@@ -234,9 +234,18 @@ impl Member {
                 let outcome = replica.handle_order(now, &order, devices).unwrap_or_else(refused);
                 return super::network::operators::answer(&link, outcome);
             }
-            Arrival::BackupAsked(asker) => return self.confirm_backup(now, asker),
-            Arrival::BackupConfirmed(asker, Ok(())) => return self.back_up(now, asker),
-            Arrival::BackupConfirmed(asker, Err(why)) => return self.refuse_backup(&asker, &why),
+            Arrival::BackupAsked(asker) => backup_writer::barrier(&devices.resources, asker),
+            Arrival::BackupConfirmed(asker, Ok(()))
+                if backup_writer::is_too_early(replica.driver()) =>
+            {
+                backup_writer::barrier(&devices.resources, asker)
+            }
+            Arrival::BackupConfirmed(asker, Ok(())) => {
+                return backup_writer::write(&devices.resources, replica.driver(), asker);
+            }
+            Arrival::BackupConfirmed(asker, Err(why)) => {
+                return backup_writer::refuse(&devices.resources, &asker, &why);
+            }
         };
         replica.handle_input(now, input, devices);
     }
@@ -304,29 +313,4 @@ pub(super) async fn follow_options(
     inbox: Arc<Inbox>,
 ) {
     access.follow_options(cluster, options, |options| inbox.push(Input::Options(options))).await;
-}
-
-/// The scheduled backups of a server in a cluster with these settings. One without files writes none.
-pub(super) fn backup_plan(resources: &Resources, settings: &ClusterSettings) -> Option<BackupPlan> {
-    let config = resources.folder.is_on_disk().then_some(&resources.config)?;
-    let own = config.backups.as_ref();
-    let to = match settings.get::<String>(BACKUP_TO) {
-        None => own?.to.clone(),
-        Some(nowhere) if nowhere.is_empty() => return None,
-        Some(place) => {
-            let warn = |why: &String| tracing::warn!(why, "this server writes no backups");
-            place.parse().inspect_err(warn).ok()?
-        }
-    };
-    let every = settings.at(&config.options, BACKUP_EVERY).map(Duration::from_millis);
-    let keep = settings.at(&config.options, KEEP);
-    let keep_log = settings.at(&config.options, KEEP_LOG);
-    let defaults = BackupPlan::to(to);
-    let own = own.unwrap_or(&defaults);
-    Some(BackupPlan {
-        every: every.unwrap_or(own.every),
-        keep: keep.unwrap_or(own.keep),
-        keep_log: keep_log.unwrap_or(own.keep_log),
-        to: defaults.to.clone(),
-    })
 }

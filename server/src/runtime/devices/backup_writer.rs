@@ -14,9 +14,10 @@ use bytes::BytesMut;
 use cluster::control::{Backups, MemberInfo};
 use cluster::ids::ClusterId;
 use frontend::{Batch, Finish, Finished};
+use model::settings::{BACKUP_EVERY, BACKUP_TO, ClusterSettings, KEEP, KEEP_LOG};
 use raft::Index;
 use replica::control::Input;
-use replica::requests::{Driver, Now};
+use replica::requests::Driver;
 use state::keystore::Frozen;
 use storage::backup_file::BackupMeta;
 use storage::keystore_file::CheckpointMeta;
@@ -25,8 +26,32 @@ use tools::backup::repository::Repository;
 
 use crate::config::BackupPlan;
 use crate::runtime::inbox::{Arrival, Asker, Inbox};
-use crate::runtime::member::Member;
 use crate::runtime::{Resources, unix_ms};
+
+/// The scheduled backups of a server in a cluster with these settings. One without files writes none.
+pub(crate) fn plan(resources: &Resources, settings: &ClusterSettings) -> Option<BackupPlan> {
+    let config = resources.folder.is_on_disk().then_some(&resources.config)?;
+    let own = config.backups.as_ref();
+    let to = match settings.get::<String>(BACKUP_TO) {
+        None => own?.to.clone(),
+        Some(nowhere) if nowhere.is_empty() => return None,
+        Some(place) => {
+            let warn = |why: &String| tracing::warn!(why, "this server writes no backups");
+            place.parse().inspect_err(warn).ok()?
+        }
+    };
+    let every = settings.at(&config.options, BACKUP_EVERY).map(Duration::from_millis);
+    let keep = settings.at(&config.options, KEEP);
+    let keep_log = settings.at(&config.options, KEEP_LOG);
+    let defaults = BackupPlan::to(to);
+    let own = own.unwrap_or(&defaults);
+    Some(BackupPlan {
+        every: every.unwrap_or(own.every),
+        keep: keep.unwrap_or(own.keep),
+        keep_log: keep_log.unwrap_or(own.keep_log),
+        to: defaults.to.clone(),
+    })
+}
 
 /// Looks for the newest scheduled backup of `cluster`. [`Input::BackedUp`] follows. Returns what the
 /// server knows until then.
@@ -87,75 +112,69 @@ impl Finish for Confirmation {
     }
 }
 
-impl Member {
-    /// Makes the driver reach a barrier for a backup.
-    pub(crate) fn confirm_backup(&mut self, now: Now, asker: Asker) {
-        let inbox = Arc::clone(&self.devices.resources.inbox);
-        let origin = Arc::new(Confirmation { asker, inbox });
-        let barrier = Batch::new(Vec::new(), BytesMut::new(), 0, origin);
-        self.replica.handle_input(now, Input::Client(barrier), &mut self.devices);
-    }
+/// The input that makes the driver reach a barrier for a backup.
+pub(crate) fn barrier(resources: &Resources, asker: Asker) -> Input {
+    let origin = Arc::new(Confirmation { asker, inbox: Arc::clone(&resources.inbox) });
+    Input::Client(Batch::new(Vec::new(), BytesMut::new(), 0, origin))
+}
 
-    pub(crate) fn refuse_backup(&self, asker: &Asker, why: &str) {
-        match asker {
-            Asker::Operator(asked) => asked.refuse(why, true),
-            Asker::Schedule => {
-                let why = noted(&anyhow::anyhow!("{why}"));
-                self.devices.resources.inbox.push(Input::BackedUp(Err(why)));
-            }
+pub(crate) fn refuse(resources: &Resources, asker: &Asker, why: &str) {
+    match asker {
+        Asker::Operator(asked) => asked.refuse(why, true),
+        Asker::Schedule => {
+            resources.inbox.push(Input::BackedUp(Err(noted(&anyhow::anyhow!("{why}")))));
         }
     }
+}
 
-    pub(crate) fn back_up(&mut self, now: Now, asker: Asker) {
-        let driver = self.replica.driver();
-        if driver.local.awaits_state {
-            return self.refuse_backup(&asker, "it is taking over a snapshot");
+/// Whether a barrier was reached in the middle of an entry, so that a backup needs another one.
+pub(crate) fn is_too_early(driver: &Driver) -> bool {
+    !driver.local.awaits_state && driver.keystore().is_half_applied()
+}
+
+/// Freezes the keystore at a barrier, and writes it on another thread.
+pub(crate) fn write(resources: &Resources, driver: &Driver, asker: Asker) {
+    if driver.local.awaits_state {
+        return refuse(resources, &asker, "it is taking over a snapshot");
+    }
+    let frozen = driver.keystore().freeze();
+    let Some(meta) = driver.node().snapshot_meta(frozen.applied()) else {
+        return refuse(resources, &asker, "it has just taken over a snapshot");
+    };
+    let MemberInfo { name, .. } = &resources.info;
+    let (cluster, server) = (Some(driver.process().cluster), name.clone());
+    let id = Some(cluster::ids::ServerId(driver.node().id().0));
+    let about = move |frozen: &Frozen, meta: &CheckpointMeta| {
+        let about = BackupMeta { cluster, server, id, ..BackupMeta::new(frozen, meta, unix_ms()) };
+        tracing::info!(index = about.index, items = about.visible_items(), "a backup begins");
+        about
+    };
+    match asker {
+        Asker::Operator(asked) => {
+            // That may take a look at all items.
+            let settled = tokio::task::spawn_blocking(|| frozen.settled());
+            tokio::spawn(async move {
+                let Ok(frozen) = settled.await else { return };
+                let about = about(&frozen, &meta);
+                asked.send(frozen, meta, about).await;
+            });
         }
-        if driver.keystore().is_half_applied() {
-            return self.confirm_backup(now, asker);
-        }
-        let frozen = driver.keystore().freeze();
-        let Some(meta) = driver.node().snapshot_meta(frozen.applied()) else {
-            return self.refuse_backup(&asker, "it has just taken over a snapshot");
-        };
-        let MemberInfo { name, .. } = &self.devices.resources.info;
-        let (cluster, server) = (Some(driver.process().cluster), name.clone());
-        let id = Some(cluster::ids::ServerId(driver.node().id().0));
-        let about = move |frozen: &Frozen, meta: &CheckpointMeta| {
-            let about =
-                BackupMeta { cluster, server, id, ..BackupMeta::new(frozen, meta, unix_ms()) };
-            tracing::info!(index = about.index, items = about.visible_items(), "a backup begins");
-            about
-        };
-        match asker {
-            Asker::Operator(asked) => {
-                // That may take a look at all items.
-                let settled = tokio::task::spawn_blocking(|| frozen.settled());
-                tokio::spawn(async move {
-                    let Ok(frozen) = settled.await else { return };
-                    let about = about(&frozen, &meta);
-                    asked.send(frozen, meta, about).await;
-                });
-            }
-            Asker::Schedule => {
-                let resources = &self.devices.resources;
-                let Some(plan) = resources.backups.clone() else { return };
-                let (dir, inbox) = (resources.config.dir.clone(), Arc::clone(&resources.inbox));
-                tokio::task::spawn_blocking(move || {
-                    let frozen = frozen.settled();
-                    let about = about(&frozen, &meta);
-                    let added = Repository::open(&plan.to).and_then(|repository| {
-                        repository.add(plan.keep, &dir, frozen, &meta, &about)
-                    });
-                    if let Ok(kept) = &added {
-                        let (file, bytes) = (kept.name(), kept.bytes);
-                        tracing::info!(location = %plan.to, file, bytes, "a backup is complete");
-                    }
-                    inbox.push(Input::BackedUp(
-                        added.map(|it| Some(it.written())).map_err(|error| noted(&error)),
-                    ));
-                });
-            }
+        Asker::Schedule => {
+            let Some(plan) = resources.backups.clone() else { return };
+            let (dir, inbox) = (resources.config.dir.clone(), Arc::clone(&resources.inbox));
+            tokio::task::spawn_blocking(move || {
+                let frozen = frozen.settled();
+                let about = about(&frozen, &meta);
+                let added = Repository::open(&plan.to)
+                    .and_then(|repository| repository.add(plan.keep, &dir, frozen, &meta, &about));
+                if let Ok(kept) = &added {
+                    let (file, bytes) = (kept.name(), kept.bytes);
+                    tracing::info!(location = %plan.to, file, bytes, "a backup is complete");
+                }
+                inbox.push(Input::BackedUp(
+                    added.map(|it| Some(it.written())).map_err(|error| noted(&error)),
+                ));
+            });
         }
     }
 }

@@ -371,7 +371,7 @@ impl Threads for RealDevices {
 
 impl BackupStore for RealDevices {
     fn plan_backups(&mut self, settings: &ClusterSettings, known: &mut Option<Backups>) -> bool {
-        let plan = super::member::backup_plan(&self.resources, settings);
+        let plan = backup_writer::plan(&self.resources, settings);
         if plan == self.resources.backups {
             return false;
         }

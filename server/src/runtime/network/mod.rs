@@ -1,6 +1,7 @@
 //! The real links: to peers, load balancers and operators.
 
 pub(super) mod dns;
+pub(super) mod lone_read;
 pub(super) mod operators;
 pub(super) mod registration;
 pub(super) mod reply_path;

@@ -27,7 +27,7 @@ use tokio::task::JoinSet;
 use transport::{ConnectError, Endpoint, Lane, Link, Receive};
 
 use super::dns::{LOOK_UP, look_up};
-use super::reply_path::Treatment;
+use super::lone_read::Treatment;
 use crate::config::{Progress, ProgressFn};
 use crate::runtime::inbox::{Arrival, Inbox, LbLink};
 
