@@ -124,6 +124,7 @@ pub(super) fn check(
     let mut clocks = Vec::new();
     for ((peer, target), reached) in targets.iter().zip(reached) {
         let reached = reached.map_err(anyhow::Error::from)?;
+        let timeout = if leads_to_standby(nodes, status, *peer) { Duration::MAX } else { timeout };
         findings.push(match reached.silence().filter(|_| target.is_lb) {
             Some(error) => Finding::failed(&target.name, diagnosis::why(data_dir, *peer, error)),
             None => judge(&target.name, *peer, &reached, timeout),
@@ -134,6 +135,15 @@ pub(super) fn check(
         findings.extend(compare_clocks(&clocks));
     }
     Ok(findings)
+}
+
+/// Whether a standby is at either end of the path to `peer`, so that no election depends on its length.
+fn leads_to_standby(nodes: &[LocalNode], status: Option<&Status>, peer: SocketAddr) -> bool {
+    let mut servers = status.into_iter().flat_map(|status| &status.servers);
+    servers.any(|(name, server)| {
+        server.standby
+            && (server.peer.ip() == peer.ip() || nodes.iter().any(|it| it.node.name == *name))
+    })
 }
 
 /// All load balancers and live servers that are known here, by their addresses for servers.
