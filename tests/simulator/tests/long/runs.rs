@@ -53,6 +53,14 @@ fn seeds_with_high_databases_break_no_rule() {
 }
 
 #[test]
+fn seeds_with_standbys_complete_switchovers() {
+    let reports =
+        [40, 44, 47, 66, 122, 126, 144, 151].map(|seed| on_a_runner(Options::of_seed(seed)));
+    assert_eq!(reports.iter().find_map(|report| report.violation.as_ref()), None);
+    assert!(reports.iter().any(|report| report.switchovers > 0));
+}
+
+#[test]
 fn seeds_of_rare_cases_break_no_rule() {
     for seed in [
         1300000211, 1300000430, 1300002174, 770_282, 880_507, 881_621, 881_805, 990_055, 991_099,
