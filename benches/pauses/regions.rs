@@ -80,5 +80,13 @@ fn under_load<T>(
     let load = thread::spawn(move || finish(&mut bench).expect(0).out);
     let done = work();
     let results: Value = serde_json::from_str(&load.join().unwrap()).unwrap();
-    (results.to_string(), done)
+    let seen = format!(
+        "{:.0} writes a second, median {} us, p99 {} us, longest pause {:.0} ms, errors {}",
+        results["ops_per_s"].as_f64().unwrap(),
+        results["latency_us"]["p50"],
+        results["latency_us"]["p99"],
+        results["longest_pause_ms"].as_f64().unwrap(),
+        results["errors"]
+    );
+    (seen, done)
 }

@@ -45,6 +45,7 @@ const ORDER: &[(&str, &[&str])] = &[
         &[
             "replay",
             "identity",
+            "superseded",
             "backup_file",
             "keystore_file",
             "log_file",

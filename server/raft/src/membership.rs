@@ -138,3 +138,28 @@ impl Membership {
         self.voters().count()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_assignment_keeps_a_voter_and_repeats_no_membership() {
+        let info = || Arc::<[u8]>::from([]);
+        let assign = |id, suffrage| Change::Assign {
+            id: NodeId(id),
+            member: Member { suffrage, info: info() },
+        };
+        let two = Membership::of_voters([1, 2].map(|id| (NodeId(id), info())));
+        let one = two.changed(assign(2, Suffrage::Learner)).unwrap();
+        assert!(one.voters().eq([NodeId(1)]));
+        assert_eq!(
+            one.changed(assign(1, Suffrage::Learner)),
+            Err(ChangeError::LastVoter(NodeId(1)))
+        );
+        assert_eq!(one.changed(assign(3, Suffrage::Voter)), Err(ChangeError::Unknown(NodeId(3))));
+        let again = one.changed(assign(2, Suffrage::Voter)).unwrap();
+        assert_eq!(again.members, two.members);
+        assert_ne!(again, two);
+    }
+}

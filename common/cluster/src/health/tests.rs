@@ -113,6 +113,23 @@ fn another_load_balancer_that_is_silent() {
 }
 
 #[test]
+fn a_standby_is_judged_by_its_lag_and_its_option() {
+    let with = |live: &[u64], ms, option| {
+        cluster(3, live, |id, report| {
+            let info = MemberInfo { standby: true, ..member(4).info };
+            report.members.push(MemberRecord { voter: false, info, ..member(4) });
+            report.info.standby = id == 4 && option;
+            report.standbys = vec![(ServerId(4), crate::control::StandbyLag { ms, bytes: 1 })];
+        })
+    };
+    assert_eq!(ids(&with(&[1, 2, 3, 4], 9_999, true)), WELL);
+    assert_eq!(ids(&with(&[1, 2, 3, 4], 10_000, true)), ["standby-behind srv-4"]);
+    assert_eq!(ids(&with(&[1, 2, 3, 4], 0, false)), ["standby-option-differs srv-4"]);
+    assert_eq!(ids(&with(&[1, 2, 3], 0, true)), ["server-away srv-4"]);
+    assert_eq!(ids(&with(&[1, 2, 4], 0, true)), ["server-away srv-3", "no-spare-server"]);
+}
+
+#[test]
 fn a_cluster_is_well_while_one_more_may_fail() {
     assert_eq!(ids(&three(|_, _| {})), WELL);
     assert_eq!(ids(&cluster(5, &[1, 2, 3, 4], |_, _| {})), ["server-away srv-5"]);
