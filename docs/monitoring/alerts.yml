@@ -115,6 +115,22 @@ groups:
         annotations:
           summary: "{{ $labels.server }} is not in contact with a load balancer."
 
+      - alert: StoreStandbyAway
+        expr: >-
+          max by (job, cluster, server) (store_lb_server_live) == 0
+          and max by (job, cluster, server) (store_lb_server_standby) == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The standby {{ $labels.server }} is not in contact with a load balancer."
+
+      - alert: StoreStandbyBehind
+        expr: max by (job, cluster, node) (store_node_finding{id="standby-behind"})
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The standby {{ $labels.node }} lacks the writes of ten seconds or more."
+
       - alert: StoreTooFewVoters
         expr: max by (job, cluster) (store_finding{id="fewer-voters"}) > 0
         for: 1m

@@ -47,6 +47,9 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("store verify s3:", "scheduled_backups.rs"),
     ("export AWS_ACCESS_KEY_ID=", "scheduled_backups.rs"),
     ("store restore monday.backup --dir new-data --log ", "point_in_time.rs"),
+    ("store redis-server --standby ", "regions.rs"),
+    ("store switchover srv-10-", "regions.rs"),
+    ("store recover store-data/srv-10-", "regions.rs"),
     ("etcdctl ", "it needs an etcd"),
     ("cargo build ", "it builds for minutes"),
     ("cargo install ", "it builds for minutes"),
@@ -238,7 +241,7 @@ fn the_commands_in_the_documents_work_as_printed() {
         let mut steps = pages.iter().flat_map(|(steps, _)| steps);
         assert!(steps.any(|step| step.line.starts_with(begin)), "no page has `{begin}` any more");
         let is_there = !reason.ends_with(".rs")
-            || ["tests/processes", "tests/shipping"]
+            || ["tests/processes", "tests/shipping", "tests/faults"]
                 .iter()
                 .any(|suite| Path::new(suite).join(reason).exists());
         assert!(is_there, "{reason} is gone");
