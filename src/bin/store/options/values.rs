@@ -270,6 +270,13 @@ pub(crate) fn node_name(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
+/// Parses what the names of a host's nodes end with. It leaves room for `srv-` and a number.
+pub(crate) fn host_name(text: &str) -> Result<String, String> {
+    node_name(text).ok().filter(|name| name.len() <= 56).ok_or_else(|| {
+        format!("`{text}` is not a valid name: 1 to 56 letters, digits, `-` and `_`, e.g. store-0")
+    })
+}
+
 /// Parses a port of the address for clients, or `off`.
 pub(super) fn optional(text: &str) -> Result<HttpAddress, String> {
     let place = http(text).ok().filter(|it| !matches!(it, HttpAddress::At(_)));

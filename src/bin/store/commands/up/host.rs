@@ -101,6 +101,9 @@ pub(super) fn own(args: &UpArgs) -> Option<SocketAddr> {
 /// What the names of new nodes end with, such as `10-0-0-2`. Hosts that start at the same time could
 /// not agree on numbers.
 pub(super) fn name(args: &UpArgs) -> Option<String> {
+    if args.host_name.is_some() {
+        return args.host_name.clone();
+    }
     let own = own(args)?;
     let ip = own.ip().to_string().replace(['.', ':'], "-");
     Some(if own.port() == LB_SERVER_PORT { ip } else { format!("{ip}-{}", own.port()) })

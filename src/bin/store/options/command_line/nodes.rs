@@ -61,6 +61,9 @@ pub(crate) struct UpArgs {
     #[arg(long, value_delimiter = ',', value_parser = values::join, value_name = "HOST[:PORT]")]
     #[arg(requires = "foreground")]
     pub(crate) join: Vec<Remote>,
+    /// New nodes are called srv-NAME and lb-NAME [default: with --join, this host's address]
+    #[arg(long, value_parser = values::host_name, value_name = "NAME")]
+    pub(crate) host_name: Option<String>,
     /// Clients must log in with this password, as the user `default`. Empty: no longer. The variable
     /// STORE_REQUIREPASS keeps it out of the list of processes
     #[arg(long, conflicts_with = "auth_file", value_name = "PASSWORD")]
