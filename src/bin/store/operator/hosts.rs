@@ -52,17 +52,32 @@ pub(super) fn client_addresses(
     peers: &[SocketAddr],
     most: usize,
 ) -> Vec<SocketAddr> {
+    dial_all(data_dir, peers, most).into_iter().filter_map(|(_, client)| client).collect()
+}
+
+/// Those of these addresses for servers at which a load balancer answers.
+pub(crate) fn answering(data_dir: &DataDir, peers: &[SocketAddr]) -> Vec<SocketAddr> {
+    dial_all(data_dir, peers, peers.len()).into_iter().map(|(peer, _)| peer).collect()
+}
+
+/// The `peers` that answer, each with its address for clients if this host can reach that. It ends
+/// once it has `most` such addresses.
+fn dial_all(
+    data_dir: &DataDir,
+    peers: &[SocketAddr],
+    most: usize,
+) -> Vec<(SocketAddr, Option<SocketAddr>)> {
     let Ok(key) = ClusterKey::load(&data_dir.key_file()) else { return Vec::new() };
     let ask = async |peer, key| {
         let dialled = timeout(query::ANSWER, query::dial(peer, &key)).await;
         let LbLink { endpoint, client, .. } = dialled.ok()?.ok()?;
         endpoint.close().await;
-        reached(client, peer).ok()
+        Some((peer, reached(client, peer).ok()))
     };
     let found = query::wait_for(async {
         let mut asked: JoinSet<_> = peers.iter().map(|peer| ask(*peer, key.clone())).collect();
-        let mut found = Vec::new();
-        while found.len() < most
+        let mut found: Vec<(_, Option<SocketAddr>)> = Vec::new();
+        while found.iter().filter_map(|(_, client)| *client).count() < most
             && let Some(answer) = asked.join_next().await
         {
             found.extend(answer.ok().flatten());

@@ -26,6 +26,9 @@ use crate::output::{CommandResult, Failure};
 /// The pause before a name is looked up again.
 const LOOK_UP_EVERY: Duration = Duration::from_millis(250);
 
+/// A server keeps so many addresses of load balancers without a check, which delays a start by a second.
+const MAX_UNCHECKED_ADDRESSES: usize = 8;
+
 /// Waits until the hosts have addresses: a container has none before its start. A server that has
 /// run before remembers them.
 pub(super) fn wait_for_names(hosts: &mut [Remote], data_dir: &DataDir) -> CommandResult {
@@ -157,7 +160,9 @@ pub(super) fn load_balancers(
         // One that has no cluster yet would wait for ever for a host that was mistyped.
         let is_member = matches!(Folder::look(&server.dir), Ok(Some(it)) if it.cluster.is_some());
         let kept = before.lbs.iter().filter(|lb| !was_own(lb.address()));
-        more.extend(kept.filter(|_| is_member || args.join.is_empty()).cloned());
+        let mut kept = kept.filter(|_| is_member || args.join.is_empty()).cloned().collect();
+        forget_former(&mut kept, &args.join, |lbs| hosts::answering(data_dir, lbs));
+        more.extend(kept);
     }
     let mut all = args.join.clone();
     for lb in more {
@@ -166,6 +171,22 @@ pub(super) fn load_balancers(
         }
     }
     Ok(listed(&all))
+}
+
+/// A host with a name introduces itself by each new address, and servers would dial all of them for
+/// ever. So once there are many, only those stay that are `answering`. A host that is merely down
+/// introduces itself again at its start.
+fn forget_former(
+    known: &mut Vec<Remote>,
+    join: &[Remote],
+    answering: impl FnOnce(&[SocketAddr]) -> Vec<SocketAddr>,
+) {
+    let has_name = |lb: &Remote| !lb.host().is_empty();
+    let unnamed = Vec::from_iter(known.iter().filter(|lb| !has_name(lb)).map(Remote::address));
+    if join.iter().any(has_name) && unnamed.len() > MAX_UNCHECKED_ADDRESSES {
+        let answering = answering(&unnamed);
+        known.retain(|lb| has_name(lb) || answering.contains(&lb.address()));
+    }
 }
 
 /// The hosts as the value of an option, if there are any.
@@ -234,6 +255,20 @@ pub(super) fn check_others(args: &UpArgs, data_dir: &DataDir) -> CommandResult {
 mod tests {
     use super::*;
     use crate::data_dir::ServerSettings;
+
+    #[test]
+    fn silent_addresses_are_forgotten_if_they_are_many_and_hosts_have_names() {
+        let at = |port| Remote::from(SocketAddr::new(LOOPBACK, port));
+        let named = || Remote::named("a.test", LB_SERVER_PORT);
+        let left = |addresses, join| {
+            let mut known = (1..=addresses).map(at).chain([named()]).collect();
+            forget_former(&mut known, &[join], |asked| vec![asked[1]]);
+            known
+        };
+        assert_eq!(left(9, named()), [at(2), named()]);
+        assert_eq!(left(8, named()).len(), 9);
+        assert_eq!(left(9, at(1)).len(), 10);
+    }
 
     #[test]
     fn a_host_whose_name_is_gone_is_where_it_was() {
