@@ -320,6 +320,32 @@ fn links_in_documents_lead_somewhere() {
 }
 
 #[test]
+fn the_chart_has_the_version_of_the_workspace() {
+    let chart = include_str!("../packaging/helm/store/Chart.yaml");
+    let lines = format!("\nversion: {0}\nappVersion: \"{0}\"\n", env!("CARGO_PKG_VERSION"));
+    assert!(chart.contains(&lines), "packaging/helm/store/Chart.yaml needs these lines:{lines}");
+}
+
+#[test]
+fn images_have_the_version_of_the_workspace() {
+    let is_stale = |word: &&str| {
+        let tag = word.split_once("store:").or(word.split_once("store-proxy:"));
+        tag.is_some_and(|(_, tag)| {
+            tag.split('.').map(|it| it.parse::<u32>().is_ok()).eq([true; 3])
+                && tag != env!("CARGO_PKG_VERSION")
+        })
+    };
+    let mut stale = Vec::new();
+    let is_shipped = |name: &str| name.starts_with("packaging/") || name.ends_with("kubernetes.md");
+    for (name, path) in files().into_iter().filter(|(name, _)| is_shipped(name)) {
+        let text = fs::read_to_string(path).unwrap();
+        let words = text.split_whitespace().filter(is_stale);
+        stale.extend(words.map(|word| format!("{name}: {word}")));
+    }
+    assert_none("images of another version than Cargo.toml has", &stale);
+}
+
+#[test]
 fn every_file_has_a_room() {
     let homeless: Vec<_> = files()
         .into_iter()

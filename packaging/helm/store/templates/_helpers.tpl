@@ -1,0 +1,109 @@
+{{- define "store.name" -}}
+{{ .Values.nameOverride | default .Chart.Name }}
+{{- end }}
+
+{{/* A StatefulSet with more than 52 characters in its name gets no pods. */}}
+{{- define "store.fullname" -}}
+{{- $name := include "store.name" . }}
+{{- $full := contains $name .Release.Name | ternary .Release.Name (print .Release.Name "-" $name) }}
+{{- .Values.fullnameOverride | default $full | replace "." "-" | trunc 52 | trimAll "-" }}
+{{- end }}
+
+{{- define "store.hosts" -}}
+{{ eq .Values.architecture "standalone" | ternary 1 .Values.replicaCount }}
+{{- end }}
+
+{{/* What follows a service's name in DNS. */}}
+{{- define "store.domain" -}}
+{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{/* The names of all pods in DNS, with commas between them. */}}
+{{- define "store.pods" -}}
+{{- $name := include "store.fullname" . }}
+{{- range $number := include "store.hosts" . | int | until }}
+{{- if $number }},{{ end }}{{ $name }}-{{ $number }}.{{ $name }}-headless.{{ include "store.domain" $ }}
+{{- end }}
+{{- end }}
+
+{{- define "store.selector" -}}
+app.kubernetes.io/name: {{ include "store.name" . | quote }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{/* An object's metadata. Takes `root`, and optionally `name` or `suffix`, `labels` and `annotations`. */}}
+{{- define "store.metadata" -}}
+{{- $root := .root }}
+{{- $labels := include "store.selector" $root | fromYaml }}
+{{- $_ := set $labels "app.kubernetes.io/version" $root.Chart.AppVersion }}
+{{- $_ := set $labels "app.kubernetes.io/managed-by" $root.Release.Service -}}
+metadata:
+  name: {{ .name | default (print (include "store.fullname" $root) (.suffix | default "")) | quote }}
+  namespace: {{ $root.Release.Namespace | quote }}
+  labels: {{- merge $labels (.labels | default dict) $root.Values.commonLabels | toYaml | nindent 4 }}
+  {{- with merge (dict) (.annotations | default dict) $root.Values.commonAnnotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
+{{- end }}
+
+{{/* The password in the values, if they have one. */}}
+{{- define "store.password" -}}
+{{ coalesce .Values.global.redis.password .Values.auth.password | default "" }}
+{{- end }}
+
+{{- define "store.passwordSecret" -}}
+{{ .Values.auth.existingSecret | default (include "store.fullname" .) }}
+{{- end }}
+
+{{- define "store.passwordKey" -}}
+{{ empty .Values.auth.existingSecret | ternary "redis-password" .Values.auth.existingSecretPasswordKey }}
+{{- end }}
+
+{{/* What the pod's container has in common with the one that restores. */}}
+{{- define "store.container" -}}
+{{- with .Values.image }}
+{{- $version := empty .digest | ternary (print ":" (.tag | default $.Chart.AppVersion)) (print "@" .digest) -}}
+image: {{ print (list ($.Values.global.imageRegistry | default .registry) .repository | compact | join "/") $version | quote }}
+imagePullPolicy: {{ .pullPolicy }}
+{{- end }}
+workingDir: /data
+terminationMessagePolicy: FallbackToLogsOnError
+resources: {{- toYaml .Values.resources | nindent 2 }}
+{{- if .Values.containerSecurityContext.enabled }}
+securityContext: {{- omit .Values.containerSecurityContext "enabled" | toYaml | nindent 2 }}
+{{- end }}
+env:
+  - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+  - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+  {{- if .Values.auth.enabled }}
+  {{- range list "STORE_REQUIREPASS" "REDISCLI_AUTH" }}
+  - name: {{ . }}
+    valueFrom:
+      secretKeyRef:
+        name: {{ include "store.passwordSecret" $ | quote }}
+        key: {{ include "store.passwordKey" $ | quote }}
+  {{- end }}
+  {{- end }}
+  {{- range .Values.extraEnvVars }}
+  - {{ toJson . }}
+  {{- end }}
+{{- with .Values.backup.existingSecret }}
+envFrom:
+  - secretRef: {name: {{ quote . }}}
+{{- end }}
+volumeMounts:
+  - {name: data, mountPath: /data}
+  - {name: tmp, mountPath: /tmp}
+  - {name: key, mountPath: /key, readOnly: true}
+  - {name: config, mountPath: /etc/store, readOnly: true}
+  - {name: redis-conf, mountPath: /etc/redis, readOnly: true}
+  {{- if .Values.tls.enabled }}
+  - {name: tls, mountPath: /tls, readOnly: true}
+  {{- end }}
+  {{- if .Values.backup.existingClaim }}
+  - {name: backups, mountPath: /backups}
+  {{- end }}
+  {{- range .Values.extraVolumeMounts }}
+  - {{ toJson . }}
+  {{- end }}
+{{- end }}

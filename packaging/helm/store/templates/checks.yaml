@@ -1,0 +1,60 @@
+{{- /* Refuses what the schema cannot see or explain. It renders nothing. */}}
+{{- $name := include "store.fullname" . }}
+{{- $hosts := include "store.hosts" . | int }}
+{{- $password := include "store.password" . }}
+
+{{- with .Values }}
+{{- if or .master .replica }}
+{{- fail "all hosts are alike, so there is no `master` or `replica`: move their values to the top, as in persistence.size" }}
+{{- end }}
+{{- if and .auth.password .auth.existingSecret }}
+{{- fail "set either auth.password or auth.existingSecret" }}
+{{- end }}
+{{- if or (ne $password (trim $password)) (gt (len $password) 1000) }}
+{{- fail "auth.password: choose up to 1000 bytes, without blanks at their ends" }}
+{{- end }}
+{{- if and .commonConfiguration .existingConfigmap }}
+{{- fail "set either commonConfiguration or existingConfigmap" }}
+{{- end }}
+{{- if ne .sentinel.masterSet "mymaster" }}
+{{- fail (printf "the master's name is a setting of the cluster: remove sentinel.masterSet, and run `store config set sentinel-name %s` in a pod" .sentinel.masterSet) }}
+{{- end }}
+{{- if and .tls.enabled (not .tls.existingSecret) }}
+{{- fail "tls.enabled needs tls.existingSecret: name a secret with the certificate and its key" }}
+{{- end }}
+{{- if and .backup.enabled (not (or .backup.to .backup.existingClaim)) }}
+{{- fail "backup.enabled needs a place: set backup.to or backup.existingClaim" }}
+{{- end }}
+{{- if and .metrics.serviceMonitor.enabled (not .metrics.enabled) }}
+{{- fail "metrics.serviceMonitor.enabled needs metrics.enabled" }}
+{{- end }}
+{{- if lt (sub .terminationGracePeriodSeconds .preStopSeconds) 10 }}
+{{- fail "a host needs time to stop: set terminationGracePeriodSeconds at least 10 above preStopSeconds" }}
+{{- end }}
+{{- if and (gt $hosts 1) (not .persistence.enabled) }}
+{{- fail "without volumes, an upgrade of three hosts would lose their majority: set persistence.enabled=true or architecture=standalone" }}
+{{- end }}
+{{- if and (gt $hosts 1) .restore.args }}
+{{- fail "only a single host can restore: install with architecture=standalone, and remove restore.args when you let it grow" }}
+{{- end }}
+{{- end }}
+
+{{- /*
+A pod is ready only while its server votes and has a leader. So if the first pod is ready and no
+other one is, the first is a majority by itself.
+*/}}
+{{- $before := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 0 | int }}
+{{- if lt $hosts $before }}
+{{- range $number := until $before }}
+{{- $pod := printf "%s-%d" $name $number }}
+{{- $isReady := false }}
+{{- range lookup "v1" "Pod" $.Release.Namespace $pod | dig "status" "conditions" list }}
+{{- $isReady = or $isReady (and (eq .type "Ready") (eq .status "True")) }}
+{{- end }}
+{{- if and $isReady (ge $number $hosts) }}
+{{- fail (printf "%s still votes, so shrinking could lose the majority: run `store removesrv srv-%s` in %s-0, and wait until %s is not ready. See \"Shrinking\" on the manual's page \"Kubernetes\"" $pod $pod $name $pod) }}
+{{- else if and (not $isReady) (lt $number $hosts) }}
+{{- fail (printf "%s is not ready, so shrinking could lose the majority: `store status` in that pod says what it needs" $pod) }}
+{{- end }}
+{{- end }}
+{{- end }}

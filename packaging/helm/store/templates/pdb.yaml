@@ -1,0 +1,9 @@
+{{- if and .Values.pdb.create (gt (include "store.hosts" . | int) 1) }}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+{{ include "store.metadata" (dict "root" .) }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{- include "store.selector" . | nindent 6 }}
+{{- end }}

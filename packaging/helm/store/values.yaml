@@ -1,0 +1,173 @@
+# The manual's page "Kubernetes" has examples. values.schema.json refuses other names than these.
+
+# `replication` runs `replicaCount` hosts, and `standalone` runs one.
+architecture: replication
+# 1 or 3. It counts all hosts, as each takes reads and writes.
+replicaCount: 3
+
+# Build packaging/Containerfile, and push it to your registry.
+image:
+  registry: ""
+  repository: store
+  # Empty: the chart's version.
+  tag: ""
+  # sha256:..., in place of the tag.
+  digest: ""
+  pullPolicy: IfNotPresent
+  # Names of secrets.
+  pullSecrets: []
+
+auth:
+  enabled: true
+  # Empty: the first install generates one.
+  password: ""
+  existingSecret: ""
+  existingSecretPasswordKey: redis-password
+
+# The secret by which hosts recognize each other. Each release needs its own.
+clusterKey:
+  # Empty: the first install generates one. With `helm template` or Argo CD, you must name one.
+  existingSecret: ""
+  existingSecretKey: cluster.key
+
+# TLS for clients and Sentinel. Traffic between hosts is always encrypted.
+tls:
+  enabled: false
+  # Whether clients need a certificate of the authority in `certCAFilename`.
+  authClients: true
+  existingSecret: ""
+  certFilename: tls.crt
+  certKeyFilename: tls.key
+  certCAFilename: ca.crt
+
+# The limit for items. Request 1.25 times as much memory, plus 512 MiB.
+maxmemory: 400mb
+# The text of a redis.conf. The chart overrides `bind`, `port` and `dir`. For the password and TLS,
+# use `auth` and `tls`.
+commonConfiguration: ""
+# Or a ConfigMap with the key redis.conf.
+existingConfigmap: ""
+
+sentinel:
+  enabled: false
+  # Only `store config set sentinel-name NAME` changes it.
+  masterSet: mymaster
+
+service:
+  type: ClusterIP
+  ports:
+    redis: 6379
+    sentinel: 26379
+  annotations: {}
+  loadBalancerSourceRanges: []
+
+# Kubernetes lets none of these change after the install.
+persistence:
+  # Only a single host can do without a volume. Its data then end with its pod.
+  enabled: true
+  # Empty: the default class. "-": no class.
+  storageClass: ""
+  accessModes: [ReadWriteOnce]
+  size: 8Gi
+  annotations: {}
+
+# The limit adds room for slow clients, and for a large value on its way.
+resources:
+  requests: {cpu: 500m, memory: 1Gi}
+  limits: {memory: 3Gi}
+
+metrics:
+  # Adds the service NAME-metrics, and the pods' annotations prometheus.io/*.
+  enabled: false
+  # For the Prometheus Operator.
+  serviceMonitor:
+    enabled: false
+    interval: 30s
+    additionalLabels: {}
+    relabelings: []
+    metricRelabelings: []
+
+backup:
+  enabled: false
+  # s3://BUCKET/PREFIX
+  to: ""
+  # A secret with the bucket's variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION.
+  existingSecret: ""
+  # In place of a bucket: a claim that all pods mount at /backups. Three need ReadWriteMany.
+  existingClaim: ""
+  every: 1h
+  keep: 24
+  # Also keep the log, to restore any point in time.
+  keepLog: false
+
+restore:
+  # Arguments of `store restore`, such as [--from=/backups]. A single host runs it on a new volume.
+  args: []
+
+# With three hosts, `kubectl drain` takes one at a time.
+pdb:
+  create: true
+
+# `soft` prefers a machine for each host, and `hard` requires that. `affinity` replaces it.
+podAntiAffinityPreset: soft
+affinity: {}
+# A constraint without a labelSelector gets that of these pods.
+topologySpreadConstraints:
+  - {maxSkew: 1, topologyKey: topology.kubernetes.io/zone, whenUnsatisfiable: ScheduleAnyway}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+
+# A first start waits for the other pods, and may load Redis's files. This allows ten minutes.
+startupProbe: {enabled: true, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 300}
+livenessProbe: {enabled: true, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
+# This one cannot be turned off: it keeps an upgrade from stopping a majority.
+readinessProbe: {periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 5}
+# How long a pod goes on serving after it has left the service.
+preStopSeconds: 5
+terminationGracePeriodSeconds: 30
+
+podSecurityContext:
+  enabled: true
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+containerSecurityContext:
+  enabled: true
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+
+# Pods need no rights in Kubernetes. A cloud may grant them a bucket by this account.
+serviceAccount:
+  create: true
+  name: ""
+  annotations: {}
+
+# Further arguments of `store redis-server`. Nodes remember our own flags after you remove them
+# here, so prefer variables for those: {name: STORE_LOG_SLOW, value: 1s}.
+extraFlags: []
+extraEnvVars: []
+extraVolumes: []
+extraVolumeMounts: []
+
+# What a parent chart sets for all its subcharts. It overrides the values above, except that the
+# pull secrets are added, and that `defaultStorageClass` only fills a gap.
+global:
+  imageRegistry: ""
+  imagePullSecrets: []
+  storageClass: ""
+  defaultStorageClass: ""
+  redis:
+    password: ""
+
+nameOverride: ""
+fullnameOverride: ""
+clusterDomain: cluster.local
+commonLabels: {}
+commonAnnotations: {}
+podLabels: {}
+podAnnotations: {}
