@@ -31,6 +31,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("useradd ", "packages.rs"),
     ("docker compose ", "packages.rs"),
     ("docker build ", "packages.rs"),
+    ("helm ", "helm/play.rs"),
     ("kubectl ", "kubernetes.rs"),
     ("store doctor", "doctor.rs"),
     ("grep ' audit: ' ", "security.rs"),

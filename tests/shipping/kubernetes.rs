@@ -17,11 +17,10 @@ const LBS: &str = "store-lb";
 const SERVERS: &str = "store";
 
 /// The commands in a section of the page, in their order.
-fn commands(section: &str) -> Vec<String> {
-    let page = fs::read_to_string("docs/reference/kubernetes.md").unwrap();
-    let (_, section) =
-        page.split_once(&format!("\n## {section}\n")).expect("there is this section");
-    let section = section.split("\n## ").next().unwrap();
+pub(crate) fn commands(section: &str) -> Vec<String> {
+    let page = fs::read_to_string("docs/kubernetes.md").unwrap();
+    let (_, section) = page.split_once(&format!("## {section}\n")).expect("there is this section");
+    let section = section.split("\n##").next().unwrap();
     let typed = section.lines().filter_map(|line| line.strip_prefix("$ "));
     let typed: Vec<_> = typed.map(|line| line.split(" #").next().unwrap().to_owned()).collect();
     assert!(!typed.is_empty());
