@@ -49,7 +49,10 @@ fn unpack(release: &Path, dir: &Path) -> PathBuf {
         finish(Command::new("bash").args(["-ec", line]).current_dir(dir)).expect(0).out
     };
     let sums = shell(release, "sha256sum --check --strict SHA256SUMS");
-    assert_eq!(sums.matches(": OK\n").count(), 3, "{sums}");
+    assert_eq!(sums.matches(": OK\n").count(), 4, "{sums}");
+    if support::has(&["helm"], "a check of the release's chart") {
+        shell(release, concat!("helm lint --strict store-", env!("CARGO_PKG_VERSION"), ".tgz"));
+    }
     let empty = dir.join("empty");
     fs::create_dir(&empty).unwrap();
     let archive = format!("tar -xzf {}/store-*.tar.gz && echo store-*", release.display());
