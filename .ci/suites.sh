@@ -15,4 +15,4 @@ compatibility=(released_api:: released_data:: released_lines:: rolling_upgrade::
 # The parts of .ci/release with these names. Its part `shipping` runs what no list names.
 manual=(documents:: hints:: several_hosts::)
 packages=(archive:: packages:: service::)
-kubernetes=(kubernetes:: platforms::)
+kubernetes=(helm:: kubernetes:: platforms::)

@@ -6,9 +6,11 @@
 //! STORE_PROGRAMS=target/release cargo test --workspace --test shipping
 //! ```
 
+mod api_server;
 mod archive;
 mod certificates;
 mod documents;
+mod helm;
 mod hints;
 mod kubernetes;
 mod migrate;

@@ -4,17 +4,17 @@
 mod alerts;
 
 use std::fs::{self, File};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Stdio;
 
-use rcgen::KeyPair;
 use support::cluster::{PATIENCE, TestCluster};
 use support::places::beside_another;
 use support::ports::free_port;
 use support::process::{command, finish};
 use support::{Running, eventually, has, http};
-use tempfile::TempDir;
+
+use crate::api_server::{self, ApiServer};
 
 /// A file of this repository.
 fn ours(path: &str) -> String {
@@ -30,46 +30,12 @@ fn daemon(dir: &Path, program: &str, line: &str) -> Running {
 
 #[test]
 fn kubernetes_accepts_the_manifests() {
-    let programs = ["etcd", "kube-apiserver", "kubectl"];
-    if !has(&programs, "a check of the manifests by Kubernetes") {
+    if !has(&api_server::PROGRAMS, "a check of the manifests by Kubernetes") {
         return;
     }
     let _place = beside_another();
-    let temp = TempDir::new().unwrap();
-    let dir = temp.path();
-    let key = KeyPair::generate().unwrap();
-    fs::write(dir.join("key.pem"), key.serialize_pem()).unwrap();
-    fs::write(dir.join("public.pem"), key.public_key_pem()).unwrap();
-    fs::write(dir.join("tokens"), "secret,admin,admin,system:masters\n").unwrap();
-    let [data, peers, api] = [(); 3].map(|()| SocketAddr::from(([127, 0, 0, 1], free_port())));
-    let line = format!(
-        "--data-dir data --listen-client-urls http://{data} --advertise-client-urls http://{data} \
-         --listen-peer-urls http://{peers}"
-    );
-    let _etcd = daemon(dir, "etcd", &line);
-    let line = format!(
-        "--etcd-servers http://{data} --bind-address 127.0.0.1 --advertise-address 127.0.0.1 \
-         --secure-port {} --cert-dir certificates --token-auth-file tokens \
-         --service-account-issuer https://kubernetes.default.svc \
-         --service-account-key-file public.pem --service-account-signing-key-file key.pem \
-         --service-cluster-ip-range 10.96.0.0/16",
-        api.port()
-    );
-    let _server = daemon(dir, "kube-apiserver", &line);
-    let kubectl = |line: &str| {
-        let line = format!(
-            "--server https://{api} --insecure-skip-tls-verify --token secret --kubeconfig /dev/null \
-             {line}"
-        );
-        let words: Vec<_> = line.split_whitespace().collect();
-        finish(command("kubectl", dir, &words).env("HOME", dir))
-    };
-    eventually("the API server is ready", PATIENCE, || {
-        let log = || fs::read_to_string(dir.join("kube-apiserver.log")).unwrap();
-        TcpStream::connect(api).map_err(|error| format!("{error}: {}", log()))?;
-        let ready = kubectl("get --raw /readyz");
-        if ready.code == 0 { Ok(()) } else { Err(ready.err) }
-    });
+    let server = ApiServer::start([127, 0, 0, 1].into());
+    let kubectl = |line: &str| server.kubectl(line);
     let manifests = ours("packaging/kubernetes/store.yaml");
     let applied = kubectl(&format!("apply --validate=strict -f {manifests}")).expect(0);
     assert_eq!(applied.err, "", "no warnings");

@@ -1,0 +1,216 @@
+//! Stands in for the kubelets, the pods' network and DNS. It runs the pods that the scheduler has
+//! placed, probes them, and reports to the API server. Where a kubelet would restart or kill a
+//! container, the test fails.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::fs;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use netpath::Namespace;
+use nix::sys::signal::Signal;
+use serde_json::{Value, json};
+use support::cluster::PATIENCE;
+use support::{eventually, http};
+
+use super::api::{Api, list, text};
+use super::container::{Container, Sandbox};
+
+const LOOK_EVERY: Duration = Duration::from_millis(300);
+
+/// As with a cache, the names of other pods follow a change only after this time.
+const DNS_LAG: Duration = Duration::from_secs(2);
+
+/// The pods' network.
+#[derive(Clone, Copy)]
+pub(super) struct Subnet {
+    pub(super) loopback: &'static str,
+    /// The beginning of each address.
+    prefix: &'static str,
+    /// What follows an address in `ip addr add`.
+    suffix: &'static str,
+}
+
+pub(super) const IPV4: Subnet = Subnet { loopback: "127.0.0.1", prefix: "10.1.0.", suffix: "/24" };
+pub(super) const IPV6: Subnet = Subnet { loopback: "::1", prefix: "fd01::", suffix: "/64 nodad" };
+
+pub(super) struct Kubelet {
+    api: Api,
+    dir: PathBuf,
+    /// The network with the bridge, the control plane and the clients.
+    hub: Namespace,
+    subnet: Subnet,
+    /// The free addresses. They are few, so a pod soon gets one that another has had.
+    addresses: Mutex<VecDeque<IpAddr>>,
+    pub(super) ends: AtomicBool,
+}
+
+impl Kubelet {
+    pub(super) fn new(api: Api, dir: PathBuf, hub: Namespace, subnet: Subnet) -> Kubelet {
+        let Subnet { prefix, suffix, .. } = subnet;
+        hub.ip("link add bridge0 address 02:00:00:00:00:01 up type bridge").unwrap();
+        hub.ip(&format!("addr add {prefix}1{suffix} dev bridge0")).unwrap();
+        let addresses = (2..9).map(|number| format!("{prefix}{number}").parse().unwrap());
+        let addresses = Mutex::new(addresses.collect());
+        Kubelet { api, dir, hub, subnet, addresses, ends: AtomicBool::new(false) }
+    }
+
+    fn goes_on(&self) -> bool {
+        sleep(LOOK_EVERY);
+        !self.ends.load(Ordering::Relaxed)
+    }
+
+    /// Runs pods until it `ends`.
+    pub(super) fn run(&self) {
+        let mut seen = BTreeSet::new();
+        std::thread::scope(|scope| {
+            while self.goes_on() {
+                for pod in list(&self.api.get("pods?fieldSelector=spec.nodeName!=")["items"]) {
+                    if seen.insert(pod["metadata"]["uid"].to_string()) {
+                        let pod = pod.clone();
+                        scope.spawn(move || self.run_pod(&pod));
+                    }
+                }
+            }
+        });
+    }
+
+    fn run_pod(&self, pod: &Value) {
+        let ip = self.addresses.lock().unwrap().pop_front().unwrap();
+        let uid = text(&pod["metadata"]["uid"]);
+        let network = self.connect(&format!("pod{}", &uid[..8]), ip);
+        let sandbox = Sandbox { api: self.api, pod, ip, network, dir: &self.dir };
+        let path = format!("pods/{}", sandbox.name());
+        let mut names = VecDeque::new();
+        publish_names(&sandbox, &mut names);
+        for init in list(&pod["spec"]["initContainers"]) {
+            assert_success(&mut sandbox.start(init), PATIENCE);
+        }
+        let spec = &pod["spec"]["containers"][0];
+        let mut container = sandbox.start(spec);
+        let [mut startup, mut liveness, mut readiness] =
+            ["startupProbe", "livenessProbe", "readinessProbe"].map(|it| Probe::of(spec, it, ip));
+        let mut reported = None;
+        let grace = loop {
+            if !self.goes_on() {
+                return;
+            }
+            let now = self.api.call("GET", &path, &Value::Null)["metadata"].take();
+            if now["uid"] != uid {
+                break Duration::ZERO;
+            } else if let Some(grace) = now.get("deletionGracePeriodSeconds") {
+                break seconds(grace);
+            }
+            assert_eq!(container.ended(), None, "{path} has ended by itself");
+            publish_names(&sandbox, &mut names);
+            let has_started = startup.verdict == Some(true);
+            let vital = if has_started { &mut liveness } else { &mut startup };
+            assert_ne!(vital.look(), Some(false), "{path} fails {}", vital.spec);
+            let is_ready = has_started && readiness.look() == Some(true);
+            if reported.replace(is_ready) != Some(is_ready) {
+                report(&sandbox, is_ready);
+            }
+        };
+        // `kubectl delete --force` stands for a crash.
+        if !grace.is_zero() {
+            let hook = seconds(&spec["lifecycle"]["preStop"]["sleep"]["seconds"]);
+            sleep(hook);
+            container.signal(Signal::SIGTERM);
+            assert_success(&mut container, grace - hook);
+        }
+        drop(container);
+        self.addresses.lock().unwrap().push_back(ip);
+        let at_once = json!({ "gracePeriodSeconds": 0, "preconditions": { "uid": uid } });
+        self.api.call("DELETE", &path, &at_once);
+    }
+
+    /// Makes a network that is joined to the bridge by `link`.
+    fn connect(&self, link: &str, ip: IpAddr) -> Namespace {
+        let network = Namespace::create().unwrap();
+        // Neighbours remember which device had an address.
+        let device = format!("02:00:00:00:00:0{}", &ip.to_string()[self.subnet.prefix.len()..]);
+        let peer = format!("name eth0 address {device} netns {}", network.name());
+        self.hub.ip(&format!("link add {link} master bridge0 up type veth peer {peer}")).unwrap();
+        network.ip(&format!("addr add {ip}{} dev eth0", self.subnet.suffix)).unwrap();
+        network.ip("link set eth0 up").unwrap();
+        network
+    }
+}
+
+fn seconds(number: &Value) -> Duration {
+    Duration::from_secs(number.as_u64().unwrap())
+}
+
+fn assert_success(container: &mut Container, within: Duration) {
+    let status =
+        eventually("the container ends", within, || container.ended().ok_or_else(String::new));
+    assert!(status.success(), "{status}");
+}
+
+fn report(sandbox: &Sandbox<'_>, is_ready: bool) {
+    let ready = json!({
+        "type": "Ready",
+        "status": if is_ready { "True" } else { "False" },
+        "lastTransitionTime": jiff::Timestamp::now().to_string(),
+    });
+    let ip = sandbox.ip;
+    let patch = json!({
+        "metadata": { "uid": sandbox.pod["metadata"]["uid"] },
+        "status": { "phase": "Running", "podIP": ip, "podIPs": [{ "ip": ip }], "conditions": [ready] },
+    });
+    sandbox.api.call("PATCH", &format!("pods/{}/status", sandbox.name()), &patch);
+}
+
+/// Writes a pod's /etc/hosts. As in Kubernetes, its own name is always right. `history` has the
+/// lines for the other pods within the last [`DNS_LAG`].
+fn publish_names(sandbox: &Sandbox<'_>, history: &mut VecDeque<(Instant, String)>) {
+    let service = text(&sandbox.pod["spec"]["subdomain"]);
+    let line = |ip, pod: &str| format!("{ip} {pod}.{service}.default.svc.cluster.local\n");
+    let others = sandbox.api.endpoints(service).into_iter().filter(|it| it.pod != sandbox.name());
+    history.retain(|(at, _)| at.elapsed() < DNS_LAG);
+    history.push_back((Instant::now(), others.map(|it| line(it.ip, &it.pod)).collect()));
+    let etc = sandbox.root().join("etc");
+    fs::create_dir_all(&etc).unwrap();
+    fs::write(etc.join("hosts.new"), line(sandbox.ip, sandbox.name()) + &history[0].1).unwrap();
+    fs::rename(etc.join("hosts.new"), etc.join("hosts")).unwrap();
+}
+
+struct Probe<'a> {
+    spec: &'a Value,
+    address: SocketAddr,
+    due: Instant,
+    failures: u64,
+    /// `None` until it has passed once, or has failed too often.
+    verdict: Option<bool>,
+}
+
+impl<'a> Probe<'a> {
+    fn of(container: &'a Value, name: &str, ip: IpAddr) -> Self {
+        let spec = &container[name];
+        let port =
+            list(&container["ports"]).iter().find(|it| it["name"] == spec["httpGet"]["port"]);
+        let port = port.expect(name)["containerPort"].as_u64().unwrap().try_into().unwrap();
+        let address = SocketAddr::new(ip, port);
+        Probe { spec, address, due: Instant::now(), failures: 0, verdict: None }
+    }
+
+    /// Probes if its period is over, and returns the verdict.
+    fn look(&mut self) -> Option<bool> {
+        let began = Instant::now();
+        if began >= self.due {
+            self.due = began + seconds(&self.spec["periodSeconds"]);
+            let answer = http::get(self.address, text(&self.spec["httpGet"]["path"]));
+            let passes = answer.is_ok_and(|it| it.status == 200)
+                && began.elapsed() < seconds(&self.spec["timeoutSeconds"]);
+            self.failures = if passes { 0 } else { self.failures + 1 };
+            if passes || self.spec["failureThreshold"] == self.failures {
+                self.verdict = Some(passes);
+            }
+        }
+        self.verdict
+    }
+}

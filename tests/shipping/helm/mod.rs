@@ -1,0 +1,86 @@
+//! The chart in `packaging/helm/store`. Here are the tests that need only Helm. Those in `play`
+//! install it, and run its pods.
+
+mod api;
+mod cluster;
+mod container;
+mod kubelet;
+mod play;
+
+use support::process::{Finished, run};
+use support::{has, root};
+
+const CHART: &str = "packaging/helm/store";
+
+/// What is skipped if a program is missing.
+const PLAY: &str = "the Helm chart";
+
+fn helm(line: &str) -> Finished {
+    run("helm", root(), &Vec::from_iter(line.split(' ').chain([CHART])))
+}
+
+#[test]
+fn the_chart_passes_the_lint() {
+    if !has(&["helm"], PLAY) {
+        return;
+    }
+    for values in ["", " --set architecture=standalone", " -f tests/shipping/helm/values.yaml"] {
+        helm(&format!("lint --strict{values}")).expect(0);
+    }
+    helm("template").expect(0).says(concat!("image: \"store:", env!("CARGO_PKG_VERSION"), "\""));
+}
+
+#[test]
+fn the_global_values_of_a_parent_chart_apply() {
+    if !has(&["helm"], PLAY) {
+        return;
+    }
+    for (values, rendered) in [
+        ("imageRegistry=all.test,image.registry=own.test", r#"image: "all.test/store:"#),
+        ("imagePullSecrets={all}", r#"- {"name":"all"}"#),
+        ("imagePullSecrets[0].name=all", r#"- {"name":"all"}"#),
+        ("storageClass=all,persistence.storageClass=own", r#"storageClassName: "all""#),
+        ("defaultStorageClass=all", r#"storageClassName: "all""#),
+        ("defaultStorageClass=all,persistence.storageClass=-", r#"storageClassName: """#),
+        ("redis.password=all,auth.password=own,global.other=1", r#"redis-password: "YWxs""#),
+    ] {
+        helm(&format!("template --set global.{values}")).expect(0).says(rendered);
+    }
+}
+
+#[test]
+fn typos_and_bad_values_are_refused_by_name() {
+    if !has(&["helm"], PLAY) {
+        return;
+    }
+    for (values, error) in [
+        ("replicas=3", "'replicas' not allowed"),
+        ("auth.pasword=x", "'pasword' not allowed"),
+        ("metrics.serviceMonitor.enable=true", "'enable' not allowed"),
+        ("resources.limit.memory=1Gi", "'limit' not allowed"),
+        ("readinessProbe.enabled=false", "'enabled' not allowed"),
+        ("replicaCount=2", "must be one of 1, 3"),
+        ("architecture=cluster", "must be one of 'standalone', 'replication'"),
+        ("tls.enabled=yes", "want boolean"),
+        ("auth.enabled=null", "missing property 'enabled'"),
+        ("maxmemory=1Gi", "/maxmemory"),
+        ("persistence.size=8GB", "/persistence/size"),
+        ("resources.limits.memory=1gb", "/resources/limits/memory"),
+        ("service.ports.redis=70000", "/service/ports/redis"),
+        ("backup.to=/tmp", "/backup/to"),
+        ("backup.every=daily", "/backup/every"),
+        ("master.persistence.size=1Gi", "move their values to the top"),
+        ("auth.password=x,auth.existingSecret=y", "either auth.password or"),
+        ("auth.password=x\n", "without blanks"),
+        ("commonConfiguration=x,existingConfigmap=y", "either commonConfiguration or"),
+        ("sentinel.masterSet=shop", "store config set sentinel-name shop"),
+        ("tls.enabled=true", "needs tls.existingSecret"),
+        ("backup.enabled=true", "needs a place"),
+        ("metrics.serviceMonitor.enabled=true", "needs metrics.enabled"),
+        ("preStopSeconds=25", "needs time to stop"),
+        ("persistence.enabled=false", "would lose their majority"),
+        ("restore.args={--from=/backups}", "only a single host can restore"),
+    ] {
+        helm(&format!("template --set {values}")).expect(1).complains(error);
+    }
+}
