@@ -4,6 +4,7 @@
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::symlink;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use support::cluster::PATIENCE;
@@ -32,6 +33,9 @@ preStopSeconds: 2
 startupProbe: {periodSeconds: 1}
 readinessProbe: {periodSeconds: 1}
 ";
+
+/// A leader removes a server after 30 s of silence, but does not count its own waits for a processor.
+pub(super) const SETTLES_WITHIN: Duration = PATIENCE.saturating_mul(3);
 
 pub(super) struct Cluster {
     server: ApiServer,
@@ -137,12 +141,12 @@ impl Cluster {
 
     /// Runs a line until its output is as `wanted`.
     pub(super) fn wait_for(&self, line: &str, wanted: impl Fn(&str) -> bool) {
-        eventually(line, PATIENCE, || {
+        eventually(line, SETTLES_WITHIN, || {
             let finished = self.shell(line);
             if wanted(&finished.out) {
                 return Ok(());
             }
-            std::thread::sleep(std::time::Duration::from_millis(500));
+            std::thread::sleep(Duration::from_millis(500));
             Err(finished.out + &finished.err)
         });
     }

@@ -12,7 +12,7 @@ use support::resp::Redis;
 use support::{Stop, eventually, http};
 
 use super::CHART;
-use super::cluster::{Cluster, with_cluster};
+use super::cluster::{Cluster, SETTLES_WITHIN, with_cluster};
 use super::kubelet::{IPV4, IPV6};
 
 const SECRETS: &str = "kubectl get secret store store-cluster-key -o jsonpath={..data}";
@@ -100,7 +100,7 @@ fn drain(cluster: &Cluster) {
     cluster.run("kubectl wait pdb/store --for=jsonpath={.status.disruptionsAllowed}=1");
     cluster.run("kubectl cordon -l kubernetes.io/hostname");
     assert_eq!([evict("store-0"), evict("store-1")], [201, 429]);
-    eventually("two voters are left", 2 * PATIENCE, || {
+    eventually("two voters are left", SETTLES_WITHIN, || {
         std::thread::sleep(Duration::from_millis(500));
         let pod = cluster.api.endpoints("store-metrics").into_iter().find(|it| it.pod == "store-1");
         let metrics = http::get(pod.unwrap().port("http-metrics"), "/metrics").unwrap().body;
