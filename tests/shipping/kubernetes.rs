@@ -18,7 +18,7 @@ const SERVERS: &str = "store";
 
 /// The commands in a section of the page, in their order.
 pub(crate) fn commands(section: &str) -> Vec<String> {
-    let page = fs::read_to_string("docs/kubernetes.md").unwrap();
+    let page = fs::read_to_string("docs/reference/kubernetes.md").unwrap();
     let (_, section) = page.split_once(&format!("## {section}\n")).expect("there is this section");
     let section = section.split("\n##").next().unwrap();
     let typed = section.lines().filter_map(|line| line.strip_prefix("$ "));
