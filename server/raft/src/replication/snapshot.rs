@@ -7,7 +7,7 @@ use super::leader::Leader;
 use super::progress::{Supply, Wait};
 use crate::interface::message::Message;
 use crate::interface::output::SnapshotTask;
-use crate::interface::types::{Index, NodeId, Payload, Position, SnapshotMeta, Time};
+use crate::interface::types::{Index, NodeId, Payload, Position, SnapshotMeta, Term, Time};
 use crate::membership::Memberships;
 use crate::node::{Node, Role};
 
@@ -15,6 +15,8 @@ use crate::node::{Node, Role};
 #[derive(Clone, Debug)]
 pub(crate) struct Incoming {
     from: NodeId,
+    /// The term in which the transfer began.
+    term: Term,
     meta: SnapshotMeta,
     /// The first missing byte.
     next_offset: u64,
@@ -58,16 +60,18 @@ impl<P: Payload> Node<P> {
         if self.has_snapshot(from, &meta) {
             return;
         }
+        let term = self.term();
         let incoming = match &mut self.incoming {
             Some(before) if before.from == from && before.meta.index > meta.index => return,
-            // Only a transfer from the same sender can be resumed, because a snapshot of the same
-            // index may have other bytes on another server. A transfer that does not begin at 0
+            // Only a transfer of the same term can be resumed, because a snapshot of the same index may have
+            // other bytes on another server, or after a restart. A transfer that does not begin at 0
             // started before this replica's restart. The driver will say how much of it is left.
-            Some(same) if same.from == from && same.meta == meta => same,
+            Some(same) if same.from == from && same.term == term && same.meta == meta => same,
             before => {
                 let next_offset = if before.is_some() { 0 } else { header.offset };
                 self.incoming.insert(Incoming {
                     from,
+                    term,
                     meta,
                     next_offset,
                     writing: None,
