@@ -110,7 +110,7 @@ pub enum Fault {
     LoneLeader,
     /// The link between the two regions is cut, for longer than a voter may be silent.
     RegionCut,
-    /// An operator moves the voters to the other region, and may give up halfway.
+    /// An operator moves the voters to the other region, and may give up halfway. Leaders are cut off amid its steps.
     Switchover,
 }
 

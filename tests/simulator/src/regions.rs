@@ -63,6 +63,8 @@ pub(crate) struct Regions {
     /// The hosts of the last switchover, and whether just they have voted since it was ordered.
     chosen: Option<(Range<usize>, bool)>,
     pub(crate) switchovers: u32,
+    /// The voters in the log of the last leader that has taken a turn.
+    voters: usize,
     /// When each entry was committed.
     committed_at: Vec<Micros>,
     /// The lags that each host has published last.
@@ -164,6 +166,21 @@ impl World {
             self.check_roles();
         }
         self.check_lags(host);
+        self.interrupt_step(host);
+    }
+
+    /// May isolate a leader that has just begun a step of a switchover, most often the last one.
+    fn interrupt_step(&mut self, host: usize) {
+        let leader = self.hosts[host].driver().filter(|driver| driver.node().is_leader());
+        let Some(voters) = leader.map(|it| it.node().membership().voters().count()) else { return };
+        let is_step = std::mem::replace(&mut self.regions.voters, voters) != voters;
+        let Some((chosen, false)) = &self.regions.chosen else { return };
+        let rng = &mut Rng::new(self.plan.seed, self.now);
+        if is_step && !self.healed && rng.chance(if voters == chosen.len() { 500 } else { 100 }) {
+            let others = Vec::from_iter((0..self.hosts.len()).filter(|other| *other != host));
+            self.steady.begin_anew(self.now);
+            self.cut(Cut::between(&[host], &others, true), rng.between(100, 900) * MS);
+        }
     }
 
     fn check_roles(&mut self) {
