@@ -55,6 +55,7 @@ pub use families::payloads::rdb_value;
 pub(crate) use families::unacked::keep as keep_unacked;
 pub use families::unacked::{IN_DOUBT_AFTER, Origin, UNACKED, UnackedPop};
 pub use families::users::{CHANGE_SETTINGS, LOAD_USERS};
+pub(crate) use families::withdrawn::is_withdrawn;
 pub use spec::{Access, Keys, Spec, Verb};
 pub use table::longest_argument;
 

@@ -184,6 +184,9 @@ impl Transaction {
         if self.is_large() {
             self.charge_request(parts, draft)?;
         }
+        if self.delivery_tag != 0 && commands::is_withdrawn(draft, self.delivery_tag) {
+            return Ok(Reply::NilArray);
+        }
         let shape = parts.shape;
         let holds = parts.conditions().all(|condition| condition.holds(source));
         let (mut replies, mut bytes, mut words) = (Vec::new(), 0, SmallVec::<[Bytes; 8]>::new());

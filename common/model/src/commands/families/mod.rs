@@ -38,3 +38,4 @@ pub(super) mod subsequence;
 pub(super) mod tools;
 pub(super) mod unacked;
 pub(super) mod users;
+pub(super) mod withdrawn;

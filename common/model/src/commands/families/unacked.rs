@@ -19,6 +19,7 @@ use bytes::{BufMut, Bytes};
 use collections::packing::{put_bytes, put_number, take_bytes, take_number, take_u8};
 use collections::types::{End, Hash, List, SortedSet};
 
+use super::withdrawn;
 use crate::commands::acl::KeyUse;
 use crate::commands::arguments::{integer, is};
 use crate::commands::draft::{Answer, Draft, Open, Reply, WRONG_TYPE};
@@ -49,7 +50,12 @@ fn settle(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         (tags, []) => Ok(Vec::from_iter(tags.iter().copied().map(u64::from_be_bytes))),
         _ => Err(SYNTAX_ERROR),
     };
-    settle_pops(draft, &tags(&words[1])?, &tags(&words[2])?).map(Reply::count)
+    let (acked, requeued) = (tags(&words[1])?, tags(&words[2])?);
+    let unacked = open(draft)?;
+    let early = requeued.iter().copied().filter(|tag| unacked.get(&tag.to_be_bytes()).is_none());
+    withdrawn::note(draft, &Vec::from_iter(early))?;
+    drop(unacked);
+    settle_pops(draft, &acked, &requeued).map(Reply::count)
 }
 
 /// The tags of the pops in doubt whose keys the client may see, and the optional pattern matches.

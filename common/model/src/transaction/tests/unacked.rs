@@ -39,10 +39,24 @@ fn each_kind_of_pop_is_undone_once() {
         let untagged = store.clone().ask(line);
         assert_eq!(store.pop(7, line), untagged);
         assert_ne!(store.ask(STATE), before, "{line}");
-        assert_eq!([store.settle(&[], &[7, 7]), store.settle(&[], &[7])], ["1", "0"], "{line}");
-        assert_eq!(store.ask(STATE), before, "{line}");
+        assert_eq!(store.settle(&[], &[7, 7]), "1", "{line}");
         assert_eq!(store.items.len(), 2, "nothing else is left");
+        assert_eq!(store.settle(&[], &[7]), "0", "{line}");
+        assert_eq!(store.ask(STATE), before, "{line}");
     }
+}
+
+#[test]
+fn a_pop_that_its_requeue_has_overtaken_takes_nothing() {
+    let mut store = Store::new();
+    store.ask("rpush l a b");
+    assert_eq!(store.settle(&[], &[7]), "0");
+    store.wait_for_doubt();
+    assert_eq!(store.pop(7, "blpop l 0"), store.pop(6, "blpop none 0"));
+    assert_eq!(store.pop(8, "blpop l 0"), "[l, a]");
+    store.now_ms += 3_600_000;
+    assert_eq!(store.settle(&[8], &[]), "1");
+    assert_eq!(store.items.len(), 1, "the tag is forgotten");
 }
 
 #[test]
