@@ -73,7 +73,7 @@ fn under_load<T>(
     work: impl FnOnce() -> T,
 ) -> (String, T) {
     let line = format!(
-        "bench --redis --server {}:6379 --op set -c 50 -d 100 --rate {rate} --duration {seconds}s --json",
+        "bench --redis --server {}:6379 --op set -c 50 -d 100 --rate {rate} --duration {seconds}s --keep --keys 100000 --json",
         regions.ip(0)
     );
     let mut bench = regions.command(0, client_program(), &line);

@@ -6,7 +6,7 @@
 #   cargo build --release --workspace --bins --examples
 #   benches/run compare [--rounds 3] [--seconds 10] [--loads 50] [--only memcached,redis,etcd,store]
 #                      [--ops set,get] [--json FILE] [--dir DIR] [--cport 5002] [--sport 5001]
-#   benches/run compare --docs        the run of docs/reference/performance.md and the README; takes 7 minutes
+#   benches/run compare --docs        the run of docs/reference/performance.md; takes 7 minutes
 #   benches/run compare --targets     all systems, and the loads of most aims; takes half an hour
 #
 # Options after --docs or --targets change their choice.
