@@ -46,6 +46,7 @@ fn a_folder_that_is_not_there_is_an_error_and_is_not_made() {
         ("config set keep 3 --dir nowhere", 2, "is not a folder"),
         ("user list --dir nowhere", 2, "is not a folder"),
         ("transfer --dir nowhere", 2, "nowhere"),
+        ("switchover srv-1 --dir nowhere", 2, "nowhere"),
         ("reset-time --dir nowhere", 2, "is not a folder"),
         ("backup a.backup --dir nowhere", 2, "is not a folder"),
         ("migrate --from 127.0.0.1:1 --dir nowhere", 2, "is not a folder"),

@@ -317,7 +317,7 @@ fn a_survivor_goes_on_alone() {
     joins(&home, "srv-4", "srv-2");
     // By mistake.
     fs::rename(home.cwd().join("srv-1"), home.home().join("srv-1")).unwrap();
-    home.store("addsrv --name srv-1").expect(1).complains("belongs to cluster");
+    home.store("addsrv --name srv-1").expect(1).complains("so it serves no more");
     home.store("down").expect(0);
 }
 
