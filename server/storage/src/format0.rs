@@ -31,7 +31,7 @@
 //! finds a write in its checkpoint, another one in its log, a third one gets it from the leader. An
 //! entry keeps its index and term, and its conversion depends on nothing but its bytes. So the logs
 //! match as before. And applying a converted write gives exactly what converting a checkpoint with
-//! that write gives: see [`Action::Format0`](state::command::Action::Format0).
+//! that write gives: see [`Action::Format0`].
 
 use bytes::{Buf, BufMut, Bytes};
 use model::limits::MAX_KEY_BYTES;
