@@ -4,6 +4,7 @@
 //! client port reads the balancer's state in between, on the tasks of its connections.
 
 mod client_port;
+mod master_watch;
 mod sentinel;
 mod server_link;
 

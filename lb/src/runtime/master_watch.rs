@@ -1,0 +1,88 @@
+//! Notices at once that the master's process has ended, by an idle connection to its Sentinel port.
+//!
+//! Its clients ask another sentinel at the same moment. That must not send them back.
+
+use std::io::ErrorKind::{ConnectionRefused, ConnectionReset};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use cluster::control::SentinelInfo;
+use tokio::io::AsyncReadExt as _;
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::balancer::Input;
+
+/// The least time between two attempts to connect.
+const REDIAL_PAUSE: Duration = Duration::from_millis(50);
+
+/// An attempt without an answer for this long proves nothing.
+const DIAL_WITHIN: Duration = Duration::from_millis(500);
+
+/// Watches one master, until this is dropped.
+pub(super) struct MasterWatch {
+    /// The master's address for clients.
+    pub(super) client: SocketAddr,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl MasterWatch {
+    pub(super) fn start(master: SentinelInfo, inputs: mpsc::Sender<Input>) -> Self {
+        let _task = AbortOnDropHandle::new(tokio::spawn(watch_master(master, inputs)));
+        MasterWatch { client: master.client, _task }
+    }
+}
+
+async fn watch_master(master: SentinelInfo, inputs: mpsc::Sender<Input>) {
+    // This fails only when the load balancer stops.
+    let tell = |is_gone| inputs.send(Input::MasterWatched { client: master.client, is_gone });
+    // A firewall may refuse, too. So a refusal counts only after a connection has ended.
+    let (mut has_connected, mut is_gone) = (false, false);
+    loop {
+        let began = Instant::now();
+        let dialled = timeout(DIAL_WITHIN, TcpStream::connect(master.sentinel)).await;
+        // A dying process may close its port after its connections, which resets a dial in between.
+        let is_refused = has_connected
+            && matches!(&dialled, Ok(Err(it)) if matches!(it.kind(), ConnectionRefused | ConnectionReset));
+        if std::mem::replace(&mut is_gone, is_refused) != is_refused {
+            let _ = tell(is_gone).await;
+        }
+        if let Ok(Ok(mut socket)) = dialled {
+            // A sentinel says nothing unasked, so this waits for the end.
+            let _ = socket.read_u8().await;
+            (has_connected, is_gone) = (true, true);
+            let _ = tell(true).await;
+        }
+        sleep_until(began + REDIAL_PAUSE).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::task::Poll;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_master_stays_gone_if_its_port_closes_during_a_dial() {
+        let port = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let at = port.local_addr().unwrap();
+        let (inputs, mut told) = mpsc::channel(8);
+        let mut watch = Box::pin(watch_master(SentinelInfo { client: at, sentinel: at }, inputs));
+        let first = tokio::select! {
+            () = &mut watch => unreachable!(),
+            first = async { drop(port.accept().await); told.recv().await } => first,
+        };
+        assert!(matches!(first, Some(Input::MasterWatched { is_gone: true, .. })));
+        tokio::time::sleep(2 * REDIAL_PAUSE).await;
+        // This begins the next dial.
+        assert!(poll_fn(|cx| Poll::Ready(watch.as_mut().poll(cx))).await.is_pending());
+        drop(port);
+        assert!(timeout(4 * REDIAL_PAUSE, watch).await.is_err());
+        let last = std::iter::from_fn(|| told.try_recv().ok()).last();
+        assert!(matches!(last, None | Some(Input::MasterWatched { is_gone: true, .. })));
+    }
+}
