@@ -29,7 +29,12 @@ const CORRECTIONS: &[(&str, &[(&str, &str)])] = &[
     ("lvm.c", &[("int temp = strcoll(l, r);", COMPARE_BYTES)]),
     // CVE-2025-46817: the least index overflows.
     ("ltable.c", &[("cast(unsigned int, key-1) <", "cast(unsigned int, key)-1 <")]),
+    // Redis's `redis.call` takes the 7,999 values of `unpack`, and more beside them. mlua needs a slot for
+    // each, besides its own. Lua's pseudo-indexes allow at most 9,999.
+    ("lapi.c", &[("#include \"lvm.h\"", LARGER_STACK)]),
 ];
+
+const LARGER_STACK: &str = "#include \"lvm.h\"\n#undef LUAI_MAXCSTACK\n#define LUAI_MAXCSTACK 9000";
 
 /// Hashes a long string by words; the last one overlaps. Short strings keep their hash, and so
 /// their order in tables.
@@ -70,6 +75,10 @@ fn main() -> ExitCode {
         }
         fs::write(out.join(name), text).expect(name);
         build.file(out.join(name));
+    }
+    // As in `lua-src`.
+    if cfg!(debug_assertions) {
+        build.define("LUA_USE_APICHECK", None);
     }
     build.include(sources).opt_level(2).warnings(false);
     build.link_lib_modifier("+whole-archive").compile("lua_corrections");

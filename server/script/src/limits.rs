@@ -69,8 +69,8 @@ pub const MAX_CACHE_BYTES: usize = 8 * 1024 * 1024;
 /// open. Each takes room on the thread's stack.
 pub const MAX_NESTING: usize = 100;
 
-/// Most results of a function. mlua can refer to 8,000 values at a time.
-pub(crate) const MAX_RESULTS: usize = 7_000;
+/// Most results of a function. mlua can refer to 9,000 values at a time.
+pub(crate) const MAX_RESULTS: usize = 8_000;
 
 /// Most steps of a library's code outside of its functions. Redis allows half a second, which is
 /// about as much.

@@ -210,7 +210,9 @@ function string.format(...)
   return format(...)
 end
 
-string.gfind, string.dump = string.gmatch, nil
+string.gfind = string.gmatch
+
+function globals.loadstring(source, name) return helpers.loadstring(source, name, globals._G) end
 
 -- The whole
 

@@ -4,6 +4,7 @@
 mod bit;
 pub(crate) mod errors;
 mod json;
+mod loadstring;
 mod msgpack;
 mod pattern;
 mod random;
@@ -64,6 +65,7 @@ pub(crate) fn add(lua: &Lua, meter: &Arc<Meter>, state: &Arc<RunState>) -> Resul
     bit::add(&library("bit")?)?;
     errors::add(&helpers, state)?;
     json::add(&library("cjson")?, &state.json)?;
+    helpers.add("loadstring", loadstring::loadstring)?;
     msgpack::add(&library("cmsgpack")?)?;
     library("os")?.add("clock", |native| Ok(native.meter.time().as_secs_f64()))?;
     random::add(&library("math")?, state)?;

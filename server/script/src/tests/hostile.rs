@@ -205,7 +205,7 @@ fn deep_recursion_is_an_error() {
             ("cjson.decode, ('['):rep(999)", "100 nested"),
             (r"cmsgpack.unpack, ('\145'):rep(1e5)", "100 nested"),
             ("string.find, ('a'):rep(999), ('a?'):rep(999)", "100 nested"),
-            (r"cmsgpack.unpack, ('\144'):rep(1e4)", "7000 results"),
+            (r"cmsgpack.unpack, ('\144'):rep(1e4)", "8000 results"),
         ] {
             assert_aborted(&mut scripts(), &deepest(call), limit);
         }
@@ -216,6 +216,17 @@ fn deep_recursion_is_an_error() {
         );
     };
     std::thread::Builder::new().stack_size(1 << 20).spawn(tests).unwrap().join().unwrap();
+}
+
+#[test]
+fn loaded_strings_have_the_limits_of_scripts() {
+    for source in [
+        "pcall(loadstring('while true do end'))",
+        "while true do loadstring('return 1') end",
+        "pcall(loadstring, 'return a' .. (' or a'):rep(1e5))",
+    ] {
+        assert_aborted(&mut scripts(), source, "");
+    }
 }
 
 #[test]
@@ -230,7 +241,7 @@ fn huge_counts_are_errors() {
     );
     // Around the most values that Lua and mlua can hold.
     let mut scripts = scripts();
-    for count in (7950..8010).step_by(3) {
+    for count in (8950..9010).step_by(3) {
         let source = format!(
             "local t = {{}} for i = 1, {count} do t[i] = 'echo' end
             pcall(function() redis.call(unpack(t)) end)
@@ -245,13 +256,15 @@ fn huge_counts_are_errors() {
 #[test]
 fn nothing_outside_of_the_sandbox_is_reachable() {
     let mut scripts = scripts();
-    let names = "io package require module debug load loadstring loadfile dofile setfenv \
+    let names = "io package require module debug load loadfile dofile setfenv \
         getfenv newproxy coroutine print gcinfo";
     for name in names.split(' ') {
-        let found = run(&mut scripts, &format!("return {name}"));
-        assert!(found.contains("nonexistent global variable"), "{name}: {found}");
+        for source in [format!("return {name}"), format!("loadstring('return {name}')()")] {
+            let found = run(&mut scripts, &source);
+            assert!(found.contains("nonexistent global variable"), "{source}: {found}");
+        }
     }
-    assert_eq!(run(&mut scripts, "return {string.dump == nil, ('').dump == nil}"), "[1 1]");
+    assert_eq!(run(&mut scripts, "return loadstring(string.dump(function() end)) == nil"), "1");
     let of_os =
         "local names = {} for name in pairs(os) do names[#names + 1] = name end return names";
     assert_eq!(run(&mut scripts, of_os), "['clock']");

@@ -43,7 +43,7 @@ fn commands_get_words_and_return_values() {
         => ['nil' 'v']
         redis.setresp(3) return {redis.call('hgetall'), redis.call('info')} => [{'f':'v'} =lines]
         local call = redis.call return call('incr') => 42
-        local t = {} for i = 1, 7000 do t[i] = 'w' end return #redis.call('echo', unpack(t)) => 7000
+        local t = {} for i = 1, 7999 do t[i] = 'w' end return #redis.pcall('echo', 1, 2, unpack(t)) => 8001
         ",
     );
 }
@@ -84,6 +84,16 @@ fn errors_are_worded_as_in_redis() {
     assert_eq!(run(&mut scripts, "\n\nreturn redis.call('bad')"), "-WRONGTYPE no @3.");
     let message = "-ERR user_script:2: too many results to unpack @2.";
     assert_eq!(run(&mut scripts, "\nunpack({}, 1, 1e6)"), message);
+}
+
+#[test]
+fn a_script_compiles_a_string() {
+    check(
+        r#"return loadstring("return redis.call('echo', ...)")('a') => ['a']
+        return select(2, loadstring('retur 1', '=x')) == "x:1: '=' expected near '1'" => 1
+        return select(2, pcall(loadstring('error(1)'))) == '[string "error(1)"]:1: 1' => 1
+        return pcall(loadstring('x = 1')) == false => 1"#,
+    );
 }
 
 #[test]

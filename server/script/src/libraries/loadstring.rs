@@ -1,0 +1,30 @@
+//! `loadstring`, with the limits of a script's own source. Like that of Redis, it refuses bytecode.
+
+use mlua::chunk::ChunkMode;
+use mlua::{Error, MultiValue, Result, Value};
+
+use crate::native::Native;
+use crate::source;
+
+/// Lua's messages show no more of a chunk's name.
+const NAME_BYTES: usize = 80;
+
+/// Takes the source, its optional name, and its globals. Returns a function, or nil and a message.
+pub(super) fn loadstring(native: &Native<'_>) -> Result<MultiValue> {
+    let code = native.string(1)?.as_bytes();
+    source::check(&code, &native.meter.limits).map_err(|limit| native.meter.abort(limit))?;
+    let name = native.string(if native.value(2).is_nil() { 1 } else { 2 })?.as_bytes();
+    let name = Vec::from_iter(name.iter().copied().take(NAME_BYTES).take_while(|byte| *byte != 0));
+    native.meter.before_long_step(native.lua)?;
+    let chunk = native.lua.load(&code[..]).set_name(String::from_utf8_lossy(&name));
+    let chunk = chunk.set_mode(ChunkMode::Text).set_environment(native.table(3)?.clone());
+    let results = match chunk.into_function() {
+        Ok(function) => vec![Value::Function(function)],
+        Err(Error::SyntaxError { message, .. } | Error::RuntimeError(message)) => {
+            vec![Value::Nil, native.new_string(message)?]
+        }
+        Err(other) => return Err(other),
+    };
+    native.spend(code.len())?;
+    Ok(results.into())
+}
