@@ -209,7 +209,8 @@ fn call(draft: &mut Draft<'_>, words: &[Bytes], may_write: bool, is_admitted: &m
         _ if !spec.takes(words.len()) => {
             "ERR Wrong number of args calling Redis command from script"
         }
-        Rule::Family(_) if words.len() > 1 => {
+        // Redis has many more subcommands of `CLUSTER`, and here none would be for scripts.
+        Rule::Family(_) if words.len() > 1 && spec.first_word() != "cluster" => {
             return Err(quoting(UNKNOWN, &words[..2].join(&b' '), "'"));
         }
         Rule::Family(_) | Rule::Script(_) | Rule::Connection => return Err(NOT_FOR_SCRIPTS),

@@ -67,6 +67,7 @@ fn a_script_calls_only_what_it_may() {
         ("item.get my/a", "[ERR Unknown Redis command"),
         ("script nothing", "[ERR Unknown Redis command"),
         ("get", "[ERR Wrong number of args"),
+        ("cluster reset", "[ERR This Redis command is not allowed"),
         ("eval ping 0", "[ERR This Redis command is not allowed"),
         ("script flush", "[ERR This Redis command is not allowed"),
         ("multi", "[ERR This Redis command is not allowed"),
