@@ -32,17 +32,18 @@ pub(crate) fn measure() {
     println!("the standby is cut off: {}", under_load(&regions, 10_000, 20, || ()).0);
     regions.connect(FAR);
     println!("it catches up in {:.1?}", timed(|| regions.await_in_sync(0, STANDBY)));
+    fill(&regions);
     regions.connect(CUT);
     regions.running.retain(|host, _| *host == STANDBY);
-    let took = timed(|| {
-        regions.running.remove(&STANDBY).unwrap().stop(Signal::SIGTERM);
-        regions.recover(STANDBY).expect(0);
+    let stop = timed(|| _ = regions.running.remove(&STANDBY).unwrap().stop(Signal::SIGTERM));
+    let recover = timed(|| drop(regions.recover(STANDBY).expect(0)));
+    let start = timed(|| {
         regions.start_host(STANDBY);
         regions.running[&STANDBY].wait_until_ready();
         assert_eq!(regions.redis(STANDBY, "set recovered yes"), "OK\n");
     });
     println!(
-        "stop, recover, start and a write take {took:.1?}, with {} keys",
+        "the stop takes {stop:.1?}, recover {recover:.1?}, the start and a write {start:.1?}, with {} keys",
         regions.redis(STANDBY, "dbsize").trim()
     );
     drop(regions);
@@ -52,11 +53,25 @@ pub(crate) fn measure() {
     drop(regions);
 
     let Some(regions) = Regions::start(3) else { return };
+    fill(&regions);
     let (load, took) = under_load(&regions, 100, 10, || {
         thread::sleep(Duration::from_secs(2));
         timed(|| drop(regions.switch_over(regions.second.clone()).expect(0)))
     });
     println!("a switchover takes {took:.1?}: {load}");
+}
+
+/// Writes a million keys, and waits until the standbys have them.
+fn fill(regions: &Regions) {
+    let line = format!(
+        "bench --redis --server {}:6379 --op set -d 100 --prefill --keys 1000000 -n 1 --keep",
+        regions.ip(0)
+    );
+    let took = timed(|| {
+        finish(&mut regions.command(0, client_program(), &line)).expect(0);
+        regions.second.clone().for_each(|standby| regions.await_in_sync(0, standby));
+    });
+    println!("a million keys reach the second region in {took:.1?}");
 }
 
 fn timed(work: impl FnOnce()) -> Duration {
