@@ -36,6 +36,7 @@
 //! | `admin` | how fresh servers react to load balancers; which changes and faults are allowed |
 //! | `nemesis` | the faults, by [`Fault`] |
 //! | `restarts`, `greed` | servers that return soon after a crash; greedy clients |
+//! | `transfers` | leaders that restart while they send a snapshot |
 //! | `absence` | a server that stays away for minutes |
 //! | `regions` | standbys in a distant region, switchovers, and the meeting with a recovered cluster |
 //! | `busy` | clients that hardly pause |
@@ -163,6 +164,7 @@ mod time;
 mod trace;
 mod traffic;
 mod transactions;
+mod transfers;
 mod turns;
 mod unlogged;
 mod versions;

@@ -59,6 +59,8 @@ pub(crate) struct Ports {
     pub(crate) closed: bool,
     /// Checkpoints that are being sent, by receiver.
     pub(crate) sent: BTreeMap<NodeId, (SnapshotMeta, Vec<u8>)>,
+    /// How far it has read each checkpoint for each receiver.
+    pub(crate) read_through: BTreeMap<(NodeId, raft::Index), u64>,
     /// Chunks to read and write, in order.
     pub(crate) chunks: VecDeque<SnapshotTask>,
     /// Why it may write a checkpoint.
@@ -160,6 +162,7 @@ impl Ports {
             watches: 0,
             closed: false,
             sent: BTreeMap::new(),
+            read_through: BTreeMap::new(),
             chunks: VecDeque::new(),
         }
     }

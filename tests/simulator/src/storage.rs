@@ -219,8 +219,10 @@ impl World {
         let input = match task {
             SnapshotTask::Read { peer, index, offset } => {
                 let chunk = self.read_chunk(host, peer, index, offset);
-                if let Err(Unread::Damaged(_)) = &chunk {
-                    self.has_reason(host);
+                match &chunk {
+                    Ok(chunk) => self.mind_transfer(host, peer, chunk),
+                    Err(Unread::Damaged(_)) => self.has_reason(host),
+                    Err(Unread::ForNow(_)) => {}
                 }
                 Input::ChunkRead { peer, chunk }
             }

@@ -7,6 +7,7 @@
 //! | `client` | what they have in common: connecting, pausing, hanging up |
 //! | `port` | the connections and the hub of one node |
 //! | `nodes` | where the ports run, and when they end |
+//! | `late_pops` | pops that arrive after their ports have given them up |
 //! | `finish` | the progress that is due after the last fault |
 //! | `record` | what the oracle gets |
 //!
@@ -24,6 +25,7 @@
 mod cacher;
 mod client;
 mod finish;
+mod late_pops;
 mod multiplexer;
 mod nodes;
 mod port;
@@ -37,6 +39,7 @@ use std::collections::BTreeMap;
 
 use model::operation::Db;
 use model::request::settlements::Settlements;
+use model::transaction::Transaction;
 
 use crate::clients::When;
 use crate::faults::Fault;
@@ -134,6 +137,7 @@ pub(crate) struct Jobs {
     /// When a client last found that a server leads.
     led_at: Micros,
     muted: Option<MutedLeader>,
+    late_pop: Option<Transaction>,
     finish: Finish,
 }
 

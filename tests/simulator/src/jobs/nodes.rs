@@ -48,6 +48,8 @@ pub(crate) enum Due {
     Told,
     /// A host, or else a load balancer, ends while a pop is under way.
     Crash(Option<usize>),
+    /// A pop arrives that its port has given up.
+    LatePop,
     /// A timeout of a port.
     Timeout,
     /// A host learns that its link to this peer has lost requests or their answers.
@@ -72,8 +74,9 @@ impl World {
             Due::Client(number) if !is_over => self.act(number),
             Due::LinkLost(host, peer) => self.give(host, Input::LinkLost(peer)),
             Due::Crash(host) if !self.healed => self.crash_during_pop(host),
+            Due::LatePop if !self.healed => self.deliver_late_pop(),
             Due::Told if !is_over => self.tell_cachers(),
-            Due::Client(_) | Due::Told | Due::Crash(_) | Due::Timeout => {}
+            Due::Client(_) | Due::Told | Due::Crash(_) | Due::LatePop | Due::Timeout => {}
         }
     }
 
@@ -204,6 +207,9 @@ impl World {
             let host = if let Node::Host(host) = node { Some(host) } else { None };
             let at = self.now + rng.below(5 * self.plan.network.latency + 2 * self.plan.sync);
             self.queue.push(at, Event::Jobs(Due::Crash(host), self.round));
+        }
+        if self.delay_pop(&batch, rng) {
+            return;
         }
         match node {
             Node::Host(host) => self.give_batch(host, batch),

@@ -414,10 +414,7 @@ impl Socket {
         if let Some(Poll::Keys(poll)) = batch.requests[0].poll() {
             self.check_ticket(poll.ticket)?;
         }
-        let can_be_undone = batch.requests[0].transaction().is_some_and(|it| {
-            it.delivery_tag != 0 && matches!(Blocking::of(it), Some(Ok(pop)) if pop.needs_ack())
-        });
-        if pops && !can_be_undone && self.client.is_none() {
+        if pops && !can_be_undone(&batch) && self.client.is_none() {
             return Err(Violation::new(
                 "no pop that cannot be undone begins after a close",
                 format!("{batch:?}"),
@@ -505,6 +502,13 @@ impl Socket {
         self.out = self.follow_ups.pop_front().map(|origin| (Purpose::Batch, origin));
         true
     }
+}
+
+/// Whether it is a pop that a requeue takes back.
+pub(super) fn can_be_undone(batch: &Batch) -> bool {
+    batch.requests.first().and_then(Request::transaction).is_some_and(|it| {
+        it.delivery_tag != 0 && matches!(Blocking::of(it), Some(Ok(pop)) if pop.needs_ack())
+    })
 }
 
 fn call_of(transaction: Transaction, origin: Arc<Origin>) -> Output {

@@ -1,0 +1,36 @@
+//! Pops that reach the leader after their ports have given them up, as when a deposed leader passes one on.
+//! The requeue may then come first, and no element may stay in doubt.
+
+use frontend::Batch;
+use model::request::Request;
+use replica::control::Input;
+
+use super::port::can_be_undone;
+use super::{Due, MS};
+use crate::event::Event;
+use crate::faults::Fault;
+use crate::rng::Rng;
+use crate::world::World;
+
+impl World {
+    /// May keep a copy of a pop for later. The caller then drops the batch, so its outcome is unknown.
+    pub(super) fn delay_pop(&mut self, batch: &Batch, rng: &mut Rng) -> bool {
+        let is_late = !self.healed
+            && self.allowed.and(self.plan.faults).has(Fault::Delay)
+            && !self.upgrades()
+            && rng.chance(20)
+            && can_be_undone(batch);
+        if is_late {
+            self.out.watch.trace.note(|| "that pop is late".to_owned());
+            self.jobs.late_pop = batch.requests[0].transaction().cloned();
+            self.queue.push(self.now + rng.below(300 * MS), Event::Jobs(Due::LatePop, self.round));
+        }
+        is_late
+    }
+
+    pub(super) fn deliver_late_pop(&mut self) {
+        if let Some((pop, leader)) = self.jobs.late_pop.take().zip(self.leader()) {
+            self.give(leader, Input::Client(Batch::unheard(vec![Request::Transaction(pop)])));
+        }
+    }
+}
