@@ -35,7 +35,7 @@ pub(crate) fn measure() {
     fill(&regions);
     regions.connect(CUT);
     regions.running.retain(|host, _| *host == STANDBY);
-    let stop = timed(|| _ = regions.running.remove(&STANDBY).unwrap().stop(Signal::SIGTERM));
+    let stop = timed(|| regions.running.remove(&STANDBY).unwrap().stop(Signal::SIGTERM));
     let recover = timed(|| drop(regions.recover(STANDBY).expect(0)));
     let start = timed(|| {
         regions.start_host(STANDBY);

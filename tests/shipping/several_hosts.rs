@@ -183,6 +183,20 @@ fn one_host_grows_to_three_without_a_stop() {
     connect(2).expect(&[("AUTH secret", "+OK"), ("INCR visits", ":3")]);
 }
 
+#[test]
+fn the_dashboard_is_closed_to_other_hosts_while_default_lacks_a_right() {
+    let Some(hosts) = Hosts::with_tools() else { return };
+    hosts.types(0, "store addlb --cip 10.0.0.1 --sip 10.0.0.1 --expect 1").expect(0);
+    hosts.types(0, "store addsrv --cip 10.0.0.1 --sip 10.0.0.1 --join 10.0.0.1").expect(0);
+    for (rules, status) in [("resetkeys '~app:*'", "403 Forbidden"), ("allkeys", "200 OK")] {
+        let redis = "redis-cli -h 10.0.0.1 -p 5002";
+        hosts.types(0, &format!("{redis} acl setuser default {rules}")).says("OK");
+        // A command waits until its port has the new rules.
+        hosts.types(0, &format!("{redis} get app:a")).expect(0);
+        hosts.types(1, "curl --noproxy '*' -si http://10.0.0.1:5080/").says(status);
+    }
+}
+
 /// A cluster that is made node by node. `TLS` stands for the options with the certificate.
 const NODE_BY_NODE: &str = "\
     store addlb --cip 10.0.0.1 --sip 10.0.0.1 --expect 3 --sentinel-port 26379 TLS # on A

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::commands::IN_DOUBT_AFTER;
+use crate::commands::acl::{Renames, User};
 use crate::request::settlements::Settlements;
 
 impl Store {
@@ -120,6 +121,22 @@ fn pops_in_doubt_are_listed_returned_and_dropped_by_the_rights_of_a_user() {
          flushall; indoubt count -> [OK, 0]",
     );
     assert!(store.items.is_empty());
+}
+
+#[test]
+fn a_user_sees_the_pops_that_it_may_read_and_settles_those_that_it_may_write() {
+    let mut store = Store::new();
+    for (tag, key) in (1..).zip(["own", "shared", "secret"]) {
+        store.ask(&format!("rpush {key} a"));
+        store.pop(tag, &format!("blpop {key} 0"));
+    }
+    store.wait_for_doubt();
+    let rules = ["+@all", "~own", "%R~shared"].into_iter().map(str::as_bytes);
+    store.scope =
+        User::new(false).with_rules(rules, false).unwrap().scope(b"u", &Renames::default());
+    store.play(
+        "indoubt count; indoubt list secret; indoubt return *; indoubt drop * -> [2, [], 1, 0]",
+    );
 }
 
 #[test]
