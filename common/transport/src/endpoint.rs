@@ -182,10 +182,11 @@ impl Endpoint {
         self.0.accepted.lock().await.recv().await
     }
 
-    /// Closes all links, and waits briefly until the peers have noticed.
+    /// Closes all links, waits briefly until the peers have noticed, and frees the address.
     pub async fn close(&self) {
         self.0.shared.close();
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, self.0.shared.quinn.wait_idle()).await;
+        self.0.shared.socket.upgrade().iter().for_each(|socket| socket.close());
     }
 }
 

@@ -12,8 +12,8 @@ use std::io::{self, IoSliceMut};
 use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::{AsFd, OwnedFd};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -35,7 +35,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(1);
 /// A UDP socket that the runtime watches only for packets.
 #[derive(Debug)]
 pub(crate) struct Socket {
-    readable: AsyncFd<OwnedFd>,
+    /// `None` once it is closed.
+    readable: RwLock<Option<AsyncFd<OwnedFd>>>,
     state: UdpSocketState,
     address: SocketAddr,
     /// A packet has found no room, and its sender does not wait yet.
@@ -50,10 +51,19 @@ impl Socket {
             // This also makes the socket non-blocking.
             state: UdpSocketState::new((&socket).into())?,
             address: socket.local_addr()?,
-            readable: watch(socket.into(), Interest::READABLE)?,
+            readable: RwLock::new(Some(watch(socket.into(), Interest::READABLE)?)),
             is_full: AtomicBool::new(false),
             receivers: Arc::default(),
         })
+    }
+
+    /// Frees the address, although links may still refer to this socket. All later packets are lost.
+    pub(crate) fn close(&self) {
+        *self.readable.write().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
+    fn readable(&self) -> RwLockReadGuard<'_, Option<AsyncFd<OwnedFd>>> {
+        self.readable.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Delivers the datagrams in a buffer. QUIC gets it only if it has other packets, too.
@@ -71,7 +81,8 @@ impl AsyncUdpSocket for Socket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        self.state.send((&self.readable).into(), transmit).inspect_err(|error| {
+        let Some(socket) = &*self.readable() else { return Ok(()) };
+        self.state.send(socket.into(), transmit).inspect_err(|error| {
             if error.kind() == io::ErrorKind::WouldBlock {
                 self.is_full.store(true, Ordering::Relaxed);
             }
@@ -85,14 +96,18 @@ impl AsyncUdpSocket for Socket {
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
         loop {
-            let mut readiness = ready!(self.readable.poll_read_ready(cx))?;
-            match self.state.recv((&self.readable).into(), buffers, meta) {
+            let open = self.readable();
+            let Some(socket) = &*open else { return Poll::Pending };
+            let mut readiness = ready!(socket.poll_read_ready(cx))?;
+            match self.state.recv(socket.into(), buffers, meta) {
                 Ok(count) => {
                     // A read that leaves a buffer empty has taken all packets. A later one wakes
                     // this task again.
                     if count < buffers.len().min(BATCH_SIZE) {
                         readiness.clear_ready();
                     }
+                    // A receiver may answer at once.
+                    drop(open);
                     for (buffer, meta) in buffers.iter().zip(meta).take(count) {
                         self.take_datagrams(buffer, meta);
                     }
@@ -133,8 +148,10 @@ impl UdpPoller for Sender {
     fn poll_writable(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         // A link asks right after its packet has found no room.
         if self.writable.is_none() && self.socket.is_full.swap(false, Ordering::Relaxed) {
-            let copy = self.socket.readable.as_fd().try_clone_to_owned();
-            self.writable = Some(Box::pin(until_writable(copy)));
+            let copy = self.socket.readable().as_ref().map(|it| it.as_fd().try_clone_to_owned());
+            if let Some(copy) = copy {
+                self.writable = Some(Box::pin(until_writable(copy)));
+            }
         }
         if let Some(writable) = &mut self.writable {
             ready!(writable.as_mut().poll(cx));
@@ -229,7 +246,7 @@ mod tests {
         ours.set_nonblocking(true).unwrap();
         let sent =
             std::iter::repeat_with(|| ours.send(&[0; 1200])).take_while(Result::is_ok).count();
-        let readable = watch(ours.into(), Interest::READABLE).unwrap();
+        let readable = RwLock::new(Some(watch(ours.into(), Interest::READABLE).unwrap()));
         let socket = Arc::new(Socket { readable, ..Arc::into_inner(bound()).unwrap() });
         let mut link = Arc::clone(&socket).create_io_poller();
         let mut may_send = async || poll_fn(|cx| link.as_mut().poll_writable(cx)).await.unwrap();

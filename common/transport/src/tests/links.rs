@@ -230,6 +230,15 @@ async fn a_closed_endpoint_says_so() {
 }
 
 #[tokio::test]
+async fn a_closed_endpoint_frees_its_address_while_its_links_are_still_held() {
+    let (a, b) = (endpoint("a"), endpoint("b"));
+    let _links = pair(&a, &b).await;
+    a.close().await;
+    let socket = std::net::UdpSocket::bind(address(&a)).unwrap();
+    pair(&b, &Endpoint::new(socket, &super::key(), hello("a")).unwrap()).await;
+}
+
+#[tokio::test]
 async fn another_version_is_refused_with_both_named() {
     let a = endpoint("a");
     let newer =

@@ -86,8 +86,8 @@ impl Placement {
     }
 }
 
-/// The runtime of a hosted node goes on, and the tasks of its links hold their socket for a moment longer.
-/// Its next start needs that address.
+/// The runtime of a hosted node goes on. If the node has failed before it could close its endpoint, the tasks
+/// of its links hold their socket for a moment longer. Its next start needs that address.
 fn await_release(udp: SocketAddr) {
     let until = Instant::now() + RELEASED_WITHIN;
     let is_taken = || UdpSocket::bind(udp).is_err_and(|it| it.kind() == ErrorKind::AddrInUse);
