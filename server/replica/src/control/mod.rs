@@ -476,7 +476,8 @@ impl Replica {
 
     /// A batch is durable.
     fn synced<D: Devices>(&mut self, now: Now, mark: DurableMark, took: Duration, devices: &mut D) {
-        self.files.log.done(took);
+        let pause = self.health.pause_in_write(now.mono_us, self.rings_at);
+        self.files.log.done(took.saturating_sub(pause));
         self.health.synced(now.mono_us, self.files.log.latency());
         self.health.syncs_since(self.files.log.syncs_since());
         self.driver.process().counters.synced(took);

@@ -1,5 +1,6 @@
 //! How fast this server's process and its disk are.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use raft::Time;
@@ -45,6 +46,7 @@ pub(super) struct Process {
     pub(super) ran: Time,
     /// The last time at which the timer rang, and the use of the processors until then.
     woke: (Time, ProcessorUse),
+    last_pause: Range<Time>,
     /// Microseconds of pauses in about the last second.
     pub(super) recent_us: u64,
     /// The part of them for which it waited for a processor.
@@ -73,6 +75,9 @@ impl Process {
         let idle = passed.saturating_sub(used.ran.saturating_sub(before.ran));
         let late = now.saturating_sub(due.max(self.ran)).min(idle);
         let pause = if late > LATE_US { late.min(LONGEST_PAUSE_US) } else { 0 };
+        if pause > 0 {
+            self.last_pause = now - late..now;
+        }
         self.recent_us = faded(self.recent_us, passed, SECOND_US) + pause;
         self.recent_queued_us = faded(self.recent_queued_us, passed, SECOND_US) + pause.min(queued);
         self.lasting_us = faded(self.lasting_us, passed, LASTING_US) + pause;
@@ -84,6 +89,17 @@ impl Process {
         self.late_us = faded(self.late_us, weight, 8 * RINGS_US)
             + now.saturating_sub(due.max(since)) * weight / (8 * RINGS_US);
         self.ran = now;
+    }
+
+    /// The part of the last pause that came after `at`.
+    pub(super) fn paused_after_us(&self, at: Time) -> u64 {
+        self.last_pause.end.saturating_sub(self.last_pause.start.max(at))
+    }
+
+    /// The pause that a timer will find which is `due`, but has not rung yet.
+    pub(super) fn unnoticed_pause_us(&self, now: Time, due: Time) -> u64 {
+        let late = now.saturating_sub(due.max(self.ran));
+        if late > LATE_US { late } else { 0 }
     }
 
     /// The time after which the timer must ring again.
@@ -148,9 +164,10 @@ impl Disk {
         }
     }
 
-    pub(super) fn is_slow(&self, now: Time) -> bool {
+    pub(super) fn is_slow(&self, now: Time, process: &Process) -> bool {
         let was_slow = self.slow_since.is_some() && now.saturating_sub(self.slow_at) < RECENT_US;
-        was_slow || self.under_way_us(now) >= HANGING_US
+        let paused_us = self.began.map_or(0, |began| process.paused_after_us(began));
+        was_slow || self.under_way_us(now) >= HANGING_US + paused_us
     }
 
     pub(super) fn is_slow_for_long(&self, now: Time) -> bool {

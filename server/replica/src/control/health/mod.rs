@@ -6,7 +6,8 @@
 //! | the process | timers that ring late though it did not work | it stood still twice, for 0.4 s of about a second |
 //! | the network | round trips and lost packets of its links | a majority answers 20 ms later than at best, and four times as late as to another server: `network.rs` |
 //!
-//! The time of a write counts without what its size explains: 0.1 s for each megabyte.
+//! The time of a write counts without what its size explains: 0.1 s for each megabyte. Nor does a
+//! pause of the whole process count against the disk.
 //!
 //! As long as the followers' disks are fast, a write does not wait for the leader's disk: they are a
 //! majority without it. So only a very slow one matters.
@@ -132,6 +133,13 @@ impl Health {
         self.disk.began = at;
     }
 
+    /// How long the process has stood still during the oldest write under way. Its timer is `due` next.
+    pub(super) fn pause_in_write(&self, now: Time, due: Time) -> Duration {
+        let began = self.disk.began.unwrap_or(now);
+        let unnoticed_us = self.process.unnoticed_pause_us(now, due.max(began));
+        Duration::from_micros(self.process.paused_after_us(began) + unnoticed_us)
+    }
+
     /// The write has ended. `average` is the moving average of the time that writes take.
     pub(super) fn synced(&mut self, now: Time, average: Duration) {
         self.disk.synced(now, average);
@@ -162,7 +170,7 @@ impl Health {
     fn too_slow(&self, now: Time) -> Option<Trouble> {
         match () {
             () if self.process.recent_us >= SLOW_PROCESS_US => Some(Trouble::SlowCpu),
-            () if self.disk.is_slow(now) => Some(Trouble::SlowDisk),
+            () if self.disk.is_slow(now, &self.process) => Some(Trouble::SlowDisk),
             () if self.has_slow_network(now, SLOW_NETWORK_FOR_US) => Some(Trouble::SlowNetwork),
             () => None,
         }

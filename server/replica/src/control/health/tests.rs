@@ -152,6 +152,24 @@ fn a_write_that_hangs_counts_before_it_ends() {
 }
 
 #[test]
+fn a_pause_of_the_process_does_not_count_against_the_disk() {
+    let mut health = health();
+    let (due, now) = (START + 50 * MS, START + 800 * MS);
+    health.syncs_since(Some(START));
+    // The end of the write may be reported before the timer rings, or after it.
+    assert_eq!(health.pause_in_write(now, due).as_millis(), 750);
+    health.woke(now, due, ProcessorUse::default());
+    assert_eq!(health.pause_in_write(now, now + 50 * MS).as_millis(), 750);
+    assert_eq!(health.too_slow(now), None);
+    assert_eq!(health.too_slow(now + HANGING_US), Some(Trouble::SlowDisk));
+
+    health.syncs_since(Some(now));
+    health.waited(now + SECOND_US);
+    let pause = health.pause_in_write(now + SECOND_US, now + 50 * MS);
+    assert_eq!(pause, Duration::ZERO, "the loop itself has waited for the disk");
+}
+
+#[test]
 fn clients_avoid_a_slow_server_for_some_seconds() {
     let mut health = health();
     health.syncs_since(Some(START));
