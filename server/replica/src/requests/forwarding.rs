@@ -93,12 +93,13 @@ impl Forwarding {
         if job.batch.stays_here {
             return job.give_up(Refusal::NoLeader);
         }
-        if (job.has_transactions || job.poll().is_some())
-            && !local.versions.may_share(leader, TRANSACTIONS)
-        {
+        // In an older version than the leader's, the newer commands of the batch would be refused.
+        let Some(version) = local.versions.shared_with(leader) else {
+            return self.retry(now, local, job);
+        };
+        if version < TRANSACTIONS && (job.has_transactions || job.poll().is_some()) {
             return job.give_up(Refusal::NotUpgraded);
         }
-        let version = local.versions.shared_with(leader);
         if version < HIGH_DATABASES
             && job.left().iter().any(|it| it.least_version() > version.max(TRANSACTIONS))
         {

@@ -291,9 +291,9 @@ impl Versions {
         self.others.contains_key(&peer) && self.may_share(peer, version)
     }
 
-    /// The newest version that this program and that of a member are known to speak.
-    pub(crate) fn shared_with(&self, peer: NodeId) -> u32 {
-        self.others.get(&peer).map_or(OLDEST, |newest| self.own.min(*newest))
+    /// The newest version that this program and that of a member speak, once they have met.
+    pub(crate) fn shared_with(&self, peer: NodeId) -> Option<u32> {
+        self.others.get(&peer).map(|newest| self.own.min(*newest))
     }
 
     /// Whether nothing is known against that.

@@ -1,9 +1,11 @@
 //! The databases from 16 on, which need format 6.
 
 use model::operation::EventKind;
+use model::version::NEWEST;
 use raft::NodeId;
 
 use super::*;
+use crate::requests::local::cluster::Versions;
 
 #[test]
 fn they_are_apart_from_the_scripts_and_from_each_other() {
@@ -68,4 +70,15 @@ fn they_are_refused_while_a_member_is_older() {
     cluster.driver(1).handle_link_up(NodeId(2), 6);
     cluster.command(1, "select 16; exists k").is("*2 +OK :0");
     cluster.command(1, "move k 16").is(":1");
+}
+
+#[test]
+fn a_follower_waits_until_it_knows_the_version_of_its_leader() {
+    let mut cluster = Cluster::led(3);
+    cluster.driver(3).local.versions = Versions::new(NEWEST);
+    let answer = cluster.command(3, "select 16; incr k");
+    answer.expect_none();
+    cluster.driver(3).handle_link_up(NodeId(1), NEWEST);
+    cluster.wait_for(&answer);
+    answer.is("*2 +OK :1");
 }
