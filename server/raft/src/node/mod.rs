@@ -378,7 +378,7 @@ impl<P: Payload> Node<P> {
         match core::mem::replace(&mut self.role, Role::Follower(Follower::default())) {
             // Reads on their way to a leader go to the next one.
             Role::Follower(before) => follower.forward = before.forward,
-            Role::Candidate(_) => {}
+            Role::Candidate(_) => self.out.drop_vote_requests(),
             Role::Leader(leader) => {
                 leader.reads.fail_all(&mut self.out, &self.ballot);
                 self.restart_election_timer();

@@ -93,6 +93,13 @@ impl<P> Outbox<P> {
         self.held.clear();
     }
 
+    /// Drops the unsent requests of a campaign that is over. This replica may no longer be a voter.
+    pub(crate) fn drop_vote_requests(&mut self) {
+        for unsent in [&mut self.held, &mut self.send] {
+            unsent.retain(|envelope| !matches!(envelope.message, Message::Vote { .. }));
+        }
+    }
+
     /// Refuses an impossible message.
     pub(crate) fn reject(&mut self, from: NodeId, why: &'static str) {
         self.rejected += 1;
