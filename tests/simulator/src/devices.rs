@@ -150,10 +150,14 @@ impl Monitor for VirtualDevices<'_> {
 
     fn tell(&mut self, step: Progress) {
         self.out.watch.trace.here(|| format!("{step:?}"));
+        self.ports.catch_up.note(&step);
     }
 
     fn observe(&mut self, node: &Node, output: &Output<Payload>) {
         self.out.watch.observe(node, output);
+        if let Err(violation) = self.ports.catch_up.check(node) {
+            self.out.watch.fail(violation);
+        }
     }
 }
 

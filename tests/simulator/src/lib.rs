@@ -110,6 +110,7 @@ mod balancers;
 mod bounds;
 mod bugs;
 mod busy;
+mod catch_up;
 mod checkpoints;
 mod client_port;
 mod clients;

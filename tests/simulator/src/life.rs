@@ -13,6 +13,7 @@ use state::keystore::{Keystore, KeystoreLimits};
 use storage::recovery::{self, Decision};
 
 use crate::bugs::Bug;
+use crate::catch_up::CatchUp;
 use crate::checkpoints::Reasons;
 use crate::disk::{Disk, encode_keystore};
 use crate::event::Event;
@@ -71,7 +72,8 @@ impl World {
         let reasons = Reasons::new(settings.checkpoint_after_bytes, &found);
         let party = at.party(Some(reached(&driver)));
         let replica = Replica::new(now, driver, settings, found);
-        at.process = Some(Process::new(id, party, replica, reasons));
+        let process = at.process.insert(Process::new(id, party, replica, reasons));
+        process.ports.catch_up = CatchUp::to(self.out.watch.log.len() as u64);
         self.steady.pauses.loaded_at = self.now;
         self.links.lose_all(host, self.now);
         self.out.watch.trace.note(|| {

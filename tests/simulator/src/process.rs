@@ -17,6 +17,7 @@ use replica::control::{self, Replica};
 use replica::requests::{Driver, ForwardId, Forwarder, Now};
 
 use crate::bounds::Bounds;
+use crate::catch_up::CatchUp;
 use crate::checkpoints::Reasons;
 use crate::devices::VirtualDevices;
 use crate::dials::Watching;
@@ -52,6 +53,7 @@ pub(crate) struct Ports {
     pub(crate) gate: Gate,
     pub(crate) answers: Answers,
     receipts: Receipts,
+    pub(crate) catch_up: CatchUp,
     /// Its watch on the leader, and how often that was replaced.
     pub(crate) watching: Option<Watching>,
     pub(crate) watches: u32,
@@ -158,6 +160,7 @@ impl Ports {
             reasons,
             answers: Answers::default(),
             receipts: Receipts::default(),
+            catch_up: CatchUp::default(),
             watching: None,
             watches: 0,
             closed: false,

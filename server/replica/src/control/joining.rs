@@ -1,4 +1,4 @@
-//! Progress reports of a new server to the command that started it: it is a member, it catches up,
+//! Progress reports of a server to the command that started it: it is a member, it catches up,
 //! it votes.
 //!
 //! Nothing else depends on these reports. They end when the server votes, or is a standby in sync.
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cluster::control::{MemberRecord, Role};
 use cluster::ids::ServerId;
-use raft::{Body, Index, Message, NodeId, Time};
+use raft::{Body, Index, Message, NodeId, SnapshotMeta, Time};
 use state::command::Payload;
 
 use crate::control::progress::Progress;
@@ -26,8 +26,8 @@ const PART: u32 = 64;
 #[derive(Debug)]
 pub(crate) struct Joining {
     began: Time,
-    /// The time of a leader's first message, and the highest commit index that a leader has told.
-    heard: Option<(Time, Index)>,
+    /// The highest commit index that a leader has told.
+    heard: Index,
     told_member: bool,
     told_progress: Option<(Time, Progress)>,
     replaces: Vec<ServerId>,
@@ -38,7 +38,7 @@ impl Joining {
     pub(crate) fn new(now: Now) -> Self {
         Joining {
             began: now.mono_us,
-            heard: None,
+            heard: 0,
             told_member: false,
             told_progress: None,
             replaces: Vec::new(),
@@ -48,7 +48,7 @@ impl Joining {
 
     /// Takes the leader's commit index from a peer's message, and the members that this server
     /// replaces: the same message may already remove them.
-    pub(crate) fn hear(&mut self, now: Now, own: NodeId, message: &Message<Payload>) {
+    pub(crate) fn hear(&mut self, own: NodeId, message: &Message<Payload>) {
         if self.is_over {
             return;
         }
@@ -59,26 +59,28 @@ impl Joining {
                 }
             }
         }
-        let (Message::Append { commit, .. } | Message::Heartbeat { commit, .. }) = message else {
-            return;
-        };
-        let heard = self.heard.get_or_insert((now.mono_us, 0));
-        heard.1 = heard.1.max(*commit);
+        match message {
+            Message::Append { commit, .. }
+            | Message::Heartbeat { commit, .. }
+            | Message::SnapshotChunk { meta: SnapshotMeta { index: commit, .. }, .. } => {
+                self.heard = self.heard.max(*commit);
+            }
+            _ => {}
+        }
     }
 
     /// Reports the next step, if there is one. Called several times a second.
     pub(crate) fn look(
         &mut self,
         now: Now,
-        driver: &Driver,
+        driver: &mut Driver,
         devices: &mut (impl Monitor + SnapshotStore),
     ) {
         if self.is_over {
             return;
         }
         let (role, id) = (driver.roster().own_role(), ServerId(driver.node().id().0));
-        let node = driver.node();
-        if node.leader().is_none() || role == Role::Candidate {
+        if driver.node().leader().is_none() || role == Role::Candidate {
             return;
         }
         if !std::mem::replace(&mut self.told_member, true) {
@@ -88,26 +90,25 @@ impl Joining {
         let own = members.iter().find(|member| member.id == id);
         self.note_replaced(id, &members);
         let applied = driver.keystore().applied();
-        let heard = if role == Role::Leader {
-            Some(node.commit())
-        } else {
-            // The first heartbeats may carry a lower commit index than the leader's: it sends no
-            // more than this server is known to have, until this server has answered.
-            let settled = Duration::from_micros(2 * node.config().heartbeat_us);
-            let heard = self.heard.filter(|(since, _)| elapsed(now, *since) >= settled);
-            heard.map(|(_, commit)| commit)
+        // Heartbeats do not show what is missing: they carry no more than this server is known to have.
+        let needed = match role == Role::Leader {
+            true => Some(driver.node().commit()),
+            false => driver.poll_first_read_index(now),
         };
-        let Some(commit) = heard else { return };
-        if own.is_some_and(|own| own.voter) && applied >= commit {
+        let commit = self.heard.max(needed.unwrap_or(0));
+        let is_in_sync = needed.is_some() && applied >= commit;
+        if own.is_some_and(|own| own.voter) && is_in_sync {
             self.is_over = true;
             let replaces = std::mem::take(&mut self.replaces);
             return devices.tell(Progress::Voter { id, role, replaces });
         }
-        if own.is_some_and(|own| own.info.standby) && applied >= commit {
+        if own.is_some_and(|own| own.info.standby) && is_in_sync {
             self.is_over = true;
             return devices.tell(Progress::Standby { id });
         }
-        self.tell_progress(now, applied, commit, devices);
+        if needed.is_some() || applied < commit {
+            self.tell_progress(now, applied, commit, devices);
+        }
     }
 
     /// Notes members with this server's address and a lower id. Each of them was a server here
@@ -175,7 +176,7 @@ mod tests {
             Message::Append { prev_index: 0, prev_term: 0, commit: 4, read_round: 0, entries };
         let now = Now { mono_us: 0, wall_ms: 0 };
         let mut joining = Joining::new(now);
-        joining.hear(now, NodeId(4), &append);
+        joining.hear(NodeId(4), &append);
         assert_eq!(joining.replaces, [ServerId(3)]);
     }
 }

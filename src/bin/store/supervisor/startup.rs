@@ -197,7 +197,7 @@ impl Startup {
             (false, true, _) => {
                 format!("no load balancer has registered it: {}", self.registrations.missing())
             }
-            (true, true, _) => format!("it has no vote after {} s", waited.as_secs()),
+            (true, true, _) => format!("it has not caught up after {} s", waited.as_secs()),
             (true, false, Some(waiting)) => format!("it waits for {}", waiting.what),
             (true, false, None) => "it has no contact with a leader".to_owned(),
         };

@@ -62,7 +62,7 @@ impl Replica {
                 if (envelope.from, envelope.to) != (from, self.driver.node().id()) {
                     return Err(format!("a message from {} to {}", envelope.from, envelope.to));
                 }
-                self.joining.hear(now, envelope.to, &envelope.message);
+                self.joining.hear(envelope.to, &envelope.message);
                 self.driver.handle_message(now, envelope);
             }
             Lane::Request | Lane::Large => {

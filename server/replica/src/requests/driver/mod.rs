@@ -11,7 +11,7 @@ pub(super) mod turn;
 
 use cluster::control::Report;
 use model::commands::draft::Saves;
-use raft::{Entry, Envelope, NodeId, Output};
+use raft::{Entry, Envelope, Index, NodeId, Output};
 use state::command::Payload;
 use state::keystore::{Keystore, Work};
 
@@ -97,6 +97,11 @@ impl Driver {
             self.forwarding.session.progressed(now.mono(), from);
             self.local.note_progress(now);
         }
+    }
+
+    /// An index that covers all commits before this server's start. Call it until a leader has confirmed one.
+    pub(crate) fn poll_first_read_index(&mut self, now: Now) -> Option<Index> {
+        self.reads.first_index(now, &mut self.local.node)
     }
 
     /// Whether this server, once stopping, has nothing left to wait for.

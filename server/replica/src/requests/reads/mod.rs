@@ -43,6 +43,7 @@ pub(super) struct Reads {
     /// stand before all that wait for a round.
     groups: VecDeque<Group>,
     last_request: u64,
+    first_index: FirstIndex,
     pub(super) mandates: Mandates,
     /// Reads that are answered in pieces.
     pub(super) lists: Lists,
@@ -50,6 +51,15 @@ pub(super) struct Reads {
     pub(super) recalled: Recalled,
     /// When the keystore was last told the time for reads.
     timed_at: Time,
+}
+
+/// The read index that a server asks for after its start.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum FirstIndex {
+    #[default]
+    Unknown,
+    Asked(u64),
+    Confirmed(Index),
 }
 
 struct Group {
@@ -123,18 +133,37 @@ impl Reads {
         }
     }
 
+    /// An index that covers all commits before this server's start. Asks the core if there is none yet.
+    pub(super) fn first_index(&mut self, now: Now, node: &mut Node) -> Option<Index> {
+        match self.first_index {
+            FirstIndex::Confirmed(index) => return Some(index),
+            FirstIndex::Asked(_) => {}
+            FirstIndex::Unknown => {
+                self.last_request += 1;
+                self.first_index = FirstIndex::Asked(self.last_request);
+                node.read(now.mono_us, self.last_request);
+            }
+        }
+        None
+    }
+
     /// Notes the read index that the core has confirmed for `request`.
     pub(super) fn confirmed(&mut self, request: u64, index: Index) {
         if let Some(group) = self.groups.iter_mut().find(|group| group.request == request) {
             group.index = Some(index);
         } else if let Some(question) = self.mandates.asked.remove(&request) {
             self.mandates.confirmed.push(question);
+        } else if self.first_index == FirstIndex::Asked(request) {
+            self.first_index = FirstIndex::Confirmed(index);
         }
     }
 
     /// Takes the reads of a request that the core could not confirm.
     pub(super) fn failed(&mut self, request: u64) -> Jobs {
         self.mandates.asked.remove(&request);
+        if self.first_index == FirstIndex::Asked(request) {
+            self.first_index = FirstIndex::Unknown;
+        }
         let place = self.groups.iter().position(|group| group.request == request);
         let group = place.and_then(|place| self.groups.remove(place));
         group.map_or(Jobs::new(), |group| group.jobs)

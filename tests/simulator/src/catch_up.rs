@@ -1,0 +1,34 @@
+//! A follower that reports to be in sync has all that was committed before its start.
+
+use cluster::control::Role;
+use raft::Index;
+use replica::control::progress::Progress;
+use replica::requests::Node;
+
+use crate::oracle::Violation;
+
+/// What one process must have, and whether it has said so.
+#[derive(Default)]
+pub(crate) struct CatchUp {
+    needed: Index,
+    is_reported: bool,
+}
+
+impl CatchUp {
+    pub(crate) fn to(needed: Index) -> Self {
+        CatchUp { needed, is_reported: false }
+    }
+
+    pub(crate) fn note(&mut self, step: &Progress) {
+        self.is_reported |=
+            matches!(step, Progress::Voter { role: Role::Follower, .. } | Progress::Standby { .. });
+    }
+
+    pub(crate) fn check(&self, node: &Node) -> Result<(), Violation> {
+        if !self.is_reported || node.commit() >= self.needed {
+            return Ok(());
+        }
+        let what = format!("{} has {} of {} entries", node.id(), node.commit(), self.needed);
+        Err(Violation::new("a server that says it is in sync has caught up", what))
+    }
+}
