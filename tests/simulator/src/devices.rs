@@ -108,8 +108,7 @@ impl Peers for VirtualDevices<'_> {
     /// Links are opened when a message is sent. The loop hears of closed ones through
     /// [`Input::LinkLost`](replica::control::Input::LinkLost).
     fn set_members(&mut self, driver: &Driver) -> Vec<NodeId> {
-        let turned_away = self.ports.set_members(driver).into_iter();
-        self.out.errands.extend(turned_away.map(|(id, why)| Errand::TurnAway(id, why)));
+        self.out.turned_away.extend(self.ports.set_members(driver));
         Vec::new()
     }
 

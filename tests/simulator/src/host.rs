@@ -91,6 +91,8 @@ pub(crate) struct Outgoing {
     pub(crate) buffer: BytesMut,
     /// Tasks that take time.
     pub(crate) errands: Vec<Errand>,
+    /// The servers that must not keep their links.
+    pub(crate) turned_away: Vec<(NodeId, TurnedAway)>,
     /// Finished batches of clients.
     pub(crate) answers: Vec<(u64, Finished)>,
     /// Answers to load balancers, with their links.
@@ -122,8 +124,6 @@ pub(crate) enum Errand {
     /// Begin a new log after an installed snapshot.
     Place(SnapshotMeta),
     CloseLink(NodeId),
-    /// Close the link of a server that must not have one.
-    TurnAway(NodeId, TurnedAway),
 }
 
 /// The addresses of a host's folder, also in the encoding of the membership.

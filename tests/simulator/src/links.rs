@@ -57,6 +57,10 @@ impl Links {
 impl World {
     /// Sends what the server `id` on this host has for others.
     pub(crate) fn send_frames(&mut self, host: usize, id: NodeId) {
+        // First, because a frame may open a link to a later process than the one that is meant.
+        for (peer, why) in std::mem::take(&mut self.out.turned_away) {
+            self.close_to(host, peer, why);
+        }
         let mut frames = std::mem::take(&mut self.out.frames);
         for (to, lane, frame, chain) in frames.drain(..) {
             let Some(&home) = self.homes.get(&to) else { continue };
@@ -139,7 +143,7 @@ impl World {
     }
 
     /// The server on `host` no longer accepts the last process of `peer`. That may have no link.
-    pub(crate) fn close_to(&mut self, host: usize, peer: NodeId, why: TurnedAway) {
+    fn close_to(&mut self, host: usize, peer: NodeId, why: TurnedAway) {
         let Some(&other) = self.homes.get(&peer) else { return };
         if self.links.pair((host, other)).is_up {
             self.close_peer_link(host, peer);

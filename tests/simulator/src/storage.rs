@@ -106,7 +106,6 @@ impl World {
                 (self.disk_rng.between(500, 20_000), Event::Placed { host, life, meta })
             }
             Errand::CloseLink(peer) => return self.close_peer_link(host, peer),
-            Errand::TurnAway(peer, why) => return self.close_to(host, peer, why),
         };
         self.queue.push(self.now + after, event);
     }

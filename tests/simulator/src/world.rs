@@ -121,6 +121,7 @@ impl World {
             frames: Vec::new(),
             buffer: BytesMut::new(),
             errands: Vec::new(),
+            turned_away: Vec::new(),
             answers: Vec::new(),
             routed: Vec::new(),
             to_lbs: Vec::new(),
