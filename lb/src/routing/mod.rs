@@ -72,7 +72,8 @@ pub struct Router<W> {
     /// How many followers were given up because they did not pass writes on to the leader.
     followers_skipped: usize,
     chooser: Chooser,
-    sent: InFlight<LinkId, Job>,
+    // Boxed, because the map moves its values at each answer.
+    sent: InFlight<LinkId, Box<Job>>,
     /// How many of those are polls. They are no load for their servers.
     sent_polls: usize,
     /// How many of them have writes.
@@ -218,8 +219,8 @@ impl<W: Wire> Router<W> {
         }
         let Some(job) = self.sent.take(over, number) else { return };
         match job.way {
-            Way::Mandated(_) => self.take_mandated_reply(now, over, number, job, reply),
-            Way::Usual | Way::Unmandated(_) => self.take_reply(now, (over, number), job, reply),
+            Way::Mandated(_) => self.take_mandated_reply(now, over, number, *job, reply),
+            Way::Usual | Way::Unmandated(_) => self.take_reply(now, (over, number), *job, reply),
         }
     }
 
@@ -228,7 +229,7 @@ impl<W: Wire> Router<W> {
         let Some(mut job) = self.sent.take(over, number) else { return };
         self.count_back(over, &job);
         job.done_directly(answer);
-        self.conclude(job);
+        self.conclude(*job);
     }
 
     #[inline(always)]
@@ -247,7 +248,7 @@ impl<W: Wire> Router<W> {
             ForwardReply::Receipt(receipt) => {
                 job.pass_receipt(now, &receipt);
                 job.hurry(self.stops_by.unwrap_or(Duration::MAX));
-                self.sent.insert(number, over, job);
+                self.sent.insert(number, over, Box::new(job));
             }
             ForwardReply::Done(replies) => {
                 job.done(replies, Left::default());
@@ -301,7 +302,7 @@ impl<W: Wire> Router<W> {
         overdue.iter().for_each(|(over, job)| self.count_back(*over, job));
         for (_, job) in overdue {
             let how = if job.awaits_outcome(now) { Ended::Lost } else { Ended::Overdue };
-            self.ended(now, job, how, None);
+            self.ended(now, *job, how, None);
         }
         self.open_session(now);
         self.unpark(now);
@@ -386,7 +387,7 @@ impl<W: Wire> Router<W> {
                     true => self.sent_polls += 1,
                     false => self.chooser.sent(over),
                 }
-                self.sent.insert(number, over, job);
+                self.sent.insert(number, over, Box::new(job));
             }
             Err(SendError::TooLong { .. }) if !job.attempt.is_exposed() => {
                 self.give_up(job, Refusal::TooLarge);
@@ -496,9 +497,9 @@ impl<W: Wire> Router<W> {
 
     fn take_sent(&mut self, matches: impl Fn(LinkId) -> bool) -> Vec<Job> {
         let taken = self.sent.take_if(|over, _| matches(over));
-        let answered = |(over, job)| {
+        let answered = |(over, job): (LinkId, Box<Job>)| {
             self.count_back(over, &job);
-            job
+            *job
         };
         taken.into_iter().map(answered).collect()
     }

@@ -201,7 +201,7 @@ impl<W: Wire> Router<W> {
                 job.waits.begin(Wait::Majority, now);
                 self.reads.forget(number);
                 self.reads.held.insert(number, Held { over, since: now, reply });
-                self.sent.insert(number, over, job);
+                self.sent.insert(number, over, Box::new(job));
             }
         }
     }
@@ -224,7 +224,7 @@ impl<W: Wire> Router<W> {
         });
         unconfirmed.iter().for_each(|(over, job)| self.count_back(*over, job));
         for (_, job) in unconfirmed {
-            self.ended(now, job, Ended::Unanswered, None);
+            self.ended(now, *job, Ended::Unanswered, None);
         }
     }
 }

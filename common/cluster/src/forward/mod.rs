@@ -69,3 +69,13 @@ pub trait Pending {
     /// The approximate memory that the batch holds.
     fn bytes(&self) -> usize;
 }
+
+impl<J: Pending> Pending for Box<J> {
+    fn deadline(&self) -> Duration {
+        J::deadline(self)
+    }
+
+    fn bytes(&self) -> usize {
+        J::bytes(self)
+    }
+}

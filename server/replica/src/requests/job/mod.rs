@@ -72,7 +72,7 @@ pub(crate) struct Job {
     applied: usize,
 }
 
-impl Pending for Box<Job> {
+impl Pending for Job {
     fn deadline(&self) -> Duration {
         self.deadline
     }
