@@ -61,14 +61,16 @@ impl<P: Payload> Node<P> {
         voters.max_by_key(|peer| peer.matched).map(|peer| peer.id)
     }
 
-    /// Whether the target of a transfer has all entries, and must be told to campaign.
+    /// Whether the target of a transfer has all entries, and must be told to campaign. They must be
+    /// committed, too: as a follower with a stuck disk, this replica could not answer their clients.
     pub(crate) fn transfer_due(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         leader.transfer.as_ref().is_some_and(|transfer| {
             let mut peers = leader.peers.iter();
-            let complete = |matched| matched == self.log.last().index;
+            let complete = |index| index == self.log.last().index;
             !transfer.told
                 && self.has_committed_own_term()
+                && complete(self.commit)
                 && peers.any(|peer| peer.id == transfer.to && complete(peer.matched))
         })
     }
