@@ -11,6 +11,7 @@
 //!              bit 4, with bits 1 and 3: the entry has format 4
 //!              bit 5, with bits 1, 3 and 4: the entry has format 5
 //!              bit 6, with bits 1 and 3 to 5: the entry has format 6
+//!              bits 1 and 4 to 6, without bit 3: the entry has format 7
 //! reads      39 length:u32 key, at least one; only before an operation, from format 4 on
 //! action     an operation as in common/model/src/operation, or one of the cluster's own:
 //! check      32 algorithm:u8
@@ -203,7 +204,8 @@ const NAMED: u8 = 1;
 const OFFSET: u8 = 4;
 
 /// The bits that stand for each version, from 0 on. The last is the one that a rehearsal adds.
-const FORMATS: [u8; NEWEST as usize + 2] = [0, 0, 0x02, 0x0a, 0x1a, 0x3a, 0x7a, 0x7a | REHEARSED];
+const FORMATS: [u8; NEWEST as usize + 2] =
+    [0, 0, 0x02, 0x0a, 0x1a, 0x3a, 0x7a, 0x72, 0x72 | REHEARSED];
 
 const CHECK: u8 = 32;
 const VERDICT: u8 = 33;
