@@ -181,7 +181,7 @@ impl Server {
     /// Waits for an `Adopt`, and becomes a member.
     async fn adopted(&mut self) -> (ClusterId, ServerId, Vec<MemberRecord>, bool) {
         let adopt = |message| match message {
-            ToServer::Adopt { cluster, id, voters, campaign } => {
+            ToServer::Adopt { cluster, id, voters, campaign, .. } => {
                 Some((cluster, id, voters, campaign))
             }
             _ => None,

@@ -320,7 +320,13 @@ pub(crate) fn controls() -> Vec<Vec<u8>> {
         ToServer::Registered { lb: "lb-1".to_owned(), cluster: None, waiting_for: None },
         ToServer::Refused { why: "no".to_owned(), cluster: Some(ClusterId(5)), dismissed: true },
         ToServer::Whereabouts { members: vec![(ServerId(1), ([127, 0, 0, 1], 6001).into())] },
-        ToServer::Adopt { cluster, id, voters: vec![record], campaign: true },
+        ToServer::Adopt {
+            cluster,
+            id,
+            voters: vec![record],
+            campaign: true,
+            formats: vec![(id, 7)],
+        },
         ToServer::Admit { info: info(), incarnations: vec![Incarnation { count: 7, nonce: 1 }] },
     ];
     all.extend(to_server.iter().map(|message| serde_json::to_vec(message).expect("is JSON")));

@@ -96,9 +96,16 @@ impl Balancer {
         Need::Adoption(ToServer::Adopt {
             cluster,
             id: place.id,
+            formats: voters.iter().filter_map(|voter| self.format_of(voter)).collect(),
             voters,
             campaign: starts && leader.is_none(),
         })
+    }
+
+    /// A member's id and its newest format, if it has reported one.
+    fn format_of(&self, member: &MemberRecord) -> Option<(ServerId, u32)> {
+        let format = self.registry.get(member.info.folder)?.report.newest_format;
+        (format > 0).then_some((member.id, format))
     }
 
     /// Whether the server that gets the orders knows standbys. Earlier releases would
@@ -299,8 +306,13 @@ impl Balancer {
             let place = members.iter().find(|member| member.info.folder == folder);
             match place {
                 Some(member) if member.id != id => {
-                    let (id, voters) = (member.id, Vec::new());
-                    let adopt = ToServer::Adopt { cluster, id, voters, campaign: false };
+                    let adopt = ToServer::Adopt {
+                        cluster,
+                        id: member.id,
+                        voters: Vec::new(),
+                        campaign: false,
+                        formats: Vec::new(),
+                    };
                     requests.push((folder, link, adopt));
                 }
                 None if self.registry.is_dismissed(cluster, &entry.report.info) => {

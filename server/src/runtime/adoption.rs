@@ -81,7 +81,7 @@ fn hear(
             let (cluster, id) = (assignment.cluster, assignment.id);
             startup::adopt(resources, cluster, id, &assignment.voters)?;
             tracing::info!(%cluster, %id, voters = assignment.voters.len(), "taken into a cluster");
-            if assignment.campaign {
+            if !assignment.voters.is_empty() {
                 resources.inbox.push(Input::FromLb { lb, message: assignment.to_message() });
             }
             Ok(Some((cluster, id)))

@@ -69,16 +69,15 @@ impl World {
     }
 
     fn join(&mut self, host: usize, lb: usize, assignment: Assignment) {
-        let Assignment { cluster, id, ref voters, campaign } = assignment;
+        let Assignment { cluster, id, ref voters, .. } = assignment;
         self.out.watch.trace.note(|| format!("h{host} is {id} from now on"));
         let first = Membership::of_voters(
             voters.iter().map(|voter| (NodeId(voter.id.0), membership::info_bytes(&voter.info))),
         );
         self.adopt(host, cluster, NodeId(id.0), first);
         self.start(host);
-        if campaign {
-            let Assignment { cluster, id, voters, campaign } = assignment;
-            let message = cluster::control::ToServer::Adopt { cluster, id, voters, campaign };
+        if !voters.is_empty() {
+            let message = assignment.to_message();
             self.give(host, control::Input::FromLb { lb: address_of(lb), message });
         }
     }

@@ -327,7 +327,11 @@ impl World {
             return Some(Report { may_found, incarnations, ..driver.report(0) });
         }
         let is_fresh = at.is_fresh_and_up(self.now);
-        is_fresh.then(|| Report { may_found, ..at.pending.report().clone() })
+        is_fresh.then(|| Report {
+            may_found,
+            newest_format: at.newest,
+            ..at.pending.report().clone()
+        })
     }
 
     /// Sends a message from a server to a load balancer.

@@ -414,6 +414,10 @@ pub enum ToServer {
         voters: Vec<MemberRecord>,
         /// Whether to campaign at once. Only the server that registered first is told to.
         campaign: bool,
+        /// The newest format that each of the `voters` has reported. So the first leader need not meet
+        /// them all before it writes in that format.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        formats: Vec<(ServerId, u32)>,
     },
     /// An operator's order, for the leader.
     Operate {

@@ -28,6 +28,7 @@ fn expected_servers_become_the_first_voters_and_the_first_to_register_campaigns(
             cluster: CLUSTER,
             id: ServerId(2),
             voters: expected.clone(),
+            formats: vec![(ServerId(2), NEWEST), (ServerId(1), NEWEST)],
             campaign: true
         })
     );
@@ -37,6 +38,7 @@ fn expected_servers_become_the_first_voters_and_the_first_to_register_campaigns(
             cluster: CLUSTER,
             id: ServerId(1),
             voters: expected.clone(),
+            formats: vec![(ServerId(2), NEWEST), (ServerId(1), NEWEST)],
             campaign: false
         })
     );
@@ -136,6 +138,7 @@ fn a_restart_between_two_adoptions_completes_the_second() {
             cluster: CLUSTER,
             id: ServerId(2),
             voters: voters(2),
+            formats: vec![(ServerId(1), NEWEST), (ServerId(2), NEWEST)],
             campaign: false,
         };
         assert_eq!(world.adoption(&two), Some(expected), "with or without its memory");

@@ -27,8 +27,13 @@ fn a_late_fresh_server_is_admitted_by_the_leader_and_then_adopted() {
 
     one.report.members.push(record(7, 3, false));
     world.report(&one);
-    let expected =
-        ToServer::Adopt { cluster: CLUSTER, id: ServerId(7), voters: Vec::new(), campaign: false };
+    let expected = ToServer::Adopt {
+        cluster: CLUSTER,
+        id: ServerId(7),
+        voters: Vec::new(),
+        campaign: false,
+        formats: Vec::new(),
+    };
     assert_eq!(world.adoption(&late), Some(expected.clone()));
     world.pass(500, &[&one, &two, &late]);
     assert_eq!(world.adoption(&late), Some(expected.clone()), "it still reports as fresh");

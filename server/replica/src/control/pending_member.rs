@@ -69,14 +69,14 @@ impl PendingMember {
                 let why = format!("refused this server: {why}");
                 if dismissed { Heard::Dismissed(why) } else { Heard::Stops(why) }
             }
-            ToServer::Adopt { cluster, id, voters, campaign } => {
+            ToServer::Adopt { cluster, id, voters, campaign, formats } => {
                 let own = self.report.info.folder;
                 match voters.iter().find(|voter| voter.id == id) {
                     Some(voter) if voter.info.folder != own => Heard::Stops(format!(
                         "takes this server for folder {}, but it is {own}: nothing was changed",
                         voter.info.folder
                     )),
-                    _ => Heard::Joins(Assignment { cluster, id, voters, campaign }),
+                    _ => Heard::Joins(Assignment { cluster, id, voters, campaign, formats }),
                 }
             }
             ToServer::Whereabouts { .. }
@@ -185,6 +185,7 @@ mod tests {
             id: ServerId(id),
             voters,
             campaign: false,
+            formats: Vec::new(),
         };
         let heard = |message| pending().hear(lb(1), message);
         assert!(matches!(heard(adopt(2, vec![voter(1), voter(2)])), Heard::Joins(_)));

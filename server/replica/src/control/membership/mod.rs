@@ -272,6 +272,8 @@ pub struct Assignment {
     pub voters: Vec<MemberRecord>,
     /// Whether the server should campaign at once.
     pub campaign: bool,
+    /// The newest format that each of the first voters has reported to the load balancer.
+    pub formats: Vec<(ServerId, u32)>,
 }
 
 /// Whether a member of cluster `own` ends after a refusal by a load balancer.

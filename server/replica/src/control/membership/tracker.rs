@@ -60,8 +60,8 @@ impl Tracker {
 impl Assignment {
     /// The message that carries this place.
     pub fn to_message(&self) -> ToServer {
-        let Assignment { cluster, id, ref voters, campaign } = *self;
-        ToServer::Adopt { cluster, id, voters: voters.clone(), campaign }
+        let Assignment { cluster, id, ref voters, campaign, ref formats } = *self;
+        ToServer::Adopt { cluster, id, voters: voters.clone(), campaign, formats: formats.clone() }
     }
 }
 
@@ -87,7 +87,7 @@ pub(crate) fn handle_assignment(
     driver: &mut Driver,
     shutdown: &mut Shutdown,
 ) {
-    let Assignment { cluster, id, ref voters, campaign } = *assignment;
+    let Assignment { cluster, id, ref voters, campaign, ref formats } = *assignment;
     let own_id = ServerId(driver.node().id().0);
     let is_own_cluster = cluster == driver.process().cluster;
     // The cluster has removed this member and admitted its folder again. It starts anew under the new
@@ -100,7 +100,12 @@ pub(crate) fn handle_assignment(
         shutdown.end(Ending::Rejoins(id));
     } else if !is_own_cluster || id != own_id {
         tracing::warn!(%lb, %cluster, %id, "adoption refused: this server has a cluster");
-    } else if campaign && driver.node().term() == 0 {
-        driver.node_mut().campaign(now.mono_us);
+    } else {
+        for &(voter, newest) in formats.iter().filter(|(voter, _)| *voter != own_id) {
+            driver.local.versions.set_if_unknown(raft::NodeId(voter.0), newest);
+        }
+        if campaign && driver.node().term() == 0 {
+            driver.node_mut().campaign(now.mono_us);
+        }
     }
 }

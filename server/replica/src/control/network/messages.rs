@@ -175,8 +175,8 @@ impl Replica {
                 }
             }
             ToServer::Whereabouts { members } => devices.set_whereabouts(&members),
-            ToServer::Adopt { cluster, id, voters, campaign } => {
-                let assignment = Assignment { cluster, id, voters, campaign };
+            ToServer::Adopt { cluster, id, voters, campaign, formats } => {
+                let assignment = Assignment { cluster, id, voters, campaign, formats };
                 let is_fixed = self.config.is_fixed;
                 handle_assignment(
                     now,

@@ -467,6 +467,7 @@ fn whoever_is_to_stop_does_not_come_back_under_another_id() {
         id: ServerId(5),
         voters: Vec::new(),
         campaign: false,
+        formats: Vec::new(),
     };
     let lb = SocketAddr::from(([127, 0, 0, 1], 5001));
     let mut alone = Alone::start(Found::default());

@@ -286,12 +286,17 @@ impl Versions {
         self.others.insert(peer, newest);
     }
 
+    /// Takes what a member has reported to a load balancer. Its own hello takes precedence.
+    pub(crate) fn set_if_unknown(&mut self, peer: NodeId, newest: u32) {
+        self.others.entry(peer).or_insert(newest);
+    }
+
     /// Whether this program and that of a member are known to speak `version`.
     pub(crate) fn shares(&self, peer: NodeId, version: u32) -> bool {
         self.others.contains_key(&peer) && self.may_share(peer, version)
     }
 
-    /// The newest version that this program and that of a member speak, once they have met.
+    /// The newest version that this program and that of a member speak, if that is known.
     pub(crate) fn shared_with(&self, peer: NodeId) -> Option<u32> {
         self.others.get(&peer).map(|newest| self.own.min(*newest))
     }
@@ -302,7 +307,7 @@ impl Versions {
     }
 
     /// The newest version that all members speak, learners included. They all speak that of the
-    /// `newest` entry. Beyond it, a member that this server has not met counts as one that speaks
+    /// `newest` entry. Beyond it, a member whose version is unknown counts as one that speaks
     /// only the oldest.
     #[inline]
     pub(crate) fn to_write(&self, node: &Node, newest: Stamp) -> u32 {
