@@ -62,6 +62,15 @@ pub(crate) fn order(args: &ClusterArgs, order: &Order) -> CommandResult<String> 
     })?
 }
 
+/// Whether a leader answers through the load balancer at this address for servers.
+pub(crate) fn reaches_leader(data_dir: &DataDir, lb: SocketAddr) -> bool {
+    let ask = async |mut channel: OrderChannel| match channel.ask(&Order::ReadSettings).await? {
+        OrderOutcome::Done(settings) => Ok(settings),
+        _ => Err(Failure::unreachable("no server leads")),
+    };
+    key(data_dir).and_then(|key| converse(&key, &[lb], "", ask)).is_ok()
+}
+
 /// Has the servers that are registered with one of the load balancers `others` register with that
 /// at `lb`, too. All are known by their addresses for servers. Returns the servers' names.
 pub(crate) fn introduce(

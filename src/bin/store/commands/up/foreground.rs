@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 use base::os::{container, systemd};
 use cluster::readiness;
 use serde_json::json;
-use tracing::{error, warn};
+use tracing::{error, info, warn};
 use transport::ClusterKey;
 
+use super::host::Location;
 use super::nodes::Nodes;
-use super::{POLL, host, redis};
+use super::{POLL, host, join, redis};
 use crate::commands::redis_files;
 use crate::data_dir::command_lock::CommandLock;
 use crate::data_dir::launcher::Launcher;
@@ -32,6 +33,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The same while all nodes run in this process, and serve.
 const LOOK_AT_HOSTED_EVERY: Duration = Duration::from_secs(1);
 
+/// The time between two lookups of the names in `--join`, until this host is in a cluster.
+const LOOK_UP_EVERY: Duration = Duration::from_secs(1);
+
 /// Scripts and Testcontainers wait for these words of Redis on standard output.
 pub(super) const READY: &str = "Ready to accept connections";
 
@@ -46,13 +50,21 @@ pub(super) fn run(mut args: UpArgs, data_dir: &DataDir) -> CommandResult {
         redis::prepare(&mut args, data_dir)?;
         if !args.join.is_empty() {
             args.servers.get_or_insert(1);
-            host::wait_for_names(&mut args.join, data_dir)?;
+            join::wait_for_names(&mut args.join, data_dir)?;
         }
         let given = args.ip;
+        let hosts = args.join.clone();
         let is_part = args.servers.is_none() && given.is_none() && operator::is_spread(data_dir)?;
         let mut is_started_by_others = reexec::began_empty().is_some();
         while !foreground.is_ending() {
-            args.ip = host::address(given, &args, data_dir)?;
+            let location = Location::find(given, &hosts, &args, data_dir)?;
+            args.ip = location.ip;
+            args.join = location.join;
+            if let Some(own) = host::own(&args)
+                && args.join.iter().all(|host| host.address() != own)
+            {
+                info!("this host is not in --join, so it is a further one, at {}", own.ip());
+            }
             if !std::mem::take(&mut is_started_by_others) {
                 start(&args, data_dir, is_part)?;
             }
@@ -66,7 +78,23 @@ pub(super) fn run(mut args: UpArgs, data_dir: &DataDir) -> CommandResult {
             }
             // An address that the command has chosen by itself may go away, as on a laptop.
             let chosen = args.ip.filter(|_| given.is_none() && args.join.is_empty());
-            watch(&args, foreground, || chosen.is_some_and(|ip| !host::has(ip)));
+            let has_names = hosts.iter().any(|host| !host.host().is_empty());
+            let mut looked_up = has_names.then(Instant::now);
+            watch(&args, foreground, || {
+                if chosen.is_some_and(|ip| !host::has(ip)) {
+                    return Some(
+                        "this host has lost its address, so all nodes start again at another one",
+                    );
+                }
+                looked_up.take_if(|at| at.elapsed() >= LOOK_UP_EVERY)?;
+                let now = Location::find(given, &hosts, &args, data_dir);
+                if matches!(host::cluster_of_folder(data_dir), Ok(Some(_))) {
+                    return None;
+                }
+                looked_up = Some(Instant::now());
+                now.is_ok_and(|now| now.contradicts(&args))
+                    .then_some("names in --join have new addresses, so all nodes start again")
+            });
         }
         Ok(())
     })?;
@@ -129,15 +157,19 @@ fn for_lbs(args: &UpArgs) -> RawOptions {
     join.fold(RawOptions::default(), |raw, join| raw.with("join", join))
 }
 
-/// Keeps the nodes running until the end, or stops them once this host `has_moved`.
-fn watch(args: &UpArgs, foreground: &Foreground, has_moved: impl Fn() -> bool) {
+/// Keeps the nodes running until the end, or stops them once there is a `reason_to_restart`.
+fn watch(
+    args: &UpArgs,
+    foreground: &Foreground,
+    mut reason_to_restart: impl FnMut() -> Option<&'static str>,
+) {
     let mut watchdog = Watchdog::new(foreground, for_lbs(args));
     let began = Instant::now();
     let mut is_ready = false;
     let mut last = Ok(());
     while !foreground.is_ending() {
-        if has_moved() {
-            warn!("this host has lost its address, so all nodes start again at another one");
+        if let Some(reason) = reason_to_restart() {
+            warn!("{reason}");
             return foreground.stop_nodes();
         }
         let looked = watchdog.look();

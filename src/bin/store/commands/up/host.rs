@@ -4,18 +4,16 @@
 //! the rules for several load balancers apply: only one founds the cluster, and only once all have
 //! answered that they know none.
 
-use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::time::Duration;
 
 use base::os::dns::Remote;
 use cluster::ids::ClusterId;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 use storage::identity::Folder;
-use tracing::warn;
 
+use super::join::{self, JoinList};
 use crate::data_dir::{DataDir, Node, Settings};
 use crate::node::sockets::LOOPBACK;
 use crate::operator::hosts;
@@ -23,29 +21,8 @@ use crate::options::command_line::UpArgs;
 use crate::options::values::LB_SERVER_PORT;
 use crate::output::{CommandResult, Failure};
 
-/// The pause before a name is looked up again.
-const LOOK_UP_EVERY: Duration = Duration::from_millis(250);
-
 /// A server keeps so many addresses of load balancers without a check, which delays a start by a second.
 const MAX_UNCHECKED_ADDRESSES: usize = 8;
-
-/// Waits until the hosts have addresses: a container has none before its start. A server that has
-/// run before remembers them.
-pub(super) fn wait_for_names(hosts: &mut [Remote], data_dir: &DataDir) -> CommandResult {
-    let known: Vec<_> = data_dir.servers()?.into_iter().flat_map(|(_, it)| it.lbs).collect();
-    for host in hosts.iter_mut().filter(|host| !host.is_found()) {
-        if let Some(before) = known.iter().find(|it| it.to_string() == host.to_string()) {
-            *host = before.clone();
-            continue;
-        }
-        warn!("waiting until {host} of --join can be looked up");
-        while !host.is_found() {
-            std::thread::sleep(LOOK_UP_EVERY);
-            *host = host.clone().looked_up();
-        }
-    }
-    Ok(())
-}
 
 /// Whether this host has the address.
 pub(super) fn has(ip: IpAddr) -> bool {
@@ -66,15 +43,54 @@ fn outer_addresses() -> Vec<IpAddr> {
     all
 }
 
-/// The address by which others know this host: the `given` one, or its own in `--join`. Nodes that
-/// listen at all addresses get one that it has today. `None`: the nodes keep theirs.
-pub(super) fn address(
+/// Where this host and those of `--join` are now.
+pub(super) struct Location {
+    /// See [`address`].
+    pub(super) ip: Option<IpAddr>,
+    pub(super) join: Vec<Remote>,
+}
+
+impl Location {
+    /// Looks up the hosts of `--join`, and finds this one, unless its address is `given`.
+    pub(super) fn find(
+        given: Option<IpAddr>,
+        hosts: &[Remote],
+        args: &UpArgs,
+        data_dir: &DataDir,
+    ) -> CommandResult<Self> {
+        let list = JoinList::look_up(hosts);
+        let ip = address(given, &list, args, data_dir)?;
+        let own = SocketAddr::new(ip.unwrap_or(LOOPBACK), args.sport.unwrap_or(LB_SERVER_PORT));
+        Ok(Location { ip, join: list.with_own(own, is_local) })
+    }
+
+    /// Whether nodes that were started with `args` have the wrong address, or the wrong hosts to wait
+    /// for. Servers follow the addresses of the other hosts by themselves.
+    pub(super) fn contradicts(&self, args: &UpArgs) -> bool {
+        self.ip != args.ip
+            || listed(&self.join) != listed(&args.join)
+            || join::count(&self.join, own(args)) != count(args)
+    }
+}
+
+/// Whether an address leads to this host or stays on its link. Unlike [`has`], this is not misled by
+/// `ip_nonlocal_bind`.
+pub(super) fn is_local(ip: IpAddr) -> bool {
+    ip.is_loopback()
+        || matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local())
+        || outer_addresses().contains(&ip)
+}
+
+/// The address by which others know this host: the `given` one, its own in `--join`, or the one from
+/// which it reaches those hosts. Nodes that listen at all addresses get one that it has today. `None`:
+/// the nodes keep theirs.
+fn address(
     given: Option<IpAddr>,
+    hosts: &JoinList,
     args: &UpArgs,
     data_dir: &DataDir,
 ) -> CommandResult<Option<IpAddr>> {
     let outer = outer_addresses();
-    let hosts = || args.join.iter().map(|host| host.address().ip());
     let recorded = data_dir.nodes()?.iter().find_map(Node::readable_settings);
     let recorded = recorded.map(|settings| settings.peer().ip());
     let everywhere = args.server.values.server.listen.filter(IpAddr::is_unspecified);
@@ -82,12 +98,18 @@ pub(super) fn address(
         let first = outer.first().copied().filter(|ip| ip.is_ipv4() || listen.is_ipv6());
         recorded.filter(|ip| outer.contains(ip)).or(first).unwrap_or(LOOPBACK)
     });
-    let chosen = given.or(hosts().find(|ip| outer.contains(ip))).or(any);
+    let source = hosts.source_address();
+    // A member keeps its address. An earlier start without a cluster may have chosen a wrong one.
+    let is_member = cluster_of_folder(data_dir)?.is_some();
+    let kept = recorded.filter(|ip| is_member && outer.contains(ip));
+    let listed = hosts.ips().filter(|ip| outer.contains(ip));
+    let listed = listed.min_by_key(|ip| (Some(*ip) != kept, Some(*ip) != source));
+    let chosen = given.or(listed).or(source.map(|source| kept.unwrap_or(source))).or(any);
     if args.join.is_empty() {
         return Ok(chosen);
     }
     let own = chosen.or(recorded).unwrap_or(LOOPBACK);
-    if own.is_loopback() && hosts().any(|ip| !ip.is_loopback()) {
+    if own.is_loopback() && hosts.ips().any(|ip| !ip.is_loopback()) {
         return Err(Failure::usage(format!(
             "the hosts of --join cannot reach this one at {own}: give its address with --ip"
         )));
@@ -114,7 +136,7 @@ pub(super) fn name(args: &UpArgs) -> Option<String> {
 
 /// The number of hosts, with this one.
 pub(super) fn count(args: &UpArgs) -> usize {
-    BTreeSet::from_iter(args.join.iter().map(Remote::address).chain(own(args))).len().max(1)
+    join::count(&args.join, own(args))
 }
 
 /// A new standby needs a cluster to follow.
@@ -166,7 +188,12 @@ pub(super) fn load_balancers(
     }
     let mut all = args.join.clone();
     for lb in more {
-        if all.iter().all(|it| it.address() != lb.address() && it.to_string() != lb.to_string()) {
+        // The server must find this host's load balancer even if its own lookup of the name differs.
+        let is_own = lb.host().is_empty() && own.contains(&lb.address());
+        let is_listed = |it: &Remote| {
+            it.to_string() == lb.to_string() || it.address() == lb.address() && !is_own
+        };
+        if !all.iter().any(is_listed) {
             all.push(lb);
         }
     }
@@ -212,13 +239,18 @@ pub(super) fn cluster_of_folder(data_dir: &DataDir) -> CommandResult<Option<Clus
 }
 
 /// Whether the folder has a cluster that has never known a load balancer of another host.
-fn brings_cluster(data_dir: &DataDir) -> CommandResult<bool> {
+pub(super) fn brings_cluster(data_dir: &DataDir) -> CommandResult<bool> {
     Ok(cluster_of_folder(data_dir)?.is_some() && hosts::other_lbs(data_dir).is_empty())
 }
 
 /// Refuses a host that brings a cluster, unless it is the first of `--join`.
 pub(super) fn check_first(args: &UpArgs, data_dir: &DataDir) -> CommandResult {
-    match args.join.first().filter(|first| Some(first.address()) != own(args)) {
+    // After a restart at a new address, the host's own name may still have the old one.
+    let known = Vec::from_iter(data_dir.servers()?.into_iter().flat_map(|(_, it)| it.lbs));
+    let was_own = |first: &Remote| {
+        !first.host().is_empty() && known.iter().any(|it| it.to_string() == first.to_string())
+    };
+    match args.join.first().filter(|first| Some(first.address()) != own(args) && !was_own(first)) {
         Some(first) if brings_cluster(data_dir)? => Err(Failure::refused(format!(
             "{} has a cluster of its own, as it was restored or has run alone, but the first host of \
              --join is {first}. {ADVICE}",
@@ -254,7 +286,6 @@ pub(super) fn check_others(args: &UpArgs, data_dir: &DataDir) -> CommandResult {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::data_dir::ServerSettings;
 
     #[test]
     fn silent_addresses_are_forgotten_if_they_are_many_and_hosts_have_names() {
@@ -268,20 +299,5 @@ mod tests {
         assert_eq!(left(9, named()), [at(2), named()]);
         assert_eq!(left(8, named()).len(), 9);
         assert_eq!(left(9, at(1)).len(), 10);
-    }
-
-    #[test]
-    fn a_host_whose_name_is_gone_is_where_it_was() {
-        let temp = tempfile::tempdir().unwrap();
-        let data_dir = DataDir::at(temp.path()).unwrap();
-        let node = data_dir.node("srv-1");
-        let address = SocketAddr::new(LOOPBACK, LB_SERVER_PORT);
-        let known = vec![Remote::Named { name: "a.test:5001".to_owned(), address }];
-        std::fs::create_dir(&node.dir).unwrap();
-        node.record(&Settings::Server(ServerSettings::new(address, address, known.clone())))
-            .unwrap();
-        let mut hosts = vec![Remote::named("a.test", LB_SERVER_PORT)];
-        wait_for_names(&mut hosts, &data_dir).unwrap();
-        assert_eq!(hosts, known);
     }
 }

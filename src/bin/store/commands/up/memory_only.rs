@@ -108,7 +108,7 @@ fn serve(mut args: UpArgs, data_dir: &DataDir) -> CommandResult {
         args.server.raw = args.server.raw.with("directives_file", file_in_memory(&text)?);
     }
     redis::prepare(&mut args, data_dir)?;
-    args.ip = host::address(args.ip, &args, data_dir)?;
+    args.ip = host::Location::find(args.ip, &[], &args, data_dir)?.ip;
     let of_lb = nodes::of_first_lb(&args, &RawOptions::default());
     let nodes = MemoryNodes::bind(&of_lb, nodes::of_servers(&args), data_dir)?;
     // Only now, so that a second start at the same port leaves the pidfile of the first alone.

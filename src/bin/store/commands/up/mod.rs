@@ -3,6 +3,7 @@
 mod demo;
 mod foreground;
 mod host;
+mod join;
 mod memory_only;
 mod next_steps;
 mod nodes;
