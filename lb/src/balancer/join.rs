@@ -11,7 +11,7 @@ use super::{Balancer, Output};
 use crate::cluster::bootstrap::{BOOTSTRAP_WAIT, Decision};
 use crate::cluster::events::Severity;
 use crate::cluster::leader::known_leader;
-use crate::cluster::registry::{Entry, LinkId, RepeatedRequest};
+use crate::cluster::registry::{Entry, FailedProbe, LinkId, RepeatedRequest};
 
 /// A request without visible effect is repeated after this time.
 const REPEAT_AFTER: Duration = Duration::from_millis(500);
@@ -145,7 +145,11 @@ impl Balancer {
             return;
         }
         let waiting_for = match (need, &entry.leader_says) {
-            (Need::Probe | Need::Stop, _) => return,
+            (Need::Stop, _) => return,
+            (Need::Probe, _) => {
+                let Some(FailedProbe { why, .. }) = &entry.failed_probe else { return };
+                Waiting::for_what(format!("the load balancer to reach it: {why}"))
+            }
             (Need::Wait(waiting), _) => waiting.clone(),
             (Need::Admission { .. }, None) => Waiting::for_what("the leader to admit it"),
             (Need::Admission { .. }, Some(why)) => {
@@ -205,7 +209,8 @@ impl Balancer {
     fn probe(&mut self, folder: FolderId) {
         let Some(entry) = self.registry.get_mut(folder) else { return };
         let peer = entry.report.info.peer;
-        if entry.probed.is_none_or(|(asked, _)| asked != peer) {
+        let is_due = entry.failed_probe.as_ref().is_none_or(|it| self.now >= it.at + REPEAT_AFTER);
+        if is_due && entry.probed.is_none_or(|(asked, _)| asked != peer) {
             entry.probed = Some((peer, false));
             self.outputs.push_back(Output::Probe { folder, peer });
         }
@@ -224,11 +229,21 @@ impl Balancer {
         }
         let Err(why) = result else {
             entry.probed = Some((peer, true));
+            entry.failed_probe = None;
             return;
         };
         entry.probed = None;
         let who = entry.name().to_owned();
-        if let Some(link) = entry.link.filter(|_| entry.is_live() && entry.is_fresh()) {
+        let failure = FailedProbe { at: self.now, why: why.clone() };
+        let is_repeated = entry.failed_probe.replace(failure).is_some();
+        // A pause or a cut fails a probe, too. The address is wrong only if probes keep failing while
+        // the server's reports arrive from another one.
+        let is_from_elsewhere = |link: &LinkId| {
+            let remote = self.links.get(link).map(|link| link.remote);
+            remote.is_some_and(|at| SocketAddr::new(at.ip().to_canonical(), at.port()) != peer)
+        };
+        let link = entry.link.filter(is_from_elsewhere);
+        if let Some(link) = link.filter(|_| is_repeated && entry.is_live() && entry.is_fresh()) {
             let why = format!(
                 "{who} gives {peer} as its address for other servers, but it does not answer \
                  there: {why}. Start it with a --sip that the others can reach"

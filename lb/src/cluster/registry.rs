@@ -53,6 +53,8 @@ pub struct Entry {
     pub(crate) asked: Option<RepeatedRequest>,
     /// The address that was probed, and whether the server answers there. Only for fresh servers.
     pub(crate) probed: Option<(SocketAddr, bool)>,
+    /// The last probe, if it has failed since the server's link was opened.
+    pub(crate) failed_probe: Option<FailedProbe>,
     /// How many clients were sent to this server since its last report.
     pub(crate) sent_there: u64,
     /// Whether the server was told the addresses of the others. It is then also told when they
@@ -60,6 +62,13 @@ pub struct Entry {
     pub(crate) told_whereabouts: bool,
     /// The leader's last reason for not admitting this server.
     pub(crate) leader_says: Option<String>,
+}
+
+/// When and why a server did not answer at its address.
+#[derive(Debug)]
+pub(crate) struct FailedProbe {
+    pub(crate) at: Duration,
+    pub(crate) why: String,
 }
 
 /// A request that is repeated until it shows effect.
@@ -180,6 +189,7 @@ impl Registry {
                 told_whereabouts: false,
                 asked: None,
                 probed: None,
+                failed_probe: None,
                 sent_there: 0,
                 leader_says: None,
                 counts_at_reset: Counts::default(),
@@ -204,6 +214,7 @@ impl Registry {
         if entry.link != Some(link) {
             entry.told = None;
             entry.asked = None;
+            entry.failed_probe = None;
         }
         entry.link = Some(link);
         entry.last_heard = now;

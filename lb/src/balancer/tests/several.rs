@@ -155,10 +155,14 @@ fn a_fresh_server_that_nobody_can_reach_is_refused() {
     let mut one = Server::leader(1, 1, &voters(1));
     world.connect(&mut one);
     let mut hidden = Server::fresh(2);
+    world.open(&mut hidden);
+    hidden.report.info.peer = "127.0.0.9:6002".parse().unwrap();
     world.unreachable.push(hidden.report.info.peer);
-    world.connect(&mut hidden);
+    world.report(&hidden);
+    assert_eq!(world.refusal(&hidden), None, "one probe proves nothing");
+    world.pass(500, &[&one, &hidden]);
     let why = world.refusal(&hidden).unwrap();
-    assert!(why.contains("127.0.0.1:6002") && why.contains("--sip"), "{why}");
+    assert!(why.contains("127.0.0.9:6002") && why.contains("--sip"), "{why}");
     assert!(world.received(&one).iter().all(|told| !matches!(told, ToServer::Admit { .. })));
 
     // The server returns with an address that answers.
@@ -166,6 +170,20 @@ fn a_fresh_server_that_nobody_can_reach_is_refused() {
     world.connect(&mut hidden);
     world.pass(2000, &[&one, &hidden]);
     assert!(world.received(&one).iter().any(|told| matches!(told, ToServer::Admit { .. })));
+}
+
+#[test]
+fn a_fresh_server_that_reports_from_its_address_survives_failed_probes() {
+    let mut world = World::new(1);
+    let mut one = Server::fresh(1);
+    world.unreachable.push(one.report.info.peer);
+    world.connect(&mut one);
+    assert!(world.waiting_for(&one).unwrap().contains("to reach it: nobody answered"));
+    world.pass(10_000, &[&one]);
+    assert_eq!(world.received(&one), []);
+    world.unreachable.clear();
+    world.pass(500, &[&one]);
+    assert!(world.adoption(&one).is_some());
 }
 
 #[test]
