@@ -173,7 +173,22 @@ impl Endpoint {
         addr: SocketAddr,
         timeout: Duration,
     ) -> Result<(Link, Hello), ConnectError> {
-        dial(&self.0.shared, addr, timeout).await
+        dial(&self.0.shared, addr, timeout, ATTEMPT_INTERVAL).await
+    }
+
+    /// Like [`connect`](Self::connect), for a caller that dials in a loop. The longer the peer has been
+    /// absent, the fewer handshakes start, down to one per call. QUIC repeats the first packet of that
+    /// one, so a peer that returns still gets a packet within half a second.
+    ///
+    /// # Errors
+    /// [`ConnectError`]
+    pub async fn reconnect(
+        &self,
+        addr: SocketAddr,
+        absent_for: Duration,
+    ) -> Result<(Link, Hello), ConnectError> {
+        let doublings = (absent_for.as_secs() / BACKOFF_STEP_SECS).min(MAX_DOUBLINGS);
+        dial(&self.0.shared, addr, CONNECT_TIMEOUT, ATTEMPT_INTERVAL * (1 << doublings)).await
     }
 
     /// Waits for the next peer that has dialled, proved its key and sent its hello. Returns `None`
@@ -205,6 +220,10 @@ impl fmt::Debug for Endpoint {
 /// starts, so the peer gets a packet at least every 60 ms.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(100);
 
+/// That interval doubles with each such time of a peer's absence, until it exceeds [`CONNECT_TIMEOUT`].
+const BACKOFF_STEP_SECS: u64 = 2;
+const MAX_DOUBLINGS: u64 = 4;
+
 /// Most handshakes under way at the same time. This is how many start before the first one is given
 /// up.
 const MAX_ATTEMPTS: usize = (SILENCE_LIMIT.as_millis() / ATTEMPT_INTERVAL.as_millis()) as usize;
@@ -217,9 +236,10 @@ pub(crate) async fn dial(
     shared: &Shared,
     addr: SocketAddr,
     timeout: Duration,
+    attempt_interval: Duration,
 ) -> Result<(Link, Hello), ConnectError> {
     let deadline = Instant::now() + timeout;
-    let result = match open_connection(shared, addr, deadline, timeout).await {
+    let result = match open_connection(shared, addr, deadline, timeout, attempt_interval).await {
         Ok(connection) => greet(shared, addr, connection, deadline, timeout).await,
         Err(error) => Err(error),
     };
@@ -237,9 +257,10 @@ async fn open_connection(
     addr: SocketAddr,
     deadline: Instant,
     timeout: Duration,
+    attempt_interval: Duration,
 ) -> Result<Connection, ConnectError> {
     let mut attempts = JoinSet::new();
-    let mut starts = interval(ATTEMPT_INTERVAL);
+    let mut starts = interval(attempt_interval);
     starts.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut last = None;
     loop {

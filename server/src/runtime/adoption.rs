@@ -27,6 +27,7 @@ pub(super) async fn wait_for_adoption(
     loop {
         resources.inbox.wait().await;
         resources.inbox.take(&mut events);
+        let mut moved = Vec::new();
         for event in events.drain(..) {
             match event {
                 Arrival::Replica(Input::Client(batch)) => pending.answer(batch),
@@ -42,6 +43,7 @@ pub(super) async fn wait_for_adoption(
                     adopted = hear(resources, &mut pending, lb, message)?;
                 }
                 Arrival::Introduced(lb) => resources.register_with(lb),
+                Arrival::LbMoved(lb) => moved.push(lb),
                 Arrival::Replica(Input::Stop) => return Ok(None),
                 // These concern a member that has ended in this process.
                 Arrival::Replica(_)
@@ -55,6 +57,11 @@ pub(super) async fn wait_for_adoption(
         }
         if adopted.is_some() {
             return Ok(adopted);
+        }
+        // This comes last, so that no answer on a former link counts for the new ones.
+        for lb in moved {
+            resources.register_again(&lb);
+            pending = PendingMember::new(resources.reports.borrow().clone());
         }
     }
 }

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use base::os::dns::Remote;
 use base::os::sync::locked;
 use bytes::Bytes;
 use cluster::control::{Hello, Order};
@@ -55,6 +56,8 @@ pub(crate) enum Arrival {
     LbLost(u64),
     /// There is another load balancer, at this address for servers.
     Introduced(SocketAddr),
+    /// For a pending member: the load balancer with this name has answered at a new address.
+    LbMoved(Box<Remote>),
     /// An order of the operator on this link.
     Order(Link, Order),
     /// Somebody wants a backup.

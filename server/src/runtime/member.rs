@@ -188,6 +188,7 @@ impl Member {
                 input
             }
             Arrival::LbLost(number) => return devices.lbs.lost(number),
+            Arrival::LbMoved(_) => return,
             Arrival::Introduced(lb) => {
                 devices.resources.register_with(lb);
                 Input::LbCount(devices.resources.config.lbs.len())

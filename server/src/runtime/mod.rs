@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | [`startup`] | reads the folder, and repairs it |
 //! | [`adoption`] | the main loop until a cluster adopts the server |
+//! | [`balancers`] | the registrations with load balancers |
 //! | [`member`] | the main loop of a member |
 //! | [`memory_only`] | the start of a server without files |
 //! | [`devices`] | what the replica writes and sends with |
@@ -21,6 +22,7 @@
 //! arrived to the replica, and lets it take a turn.
 
 mod adoption;
+mod balancers;
 mod devices;
 mod embedded;
 mod inbox;
@@ -36,7 +38,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use base::os::dns::Remote;
 use base::os::sockets::Sockets;
 use base::os::time::unix_ms;
 use cluster::control::{MemberInfo, Party, Report, ToLb};
@@ -48,17 +49,16 @@ use model::limits::PROBE_TIMEOUT;
 use replica::control::{Ending, Input, NeedsRestart};
 use storage::files::errors::{Meaning, judge};
 use storage::identity::Folder;
-use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use transport::backups::RdbRelay;
 use transport::{ClusterKey, Endpoint, Link, key_rotation};
 use web::{HttpPort, Node};
 
-use crate::config::{self, BackupPlan, Progress, ProgressFn, ServerConfig};
+use crate::config::{BackupPlan, Progress, ProgressFn, ServerConfig};
 use devices::clock::Clock;
 use inbox::{Arrival, Inbox};
-use network::registration::{Lb, Linked};
+use network::registration::Linked;
 use startup::Opened;
 use startup::identity::{
     fresh_report, hello_of, identify, member_of, open_folder, quarantine_folder,
@@ -80,7 +80,7 @@ struct Resources {
     /// The scheduled backups that are in force.
     backups: Option<BackupPlan>,
     reports: tokio::sync::watch::Sender<Report>,
-    to_lbs: Vec<(SocketAddr, mpsc::UnboundedSender<ToLb>)>,
+    to_lbs: Vec<balancers::Registration>,
     is_registering: bool,
     linked: Linked,
     progress: ProgressFn,
@@ -281,59 +281,6 @@ impl Resources {
         }
     }
 
-    /// Starts one task for each load balancer, or one that looks the other servers up, unless they run.
-    fn register(&mut self) {
-        if std::mem::replace(&mut self.is_registering, true) {
-            return;
-        }
-        if let Some(cluster) = self.config.fixed.clone().filter(|fixed| !fixed.named.is_empty()) {
-            self.tasks.push(spawn(network::dns::follow(cluster, Arc::clone(&self.inbox))));
-        }
-        let founder = config::founder(&self.config.lbs);
-        let mut lbs = self.config.lbs.clone();
-        // One that was introduced by its address may also be known by its name. Two names may only
-        // seem to have one address: one of them had it earlier.
-        lbs.sort_by_key(|lb| (lb.address(), lb.host().is_empty(), lb.to_string()));
-        lbs.dedup_by(|lb, before| {
-            lb.address() == before.address() && (lb.host().is_empty() || lb == before)
-        });
-        for lb in lbs {
-            let may_found = Some(lb.address()) == founder;
-            // A recorded address may be that of one that is also known by its name.
-            let yields = lb.host().is_empty();
-            self.keep_registered(lb, may_found, yields);
-        }
-    }
-
-    /// Registers with the load balancer at `lb`, too, if that is a new one.
-    fn register_with(&mut self, lb: SocketAddr) {
-        if !self.config.lbs.iter().any(|known| known.address() == lb) {
-            tracing::info!(%lb, "there is another load balancer");
-            self.config.lbs.push(lb.into());
-            self.keep_registered(lb.into(), false, true);
-        }
-    }
-
-    fn keep_registered(&mut self, lb: Remote, may_found: bool, yields: bool) {
-        let (sender, receiver) = mpsc::unbounded_channel();
-        self.to_lbs.push((lb.address(), sender));
-        self.tasks.push(spawn(network::registration::keep_registered(
-            Lb {
-                remote: lb,
-                may_found,
-                key_file: self.config.key_file.clone(),
-                linked: self.linked.clone(),
-                yields,
-                direct: self.config.direct.clone(),
-            },
-            self.endpoint.clone(),
-            Arc::clone(&self.inbox),
-            self.reports.subscribe(),
-            receiver,
-            Arc::clone(&self.progress),
-        )));
-    }
-
     /// Continues as a new server, because the folder's contents cannot be relied on.
     fn forget_itself(&mut self, why: &str) -> anyhow::Result<()> {
         quarantine_folder(&self.config, &self.progress, why)?;
@@ -368,21 +315,15 @@ impl Resources {
         self.clock.uptime().as_secs()
     }
 
-    fn tell_lb(&self, lb: SocketAddr, message: ToLb) {
-        if let Some((_, sender)) = self.to_lbs.iter().find(|(address, _)| *address == lb) {
-            // The task lives as long as this sender.
-            let _ = sender.send(message);
-        }
-    }
-
     /// Says goodbye to the load balancers and closes the sockets.
     async fn end(mut self) -> anyhow::Result<()> {
         self.close_port.cancel();
-        for (_, sender) in &self.to_lbs {
-            let _ = sender.send(ToLb::Goodbye);
+        for registration in &self.to_lbs {
+            let _ = registration.sender.send(ToLb::Goodbye);
         }
         self.refuse_routed().await;
         self.tasks.clear();
+        self.to_lbs.clear();
         self.endpoint.close().await;
         // Its last act is to save the acks that it could not send. It bounds its own waits.
         while self.port.as_ref().is_some_and(|port| !port.is_finished()) {

@@ -254,3 +254,26 @@ async fn an_idle_link_stays_open() {
     dialled.send(Lane::Request, b"good morning").unwrap();
     assert_eq!(events.frame().await.1, "good morning");
 }
+
+#[tokio::test]
+async fn an_absent_peer_gets_few_packets_and_is_reached_when_it_returns() {
+    test_clock::start();
+    let dialler = endpoint("dialler");
+    let absent = socket();
+    absent.set_nonblocking(true).unwrap();
+    let at = absent.local_addr().unwrap();
+    let absent_for = Duration::from_secs(8);
+    let packets = || std::iter::from_fn(|| absent.recv(&mut [0; 2048]).ok()).count();
+    assert!(dialler.reconnect(at, absent_for).await.is_err());
+    let sent = packets();
+    assert!((3..=10).contains(&sent), "{sent} packets in a second");
+
+    let returns = async {
+        // The longest pause between two packets begins here.
+        tokio::time::sleep(Duration::from_millis(450)).await;
+        packets();
+        Endpoint::new(absent.try_clone().unwrap(), &key(), hello("peer")).unwrap()
+    };
+    let dials = async { while dialler.reconnect(at, absent_for).await.is_err() {} };
+    within(Duration::from_millis(1400), async { tokio::join!(dials, returns) }).await;
+}

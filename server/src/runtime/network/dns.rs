@@ -6,7 +6,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use base::os::dns::Remote;
 use cluster::control::MemberRecord;
@@ -16,23 +16,48 @@ use tokio::sync::oneshot;
 use crate::config::FixedCluster;
 use crate::runtime::inbox::Inbox;
 
-/// A lookup may take this long.
-pub(crate) const LOOK_UP: Duration = Duration::from_secs(1);
+/// The least time between two lookups of a name.
+const LOOK_UP_EVERY: Duration = Duration::from_secs(1);
+
+/// The longest wait for a lookup. A later result is kept for the next call.
+const WAIT: Duration = Duration::from_millis(100);
 
 /// The interval of the lookups in a fixed cluster.
 const FOLLOW_EVERY: Duration = Duration::from_secs(5);
 
-/// The current addresses of `remote`. `None`: they cannot be found out in time.
-pub(crate) async fn look_up(remote: &Remote) -> Option<Vec<SocketAddr>> {
-    if let Remote::Address(address) = remote {
-        return Some(vec![*address]);
-    }
+/// Starts a lookup of `remote`. The receiver fails if no thread can be started.
+fn look_up(remote: &Remote) -> oneshot::Receiver<Vec<SocketAddr>> {
     let (sender, found) = oneshot::channel();
+    if let Remote::Address(address) = remote {
+        let _ = sender.send(vec![*address]);
+        return found;
+    }
     let remote = remote.clone();
     // The runtime would wait for a thread of its own at the end, however long the system looks.
     let thread = std::thread::Builder::new().name("names".to_owned());
-    thread.spawn(move || sender.send(remote.addresses())).ok()?;
-    tokio::time::timeout(LOOK_UP, found).await.ok()?.ok()
+    let _ = thread.spawn(move || sender.send(remote.addresses()));
+    found
+}
+
+/// The repeated lookups of one name. They take five seconds each while a name server is down, so the
+/// caller goes on with the addresses that it has.
+#[derive(Default)]
+pub(crate) struct Lookups {
+    pending: Option<oneshot::Receiver<Vec<SocketAddr>>>,
+    started: Option<Instant>,
+}
+
+impl Lookups {
+    /// The addresses of `remote`, if a lookup has ended since the last call.
+    pub(crate) async fn poll(&mut self, remote: &Remote) -> Option<Vec<SocketAddr>> {
+        if self.pending.is_none() && self.started.is_none_or(|at| at.elapsed() > LOOK_UP_EVERY) {
+            self.started = Some(Instant::now());
+            self.pending = Some(look_up(remote));
+        }
+        let found = tokio::time::timeout(WAIT, self.pending.as_mut()?).await.ok()?;
+        self.pending = None;
+        found.ok()
+    }
 }
 
 /// Tells the replica again and again where the other members of its fixed cluster are.
@@ -46,7 +71,7 @@ pub(crate) async fn follow(cluster: FixedCluster, inbox: Arc<Inbox>) {
             for (remote, address) in
                 [(&mut named.peer, &mut info.peer), (&mut named.client, &mut info.client)]
             {
-                if let Some(found) = look_up(remote).await {
+                if let Ok(found) = look_up(remote).await {
                     *address = found[0];
                     remote.note(found[0]);
                 }
@@ -58,5 +83,23 @@ pub(crate) async fn follow(cluster: FixedCluster, inbox: Arc<Inbox>) {
             .filter(|MemberRecord { info, .. }| is_found(info.peer) && is_found(info.client));
         inbox.push(Input::LookedUp(found.cloned().collect()));
         tokio::time::sleep(FOLLOW_EVERY).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_lookup_counts_once_it_ends() {
+        let (sender, pending) = oneshot::channel();
+        let mut lookups = Lookups { pending: Some(pending), started: None };
+        let remote = Remote::named("localhost", 5001);
+        for _ in 0..50 {
+            assert_eq!(lookups.poll(&remote).await, None);
+        }
+        let found = vec![SocketAddr::from(([127, 0, 0, 9], 5001))];
+        sender.send(found.clone()).unwrap();
+        assert_eq!(lookups.poll(&remote).await, Some(found));
     }
 }

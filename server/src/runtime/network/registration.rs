@@ -26,13 +26,17 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use transport::{ConnectError, Endpoint, Lane, Link, Receive};
 
-use super::dns::{LOOK_UP, look_up};
+use super::dns::Lookups;
 use super::lone_read::Treatment;
 use crate::config::{Progress, ProgressFn};
 use crate::runtime::inbox::{Arrival, Inbox, LbLink};
 
 /// Pause after a link was lost or an attempt failed.
 const REDIAL_PAUSE: Duration = Duration::from_millis(50);
+
+/// Pause if another node answers, or one that refuses this server. A load balancer that starts there
+/// must still hear from the members within its first second.
+const REFUSED_PAUSE: Duration = Duration::from_millis(400);
 
 /// Pause if a load balancer turns out to be known by another address, too.
 const KNOWN_PAUSE: Duration = Duration::from_secs(5);
@@ -110,6 +114,8 @@ impl Receive for LbReceiver {
         }
         match serde_json::from_slice::<ToServer>(&frame) {
             Ok(ToServer::RegisterWith { lb }) => self.inbox.push(Arrival::Introduced(lb)),
+            // This server may have registered again since.
+            Ok(ToServer::Registered { .. }) if self.link.link.is_closed() => {}
             Ok(message) => self.inbox.push(Input::FromLb { lb: self.lb, message }),
             Err(error) => {
                 tracing::warn!(lb = %self.lb, %error, "message of a load balancer refused");
@@ -128,17 +134,20 @@ impl Receive for LbReceiver {
 }
 
 /// A load balancer that this server registers with.
-#[derive(Clone)]
 pub(crate) struct Lb {
+    /// Identifies the load balancer within this server.
+    pub(crate) id: SocketAddr,
     pub(crate) remote: Remote,
+    /// Its current addresses, in the order in which they are dialled.
+    pub(crate) addresses: watch::Sender<Vec<SocketAddr>>,
     /// Only one load balancer in a server's list may found a cluster: [`crate::config::founder`].
     pub(crate) may_found: bool,
     /// The file with this server's cluster key, which the load balancer must have as well.
     pub(crate) key_file: PathBuf,
     /// The load balancers that this server has links to.
     pub(crate) linked: Linked,
-    /// If there is a link to the same load balancer already, this one is closed.
-    pub(crate) yields: bool,
+    /// Whether the server lists further load balancers.
+    pub(crate) has_others: bool,
     /// Set if this process has a load balancer, which may be this one.
     pub(crate) direct: Option<Arc<Direct>>,
 }
@@ -150,6 +159,7 @@ pub(crate) struct Linked(Arc<Mutex<Vec<LinkedLb>>>);
 
 struct LinkedLb {
     process: u64,
+    link: Link,
     sentinel: Option<SentinelInfo>,
 }
 
@@ -158,12 +168,18 @@ impl Linked {
         act(&mut locked(&self.0))
     }
 
-    fn remove(&self, process: u64) {
-        self.with(|linked| {
-            if let Some(at) = linked.iter().position(|known| known.process == process) {
-                linked.swap_remove(at);
-            }
-        });
+    fn has(&self, process: u64) -> bool {
+        self.with(|linked| linked.iter().any(|it| it.process == process))
+    }
+
+    fn remove_closed(&self) {
+        self.with(|linked| linked.retain(|it| !it.link.is_closed()));
+    }
+
+    pub(crate) fn close_all(&self, why: &str) {
+        for lb in self.with(std::mem::take) {
+            lb.link.close(why);
+        }
     }
 }
 
@@ -176,22 +192,25 @@ pub(crate) async fn keep_registered(
     mut messages: mpsc::UnboundedReceiver<ToLb>,
     progress: ProgressFn,
 ) {
-    let Lb { mut remote, may_found, key_file, linked, yields, direct } = lb;
-    let lb = remote.address();
+    let Lb { id: lb, mut remote, addresses, may_found, key_file, linked, has_others, direct } = lb;
+    let listed_at = remote.address();
     let started = Instant::now();
+    let mut answered = started;
     let mut told = false;
-    let (mut addresses, mut looked_up) = (vec![lb], None::<Instant>);
+    let mut lookups = Lookups::default();
+    // Since when this name has led to a load balancer that has another link.
+    let mut duplicate_since = None;
     loop {
-        if looked_up.is_none_or(|at| at.elapsed() > LOOK_UP) {
-            if let Some(found) = look_up(&remote).await {
-                remote.note(found[0]);
-                addresses = found;
-            }
-            looked_up = Some(Instant::now());
+        if let Some(mut found) = lookups.poll(&remote).await {
+            found.sort_by_key(|at| *at != listed_at);
+            remote.note(found[0]);
+            addresses.send_replace(found);
         }
-        match dial(&endpoint, &addresses).await {
+        let to_dial = addresses.borrow().clone();
+        let mut pause = REDIAL_PAUSE;
+        match dial(&endpoint, &to_dial, answered.elapsed()).await {
             // It would have this server admitted as a voter.
-            Ok((link, hello))
+            Ok((_, link, hello))
                 if reports.borrow().info.standby && hello.versions.newest < STANDBYS =>
             {
                 link.close("a standby needs a later release");
@@ -199,20 +218,38 @@ pub(crate) async fn keep_registered(
                     "load balancer {remote} is of a release without standbys: upgrade it first"
                 );
                 tell(&progress, &mut told, lb, true, why);
-                tokio::time::sleep(KNOWN_PAUSE).await;
+                pause = KNOWN_PAUSE;
+            }
+            Ok((at, link, Hello { from: Party::LoadBalancer { .. }, .. }))
+                if at != listed_at && has_others && knows_no_cluster(&reports.borrow()) =>
+            {
+                link.close("this server registers again");
+                remote.note(at);
+                inbox.push(Arrival::LbMoved(Box::new(remote.clone())));
+            }
+            // An address gives way to the other link. A name replaces it after a while, as the other
+            // name may be the stale one, and is looked up only for a new link.
+            Ok((_, link, Hello { from: Party::LoadBalancer { process, .. }, .. }))
+                if linked.has(process)
+                    && (remote.host().is_empty()
+                        || duplicate_since
+                            .is_none_or(|at: Instant| at.elapsed() < KNOWN_PAUSE)) =>
+            {
+                link.close("this server knows the load balancer by another address");
+                told = true;
+                duplicate_since.get_or_insert_with(Instant::now);
+                pause = if remote.host().is_empty() { KNOWN_PAUSE } else { REFUSED_PAUSE };
             }
             Ok((
+                _,
                 link,
                 Hello { from: Party::LoadBalancer { process, client, sentinel, .. }, versions },
             )) => {
                 told = true;
-                if yields && linked.with(|linked| linked.iter().any(|it| it.process == process)) {
-                    link.close("this server knows the load balancer by another address");
-                    tokio::time::sleep(KNOWN_PAUSE).await;
-                    continue;
-                }
+                duplicate_since = None;
                 let sentinel = sentinel.map(|sentinel| SentinelInfo { client, sentinel });
-                linked.with(|linked| linked.push(LinkedLb { process, sentinel }));
+                linked
+                    .with(|linked| linked.push(LinkedLb { process, link: link.clone(), sentinel }));
                 tracing::info!(lb = %link.remote(), "load balancer reached");
                 let number = LINKS.fetch_add(1, Ordering::Relaxed);
                 let known = Arc::new(LbLink {
@@ -228,15 +265,21 @@ pub(crate) async fn keep_registered(
                 let direct = direct.as_ref().filter(|it| it.is_load_balancer(process));
                 direct.inspect(|it| it.set_server(Some(receiver)));
                 report_while_open(&link, may_found, &linked, &mut reports, &mut messages).await;
-                direct.inspect(|it| it.set_server(None));
-                linked.remove(process);
+                link.close("this server cannot report");
+                linked.remove_closed();
+                // A link that has replaced this one has set its own receiver.
+                direct.filter(|_| !linked.has(process)).inspect(|it| it.set_server(None));
+                answered = Instant::now();
             }
-            Ok((link, _)) => {
+            Ok((_, link, _)) => {
+                pause = REFUSED_PAUSE;
                 link.close("a load balancer was expected at this address");
                 tell(&progress, &mut told, lb, true, format!("{lb} is not a load balancer"));
             }
             Err(errors) => {
                 tracing::debug!(%lb, ?errors, "load balancer not reached");
+                let soonest = errors.iter().map(ConnectError::retry_after).min();
+                pause = soonest.unwrap_or_default().clamp(REDIAL_PAUSE, REFUSED_PAUSE);
                 if let Some(why) = errors.iter().find_map(|error| refusal(error, &key_file)) {
                     tell(&progress, &mut told, lb, true, why);
                 } else if started.elapsed() > TELL_AFTER {
@@ -247,21 +290,29 @@ pub(crate) async fn keep_registered(
                 }
             }
         }
-        tokio::time::sleep(REDIAL_PAUSE).await;
+        tokio::time::sleep(pause).await;
     }
 }
 
-/// Dials all addresses until one answers.
+fn knows_no_cluster(report: &Report) -> bool {
+    report.member.is_none() && report.heard_of.is_none()
+}
+
+/// Dials all addresses until one answers, and returns that with its link.
 async fn dial(
     endpoint: &Endpoint,
     addresses: &[SocketAddr],
-) -> Result<(Link, Hello), Vec<ConnectError>> {
+    absent_for: Duration,
+) -> Result<(SocketAddr, Link, Hello), Vec<ConnectError>> {
     let mut attempts = JoinSet::new();
     for (place, &address) in (0..).zip(addresses) {
         let endpoint = endpoint.clone();
         attempts.spawn(async move {
             tokio::time::sleep(HEAD_START * place).await;
-            endpoint.connect(address).await
+            endpoint
+                .reconnect(address, absent_for)
+                .await
+                .map(|(link, hello)| (address, link, hello))
         });
     }
     let mut errors = Vec::new();

@@ -378,8 +378,9 @@ async fn dial(
 ) {
     tokio::time::sleep(after).await;
     let mut pause = REDIAL_PAUSE;
+    let began = Instant::now();
     loop {
-        match endpoint.connect(address).await {
+        match endpoint.reconnect(address, began.elapsed()).await {
             // This may be another member than expected, of which this server has not heard yet.
             // Then it may be the only one that can tell this server about the newer members.
             Ok((link, hello)) if matches!(hello.from, Party::Member { .. }) => {

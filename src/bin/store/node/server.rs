@@ -235,7 +235,8 @@ impl Recorder {
             }
             Progress::Registered { lb, .. } => {
                 // Another load balancer may have introduced this one.
-                if !self.plan.lbs.iter().any(|known| known.address() == *lb) {
+                let is_known = self.plan.lbs.iter().any(|known| known.address() == *lb);
+                if !is_known && !lb.ip().is_unspecified() {
                     self.plan.lbs.push((*lb).into());
                 }
                 self.record(true);

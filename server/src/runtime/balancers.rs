@@ -1,0 +1,120 @@
+//! The load balancers of a server: which ones it registers with, and which may found a cluster.
+//!
+//! Within the server, each load balancer is identified by the address that it had when the
+//! registration began. Its name may lead elsewhere later.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use base::os::dns::Remote;
+use cluster::control::ToLb;
+use tokio::sync::{mpsc, watch};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::network::registration::{Lb, keep_registered};
+use super::startup::identity::fresh_report;
+use super::{Resources, network, spawn};
+use crate::config;
+
+/// The registration with one load balancer. It ends when this is dropped.
+pub(super) struct Registration {
+    id: SocketAddr,
+    /// The current addresses of the load balancer.
+    addresses: watch::Receiver<Vec<SocketAddr>>,
+    is_introduced: bool,
+    pub(super) sender: mpsc::UnboundedSender<ToLb>,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl Resources {
+    /// Starts one task for each load balancer, or one that looks the other servers up, unless they run.
+    pub(super) fn register(&mut self) {
+        if std::mem::replace(&mut self.is_registering, true) {
+            return;
+        }
+        if let Some(cluster) = self.config.fixed.clone().filter(|fixed| !fixed.named.is_empty()) {
+            self.tasks.push(spawn(network::dns::follow(cluster, Arc::clone(&self.inbox))));
+        }
+        self.register_with_listed();
+    }
+
+    fn register_with_listed(&mut self) {
+        let mut lbs = self.config.lbs.clone();
+        // One that was introduced by its address may also be known by its name. Two names may only
+        // seem to have one address: one of them had it earlier.
+        lbs.sort_by_key(|lb| (lb.address(), lb.host().is_empty(), lb.to_string()));
+        lbs.dedup_by(|lb, before| {
+            lb.address() == before.address() && (lb.host().is_empty() || lb == before)
+        });
+        for lb in lbs {
+            self.start_registration(lb, false);
+        }
+    }
+
+    /// Registers with the load balancer at `lb`, too, if that is a new one.
+    pub(super) fn register_with(&mut self, lb: SocketAddr) {
+        if !self.to_lbs.iter().any(|known| known.addresses.borrow().first() == Some(&lb)) {
+            tracing::info!(%lb, "there is another load balancer");
+            self.config.lbs.push(lb.into());
+            self.start_registration(lb.into(), true);
+        }
+    }
+
+    /// Starts all registrations of a pending member again, because a name has `moved` to another
+    /// address. Servers agree on the founder only if they all use current addresses.
+    ///
+    /// As after a restart, the new founder waits until all others have answered on the new links. So it
+    /// hears of a cluster that the former founder has formed.
+    pub(super) fn register_again(&mut self, moved: &Remote) {
+        tracing::info!(lb = %moved, address = %moved.address(), "a load balancer has a new address");
+        // Those that were introduced are the last ones, and will be introduced again.
+        let introduced = self.to_lbs.drain(..).filter(|it| it.is_introduced).count();
+        self.config.lbs.truncate(self.config.lbs.len() - introduced);
+        std::mem::take(&mut self.linked).close_all("this server registers again");
+        if let Some(direct) = &self.config.direct {
+            direct.set_server(None);
+        }
+        for lb in self.config.lbs.iter_mut().filter(|lb| lb.to_string() == moved.to_string()) {
+            lb.note(moved.address());
+        }
+        let unheard = fresh_report(&self.config, &self.folder, &self.info).unheard;
+        self.reports.send_modify(|report| report.unheard = unheard);
+        self.register_with_listed();
+    }
+
+    fn start_registration(&mut self, remote: Remote, is_introduced: bool) {
+        // A stale name may have another's address. Answers must still reach the one that has asked.
+        let id = match self.to_lbs.iter().any(|known| known.id == remote.address()) {
+            true => SocketAddr::from((Ipv4Addr::UNSPECIFIED, self.to_lbs.len() as u16)),
+            false => remote.address(),
+        };
+        let (sender, messages) = mpsc::unbounded_channel();
+        let (found, addresses) = watch::channel(vec![remote.address()]);
+        let lb = Lb {
+            id,
+            remote,
+            addresses: found,
+            may_found: !is_introduced && Some(id) == config::founder(&self.config.lbs),
+            has_others: self.config.lbs.len() > 1,
+            key_file: self.config.key_file.clone(),
+            linked: self.linked.clone(),
+            direct: self.config.direct.clone(),
+        };
+        let task = spawn(keep_registered(
+            lb,
+            self.endpoint.clone(),
+            Arc::clone(&self.inbox),
+            self.reports.subscribe(),
+            messages,
+            Arc::clone(&self.progress),
+        ));
+        self.to_lbs.push(Registration { id, addresses, is_introduced, sender, _task: task });
+    }
+
+    pub(super) fn tell_lb(&self, lb: SocketAddr, message: ToLb) {
+        if let Some(registration) = self.to_lbs.iter().find(|known| known.id == lb) {
+            // The task lives as long as this sender.
+            let _ = registration.sender.send(message);
+        }
+    }
+}
