@@ -238,6 +238,13 @@ groups:
         annotations:
           summary: "A certificate of {{ $labels.node }} expires soon."
 
+      - alert: StoreCertificateLacksAddress
+        expr: max by (job, cluster, node) (store_node_finding{id="certificate-lacks-address"})
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The certificate of {{ $labels.node }} lacks the address that clients are sent to."
+
       - alert: StoreSettingsDiffer
         expr: max by (job, cluster) (store_finding{id="settings-differ"}) > 0
         for: 10m

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster::control::{LbList, LbReport, LbState, ListedLb, ToServer};
+use cluster::control::{CertificateGap, LbList, LbReport, LbState, ListedLb, ToServer};
 use model::limits::{LB_SILENT_AFTER, REPORT_INTERVAL};
 use model::settings::CLUSTER_CLIENTS;
 use protocol::resp::Shard;
@@ -32,6 +32,9 @@ pub enum Master {
 pub(super) struct Standing {
     state: LbState,
     is_sentinel: bool,
+    /// Whether its client port can honour the settings.
+    is_open: bool,
+    certificate: Option<CertificateGap>,
     list: LbList,
     /// The leader that it has reached last keeps the list. Those of earlier releases do not.
     pub(super) is_list_kept: bool,
@@ -58,6 +61,26 @@ impl Balancer {
         }
     }
 
+    /// Takes whether the client port serves, and whether its certificate lacks its address.
+    pub fn handle_port(&mut self, is_open: bool, certificate: Option<CertificateGap>) {
+        self.standing.is_open = is_open;
+        self.standing.certificate = certificate;
+    }
+
+    fn serves_cluster_clients(&self) -> bool {
+        self.cluster_settings().0.get(CLUSTER_CLIENTS) == Some(true)
+    }
+
+    /// Whether cluster clients need a master, and no sentinel can be that.
+    pub fn needs_plain_master(&self) -> bool {
+        let is_local = self.settings.client.ip().is_loopback();
+        let live = self.registry.iter().filter(|entry| entry.is_live());
+        let mut sentinels = live.flat_map(|entry| &entry.report.sentinels);
+        !self.standing.is_sentinel
+            && self.serves_cluster_clients()
+            && !sentinels.any(|it| is_local || !it.client.ip().is_loopback())
+    }
+
     /// The newest list of load balancers that a server has reported.
     pub fn lb_list(&self) -> &LbList {
         &self.standing.list
@@ -77,7 +100,7 @@ impl Balancer {
         let own = self.settings.client;
         // Some clients refuse to write at a replica. So only a load balancer that clients are meant to
         // discover has that role.
-        let includes_all = self.cluster_settings().0.get(CLUSTER_CLIENTS) == Some(true);
+        let includes_all = self.serves_cluster_clients();
         if !includes_all && !self.standing.is_sentinel {
             return Shard::alone(own);
         }
@@ -133,7 +156,9 @@ impl Balancer {
         let listed = self.standing.list.balancers.iter().find(|lb| lb.is(&own));
         let reaches_all = |entry: &Entry| {
             let is_linked = |at| entry.report.sentinels.iter().any(|it| it.client == at);
-            self.other_balancers().all(|lb| !lb.may_be_master || is_linked(lb.client))
+            // Servers report only their links to sentinels.
+            self.needs_plain_master()
+                || self.other_balancers().all(|lb| !lb.may_be_master || is_linked(lb.client))
         };
         let mut members =
             self.registry.iter().filter(|it| it.is_live() && it.report.member.is_some());
@@ -177,13 +202,16 @@ impl Balancer {
     }
 
     fn own_listing(&self) -> ListedLb {
+        let Standing { is_sentinel, is_open, certificate, .. } = self.standing;
+        let is_candidate = is_sentinel || is_open && self.needs_plain_master();
         ListedLb {
             name: self.settings.name.clone(),
             client: self.settings.client,
             state: self.standing.state,
-            may_be_master: self.standing.is_sentinel && !self.serves_only_its_host(),
+            may_be_master: is_candidate && !self.serves_only_its_host(),
             is_master: false,
             is_standby: false,
+            certificate_gap: certificate,
         }
     }
 

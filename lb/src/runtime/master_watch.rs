@@ -1,4 +1,5 @@
-//! Notices at once that the master's process has ended, by an idle connection to its Sentinel port.
+//! Notices at once that the master's process has ended, by an idle connection to its Sentinel port,
+//! or else to its client port.
 //!
 //! Its clients ask another sentinel at the same moment. That must not send them back.
 
@@ -33,6 +34,11 @@ impl MasterWatch {
         let _task = AbortOnDropHandle::new(tokio::spawn(watch_master(master, inputs)));
         MasterWatch { client: master.client, _task }
     }
+
+    /// Watches a master without a Sentinel port.
+    pub(super) fn at_client_port(client: SocketAddr, inputs: mpsc::Sender<Input>) -> Self {
+        Self::start(SentinelInfo { client, sentinel: client }, inputs)
+    }
 }
 
 async fn watch_master(master: SentinelInfo, inputs: mpsc::Sender<Input>) {
@@ -52,8 +58,12 @@ async fn watch_master(master: SentinelInfo, inputs: mpsc::Sender<Input>) {
         if let Ok(Ok(mut socket)) = dialled {
             // A sentinel says nothing unasked, so this waits for the end.
             let _ = socket.read_u8().await;
-            (has_connected, is_gone) = (true, true);
-            let _ = tell(true).await;
+            has_connected = true;
+            // A client port also closes idle connections, so there only a refusal counts.
+            if master.sentinel != master.client {
+                is_gone = true;
+                let _ = tell(true).await;
+            }
         }
         sleep_until(began + REDIAL_PAUSE).await;
     }
@@ -71,7 +81,8 @@ mod tests {
         let port = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let at = port.local_addr().unwrap();
         let (inputs, mut told) = mpsc::channel(8);
-        let mut watch = Box::pin(watch_master(SentinelInfo { client: at, sentinel: at }, inputs));
+        let client = SocketAddr::new(at.ip(), 0);
+        let mut watch = Box::pin(watch_master(SentinelInfo { client, sentinel: at }, inputs));
         let first = tokio::select! {
             () = &mut watch => unreachable!(),
             first = async { drop(port.accept().await); told.recv().await } => first,

@@ -40,6 +40,7 @@ use tokio_util::task::AbortOnDropHandle;
 use transport::{ClusterKey, Endpoint, Lane, Link, Receive, key_rotation};
 use web::{Administrator, HttpPort, Node};
 
+use self::master_watch::MasterWatch;
 use self::server_link::ServerLink;
 use crate::balancer::{Balancer, Input, Output, Settings};
 use crate::cluster::events::{Event, Severity};
@@ -169,6 +170,7 @@ async fn serve(
     let (sender, mut inputs) = mpsc::channel(MAX_INPUTS);
     let mut event_loop = EventLoop {
         sentinel,
+        master_watch: None,
         state: LbState::Live,
         balancer,
         port,
@@ -192,6 +194,8 @@ async fn serve(
 
 struct EventLoop {
     sentinel: Option<Sentinel>,
+    /// Only while there is no sentinel. A sentinel has its own.
+    master_watch: Option<MasterWatch>,
     state: LbState,
     balancer: Arc<Mutex<Balancer>>,
     port: Arc<ClientPort>,
@@ -335,12 +339,20 @@ impl EventLoop {
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
             let mut balancer = locked(&self.balancer);
-            balancer.handle_state(self.state, self.sentinel.is_some() && self.port.is_open());
+            let is_open = self.port.is_open();
+            let gap = self.access.certificate_gap(balancer.settings().client.ip());
+            balancer.handle_port(is_open, gap);
+            balancer.handle_state(self.state, self.sentinel.is_some() && is_open);
             balancer.handle_input(self.started.elapsed(), input);
             let outputs: Vec<_> = std::iter::from_fn(|| balancer.poll_output()).collect();
             let routes = balancer.routes();
             if let Some(sentinel) = &mut self.sentinel {
                 sentinel.update(&balancer, &self.inputs);
+            }
+            let master = balancer.master_to_watch().filter(|_| balancer.needs_plain_master());
+            if self.master_watch.as_ref().map(|watch| watch.client) != master {
+                self.master_watch =
+                    master.map(|at| MasterWatch::at_client_port(at, self.inputs.clone()));
             }
             self.reach.update(self.started.elapsed(), &routes, &balancer, self.sentinel.as_ref());
             let (settings, are_newest) = balancer.cluster_settings();

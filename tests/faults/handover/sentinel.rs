@@ -137,6 +137,31 @@ fn sentinel_cluster_role_and_info_show_one_topology() {
 }
 
 #[test]
+fn without_sentinel_ports_cluster_clients_get_one_master() {
+    let home = Background::new();
+    up(&home, "");
+    home.store("config set cluster-clients true").expect(0);
+    eventually("lb-1 is the master", PATIENCE, || {
+        let status = home.store("status --json").out;
+        if status.contains(r#""is_master":true"#) { Ok(()) } else { Err(status) }
+    });
+    home.store("addlb --name lb-2 --cport 5012 --sport 5011").expect(0);
+    home.store("addlb --name lb-3 --cport 5022 --sport 5021").expect(0);
+    let all_name = |ports: &[u16], master: u16| {
+        let slots = format!("[[:0, :16383, [{}, :{master}, ", home.lb.ip());
+        for port in ports {
+            wait_for(&mut Redis::open(at(&home, *port)).unwrap(), "CLUSTER SLOTS", &slots);
+        }
+    };
+    all_name(&[5002, 5012, 5022], 5002);
+    signal(holder(&home.home().join("lb-1")).unwrap(), Signal::SIGKILL);
+    all_name(&[5012, 5022], 5012);
+    // Sentinel's clients can use only a master with that port.
+    home.store("addlb --name lb-4 --cport 5032 --sport 5031 --sentinel-port 26379").expect(0);
+    all_name(&[5012, 5022, 5032], 5032);
+}
+
+#[test]
 fn a_killed_master_is_replaced_and_missed_until_it_is_removed() {
     let home = Background::new();
     let ip = home.lb.ip();

@@ -70,6 +70,7 @@ const FINDINGS: &[(&str, &str)] = &[
     ("BackupFailing", "backup-failing"),
     ("CertificateExpired", "certificate-expired"),
     ("CertificateExpiring", "certificate-expiring"),
+    ("CertificateLacksAddress", "certificate-lacks-address"),
     ("StandbyBehind", "standby-behind"),
     ("LbAway", "lb-away"),
     ("NodeClosed", "node-closed"),

@@ -27,13 +27,27 @@ pub struct ListedLb {
     pub client: SocketAddr,
     /// What it does.
     pub state: LbState,
-    /// Whether sentinels may name it: it is one itself, and serves the clients of all of them.
+    /// Whether it may be the master: it serves clients of all hosts, and is a sentinel. If there is no
+    /// sentinel, cluster clients need any other one.
     pub may_be_master: bool,
     /// Whether sentinels name it.
     pub is_master: bool,
     /// Whether all servers on its host are standbys. Sentinels then name it only if no other serves.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_standby: bool,
+    /// Set if its certificate for clients lacks the IP address of `client`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate_gap: Option<CertificateGap>,
+}
+
+/// What a certificate has in place of its node's IP address.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum CertificateGap {
+    /// The addresses of other hosts. So clients probably check addresses.
+    OtherAddresses,
+    /// Only names, or loopback addresses. Clients may check a fixed name, as on Kubernetes.
+    OnlyNames,
 }
 
 /// What a load balancer does.

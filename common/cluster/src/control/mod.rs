@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ids::{ClusterId, FolderId, ServerId};
 
-pub use balancers::{LbList, LbReport, LbState, ListedLb};
+pub use balancers::{CertificateGap, LbList, LbReport, LbState, ListedLb};
 pub use peer::ToPeer;
 pub use report::{
     Backups, Cause, DriverCounts, HandOver, Queue, Report, SentinelInfo, Shipped, StandbyLag,

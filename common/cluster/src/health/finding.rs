@@ -88,6 +88,7 @@ kinds! {
     DiskNearlyFull "disk-nearly-full" Warning None;
     ConnectionsNearLimit "connections-near-limit" Warning None;
     CertificateExpiring "certificate-expiring" Warning None;
+    CertificateLacksAddress "certificate-lacks-address" Warning None;
     SettingsDiffer "settings-differ" Warning Some("settings");
     NodeClosed "node-closed" Warning None;
     ClusterTimeOff "cluster-time-off" Warning Some("time");
@@ -99,6 +100,7 @@ kinds! {
     NoSpareServer "no-spare-server" Hint None;
     ServerJoining "server-joining" Hint None;
     ClientCertificateExpiring "client-certificate-expiring" Hint None;
+    CertificateNeedsName "certificate-needs-name" Hint None;
     OptionOverridden "option-overridden" Hint Some("settings");
     StandbyOptionDiffers "standby-option-differs" Hint None;
     NoBackups "no-backups" Hint Some("backups");

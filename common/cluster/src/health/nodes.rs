@@ -8,6 +8,7 @@ use model::limits::EXPIRES_SOON;
 use model::settings::{AUTH_FILE, Conflict, REQUIRE_TLS, Shown};
 
 use super::finding::{Finding, Kind};
+use crate::control::{CertificateGap, LbState, ListedLb};
 use crate::status::{Condition, Node, Status, Vote};
 
 pub(super) fn check(status: &Status) -> Vec<Finding> {
@@ -19,6 +20,7 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
             .chain(client_certificate(&node, status.at_ms));
         found.extend(own.map(|finding| finding.at(node.name)));
     }
+    found.extend(status.load_balancers.iter().filter_map(certificate_gap));
     found.extend([limits(status), open_ports(status), versions(status)].into_iter().flatten());
     found
 }
@@ -42,6 +44,27 @@ fn certificates(node: &Node<'_>, now_ms: u64) -> impl Iterator<Item = Finding> {
         let cause = format!("the certificate that {name} shows to {peers} {when}");
         Some(Finding::new(kind, cause, format!("replace {files}: it reads them again by itself")))
     })
+}
+
+/// Sentinels and `CLUSTER SLOTS` send clients to the master's IP address. Without this finding, a
+/// certificate that lacks it would show only in a failover.
+fn certificate_gap(lb: &ListedLb) -> Option<Finding> {
+    let gap = lb.certificate_gap.filter(|_| lb.state != LbState::Silent)?;
+    let (kind, alternative) = match (gap, lb.may_be_master) {
+        (CertificateGap::OtherAddresses, true) => (Kind::CertificateLacksAddress, ""),
+        (CertificateGap::OnlyNames, false) => return None,
+        _ => (Kind::CertificateNeedsName, "let clients check a name that the certificate has, or "),
+    };
+    let ip = lb.client.ip();
+    let cause = format!(
+        "the certificate of {} lacks its address {ip}, so clients that check the address refuse it",
+        lb.name
+    );
+    let advice = format!(
+        "{alternative}make one with IP:{ip} in its subjectAltName, and replace the files of \
+         --tls-cert and --tls-key: it reads them again by itself"
+    );
+    Some(Finding::new(kind, cause, advice).at(&lb.name))
 }
 
 /// Only a hint, as anybody can show an expired certificate.

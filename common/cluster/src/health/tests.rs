@@ -102,6 +102,7 @@ fn another_load_balancer_that_is_silent() {
             may_be_master: false,
             is_master: false,
             is_standby: false,
+            certificate_gap: None,
         };
         let list = LbList { balancers: vec![lb], ..LbList::default() };
         three(|_, report| report.lb_list = Some(list.clone()))

@@ -40,6 +40,7 @@ mod users;
 
 use std::collections::HashSet;
 use std::io;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex};
@@ -53,6 +54,7 @@ use base::os::time::unix_ms;
 use base::telemetry::limited_log::LimitedLog;
 use base::telemetry::vitals::{ClientCertificate, Vitals};
 use bytes::{Buf as _, BytesMut};
+use cluster::control::CertificateGap;
 use model::limits::REQUEST_DEADLINE;
 use model::settings::{ClusterSettings, DEFAULT_USER, PROTECTED_BY_PASSWORD, RequiredTls};
 use protocol::Protocol;
@@ -127,6 +129,7 @@ struct Rules {
     bytes: Vec<Vec<u8>>,
     warnings: Vec<String>,
     expires_ms: Option<u64>,
+    certificate: Option<rustls::pki_types::CertificateDer<'static>>,
 }
 
 /// The access rules of a client port.
@@ -192,6 +195,11 @@ impl Access {
             expiring_client_cert: self.expiries.client(unix_ms()),
             ..Vitals::default()
         }
+    }
+
+    /// What the port's certificate has in place of `ip`, if it lacks that address.
+    pub fn certificate_gap(&self, ip: IpAddr) -> Option<CertificateGap> {
+        tls::gap(self.rules().certificate.as_ref()?, ip)
     }
 
     /// Reads the files again, and uses them if they have changed. Returns whether they have. Blocks
@@ -395,7 +403,8 @@ impl Rules {
             rules.warnings.extend(warnings.iter().map(FileError::to_string));
         }
         if let Some(files) = &files.tls {
-            let Tls { config, bytes, warnings, expires_ms } = Tls::read(files)?;
+            let Tls { config, bytes, warnings, expires_ms, certificate } = Tls::read(files)?;
+            rules.certificate = certificate;
             rules.tls = Some(config);
             rules.expires_ms = expires_ms;
             rules.bytes.extend(bytes);

@@ -5,6 +5,7 @@
 //! the batch.
 
 use std::io::{self, Read as _, Write as _};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -13,10 +14,11 @@ use base::input::text_file::FileError;
 use base::os::sync::locked;
 use base::telemetry::vitals::ClientCertificate;
 use bytes::{Buf, BytesMut};
+use cluster::control::CertificateGap;
 use model::limits::EXPIRES_SOON;
 use rustls::crypto::ring as provider;
-use rustls::pki_types::UnixTime;
-use rustls::server::WebPkiClientVerifier;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
 use rustls::{CertificateError, ServerConfig, ServerConnection};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -46,6 +48,7 @@ pub(super) struct Tls {
     pub(super) warnings: Vec<FileError>,
     /// When the certificate expires, in Unix milliseconds.
     pub(super) expires_ms: Option<u64>,
+    pub(super) certificate: Option<CertificateDer<'static>>,
 }
 
 impl Tls {
@@ -76,9 +79,30 @@ impl Tls {
             }
         };
         let expires_ms = pki::expires_ms(&own.cert);
+        let certificate = own.cert.first().cloned();
         let config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
-        Ok(Tls { config: Arc::new(config), bytes, warnings, expires_ms })
+        Ok(Tls { config: Arc::new(config), bytes, warnings, expires_ms, certificate })
     }
+}
+
+/// `None` if the certificate is valid for `ip`. Otherwise, what it has instead.
+pub(super) fn gap(certificate: &CertificateDer<'_>, ip: IpAddr) -> Option<CertificateGap> {
+    let parsed = ParsedCertificate::try_from(certificate).ok()?;
+    let error = rustls::client::verify_server_name(&parsed, &ServerName::from(ip)).err()?;
+    let rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext {
+        presented,
+        ..
+    }) = error
+    else {
+        return None;
+    };
+    // The library words them like `IpAddress(10.0.0.1)`. Not all its IPv6 addresses can be parsed.
+    let mut addresses =
+        presented.iter().filter_map(|it| it.strip_prefix("IpAddress(")?.strip_suffix(')'));
+    Some(match addresses.all(|it| it.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())) {
+        true => CertificateGap::OnlyNames,
+        false => CertificateGap::OtherAddresses,
+    })
 }
 
 /// Why a handshake has failed, if the operator can do something about it. A client that has left,

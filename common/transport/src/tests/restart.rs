@@ -6,10 +6,10 @@ use socket2::{Domain, Socket, Type};
 use tokio::task::JoinHandle;
 use tokio::time::{self, Instant};
 
-use super::{Endpoint, Events, Lane, accept, address, endpoint, hello, key, start, within};
+use super::{Endpoint, Events, Lane, accept, address, endpoint, hello, key, socket, start, within};
 use crate::{ConnectError, KEEP_ALIVE_INTERVAL, Link, SILENCE_LIMIT};
 
-/// What the product promises: a restarted peer is talked to again within 200 ms.
+/// What the product promises: a peer that restarts at once is talked to again within 200 ms.
 const PROMISE: Duration = Duration::from_millis(200);
 
 const RESTARTED: &str = "the peer no longer knows the link: it was restarted";

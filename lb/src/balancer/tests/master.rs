@@ -11,8 +11,15 @@ fn at(port: u16) -> SocketAddr {
 /// A list of this version, whose master has this port and state. This load balancer has port 1.
 fn list(changes: u64, port: u16, state: LbState) -> Option<LbList> {
     let (name, client) = (format!("lb-{port}"), at(port));
-    let master =
-        ListedLb { name, client, state, may_be_master: true, is_master: true, is_standby: false };
+    let master = ListedLb {
+        name,
+        client,
+        state,
+        may_be_master: true,
+        is_master: true,
+        is_standby: false,
+        certificate_gap: None,
+    };
     Some(LbList { version: (1, changes), epoch: changes, balancers: vec![master] })
 }
 

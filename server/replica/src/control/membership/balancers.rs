@@ -323,6 +323,7 @@ mod tests {
             may_be_master: true,
             is_master: false,
             is_standby: false,
+            certificate_gap: None,
         }
     }
 
