@@ -4,7 +4,7 @@
 
 # .ci/release runs these, and .ci/run the rest of `faults`.
 long_faults=(
-    balancers:: by_hand:: commands:: crowded:: disk_errors:: greedy:: health:: interrupted::
+    balancers:: by_hand:: commands:: crowded:: disk_errors:: first_start:: greedy:: health:: interrupted::
     joining:: large_values:: links:: listing:: long_frames:: long_requests:: machine:: membership::
     other_hosts:: regions:: relays:: slow:: slow_network:: soak::
 )

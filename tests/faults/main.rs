@@ -21,6 +21,7 @@ mod copies;
 mod crowded;
 mod disk_errors;
 mod failover;
+mod first_start;
 mod full_disk;
 mod greedy;
 mod handover;
