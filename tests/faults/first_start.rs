@@ -62,7 +62,7 @@ impl Hosts {
     fn shell(&self, host: usize, line: &str) -> Command {
         let line = format!(
             "set -e; mount --bind hosts /etc/hosts; mount --bind ../nsswitch.conf /etc/nsswitch.conf
-             export RESOLV_MULTI=on REDISCLI_AUTH=secret; {line}"
+             export RESOLV_MULTI=on; {line}"
         );
         let prefix = self.network.places()[host].prefix.iter().map(String::as_str);
         let words = Vec::from_iter(prefix.chain(["unshare", "-m", "sh", "-c", &line]));
@@ -74,7 +74,7 @@ impl Hosts {
     }
 
     fn start(&mut self, hosts: Range<usize>, options: &str) {
-        let line = format!("exec store redis-server --requirepass secret {options}");
+        let line = format!("exec store redis-server {options}");
         for host in hosts {
             self.running.insert(host, Foreground::start(&mut self.shell(host, &line)));
         }

@@ -84,6 +84,13 @@ impl Startup {
         Ok(self.process)
     }
 
+    /// Like [`wait_accepted`](Self::wait_accepted), for a host with `--join`. Its own load balancer runs,
+    /// so silence only means that the host is slow, or that names have changed.
+    pub(crate) fn wait_accepted_patiently(mut self) -> CommandResult<Background> {
+        self.registrations.extend();
+        self.wait_accepted()
+    }
+
     /// Follows the server until it has its vote, needs further servers, or has been a member without
     /// a vote for `wait`. If this `is_last` that the command does, it ends when nobody reads its output.
     ///
@@ -221,6 +228,9 @@ impl Startup {
 /// A load balancer must answer within this time. Then the whole command fails within five seconds.
 const REGISTRATION: Duration = Duration::from_millis(4500);
 
+/// The same on a host with `--join`.
+const REGISTRATION_OF_HOST: Duration = Duration::from_secs(60);
+
 /// If all load balancers turn a known server away, the other servers have this long to accept it.
 const PEERS: Duration = Duration::from_millis(1500);
 
@@ -246,6 +256,8 @@ pub(super) struct Registrations {
     registered: BTreeSet<SocketAddr>,
     others: BTreeMap<SocketAddr, Rejection>,
     has_vote: bool,
+    /// Whether only refusals end the wait early.
+    ignores_silence: bool,
     until: Instant,
 }
 
@@ -259,8 +271,14 @@ impl Registrations {
             registered: BTreeSet::new(),
             others: BTreeMap::new(),
             has_vote: false,
+            ignores_silence: false,
             until: Instant::now() + REGISTRATION,
         }
+    }
+
+    fn extend(&mut self) {
+        self.ignores_silence = true;
+        self.until = Instant::now() + REGISTRATION_OF_HOST;
     }
 
     /// Records a step of the server's start.
@@ -270,6 +288,7 @@ impl Registrations {
             Progress::Registered { lb, .. } => {
                 self.registered.insert(*lb);
             }
+            Progress::NotRegistered { refuses: false, .. } if self.ignores_silence => {}
             Progress::NotRegistered { lb, refuses, why } => {
                 self.others.insert(*lb, Rejection { refuses: *refuses, why: why.clone() });
                 if self.was_registered && self.is_out() {
@@ -386,6 +405,17 @@ mod tests {
         fresh.note(&no(2, true));
         assert_eq!(waits(&fresh), Duration::ZERO);
         assert_eq!(fresh.missing(), "1 says no; 2 says no");
+    }
+
+    #[test]
+    fn a_host_outwaits_silence_but_not_refusals() {
+        for refuses in [false, true] {
+            let mut host = registrations(false);
+            host.extend();
+            host.note(&no(1, refuses));
+            host.note(&no(2, refuses));
+            assert_eq!(waits(&host) > REGISTRATION, !refuses);
+        }
     }
 
     #[test]

@@ -60,6 +60,7 @@ pub(super) fn run(mut args: UpArgs, data_dir: &DataDir) -> CommandResult {
             let location = Location::find(given, &hosts, &args, data_dir)?;
             args.ip = location.ip;
             args.join = location.join;
+            host::listen_on_ipv6(&mut args);
             if let Some(own) = host::own(&args)
                 && args.join.iter().all(|host| host.address() != own)
             {
@@ -177,11 +178,13 @@ fn watch(
             error!("cannot start dead nodes: {failure}");
         }
         last = looked;
+        let asked = Instant::now();
         is_ready = is_ready || announce_if_ready(args).is_some();
         std::thread::sleep(match () {
             () if began.elapsed().as_secs() == 0 => POLL,
             () if is_ready && foreground.hosts_all() => LOOK_AT_HOSTED_EVERY,
-            () => LOOK_EVERY,
+            // On a slow CPU, these questions must leave the nodes time for their handshakes.
+            () => (asked.elapsed() * 4).clamp(LOOK_EVERY, LOOK_AT_HOSTED_EVERY),
         });
     }
 }

@@ -117,6 +117,19 @@ fn address(
     Ok(Some(own))
 }
 
+/// With Redis's default `bind`, only clients are served at IPv6. A host that the others know by an
+/// IPv6 address needs all its ports there.
+pub(super) fn listen_on_ipv6(args: &mut UpArgs) {
+    let raw = &args.server.raw;
+    let mut further = raw.get("also_listen").unwrap_or_default().split(',');
+    if args.ip.is_some_and(|ip| ip.is_ipv6())
+        && raw.get("listen") == Some("0.0.0.0")
+        && further.any(|ip| ip.trim_start_matches('-') == "::")
+    {
+        args.server.raw = raw.clone().with("listen", "::");
+    }
+}
+
 /// This host as `--join` would name it. `None` without that option.
 pub(super) fn own(args: &UpArgs) -> Option<SocketAddr> {
     let ip = args.ip.filter(|_| !args.join.is_empty())?;

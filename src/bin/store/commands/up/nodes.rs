@@ -215,7 +215,11 @@ impl<'a> Nodes<'a> {
         let mut accepted = Vec::new();
         for (name, what, startup) in serving {
             let at = startup.as_ref().ok().map(|startup| [startup.client, startup.peer]);
-            match startup.and_then(Startup::wait_accepted) {
+            let waited = match args.join.is_empty() {
+                true => startup.and_then(Startup::wait_accepted),
+                false => startup.and_then(Startup::wait_accepted_patiently),
+            };
+            match waited {
                 Ok(process) => {
                     self.add_row(name, Some(process.pid()), at, what);
                     accepted.push(process);
