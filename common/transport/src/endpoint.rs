@@ -57,7 +57,8 @@ impl Endpoint {
         Self::reached_at(address, socket, key, hello)
     }
 
-    /// Like [`new`](Self::new), for a socket that others reach at `address`.
+    /// Like [`new`](Self::new), for a socket that others reach at `address`. Without a hello, it
+    /// opens no link until [`set_hello`](Self::set_hello) gives it one.
     ///
     /// # Errors
     /// The system's error about the socket.
@@ -65,7 +66,7 @@ impl Endpoint {
         address: SocketAddr,
         socket: UdpSocket,
         key: &ClusterKey,
-        hello: Hello,
+        hello: impl Into<Option<Hello>>,
     ) -> io::Result<Self> {
         settings::enlarge_buffers(&socket);
         let (client, server) = settings::sides(key);
@@ -81,8 +82,7 @@ impl Endpoint {
             socket: Arc::downgrade(&socket),
             refusals: LimitedLog::default(),
             identity: watch::Sender::new(Identity::of(key, client, server)),
-            hello: Mutex::new(Arc::new(hello)),
-            may_greet: tokio::sync::RwLock::default(),
+            hello: watch::Sender::new(hello.into().map(Arc::new)),
             quiet_host: Default::default(),
         });
         let (sender, accepted) = mpsc::channel(BACKLOG);
@@ -137,15 +137,10 @@ impl Endpoint {
         locked(&self.0.key).clone()
     }
 
-    /// Sends no hello until `work` is done, so no link opens in either direction. Open ones go on.
-    pub async fn without_new_links<T>(&self, work: impl Future<Output = T>) -> T {
-        let _held = self.0.shared.may_greet.write().await;
-        work.await
-    }
-
-    /// Sets the hello for all later links.
-    pub fn set_hello(&self, hello: Hello) {
-        *locked(&self.0.shared.hello) = Arc::new(hello);
+    /// Sets the hello for all later links. With `None`, no link opens in either direction until the
+    /// next call. Open links go on.
+    pub fn set_hello(&self, hello: impl Into<Option<Hello>>) {
+        self.0.shared.hello.send_replace(hello.into().map(Arc::new));
     }
 
     /// The address of the socket.

@@ -2,10 +2,9 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::OnceLock;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use base::auth::cluster_key::{Certificates, ClusterKey};
-use base::os::sync::locked;
 use base::telemetry::limited_log::LimitedLog;
 use cluster::control::Hello;
 use rustls::pki_types::CertificateDer;
@@ -21,9 +20,8 @@ pub(crate) struct Shared {
     pub(crate) socket: Weak<Socket>,
     pub(crate) refusals: LimitedLog,
     pub(crate) identity: watch::Sender<Arc<Identity>>,
-    pub(crate) hello: Mutex<Arc<Hello>>,
-    /// Handshakes wait while this is locked for writing.
-    pub(crate) may_greet: tokio::sync::RwLock<()>,
+    /// Handshakes wait while there is none.
+    pub(crate) hello: watch::Sender<Option<Arc<Hello>>>,
     /// Links with this host are [quiet](crate::Endpoint::quiet_within).
     pub(crate) quiet_host: OnceLock<IpAddr>,
 }
@@ -52,8 +50,9 @@ impl Identity {
 
 impl Shared {
     pub(crate) async fn hello(&self) -> Arc<Hello> {
-        let _allowed = self.may_greet.read().await;
-        locked(&self.hello).clone()
+        let mut hellos = self.hello.subscribe();
+        let hello = hellos.wait_for(Option::is_some).await;
+        hello.ok().and_then(|hello| hello.clone()).expect("the sender lives as long as `self`")
     }
 
     pub(crate) fn identity(&self) -> Arc<Identity> {

@@ -11,7 +11,7 @@ use model::settings::Options;
 use model::version::Versions;
 use raft::NodeId;
 use replica::control::Wrote;
-use replica::control::membership::{reached, stale_here};
+use replica::control::membership::stale_here;
 use replica::control::{
     Ending, Input, LoadBalancers as _, LogStore as _, Peers as _, Replica, Settings, Turn,
 };
@@ -23,7 +23,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::devices::{RealDevices, backup_writer};
 use super::inbox::{Arrival, Inbox, Share};
 use super::startup::Disk;
-use super::startup::identity::{hello_of, incarnations_of};
+use super::startup::identity::{incarnations_of, member_hello};
 use super::{Resources, spawn};
 use crate::config::Progress;
 
@@ -66,12 +66,7 @@ impl Member {
             is_fixed: resources.config.fixed.is_some(),
         };
         let mut replica = Replica::new(resources.clock.now(), driver, settings, disk.found);
-        // No peer was answered before, because the runtime was busy with the disk.
-        let mut hello = hello_of(&resources.folder, &resources.info);
-        if let Party::Member { disk, .. } = &mut hello.from {
-            *disk = Some(reached(replica.driver()));
-        }
-        resources.endpoint.set_hello(hello);
+        resources.endpoint.set_hello(member_hello(&resources.folder, replica.driver()));
         (resources.progress)(Progress::Serving {
             client: resources.info.client,
             peer: resources.info.peer,
@@ -276,7 +271,7 @@ impl Member {
         (resources.progress)(Progress::Rejoins { before, id });
         let log = log_file::high_water(&resources.config.log_file)?;
         resources.folder.adopt(cluster, id, log)?;
-        resources.endpoint.set_hello(hello_of(&resources.folder, &resources.info));
+        resources.endpoint.set_hello(None);
         resources.inbox.keep_for_another_member();
         Ok(resources)
     }

@@ -49,7 +49,8 @@ pub fn run_in_memory(
         resources.tasks.push(spawn(stopping));
         let cluster = ClusterId(rand::random());
         resources.folder.adopt(cluster, ID, None)?;
-        resources.hash_passwords(cluster).await;
+        resources.endpoint.set_hello(None);
+        resources.access.prepare_options(cluster).await;
         resources.register();
         let first = first_state(&resources, state);
         let mut member = Member::start(resources, cluster, ID, first)?;

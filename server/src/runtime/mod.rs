@@ -61,7 +61,7 @@ use inbox::{Arrival, Inbox};
 use network::registration::Linked;
 use startup::Opened;
 use startup::identity::{
-    fresh_report, hello_of, identify, member_of, open_folder, quarantine_folder,
+    fresh_hello, fresh_report, identify, member_of, open_folder, quarantine_folder,
 };
 
 pub use embedded::{Embedded, Embedding, NO_CLIENTS};
@@ -146,7 +146,7 @@ async fn take_part(mut resources: Resources) -> anyhow::Result<()> {
                     }
                 }
             };
-            resources.hash_passwords(cluster).await;
+            resources.access.prepare_options(cluster).await;
             let opened;
             (resources, opened) = resources.read_disk(id).await?;
             match opened {
@@ -194,7 +194,7 @@ impl Resources {
     ) -> anyhow::Result<Self> {
         let Addresses { client, peer } = addresses;
         let info = identify(&mut folder, &config, peer, client)?;
-        let endpoint = Endpoint::reached_at(peer, socket, key, hello_of(&folder, &info))
+        let endpoint = Endpoint::reached_at(peer, socket, key, fresh_hello(&folder, &info))
             .with_context(|| format!("cannot serve UDP on {peer}"))?;
         if config.direct.is_some() {
             endpoint.quiet_within(peer.ip());
@@ -263,20 +263,14 @@ impl Resources {
         Ok(())
     }
 
-    /// Hashes the passwords of its file of users, while its ports and links go on. No new link opens
-    /// meanwhile, because a member's hello must say how far its disk has come.
-    async fn hash_passwords(&self, cluster: ClusterId) {
-        self.endpoint.without_new_links(self.access.prepare_options(cluster)).await;
-    }
-
     /// Reads the files of a member. That stops all else on this thread, unless a load balancer shares it.
     async fn read_disk(self, id: ServerId) -> anyhow::Result<(Self, Opened)> {
-        let (endpoint, is_shared) = (self.endpoint.clone(), self.config.direct.is_some());
+        let is_shared = self.config.direct.is_some();
         let read = move || {
             startup::open(&self, id, storage::replay::NEWEST_BYTES).map(|opened| (self, opened))
         };
         match is_shared {
-            true => endpoint.without_new_links(tokio::task::spawn_blocking(read)).await?,
+            true => tokio::task::spawn_blocking(read).await?,
             false => read(),
         }
     }
@@ -287,7 +281,7 @@ impl Resources {
         self.folder.forget();
         let MemberInfo { peer, client, .. } = self.info;
         self.info = identify(&mut self.folder, &self.config, peer, client)?;
-        self.endpoint.set_hello(hello_of(&self.folder, &self.info));
+        self.endpoint.set_hello(fresh_hello(&self.folder, &self.info));
         self.reports.send_replace(fresh_report(&self.config, &self.folder, &self.info));
         Ok(())
     }

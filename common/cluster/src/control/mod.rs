@@ -66,7 +66,8 @@ pub enum Party {
         peer: SocketAddr,
         /// The incarnations of its folder, oldest first, the sender's own last.
         incarnations: Vec<Incarnation>,
-        /// How far its disk had come when its process started. `None` until the disk was read.
+        /// How far its disk had come when its process started. Earlier releases may send `None`
+        /// before they have read it, which servers refuse.
         disk: Option<Reached>,
     },
     /// A server that is not a member yet, and talks only to load balancers.

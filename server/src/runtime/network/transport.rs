@@ -430,7 +430,7 @@ mod tests {
             folder,
             peer,
             incarnations: Vec::new(),
-            disk: None,
+            disk: Some(Reached { term: 0, log_term: 0, index: 0 }),
         };
         Hello::new(from)
     }
@@ -642,11 +642,11 @@ mod tests {
             members[0].info.incarnation = incarnation;
             members
         };
-        let Party::Member { cluster, id, folder, peer: at, .. } = party(2, there).from else {
+        let Party::Member { cluster, id, folder, peer: at, disk, .. } = party(2, there).from else {
             panic!()
         };
         let incarnations = vec![incarnation(4, 1), incarnation(5, 1)];
-        let from = Party::Member { cluster, id, folder, peer: at, incarnations, disk: None };
+        let from = Party::Member { cluster, id, folder, peer: at, incarnations, disk };
         peer.set_hello(Hello::new(from));
         assert!(transport.set_members(&noted(Some(incarnation(4, 1))), 5, &[]).is_empty());
         let (dialled, accepted) = tokio::join!(peer.connect(here), transport.endpoint.accept());

@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use base::os::dns::Remote;
 use cluster::control::{Hello, Incarnation, MemberInfo, Party, Report};
 use cluster::ids::{ClusterId, ServerId};
+use replica::control::membership::reached;
+use replica::requests::{Driver, ProcessInfo};
 use storage::identity::{Folder, FolderError, Identity};
 use storage::{log_file, superseded};
 
@@ -95,19 +97,23 @@ pub(crate) fn incarnations_of(folder: &Folder) -> Vec<Incarnation> {
     folder.identity().map_or_else(Vec::new, |identity| identity.incarnations.chain())
 }
 
-pub(crate) fn hello_of(folder: &Folder, info: &MemberInfo) -> Hello {
-    let from = match member_of(folder) {
-        Some((cluster, id)) => Party::Member {
-            cluster,
-            id,
-            folder: info.folder,
-            peer: info.peer,
-            incarnations: incarnations_of(folder),
-            disk: None,
-        },
-        None => Party::Fresh { folder: info.folder },
-    };
-    Hello::new(from)
+/// The hello of a server that is in no cluster. A member has none until it has read its disk.
+pub(crate) fn fresh_hello(folder: &Folder, info: &MemberInfo) -> Option<Hello> {
+    member_of(folder).is_none().then(|| Hello::new(Party::Fresh { folder: info.folder }))
+}
+
+/// The hello of a member. Peers recognize an old folder by the log position in it, so it can only be
+/// made from a driver, which exists once the disk was read.
+pub(crate) fn member_hello(folder: &Folder, driver: &Driver) -> Hello {
+    let ProcessInfo { info, cluster, .. } = driver.process();
+    Hello::new(Party::Member {
+        cluster: *cluster,
+        id: ServerId(driver.node().id().0),
+        folder: info.folder,
+        peer: info.peer,
+        incarnations: incarnations_of(folder),
+        disk: Some(reached(driver)),
+    })
 }
 
 pub(crate) fn fresh_report(config: &ServerConfig, folder: &Folder, info: &MemberInfo) -> Report {

@@ -29,7 +29,6 @@ use storage::replay::{self, ReplayedState, Replaying};
 
 use super::Resources;
 use crate::config::{Progress, ServerConfig};
-use identity::hello_of;
 
 /// The length of a lease of any leader (`raft::Config::lease_us`). After a failover, writes wait for
 /// its end. No option changes it, because all servers must have the same value.
@@ -57,7 +56,7 @@ pub(super) fn adopt(
     keystore_file::write(&resources.config.keystore_file, &empty.freeze(), &meta)?;
     keystore_file::write_members(&resources.config.keystore_file, &meta.membership)?;
     resources.folder.adopt(cluster, id, log_file::high_water(&resources.config.log_file)?)?;
-    resources.endpoint.set_hello(hello_of(&resources.folder, &resources.info));
+    resources.endpoint.set_hello(None);
     Ok(())
 }
 

@@ -5,6 +5,7 @@
 //! | is a member, or has an id that this server does not know yet | is accepted |
 //! | is no member any more, or belongs to another cluster | is refused |
 //! | has the id of a member whose last process is alive at another address | is refused; it may try again |
+//! | does not say how far its disk has come | is refused; it may try again |
 //! | runs on a copy or an older state of a member's folder | is refused for good: its process must end |
 //!
 //! A member's folder may also turn out to be such a copy later, when another process has run under
@@ -106,6 +107,10 @@ impl Gate {
                 let own = self.cluster;
                 return now(format!("this server belongs to cluster {own}, not to {cluster}"));
             }
+            // Releases of format 6 may greet too early.
+            Party::Member { disk: None, .. } => {
+                return now("the caller has not read its disk yet".to_owned());
+            }
             Party::Member { id, folder, incarnations, disk, .. } => {
                 (*id, folder, incarnations, disk)
             }
@@ -194,6 +199,7 @@ mod tests {
     use super::*;
 
     const CLUSTER: ClusterId = ClusterId(7);
+    const EMPTY: Option<(u64, u64)> = Some((0, 0));
 
     fn address(id: u64) -> SocketAddr {
         ([10, 0, 0, id as u8], 6001).into()
@@ -245,7 +251,7 @@ mod tests {
     fn an_id_belongs_to_a_folder_once_that_is_committed() {
         let members = [record(1, None), record(2, Some((1, 1)))];
         let mut gate = gate(&members);
-        let mut leader = process(2, &[(7, 7)], None);
+        let mut leader = process(2, &[(7, 7)], EMPTY);
         if let Party::Member { folder, .. } = &mut leader {
             *folder = FolderId(9);
         }
@@ -260,11 +266,11 @@ mod tests {
         let mut gate = gate(&members);
         gate.set_noted(&members);
         let check = |caller: &Party| text(gate.check(caller, None, None));
-        assert_eq!(check(&process(2, &[], None)), "is n2");
-        assert_eq!(check(&process(5, &[], None)), "is n5", "it may be the leader");
-        assert_eq!(check(&process(4, &[], None)), "now: server 4 is no member any more");
-        assert_eq!(check(&process(1, &[], None)), "now: this server has the id 1 itself");
-        let mut other = process(2, &[], None);
+        assert_eq!(check(&process(2, &[], EMPTY)), "is n2");
+        assert_eq!(check(&process(5, &[], EMPTY)), "is n5", "it may be the leader");
+        assert_eq!(check(&process(4, &[], EMPTY)), "now: server 4 is no member any more");
+        assert_eq!(check(&process(1, &[], EMPTY)), "now: this server has the id 1 itself");
+        let mut other = process(2, &[], EMPTY);
         if let Party::Member { folder, .. } = &mut other {
             *folder = FolderId(9);
         }
@@ -290,7 +296,7 @@ mod tests {
     #[test]
     fn a_copy_is_refused_and_for_good_once_the_other_one_is_committed() {
         let mut gate = gate(&[record(2, Some((4, 1)))]);
-        let caller = process(2, &[(4, 1), (5, 1)], None);
+        let caller = process(2, &[(4, 1), (5, 1)], EMPTY);
         assert_eq!(gate.check(&caller, None, None), Ok(NodeId(2)));
         gate.enters(NodeId(2), &caller);
         assert_eq!(gate.incarnation_of(NodeId(2)), Some(Incarnation { count: 5, nonce: 1 }));
@@ -306,7 +312,7 @@ mod tests {
         assert!(matches!(closed[..], [(NodeId(2), TurnedAway::ForGood(_))]), "{closed:?}");
         assert!(matches!(gate.check(&caller, None, None), Err(TurnedAway::ForGood(_))));
         // Its successor enters, and then the link stays.
-        let next = process(2, &[(4, 1), (5, 2), (6, 2)], None);
+        let next = process(2, &[(4, 1), (5, 2), (6, 2)], EMPTY);
         assert_eq!(gate.check(&next, None, None), Ok(NodeId(2)));
         gate.enters(NodeId(2), &next);
         assert_eq!(gate.set_members(&another, 5), []);
@@ -326,16 +332,24 @@ mod tests {
             let said = text(starts(Some(disk)));
             assert!(said.starts_with("for good") && said.contains("an older state"), "{said}");
         }
-        // It has all of it; a later leader has changed it; it is known to have lost something.
-        for disk in [Some((7, 90)), Some((8, 10)), None] {
+        // It has all of it; a later leader has changed it.
+        for disk in [Some((7, 90)), Some((8, 10))] {
             assert_eq!(starts(disk), Ok(NodeId(2)), "{disk:?}");
         }
+    }
+
+    /// Its folder may be old. If it is not, its next hello would look like the start of an old one.
+    #[test]
+    fn a_process_that_has_not_read_its_disk_must_try_again() {
+        let gate = gate(&[record(2, Some((5, 1)))]);
+        let refusal = gate.check(&process(2, &[(5, 1), (6, 1)], None), None, None);
+        assert_eq!(text(refusal), "now: the caller has not read its disk yet");
     }
 
     #[test]
     fn a_second_process_waits_for_the_end_of_the_first() {
         let mut gate = gate(&[record(2, None)]);
-        let (first, second) = (process(2, &[(5, 1)], None), process(2, &[(5, 1), (6, 2)], None));
+        let (first, second) = (process(2, &[(5, 1)], EMPTY), process(2, &[(5, 1), (6, 2)], EMPTY));
         gate.enters(NodeId(2), &first);
         let elsewhere = || Some(address(3).to_string());
         assert_eq!(
