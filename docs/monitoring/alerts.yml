@@ -105,7 +105,7 @@ groups:
         annotations:
           summary: "The load balancer {{ $labels.node }} is down, or reaches no leader."
 
-      # Also for the finding "server-away". Once the server is removed, StoreTooFewVoters follows.
+      # Also for the finding "server-away". If the server is removed, StoreTooFewVoters follows.
       - alert: StoreServerAway
         expr: >-
           max by (job, cluster, server) (store_lb_server_live) == 0
@@ -130,6 +130,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The standby {{ $labels.node }} lacks the writes of ten seconds or more."
+
+      - alert: StoreVotersUnlinked
+        expr: max by (job, cluster) (store_finding{id="voters-unlinked"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: Two voters run, but do not reach each other.
 
       - alert: StoreTooFewVoters
         expr: max by (job, cluster) (store_finding{id="fewer-voters"}) > 0

@@ -280,6 +280,9 @@ pub struct Said {
     /// Whether it was started with `--standby`.
     #[serde(default)]
     pub standby_option: bool,
+    /// The voters that it has had no link to for some seconds.
+    #[serde(default)]
+    pub unlinked: Vec<ServerId>,
     /// Milliseconds since this report.
     pub heard_ms: u64,
 }
@@ -499,6 +502,7 @@ impl Server {
             conflicts: report.settings.conflicts.clone(),
             closed: report.closed.clone(),
             standby_option: report.info.standby,
+            unlinked: report.unlinked.clone(),
             heard_ms: heard.ago.as_millis() as u64,
         });
         self

@@ -64,6 +64,7 @@ const FINDINGS: &[(&str, &str)] = &[
     ("MoveUnfinished", "move-unfinished"),
     ("DataDisagree", "data-disagree"),
     ("TooFewVoters", "fewer-voters"),
+    ("VotersUnlinked", "voters-unlinked"),
     ("LeaderRelayed", "leader-relayed"),
     ("SettingsDiffer", "settings-differ"),
     ("ClusterTimeOff", "cluster-time-off"),

@@ -273,6 +273,7 @@ impl World {
         self.out.watch.trace.note(|| format!("h{host} is to leave"));
         if self.leader() == Some(host) && direct {
             // The core allows some changes that the server refuses.
+            self.out.watch.repairs.leaving.insert(id);
             return self.give(host, Input::Change(raft::Change::Remove(id)));
         }
         if rng.chance(HANGS) {

@@ -184,6 +184,12 @@ impl Host {
         self.begin_fresh_incarnation();
     }
 
+    /// Gives a fresh host an address that none of its earlier folders had.
+    pub(crate) fn change_address(&mut self) {
+        self.info.0.peer.set_port(10_000 + self.folder as u16);
+        self.begin_fresh_incarnation();
+    }
+
     /// Starts over with an empty folder.
     pub(crate) fn begin_anew(&mut self, disk: Disk) {
         self.disk = disk;

@@ -48,6 +48,7 @@
 //! - After every turn of every core: the invariants of Raft (`raft::invariants`), and that all
 //!   replicas apply the same entries.
 //! - Which servers campaign and vote (see `votes`), and why they write checkpoints.
+//! - No repair lowers fault tolerance (see `repairs`).
 //! - Logs and folders stay bounded (see `bounds`).
 //! - Digests and checkpoints are wrong only after a flipped bit (see `integrity`).
 //! - The cluster's settings are equal everywhere (see `settings`).
@@ -151,6 +152,7 @@ mod plan;
 mod process;
 mod queue;
 mod regions;
+mod repairs;
 mod restarts;
 mod rng;
 mod rot;

@@ -85,6 +85,7 @@ impl World {
             )
         });
         self.turn(host);
+        self.give_dead_after(host);
     }
 
     fn settings(&self) -> Settings {
@@ -322,6 +323,7 @@ impl World {
         self.crash(host, 1);
         self.out.watch.trace.note(|| format!("h{host} has lost its disk"));
         self.hosts[host].begin_anew(Disk::empty(self.bug == Some(Bug::VoteNotSynced)));
+        self.reschedule(host);
         self.forget_lost();
     }
 

@@ -18,6 +18,7 @@ use state::command::Payload;
 use crate::history::Moment;
 use crate::oracle::Violation;
 use crate::oracle::witness::Applied;
+use crate::repairs::Repairs;
 use crate::silence::Silence;
 use crate::trace::{Trace, name};
 use crate::votes::Votes;
@@ -42,6 +43,7 @@ pub(crate) struct Watch {
     dismissed: BTreeMap<FolderId, u64>,
     moment: Moment,
     votes: Votes,
+    pub(crate) repairs: Repairs,
     pub(crate) silence: Silence,
     pub(crate) trace: Trace,
 }
@@ -58,6 +60,7 @@ impl Watch {
             membership: (0, first),
             moment: 0,
             votes: Votes::default(),
+            repairs: Repairs::default(),
             silence: Silence::default(),
             trace,
         }
@@ -193,6 +196,9 @@ impl Watch {
             }
         }
         self.check_dismissed(index, membership);
+        if let Err(violation) = self.repairs.check(&self.membership.1, membership) {
+            self.fail(violation);
+        }
         let (before, after) = (self.membership.1.voters().count(), membership.voters().count());
         if before >= MIN_VOTERS && after < MIN_VOTERS {
             let what = format!("{before} became {after}, in the membership {index}");

@@ -122,6 +122,9 @@ pub struct Report {
     /// The newest [format](model::version) that its program speaks; 0 before format 3.
     #[serde(default)]
     pub newest_format: u32,
+    /// The voters that it has had no link to for some seconds.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unlinked: Vec<ServerId>,
     /// The sentinels among the load balancers that it has links to. So these learn of each other.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sentinels: Vec<SentinelInfo>,
@@ -273,6 +276,7 @@ impl Report {
     pub fn fresh(info: MemberInfo, pid: u32) -> Self {
         Report {
             newest_format: model::version::NEWEST,
+            unlinked: Vec::new(),
             sentinels: Vec::new(),
             lb_list: None,
             standbys: Vec::new(),

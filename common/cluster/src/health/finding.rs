@@ -80,6 +80,7 @@ kinds! {
     LbAway "lb-away" Warning None;
     LeaderRelayed "leader-relayed" Warning None;
     FewerVoters "fewer-voters" Warning None;
+    VotersUnlinked "voters-unlinked" Warning None;
     StoreNearlyFull "store-nearly-full" Warning Some("memory");
     PopsInDoubt "pops-in-doubt" Warning Some("queues");
     MoveUnfinished "move-unfinished" Warning Some("data");

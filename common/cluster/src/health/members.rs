@@ -26,6 +26,7 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
     let mut found: Vec<_> =
         members.filter_map(|(name, it)| Some(server(status, name, it)?.at(name))).collect();
     found.extend(unseen);
+    found.extend(unlinked(status));
     found.extend(status.load_balancers.iter().filter_map(|lb| lb_away(status, lb)));
     found.extend([fewer_voters(status), majority(status), data(status)].into_iter().flatten());
     found
@@ -77,6 +78,24 @@ fn unseen_leader(status: &Status) -> Option<Finding> {
         format!("the leader {name} is not seen from {}: {relay} passes requests on to it", lb.name);
     let advice = format!("look for what blocks UDP between {} and {}", leader.peer, lb.peer);
     Some(Finding::new(kind, cause, advice).at(&lb.name))
+}
+
+/// Two live voters that both miss their link. One report is not enough: the other voter may have just
+/// started.
+fn unlinked(status: &Status) -> Option<Finding> {
+    let voters = || status.live().filter(|(_, it, _)| it.vote == Some(Vote::Voter));
+    let misses = |said: &Said, peer: &Server| peer.id.is_some_and(|id| said.unlinked.contains(&id));
+    voters().find_map(|(name, server, said)| {
+        let (other_name, other, _) =
+            voters().find(|(_, other, its)| misses(said, other) && misses(its, server))?;
+        Some(Finding::new(
+            Kind::VotersUnlinked,
+            format!(
+                "{name} and {other_name} run, but do not reach each other: a failover may fail"
+            ),
+            format!("look for what blocks UDP between {} and {}", server.peer, other.peer),
+        ))
+    })
 }
 
 /// The most important finding about one server.

@@ -185,6 +185,16 @@ fn a_removed_voter_is_missed_until_it_is_replaced_or_accepted() {
 }
 
 #[test]
+fn two_followers_without_a_link_could_not_replace_the_leader() {
+    let with = |named: &[u64]| {
+        three_with(named, |it| it.unlinked = vec![ServerId(5 - it.member.unwrap().1.0)])
+    };
+    assert_eq!(ids(&with(&[2])), WELL, "the other one has just started");
+    assert_eq!(ids(&with(&[2, 3])), ["voters-unlinked"]);
+    says(&with(&[2, 3]), &["srv-2 and srv-3", "127.0.0.1:6002 and 127.0.0.1:6003"]);
+}
+
+#[test]
 fn a_leader_is_unseen_only_if_that_outlasts_a_failover() {
     let unseen = |state, heard_ms, relay: Option<&str>| {
         let mut status = cluster(5, &[1, 2, 3, 4, 5], |_, _| {});

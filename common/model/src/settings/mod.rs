@@ -230,9 +230,10 @@ impl ClusterSettings {
 
     /// Those `options` that the cluster would adopt from a majority of its voters.
     pub fn adoptable(&self, options: &Options) -> Options {
-        // Even with its default value, this one limits Redis's clients only once it is set.
-        let size = options.get_key_value(MAX_ITEM_SIZE).filter(|(it, _)| self.entry(it).is_none());
-        let open = self.differing(options).chain(size).filter(|(it, _)| !self.is_by_operator(it));
+        // Even with their default values, these have another effect once they are set.
+        let unset = [MAX_ITEM_SIZE, DEAD_AFTER].into_iter().filter(|it| self.entry(it).is_none());
+        let given = unset.filter_map(|name| options.get_key_value(name));
+        let open = self.differing(options).chain(given).filter(|(it, _)| !self.is_by_operator(it));
         open.map(|(name, value)| (name.clone(), value.clone())).collect()
     }
 

@@ -93,8 +93,10 @@ impl<P: Payload> Node<P> {
         if self.memberships.index() > self.commit {
             return Err(ChangeError::InFlight);
         }
-        if let Change::Promote(id) = change {
-            self.check_close(id)?;
+        if let Change::Promote(id) = change
+            && !self.is_close(id)
+        {
+            return Err(ChangeError::Lagging(id));
         }
         let next = self.memberships.current().changed(change)?;
         let at = self.append_own(Body::Membership(next.clone()));
@@ -105,14 +107,14 @@ impl<P: Payload> Node<P> {
         Ok(at)
     }
 
-    /// Refuses to promote a learner that is far behind. As a voter, it would hold up the commits
+    /// Whether this leader would promote a learner. One that is far behind would hold up the commits
     /// that need it.
-    fn check_close(&self, id: NodeId) -> Result<(), ChangeError> {
-        let Role::Leader(leader) = &self.role else { return Ok(()) };
+    pub fn is_close(&self, id: NodeId) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
         let (last, limit) = (self.log.last().index, self.config.promote_lag);
         let lags = |peer: &Peer| !peer.is_close && last.saturating_sub(peer.matched) > limit;
         let peer = leader.peers.iter().find(|peer| peer.id == id);
-        if peer.is_some_and(lags) { Err(ChangeError::Lagging(id)) } else { Ok(()) }
+        !peer.is_some_and(lags)
     }
 
     pub(crate) fn become_leader(&mut self) {

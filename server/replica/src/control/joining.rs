@@ -10,6 +10,7 @@ use cluster::ids::ServerId;
 use raft::{Body, Index, Message, NodeId, SnapshotMeta, Time};
 use state::command::Payload;
 
+use crate::control::membership::replacement::succeeds;
 use crate::control::progress::Progress;
 use crate::control::{Monitor, SnapshotStore, elapsed};
 use crate::requests::{Driver, Now, records};
@@ -99,7 +100,8 @@ impl Joining {
         let is_in_sync = needed.is_some() && applied >= commit;
         if own.is_some_and(|own| own.voter) && is_in_sync {
             self.is_over = true;
-            let replaces = std::mem::take(&mut self.replaces);
+            let mut replaces = std::mem::take(&mut self.replaces);
+            replaces.retain(|old| members.iter().all(|member| member.id != *old));
             return devices.tell(Progress::Voter { id, role, replaces });
         }
         if own.is_some_and(|own| own.info.standby) && is_in_sync {
@@ -111,12 +113,12 @@ impl Joining {
         }
     }
 
-    /// Notes members with this server's address and a lower id. Each of them was a server here
+    /// Notes members with this server's address or name, and a lower id. Each of them was a server here
     /// whose data are lost.
     fn note_replaced(&mut self, own: ServerId, members: &[MemberRecord]) {
         let Some(own) = members.iter().find(|member| member.id == own) else { return };
-        let gone = members.iter().filter(|member| member.id < own.id);
-        let gone = gone.filter(|member| member.info.peer == own.info.peer).map(|member| member.id);
+        let gone =
+            members.iter().filter(|member| succeeds(own, member, true)).map(|member| member.id);
         for id in gone {
             if !self.replaces.contains(&id) {
                 self.replaces.push(id);
@@ -156,7 +158,8 @@ mod tests {
     /// An entry with these members, each an id and the port of its address.
     fn membership(index: Index, members: &[(u64, u16)]) -> Entry<Payload> {
         let voters = members.iter().map(|&(id, port)| {
-            let (folder, name, peer) = (FolderId(id.into()), "srv".into(), ([0; 4], port).into());
+            let (folder, name, peer) =
+                (FolderId(id.into()), format!("srv-{port}"), ([0; 4], port).into());
             let info =
                 MemberInfo { folder, name, peer, client: peer, incarnation: None, standby: false };
             (NodeId(id), info_bytes(&info))

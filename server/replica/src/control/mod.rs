@@ -93,6 +93,7 @@ use membership::standbys::LagMeter;
 use membership::tracker::{self, Tracker};
 use network::leader_watch::leader_gone;
 use network::messages::Forwarders;
+use network::missing_links::MissingLinks;
 use reporter::Reporter;
 use settings::{InForce, SettingsHandler};
 use shutdown::Shutdown;
@@ -185,6 +186,7 @@ pub struct Replica {
     backups: Backups,
     reporter: Reporter,
     forwarders: Forwarders,
+    missing_links: MissingLinks,
     joining: Joining,
     shutdown: Shutdown,
     /// The next time of the regular work.
@@ -217,6 +219,7 @@ impl Replica {
             backups: Backups::default(),
             reporter: Reporter::new(now),
             forwarders: Forwarders::default(),
+            missing_links: MissingLinks::default(),
             joining: Joining::new(now),
             shutdown: Shutdown::default(),
             rings_at: 0,
@@ -286,10 +289,12 @@ impl Replica {
                     self.colocation.link_lost(now, peer);
                     driver.handle_link_lost(now, peer);
                 }
+                self.missing_links.link_up(peer);
                 driver.handle_link_up(peer, newest);
                 self.members.heard_incarnation(peer, incarnation);
             }
             Input::LinkLost(peer) => {
+                self.missing_links.link_lost(peer);
                 self.colocation.link_lost(now, peer);
                 driver.handle_link_lost(now, peer);
             }
@@ -495,6 +500,7 @@ impl Replica {
         }
         self.lags.tick(now, driver, files.log.written_bytes());
         self.balancers.tick(now, driver, devices);
+        self.missing_links.tick(now, driver);
         devices.prune_links(driver);
         files.note_commit(driver, devices);
         files.write_errors.tick(now, driver, devices);

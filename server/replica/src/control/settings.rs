@@ -195,8 +195,9 @@ impl SettingsHandler<'_> {
         let policy = settings.get(EVICT).unwrap_or(own_limits.policy);
         let lease_reads = is(READS, "lease").unwrap_or(*own_lease_reads);
         self.driver.local.set_rules(KeystoreLimits { memory_bytes, policy }, lease_reads);
-        let dead_after = settings.get(DEAD_AFTER).map(Duration::from_millis);
-        self.members.set_dead_after(dead_after.unwrap_or(self.config.dead_after));
+        let dead_after = settings.at(options, DEAD_AFTER).map(Duration::from_millis);
+        self.members
+            .set_dead_after(dead_after.unwrap_or(self.config.dead_after), dead_after.is_some());
         let report =
             SettingsReport::new(settings, !is_confirmed, &self.driver.process().info.name, options);
         self.driver.published_mut().settings = report;

@@ -49,7 +49,8 @@ pub(crate) struct ServerOptions {
     #[arg(long, default_value = "index", value_name = "HOW")]
     #[arg(ignore_case = true, hide_possible_values = true)]
     reads: Reads,
-    /// The leader removes a voter after this time of silence, if two voters remain; 0: never
+    /// The leader removes a voter after this time of silence, if three remain, or two if you give this
+    /// option; 0: never
     #[arg(long, default_value = "30s", value_parser = input::duration, value_name = "TIME")]
     pub(super) dead_after: Duration,
     /// Join as a standby, which follows the log and does not vote, e.g. in another region. A member keeps

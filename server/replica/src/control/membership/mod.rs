@@ -13,6 +13,7 @@ pub(super) mod balancers;
 pub mod gate;
 mod incarnations;
 mod operator;
+pub(super) mod replacement;
 pub(super) mod standbys;
 pub(super) mod switchover;
 #[cfg(test)]
@@ -26,10 +27,11 @@ use cluster::control::{
 };
 use cluster::ids::{ClusterId, ServerId};
 use cluster::incarnations::stale;
-use raft::{Change, NodeId, PeerStatus, Suffrage, Time};
+use raft::{Change, NodeId, PeerStatus, Status, Suffrage, Time};
 
 use crate::requests::{Driver, Now};
 use incarnations::HeardIncarnations;
+use replacement::Replacements;
 
 pub use crate::requests::{info_bytes, info_of};
 pub use incarnations::{reached, stale_here};
@@ -57,10 +59,16 @@ const NEVER: Duration = Duration::from_secs(u32::MAX as u64);
 /// The fewest voters that remain after a removal, unless an operator uses force.
 const MIN_VOTERS: usize = 2;
 
+/// The fewest voters of which any one may fail. By default, no silent voter is removed from so few:
+/// when it returns, it may be needed for a majority.
+const TOLERANT_VOTERS: usize = 3;
+
 /// Takes care of a cluster's members while this server leads it.
 #[derive(Debug)]
 pub struct Members {
     dead_after: Duration,
+    /// The fewest voters that remain after a removal for silence.
+    kept_voters: usize,
     /// No member is ever removed. An address may pass from one to another while both are away.
     are_fixed: bool,
     incarnations: HeardIncarnations,
@@ -69,11 +77,18 @@ pub struct Members {
 impl Members {
     /// `dead_after` is the silence after which a member is removed. Zero: never.
     pub fn new(dead_after: Duration) -> Self {
-        Members { dead_after, are_fixed: false, incarnations: HeardIncarnations::default() }
+        Members {
+            dead_after,
+            kept_voters: TOLERANT_VOTERS,
+            are_fixed: false,
+            incarnations: HeardIncarnations::default(),
+        }
     }
 
-    /// Changes that silence, unless the members are fixed.
-    pub fn set_dead_after(&mut self, dead_after: Duration) {
+    /// Changes that silence, unless the members are fixed. One that an operator has given also
+    /// removes the third voter.
+    pub fn set_dead_after(&mut self, dead_after: Duration, is_given: bool) {
+        self.kept_voters = if is_given { MIN_VOTERS } else { TOLERANT_VOTERS };
         self.dead_after = if self.are_fixed { Duration::ZERO } else { dead_after };
     }
 
@@ -95,24 +110,23 @@ impl Members {
         // Removals come before promotions, because fewer voters then have to agree to the next
         // change. The core refuses a change while another one is under way, and the promotion of a
         // learner that is too far behind. Both are tried again at the next call.
-        let replaced = match self.are_fixed {
-            true => Vec::new(),
-            false => {
-                replaced(driver.node().id(), now, &status.peers, || driver.roster().in_force())
-            }
-        };
+        let (replaced, waiting) = self.replacements(driver, &status, now);
         // A standby is not promoted, and goes only if another server has taken its place.
         status
             .peers
             .retain(|peer| !driver.roster().is_standby(peer.id) || replaced.contains(&peer.id));
-        let gone = gone(now, voters, &status.peers, &replaced, self.dead_after);
+        let gone = gone(now, voters, &status.peers, &replaced, self.dead_after, self.kept_voters);
         if let Some((id, name)) = gone.map(|id| (id, name_of(driver, id)))
             && driver.node_mut().change(now.mono_us, Change::Remove(id)).is_ok()
         {
             let server = id.0;
             return match replaced.contains(&id) {
                 true => {
-                    tracing::warn!(server, name, "another server has its address: it is removed");
+                    tracing::warn!(
+                        server,
+                        name,
+                        "another server has taken its place: it is removed"
+                    );
                 }
                 false => tracing::warn!(server, name, "was silent for too long and is removed"),
             };
@@ -125,7 +139,7 @@ impl Members {
             .iter()
             .filter(|peer| peer.suffrage == Suffrage::Learner && is_there(now, peer, HEARD_LATELY));
         for id in learners.map(|peer| peer.id) {
-            if voters > MIN_VOTERS && follows_a_voter(id, &driver.roster().in_force()) {
+            if voters > MIN_VOTERS && waiting.contains(&id) {
                 continue;
             }
             if driver.node_mut().change(now.mono_us, Change::Promote(id)).is_ok() {
@@ -133,6 +147,26 @@ impl Members {
                 return tracing::info!(server = id.0, name, "has caught up: it becomes a voter");
             }
         }
+    }
+
+    /// The members that make way for their successors, and the successors that wait for that.
+    fn replacements(
+        &self,
+        driver: &Driver,
+        status: &Status,
+        now: Now,
+    ) -> (Vec<NodeId>, Vec<NodeId>) {
+        let is_settled = |peer: &PeerStatus| {
+            peer.suffrage == Suffrage::Voter && is_heard(now, peer, HEARD_LATELY)
+        };
+        if self.are_fixed || status.peers.iter().all(is_settled) {
+            return Default::default();
+        }
+        // A name proves less than an address, so an operator's "never" overrules it.
+        let by_name = !self.dead_after.is_zero();
+        let members = driver.roster().in_force();
+        let replacements = Replacements { now, node: driver.node(), status, members, by_name };
+        (replacements.due(), replacements.waiting())
     }
 
     /// Admits a server as a learner, if it is new or was removed. `info` names its folder, which
@@ -222,7 +256,8 @@ pub fn note_moved(driver: &mut Driver, now: Now, others: &[MemberRecord]) {
 /// The next member to remove: the voter that has been silent for the longest time, else such a
 /// learner.
 ///
-/// - A silence counts once it lasts `dead_after`. Zero means never.
+/// - A silence counts once it lasts `dead_after`. Zero means never. That of a voter counts only
+///   while `kept_voters` would remain.
 /// - Members in `replaced` go at once, whatever `dead_after` is.
 /// - A voter only goes while a majority of the voters that would remain is alive. Otherwise the
 ///   change could not be committed. It would be in force on this leader anyway, and the voter that
@@ -236,6 +271,7 @@ fn gone(
     peers: &[PeerStatus],
     replaced: &[NodeId],
     dead_after: Duration,
+    kept_voters: usize,
 ) -> Option<NodeId> {
     let dead_after = match dead_after {
         Duration::ZERO => NEVER,
@@ -249,6 +285,7 @@ fn gone(
     let longest = |voter: bool| {
         let within = |peer: &PeerStatus| match voter {
             _ if replaced.contains(&peer.id) => lately,
+            true if voters <= kept_voters => NEVER,
             true => dead_after,
             false if peer.matched == 0 => dead_after.max(LEARNER_NEVER_HEARD_FOR),
             false => dead_after.max(LEARNER_GONE_AFTER),
@@ -346,42 +383,4 @@ pub fn not_handed_on(driver: &Driver, order: &ToServer) -> Option<ToLb> {
     let name = &driver.process().info.name;
     let why = format!("{name} has no link to the leader now, to hand the {what} on");
     Some(ToLb::Operated { number: *number, outcome: OrderOutcome::Pending(why) })
-}
-
-/// Silent members whose address belongs to a later member that is heard, or to this leader itself.
-///
-/// For example, the disk of server 2 is lost, and a new server 5 starts at its address. Then 2 will
-/// not return: with its data, it would not have left the address to another one. If it does return
-/// elsewhere with its data, it is admitted again like any other server.
-///
-/// `own` is this leader. `members` is only called if a peer is silent.
-fn replaced(
-    own: NodeId,
-    now: Now,
-    peers: &[PeerStatus],
-    members: impl FnOnce() -> Vec<MemberRecord>,
-) -> Vec<NodeId> {
-    let is_heard = |peer: &PeerStatus| is_heard(now, peer, HEARD_LATELY);
-    if peers.iter().all(is_heard) {
-        return Vec::new();
-    }
-    let is_there =
-        |id: NodeId| id == own || peers.iter().any(|peer| peer.id == id && is_heard(peer));
-    let members = members();
-    let has_successor = |old: &&MemberRecord| {
-        let at_its_address = |new: &MemberRecord| {
-            new.id > old.id && new.info.peer == old.info.peer && is_there(NodeId(new.id.0))
-        };
-        !is_there(NodeId(old.id.0)) && members.iter().any(at_its_address)
-    };
-    members.iter().filter(has_successor).map(|old| NodeId(old.id.0)).collect()
-}
-
-/// Whether a voter remains at `learner`'s address: its former self, whose disk was lost. If both
-/// voted, the loss of one more server could be too much.
-fn follows_a_voter(learner: NodeId, members: &[MemberRecord]) -> bool {
-    let Some(own) = members.iter().find(|member| member.id.0 == learner.0) else { return false };
-    let is_former =
-        |old: &MemberRecord| old.voter && old.id < own.id && old.info.peer == own.info.peer;
-    members.iter().any(is_former)
 }

@@ -2,6 +2,7 @@
 
 pub mod leader_watch;
 pub(crate) mod messages;
+pub(crate) mod missing_links;
 pub mod wire;
 
 use std::collections::BTreeMap;

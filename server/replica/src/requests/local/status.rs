@@ -112,6 +112,7 @@ pub(crate) fn make_report(local: &LocalState, backlog: Backlog, uptime_secs: u64
         settings: published.settings.clone(),
         closed: counters.closed_because(),
         newest_format: process.newest,
+        unlinked: published.unlinked.clone(),
         sentinels: Vec::new(),
         lb_list: published.lb_list.clone(),
         standbys: published.standbys.clone(),

@@ -45,6 +45,8 @@ pub struct Published {
     pub lb_list: Option<LbList>,
     /// If this server leads: the lag of each standby that has answered.
     pub standbys: Vec<(ServerId, StandbyLag)>,
+    /// The voters that this server has had no link to for some seconds.
+    pub unlinked: Vec<ServerId>,
     /// The settings in force.
     pub settings: SettingsReport,
     /// Whether this server was slow within the last seconds.

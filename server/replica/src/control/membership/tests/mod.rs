@@ -41,7 +41,7 @@ fn peers(silent_ms: &[u64]) -> Vec<PeerStatus> {
 
 fn gone_after(dead_after: Duration, silent_ms: &[u64]) -> Option<u64> {
     let voters = silent_ms.len() + 1;
-    gone(NOW, voters, &peers(silent_ms), &[], dead_after).map(|id| id.0)
+    gone(NOW, voters, &peers(silent_ms), &[], dead_after, MIN_VOTERS).map(|id| id.0)
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn one_whose_place_is_taken_leaves_at_once_if_the_others_can_do_without() {
     let gone = |silent_ms: &[u64], replaced: &[u64]| {
         let replaced: Vec<_> = replaced.iter().map(|id| NodeId(*id)).collect();
         let voters = silent_ms.len() + 1;
-        gone(NOW, voters, &peers(silent_ms), &replaced, DEAD_AFTER).map(|id| id.0)
+        gone(NOW, voters, &peers(silent_ms), &replaced, DEAD_AFTER, MIN_VOTERS).map(|id| id.0)
     };
     assert_eq!(gone(&[1_100, 10], &[]), None);
     assert_eq!(gone(&[1_100, 10], &[2]), Some(2));
@@ -59,8 +59,11 @@ fn one_whose_place_is_taken_leaves_at_once_if_the_others_can_do_without() {
     assert_eq!(gone(&[1_100, 10, 1_200, 10], &[2, 4]), Some(4));
     // Even if the silent members never return.
     let peers = peers(&[60_000, 10, 60_000]);
-    assert_eq!(super::gone(NOW, 4, &peers, &[NodeId(2)], Duration::ZERO), Some(NodeId(2)));
-    assert_eq!(super::gone(NOW, 4, &peers, &[], Duration::ZERO), None);
+    assert_eq!(
+        super::gone(NOW, 4, &peers, &[NodeId(2)], Duration::ZERO, MIN_VOTERS),
+        Some(NodeId(2))
+    );
+    assert_eq!(super::gone(NOW, 4, &peers, &[], Duration::ZERO, MIN_VOTERS), None);
 }
 
 #[test]
@@ -83,7 +86,7 @@ fn a_silent_learner_goes_unless_the_leader_hears_nobody() {
             ..peers[0]
         };
         peers.push(learner);
-        let gone = |dead_after| gone(NOW, silent_ms.len() + 1, &peers, &[], dead_after);
+        let gone = |dead_after| gone(NOW, silent_ms.len() + 1, &peers, &[], dead_after, MIN_VOTERS);
         let [usual, short] = [DEAD_AFTER, Duration::from_millis(20)].map(gone);
         assert!(
             usual.is_some() || silent_ms != [10] || short.is_none(),
@@ -101,44 +104,60 @@ fn a_silent_learner_goes_unless_the_leader_hears_nobody() {
 fn a_learner_that_was_never_heard_has_time_to_read_its_disk() {
     let mut peers = peers(&[10, 59_000]);
     peers[1].suffrage = Suffrage::Learner;
-    let gone = |peers: &[PeerStatus]| gone(NOW, 2, peers, &[], DEAD_AFTER);
+    let gone = |peers: &[PeerStatus]| gone(NOW, 2, peers, &[], DEAD_AFTER, MIN_VOTERS);
     assert_eq!(gone(&peers), Some(NodeId(3)));
     peers[1].matched = 0;
     assert_eq!(gone(&peers), None);
 }
 
 #[test]
-fn a_later_server_at_the_address_of_a_silent_one_replaces_it() {
-    const NOBODY: [u64; 0] = [];
-    // The replaced members, given by the numbers of the addresses.
-    let replaced = |own: u64, silent_ms: &[u64], addresses: &[u16]| -> Vec<u64> {
-        let record = |(id, number): (u64, &u16)| MemberRecord {
-            id: ServerId(id),
-            voter: true,
-            info: info(*number),
-        };
-        let members = (1..).zip(addresses).map(record).collect();
-        let found = replaced(NodeId(own), NOW, &peers(silent_ms), || members);
-        found.into_iter().map(|id| id.0).collect()
-    };
-    assert_eq!(replaced(1, &[1_100, 10, 10], &[1, 2, 3, 4]), NOBODY);
-    assert_eq!(replaced(1, &[1_100, 10, 10], &[1, 2, 3, 2]), [2]);
-    assert_eq!(replaced(1, &[10, 10, 10], &[1, 2, 3, 2]), NOBODY, "it is there");
-    assert_eq!(replaced(1, &[1_100, 10, 1_100], &[1, 2, 3, 2]), NOBODY, "both are silent");
-    assert_eq!(replaced(1, &[10, 10, 1_100], &[1, 2, 3, 2]), NOBODY, "the earlier one is there");
-    // The server that replaced 2 leads.
-    assert_eq!(replaced(4, &[1_100, 10], &[1, 2, 3, 2]), [2]);
+fn by_default_a_silent_voter_goes_only_if_three_remain() {
+    let kept = Members::new(DEAD_AFTER).kept_voters;
+    assert_eq!(gone(NOW, 3, &peers(&[10, 33_000]), &[], DEAD_AFTER, kept), None);
+    assert_eq!(gone(NOW, 4, &peers(&[10, 33_000, 10]), &[], DEAD_AFTER, kept), Some(NodeId(3)));
+}
+
+/// Who makes way and who waits, if server 2 of three voters is silent, and the learner 4 has its name
+/// and its address. `change` gets the members from 1 on, and the peers from 2 on.
+fn replacements(change: impl Fn(&mut [MemberRecord], &mut [PeerStatus])) -> [Vec<u64>; 2] {
+    let record =
+        |(id, number)| MemberRecord { id: ServerId(id), voter: id < 4, info: info(number) };
+    let mut members = Vec::from([(1, 1), (2, 2), (3, 3), (4, 2)].map(record));
+    let (driver, _) = leader();
+    let mut status = Status { peers: peers(&[1_100, 10, 10]), ..driver.node().status() };
+    change(&mut members, &mut status.peers);
+    let voters = members.iter().filter(|it| it.voter);
+    status.membership =
+        raft::Membership::of_voters(voters.map(|it| (NodeId(it.id.0), info_bytes(&it.info))));
+    let all =
+        Replacements { now: NOW, node: driver.node(), status: &status, members, by_name: true };
+    [all.due(), all.waiting()].map(|ids| ids.iter().map(|id| id.0).collect())
 }
 
 #[test]
-fn a_learner_waits_for_its_former_self_to_leave() {
-    let record = |id, voter, number| MemberRecord { id: ServerId(id), voter, info: info(number) };
-    let members =
-        [record(1, true, 1), record(2, true, 2), record(4, false, 2), record(5, false, 5)];
-    assert!(follows_a_voter(NodeId(4), &members));
-    assert!(!follows_a_voter(NodeId(5), &members), "nobody was there before");
-    assert!(!follows_a_voter(NodeId(4), &members[2..]), "it has left");
-    assert!(!follows_a_voter(NodeId(9), &members));
+fn a_later_server_with_the_address_or_the_name_of_a_silent_one_replaces_it() {
+    assert_eq!(replacements(|members, _| members[3].info.name.push('x')), [[2], [4]]);
+    assert_eq!(replacements(|members, _| members[3].info.peer.set_port(1)), [[2], [4]]);
+    assert_eq!(replacements(|members, _| members[3].voter = true), [vec![2], vec![]]);
+    assert_eq!(replacements(|members, _| members[3].info = info(4)), [[0; 0]; 2]);
+    let both_run = replacements(|_, all| all[0] = peers(&[10])[0]);
+    assert_eq!(both_run, [[0; 0]; 2]);
+}
+
+#[test]
+fn one_of_three_voters_stays_until_its_successor_can_take_the_vote() {
+    let waits = [vec![], vec![4]];
+    assert_eq!(replacements(|_, peers| peers[2].matched = 0), waits);
+    assert_eq!(replacements(|_, peers| peers[2].alive_at = None), waits);
+    assert_eq!(replacements(|members, _| members[3].info.standby = true), waits);
+    let has_just_stopped = PeerStatus { matched: 0, ..peers(&[10])[0] };
+    assert_eq!(replacements(|_, peers| peers[0] = has_just_stopped), waits);
+    // As a pod that gets the address of one that is down.
+    let moved = replacements(|members, _| {
+        members[3].info = info(4);
+        members[2].info.peer = info(2).peer;
+    });
+    assert_eq!(moved, [[0; 0]; 2]);
 }
 
 #[test]
@@ -166,9 +185,9 @@ fn nobody_is_removed_unless_those_who_stay_are_there() {
 #[test]
 fn an_answer_counts_from_the_time_of_its_question() {
     let mut peers = peers(&[10, 6_000]);
-    assert_eq!(gone(NOW, 3, &peers, &[], DEAD_AFTER), Some(NodeId(3)));
+    assert_eq!(gone(NOW, 3, &peers, &[], DEAD_AFTER, MIN_VOTERS), Some(NodeId(3)));
     peers[0].alive_at = Some(NOW.mono_us - 900_000);
-    assert_eq!(gone(NOW, 3, &peers, &[], DEAD_AFTER), None);
+    assert_eq!(gone(NOW, 3, &peers, &[], DEAD_AFTER, MIN_VOTERS), None);
 }
 
 /// A new leader first counts all peers as heard, even dead ones.
@@ -184,7 +203,7 @@ fn an_operator_removes_nobody_from_a_majority_that_is_not_there() {
     assert_eq!(few(2, &unheard), Some(FewVoters::Perhaps));
     assert_eq!(few(3, &unheard), None);
     unheard[0] = peers(&[6_000])[0];
-    assert_eq!(gone(NOW, 3, &unheard, &[], DEAD_AFTER), None);
+    assert_eq!(gone(NOW, 3, &unheard, &[], DEAD_AFTER, MIN_VOTERS), None);
 }
 
 /// The leader of a cluster of one. The test decides when its disk is done.

@@ -1,0 +1,82 @@
+//! A server that has lost its disk returns as a new member, the *successor* of its former self.
+//!
+//! ```text
+//! voters    A B C  ->  A B C             ->  A B  ->  A B C'
+//! learner              C' (catches up)       C'
+//! ```
+//!
+//! The predecessor loses its vote first. With four voters of which one is lost, the cluster would need
+//! all three others. But one of three voters stays until its successor can vote, because it may only
+//! seem lost. If it returns later with its data, it is admitted again like any other server.
+
+use cluster::control::MemberRecord;
+use raft::{NodeId, PeerStatus, Status};
+
+use super::{HEARD_LATELY, TOLERANT_VOTERS, is_heard, is_there};
+use crate::requests::{Node, Now};
+
+/// Whether `new` is a later member at the address of `old`, or with its name if that counts. A pod keeps
+/// its name, but not its address.
+pub(crate) fn succeeds(new: &MemberRecord, old: &MemberRecord, by_name: bool) -> bool {
+    let has_its_name = by_name && new.info.name == old.info.name;
+    new.id > old.id && (new.info.peer == old.info.peer || has_its_name)
+}
+
+/// A leader's view of who replaces whom.
+pub(super) struct Replacements<'a> {
+    pub(super) now: Now,
+    pub(super) node: &'a Node,
+    pub(super) status: &'a Status,
+    /// The members in force.
+    pub(super) members: Vec<MemberRecord>,
+    pub(super) by_name: bool,
+}
+
+impl Replacements<'_> {
+    /// The silent members that should make way for their successors now.
+    pub(super) fn due(&self) -> Vec<NodeId> {
+        let has_spare_voter = self.status.membership.voters().count() > TOLERANT_VOTERS;
+        let is_due = |old: &&MemberRecord| {
+            let mut successors = self.members.iter().filter(|new| succeeds(new, old, self.by_name));
+            match old.voter && !has_spare_voter {
+                true => successors.any(|new| self.can_take_vote(new)),
+                false => successors.any(|new| !self.is_silent(new)),
+            }
+        };
+        let silent = self.members.iter().filter(|old| self.is_silent(old));
+        silent.filter(is_due).map(|old| NodeId(old.id.0)).collect()
+    }
+
+    /// The learners that get no vote yet, because their predecessors still have theirs.
+    pub(super) fn waiting(&self) -> Vec<NodeId> {
+        let waits = |new: &&MemberRecord| {
+            let mut voters = self.members.iter().filter(|old| old.voter);
+            voters.any(|old| succeeds(new, old, self.by_name) && !self.follows(old))
+        };
+        let learners = self.members.iter().filter(|new| !new.voter);
+        learners.filter(waits).map(|new| NodeId(new.id.0)).collect()
+    }
+
+    fn can_take_vote(&self, member: &MemberRecord) -> bool {
+        !member.voter
+            && !member.info.standby
+            && self.follows(member)
+            && self.node.is_close(NodeId(member.id.0))
+    }
+
+    /// Whether the member answers and has the membership in force. So it has run beside all members.
+    fn follows(&self, member: &MemberRecord) -> bool {
+        self.peer(member).is_none_or(|peer| {
+            is_there(self.now, peer, HEARD_LATELY) && peer.matched >= self.status.membership_index
+        })
+    }
+
+    fn is_silent(&self, member: &MemberRecord) -> bool {
+        self.peer(member).is_some_and(|peer| !is_heard(self.now, peer, HEARD_LATELY))
+    }
+
+    /// `None` for the leader itself.
+    fn peer(&self, member: &MemberRecord) -> Option<&PeerStatus> {
+        self.status.peers.iter().find(|peer| peer.id.0 == member.id.0)
+    }
+}
