@@ -138,6 +138,13 @@ groups:
         annotations:
           summary: Two voters run, but do not reach each other.
 
+      - alert: StoreSwitchoverUnfinished
+        expr: max by (job, cluster) (store_finding{id="switchover-unfinished"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: A switchover waits for one of its servers.
+
       - alert: StoreTooFewVoters
         expr: max by (job, cluster) (store_finding{id="fewer-voters"}) > 0
         for: 1m

@@ -54,6 +54,7 @@ pub fn status(balancer: &Balancer, counters: &Counters, routing: Routing, now: D
     Status {
         settings: told.shown,
         wanted_voters: told.wanted_voters,
+        switchover: told.switchover,
         cluster,
         at_ms: unix_ms(),
         leader: leading.as_ref().map(KnownLeader::name),

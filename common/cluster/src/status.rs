@@ -61,6 +61,9 @@ pub struct Status {
     /// How many voters the cluster should have.
     #[serde(default)]
     pub wanted_voters: Option<usize>,
+    /// The future voters, while a switchover is under way.
+    #[serde(default)]
+    pub switchover: Option<String>,
 }
 
 /// A load balancer.
@@ -336,10 +339,12 @@ impl Status {
                 Heard { report, state, ago: Duration::ZERO }
             })
             .collect();
-        let SettingsReport { shown: settings, wanted_voters, .. } = newest_settings(&heard);
+        let SettingsReport { shown: settings, wanted_voters, switchover, .. } =
+            newest_settings(&heard);
         Status {
             settings,
             wanted_voters,
+            switchover,
             cluster: reports.iter().find_map(|report| Some(report.member?.0)),
             leader: record.map(|record| record.info.name.clone()),
             at_ms: unix_ms(),

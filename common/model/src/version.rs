@@ -121,6 +121,9 @@ pub const ACLS: u32 = 6;
 /// The first version in which a member can be a standby.
 pub const STANDBYS: u32 = 6;
 
+/// The first version in which the log records a switchover, and leaders finish it.
+pub const RECORDED_SWITCHOVERS: u32 = 7;
+
 /// The versions that a program speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Versions {

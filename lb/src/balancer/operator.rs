@@ -93,7 +93,12 @@ impl Balancer {
             return self.send(from, ToServer::Operated(outcome));
         }
         if let Some(why) = self.unable_to_lead(&wanted) {
-            return self.send(from, ToServer::Operated(OrderOutcome::Refused(why)));
+            // A refusal would say that nothing happens, but the leader goes on.
+            let outcome = match matches!(wanted, Order::Switchover { .. }) && self.is_switching() {
+                true => OrderOutcome::Pending(why),
+                false => OrderOutcome::Refused(why),
+            };
+            return self.send(from, ToServer::Operated(outcome));
         }
         let Some(over) = self.link_to_leader() else {
             let outcome = OrderOutcome::Pending("no server leads".to_owned());
@@ -138,17 +143,32 @@ impl Balancer {
     fn unable_to_lead(&self, wanted: &Order) -> Option<String> {
         match wanted {
             Order::Transfer { to } => self.trouble_of(to.as_ref()?),
-            Order::Switchover { to, .. } => to.iter().find_map(|server| self.trouble_of(server)),
+            Order::Switchover { to, .. } => to
+                .iter()
+                .find_map(|server| self.trouble_of(server).or_else(|| self.why_closed(server))),
             _ => None,
         }
     }
 
-    fn trouble_of(&self, to: &str) -> Option<String> {
+    fn is_switching(&self) -> bool {
+        self.registry.iter().any(|it| it.is_live() && it.report.settings.switchover.is_some())
+    }
+
+    fn live_server(&self, to: &str) -> Option<&Entry> {
         let id = to.strip_prefix('#').unwrap_or(to).parse().ok().map(ServerId);
         let live = || self.registry.iter().filter(|entry| entry.is_live());
         let has_id = |entry: &&Entry| id.is_some() && entry.report.member.map(|(_, id)| id) == id;
         // As for the leader, a name comes before an id.
-        let entry = live().find(|entry| entry.name() == to).or_else(|| live().find(has_id))?;
+        live().find(|entry| entry.name() == to).or_else(|| live().find(has_id))
+    }
+
+    fn why_closed(&self, to: &str) -> Option<String> {
+        let entry = self.live_server(to)?;
+        Some(format!("{} serves no clients: {}", entry.name(), entry.report.closed.as_ref()?))
+    }
+
+    fn trouble_of(&self, to: &str) -> Option<String> {
+        let entry = self.live_server(to)?;
         let trouble = entry.report.trouble.filter(|trouble| trouble.prevents_leading())?;
         Some(format!("{} cannot lead now: {}", entry.name(), trouble.name()))
     }

@@ -65,6 +65,7 @@ const FINDINGS: &[(&str, &str)] = &[
     ("DataDisagree", "data-disagree"),
     ("TooFewVoters", "fewer-voters"),
     ("VotersUnlinked", "voters-unlinked"),
+    ("SwitchoverUnfinished", "switchover-unfinished"),
     ("LeaderRelayed", "leader-relayed"),
     ("SettingsDiffer", "settings-differ"),
     ("ClusterTimeOff", "cluster-time-off"),

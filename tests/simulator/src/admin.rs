@@ -329,11 +329,12 @@ impl World {
         hosts.filter(move |host| host.disk.id.is_some_and(|id| stray(&id))).map(|host| host.number)
     }
 
-    /// Whether no admission or removal is pending.
+    /// Whether no admission, removal or switchover is pending.
     pub(crate) fn membership_is_settled(&self) -> bool {
         let membership = &self.out.watch.membership.1;
         let members = &membership.members;
         self.lbs.iter().all(|lb| lb.is_up())
+            && !self.is_switching()
             && self.operators.want_nobody_gone()
             && self.hosts.iter().all(|host| {
                 host.unlisted || host.disk.id.is_some_and(|id| members.contains_key(&id))

@@ -279,6 +279,9 @@ impl World {
         if !self.lbs.is_empty() && !self.routers_are_idle() {
             return Some("a load balancer has something left to answer, or is away");
         }
+        if self.is_switching() {
+            return Some("a switchover is unfinished");
+        }
         if !self.membership_is_settled() {
             return Some("the membership is not settled");
         }

@@ -85,6 +85,12 @@ impl Operators {
         self.at_work.iter().any(wants)
     }
 
+    /// Ends the command of a switchover, as Ctrl-C does.
+    pub(crate) fn interrupt_switchover(&mut self) {
+        let switching = self.at_work.iter_mut().filter(|it| matches!(it.wish, Wish::Switchover(_)));
+        switching.for_each(|operator| operator.until = 0);
+    }
+
     /// Whether no removal or switchover is ordered.
     pub(crate) fn want_nobody_gone(&self) -> bool {
         let transfers =

@@ -1,7 +1,8 @@
 //! Runs with standbys in a second region, mostly at a round trip of 100 ms with 1% loss.
 //!
 //! - A standby does not vote, and is never removed. Only a switchover changes who is one.
-//! - When a switchover is done, just the chosen servers vote. One that is not given up ends.
+//! - When a switchover is done, just the chosen servers vote. One that has begun ends, even if its
+//!   operator is interrupted.
 //! - A standby's disk has every entry that was committed before the lag that the leader reports. So
 //!   that lag bounds what the loss of the first region would cost at any moment.
 //! - A server stops when it meets a cluster that was recovered from its own, and for no other.
@@ -10,6 +11,7 @@ use std::ops::Range;
 
 use cluster::control::{StandbyLag, ToServer};
 use cluster::ids::{ClusterId, ServerId};
+use model::settings::SWITCHOVER;
 use raft::{Index, Membership, NodeId};
 use replica::control::Input;
 use replica::control::membership::info_of;
@@ -63,6 +65,8 @@ pub(crate) struct Regions {
     /// The hosts of the last switchover, and whether just they have voted since it was ordered.
     chosen: Option<(Range<usize>, bool)>,
     pub(crate) switchovers: u32,
+    /// A switchover has changed a role, and the voters have not been those of one region since.
+    is_half_moved: bool,
     /// The voters in the log of the last leader that has taken a turn.
     voters: usize,
     /// When each entry was committed.
@@ -156,6 +160,16 @@ impl World {
         }
     }
 
+    /// Whether a switchover is under way, by the members' roles or by their records.
+    pub(crate) fn is_switching(&self) -> bool {
+        self.regions.is_half_moved || self.members().any(|host| self.has_switchover(host))
+    }
+
+    fn has_switchover(&self, host: usize) -> bool {
+        let driver = self.hosts[host].driver();
+        driver.is_some_and(|it| it.keystore().settings().entry(SWITCHOVER).is_some())
+    }
+
     /// Checks the standbys after a turn of `host`.
     pub(crate) fn check_standbys(&mut self, host: usize) {
         if self.plan.standbys == 0 {
@@ -165,11 +179,15 @@ impl World {
         if self.regions.membership.0 != self.out.watch.membership.0 {
             self.check_roles();
         }
+        if self.has_switchover(host) {
+            self.steady.begin_anew(self.now);
+        }
         self.check_lags(host);
         self.interrupt_step(host);
     }
 
-    /// May isolate a leader that has just begun a step of a switchover, most often the last one.
+    /// May isolate a leader that has just begun a step of a switchover, most often the last one. May
+    /// also interrupt the operator.
     fn interrupt_step(&mut self, host: usize) {
         let leader = self.hosts[host].driver().filter(|driver| driver.node().is_leader());
         let Some(voters) = leader.map(|it| it.node().membership().voters().count()) else { return };
@@ -180,6 +198,9 @@ impl World {
             let others = Vec::from_iter((0..self.hosts.len()).filter(|other| *other != host));
             self.steady.begin_anew(self.now);
             self.cut(Cut::between(&[host], &others, true), rng.between(100, 900) * MS);
+        }
+        if is_step && rng.chance(100) {
+            self.operators.interrupt_switchover();
         }
     }
 
@@ -197,6 +218,11 @@ impl World {
         };
         if let Some(id) = after.voters().find(must_not_vote) {
             self.fail("a standby does not vote", format!("{id}, in the membership {index}"));
+        }
+        let is_moved = |id: &NodeId| is_standby(&before, *id) != is_standby(&after, *id);
+        self.regions.is_half_moved |= before.members.keys().any(is_moved);
+        if self.hosts_by_region().iter().any(|hosts| self.are_the_voters(hosts)) {
+            self.regions.is_half_moved = false;
         }
         if let Some((hosts, false)) = self.regions.chosen.clone() {
             self.regions.chosen = Some((hosts.clone(), self.are_the_voters(&hosts)));

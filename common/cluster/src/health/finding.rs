@@ -81,6 +81,7 @@ kinds! {
     LeaderRelayed "leader-relayed" Warning None;
     FewerVoters "fewer-voters" Warning None;
     VotersUnlinked "voters-unlinked" Warning None;
+    SwitchoverUnfinished "switchover-unfinished" Warning None;
     StoreNearlyFull "store-nearly-full" Warning Some("memory");
     PopsInDoubt "pops-in-doubt" Warning Some("queues");
     MoveUnfinished "move-unfinished" Warning Some("data");

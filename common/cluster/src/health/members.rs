@@ -26,6 +26,7 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
     let mut found: Vec<_> =
         members.filter_map(|(name, it)| Some(server(status, name, it)?.at(name))).collect();
     found.extend(unseen);
+    found.extend(status.switchover.as_deref().map(switchover));
     found.extend(unlinked(status));
     found.extend(status.load_balancers.iter().filter_map(|lb| lb_away(status, lb)));
     found.extend([fewer_voters(status), majority(status), data(status)].into_iter().flatten());
@@ -178,6 +179,15 @@ fn add_a_server(status: &Status) -> String {
     let lb = status.lb.as_ref().map(|lb| format!(" {}", lb.peer)).unwrap_or_default();
     format!(
         "start a server on a host where none runs (a new one by addsrv with --cip, --sip and --join{lb})"
+    )
+}
+
+fn switchover(to: &str) -> Finding {
+    Finding::new(
+        Kind::SwitchoverUnfinished,
+        format!("the switchover to {to} is not finished: writes may need both regions"),
+        "the leader finishes it once these servers run and have caught up; to go back, name the \
+         former voters: see `store switchover --help`",
     )
 }
 

@@ -195,6 +195,14 @@ fn two_followers_without_a_link_could_not_replace_the_leader() {
 }
 
 #[test]
+fn six_live_voters_in_a_switchover_are_not_healthy() {
+    let to = "srv-4 srv-5 srv-6";
+    let status = cluster(6, &[1, 2, 3, 4, 5, 6], |_, it| it.settings.switchover = Some(to.into()));
+    assert_eq!(ids(&status), ["switchover-unfinished"]);
+    says(&status, &[to]);
+}
+
+#[test]
 fn a_leader_is_unseen_only_if_that_outlasts_a_failover() {
     let unseen = |state, heard_ms, relay: Option<&str>| {
         let mut status = cluster(5, &[1, 2, 3, 4, 5], |_, _| {});

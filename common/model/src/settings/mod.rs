@@ -45,6 +45,10 @@ pub use values::{Class, EvictionPolicy, KeyspaceEvents, Prefixes};
 /// The first format that has settings.
 pub const SINCE_VERSION: u32 = 2;
 
+/// The entry with the future voters during a switchover: their names or `#ID`s, separated by spaces.
+/// Only leaders change it.
+pub const SWITCHOVER: &str = "switchover";
+
 /// So many orders are remembered, to tell a repeated order from a new one.
 const REMEMBERED_ORDERS: usize = 64;
 
@@ -116,8 +120,11 @@ impl Change {
     }
 
     /// The format that all servers need for this change. Earlier ones would keep an old password after
-    /// the removal of its user.
+    /// the removal of its user, and the record of a switchover after its end.
     pub fn least_version(&self) -> u32 {
+        if self.values.contains_key(SWITCHOVER) {
+            return crate::version::RECORDED_SWITCHOVERS;
+        }
         match self.values.keys().any(|name| name.ends_with(OLD_PASSWORD)) {
             true => crate::version::TWO_PASSWORDS,
             false => SINCE_VERSION,
@@ -131,6 +138,8 @@ impl Change {
                 format!("user remove {user}")
             }
             (Some(user), Some(_)) => format!("user set {user}"),
+            (_, None) if name == SWITCHOVER => "end of the switchover".to_owned(),
+            (_, Some(to)) if name == SWITCHOVER => format!("switchover {to}"),
             (_, None) => format!("config unset {name}"),
             (None, Some(value)) => format!("config set {name} {}", catalog::show(name, value)),
         });
@@ -209,7 +218,8 @@ impl ClusterSettings {
     #[must_use]
     pub fn for_restore(&self) -> ClusterSettings {
         let mut kept = self.clone();
-        kept.entries.retain(|name, _| ![BACKUP_TO, KEEP_LOG, VOTERS].contains(&name.as_str()));
+        kept.entries
+            .retain(|name, _| ![BACKUP_TO, KEEP_LOG, VOTERS, SWITCHOVER].contains(&name.as_str()));
         kept
     }
 

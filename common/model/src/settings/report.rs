@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::catalog::show;
-use super::{ALL, AUTH_FILE, ClusterSettings, IN_FILE, Options, REQUIRE_TLS, Source, VOTERS};
+use super::{
+    ALL, AUTH_FILE, ClusterSettings, IN_FILE, Options, REQUIRE_TLS, SWITCHOVER, Source, VOTERS,
+};
 
 /// The settings in a server's report. Earlier releases report none.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -16,6 +18,9 @@ pub struct SettingsReport {
     pub shown: Vec<Shown>,
     /// How many voters the cluster should have.
     pub wanted_voters: Option<usize>,
+    /// The future voters, while a switchover is under way.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub switchover: Option<String>,
     /// Its options that differ from the cluster's settings.
     pub conflicts: Vec<Conflict>,
 }
@@ -50,6 +55,7 @@ impl SettingsReport {
             is_pending,
             shown: settings.shown(name, own),
             wanted_voters: settings.get(VOTERS),
+            switchover: settings.get(SWITCHOVER),
             conflicts: if is_pending { Vec::new() } else { settings.conflicts(own) },
         }
     }

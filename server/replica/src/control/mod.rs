@@ -90,6 +90,7 @@ use joining::Joining;
 use membership::Members;
 use membership::balancers::Balancers;
 use membership::standbys::LagMeter;
+use membership::switchover::{HandOvers, Switchover};
 use membership::tracker::{self, Tracker};
 use network::leader_watch::leader_gone;
 use network::messages::Forwarders;
@@ -177,6 +178,7 @@ pub struct Replica {
     files: Files,
     members: Members,
     lags: LagMeter,
+    hand_overs: HandOvers,
     tracker: Tracker,
     balancers: Balancers,
     in_force: InForce,
@@ -210,6 +212,7 @@ impl Replica {
                 false => Members::new(config.dead_after),
             },
             lags: LagMeter::default(),
+            hand_overs: HandOvers::default(),
             tracker: Tracker::default(),
             balancers: Balancers::default(),
             in_force: InForce::new(&driver),
@@ -254,6 +257,12 @@ impl Replica {
     fn settings(&mut self) -> SettingsHandler<'_> {
         let Replica { in_force, config, driver, members, reporter, .. } = self;
         SettingsHandler { in_force, config, driver, members, reporter }
+    }
+
+    fn switchover(&mut self) -> Switchover<'_> {
+        let Replica { in_force, config, driver, members, reporter, lags, hand_overs, .. } = self;
+        let settings = SettingsHandler { in_force, config, driver, members, reporter };
+        Switchover { settings, lags, hand_overs }
     }
 
     /// Takes an input. The next turn does the resulting work.
@@ -508,6 +517,9 @@ impl Replica {
         let is_fit = |peer| self.health.is_fit(now, peer) && !files.write_errors.has_reported(peer);
         self.colocation.tick(now, driver, is_fit);
         self.settings().tick(now, devices);
+        if !self.shutdown.takes_nothing() {
+            self.switchover().tick(now);
+        }
         let Replica { config, driver, files, in_force, reporter, shutdown, .. } = self;
         self.backups.follow_plan(driver, in_force, &mut files.log, config, devices);
         self.backups.tick(now, driver, shutdown, devices);

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use cluster::control::{Order, OrderOutcome, ToLb, ToPeer, ToServer};
 use model::version::STANDBYS;
 
-use super::membership::{not_handed_on, switchover};
+use super::membership::not_handed_on;
 use super::network::tell_peer;
 use super::{Devices, Replica};
 use crate::requests::Now;
@@ -71,12 +71,8 @@ impl Replica {
     }
 
     fn switch_over(&mut self, now: Now, to: &[String], force: bool) -> OrderOutcome {
-        match switchover::step(now, to, force, &mut self.driver, &self.lags) {
-            Ok(voters) if self.settings().want_voters(now, voters.len()) => {
-                let leader = &self.driver.process().info.name;
-                OrderOutcome::Done(format!("Voters: {}. {leader} leads", voters.join(", ")))
-            }
-            Ok(_) => OrderOutcome::Pending(switchover::COMMITTING.to_owned()),
+        match self.switchover().order(now, to, force) {
+            Ok(result) => OrderOutcome::Done(result),
             Err(outcome) => outcome,
         }
     }

@@ -22,7 +22,7 @@ use std::time::Duration;
 use cluster::control::{OrderOutcome, ToPeer};
 use model::settings::{
     Change, ClusterSettings, DEAD_AFTER, EVICT, MEMORY_LIMIT, Options, READS, REDIS_CONF,
-    SINCE_VERSION, SettingsReport, Source, VOTERS,
+    SINCE_VERSION, SWITCHOVER, SettingsReport, Source, VOTERS,
 };
 use model::version::ACLS;
 use raft::{Index, NodeId, Term, Time};
@@ -310,8 +310,11 @@ impl SettingsHandler<'_> {
         (!won.is_empty()).then(|| settings.adoption(won))
     }
 
-    /// A cluster wants as many voters as it has had alive at the same time.
+    /// A cluster wants as many voters as it has had alive at the same time, except in a switchover.
     fn more_voters(&self, now: Now) -> Option<Change> {
+        if self.in_force.settings.entry(SWITCHOVER).is_some() {
+            return None;
+        }
         let wanted = self.in_force.settings.get(VOTERS).unwrap_or(0);
         if self.config.is_fixed || self.driver.node().membership().voters().count() <= wanted {
             return None;
@@ -330,21 +333,12 @@ impl SettingsHandler<'_> {
         }
     }
 
-    /// An operator has chosen so many voters. Returns whether the settings say so.
-    pub(super) fn want_voters(&mut self, now: Now, count: usize) -> bool {
-        if self.leading(now).proposed.is_some() || !leads_with_all_applied(self.driver) {
-            return false;
-        }
-        let is_set = self.driver.keystore().settings().get(VOTERS) == Some(count);
-        if !is_set {
-            // Otherwise the next call tries again.
-            let _ =
-                self.propose(now, &Change::of(Source::Membership, VOTERS, Some(count.to_string())));
-        }
-        is_set
+    /// Whether this server leads, and has applied every change of the settings in its log.
+    pub(super) fn are_settled(&mut self, now: Now) -> bool {
+        leads_with_all_applied(self.driver) && self.leading(now).proposed.is_none()
     }
 
-    fn propose(&mut self, now: Now, change: &Change) -> Result<(), OrderOutcome> {
+    pub(super) fn propose(&mut self, now: Now, change: &Change) -> Result<(), OrderOutcome> {
         self.driver.local.configure(now, change)?;
         audit(change);
         self.leading(now).proposed = Some((self.driver.node().last_index(), now.mono_us));

@@ -8,7 +8,7 @@ use crate::operator::orders::{self, OrderChannel, RETRY_AFTER};
 use crate::options::command_line::SwitchoverArgs;
 use crate::output::{CommandResult, Failure, complain};
 
-/// Runs `store switchover`. The leader takes one step for each repetition of the order.
+/// Runs `store switchover`. It repeats the order to learn how far the leader has come.
 pub(crate) fn run(args: &SwitchoverArgs) -> CommandResult {
     let to = args.servers.iter().flat_map(|list| list.split(',')).map(orders::ordered).collect();
     let order = Order::Switchover { to, force: args.force };
@@ -32,7 +32,7 @@ pub(crate) fn run(args: &SwitchoverArgs) -> CommandResult {
                 };
                 if began.elapsed() >= args.timeout {
                     return Err(Failure::unreachable(format!(
-                        "not done within {} s: {state}. Run it again to continue, or with the former voters to go back",
+                        "not done within {} s: {state}. The leader finishes a switchover that has begun, which `store status` shows. Run this again to keep waiting, or with the former voters to go back",
                         args.timeout.as_secs()
                     )));
                 }

@@ -5,70 +5,174 @@
 //! leader   A                               A, then D                               D
 //! ```
 //!
-//! Each step changes one member, so no committed entry is lost. The operator repeats the order, and whoever
-//! leads finds the next step from the membership alone. So it continues after any interruption.
+//! Each step changes one member, so no committed entry is lost. The leader first records the chosen
+//! members in the cluster's settings. Whoever leads finds the next step from that record and the
+//! membership, and removes the record after the last one. An order for other members replaces it.
 
 use cluster::control::{HandOver, MemberRecord, OrderOutcome};
-use raft::{NodeId, PeerState};
+use model::settings::{Change, SWITCHOVER, Source, VOTERS};
+use raft::{NodeId, PeerState, Time};
 
 use super::MIN_VOTERS;
 use super::operator::{is_live, meant};
-use super::standbys::{LagMeter, require_format};
+use super::standbys::LagMeter;
+use crate::control::settings::SettingsHandler;
 use crate::requests::{Driver, Now};
 
 /// A server with more lag gets no vote yet: commits that need it would wait for so long.
 const MAX_LAG_MS: u64 = 1_000;
 
-/// Takes the next step. Returns the names of the voters once none is left.
-///
-/// # Errors
-/// What the operator is told until then.
-pub(crate) fn step(
-    now: Now,
-    to: &[String],
-    force: bool,
-    driver: &mut Driver,
-    lags: &LagMeter,
-) -> Result<Vec<String>, OrderOutcome> {
-    if !driver.node().is_leader() {
-        return Err(OrderOutcome::Pending(format!("{} does not lead", driver.process().info.name)));
+/// The time between two attempts to hand leadership over. Writes wait during each one.
+const HAND_OVER_EVERY_US: Time = 3_000_000;
+
+/// What the operator is told between two steps.
+const COMMITTING: &str = "each step waits for a majority";
+
+/// This server's attempts to hand leadership over. They go to each chosen member in turn.
+#[derive(Default, Debug)]
+pub(crate) struct HandOvers {
+    count: usize,
+    next_at: Time,
+}
+
+/// The parts of a replica that a switchover needs.
+pub(in crate::control) struct Switchover<'a> {
+    pub(in crate::control) settings: SettingsHandler<'a>,
+    pub(in crate::control) lags: &'a LagMeter,
+    pub(in crate::control) hand_overs: &'a mut HandOvers,
+}
+
+impl Switchover<'_> {
+    /// Continues the recorded switchover, if this server leads. Call it several times a second.
+    pub(crate) fn tick(&mut self, now: Now) {
+        if let Some(record) = self.record()
+            && self.settings.are_settled(now)
+            && let Ok(chosen) = self.find(now, record.split(' '))
+        {
+            self.step(now, &chosen);
+        }
     }
-    let named: Vec<MemberRecord> =
-        to.iter().map(|it| meant(driver, now, it)).collect::<Result<_, _>>()?;
-    let members = driver.roster().in_force();
-    let (chosen, others): (Vec<_>, Vec<_>) = members.iter().partition(|it| named.contains(it));
-    if chosen.is_empty() {
-        return Err(OrderOutcome::Refused(ask_for_names(&members)));
+
+    /// Begins a switchover, or continues it. Returns its result in words once it is finished.
+    ///
+    /// # Errors
+    /// What the operator is told until then.
+    pub(crate) fn order(
+        &mut self,
+        now: Now,
+        to: &[String],
+        force: bool,
+    ) -> Result<String, OrderOutcome> {
+        let leader = self.settings.driver.process().info.name.clone();
+        if !self.settings.driver.node().is_leader() {
+            return Err(OrderOutcome::Pending(format!("{leader} does not lead")));
+        }
+        let chosen = self.find(now, to.iter().map(String::as_str))?;
+        let members = self.settings.driver.roster().in_force();
+        if chosen.is_empty() {
+            return Err(OrderOutcome::Refused(ask_for_names(&members)));
+        }
+        if chosen.len() < MIN_VOTERS && members.len() > MIN_VOTERS && !force {
+            return Err(OrderOutcome::Refused(format!(
+                "only {} would vote, so its loss would stop the cluster: name all servers that shall vote, or add --force",
+                chosen[0].info.name
+            )));
+        }
+        if !self.settings.are_settled(now) {
+            return Err(OrderOutcome::Pending(COMMITTING.to_owned()));
+        }
+        let record = record_of(&chosen, &members);
+        if self.record().as_ref() == Some(&record) {
+            return Err(OrderOutcome::Pending(self.step(now, &chosen)));
+        }
+        if let Some(why) = self.obstacle(now, &chosen) {
+            return Err(OrderOutcome::Pending(why));
+        }
+        let has_role =
+            |it: &MemberRecord| if chosen.contains(it) { it.voter } else { it.info.standby };
+        let wanted = self.settings.driver.keystore().settings().get(VOTERS);
+        if self.record().is_none() && wanted == Some(chosen.len()) && members.iter().all(has_role) {
+            let names = Vec::from_iter(chosen.iter().map(|member| member.info.name.as_str()));
+            return Ok(format!("Voters: {}. {leader} leads", names.join(", ")));
+        }
+        self.settings.propose(now, &Change::of(Source::Membership, SWITCHOVER, Some(record)))?;
+        Err(OrderOutcome::Pending("the switchover begins".to_owned()))
     }
-    if chosen.len() < MIN_VOTERS && members.len() > MIN_VOTERS && !force {
-        return Err(OrderOutcome::Refused(format!(
-            "only {} would vote, so its loss would stop the cluster: name all servers that shall vote, or add --force",
-            chosen[0].info.name
-        )));
+
+    fn record(&self) -> Option<String> {
+        self.settings.driver.keystore().settings().get(SWITCHOVER)
     }
-    require_format(driver, now).map_err(OrderOutcome::Pending)?;
-    if let Some(why) = chosen.iter().find_map(|member| unfit(now, member, driver, lags)) {
-        return Err(OrderOutcome::Pending(why));
+
+    /// The members with these names or ids, each once, in the order of their ids.
+    fn find<'n>(
+        &self,
+        now: Now,
+        names: impl Iterator<Item = &'n str>,
+    ) -> Result<Vec<MemberRecord>, OrderOutcome> {
+        let named = names.map(|name| meant(self.settings.driver, now, name));
+        let mut named: Vec<_> = named.collect::<Result<_, _>>()?;
+        named.sort_by_key(|member| member.id);
+        named.dedup();
+        Ok(named)
     }
-    if members != driver.roster().committed() {
-        return Err(OrderOutcome::Pending(COMMITTING.to_owned()));
+
+    /// What the next step has to wait for.
+    fn obstacle(&self, now: Now, chosen: &[MemberRecord]) -> Option<String> {
+        let driver = &*self.settings.driver;
+        let is_committing = driver.roster().in_force() != driver.roster().committed();
+        let unfit = chosen.iter().find_map(|member| unfit(now, member, driver, self.lags));
+        unfit.or_else(|| is_committing.then(|| COMMITTING.to_owned()))
     }
-    if let Some(member) = chosen.iter().find(|member| !member.voter) {
-        return Err(assign(now, member, false, driver));
+
+    /// Takes the next step if it can, and says what happens.
+    fn step(&mut self, now: Now, chosen: &[MemberRecord]) -> String {
+        if let Some(why) = self.obstacle(now, chosen) {
+            return why;
+        }
+        let driver = &mut *self.settings.driver;
+        if let Some(member) = chosen.iter().find(|member| !member.voter) {
+            return assign(now, member, false, driver);
+        }
+        if chosen.iter().all(|member| member.id.0 != driver.node().id().0) {
+            return self.hand_over(now, chosen);
+        }
+        let members = driver.roster().in_force();
+        let left = members.iter().filter(|it| !it.info.standby && !chosen.contains(it));
+        // The silent ones first, so that the live voters stay a majority.
+        if let Some(member) = left.min_by_key(|member| is_live(driver, now, member)) {
+            return assign(now, member, true, driver);
+        }
+        let mut end = Change::of(Source::Membership, SWITCHOVER, None);
+        end.values.insert(VOTERS.to_owned(), Some(chosen.len().to_string()));
+        // If this fails, the next tick tries again.
+        let _ = self.settings.propose(now, &end);
+        COMMITTING.to_owned()
     }
-    if others.iter().any(|member| member.id.0 == driver.node().id().0) {
-        return Err(hand_over(now, chosen[0], driver));
-    }
-    // The silent ones first, so that the live voters stay a majority.
-    let left = others.iter().filter(|member| !member.info.standby);
-    match left.min_by_key(|member| is_live(driver, now, member)) {
-        Some(member) => Err(assign(now, member, true, driver)),
-        None => Ok(chosen.iter().map(|member| member.info.name.clone()).collect()),
+
+    fn hand_over(&mut self, now: Now, chosen: &[MemberRecord]) -> String {
+        let HandOvers { count, next_at } = self.hand_overs;
+        let to = NodeId(chosen[*count % chosen.len()].id.0);
+        if now.mono_us >= *next_at
+            && self.settings.driver.local.transfer(now, Some(to), HandOver::Operator).is_ok()
+        {
+            *count += 1;
+            *next_at = now.mono_us + HAND_OVER_EVERY_US;
+        }
+        "leadership goes to the new voters".to_owned()
     }
 }
 
-/// What the operator is told between two steps.
-pub(crate) const COMMITTING: &str = "each step waits for a majority";
+/// The record of a switchover. It has names where they are unique, because a server that loses its disk
+/// meanwhile returns under another id.
+fn record_of(chosen: &[MemberRecord], members: &[MemberRecord]) -> String {
+    let names = chosen.iter().map(|MemberRecord { id, info, .. }| {
+        match members.iter().any(|other| other.id != *id && other.info.name == info.name) {
+            true => format!("#{}", id.0),
+            false => info.name.clone(),
+        }
+    });
+    Vec::from_iter(names).join(" ")
+}
 
 /// Without names, a second run of the command would move the voters back.
 fn ask_for_names(members: &[MemberRecord]) -> String {
@@ -92,18 +196,12 @@ fn unfit(now: Now, member: &MemberRecord, driver: &Driver, lags: &LagMeter) -> O
     (!keeps_up).then(|| format!("waiting for {name} to catch up"))
 }
 
-fn assign(now: Now, member: &MemberRecord, standby: bool, driver: &mut Driver) -> OrderOutcome {
+fn assign(now: Now, member: &MemberRecord, standby: bool, driver: &mut Driver) -> String {
     let change = driver.roster().assignment_of(member, standby);
     if driver.node_mut().change(now.mono_us, change).is_err() {
-        return OrderOutcome::Pending(COMMITTING.to_owned());
+        return COMMITTING.to_owned();
     }
     let (name, role) = (&member.info.name, if standby { "standby" } else { "voter" });
     tracing::info!(server = member.id.0, name, "becomes a {role} at an operator's request");
-    OrderOutcome::Pending(format!("{name} becomes a {role}"))
-}
-
-fn hand_over(now: Now, to: &MemberRecord, driver: &mut Driver) -> OrderOutcome {
-    // This fails while a transfer is under way.
-    let _ = driver.local.transfer(now, Some(NodeId(to.id.0)), HandOver::Operator);
-    OrderOutcome::Pending(format!("leadership goes to {}", to.info.name))
+    format!("{name} becomes a {role}")
 }

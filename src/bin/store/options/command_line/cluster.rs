@@ -118,7 +118,7 @@ pub(crate) struct TransferArgs {
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  store switchover srv-4 srv-5 srv-6\n\n\
     The named servers become the voters, and all others standbys. Clients go on, and no write is\n\
-    lost. After an interruption, run it again.")]
+    lost. Once it has begun, the leader finishes it. To go back, name the former voters.")]
 pub(crate) struct SwitchoverArgs {
     /// All servers that shall vote, by name or id
     pub(crate) servers: Vec<String>,
