@@ -167,7 +167,7 @@ impl<P: Payload> Node<P> {
 
     /// Whether this leader knows everything that was committed before its term, because an entry of
     /// its own term is committed.
-    pub(crate) fn has_committed_own_term(&self) -> bool {
+    pub fn has_committed_own_term(&self) -> bool {
         self.log.term_at(self.commit) == Some(self.ballot.term())
     }
 

@@ -1,6 +1,5 @@
-//! A follower that reports to be in sync has all that was committed before its start.
+//! A server that reports to be in sync has all that was committed before its start.
 
-use cluster::control::Role;
 use raft::Index;
 use replica::control::progress::Progress;
 use replica::requests::Node;
@@ -20,8 +19,7 @@ impl CatchUp {
     }
 
     pub(crate) fn note(&mut self, step: &Progress) {
-        self.is_reported |=
-            matches!(step, Progress::Voter { role: Role::Follower, .. } | Progress::Standby { .. });
+        self.is_reported |= matches!(step, Progress::Voter { .. } | Progress::Standby { .. });
     }
 
     pub(crate) fn check(&self, node: &Node) -> Result<(), Violation> {

@@ -92,8 +92,10 @@ impl Joining {
         self.note_replaced(id, &members);
         let applied = driver.keystore().applied();
         // Heartbeats do not show what is missing: they carry no more than this server is known to have.
+        // A new leader knows the earlier commits only once it has committed an entry of its own.
+        let node = driver.node();
         let needed = match role == Role::Leader {
-            true => Some(driver.node().commit()),
+            true => node.has_committed_own_term().then(|| node.commit()),
             false => driver.poll_first_read_index(now),
         };
         let commit = self.heard.max(needed.unwrap_or(0));

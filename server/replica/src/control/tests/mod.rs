@@ -290,6 +290,32 @@ fn lost_checkpoint() -> Found {
 }
 
 #[test]
+fn a_new_leader_is_in_sync_only_once_it_has_committed_an_entry() {
+    let mut alone = Alone::start(Found::default());
+    let Alone { replica, notes, now } = &mut alone;
+    // Its vote becomes durable, but its first entry does not.
+    for _ in 0..20 {
+        now.mono_us += SECOND / 20;
+        replica.handle_timeout(*now, notes);
+        while let Turn::Sync(persist, _) = replica.poll_turn(*now, notes) {
+            notes.written.push(persist.mark);
+            replica.handle_wrote(*now, Wrote::Waits, notes);
+        }
+        if !replica.driver().node().is_leader()
+            && let Some(mark) = notes.written.pop()
+        {
+            replica.handle_input(*now, Input::Synced { mark, took: Duration::ZERO }, notes);
+        }
+    }
+    let is_in_sync =
+        |notes: &Notes| notes.steps.iter().any(|it| matches!(it, Progress::Voter { .. }));
+    assert!(replica.driver().node().is_leader() && !is_in_sync(notes));
+    alone.pass(0);
+    alone.pass(SECOND);
+    assert!(is_in_sync(&alone.notes));
+}
+
+#[test]
 fn a_snapshot_that_is_read_for_long_is_not_taken_for_a_leftover() {
     let mut alone = Alone::leading(lost_checkpoint());
     alone.pass(SECOND);
