@@ -1,7 +1,7 @@
 //! Runs in which one server is away for long while clients write, and nobody removes it. It soon
 //! needs a snapshot. The others must not keep that and their logs for ever: see `bounds`.
 
-use raft::NodeId;
+use raft::{Index, NodeId};
 
 use crate::bounds::GIVEN_UP_WITHIN;
 use crate::faults::{Fault, FaultSet};
@@ -20,6 +20,9 @@ const BESIDE: [Fault; 4] = [Fault::Loss, Fault::Delay, Fault::Reorder, Fault::Du
 
 /// After this time without the others, a server needs a snapshot.
 const FALLS_BEHIND: Micros = 15_000 * MS;
+
+/// The time for the rest of the recovery, once the absent server has fetched what it has missed.
+const AFTER_CATCH_UP: Micros = 10_000 * MS;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
@@ -45,6 +48,27 @@ pub(crate) struct Absence {
     host: usize,
     /// The beginning of its silence. `None` if it returns soon.
     silent_since: Option<Micros>,
+    backlog: Option<Backlog>,
+}
+
+/// How far the absent server has come with the entries that it has missed.
+#[derive(Clone, Copy, Debug)]
+struct Backlog {
+    end: Index,
+    /// Its applied index, and the bytes that it has of a snapshot.
+    reached: (Index, usize),
+    advanced_at: Micros,
+}
+
+impl Backlog {
+    /// Notes the server's state. Returns whether the backlog has shrunk lately.
+    fn shrinks(&mut self, now: Micros, reached: (Index, usize)) -> bool {
+        if self.reached.0 < self.end && reached > self.reached {
+            self.reached = reached;
+            self.advanced_at = now;
+        }
+        now < self.advanced_at + AFTER_CATCH_UP
+    }
 }
 
 impl Plan {
@@ -83,7 +107,7 @@ impl World {
         let length = self.plan.faults_end.saturating_sub(self.now);
         let kind = Kind::of(self.plan.seed);
         let silent_since = (kind == Some(Kind::Silent)).then_some(self.now);
-        self.absence = Some(Absence { host, silent_since });
+        self.absence = Some(Absence { host, silent_since, backlog: None });
         let away = if silent_since.is_some() { length } else { FALLS_BEHIND.min(length) };
         if rng.chance(500) {
             self.crash(host, away);
@@ -97,9 +121,37 @@ impl World {
         }
     }
 
+    /// Whether the recovery gets more time. With tight limits, a round trip carries only 100 bytes of a
+    /// snapshot or a few entries, so the writes of minutes may take longer than any other recovery.
+    pub(crate) fn absent_one_catches_up(&mut self) -> bool {
+        let Some(absence) = self.absence.as_mut().filter(|_| self.plan.tight) else { return false };
+        let host = &self.hosts[absence.host];
+        let applied = host.driver().map_or(0, |driver| driver.keystore().applied());
+        let reached = (applied, host.disk.arriving.as_ref().map_or(0, |(_, bytes)| bytes.len()));
+        let first =
+            Backlog { end: self.out.watch.log.len() as Index, reached, advanced_at: self.now };
+        absence.backlog.get_or_insert(first).shrinks(self.now, reached)
+    }
+
     /// The time since which no other server has heard of `peer`, if it is the one that is away.
     pub(crate) fn silent_since(&self, peer: NodeId) -> Option<Micros> {
         let absence = self.absence.filter(|_| !self.healed)?;
         absence.silent_since.filter(|_| self.hosts[absence.host].disk.id == Some(peer))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_progress_with_the_missed_entries_prolongs_a_recovery() {
+        let mut backlog = Backlog { end: 900, reached: (5, 0), advanced_at: 0 };
+        assert!(backlog.shrinks(MINUTE, (5, 200)));
+        assert!(!backlog.shrinks(2 * MINUTE, (5, 100)), "the snapshot has begun anew");
+        assert!(backlog.shrinks(3 * MINUTE, (700, 0)));
+        assert!(!backlog.shrinks(4 * MINUTE, (700, 0)), "it is stuck");
+        assert!(backlog.shrinks(5 * MINUTE, (900, 0)));
+        assert!(!backlog.shrinks(6 * MINUTE, (950, 0)), "later entries do not count");
     }
 }

@@ -132,7 +132,8 @@ impl World {
             self.ending.stage = Stage::Over;
             return self.judge();
         }
-        if self.now > self.ending.healed_at + RECOVERY {
+        let catches_up = self.absent_one_catches_up();
+        if self.now > self.ending.healed_at + RECOVERY && !catches_up {
             let unsettled = (!self.settings_have_spread()).then_some("the settings differ");
             let divided = (!self.sentinels_agree()).then_some("the sentinels name no one master");
             let why =
