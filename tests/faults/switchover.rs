@@ -1,10 +1,15 @@
 //! A switchover with an operator's slips.
 
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
+
+use nix::sys::signal::Signal;
 use serde_json::Value;
 use support::background::Background;
 use support::certificates::write_certificates;
 use support::cluster::PATIENCE;
 use support::eventually;
+use support::process::{command, signal, store_program};
 
 fn await_status(home: &Background, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
     eventually(what, PATIENCE, || {
@@ -26,11 +31,13 @@ fn the_leader_finishes_a_switchover_whose_command_is_interrupted() {
     for name in far {
         home.store(&format!("addsrv --name {name} --standby")).expect(0);
     }
-    // With this timeout, the command ends at the leader's first answer.
-    eventually("the switchover begins", PATIENCE, || {
-        let error = home.store("switchover far-1 far-2 far-3 --timeout 1ms").expect(3).err;
-        error.find("the switchover begins").ok_or(error)
-    });
+    let mut switchover = command(store_program(), home.cwd(), &["switchover", &far.join(",")]);
+    let mut switchover = switchover.stderr(Stdio::piped()).spawn().unwrap();
+    let mut steps = BufReader::new(switchover.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let has_begun = steps.any(|step| step.contains("begins") || step.contains("becomes a voter"));
+    signal(switchover.id(), Signal::SIGINT);
+    switchover.wait().unwrap();
+    assert!(has_begun);
     let status = await_status(&home, "its end", |status| {
         let is_healthy = status["well"] == true;
         assert!(!is_healthy || voters(status).len() == 3, "{status}");

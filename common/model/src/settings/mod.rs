@@ -45,8 +45,7 @@ pub use values::{Class, EvictionPolicy, KeyspaceEvents, Prefixes};
 /// The first format that has settings.
 pub const SINCE_VERSION: u32 = 2;
 
-/// The entry with the future voters during a switchover: their names or `#ID`s, separated by spaces.
-/// Only leaders change it.
+/// The record of a switchover that is under way: `srv-4 srv-5 #6 in CLUSTER`. Only leaders change it.
 pub const SWITCHOVER: &str = "switchover";
 
 /// So many orders are remembered, to tell a repeated order from a new one.
@@ -203,6 +202,11 @@ impl ClusterSettings {
         Change { source: Source::client(), values }
     }
 
+    /// The future voters of a recorded switchover, and the id of the cluster that has begun it.
+    pub fn switchover(&self) -> Option<(&str, &str)> {
+        self.entry(SWITCHOVER)?.value.rsplit_once(" in ")
+    }
+
     /// The keyspace notifications that they ask for.
     pub fn keyspace_events(&self) -> KeyspaceEvents {
         self.get(NOTIFY_KEYSPACE_EVENTS).unwrap_or_default()
@@ -218,8 +222,7 @@ impl ClusterSettings {
     #[must_use]
     pub fn for_restore(&self) -> ClusterSettings {
         let mut kept = self.clone();
-        kept.entries
-            .retain(|name, _| ![BACKUP_TO, KEEP_LOG, VOTERS, SWITCHOVER].contains(&name.as_str()));
+        kept.entries.retain(|name, _| ![BACKUP_TO, KEEP_LOG, VOTERS].contains(&name.as_str()));
         kept
     }
 

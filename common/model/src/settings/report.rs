@@ -3,9 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::catalog::show;
-use super::{
-    ALL, AUTH_FILE, ClusterSettings, IN_FILE, Options, REQUIRE_TLS, SWITCHOVER, Source, VOTERS,
-};
+use super::{ALL, AUTH_FILE, ClusterSettings, IN_FILE, Options, REQUIRE_TLS, Source, VOTERS};
 
 /// The settings in a server's report. Earlier releases report none.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -55,7 +53,7 @@ impl SettingsReport {
             is_pending,
             shown: settings.shown(name, own),
             wanted_voters: settings.get(VOTERS),
-            switchover: settings.get(SWITCHOVER),
+            switchover: settings.switchover().map(|(voters, _)| voters.to_owned()),
             conflicts: if is_pending { Vec::new() } else { settings.conflicts(own) },
         }
     }

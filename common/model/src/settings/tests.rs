@@ -88,12 +88,9 @@ fn nothing_that_is_shown_has_a_hash() {
 #[test]
 fn a_restored_cluster_keeps_its_users_but_not_its_place_for_backups() {
     let mut settings = ClusterSettings::default();
-    for (name, value) in
-        [(AUTH_FILE, &*user("a", "1")), (BACKUP_TO, "/b"), (VOTERS, "5"), (SWITCHOVER, "far")]
-    {
+    for (name, value) in [(AUTH_FILE, &*user("a", "1")), (BACKUP_TO, "/b"), (VOTERS, "5")] {
         set(&mut settings, Source::Options, name, value);
     }
     let kept = settings.for_restore();
-    assert_eq!(kept.entry(SWITCHOVER), None);
     assert_eq!(kept.entries.keys().collect::<Vec<_>>(), [AUTH_FILE]);
 }

@@ -45,10 +45,16 @@ pub(in crate::control) struct Switchover<'a> {
 impl Switchover<'_> {
     /// Continues the recorded switchover, if this server leads. Call it several times a second.
     pub(crate) fn tick(&mut self, now: Now) {
-        if let Some(record) = self.record()
-            && self.settings.are_settled(now)
-            && let Ok(chosen) = self.find(now, record.split(' '))
-        {
+        let is_recorded = self.settings.driver.keystore().settings().switchover().is_some();
+        if !is_recorded || !self.settings.are_settled(now) {
+            return;
+        }
+        let Some(record) = self.record() else {
+            // A restored or recovered cluster has inherited it. The next tick repeats a failure.
+            let _ = self.settings.propose(now, &Change::of(Source::Membership, SWITCHOVER, None));
+            return;
+        };
+        if let Ok(chosen) = self.find(now, record.split(' ')) {
             self.step(now, &chosen);
         }
     }
@@ -95,12 +101,16 @@ impl Switchover<'_> {
             let names = Vec::from_iter(chosen.iter().map(|member| member.info.name.as_str()));
             return Ok(format!("Voters: {}. {leader} leads", names.join(", ")));
         }
+        let record = format!("{record} in {}", self.settings.driver.process().cluster);
         self.settings.propose(now, &Change::of(Source::Membership, SWITCHOVER, Some(record)))?;
         Err(OrderOutcome::Pending("the switchover begins".to_owned()))
     }
 
+    /// The future voters of this cluster's switchover.
     fn record(&self) -> Option<String> {
-        self.settings.driver.keystore().settings().get(SWITCHOVER)
+        let driver = &*self.settings.driver;
+        let (voters, cluster) = driver.keystore().settings().switchover()?;
+        (cluster == driver.process().cluster.to_string()).then(|| voters.to_owned())
     }
 
     /// The members with these names or ids, each once, in the order of their ids.

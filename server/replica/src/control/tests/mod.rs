@@ -183,6 +183,10 @@ impl Alone {
     }
 
     fn start_as(id: NodeId, found: Found) -> Alone {
+        Alone::speaking(OLDEST, id, found)
+    }
+
+    fn speaking(newest: u32, id: NodeId, found: Found) -> Alone {
         let info = MemberInfo {
             folder: FolderId(1),
             name: "srv-1".to_owned(),
@@ -206,7 +210,7 @@ impl Alone {
             counters: Arc::default(),
             started_ms: now.wall_ms,
             session_seed: 1,
-            newest: OLDEST,
+            newest,
         };
         let driver = Driver::new(node, Keystore::new(KeystoreLimits::default()), facts);
         let settings = Settings {
@@ -287,6 +291,22 @@ fn whole_snapshot(meta: SnapshotMeta) -> Input {
 
 fn lost_checkpoint() -> Found {
     Found { checkpoint_lost: true, ..Found::default() }
+}
+
+#[test]
+fn a_switchover_waits_for_its_servers_unless_it_is_that_of_a_lost_cluster() {
+    use model::settings::{Change, SWITCHOVER, Source};
+
+    let mut alone = Alone::speaking(model::version::NEWEST, NodeId(1), Found::default()).elected();
+    for (cluster, reported) in [(CLUSTER, Some("srv-1 far")), (ClusterId(CLUSTER.0 + 1), None)] {
+        let change =
+            Change::of(Source::Membership, SWITCHOVER, Some(format!("srv-1 far in {cluster}")));
+        alone.replica.driver_mut().local.configure(alone.now, &change).unwrap();
+        for _ in 0..5 {
+            alone.pass(SECOND);
+        }
+        assert_eq!(alone.replica.driver().published().settings.switchover.as_deref(), reported);
+    }
 }
 
 #[test]
