@@ -56,6 +56,8 @@ pub struct Batch {
     pub stays_here: bool,
     /// Whether its replies must fit into one frame, because its forwarder knows no long frames.
     pub needs_one_frame: bool,
+    /// Whether a slow disk makes its reply late. False if a user has chosen its time limit.
+    pub waits_for_disk: bool,
     /// Set for a follow-up: the place of the batch before it, which may not be answered yet. Unless this one
     /// can be logged behind that, it must be [given back](Batch::give_back).
     pub follows: Option<LogPlace>,
@@ -229,6 +231,7 @@ impl Batch {
             waited: Duration::ZERO,
             stays_here: false,
             needs_one_frame: false,
+            waits_for_disk: true,
             follows: None,
             wants_place: false,
             answer_within: REQUEST_DEADLINE,

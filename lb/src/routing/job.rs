@@ -221,6 +221,13 @@ impl Job {
         self.lapses_at = self.lapses_at.max(at + LONGEST_FAILOVER);
     }
 
+    /// Its server has reported that the leader waits for slow disks.
+    pub(super) fn note_syncing(&mut self, at: Duration) {
+        if self.batch.waits_for_disk {
+            self.note_progress(at);
+        }
+    }
+
     /// Extends the deadline of a batch that has waited long behind others.
     pub(super) fn allow_late_chance(&mut self, now: Duration) {
         self.deadline = self.deadline.max(now + self.batch.late_chance());

@@ -20,7 +20,8 @@
 //!   deadline.
 //! - **The pop of a waiter** is repeated until its outcome is known, its client has left, or it lapses.
 //!   So are the writes of a client that waits through an outage, for as long as it does.
-//! - **While a server reports progress** of long work, the deadlines of its requests begin anew.
+//! - **While a server reports progress** of long work, or that it waits for slow disks, the deadlines of
+//!   its requests begin anew.
 //!
 //! [`Router`] does no IO except queueing frames, and the caller tells it the time. Its inputs are
 //! the `handle_*` methods; after each, [`Router::poll_answered`] may have jobs, and
@@ -274,15 +275,28 @@ impl<W: Wire> Router<W> {
         self.progress.insert(over, now);
     }
 
+    /// Notes that the requests at the server behind `over` wait for slow disks.
+    pub fn handle_syncing(&mut self, now: Duration, over: LinkId) {
+        self.session.progressed(now, over);
+        if self.stops_by.is_none() {
+            self.renew_at(over, |job| job.note_syncing(now));
+        }
+    }
+
     /// Puts off the deadlines of the jobs that wait for servers with progress.
     fn renew_deadlines(&mut self) {
         while self.stops_by.is_none()
             && let Some((over, at)) = self.progress.pop_first()
         {
-            self.sent.sent_to(over).for_each(|job| job.note_progress(at));
-            if self.for_writes() == Some(over) {
-                self.parked.jobs_mut().for_each(|job| job.note_progress(at));
-            }
+            self.renew_at(over, |job| job.note_progress(at));
+        }
+    }
+
+    /// Calls `renew` for each job that waits for the server behind `over`.
+    fn renew_at(&mut self, over: LinkId, renew: impl Fn(&mut Job)) {
+        self.sent.sent_to(over).for_each(|job| renew(job));
+        if self.for_writes() == Some(over) {
+            self.parked.jobs_mut().for_each(renew);
         }
     }
 

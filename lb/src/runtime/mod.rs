@@ -475,6 +475,9 @@ impl Receiver {
                     .with_router(|now, it| it.handle_confirmation(now, self.id, answer));
             }
             Ok(ForwardFrame::Progress) => return self.piece(),
+            Ok(ForwardFrame::Syncing) => {
+                return self.port.with_router(|now, router| router.handle_syncing(now, self.id));
+            }
             Ok(_) => "a load balancer executes no requests".to_owned(),
             Err(error) => error.to_string(),
         };

@@ -245,6 +245,7 @@ impl<M: StateMachine> Replica<M> {
         })));
         let mut batch = Batch::new(requests, BytesMut::new(), bytes, Arc::new(caller));
         batch.stays_here = stays_here;
+        batch.waits_for_disk = false;
         self.server.call(batch.within(self.deadline));
         async { answer.await.ok() }
     }

@@ -341,6 +341,9 @@ impl World {
             Ok(ForwardFrame::Progress) => {
                 self.with_router(lb, |now, router| router.handle_progress(now, number));
             }
+            Ok(ForwardFrame::Syncing) => {
+                self.with_router(lb, |now, router| router.handle_syncing(now, number));
+            }
             other => self.fail("servers only answer load balancers", format!("{other:?}")),
         }
     }

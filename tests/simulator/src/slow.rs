@@ -9,6 +9,7 @@
 //! | one server | from 1 s later on, the slowest hundredth of the requests takes at most twice as long as before |
 //! | the leader | leadership moves once |
 //! | a follower | leadership does not move |
+//! | all disks, which stall for 3.5 s | no request fails, at servers or through a load balancer |
 //! | the whole network, again and again | leadership does not move |
 //! | nobody: the logs have no reader, and leadership is handed over | as for one server, and leadership moves once |
 //! | all servers, now and then | nobody is elected once the servers know how long their pauses are |
@@ -19,6 +20,7 @@ use raft::Term;
 
 use crate::event::Event;
 use crate::faults::FaultSet;
+use crate::history::Outcome;
 use crate::host::DiskMode;
 use crate::paths::HostNetwork;
 use crate::plan::{NetworkPlan, Plan, WorkPlan};
@@ -39,6 +41,9 @@ const NOTICED: Micros = ONSET + SECOND;
 
 /// On a busy machine, pauses begin at once. By then, the servers know their length.
 const LEARNED: Micros = 15 * SECOND;
+
+/// How long all disks stall.
+const STALL: Micros = 3_500 * MS;
 
 /// Delays that are too short to matter.
 const NEGLIGIBLE: Micros = 2 * MS;
@@ -68,10 +73,12 @@ pub enum Slow {
     Network,
     /// Nobody reads the servers' logs, and leadership is handed over.
     Logs,
+    /// No sync ends for longer than the deadline of a request.
+    AllDisks,
 }
 
 /// All of them.
-pub const SLOW: [Slow; 11] = [
+pub const SLOW: [Slow; 12] = [
     Slow::Crowd,
     Slow::LeaderDisk,
     Slow::FollowerDisk,
@@ -83,6 +90,7 @@ pub const SLOW: [Slow; 11] = [
     Slow::FollowerLoss,
     Slow::Network,
     Slow::Logs,
+    Slow::AllDisks,
 ];
 
 /// The last ones were introduced later, so they have a random stream of their own.
@@ -103,6 +111,7 @@ impl Slow {
             Slow::FollowerLoss => "follower-loss",
             Slow::Network => "network",
             Slow::Logs => "logs",
+Slow::AllDisks => "all-disks",
         }
     }
 }
@@ -170,6 +179,18 @@ impl Plan {
     pub(crate) fn slow_down(&mut self, slow: Slow) {
         self.calm_down();
         self.slow = Some(slow);
+        if slow == Slow::AllDisks {
+            self.lbs = 1;
+            self.routed_permille = 500;
+            self.link_room = 1_000;
+            self.sessions.spare = None;
+        }
+    }
+
+    /// For how much longer the disks stall.
+    pub(crate) fn stall_left(&self, now: Micros) -> Micros {
+        let has_begun = self.slow == Some(Slow::AllDisks) && now >= ONSET;
+        if has_begun { (ONSET + STALL).saturating_sub(now) } else { 0 }
     }
 
     /// Makes this a run without faults, with the default timings.
@@ -227,6 +248,8 @@ impl World {
             Slow::LeaderLoss => self.out.paths.hosts[leader] = LOSSY,
             Slow::FollowerLoss => self.out.paths.hosts[follower] = LOSSY,
             Slow::Network => self.change_network(),
+// The disks follow `Plan::stall_left`.
+Slow::AllDisks => {}
             Slow::Logs => {
                 self.hosts.iter_mut().for_each(|host| host.log.is_unread = true);
                 // Each server logs that.
@@ -289,6 +312,7 @@ impl World {
             elected.filter(|(at, _)| *at > after).map(|(at, _)| at / MS).collect::<Vec<_>>()
         };
         let (elected, moves) = match slow {
+Slow::AllDisks => return self.judge_stall(),
             Slow::Crowd => (elected_after(LEARNED), 0),
             Slow::LeaderDisk | Slow::LeaderCpu | Slow::LeaderNetwork => (elected_after(ONSET), 1),
             Slow::LeaderLoss | Slow::Logs => (elected_after(ONSET), 1),
@@ -311,6 +335,18 @@ impl World {
         let sent = self.requests.keys().filter_map(|batch| self.clients.sent_at(*batch));
         if let Some(first) = sent.min().filter(|first| first + LONGEST < self.now) {
             self.fail(RULE, format!("{slow:?}: a client has waited since {} ms", first / MS));
+        }
+    }
+
+    /// Checks that the stall of all disks has delayed requests, and failed none.
+    fn judge_stall(&mut self) {
+        const RULE: &str = "a slow disk only makes a reply late";
+        let mut ops = self.clients.history.ops.iter().filter(|op| op.at + SECOND > ONSET);
+        if let Some(op) = ops.find(|op| matches!(op.outcome, Outcome::Unknown | Outcome::NotExecuted) && op.at < ONSET + STALL) {
+            let what = format!("the request of {} ms has ended as {:?}", op.at / MS, op.outcome);
+            self.fail(RULE, what);
+        } else if self.measured.delays.iter().all(|(_, delay)| *delay < STALL - SECOND) {
+            self.fail(RULE, "no request has waited for the disks".to_owned());
         }
     }
 

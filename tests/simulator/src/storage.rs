@@ -33,7 +33,7 @@ const FULL_PAUSE: Micros = 1_000_000;
 
 impl World {
     fn sync_latency(&mut self, host: usize) -> Micros {
-        let usual = 20 + self.disk_rng.around(self.plan.sync);
+        let usual = 20 + self.disk_rng.around(self.plan.sync) + self.plan.stall_left(self.now);
         match self.hosts[host].disk_mode {
             DiskMode::Slow => usual + self.disk_rng.between(10_000, 500_000),
             _ => usual,

@@ -13,6 +13,7 @@
 //! done in part     8  number u64  requests u32  keys u32  replies
 //! pace             9  stalled u64  queued u64  sync u64  majority u64  lossy u64
 //! progress        10  0 u64
+//! syncing         10  1 u64
 //! receipt         11  number u64  the answer of a poll, as a packed reply
 //! answered        12  number u64  requests u32  count u32  (offset u32  cause u8)*  replies
 //! reads           20  number u64  first_sequence u64  term u64  voters u64  requests
@@ -34,7 +35,8 @@
 //!
 //! A pace is for the leader, too: it says how fast the server works.
 //!
-//! Progress is for forwarders, since version 4: their batches wait in a queue that moves.
+//! Progress is for forwarders, since version 4: their batches wait in a queue that moves. Syncing says
+//! that they wait for slow disks. Programs before version 7 read it as progress.
 //!
 //! Reads, questions and confirmations are for a [`Mandate`], since version 5. Between a load balancer
 //! and a server, short frames may then also arrive on `Lane::Urgent`.
@@ -104,6 +106,8 @@ pub enum ForwardFrame {
     Pace(Pace),
     /// Long work is under way at the sender, or a long frame is arriving from it.
     Progress,
+    /// The leader has its majority, and waits for slow disks.
+    Syncing,
 }
 
 /// How fast a server works, in microseconds. A healthy one has some hundred for `sync_us`, and
@@ -215,6 +219,9 @@ const CAUSES: [ErrorCause; 11] = [
 
 /// The bytes of [`ForwardFrame::Progress`].
 pub const PROGRESS_FRAME: &[u8] = &[PROGRESS, 0, 0, 0, 0, 0, 0, 0, 0];
+
+/// The bytes of [`ForwardFrame::Syncing`].
+pub const SYNCING_FRAME: &[u8] = &[PROGRESS, 1, 0, 0, 0, 0, 0, 0, 0];
 
 /// The number of bytes before the requests of a [`ForwardFrame::Requests`]. This is the longest
 /// head of all frames, apart from causes.
@@ -421,6 +428,7 @@ pub fn decode_forward(frame: &Bytes) -> Result<ForwardFrame, ForwardError> {
             majority_us: u64(&mut input)?,
             lossy_us: u64(&mut input)?,
         }),
+        PROGRESS if number == 1 => ForwardFrame::Syncing,
         PROGRESS => ForwardFrame::Progress,
         other => return Err(ForwardError::UnknownKind(other)),
     };
@@ -568,6 +576,7 @@ mod tests {
         let expected = ForwardFrame::Digest { index: 4, digest: u64::MAX };
         assert_eq!(decode_forward(&digest), Ok(expected));
         assert_eq!(decode_forward(&PROGRESS_FRAME.into()), Ok(ForwardFrame::Progress));
+        assert_eq!(decode_forward(&SYNCING_FRAME.into()), Ok(ForwardFrame::Syncing));
         let pace =
             Pace { stalled_us: 3, queued_us: 4, sync_us: u64::MAX, majority_us: 5, lossy_us: 7 };
         assert_eq!(

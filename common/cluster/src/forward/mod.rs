@@ -47,7 +47,7 @@ use std::time::Duration;
 pub use attempt::{Attempt, Ended, Failure, Next};
 pub use frame::{
     BatchAnswer, ForwardError, ForwardFrame, ForwardReply, HEAD_BYTES, PROGRESS_FRAME, Pace,
-    Rejection, decode_forward, encode_confirmation, encode_digest, encode_done,
+    Rejection, SYNCING_FRAME, decode_forward, encode_confirmation, encode_digest, encode_done,
     encode_open_session, encode_pace, encode_question, encode_reads_head, encode_receipt,
     encode_rejection, encode_requests_head, is_question, is_requests, number_of_requests,
     open_session,

@@ -208,14 +208,6 @@ impl RedisDecoder {
         }
     }
 
-    /// Whether the client is better served by a pause than by an error, during an outage.
-    /// go-redis repeats a write after three seconds without its reply, and after a close. Only an early
-    /// error keeps it from counting twice.
-    #[inline]
-    pub(crate) fn may_pause(&self) -> bool {
-        !self.state.profile.library.starts_with(b"go-redis")
-    }
-
     /// The replies to these requests, with the errors of limits in a form that this client notices.
     pub(crate) fn word_limits(&self, requests: &[Request], replies: Replies) -> Replies {
         match self.state.profile.library.is_empty() {

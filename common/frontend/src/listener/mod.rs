@@ -23,7 +23,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::access::Access;
-use crate::batch::Service;
+use crate::batch::{Batch, Service};
 use crate::config::{DRAIN_WITHIN, PortConfig};
 use crate::introspection::Counters;
 use crate::polls::{leave_acks, run_hub, send_acks, unsent_acks};
@@ -67,6 +67,7 @@ impl Listener {
         service: Arc<dyn Service>,
         shutdown: CancellationToken,
     ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        let service = if config.max_pause.is_some() { service } else { Arc::new(Punctual(service)) };
         // Boxed, it is compiled once, and not in each crate that calls it.
         Box::pin(Listener::accept(listener, config, service, shutdown))
     }
@@ -146,6 +147,16 @@ impl Listener {
         if let Some(dir) = &config.dir {
             leave_acks(dir, &config.acks.unsent());
         }
+    }
+}
+
+/// The service of a port with `--answer-within`. That limit also holds behind a slow disk.
+struct Punctual(Arc<dyn Service>);
+
+impl Service for Punctual {
+    fn call(&self, mut batch: Batch) {
+        batch.waits_for_disk = false;
+        self.0.call(batch);
     }
 }
 

@@ -217,14 +217,12 @@ fn nothing_is_sent_for_a_client_that_has_given_up_but_one_may_close_its_half() {
 }
 
 #[test]
-fn go_redis_is_refused_before_it_would_repeat_a_write() {
+fn a_client_pauses_whatever_its_library() {
     let mut driven = client("CLIENT SETINFO LIB-NAME go-redis(,go1.24)\n");
     assert_eq!(driven.replies(), "+OK\r\n");
     driven.send("INCR a\n");
-    let batch = driven.take();
-    assert_eq!(batch.0.overtime(), None);
-    driven.fail(batch, Failure::UNKNOWN);
-    assert_eq!(driven.replies(), "-UNKNOWN timeout, outcome unknown\r\n");
+    driven.outage(10 * SECOND);
+    assert_eq!((&*driven.replies(), driven.executed), ("+OK\r\n", 1));
 }
 
 #[test]

@@ -922,10 +922,7 @@ impl RedisSession {
     #[cold]
     fn check_isolation(&mut self) {
         let listens = self.rules().any(|rules| rules.outage == OnOutage::CloseIfIsolated);
-        // A client that gets no pause would repeat the earlier commands of its pipeline.
-        let may_close =
-            self.max_pause().is_some() || self.pipeline.batches == 0 || self.is_subscribed();
-        if listens && may_close && !self.pause.may_stay(&self.core.connection.config) {
+        if listens && !self.pause.may_stay(&self.core.connection.config) {
             self.core.connection.ending.get_or_insert(Ending::Lingering);
         }
     }

@@ -53,7 +53,7 @@ pub(super) const HALF_CLOSE_WITHIN: Duration = Duration::from_millis(250);
 /// The longest pause for a client. `None` if it gets refusals as they come.
 #[inline]
 pub(super) fn max_pause(core: &Core<RedisDecoder>) -> Option<Duration> {
-    core.connection.config.max_pause.filter(|_| core.batcher.decoder.may_pause())
+    core.connection.config.max_pause
 }
 
 /// What a session knows about its client's patience.

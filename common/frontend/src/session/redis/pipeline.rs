@@ -1,6 +1,6 @@
 //! Keeps refusals from making a Redis client repeat what was executed.
 //!
-//! This is for clients that get no pause in an outage (`outage.rs`).
+//! This is for ports with `--answer-within`, whose clients get no pause in an outage (`outage.rs`).
 //!
 //! go-redis sends a whole pipeline again if its first reply is `TRYAGAIN`, or if its replies take
 //! three seconds. Nothing in RESP marks the end of a pipeline. So there are two rules:

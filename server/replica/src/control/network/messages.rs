@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use cluster::control::{ToLb, ToPeer, ToServer};
-use cluster::forward::{self, Confirmation, ForwardFrame, PROGRESS_FRAME};
+use cluster::forward::{self, Confirmation, ForwardFrame, PROGRESS_FRAME, SYNCING_FRAME};
 use cluster::ids::ServerId;
 use frontend::Batch;
 use model::limits::{MAX_LARGE_BYTES, MAX_PLAIN_TRANSACTION_BYTES};
@@ -76,6 +76,7 @@ impl Replica {
                     }
                     ForwardFrame::Pace(pace) => self.health.reported(now, from, pace),
                     ForwardFrame::Progress => self.driver.handle_progress(now, from),
+ForwardFrame::Syncing => self.driver.handle_syncing(now, from),
                     request => {
                         let is_older = !self.driver.local.shares_long_work(from);
                         self.execute(now, Forwarder::Peer(from), is_older, request, devices)?;
@@ -109,7 +110,8 @@ impl Replica {
             ForwardFrame::Confirmation(_)
             | ForwardFrame::Reply { .. }
             | ForwardFrame::Digest { .. }
-            | ForwardFrame::Pace(_) => Err("nothing was asked".to_owned()),
+| ForwardFrame::Syncing
+| ForwardFrame::Pace(_) => Err("nothing was asked".to_owned()),
             ForwardFrame::Progress => {
                 self.driver.local.note_progress(now);
                 Ok(())
@@ -285,6 +287,7 @@ pub(crate) struct Forwarders {
     /// The links of load balancers that have sent requests, and know the frame.
     lbs: BTreeSet<u64>,
     told: Option<Duration>,
+    told_syncing: Option<Duration>,
 }
 
 impl Forwarders {
@@ -294,11 +297,15 @@ impl Forwarders {
 
     /// Tells of progress since the last call, if there was any.
     pub(crate) fn tell(&mut self, driver: &Driver, links: &mut impl Links) {
-        if std::mem::replace(&mut self.told, driver.local.progress.at) == self.told {
+        let progress = driver.local.progress;
+        let works = std::mem::replace(&mut self.told, progress.at) != progress.at;
+        let syncs = std::mem::replace(&mut self.told_syncing, progress.syncing_at) != progress.syncing_at;
+        if !works && !syncs {
             return;
         }
+        let frame = if works { PROGRESS_FRAME } else { SYNCING_FRAME };
         let mut tell =
-            |to| links.say(to, Lane::Request, |out| out.extend_from_slice(PROGRESS_FRAME));
+            |to| links.say(to, Lane::Request, |out| out.extend_from_slice(frame));
         for peer in driver.local.followers_to_tell() {
             tell(Forwarder::Peer(peer));
         }

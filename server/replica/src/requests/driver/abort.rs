@@ -22,7 +22,7 @@ impl Driver {
     /// Ends the batches that have waited too long, or that this server can no longer decide.
     pub(super) fn expire(&mut self, now: Now) {
         let Driver { local, forwarding, reads, writes, deferred, .. } = self;
-        local.progress.tick(now, &local.node);
+        local.progress.tick(now, &local.node, &local.obstacles);
         reads.recalled.tick(now.mono());
         let progress = local.progress;
         let is_late = |job: &Job| progress.deadline_of(job) <= now.mono();

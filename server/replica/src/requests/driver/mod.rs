@@ -99,6 +99,14 @@ impl Driver {
         }
     }
 
+    /// Takes the leader's sign that it waits for slow disks.
+    pub(crate) fn handle_syncing(&mut self, now: Now, from: NodeId) {
+        if self.local.node.leader() == Some(from) {
+            self.forwarding.session.progressed(now.mono(), from);
+            self.local.progress.syncing_at = Some(now.mono());
+        }
+    }
+
     /// An index that covers all commits before this server's start. Call it until a leader has confirmed one.
     pub(crate) fn poll_first_read_index(&mut self, now: Now) -> Option<Index> {
         self.reads.first_index(now, &mut self.local.node)

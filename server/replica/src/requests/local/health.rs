@@ -9,10 +9,11 @@
 use std::time::Duration;
 
 use cluster::control::Trouble;
+use frontend::MAX_PAUSE;
 use model::operation::Operation;
 use model::request::Request;
 use model::response::Refusal;
-use raft::{Index, NodeId, RoleKind, Term, Time};
+use raft::{Index, NodeId, PeerState, RoleKind, Suffrage, Term, Time};
 
 use crate::requests::job::Job;
 use crate::requests::local::{Node, Now};
@@ -185,14 +186,24 @@ impl CutOff {
 //
 // Work does not count while there is no leader, or while nothing is committed although entries wait.
 // Otherwise, long reads could keep writes waiting for ever.
+//
+// A slow disk is no outage either. If entries wait although a majority answers the leader's heartbeats,
+// the leader is *syncing*. That renews deadlines, too: an error would hide the reply of a write that is
+// about to take effect. It ends when a disk reports an error, or after `MAX_PAUSE` without a commit.
+
+/// Entries that have waited for so long wait for a slow disk.
+const SLOW_AFTER: Duration = Duration::from_millis(100);
 
 /// The log is stuck if entries wait, and none is committed for so long.
 const STUCK_AFTER: Duration = Duration::from_secs(1);
 
-/// When long work was last under way.
+/// The last signs that waiting requests will be answered.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Progress {
+    /// When long work was last under way.
     pub(crate) at: Option<Duration>,
+    /// When the leader was last known to be syncing.
+    pub(crate) syncing_at: Option<Duration>,
     /// The commit index, and since when entries wait behind it.
     uncommitted: Option<(Index, Duration)>,
 }
@@ -200,14 +211,23 @@ pub(crate) struct Progress {
 impl Progress {
     /// The time by which a batch is answered, unless there is more progress.
     pub(in crate::requests) fn deadline_of(&self, job: &Job) -> Duration {
-        self.at.map_or(job.deadline, |at| job.deadline.max(at + job.batch.time_limit()))
+        let at = self.at.max(self.syncing_at.filter(|_| job.batch.waits_for_disk));
+        at.map_or(job.deadline, |at| job.deadline.max(at + job.batch.time_limit()))
     }
 
     /// Watches whether the log moves.
-    pub(crate) fn tick(&mut self, now: Now, node: &Node) {
+    pub(crate) fn tick(&mut self, now: Now, node: &Node, obstacles: &Obstacles) {
         let unchanged = self.uncommitted.filter(|(commit, _)| *commit == node.commit());
         self.uncommitted = (node.commit() < node.last_index())
             .then(|| unchanged.unwrap_or((node.commit(), now.mono())));
+        if let Some((_, since)) = self.uncommitted
+            && (since + SLOW_AFTER..since + MAX_PAUSE).contains(&now.mono())
+            && node.is_leader()
+            && obstacles.to_commits().is_none()
+        {
+            let alive_at = majority_alive_at(now, node).filter(|at| *at > since);
+            self.syncing_at = self.syncing_at.max(alive_at);
+        }
     }
 
     /// Notes a sign of progress, if it counts.
@@ -217,6 +237,16 @@ impl Progress {
             self.at = Some(now.mono());
         }
     }
+}
+
+/// The last time at which a majority certainly followed this leader, and could take its entries.
+fn majority_alive_at(now: Now, node: &Node) -> Option<Duration> {
+    let peers = node.status().peers.into_iter();
+    let voters = peers.filter(|it| it.suffrage == Suffrage::Voter && it.state != PeerState::Snapshot);
+    let mut times: Vec<_> = voters.filter_map(|it| it.alive_at).collect();
+    times.extend(node.membership().is_voter(node.id()).then_some(now.mono_us));
+    times.sort_unstable();
+    times.into_iter().nth_back(node.membership().voters().count() / 2).map(Duration::from_micros)
 }
 
 #[cfg(test)]

@@ -47,13 +47,37 @@ fn work_without_a_leader_keeps_nobody_waiting() {
 }
 
 #[test]
-fn work_beside_a_stuck_log_does_not_keep_a_write_for_ever() {
+fn neither_a_slow_disk_nor_work_beside_it_extends_a_chosen_time_limit_for_long() {
     let mut cluster = Cluster::led(1);
     cluster.slow_disk(1);
-    let answer = cluster.play(1, &set("k", "v"));
+    let answer = cluster.hand_over(1, transactions::batch("incr n"), |batch| batch.waits_for_disk = false);
     cluster.work_ms(1, PAST_THE_DEADLINE_MS);
     answer.expect_none();
     cluster.work_ms(1, 1000);
+    answer.is("-UNKNOWN timeout, outcome unknown");
+}
+
+#[test]
+fn slow_disks_make_a_reply_late() {
+    for servers in [1, 3] {
+        let mut cluster = Cluster::led(servers);
+        (1..=servers).for_each(|id| cluster.slow_disk(id));
+        let answer = cluster.play(1, &set("k", "v"));
+        cluster.advance_ms(3 * PAST_THE_DEADLINE_MS);
+        answer.expect_none();
+        (1..=servers).for_each(|id| cluster.sync(id));
+        answer.is("STORED");
+    }
+}
+
+#[test]
+fn a_disk_that_hangs_does_not_keep_a_write_for_ever() {
+    let mut cluster = Cluster::led(1);
+    cluster.slow_disk(1);
+    let answer = cluster.play(1, &set("k", "v"));
+    cluster.work_ms(1, frontend::MAX_PAUSE.as_millis() as u64);
+    answer.expect_none();
+    cluster.work_ms(1, PAST_THE_DEADLINE_MS + 100);
     answer.expect(UNKNOWN);
 }
 
