@@ -36,6 +36,9 @@ pub const KEEP_BYTES: usize = 64 * 1024;
 /// The connections of a port that [drains](PortConfig::drains) may begin batches for this long.
 pub const DRAIN_WITHIN: Duration = Duration::from_secs(2);
 
+/// A port that restarts waits up to this long for replies that are late, as behind a slow script.
+pub const LATE_REPLIES_WITHIN: Duration = Duration::from_secs(7);
+
 /// By default, a Redis client waits through an outage of up to this length. It ends before PHP's
 /// timeout of a minute.
 pub const MAX_PAUSE: Duration = Duration::from_secs(50);
@@ -163,6 +166,8 @@ pub struct PortConfig {
     /// At a shutdown, each connection goes on until it is idle, or moves to the next process. The
     /// service must work for [`DRAIN_WITHIN`] more.
     pub drains: bool,
+    /// During a restart, each connection that waits for the service holds a weak reference to this.
+    pub awaited_replies: Arc<()>,
 }
 
 impl PortConfig {
@@ -213,6 +218,7 @@ impl PortConfig {
             tracker: Tracker::default(),
             pending_subscriptions: Arc::default(),
             drains: false,
+awaited_replies: Arc::default(),
         }
     }
 

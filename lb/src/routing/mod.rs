@@ -66,6 +66,9 @@ pub use wire::Wire;
 /// connections.
 const ANSWER_WITHIN: Duration = Duration::from_millis(600);
 
+/// A busy server reports progress several times within this time.
+const PROGRESS_HOLDS_FOR: Duration = Duration::from_secs(1);
+
 /// Routes requests; see the [module's page](self).
 pub struct Router<W> {
     links: BTreeMap<LinkId, W>,
@@ -83,6 +86,8 @@ pub struct Router<W> {
     parked: ParkingLot<Job>,
     /// The links that have reported progress since the last tick, and when.
     progress: BTreeMap<LinkId, Duration>,
+    /// When any server last reported progress, or that it waits for slow disks.
+    progressed_at: Option<Duration>,
     /// The size of all jobs in the router.
     bytes: usize,
     session: Session<LinkId>,
@@ -109,6 +114,7 @@ impl<W: Wire> Router<W> {
             reads: Reads::default(),
             parked: ParkingLot::default(),
             progress: BTreeMap::new(),
+progressed_at: None,
             bytes: 0,
             session: Session::new(session_seed),
             ready: Vec::new(),
@@ -273,14 +279,21 @@ impl<W: Wire> Router<W> {
     pub fn handle_progress(&mut self, now: Duration, over: LinkId) {
         self.session.progressed(now, over);
         self.progress.insert(over, now);
+self.progressed_at = Some(now);
     }
 
     /// Notes that the requests at the server behind `over` wait for slow disks.
     pub fn handle_syncing(&mut self, now: Duration, over: LinkId) {
         self.session.progressed(now, over);
+self.progressed_at = Some(now);
         if self.stops_by.is_none() {
             self.renew_at(over, |job| job.note_syncing(now));
         }
+    }
+
+    /// Whether a server has just said that its replies are merely late.
+    pub(crate) fn expects_late_replies(&self, now: Duration) -> bool {
+        self.progressed_at.is_some_and(|at| now < at + PROGRESS_HOLDS_FOR)
     }
 
     /// Puts off the deadlines of the jobs that wait for servers with progress.

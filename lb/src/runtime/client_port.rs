@@ -120,6 +120,11 @@ impl ClientPort {
             && self.routing().waiting_parked == 0
     }
 
+    /// See [`Router::expects_late_replies`].
+    pub(crate) fn expects_late_replies(&self) -> bool {
+        locked(&self.router).expects_late_replies(self.now())
+    }
+
     fn routing(&self) -> Routing {
         let mut routing = locked(&self.router).routing();
         let [reads, writes] = self.unrouted.each_ref().map(|it| it.load(Ordering::Relaxed));

@@ -27,7 +27,7 @@ use cluster::control::{Hello, LbState, OrderOutcome, Party, ToLb, ToServer};
 use cluster::forward::{self, ForwardFrame};
 use cluster::ids::{ClusterId, FolderId};
 use cluster::status::NodeKind;
-use frontend::{Access, DRAIN_WITHIN, Listener, PortConfig, usage};
+use frontend::{Access, DRAIN_WITHIN, LATE_REPLIES_WITHIN, Listener, PortConfig, usage};
 use model::limits::PROBE_TIMEOUT;
 use model::limits::REPORT_INTERVAL;
 use model::settings::Options;
@@ -226,7 +226,7 @@ impl EventLoop {
     ) -> Result<(), JoinError> {
         let endpoint = self.endpoint.clone();
         let mut stopping = false;
-        let mut drained_at = None;
+        let mut drains_since = None;
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -237,7 +237,7 @@ impl EventLoop {
                 ended = &mut port_config => return ended,
                 () = shutdown.cancelled(), if !stopping => {
                     stopping = true;
-                    drained_at = Some(Instant::now() + DRAIN_WITHIN - TICK);
+                    drains_since = Some(Instant::now());
                     self.sentinel.iter_mut().for_each(Sentinel::handle_drain);
                     self.announce_end(LbState::Draining);
                 }
@@ -258,13 +258,19 @@ impl EventLoop {
                     }
                 },
                 _ = ticks.tick() => {
-                    if drained_at.take_if(|at| Instant::now() >= *at).is_some() {
+                    if drains_since.take_if(|it| it.elapsed() + TICK >= self.drain_time()).is_some() {
                         self.port.with_router(|now, router| router.handle_stop(now));
                     }
                     self.tick();
                 }
             }
         }
+    }
+
+    /// For how long the router works as usual after a shutdown. A restart waits for late replies.
+    fn drain_time(&self) -> Duration {
+        let waits = handover::has_successor() && self.port.expects_late_replies();
+        if waits { LATE_REPLIES_WITHIN } else { DRAIN_WITHIN }
     }
 
     fn tick(&mut self) {

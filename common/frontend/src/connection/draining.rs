@@ -14,6 +14,7 @@
 
 use std::time::Duration;
 
+use super::STOP_WITHIN;
 use crate::config::DRAIN_WITHIN;
 
 /// No network splits a write within its first so many bytes. So a shorter pipeline is known to be
@@ -35,6 +36,7 @@ pub(crate) struct Draining {
     /// Since when all requests are executed, and no byte has come. Silence before the drain does not
     /// count: a worker that has just popped a job may be about to record it on this connection.
     silent_since: Option<Duration>,
+    has_had_reply: bool,
     first_read_at: Option<Duration>,
     last_read_bytes: usize,
 }
@@ -42,6 +44,18 @@ pub(crate) struct Draining {
 impl Draining {
     pub(super) fn new(now: Duration, may_move: bool) -> Self {
         Draining { until: now + DRAIN_WITHIN, may_move, ..Draining::default() }
+    }
+
+    /// A batch is answered. If a slow script has held up the first one for the whole drain, the rest of its
+    /// pipeline still gets a moment to run. Returns whether that is so.
+    #[cold]
+    pub(super) fn handle_answered(&mut self, now: Duration) -> bool {
+        let is_first = !std::mem::replace(&mut self.has_had_reply, true);
+        let is_late = is_first && self.may_move && now + STOP_WITHIN > self.until;
+        if is_late {
+            self.until = now + STOP_WITHIN;
+        }
+        is_late
     }
 
     /// Whether the client has sent anything during the drain.

@@ -273,6 +273,9 @@ impl Connection {
     #[inline]
     pub(crate) fn handle_answered(&mut self, now: Duration, held_bytes: impl FnOnce() -> usize) {
         self.active_at = now;
+        if self.draining.as_mut().is_some_and(|it| it.handle_answered(now)) {
+            self.stops_at = self.killed_at;
+        }
         self.permit_contended = None;
         // The time of a long `MULTI` goes on.
         self.held.half_sent.take_if(|_| held_bytes() <= INITIAL_BYTES);

@@ -150,6 +150,8 @@ async fn enter(
     let pending_auth = Some(pending_auth).filter(|_| is_guarded).unwrap_or_default();
     let mut is_idle = pin!(idle(config.idle_limit().filter(|_| !is_guarded)));
     if resumed.is_none() && input.is_empty() {
+        // A new socket may count as readable without a byte, so only a look at it tells.
+        let mut first = [0];
         tokio::select! {
             biased;
             () = shutdown.cancelled() => {
@@ -159,7 +161,7 @@ async fn enter(
                 return None;
             }
             () = &mut is_idle => return None,
-            _ = socket.readable() => {}
+            _ = socket.peek(&mut first) => {}
         }
     }
     let (mut read, mut write) = socket.into_split();
@@ -187,6 +189,12 @@ async fn enter(
         },
     };
     if protocol.is_none() {
+        let may_move = config.drains && session.is_none() && !registration.client.is_killed();
+        if may_move && shutdown.is_cancelled() {
+            let socket = read.into_socket().reunite(write).ok()?;
+            Arrival { client, id: Some(registration.client.id), resumed, input }.pass_on(socket);
+            return None;
+        }
         // The client has sent no request. Its connection only closes cleanly.
         input.clear();
         config.drains = false;

@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::access::Access;
 use crate::batch::{Batch, Service};
-use crate::config::{DRAIN_WITHIN, PortConfig};
+use crate::config::{DRAIN_WITHIN, LATE_REPLIES_WITHIN, PortConfig};
 use crate::introspection::Counters;
 use crate::polls::{leave_acks, run_hub, send_acks, unsent_acks};
 use crate::task::{Arrival, LargeRequests, Reader, Workers};
@@ -136,11 +136,14 @@ impl Listener {
         }
         drop((reader, sockets));
         inherited.into_iter().for_each(|(socket, arrival)| arrival.pass_on(socket));
-        let within = RETURN_WITHIN + if config.drains { DRAIN_WITHIN } else { Duration::ZERO };
         let drained = async { while connections.join_next().await.is_some() {} };
-        if tokio::time::timeout(within, drained).await.is_err() {
-            tracing::warn!("closed connections whose requests were not answered in time");
-            connections.shutdown().await;
+        tokio::select! {
+            biased;
+            () = drained => {}
+            () = closing_time(&config) => {
+                tracing::warn!("closed connections whose requests were not answered in time");
+                connections.shutdown().await;
+            }
         }
         closed.cancel();
         let _ = tokio::time::timeout(LEAVE_WITHIN, own_requests.join_all()).await;
@@ -148,6 +151,21 @@ impl Listener {
             leave_acks(dir, &config.acks.unsent());
         }
     }
+}
+
+/// Ends when a port that has stopped accepting must close its remaining connections.
+async fn closing_time(config: &PortConfig) {
+    const LOOK_EVERY: Duration = Duration::from_millis(50);
+    if config.drains {
+        tokio::time::sleep(DRAIN_WITHIN).await;
+        let answered = async {
+            while handover::has_successor() && Arc::weak_count(&config.awaited_replies) > 0 {
+                tokio::time::sleep(LOOK_EVERY).await;
+            }
+        };
+        let _ = timeout(LATE_REPLIES_WITHIN.saturating_sub(DRAIN_WITHIN), answered).await;
+    }
+    tokio::time::sleep(RETURN_WITHIN).await;
 }
 
 /// The service of a port with `--answer-within`. That limit also holds behind a slow disk.

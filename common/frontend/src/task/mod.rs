@@ -11,7 +11,7 @@ mod workers;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -109,6 +109,8 @@ pub(crate) struct Task {
     last_read: LastRead,
     /// The answer to the last call of a waiter.
     answer: Option<PendingCall>,
+    /// Set while a restart must wait for its reply.
+    awaited_reply: Option<Weak<()>>,
     has_short_keepalive: bool,
     /// What the list of clients shows, unless that is the default.
     load: Option<Load>,
@@ -143,6 +145,7 @@ impl Task {
             watched: None,
             last_read: None,
             answer: None,
+awaited_reply: None,
             has_short_keepalive: false,
             load: None,
             timer: None,
@@ -170,6 +173,9 @@ impl Task {
                     }
                 }
                 let turn = self.turn(cx, now);
+                if self.session.connection().draining.is_some() {
+                    self.note_awaited_reply();
+                }
                 self.order.iter().filter(|_| turn.is_pending()).for_each(|it| it.reader.end());
                 turn
             });
@@ -220,6 +226,14 @@ impl Task {
             .handle_drain(now, handover::has_successor() && !self.client.has_tls());
         // Read before checking for silence: bytes may be waiting in the socket.
         let _ = self.read(cx, now);
+    }
+
+    /// Tells the listener whether the service still has a request of this client.
+    #[cold]
+    fn note_awaited_reply(&mut self) {
+        let connection = self.session.connection();
+        let waits = (self.session.is_batch_out() || self.answer.is_some()) && connection.ending.is_none();
+        self.awaited_reply = waits.then(|| Arc::downgrade(&connection.config.awaited_replies));
     }
 
     /// Drops the connection and all permits.

@@ -89,7 +89,7 @@ fn only_what_was_not_executed_is_sent_again_and_not_at_once() {
     let mut driven = client("INCR a\nPING\nINCR b\n");
     driven.answer(Duration::ZERO, 2..3);
     assert_eq!(driven.replies(), "+OK\r\n");
-    for why in [Refusal::Busy, Refusal::DataDiffer] {
+    for why in [Refusal::Busy, Refusal::DataDiffer, Refusal::ShuttingDown] {
         driven.now = driven.session.connection().timeout().unwrap();
         driven.refuse(why);
         assert_eq!(driven.replies(), "");
@@ -184,7 +184,9 @@ fn a_single_error_for_exec_is_followed_by_a_close() {
     let mut driven = client("MULTI\nINCR a\n");
     assert_eq!(driven.replies(), "+OK\r\n+QUEUED\r\n");
     driven.send("EXEC\n");
-    driven.refuse(Refusal::ShuttingDown);
+    let batch = driven.take();
+    driven.session.connection_mut().handle_stop(driven.now);
+    driven.fail(batch, Failure::not_executed(Refusal::ShuttingDown));
     assert_eq!(driven.replies(), "-LOADING shutting down, not executed\r\n");
     assert!(driven.is_closed());
 }

@@ -443,6 +443,10 @@ impl Replica {
         }
         self.shutdown.stop_if_handed_over(now, &mut self.driver, devices);
         match self.shutdown.ended(now, &self.driver, &self.files.log) {
+            Some(Ending::Stopped) => {
+                self.driver.refuse_unexecuted(now);
+                Turn::Ended(Ending::Stopped)
+            }
             Some(ending) => Turn::Ended(ending),
             None => Turn::Rest,
         }

@@ -302,8 +302,10 @@ impl Outage<'_> {
             self.pause.end();
         }
         let since = *self.pause.since.get_or_insert(self.core.exchange.began);
+        // While the port goes on, `ShuttingDown` comes from the server in its process, which may return.
         let stops = self.core.connection.stops_at.is_some()
-            || refused.reasons().any(|it| it == Refusal::ShuttingDown);
+            || (self.core.connection.is_stopping()
+                && refused.reasons().any(|it| it == Refusal::ShuttingDown));
         let waits = now < since + most && !stops && self.core.connection.may_read_ahead();
         let moves = self.may_move_with(requests) && rest.requests.is_empty();
         let Some(from) = repeatable.filter(|_| waits || moves) else {

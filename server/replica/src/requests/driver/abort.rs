@@ -103,17 +103,30 @@ impl Driver {
         let mut undecided = self.forwarding.take_sent(|_, job| is_forwarded(job));
         undecided.extend(self.writes.proposals.take_if(|_, job| is_forwarded(job)));
         self.abort(now, undecided, Ended::Unanswered);
-        let mut waiting = Jobs::new();
-        take_matching(&mut self.deferred, is_forwarded, &mut waiting);
-        waiting.extend(self.reads.take_if(is_forwarded));
-        waiting.extend(self.writes.unlogged.take_if(is_forwarded));
-        waiting.extend(self.reads.lists.take_all());
-        waiting.extend(self.writes.long.take_if(&mut self.local, is_forwarded));
-        self.reads.long.take_if(is_forwarded, &mut waiting);
+        let waiting = self.take_unexecuted(is_forwarded);
         self.abandon_unfinished(now);
         self.abort(now, waiting, Ended::NotExecuted);
         self.polls.give_back(now, &self.local, &mut self.forwarding);
         std::mem::take(&mut self.forwarding.refused)
+    }
+
+    /// This server has stopped. Its own clients learn which batches were not executed, so a load balancer
+    /// in its process can send those again.
+    pub(crate) fn refuse_unexecuted(&mut self, now: Now) {
+        let waiting = self.take_unexecuted(|job| job.forwarded.is_none());
+        self.abort(now, waiting, Ended::NotExecuted);
+    }
+
+    /// Takes the matching batches whose next request has no entry, and all listings.
+    fn take_unexecuted(&mut self, matches: fn(&Job) -> bool) -> Jobs {
+        let mut waiting = Jobs::new();
+        take_matching(&mut self.deferred, matches, &mut waiting);
+        waiting.extend(self.reads.take_if(matches));
+        waiting.extend(self.writes.unlogged.take_if(matches));
+        waiting.extend(self.reads.lists.take_all());
+        waiting.extend(self.writes.long.take_if(&mut self.local, matches));
+        self.reads.long.take_if(matches, &mut waiting);
+        waiting
     }
 
     /// Lets go of the state, to make room for that of a whole snapshot, which will replace it. Until
