@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::net::SocketAddr;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
 
 use base::os::folder_lock::holder;
@@ -61,6 +62,42 @@ fn dead_nodes_return_but_stopped_ones_do_not_and_a_signal_ends_all() {
     connect(home.lb).expect(&[("GET color", "blue")]);
     up.stop(Signal::SIGTERM);
     assert_eq!(home.pids(), [0_u32; 0]);
+}
+
+#[test]
+fn a_dead_node_returns_with_the_program_that_it_ran_or_the_command_fails() {
+    // The server of `store redis-server` gets a process of its own if it alone is upgraded.
+    for (line, restarted) in [("up --foreground --servers 1", "--all"), ("redis-server --port 5002", "srv-1")] {
+        let home = Background::new();
+        let program = home.cwd().join("store");
+        let install = || {
+            finish(&mut command("cp", home.cwd(), &["--remove-destination", store_program(), "store"])).expect(0);
+            fs::metadata(&program).unwrap().ino()
+        };
+        let store = |line: String| command(program.to_str().unwrap(), home.cwd(), &Vec::from_iter(line.split(' ')));
+        let running = || format!("/proc/{}/exe", pid(&home, "srv-1").unwrap());
+        let returns_as = |file: u64| {
+            kill_and_await_return(&home, "srv-1");
+            connect(home.lb).expect(&[("SET color blue", "+OK")]);
+            assert_eq!(fs::metadata(running()).unwrap().ino(), file);
+        };
+        let old = install();
+        let mut up = Foreground::start(&mut store(format!("{line} --ip {}", home.lb.ip())));
+        up.wait_until_ready();
+        let new = install();
+        if restarted == "--all" {
+            returns_as(old);
+        }
+        finish(&mut store(format!("restart {restarted} --force"))).expect(0);
+        returns_as(new);
+        fs::remove_file(&program).unwrap();
+        returns_as(new);
+
+        fs::set_permissions(running(), fs::Permissions::from_mode(0o600)).unwrap();
+        signal(pid(&home, "srv-1").unwrap(), Signal::SIGKILL);
+        assert_eq!(up.process.end().code(), Some(1));
+        up.says("srv-1 stays down, so all nodes stop");
+    }
 }
 
 #[test]

@@ -23,6 +23,7 @@ use crate::data_dir::DataDir;
 use crate::operator::query;
 use crate::options::command_line::{DEFAULT_DIR, has_nodes};
 use crate::options::sources;
+use crate::process::program::installed_at;
 use crate::output::{CommandResult, Failure};
 
 /// The load balancer must answer within this time.
@@ -71,7 +72,7 @@ fn command_lines() -> CommandResult<BTreeMap<PathBuf, Vec<OsString>>> {
 
 /// Whether a process may run this program. That of another user does not tell.
 fn is_of(process: &Path, program: Option<&Path>) -> bool {
-    fs::read_link(process.join("exe")).ok().is_none_or(|it| Some(&*it) == program)
+    installed_at(&process.join("exe")).ok().is_none_or(|it| Some(&*it) == program)
 }
 
 /// Whether a port answers at all. Without the key, that may be with an error.

@@ -26,7 +26,7 @@ use crate::options::command_line::RestartArgs;
 use crate::output::{CommandResult, Failure, complain, say};
 use crate::process::handover::Keeper;
 use crate::process::logging::writer::LogFormat;
-use crate::process::{lifeline, reexec};
+use crate::process::{lifeline, program};
 use crate::supervisor::Supervisor;
 use crate::supervisor::one_process;
 use crate::supervisor::stop::{self, Process};
@@ -60,7 +60,7 @@ pub(crate) fn run(args: &RestartArgs) -> CommandResult {
     let mut done = Vec::new();
     while !left.is_empty() {
         let mut next = vec![left.remove(restart.next(&left))];
-        if let Some(pid) = next[0].node.running().filter(|pid| !reexec::is_same_program(*pid)) {
+        if let Some(pid) = next[0].node.running().filter(|pid| !program::is_run_by(*pid)) {
             next.extend(left.extract_if(.., |it| it.node.running() == Some(pid)));
             // It needs the server for its last requests.
             next.sort_by_key(|it| !it.is_lb());

@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 
 use super::logging::hosted::NodeKind;
 use super::logging::writer;
-use super::reexec;
+use super::program;
 use super::spawn_without_signals;
 
 /// Set for a node that must not run without its lifeline.
@@ -98,7 +98,12 @@ fn open(data_dir: &Path) -> Option<UnixStream> {
 
 /// The process that listens for the nodes of a folder.
 pub(crate) fn listener(data_dir: &Path) -> Option<u32> {
-    getsockopt(&open(data_dir)?, PeerCredentials).ok()?.pid().try_into().ok()
+    peer(&open(data_dir)?)
+}
+
+/// The process at the other side.
+pub(crate) fn peer(stream: &UnixStream) -> Option<u32> {
+    getsockopt(stream, PeerCredentials).ok()?.pid().try_into().ok()
 }
 
 /// Whether the process `pid`, which runs the node in `dir`, hosts it.
@@ -109,7 +114,7 @@ pub(crate) fn is_hosted(dir: &Path, pid: u32) -> bool {
 /// Sends a [`Greeting::Host`]. Returns the connection and the process if that hosts the node. One of
 /// another program is not asked, as a node runs the program of the command that starts it.
 pub(crate) fn ask_to_host(data_dir: &Path, greeting: &Greeting) -> Option<(UnixStream, u32)> {
-    let pid = listener(data_dir).filter(|pid| reexec::is_same_program(*pid))?;
+    let pid = listener(data_dir).filter(|pid| program::is_run_by(*pid))?;
     Some((ask(data_dir, greeting)?, pid))
 }
 

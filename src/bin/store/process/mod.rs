@@ -3,6 +3,7 @@
 //! | module | contents |
 //! | --- | --- |
 //! | `signals`, `reexec` | how it ends, and how it starts anew |
+//! | `program` | its program, also after an upgrade has replaced that file |
 //! | `handover` | how its sockets get to the next process |
 //! | `lifeline` | its connection to a `store up --foreground` |
 //! | `image`, `image_user` | what differs in our container image, and who it runs as there |
@@ -18,6 +19,7 @@ pub(crate) mod lifeline;
 pub(crate) mod logging;
 pub(crate) mod open_files;
 pub(crate) mod pid_file;
+pub(crate) mod program;
 pub(crate) mod reexec;
 pub(crate) mod signals;
 pub(crate) mod state;

@@ -2,9 +2,8 @@
 //! `node/auto_restart.rs` decides when.
 
 use std::cell::Cell;
-use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Instant;
@@ -12,6 +11,7 @@ use std::time::Instant;
 use base::os::systemd;
 
 use super::logging::writer;
+use super::program;
 
 /// Set for a restarted program: the number of failures in a row, a space, and the node's name.
 const RESTARTED: &str = "STORE_BEGAN_AGAIN";
@@ -58,14 +58,6 @@ fn same_line(program: &Path) -> Command {
     command
 }
 
-/// Whether the process `pid` runs the same file as this one.
-pub(crate) fn is_same_program(pid: u32) -> bool {
-    let file = |pid: u32| {
-        std::fs::metadata(format!("/proc/{pid}/exe")).ok().map(|it| (it.dev(), it.ino()))
-    };
-    file(pid) == file(std::process::id())
-}
-
 /// The number of failures in a row before this start, and the name of the node. `None`: a command has
 /// started it.
 pub(crate) fn last_restart() -> Option<(u32, String)> {
@@ -83,7 +75,7 @@ pub(crate) fn panicked() -> Option<String> {
 /// threads. The process keeps the lock of its folder, and signals that it has not obeyed yet. Returns
 /// only if that fails, with the reason.
 pub(crate) fn exec(name: &str, failures: u32, panicked: Option<&str>) -> std::io::Error {
-    let program = match running_program() {
+    let program = match program::own() {
         Ok(program) => program,
         Err(error) => return error,
     };
@@ -95,11 +87,4 @@ pub(crate) fn exec(name: &str, failures: u32, panicked: Option<&str>) -> std::io
     };
     writer::flush();
     command.exec()
-}
-
-/// The path of the running program. On Linux, this path also works if the file was replaced by
-/// another version or deleted.
-pub(crate) fn running_program() -> std::io::Result<PathBuf> {
-    let this = Path::new("/proc/self/exe");
-    if this.exists() { Ok(this.to_owned()) } else { std::env::current_exe() }
 }

@@ -28,6 +28,8 @@ use crate::options::RawOptions;
 use crate::output::{CommandResult, Failure};
 use crate::process::lifeline::{self, Greeting};
 use crate::process::logging::writer::{self, LogFormat};
+use crate::process::logging::hosted::NodeKind;
+use crate::process::program::Program;
 use crate::process::reexec;
 use crate::process::{logging, spawn_without_signals, state};
 
@@ -45,6 +47,8 @@ pub(crate) struct Foreground {
     outcome: OnceLock<CommandResult>,
     /// By the names of the nodes. Each lives as long as its log is being read.
     lifelines: Mutex<BTreeMap<String, Weak<UnixStream>>>,
+    /// By the names of the nodes that last ran another program than this process, as after an upgrade.
+    programs: Mutex<BTreeMap<String, Arc<Program>>>,
     /// The nodes that an operator has stopped.
     stopped: Mutex<BTreeSet<String>>,
     /// Set for `store redis-server`.
@@ -85,6 +89,7 @@ impl Foreground {
             format,
             outcome: OnceLock::new(),
             lifelines: Mutex::default(),
+programs: Mutex::default(),
             stopped: Mutex::default(),
             one_process: hosts_nodes.then(OneProcess::start).transpose()?,
             _folder: File::open(data_dir.dir()).with_context(|| format!("cannot read {dir}"))?,
@@ -133,8 +138,7 @@ impl Foreground {
     /// Stops the load balancers first, as they need the servers to answer their last requests.
     pub(crate) fn stop_nodes(&self) {
         let nodes = self.data_dir.nodes().unwrap_or_default().into_iter();
-        let (lbs, servers): (Vec<_>, Vec<_>) = nodes
-            .partition(|node| matches!(node.readable_settings(), Some(Settings::LoadBalancer(_))));
+        let (lbs, servers): (Vec<_>, Vec<_>) = nodes.partition(is_lb);
         let lifeline = |node: &Node| locked(&self.lifelines).get(&node.name)?.upgrade();
         for nodes in [lbs, servers] {
             // Again and again, as a node may be starting just now.
@@ -184,11 +188,21 @@ impl Foreground {
         }
     }
 
+    /// Remembers the program of the node behind `stream`. An older one might not read its data.
+    fn note_program(&self, name: &str, stream: &UnixStream) {
+        let pid = lifeline::peer(stream).filter(|_| lifeline::is_own_user(stream));
+        match pid.and_then(Program::other_of) {
+            Some(program) => locked(&self.programs).insert(name.to_owned(), Arc::new(program)),
+            None => locked(&self.programs).remove(name),
+        };
+    }
+
     fn serve(&self, stream: &Arc<UnixStream>) {
         let mut lines = BufReader::new(&**stream).split(b'\n').map_while(Result::ok);
         let one_process = self.one_process.as_ref().filter(|_| lifeline::is_own_user(stream));
         match lines.next().and_then(|line| serde_json::from_slice(&line).ok()) {
             Some(Greeting::Node(name)) => {
+                self.note_program(&name, stream);
                 locked(&self.stopped).remove(&name);
                 locked(&self.lifelines).insert(name.clone(), Arc::downgrade(stream));
                 for line in lines {
@@ -207,6 +221,7 @@ impl Foreground {
             Some(Greeting::Host { name, kind, words }) => {
                 if let Some(one_process) = one_process {
                     locked(&self.stopped).remove(&name);
+locked(&self.programs).remove(&name);
                     one_process.host(
                         &self.data_dir,
                         (&self.data_dir.node(&name), kind),
@@ -231,6 +246,10 @@ impl Foreground {
     }
 }
 
+fn is_lb(node: &Node) -> bool {
+    matches!(node.readable_settings(), Some(Settings::LoadBalancer(_)))
+}
+
 /// Waits until these nodes have ended, and `nudge`s those that run. Returns whether they have.
 fn wait_for(nodes: &[Node], nudge: impl Fn(&Node)) -> bool {
     let until = Instant::now() + ENDS_WITHIN;
@@ -248,6 +267,10 @@ fn wait_for(nodes: &[Node], nudge: impl Fn(&Node)) -> bool {
 //
 // A node stays down if an operator has stopped or removed it. Nothing is started while another
 // command has the folder's lock: `store restart` stops nodes, too.
+
+/// After so many restarts in a row, a node that gets no process ends the command, unless another node of
+/// its kind runs. Whatever has started the command can then see the failure, and start it anew.
+const MAX_FAILED_STARTS: u32 = 5;
 
 /// Remembers the restarts, so that the pauses between them grow.
 pub(crate) struct Watchdog<'a> {
@@ -275,16 +298,27 @@ impl<'a> Watchdog<'a> {
         let Some(lock) = CommandLock::try_take(data_dir)? else { return Ok(()) };
         lock.refuse_unfinished()?;
         let supervisor = Supervisor { data_dir, lock };
-        for node in nodes {
-            let Some(settings) = self.due(&node) else { continue };
+        for node in &nodes {
+            let Some(settings) = self.due(node) else { continue };
             let last = self.restarts.get(&node.name).filter(|(at, _)| at.elapsed() < CALM);
             let failures = last.map_or(0, |(_, failures)| failures + 1);
             self.restarts.insert(node.name.clone(), (Instant::now(), failures));
             warn!("{} has ended, and starts again", node.name);
-            match settings {
-                Settings::LoadBalancer(_) => supervisor.start_lb(&node.name, &self.for_lbs, format),
-                _ => supervisor.start_server(&node.name, &RawOptions::default(), format),
-            }?;
+            let (kind, options) = match settings {
+                Settings::LoadBalancer(_) => (NodeKind::LoadBalancer, &self.for_lbs),
+                _ => (NodeKind::Server, &RawOptions::default()),
+            };
+            let program = locked(&self.foreground.programs).get(&node.name).cloned();
+            if let Err(failure) = supervisor.start(kind, &node.name, options, format, program.as_deref()) {
+                let stands_in = |other: &Node| is_lb(other) == is_lb(node) && other.running().is_some();
+                if failures >= MAX_FAILED_STARTS && !nodes.iter().any(stands_in) {
+                    self.foreground.end(Err(Failure::refused(format!(
+                        "{} stays down, so all nodes stop: {failure}. Mend that, and run this command again",
+                        node.name
+                    ))));
+                }
+                return Err(failure);
+            }
         }
         Ok(())
     }

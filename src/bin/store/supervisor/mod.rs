@@ -34,6 +34,7 @@ use crate::process::lifeline;
 use crate::process::lifeline::Greeting;
 use crate::process::logging::hosted::NodeKind;
 use crate::process::logging::writer::{LogFormat, append_to};
+use crate::process::program::{self, Program};
 
 pub(crate) use background::Background;
 pub(crate) use foreground::{Foreground, Watchdog};
@@ -59,9 +60,7 @@ impl<'a> Supervisor<'a> {
         options: &RawOptions,
         log: LogFormat,
     ) -> CommandResult<Background> {
-        // The command creates the key, so it exists before the first server needs it.
-        self.data_dir.ensure_key()?;
-        self.start(NodeKind::LoadBalancer, name, options, log)
+        self.start(NodeKind::LoadBalancer, name, options, log, None)
     }
 
     /// Starts a server. [`Startup`] follows it.
@@ -71,18 +70,23 @@ impl<'a> Supervisor<'a> {
         options: &RawOptions,
         log: LogFormat,
     ) -> CommandResult<Background> {
-        self.start(NodeKind::Server, name, options, log)
+        self.start(NodeKind::Server, name, options, log, None)
     }
 
     /// Has the node hosted, or else starts this program as its process. That shares the lock until it holds
-    /// that of its own folder.
+    /// that of its own folder. With an `other` program, the node always gets a process, which runs that.
     fn start(
         &self,
         kind: NodeKind,
         name: &str,
         options: &RawOptions,
         log: LogFormat,
+other: Option<&Program>,
     ) -> CommandResult<Background> {
+        if kind == NodeKind::LoadBalancer {
+        // The command creates the key, so it exists before the first server needs it.
+        self.data_dir.ensure_key()?;
+        }
         let node = self.data_dir.node(name);
         files::make_dirs(&node.dir).map_err(|error| {
             Failure::usage(format!("cannot make the folder {}: {error}", node.dir.display()))
@@ -90,7 +94,6 @@ impl<'a> Supervisor<'a> {
         let path = node.log_path();
         let stderr =
             append_to(&path).with_context(|| format!("cannot write {}", path.display()))?;
-        let program = std::env::current_exe().context("cannot find this program's own file")?;
         let mut dir = OsString::from("--dir=");
         dir.push(self.data_dir.dir());
         let command = if kind == NodeKind::Server { "addsrv" } else { "addlb" };
@@ -103,10 +106,14 @@ impl<'a> Supervisor<'a> {
         ]);
         words.extend(options.words());
         let greeting = Greeting::Host { name: name.to_owned(), kind, words: words.clone() };
-        if let Some((announcements, pid)) = lifeline::ask_to_host(self.data_dir.dir(), &greeting) {
+        if other.is_none() && let Some((announcements, pid)) = lifeline::ask_to_host(self.data_dir.dir(), &greeting) {
             return Ok(Background::hosted(node, pid, announcements));
         }
-        let child = Command::new(program)
+        let mut process = match other {
+            Some(program) => program.command(),
+            None => Command::new(program::own().context("cannot find this program's own file")?),
+        };
+        let child = process
             .args(&words[1..])
             // systemd has not started this node, and hears nothing of it.
             .env_remove(base::os::systemd::SOCKET)

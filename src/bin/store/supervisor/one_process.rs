@@ -27,7 +27,7 @@ use crate::output::{CommandResult, Failure};
 use crate::process::lifeline::{self, Greeting};
 use crate::process::logging::hosted::NodeKind;
 use crate::process::logging::{FOREGROUND, writer};
-use crate::process::{handover, open_files, reexec, spawn_without_signals};
+use crate::process::{handover, open_files, program, reexec, spawn_without_signals};
 
 /// A process that starts no node must listen within this time.
 const LISTENS_WITHIN: Duration = Duration::from_secs(10);
@@ -136,14 +136,14 @@ pub(crate) fn restart_on_panic() {
         writer::flush();
         let panics = if began.elapsed() < CALM { panics + 1 } else { 1 };
         // If that fails, the process ends, as it would have without this hook.
-        let _ = reexec::running_program().map(|program| reexec::empty(&program, panics).exec());
+        let _ = program::own().map(|program| reexec::empty(&program, panics).exec());
     }));
 }
 
 /// Starts a process in the background that will host the nodes which this command starts. It shares the
 /// folder's lock until it listens, so `store down` finds it even if this command is killed.
 pub(crate) fn daemonize(Supervisor { data_dir, lock }: &Supervisor<'_>) -> CommandResult {
-    let program = std::env::current_exe().context("cannot find this program's own file")?;
+    let program = program::own().context("cannot find this program's own file")?;
     reexec::empty(&program, 0)
         .env_remove(systemd::SOCKET)
         .stdin(lock.share().context("cannot share the lock")?)
@@ -157,7 +157,7 @@ pub(crate) fn daemonize(Supervisor { data_dir, lock }: &Supervisor<'_>) -> Comma
 
 /// Lets the process that has hosted the folder's nodes go on as this program.
 pub(crate) fn upgrade(data_dir: &DataDir) -> CommandResult {
-    let program = std::env::current_exe().context("cannot find this program's own file")?;
+    let program = program::own_for_others().context("cannot find this program's own file")?;
     lifeline::tell(data_dir.dir(), &Greeting::Become(program.into()));
     await_listener(data_dir, "its output shows why; start it again")
 }

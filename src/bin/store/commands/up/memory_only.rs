@@ -23,6 +23,7 @@ use crate::node::memory_only::MemoryNodes;
 use crate::options::RawOptions;
 use crate::options::command_line::{UpArgs, has_nodes};
 use crate::output::{CommandResult, Failure, REFUSED, complain, emit, say};
+use crate::process::program;
 use crate::process::{logging, open_files, reexec, signals};
 
 /// Whether the option is given or implied. Redis's flags against its files have always been durable here.
@@ -146,7 +147,7 @@ fn first_state(args: &UpArgs) -> CommandResult<ReplayedState> {
 fn daemonize() -> CommandResult {
     let spawn = || -> io::Result<_> {
         let (output, writer) = io::pipe()?;
-        let mut command = reexec::empty(&std::env::current_exe()?, 0);
+        let mut command = reexec::empty(&program::own()?, 0);
         command.env_remove(systemd::SOCKET).process_group(0).stdin(Stdio::null());
         Ok((command.stdout(writer.try_clone()?).stderr(writer).spawn()?, output))
     };
