@@ -1,21 +1,31 @@
-//! Checks passwords against the cluster's hashes. One check takes a processor for about a tenth of a
-//! second, so there are as few as possible:
+//! Checks passwords against the cluster's hashes. One check takes a processor for a tenth of a second, and
+//! for most of a second without SHA instructions. So there are as few as possible:
 //!
 //! - A node remembers each user's right password, and the last wrong ones. So a pool of connections
 //!   costs one hash, and once a user has logged in, guesses cost none.
-//! - One password is hashed at a time, on another thread. After a wrong one, hashing rests for as long
-//!   as it took. So guesses take at most half a processor.
-//! - Users take turns, so guesses at one name delay another user's login by one check.
+//! - After a start, all users log in at once. Their first checks run on all processors, and several share
+//!   the time of one where [`pbkdf2`] can do that.
+//! - After a user's first wrong password, its checks are *guesses*. One guess is hashed at a time. After a
+//!   wrong one, guesses rest for as long as it took. So they take at most half a processor.
+//! - Users take turns, so guesses at one name delay another user's login by at most one check.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, LazyLock, Mutex, OnceLock};
 use std::time::Instant;
 
 use base::os::sync::locked;
 use model::settings::PasswordHash;
+use pbkdf2::Candidate;
 use ring::digest::{SHA256, digest};
+use tokio::sync::{OwnedMutexGuard, Semaphore, oneshot};
 
-static HASHING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+static GUESSING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
+/// The first checks that wait for a processor, oldest first. Each user has at most one.
+static FIRST_CHECKS: Mutex<VecDeque<PendingCheck>> = Mutex::new(VecDeque::new());
+
+static PROCESSORS: LazyLock<Semaphore> =
+    LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from)));
 
 /// The wrong passwords that are remembered for one user.
 const WRONG_PASSWORDS: usize = 32;
@@ -60,6 +70,16 @@ impl PasswordCheck {
     /// Hashes the password on this thread. Returns whether it is right.
     pub fn run(&self) -> bool {
         let is_right = self.verifier.hash.is_of(&self.password);
+        self.remember(is_right);
+        is_right
+    }
+
+    fn candidate(&self) -> Candidate<'_> {
+        let (iterations, salt, hash) = self.verifier.hash.parts();
+        Candidate { password: &self.password, iterations, salt, hash }
+    }
+
+    fn remember(&self, is_right: bool) {
         if is_right {
             self.verifier.right.get_or_init(|| self.secret);
         } else {
@@ -67,7 +87,6 @@ impl PasswordCheck {
             wrong.truncate(WRONG_PASSWORDS - 1);
             wrong.push_front(self.secret);
         }
-        is_right
     }
 
     /// Hashes the password on another thread, unless another connection does so first.
@@ -76,18 +95,51 @@ impl PasswordCheck {
         if self.verifier.known_result(&self.secret).is_some() {
             return;
         }
-        let turn = HASHING.lock().await;
-        let (done, is_done) = tokio::sync::oneshot::channel::<()>();
-        // The thread keeps both turns, so a client gains nothing by leaving.
-        tokio::task::spawn_blocking(move || {
-            let began = Instant::now();
-            let is_right = self.run();
-            drop((done, users_turn));
-            if !is_right {
-                std::thread::sleep(began.elapsed());
-            }
-            drop(turn);
-        });
+        let is_first = locked(&self.verifier.wrong).is_empty();
+        let (done, is_done) = oneshot::channel();
+        let pending = PendingCheck { check: self, _users_turn: users_turn, _done: done };
+        if is_first {
+            locked(&FIRST_CHECKS).push_back(pending);
+            tokio::task::spawn_blocking(run_first_checks);
+        } else {
+            let turn = GUESSING.lock().await;
+            tokio::task::spawn_blocking(move || {
+                let began = Instant::now();
+                let is_right = pending.check.run();
+                drop(pending);
+                if !is_right {
+                    std::thread::sleep(began.elapsed());
+                }
+                drop(turn);
+            });
+        }
         let _ = is_done.await;
+    }
+}
+
+/// A check that keeps its user's turn, so a client gains nothing by leaving. Dropping it wakes the client.
+struct PendingCheck {
+    check: PasswordCheck,
+    _users_turn: OwnedMutexGuard<()>,
+    _done: oneshot::Sender<()>,
+}
+
+/// Runs first checks until none is left, unless all processors do so already.
+fn run_first_checks() {
+    let processors = &*PROCESSORS;
+    loop {
+        // A thread that gives its processor back looks at the queue afterwards, so no check is left behind.
+        let mut waiting = locked(&FIRST_CHECKS);
+        let count = waiting.len().min(pbkdf2::batch_size());
+        if count == 0 {
+            return;
+        }
+        let Ok(_processor) = processors.try_acquire() else { return };
+        let batch = Vec::from_iter(waiting.drain(..count));
+        drop(waiting);
+        let candidates = Vec::from_iter(batch.iter().map(|it| it.check.candidate()));
+        for (pending, is_right) in batch.iter().zip(pbkdf2::verify(&candidates)) {
+            pending.check.remember(is_right);
+        }
     }
 }

@@ -73,6 +73,11 @@ impl PasswordHash {
         self.iterations <= ITERATIONS && self.hash.len() == 32
     }
 
+    /// Its iterations, its salt and its hash.
+    pub fn parts(&self) -> (NonZeroU32, &[u8], &[u8]) {
+        (self.iterations, &self.salt, &self.hash)
+    }
+
     /// Whether this is the hash of `password`.
     pub fn is_of(&self, password: &[u8]) -> bool {
         let PasswordHash { iterations, salt, hash } = self;
