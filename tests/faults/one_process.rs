@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::sys::signal::Signal;
@@ -13,6 +13,7 @@ use support::cluster::PATIENCE;
 use support::errors::{Call, Errors, Fault};
 use support::eventually;
 use support::foreground::Foreground;
+use support::memcached::Connection;
 use support::process::{Finished, command, finish, signal, store_program};
 use support::resp::{self, Redis};
 use support::small_disk::SmallDisk;
@@ -194,6 +195,21 @@ fn after_a_failed_sync_only_the_server_restarts() {
     assert_eq!(waiter.reply(), "[jobs, mail]");
 }
 
+/// Starts the hosts as one cluster.
+fn start_together(hosts: &mut [Host<'_>; 3]) {
+    let join = hosts.each_ref().map(|it| it.address.ip().to_string()).join(",");
+    let key = |host: &Host<'_>| host.dir() + "/store-data/cluster.key";
+    hosts.iter_mut().for_each(|it| it.flags = format!("--join {join} --sentinel-port 26379"));
+    hosts[0].start();
+    for other in [1, 2] {
+        eventually("a key", PATIENCE, || {
+            fs::copy(key(&hosts[0]), key(&hosts[other])).map_err(|it| it.to_string())
+        });
+        hosts[other].start();
+    }
+    hosts.iter().flat_map(|it| &it.running).for_each(Foreground::wait_until_ready);
+}
+
 /// Waits until one host has both the leader and Sentinel's master, and returns its number.
 fn await_colocation(hosts: &[Host<'_>]) -> usize {
     eventually("the leader is on the master's host", PATIENCE, || {
@@ -214,17 +230,7 @@ fn on_three_hosts_writes_count_once_and_the_leader_follows_the_master() {
     let home = Background::with(support::places::undisturbed());
     let mut hosts = [(); 3].map(|()| Host::new(&home, slow_disk()));
     let addresses = hosts.each_ref().map(|it| it.address);
-    let join = addresses.map(|it| it.ip().to_string()).join(",");
-    let key = |host: &Host<'_>| host.dir() + "/store-data/cluster.key";
-    hosts.iter_mut().for_each(|it| it.flags = format!("--join {join} --sentinel-port 26379"));
-    hosts[0].start();
-    for other in [1, 2] {
-        eventually("a key", PATIENCE, || {
-            fs::copy(key(&hosts[0]), key(&hosts[other])).map_err(|it| it.to_string())
-        });
-        hosts[other].start();
-    }
-    hosts.iter().flat_map(|it| &it.running).for_each(Foreground::wait_until_ready);
+    start_together(&mut hosts);
 
     let first = await_colocation(&hosts);
     let (master, other) = (&hosts[first], &hosts[(first + 1) % 3]);
@@ -280,4 +286,80 @@ fn a_small_disk_takes_any_number_of_overwrites_and_a_full_one_takes_deletes() {
         reply if reply == "+OK" => Ok(()),
         reply => Err(reply),
     });
+}
+
+/// Clients of each kind write at every address, while the next sync of each disk takes 3.5 s.
+fn write_behind_slow_syncs(addresses: &[SocketAddr], errors: &Errors) {
+    let mut clients = Vec::from_iter(addresses.iter().map(|address| {
+        let [mut named, mut blocking] = [(); 2].map(|()| Redis::open(*address).unwrap());
+        named.expect(&[("CLIENT SETINFO LIB-NAME go-redis(,go1.24)", "+OK")]);
+        blocking.ask("RPUSH jobs mail mail");
+        (named, blocking, Connection::open(*address).unwrap())
+    }));
+    errors.fail(&Fault { calls: &[Call::Sync], errno: -3500, times: None, path: "log-file" });
+    let began = Instant::now();
+    for (named, blocking, memcached) in &mut clients {
+        named.send("LPOP jobs\r\n").unwrap();
+        blocking.send("BLPOP jobs 1\r\n").unwrap();
+        memcached.send("set k 0 0 1\r\nv\r\n").unwrap();
+    }
+    // By then, the slow syncs have begun.
+    std::thread::sleep(Duration::from_secs(2));
+    errors.heal();
+    for (named, blocking, memcached) in &mut clients {
+        let replies = [named.reply(), blocking.reply(), memcached.line().unwrap()];
+        assert_eq!(replies, ["mail", "[jobs, mail]", "STORED"]);
+    }
+    assert!(began.elapsed() > Duration::from_secs(3), "the disks were slow");
+    clients[0].0.expect(&[("LLEN jobs", ":0")]);
+}
+
+#[test]
+fn a_slow_sync_makes_replies_late_unless_the_user_has_set_a_limit() {
+    let home = Background::new();
+    let errors = Errors::build();
+    let mut host = Host::new(&home, errors.prefix());
+    host.start().wait_until_ready();
+    write_behind_slow_syncs(&[host.address], &errors);
+
+    host.store("restart lb-1 --answer-within 900ms");
+    let mut client = host.connect();
+    client.expect(&[("INCR n", ":1")]);
+    errors.fail(&Fault { calls: &[Call::Sync], errno: -3500, times: None, path: "log-file" });
+    client.expect(&[("INCR n", "-UNKNOWN timeout, outcome unknown")]);
+}
+
+#[test]
+fn slow_syncs_on_three_hosts_make_replies_late() {
+    let home = Background::with(support::places::undisturbed());
+    let errors = Errors::build();
+    let mut hosts = [(); 3].map(|()| Host::new(&home, errors.prefix()));
+    start_together(&mut hosts);
+    // Leadership stays from then on.
+    await_colocation(&hosts);
+    write_behind_slow_syncs(&hosts.each_ref().map(|it| it.address), &errors);
+}
+
+#[test]
+fn after_a_start_sixteen_users_get_in_within_five_seconds() {
+    let home = Background::new();
+    let mut host = Host::new(&home, Vec::new());
+    host.start().wait_until_ready();
+    // The hash of `store user add`. A node checks it anew for each name.
+    let hash = model::settings::PasswordHash::new(b"secret", b"salt");
+    for user in 0..17 {
+        assert_eq!(host.connect().ask(&format!("ACL SETUSER user{user} on #{hash}")), "+OK");
+    }
+    host.start().wait_until_ready();
+    let began = Instant::now();
+    let clients = Vec::from_iter((0..17).map(|user| {
+        let (password, reply) = if user == 5 { ("guess", "-WRONGPASS") } else { ("secret", "+OK") };
+        let mut client = host.connect();
+        client.send(resp::pipeline(&format!("AUTH user{user} {password}"))).unwrap();
+        (client, reply)
+    }));
+    for (mut client, expected) in clients {
+        assert_eq!(client.reply().split(' ').next(), Some(expected));
+    }
+    assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
 }

@@ -67,14 +67,23 @@ fn dead_nodes_return_but_stopped_ones_do_not_and_a_signal_ends_all() {
 #[test]
 fn a_dead_node_returns_with_the_program_that_it_ran_or_the_command_fails() {
     // The server of `store redis-server` gets a process of its own if it alone is upgraded.
-    for (line, restarted) in [("up --foreground --servers 1", "--all"), ("redis-server --port 5002", "srv-1")] {
+    for (line, restarted) in
+        [("up --foreground --servers 1", "--all"), ("redis-server --port 5002", "srv-1")]
+    {
         let home = Background::new();
         let program = home.cwd().join("store");
         let install = || {
-            finish(&mut command("cp", home.cwd(), &["--remove-destination", store_program(), "store"])).expect(0);
+            finish(&mut command(
+                "cp",
+                home.cwd(),
+                &["--remove-destination", store_program(), "store"],
+            ))
+            .expect(0);
             fs::metadata(&program).unwrap().ino()
         };
-        let store = |line: String| command(program.to_str().unwrap(), home.cwd(), &Vec::from_iter(line.split(' ')));
+        let store = |line: String| {
+            command(program.to_str().unwrap(), home.cwd(), &Vec::from_iter(line.split(' ')))
+        };
         let running = || format!("/proc/{}/exe", pid(&home, "srv-1").unwrap());
         let returns_as = |file: u64| {
             kill_and_await_return(&home, "srv-1");

@@ -218,7 +218,7 @@ impl PortConfig {
             tracker: Tracker::default(),
             pending_subscriptions: Arc::default(),
             drains: false,
-awaited_replies: Arc::default(),
+            awaited_replies: Arc::default(),
         }
     }
 

@@ -87,7 +87,9 @@ pub use batch::{
     Batch, Finish, Finished, LogPlace, RdbSource, Responder, Rest, Returning, Service, Wait, Waits,
     return_channel,
 };
-pub use config::{DRAIN_WITHIN, KEEP_BYTES, LATE_REPLIES_WITHIN, MAX_PAUSE, PortConfig, PortOptions};
+pub use config::{
+    DRAIN_WITHIN, KEEP_BYTES, LATE_REPLIES_WITHIN, MAX_PAUSE, PortConfig, PortOptions,
+};
 pub use direct::{Direct, DirectServer};
 pub use introspection::{
     Counters, Sender, ShardSource, SlowLog, set_config_file, statistics, stats, usage,

@@ -21,7 +21,6 @@ const HASH_BYTES: usize = 32;
 
 /// A password, and the stored hash that it must have.
 #[derive(Clone, Copy)]
-#[allow(missing_debug_implementations, reason = "it holds a password")]
 pub struct Candidate<'a> {
     /// What the client has sent.
     pub password: &'a [u8],
@@ -53,13 +52,17 @@ pub fn verify(candidates: &[Candidate<'_>]) -> Vec<bool> {
 
 fn verify_group(group: &[Candidate<'_>]) -> Vec<bool> {
     if let [Candidate { password, iterations, salt, hash }] = *group {
-        return vec![pbkdf2::verify(pbkdf2::PBKDF2_HMAC_SHA256, iterations, salt, password, hash).is_ok()];
+        return vec![
+            pbkdf2::verify(pbkdf2::PBKDF2_HMAC_SHA256, iterations, salt, password, hash).is_ok(),
+        ];
     }
     // Spare lanes repeat the first ones.
     let lanes: [_; LANES] = from_fn(|lane| group[lane % group.len()]);
     let derived = derive(&lanes);
     let stored: [Words; 8] = transpose(&lanes.map(|it| it.hash));
-    let difference = |lane: usize| derived.iter().zip(&stored).fold(0, |bits, (one, other)| bits | (one[lane] ^ other[lane]));
+    let difference = |lane: usize| {
+        derived.iter().zip(&stored).fold(0, |bits, (one, other)| bits | (one[lane] ^ other[lane]))
+    };
     (0..group.len()).map(|lane| difference(lane) == 0).collect()
 }
 

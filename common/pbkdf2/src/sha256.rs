@@ -30,7 +30,7 @@ const ROUND_CONSTANTS: [u32; 64] = [
 
 /// The state after one more block. The letters are those of the standard.
 #[multiversion::multiversion(targets("x86_64+avx2"))]
-#[allow(clippy::many_single_char_names, clippy::needless_range_loop)]
+#[allow(clippy::needless_range_loop)]
 pub(crate) fn compress(state: &[Words; 8], block: &[Words; 16]) -> [Words; 8] {
     let mut schedule = [[0; LANES]; 64];
     schedule[..16].copy_from_slice(block);

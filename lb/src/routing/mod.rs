@@ -114,7 +114,7 @@ impl<W: Wire> Router<W> {
             reads: Reads::default(),
             parked: ParkingLot::default(),
             progress: BTreeMap::new(),
-progressed_at: None,
+            progressed_at: None,
             bytes: 0,
             session: Session::new(session_seed),
             ready: Vec::new(),
@@ -279,13 +279,13 @@ progressed_at: None,
     pub fn handle_progress(&mut self, now: Duration, over: LinkId) {
         self.session.progressed(now, over);
         self.progress.insert(over, now);
-self.progressed_at = Some(now);
+        self.progressed_at = Some(now);
     }
 
     /// Notes that the requests at the server behind `over` wait for slow disks.
     pub fn handle_syncing(&mut self, now: Duration, over: LinkId) {
         self.session.progressed(now, over);
-self.progressed_at = Some(now);
+        self.progressed_at = Some(now);
         if self.stops_by.is_none() {
             self.renew_at(over, |job| job.note_syncing(now));
         }

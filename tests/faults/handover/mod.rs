@@ -1,6 +1,7 @@
 //! What clients see when a load balancer restarts or stops. Stock clients are in
 //! `tests/clients/run_restarts`.
 
+mod late_replies;
 mod preflight;
 mod sentinel;
 

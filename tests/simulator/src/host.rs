@@ -108,6 +108,8 @@ pub(crate) struct Outgoing {
     pub(crate) paths: Paths,
     /// A planted bug: writes are acknowledged before they are synced.
     pub(crate) acks_before_sync: bool,
+    /// Followers never wait for their disks on the loop, as in `store redis-server`.
+    pub(crate) syncs_on_thread: bool,
 }
 
 /// A task that a server gives to its machine.
@@ -295,6 +297,11 @@ impl Host {
         let mut turn = step(now, replica, &mut devices);
         loop {
             turn = match turn {
+                Turn::Sync(persist, commit) if devices.out.syncs_on_thread => {
+                    devices.write(persist, commit);
+                    replica.handle_wrote(now, Wrote::Waits, &mut devices);
+                    replica.poll_turn(now, &mut devices)
+                }
                 Turn::Sync(persist, commit) => {
                     let wrote = Wrote::Synced { mark: persist.mark, took: Duration::ZERO };
                     devices.write(persist, commit);

@@ -64,7 +64,8 @@ struct Arguments {
     /// Play one long run, in which servers join, leave, die and return
     #[arg(long, value_name = "SECONDS")]
     churn: Option<u64>,
-    /// Play without faults, but with something slow: crowd, network, logs; leader-disk, leader-cpu,
+    /// Play without faults, but with something slow: crowd, network, logs, all-disks;
+    /// leader-disk, leader-cpu,
     /// leader-network or leader-loss, or the same of a follower
     #[arg(long, value_name = "WHAT")]
     slow: Option<Slow>,

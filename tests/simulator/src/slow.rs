@@ -93,7 +93,7 @@ pub const SLOW: [Slow; 12] = [
     Slow::AllDisks,
 ];
 
-/// The last ones were introduced later, so they have a random stream of their own.
+/// The last ones were introduced later, so they have random streams of their own.
 const FIRST_KINDS: usize = 7;
 
 impl Slow {
@@ -111,7 +111,7 @@ impl Slow {
             Slow::FollowerLoss => "follower-loss",
             Slow::Network => "network",
             Slow::Logs => "logs",
-Slow::AllDisks => "all-disks",
+            Slow::AllDisks => "all-disks",
         }
     }
 }
@@ -166,7 +166,8 @@ impl Plan {
     /// In some runs, only something slow is wrong.
     pub(crate) fn with_slowness(mut self) -> Self {
         let (first, later) = SLOW.split_at(FIRST_KINDS);
-        for (kinds, stream, permille) in [(first, 15, 15), (later, 29, 10)] {
+        let (later, stalls) = later.split_at(later.len() - 1);
+        for (kinds, stream, permille) in [(first, 15, 15), (later, 29, 10), (stalls, 137, 6)] {
             let rng = &mut Rng::new(self.seed, stream);
             if rng.chance(permille) {
                 self.slow_down(*rng.pick(kinds));
@@ -248,8 +249,8 @@ impl World {
             Slow::LeaderLoss => self.out.paths.hosts[leader] = LOSSY,
             Slow::FollowerLoss => self.out.paths.hosts[follower] = LOSSY,
             Slow::Network => self.change_network(),
-// The disks follow `Plan::stall_left`.
-Slow::AllDisks => {}
+            // The disks follow `Plan::stall_left`.
+            Slow::AllDisks => self.out.syncs_on_thread = true,
             Slow::Logs => {
                 self.hosts.iter_mut().for_each(|host| host.log.is_unread = true);
                 // Each server logs that.
@@ -312,7 +313,7 @@ Slow::AllDisks => {}
             elected.filter(|(at, _)| *at > after).map(|(at, _)| at / MS).collect::<Vec<_>>()
         };
         let (elected, moves) = match slow {
-Slow::AllDisks => return self.judge_stall(),
+            Slow::AllDisks => return self.judge_stall(),
             Slow::Crowd => (elected_after(LEARNED), 0),
             Slow::LeaderDisk | Slow::LeaderCpu | Slow::LeaderNetwork => (elected_after(ONSET), 1),
             Slow::LeaderLoss | Slow::Logs => (elected_after(ONSET), 1),
@@ -342,7 +343,9 @@ Slow::AllDisks => return self.judge_stall(),
     fn judge_stall(&mut self) {
         const RULE: &str = "a slow disk only makes a reply late";
         let mut ops = self.clients.history.ops.iter().filter(|op| op.at + SECOND > ONSET);
-        if let Some(op) = ops.find(|op| matches!(op.outcome, Outcome::Unknown | Outcome::NotExecuted) && op.at < ONSET + STALL) {
+        if let Some(op) = ops.find(|op| {
+            matches!(op.outcome, Outcome::Unknown | Outcome::NotExecuted) && op.at < ONSET + STALL
+        }) {
             let what = format!("the request of {} ms has ended as {:?}", op.at / MS, op.outcome);
             self.fail(RULE, what);
         } else if self.measured.delays.iter().all(|(_, delay)| *delay < STALL - SECOND) {

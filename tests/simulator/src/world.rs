@@ -129,6 +129,7 @@ impl World {
             ended: None,
             watch: Watch::new(Trace::new(trace), first.clone()),
             paths: Paths::new(),
+            syncs_on_thread: false,
             acks_before_sync: bug == Some(Bug::AckBeforeSync),
         };
         let clients = Clients::new(&plan);

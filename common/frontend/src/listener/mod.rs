@@ -67,7 +67,8 @@ impl Listener {
         service: Arc<dyn Service>,
         shutdown: CancellationToken,
     ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        let service = if config.max_pause.is_some() { service } else { Arc::new(Punctual(service)) };
+        let service =
+            if config.max_pause.is_some() { service } else { Arc::new(Punctual(service)) };
         // Boxed, it is compiled once, and not in each crate that calls it.
         Box::pin(Listener::accept(listener, config, service, shutdown))
     }

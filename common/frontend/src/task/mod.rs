@@ -145,7 +145,7 @@ impl Task {
             watched: None,
             last_read: None,
             answer: None,
-awaited_reply: None,
+            awaited_reply: None,
             has_short_keepalive: false,
             load: None,
             timer: None,
@@ -232,7 +232,8 @@ awaited_reply: None,
     #[cold]
     fn note_awaited_reply(&mut self) {
         let connection = self.session.connection();
-        let waits = (self.session.is_batch_out() || self.answer.is_some()) && connection.ending.is_none();
+        let waits =
+            (self.session.is_batch_out() || self.answer.is_some()) && connection.ending.is_none();
         self.awaited_reply = waits.then(|| Arc::downgrade(&connection.config.awaited_replies));
     }
 

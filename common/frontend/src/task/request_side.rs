@@ -61,7 +61,7 @@ impl RequestSide {
         self.tls.is_some()
     }
 
-    pub(super) fn into_socket(self) -> OwnedReadHalf {
+    pub(crate) fn into_socket(self) -> OwnedReadHalf {
         self.socket
     }
 

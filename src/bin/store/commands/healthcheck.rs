@@ -23,8 +23,8 @@ use crate::data_dir::DataDir;
 use crate::operator::query;
 use crate::options::command_line::{DEFAULT_DIR, has_nodes};
 use crate::options::sources;
-use crate::process::program::installed_at;
 use crate::output::{CommandResult, Failure};
+use crate::process::program::installed_at;
 
 /// The load balancer must answer within this time.
 const TIMEOUT: Duration = Duration::from_secs(3);

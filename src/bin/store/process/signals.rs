@@ -25,7 +25,8 @@ use super::{handover, state};
 const ENDS_WITHIN: Duration = Duration::from_secs(5);
 
 /// The same during `store restart`, in which a load balancer first waits for late replies.
-const RESTARTS_WITHIN: Duration = frontend::LATE_REPLIES_WITHIN.saturating_add(Duration::from_secs(2));
+const RESTARTS_WITHIN: Duration =
+    frontend::LATE_REPLIES_WITHIN.saturating_add(Duration::from_secs(2));
 
 /// Threads that work for a node must end within this time after it.
 const THREADS_END_WITHIN: Duration = Duration::from_secs(5);
@@ -86,7 +87,8 @@ pub(crate) fn listen() -> anyhow::Result<CancellationToken> {
         if let Some(dir) = handover::FOLDER.get() {
             handover::give_listeners(dir);
         }
-        let within = if base::os::handover::has_successor() { RESTARTS_WITHIN } else { ENDS_WITHIN };
+        let within =
+            if base::os::handover::has_successor() { RESTARTS_WITHIN } else { ENDS_WITHIN };
         shutdown.cancel();
         systemd::stopping();
         std::thread::sleep(within);

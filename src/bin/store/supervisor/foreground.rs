@@ -27,8 +27,8 @@ use crate::node::auto_restart::{CALM, pause_after};
 use crate::options::RawOptions;
 use crate::output::{CommandResult, Failure};
 use crate::process::lifeline::{self, Greeting};
-use crate::process::logging::writer::{self, LogFormat};
 use crate::process::logging::hosted::NodeKind;
+use crate::process::logging::writer::{self, LogFormat};
 use crate::process::program::Program;
 use crate::process::reexec;
 use crate::process::{logging, spawn_without_signals, state};
@@ -89,7 +89,7 @@ impl Foreground {
             format,
             outcome: OnceLock::new(),
             lifelines: Mutex::default(),
-programs: Mutex::default(),
+            programs: Mutex::default(),
             stopped: Mutex::default(),
             one_process: hosts_nodes.then(OneProcess::start).transpose()?,
             _folder: File::open(data_dir.dir()).with_context(|| format!("cannot read {dir}"))?,
@@ -221,7 +221,7 @@ programs: Mutex::default(),
             Some(Greeting::Host { name, kind, words }) => {
                 if let Some(one_process) = one_process {
                     locked(&self.stopped).remove(&name);
-locked(&self.programs).remove(&name);
+                    locked(&self.programs).remove(&name);
                     one_process.host(
                         &self.data_dir,
                         (&self.data_dir.node(&name), kind),
@@ -309,8 +309,11 @@ impl<'a> Watchdog<'a> {
                 _ => (NodeKind::Server, &RawOptions::default()),
             };
             let program = locked(&self.foreground.programs).get(&node.name).cloned();
-            if let Err(failure) = supervisor.start(kind, &node.name, options, format, program.as_deref()) {
-                let stands_in = |other: &Node| is_lb(other) == is_lb(node) && other.running().is_some();
+            if let Err(failure) =
+                supervisor.start(kind, &node.name, options, format, program.as_deref())
+            {
+                let stands_in =
+                    |other: &Node| is_lb(other) == is_lb(node) && other.running().is_some();
                 if failures >= MAX_FAILED_STARTS && !nodes.iter().any(stands_in) {
                     self.foreground.end(Err(Failure::refused(format!(
                         "{} stays down, so all nodes stop: {failure}. Mend that, and run this command again",

@@ -81,11 +81,11 @@ impl<'a> Supervisor<'a> {
         name: &str,
         options: &RawOptions,
         log: LogFormat,
-other: Option<&Program>,
+        other: Option<&Program>,
     ) -> CommandResult<Background> {
         if kind == NodeKind::LoadBalancer {
-        // The command creates the key, so it exists before the first server needs it.
-        self.data_dir.ensure_key()?;
+            // The command creates the key, so it exists before the first server needs it.
+            self.data_dir.ensure_key()?;
         }
         let node = self.data_dir.node(name);
         files::make_dirs(&node.dir).map_err(|error| {
@@ -106,7 +106,10 @@ other: Option<&Program>,
         ]);
         words.extend(options.words());
         let greeting = Greeting::Host { name: name.to_owned(), kind, words: words.clone() };
-        if other.is_none() && let Some((announcements, pid)) = lifeline::ask_to_host(self.data_dir.dir(), &greeting) {
+        if other.is_none()
+            && let Some((announcements, pid)) =
+                lifeline::ask_to_host(self.data_dir.dir(), &greeting)
+        {
             return Ok(Background::hosted(node, pid, announcements));
         }
         let mut process = match other {

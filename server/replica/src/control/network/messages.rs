@@ -76,7 +76,7 @@ impl Replica {
                     }
                     ForwardFrame::Pace(pace) => self.health.reported(now, from, pace),
                     ForwardFrame::Progress => self.driver.handle_progress(now, from),
-ForwardFrame::Syncing => self.driver.handle_syncing(now, from),
+                    ForwardFrame::Syncing => self.driver.handle_syncing(now, from),
                     request => {
                         let is_older = !self.driver.local.shares_long_work(from);
                         self.execute(now, Forwarder::Peer(from), is_older, request, devices)?;
@@ -110,8 +110,8 @@ ForwardFrame::Syncing => self.driver.handle_syncing(now, from),
             ForwardFrame::Confirmation(_)
             | ForwardFrame::Reply { .. }
             | ForwardFrame::Digest { .. }
-| ForwardFrame::Syncing
-| ForwardFrame::Pace(_) => Err("nothing was asked".to_owned()),
+            | ForwardFrame::Syncing
+            | ForwardFrame::Pace(_) => Err("nothing was asked".to_owned()),
             ForwardFrame::Progress => {
                 self.driver.local.note_progress(now);
                 Ok(())
@@ -299,13 +299,13 @@ impl Forwarders {
     pub(crate) fn tell(&mut self, driver: &Driver, links: &mut impl Links) {
         let progress = driver.local.progress;
         let works = std::mem::replace(&mut self.told, progress.at) != progress.at;
-        let syncs = std::mem::replace(&mut self.told_syncing, progress.syncing_at) != progress.syncing_at;
+        let syncs =
+            std::mem::replace(&mut self.told_syncing, progress.syncing_at) != progress.syncing_at;
         if !works && !syncs {
             return;
         }
         let frame = if works { PROGRESS_FRAME } else { SYNCING_FRAME };
-        let mut tell =
-            |to| links.say(to, Lane::Request, |out| out.extend_from_slice(frame));
+        let mut tell = |to| links.say(to, Lane::Request, |out| out.extend_from_slice(frame));
         for peer in driver.local.followers_to_tell() {
             tell(Forwarder::Peer(peer));
         }

@@ -242,7 +242,9 @@ impl Progress {
 /// The last time at which a majority certainly followed this leader, and could take its entries.
 fn majority_alive_at(now: Now, node: &Node) -> Option<Duration> {
     let peers = node.status().peers.into_iter();
-    let voters = peers.filter(|it| it.suffrage == Suffrage::Voter && it.state != PeerState::Snapshot);
+    let voters = peers.filter(|it| {
+        it.suffrage == Suffrage::Voter && !matches!(it.state, PeerState::Snapshot { .. })
+    });
     let mut times: Vec<_> = voters.filter_map(|it| it.alive_at).collect();
     times.extend(node.membership().is_voter(node.id()).then_some(now.mono_us));
     times.sort_unstable();

@@ -50,7 +50,8 @@ fn work_without_a_leader_keeps_nobody_waiting() {
 fn neither_a_slow_disk_nor_work_beside_it_extends_a_chosen_time_limit_for_long() {
     let mut cluster = Cluster::led(1);
     cluster.slow_disk(1);
-    let answer = cluster.hand_over(1, transactions::batch("incr n"), |batch| batch.waits_for_disk = false);
+    let answer =
+        cluster.hand_over(1, transactions::batch("incr n"), |batch| batch.waits_for_disk = false);
     cluster.work_ms(1, PAST_THE_DEADLINE_MS);
     answer.expect_none();
     cluster.work_ms(1, 1000);
