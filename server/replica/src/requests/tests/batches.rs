@@ -94,7 +94,7 @@ fn a_batch_waits_until_the_core_has_room_for_it() {
     second.expect(&["STORED\r\n", &hit("a", "1")].concat());
     // Its time is limited.
     cluster.play(1, &set("a", "2")).expect_none();
-    let late = cluster.play(1, &[&set("b", "2"), "get a\r\n"].concat());
+    let late = cluster.play_punctual(1, &[&set("b", "2"), "get a\r\n"].concat());
     cluster.advance_ms(PAST_THE_DEADLINE_MS);
     late.expect(&[BUSY, BUSY].concat());
 }

@@ -96,7 +96,7 @@ fn a_forwarded_batch_without_answer_is_unknown_at_its_deadline_and_stays_so() {
     cluster.play(3, &set("j", "v"));
     cluster.slow_disk(2);
     cluster.slow_disk(3);
-    let answer = cluster.play(3, &set("k", "v"));
+    let answer = cluster.play_punctual(3, &set("k", "v"));
     cluster.advance_ms(BEFORE_THE_DEADLINE_MS);
     answer.expect_none();
     cluster.advance_ms(20);

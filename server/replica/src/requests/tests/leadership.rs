@@ -123,7 +123,7 @@ fn an_outcome_that_is_unknown_at_the_deadline_is_said_to_be_and_stays_so() {
     let mut cluster = Cluster::led(1);
     cluster.slow_disk(1);
     let batch = ["get k\r\n", &set("k", "v"), "get k\r\nversion\r\n"].concat();
-    let answer = cluster.play(1, &batch);
+    let answer = cluster.play_punctual(1, &batch);
     cluster.advance_ms(BEFORE_THE_DEADLINE_MS);
     answer.expect_none();
     cluster.advance_ms(20);

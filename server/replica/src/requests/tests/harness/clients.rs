@@ -30,6 +30,16 @@ impl Cluster {
         self.ask_batch(id, text, text.len(), waited)
     }
 
+    /// As [`Cluster::play`], at a port with `--answer-within`.
+    pub(in crate::requests::tests) fn play_punctual(&mut self, id: u64, text: &str) -> Answer {
+        let answer = self.hand_over(id, requests(text), |batch| {
+            batch.bytes = text.len();
+            batch.waits_for_disk = false;
+        });
+        self.run();
+        answer
+    }
+
     fn ask_batch(&mut self, id: u64, text: &str, bytes: usize, waited: Duration) -> Answer {
         self.hand_over(id, requests(text), |batch| {
             batch.bytes = bytes;
