@@ -11,6 +11,10 @@ use super::{Attempt, Ended, Next, WriteIds};
 /// If an open shows no effect in this time, another one follows.
 const REPEAT_AFTER: Duration = Duration::from_millis(500);
 
+/// That time doubles with each unanswered open, up to this. Only the answer to the last open counts,
+/// so with a fixed time, a cluster that commits more slowly would never get a write.
+const MAX_REPEAT_AFTER: Duration = Duration::from_secs(4);
+
 /// A forwarder's session, and the sequences that it has assigned. `L` is the link or the server
 /// that is asked to open one.
 ///
@@ -65,6 +69,7 @@ enum SessionPhase<L> {
         over: L,
         number: u64,
         at: Duration,
+        repeat_after: Duration,
     },
     Open,
 }
@@ -96,18 +101,17 @@ impl<L: Copy + PartialEq> Session<L> {
     /// Returns the id of a new session to open now, if one is needed. The caller asks `over` for
     /// it, with `number`.
     pub fn open(&mut self, now: Duration, over: L, number: u64) -> Option<u64> {
-        let waits = match self.state {
-            SessionPhase::Closed => false,
-            SessionPhase::Opening { at, .. } => now < at + REPEAT_AFTER,
-            SessionPhase::Open => true,
+        let repeat_after = match self.state {
+            SessionPhase::Closed => REPEAT_AFTER,
+            SessionPhase::Opening { at, repeat_after, .. } if now >= at + repeat_after => {
+                (repeat_after * 2).min(MAX_REPEAT_AFTER)
+            }
+            SessionPhase::Opening { .. } | SessionPhase::Open => return None,
         };
-        if waits {
-            return None;
-        }
         self.id = draw(&mut self.random);
         self.next_sequence = 1;
         self.unanswered.clear();
-        self.state = SessionPhase::Opening { over, number, at: now };
+        self.state = SessionPhase::Opening { over, number, at: now, repeat_after };
         Some(self.id)
     }
 
@@ -269,6 +273,14 @@ mod tests {
         let mut attempt = Attempt::default();
         let ids = session.name(SOON, &mut attempt, requests)?;
         Ok((attempt, ids))
+    }
+
+    #[test]
+    fn unanswered_opens_are_repeated_less_and_less_often() {
+        let mut session = Session::new(5);
+        let opens =
+            (0..12_000).filter(|ms| session.open(Duration::from_millis(*ms), 7, *ms).is_some());
+        assert_eq!(Vec::from_iter(opens), [0, 500, 1500, 3500, 7500, 11_500]);
     }
 
     #[test]
