@@ -229,6 +229,8 @@ fn a_new_cluster_serves_although_its_leader_has_never_met_one_voter() {
     hosts.running[&0].wait_until_ready();
     hosts.running.remove(&2);
     hosts.serve_at(&["a", "b"]);
+    // The writes must not have waited for the removal of the third server.
+    hosts.await_status("three voters", |it| it.matches(r#""vote":"voter""#).count() == 3);
     hosts.running.clear();
     hosts.start(0..2, BY_ADDRESS);
     hosts.serve_at(&["a", "b"]);

@@ -103,7 +103,11 @@ fn a_restart_in_the_middle_finishes_the_same_bootstrap() {
     world.connect(&mut one);
     world.connect(&mut two);
     world.pass(1000, &[&one, &two]);
-    let before = (world.adoption(&one), world.adoption(&two));
+    let mut before = (world.adoption(&one), world.adoption(&two));
+    // After the restart, the second server is adopted before the first has reported its format.
+    if let Some(ToServer::Adopt { formats, .. }) = &mut before.1 {
+        formats.retain(|(id, _)| *id == ServerId(2));
+    }
 
     // Neither adoption arrived. The other server returns first, and a third one is faster than
     // both.
