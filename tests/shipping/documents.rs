@@ -17,6 +17,7 @@ use std::sync::Mutex;
 
 use support::background::Background;
 use support::foreground::Foreground;
+use support::manual::{Step, steps};
 use support::namespace::Namespace;
 use support::process::{Finished, command};
 use support::skipped;
@@ -85,49 +86,6 @@ const NOT_INSTALLED: i32 = 127;
 
 /// What `up` says about nodes that run already.
 const OTHER_OPTIONS: &str = "`store down`, then this command again, changes them";
-
-/// A command, and the output that the page shows.
-#[derive(Debug, PartialEq)]
-pub(crate) struct Step {
-    pub(crate) line: String,
-    shown: String,
-}
-
-/// The blocks of code in a page: the language, and the text.
-fn blocks(text: &str) -> impl Iterator<Item = (&str, &str)> {
-    let fenced = text.split("\n```").skip(1).step_by(2);
-    fenced.map(|block| block.split_once('\n').expect("a block has a language and a text"))
-}
-
-/// The commands of a page.
-pub(crate) fn steps(page: &Path) -> Vec<Step> {
-    let text = fs::read_to_string(page).unwrap();
-    let mut steps: Vec<Step> = Vec::new();
-    for (language, block) in blocks(&text) {
-        let is_typed = |line: &str| line.starts_with("$ ") || line.starts_with("# ");
-        if language != "console" {
-            let is_shell = ["sh", "bash", "shell"].contains(&language);
-            let has_commands = is_shell || block.lines().any(|line| line.starts_with("$ "));
-            assert!(!has_commands, "{page:?}: begin this block with ```console:\n{block}");
-            continue;
-        }
-        assert!(is_typed(block), "{page:?}: a block begins with output:\n{block}");
-        for line in block.lines() {
-            match steps.last_mut() {
-                _ if is_typed(line) => {
-                    steps.push(Step { line: line[2..].to_owned(), shown: String::new() });
-                }
-                // The command goes on.
-                Some(step) if step.shown.is_empty() && step.line.ends_with(['\\', '|']) => {
-                    step.line += &format!("\n{line}");
-                }
-                Some(step) => step.shown += &format!("{line}\n"),
-                None => unreachable!("a block begins with a command"),
-            }
-        }
-    }
-    steps
-}
 
 fn is_elsewhere(step: &Step) -> bool {
     ELSEWHERE.iter().any(|(begin, _)| step.line.starts_with(begin))

@@ -138,7 +138,7 @@ fn a_cluster_on_several_hosts_is_made_as_documented_and_outlives_their_restarts(
 
 /// The commands of `docs/high-availability.md`: those for three hosts, and those for growing from one.
 fn page() -> [Vec<String>; 2] {
-    let steps = super::documents::steps("docs/high-availability.md".as_ref());
+    let steps = support::manual::steps("docs/high-availability.md".as_ref());
     let mut lines: Vec<_> = steps.into_iter().map(|step| step.line).collect();
     let growing =
         lines.iter().position(|line| line.starts_with("store redis-server --ip")).unwrap();

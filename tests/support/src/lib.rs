@@ -30,6 +30,7 @@ pub mod journal;
 pub mod kubernetes;
 pub mod leader_loss;
 pub mod load;
+pub mod manual;
 pub mod members;
 pub mod memcached;
 mod missing;
