@@ -21,6 +21,8 @@ mod release_235719dd;
 #[path = "../released/72932c11/program.rs"]
 #[allow(clippy::all, clippy::redundant_clone, reason = "the program never changes")]
 mod release_72932c11;
+#[path = "../released/c563f25f/program.rs"]
+mod release_c563f25f;
 
 use std::net::SocketAddr;
 
@@ -43,6 +45,7 @@ fn clients_for_each_release_use_a_cluster() {
     finish(release_1da5ec53::use_cluster(lb)).unwrap();
     finish(release_235719dd::use_cluster(lb)).unwrap();
     finish(release_72932c11::use_cluster(lb)).unwrap();
+    release_c563f25f::find_the_local_load_balancer();
 }
 
 #[test]

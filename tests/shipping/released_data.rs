@@ -3,6 +3,7 @@
 //! ports. So the clusters run in a network of their own.
 
 mod format5;
+mod format6;
 mod replies;
 mod stored;
 

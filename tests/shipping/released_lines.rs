@@ -159,6 +159,16 @@ fn the_options_of_72932c11() {
 }
 
 #[test]
+fn the_lines_of_c563f25f() {
+    play("c563f25f/lines.txt");
+}
+
+#[test]
+fn the_options_of_c563f25f() {
+    play("c563f25f/options.txt");
+}
+
+#[test]
 fn a_step_fails_for_another_code_or_a_missing_line() {
     let home = Background::new();
     let passes = |script: &str| run(&steps(script)[0], &home).is_ok();

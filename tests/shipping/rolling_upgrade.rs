@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use job_writer::JobWriter;
-use model::version::{COLLECTIONS, FUNCTIONS, TRANSACTIONS, Versions};
+use model::version::{COLLECTIONS, FUNCTIONS, HIGH_DATABASES, TRANSACTIONS, Versions};
 use redis_writer::RedisWriter;
 use support::cluster::{PATIENCE, TestCluster};
 use support::memcached::Connection;
@@ -107,7 +107,7 @@ struct Upgrade<'a> {
     cluster: TestCluster,
     rounds: &'a [AtomicU64],
     from: Release,
-    /// When srv-2, which has clients at its own port, has ended as the release.
+    /// When srv-2, which has clients at its own port, has ended as a release that loses acks then.
     stops: Vec<Instant>,
 }
 
@@ -148,7 +148,8 @@ impl Upgrade<'_> {
 
     fn restart(&mut self, name: &str, program: &[String]) {
         self.cluster.stop(name);
-        self.stops.extend((name == "srv-2" && program == NEW).then(Instant::now));
+        let loses_acks = self.from.commit == "72932c11" && name == "srv-2" && program == NEW;
+        self.stops.extend(loses_acks.then(Instant::now));
         self.start(name, program);
     }
 
@@ -203,6 +204,11 @@ impl Upgrade<'_> {
 
     /// Asserts that a new server refuses the transactions that the release lacks, and says why.
     fn refuses_transactions(&self, server: &str) {
+        if self.from.format >= HIGH_DATABASES {
+            // The release lacks none, so even its newest ones must work.
+            let mut redis = Redis::open(self.cluster.client_address(server)).unwrap();
+            return redis.expect(&[("SELECT 16", "+OK"), ("SET early 1", "+OK")]);
+        }
         if self.from.format >= FUNCTIONS {
             let mut redis =
                 support::resp::Redis::open(self.cluster.client_address(server)).unwrap();

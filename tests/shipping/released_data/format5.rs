@@ -3,11 +3,8 @@
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
-use support::foreground::Foreground;
-use support::process::command;
 use support::releases;
 
-use super::replies::Exchange;
 use super::stored::Stored;
 
 /// The parts of `format5/expected.json`. The tests here must check each one.
@@ -91,17 +88,7 @@ fn a_dump_is_loaded_and_functions_are_restored_from_their_payload() {
     each_release(|stored, expected| {
         stored.types("store up --servers 1 --dir loaded -s lb").expect(0);
         stored.types("client load format5/items.dump").expect(0);
-        let mut client = stored.connect(None);
-        for exchange in Exchange::all(&expected["items"]) {
-            let found = exchange.ask(&mut client);
-            match (found.as_u64(), exchange.reply.as_u64()) {
-                // A dump has the deadline of a plain item in seconds.
-                (Some(found_ms), Some(exact_ms)) if exchange.words[0] == "PEXPIRETIME" => {
-                    assert!(found_ms.abs_diff(exact_ms) <= 1000, "{}: {found}", exchange.words);
-                }
-                _ => exchange.assert_reply(&found),
-            }
-        }
+        stored.assert_dumped(&expected["items"]);
         stored.assert_replies(expected, None, &["payload", "functions"]);
     });
 }
@@ -111,20 +98,11 @@ fn a_killed_redis_server_starts_again_at_another_path() {
     each_release(|stored, expected| {
         // If the test fails, `Background` finds its nodes only this near the top.
         stored.types("mv format5/single single").expect(0);
-        let mut words = Vec::from_iter(stored.network.prefix().iter().map(String::as_str));
-        words.extend(["store", "redis-server", "redis.conf"]);
-        let exchanges = Vec::from_iter(Exchange::all(&expected["single"]));
         // The second start reads what the first one has written.
         for _ in 0..2 {
             stored.types("store verify single/store-data").expect(0);
-            let mut start = command(words[0], &stored.path("single"), &words[1..]);
-            let mut server = Foreground::start(start.env_remove("STORE_LB"));
-            server.wait_until_ready();
-            let requests = Vec::from_iter(exchanges.iter().flat_map(Exchange::request));
-            let mut replies = &stored.ask(6380, requests)[..];
-            for exchange in &exchanges {
-                exchange.assert_reply(&exchange.take_reply(&mut replies));
-            }
+            let mut server = stored.serve("single", "store redis-server redis.conf");
+            stored.assert_replies_at(6380, None, &expected["single"]);
             server.stop(Signal::SIGTERM);
         }
     });

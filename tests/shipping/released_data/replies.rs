@@ -38,7 +38,7 @@ impl<'a> Exchange<'a> {
                 let fields = fields.chunks(2).map(|it| (it[0].as_str().unwrap(), it[1].clone()));
                 found = fields.filter(|(name, _)| !name.starts_with("radix-tree-")).collect();
             }
-            (Value::Array(all), "SMEMBERS" | "KEYS") => {
+            (Value::Array(all), "SMEMBERS" | "KEYS" | "ACL") => {
                 all.sort_by(|one, other| one.as_str().cmp(&other.as_str()));
             }
             (Value::Array(pops), "INDOUBT") => {

@@ -11,9 +11,10 @@ use storage::replay::ReplayedState;
 use support::background::Background;
 use support::cluster::PATIENCE;
 use support::eventually;
+use support::foreground::Foreground;
 use support::namespace::Namespace;
-use support::process::Finished;
-use support::resp::Redis;
+use support::process::{Finished, command};
+use support::resp::{Redis, pipeline};
 use tools::backup::restore::{Until, replay};
 
 use super::replies::Exchange;
@@ -110,7 +111,7 @@ impl Stored {
     }
 
     /// A client at the Unix socket `lb`, once the cluster serves.
-    pub(super) fn connect(&self, login: Option<&str>) -> Redis {
+    fn connect(&self, login: Option<&str>) -> Redis {
         eventually("the cluster serves", PATIENCE, || {
             let socket = UnixStream::connect(self.path("lb")).unwrap();
             socket.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -128,6 +129,44 @@ impl Stored {
         for exchange in parts.iter().flat_map(|part| Exchange::all(&expected[part])) {
             exchange.assert_reply(&exchange.ask(&mut client));
         }
+    }
+
+    /// Asserts the replies of one part at a TCP port.
+    pub(super) fn assert_replies_at(&self, port: u16, login: Option<&str>, part: &Value) {
+        let mut requests = login.map(pipeline).unwrap_or_default();
+        requests.extend(Exchange::all(part).flat_map(|exchange| exchange.request()));
+        let mut replies = &self.ask(port, requests)[..];
+        if login.is_some() {
+            replies = replies.strip_prefix(b"+OK\r\n").expect("the login is accepted");
+        }
+        for exchange in Exchange::all(part) {
+            exchange.assert_reply(&exchange.take_reply(&mut replies));
+        }
+    }
+
+    /// Asserts the replies of one part at the Unix socket `lb`, after a dump was loaded.
+    pub(super) fn assert_dumped(&self, part: &Value) {
+        let mut client = self.connect(None);
+        for exchange in Exchange::all(part) {
+            let found = exchange.ask(&mut client);
+            match (found.as_u64(), exchange.reply.as_u64()) {
+                // A dump has the deadline of a plain item in seconds.
+                (Some(found_ms), Some(exact_ms)) if exchange.words[0] == "PEXPIRETIME" => {
+                    assert!(found_ms.abs_diff(exact_ms) <= 1000, "{}: {found}", exchange.words);
+                }
+                _ => exchange.assert_reply(&found),
+            }
+        }
+    }
+
+    /// Runs a server in the foreground in `dir`, and waits until it is ready.
+    pub(super) fn serve(&self, dir: &str, line: &str) -> Foreground {
+        let prefix = self.network.prefix().iter().map(String::as_str);
+        let words = Vec::from_iter(prefix.chain(line.split(' ')));
+        let mut start = command(words[0], &self.path(dir), &words[1..]);
+        let server = Foreground::start(start.env_remove("STORE_LB"));
+        server.wait_until_ready();
+        server
     }
 
     pub(super) fn assert_settings(&self, expected: &Value, dir: &str) {

@@ -3,7 +3,7 @@
 use model::version::COLLECTIONS;
 use support::releases::{OLDER, Release};
 
-use super::{assert_builds, polls, restarts, upgrade, users};
+use super::{assert_builds, polls, restarts, standbys, upgrade, users};
 
 /// The older releases. Each is printed, so that a failure names its release.
 fn releases() -> impl Iterator<Item = Release> {
@@ -34,4 +34,14 @@ fn their_nodes_are_restarted_with_this_program() {
 #[test]
 fn a_second_password_waits_for_the_servers_and_ends_with_its_user() {
     users::give_a_second_password(Release::named("1da5ec53"));
+}
+
+#[test]
+fn a_node_that_knows_no_acls_admits_no_user_with_rules() {
+    users::add_a_user_with_rules(Release::named("72932c11"));
+}
+
+#[test]
+fn a_standby_is_admitted_once_all_servers_are_upgraded() {
+    standbys::admit_after_upgrade(Release::named("72932c11"));
 }

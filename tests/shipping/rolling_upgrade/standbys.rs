@@ -5,9 +5,8 @@ use support::eventually;
 use support::ports::free_port;
 use support::releases::Release;
 
-#[test]
-fn a_standby_is_admitted_once_all_servers_are_upgraded() {
-    let Some(old) = Release::named("72932c11").programs() else { return };
+pub(super) fn admit_after_upgrade(from: Release) {
+    let Some(old) = from.programs() else { return };
     let ports = || format!("--cport {} --sport {}", free_port(), free_port());
     let mut cluster = TestCluster::empty(2);
     cluster.start_lb_as(&[], "--http off");

@@ -52,9 +52,8 @@ pub(super) fn give_a_second_password(from: Release) {
     assert_eq!(accepted(), [false, false]);
 }
 
-#[test]
-fn a_node_that_knows_no_acls_admits_no_user_with_rules() {
-    let Some(old) = Release::named("72932c11").programs() else { return };
+pub(super) fn add_a_user_with_rules(from: Release) {
+    let Some(old) = from.programs() else { return };
     let mut cluster = TestCluster::empty(2);
     cluster.start_lb_as(&old.prefix(), "--http off");
     for (name, program) in [("srv-1", old.prefix()), ("srv-2", Vec::new())] {

@@ -35,6 +35,7 @@ pub const ALL: &[Release] = &[
     Release { commit: "1da5ec53", version: "0.1.0", format: 3 },
     Release { commit: "235719dd", version: "0.4.0", format: 4 },
     Release { commit: "72932c11", version: "0.5.0", format: 5 },
+    Release { commit: "c563f25f", version: "0.6.0", format: 6 },
 ];
 
 /// The releases that this program must work with in one cluster: all but the first.
