@@ -26,6 +26,7 @@ mod full_disk;
 mod greedy;
 mod handover;
 mod health;
+mod hosts;
 mod in_process;
 mod interrupted;
 mod joining;

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
 use std::sync::Arc;
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
@@ -41,14 +42,20 @@ pub fn write_certificates(home: &Background) {
 
 /// A connection that trusts the authority of [`write_certificates`].
 pub fn with_tls(home: &Background, address: SocketAddr) -> Redis {
+    let socket = TcpStream::connect(address).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    over_tls(socket, &home.cwd().join("ca.pem"), &address.ip().to_string())
+}
+
+/// A connection that trusts this authority, and wants a certificate for `name`.
+pub fn over_tls(socket: TcpStream, authority: &Path, name: &str) -> Redis {
     let mut roots = rustls::RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(home.cwd().join("ca.pem")).unwrap()).unwrap();
+    roots.add(CertificateDer::from_pem_file(authority).unwrap()).unwrap();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = rustls::ClientConfig::builder_with_provider(provider);
     let config = config.with_safe_default_protocol_versions().unwrap();
     let config = Arc::new(config.with_root_certificates(roots).with_no_client_auth());
-    let session = rustls::ClientConnection::new(config, address.ip().into()).unwrap();
-    let socket = TcpStream::connect(address).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    let session =
+        rustls::ClientConnection::new(config, name.to_owned().try_into().unwrap()).unwrap();
     Redis::over(rustls::StreamOwned::new(session, socket))
 }

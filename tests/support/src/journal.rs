@@ -6,6 +6,7 @@ use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crashed_disk::{FileId, Op};
@@ -16,17 +17,43 @@ use super::preload;
 /// Six numbers stand in front of each record.
 const HEAD_BYTES: usize = 6 * 8;
 
-/// The journal of a folder that was empty when it began.
+/// The journal of a folder.
 #[derive(Debug)]
 pub struct Journal {
     root: PathBuf,
     /// Elsewhere: it is not part of what it is about.
     dir: TempDir,
+    /// What the folder had when the journal began. A file's id is its inode number.
+    present: Vec<Op>,
 }
 
 impl Journal {
+    /// The journal of an empty folder.
     pub fn of(root: &Path) -> Journal {
-        Journal { root: root.canonicalize().unwrap(), dir: TempDir::new().unwrap() }
+        let root = root.canonicalize().unwrap();
+        Journal { root, dir: TempDir::new().unwrap(), present: Vec::new() }
+    }
+
+    /// The journal of a folder whose present files count as durable.
+    pub fn of_existing(root: &Path) -> Journal {
+        let mut journal = Journal::of(root);
+        File::create(journal.file()).unwrap();
+        journal.add_present(Path::new(""));
+        journal
+    }
+
+    fn add_present(&mut self, dir: &Path) {
+        for entry in fs::read_dir(self.root.join(dir)).unwrap().map(Result::unwrap) {
+            let name = dir.join(entry.file_name());
+            let metadata = entry.metadata().unwrap();
+            if metadata.is_dir() {
+                self.present.push(Op::PresentDir(name.clone()));
+                self.add_present(&name);
+            } else if metadata.is_file() {
+                let bytes = fs::read(entry.path()).unwrap();
+                self.present.push(Op::Present(name, FileId(metadata.ino()), bytes));
+            }
+        }
     }
 
     fn file(&self) -> PathBuf {
@@ -59,7 +86,13 @@ impl Journal {
         let bytes = fs::read(self.file()).unwrap();
         drop(file);
         let mut reader = Reader { rest: &bytes, ..Reader::default() };
-        let mut ops = Vec::new();
+        let mut ops = self.present.clone();
+        for op in &ops {
+            if let Op::Present(name, file, _) = op {
+                reader.add_file(file.0, *file, name);
+                reader.next = reader.next.max(file.0);
+            }
+        }
         while !reader.rest.is_empty() {
             ops.extend(reader.next());
         }
@@ -78,6 +111,13 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
+    fn add_file(&mut self, inode: u64, file: FileId, name: &Path) {
+        self.files.insert(inode, file);
+        if name.extension() == Some(OsStr::new("log")) {
+            self.logs.insert(file);
+        }
+    }
+
     fn take(&mut self, bytes: u64) -> Vec<u8> {
         let (taken, rest) = self.rest.split_at(bytes as usize);
         self.rest = rest;
@@ -94,11 +134,7 @@ impl Reader<'_> {
         let kind = kind as u8;
         if kind == b'C' {
             self.next += 1;
-            let file = FileId(self.next);
-            self.files.insert(inode, file);
-            if name.extension() == Some(OsStr::new("log")) {
-                self.logs.insert(file);
-            }
+            self.add_file(inode, FileId(self.next), &name);
         }
         let file = self.files.get(&inode).copied().unwrap_or_default();
         let op = match kind {

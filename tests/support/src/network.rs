@@ -74,6 +74,15 @@ impl Network {
         &self.places
     }
 
+    /// Gives a place another address in 10.0.0.0/8. Nobody answers at its former one.
+    pub fn readdress(&mut self, place: usize, ip: Ipv4Addr) {
+        for command in ["-4 addr flush dev eth0".to_owned(), format!("addr add {ip}/8 dev eth0")] {
+            self.nodes[place].ip(&command).expect("an address can be changed");
+        }
+        self.hub.ip(&format!("route replace {ip} dev bridge0")).expect("a route can be added");
+        self.places[place].ip = ip;
+    }
+
     /// Connects the places a second time, by a path that may be bad.
     pub fn connect(&self, path: Path) -> std::io::Result<Switch> {
         Switch::connect(&self.nodes.iter().collect::<Vec<_>>(), path, 1)

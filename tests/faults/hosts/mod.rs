@@ -1,0 +1,105 @@
+//! Chaos on the hosts of the guides: `store redis-server`, with its faults and its operator.
+//!
+//! A seed draws a [setup](plan::Setup) and some [steps](plan::Step). Each host is a network
+//! namespace with a volume of its own, and runs the guide's command with default settings. Clients
+//! of all hosts write and read meanwhile.
+//!
+//! | when | what must hold |
+//! | --- | --- |
+//! | always | no acknowledged write is lost in silence, no read is stale, and no job arrives twice |
+//! | | a revoked login gets no data, and every error is one of an outage or a full disk |
+//! | | no host ends by itself, unless its data are outdated |
+//! | during a step | a connected majority serves, and rivals that can talk do not both serve |
+//! | after each step | every host serves, the intended ones vote, and all name one master |
+//! | | the cluster is healthy, or the advice of its findings makes it so. Then any one host may fail |
+//!
+//! A failure prints its seed and its steps, and keeps the output of all hosts. The seed repeats the
+//! steps, but not their timing. It needs root.
+//!
+//! | variable | meaning |
+//! | --- | --- |
+//! | `STORE_HOSTS_SEED`, `STORE_HOSTS_RUNS` | the first seed, and the number of seeds |
+//! | `STORE_HOSTS_PARALLEL` | the runs at a time |
+//! | `STORE_HOSTS_BUSY` | the number of busy loops beside them |
+//! | `STORE_HOSTS_ONLY` | plays only the steps with these names, such as `Switchover,PowerCut` |
+
+mod access;
+mod clients;
+mod faults;
+mod guide;
+mod host;
+mod ledger;
+mod plan;
+mod rest;
+mod run;
+mod site;
+mod steps;
+mod volume;
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use support::Stop;
+use support::network::Network;
+use support::places::undisturbed;
+use support::releases::{self, Programs};
+
+use crate::options::variable;
+use plan::Plan;
+use run::Run;
+
+fn play(seed: u64, last_release: &Programs) {
+    let plan = Plan::draw(seed, &variable("STORE_HOSTS_ONLY", String::new()));
+    let mut run = Run::new(seed, plan.setup);
+    steps::found(&mut run, last_release);
+    rest::check(&mut run);
+    for (step, dice) in plan.steps {
+        run.dice = dice;
+        run.site.note(&format!("== {step:?}"));
+        steps::play(&mut run, step);
+        rest::check(&mut run);
+    }
+    rest::check_jobs(&mut run);
+    println!("seed {seed} passes: {}", run.summary());
+}
+
+#[test]
+fn hosts_survive_their_faults_and_their_operator() {
+    let what = "chaos on several hosts";
+    // A network takes its thread along.
+    let has_network = thread::spawn(|| Network::create_or_skip(1, what).is_some());
+    if !has_network.join().unwrap() || !support::has(&["openssl"], what) {
+        return;
+    }
+    let Some(last_release) = releases::LAST.programs() else { return };
+    let _machine = undisturbed();
+    let first = variable("STORE_HOSTS_SEED", 1);
+    let seeds = Mutex::new(first..first + variable("STORE_HOSTS_RUNS", 4));
+    let fails = |seed: &u64| {
+        // A run moves its thread into namespaces of its own.
+        let own = thread::Builder::new().name(format!("seed {seed}"));
+        thread::scope(|scope| {
+            own.spawn_scoped(scope, || play(*seed, &last_release)).unwrap().join().is_err()
+        })
+    };
+    let play_some =
+        || Vec::from_iter(std::iter::from_fn(|| seeds.lock().unwrap().next()).filter(fails));
+    let stop = AtomicBool::new(false);
+    let failed: Vec<u64> = thread::scope(|scope| {
+        let _stop = Stop(&stop);
+        for _ in 0..variable("STORE_HOSTS_BUSY", 0) {
+            scope.spawn(|| {
+                while !stop.load(Ordering::Relaxed) {
+                    std::hint::spin_loop();
+                }
+            });
+        }
+        let players = (0..variable("STORE_HOSTS_PARALLEL", 4)).map(|_| scope.spawn(play_some));
+        Vec::from_iter(players).into_iter().flat_map(|player| player.join().unwrap()).collect()
+    });
+    assert!(
+        failed.is_empty(),
+        "play {failed:?} again with STORE_HOSTS_SEED and STORE_HOSTS_RUNS=1"
+    );
+}
