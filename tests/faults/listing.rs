@@ -21,13 +21,9 @@ fn line(n: usize) -> String {
     format!("{{\"key\":\"{}\",\"value\":\"{n}\"}}", key(n))
 }
 
-fn client(cluster: &TestCluster, timeout: &str, words: &[&str]) -> Command {
+fn client(cluster: &TestCluster, words: &[&str]) -> Command {
     let lb = cluster.lb_client().to_string();
-    let mut client = command(
-        client_program(),
-        cluster.cwd(),
-        &[&["--lb", &lb, "--timeout", timeout], words].concat(),
-    );
+    let mut client = command(client_program(), cluster.cwd(), &[&["--lb", &lb], words].concat());
     client.stdout(Stdio::piped()).stderr(Stdio::piped());
     client
 }
@@ -60,7 +56,7 @@ fn long_commands_finish_across_failovers_and_never_hang() {
     let done = (Some(0), String::new());
 
     let leader = cluster.wait_for_leader(PATIENCE);
-    let mut load = client(&cluster, "60s", &["load", "-"]);
+    let mut load = client(&cluster, &["load", "-"]);
     let mut load = Running::start(load.stdin(Stdio::piped()));
     let mut input = load.stdin.take().unwrap();
     for n in 0..ITEMS {
@@ -76,7 +72,7 @@ fn long_commands_finish_across_failovers_and_never_hang() {
     // A leader that stands still closes no connection.
     let leader = cluster.wait_for_servers(3);
     let pid = cluster.server(&leader).pid();
-    let dump = client(&cluster, "60s", &["dump", "--prefix", "k"]);
+    let dump = client(&cluster, &["dump", "--prefix", "k"]);
     let (mut lines, end) = printed(dump, || signal(pid, Signal::SIGSTOP));
     signal(pid, Signal::SIGCONT);
     assert_eq!(end, done);
@@ -84,19 +80,36 @@ fn long_commands_finish_across_failovers_and_never_hang() {
     assert!(lines.iter().cloned().eq((0..ITEMS).map(line)), "{} lines", lines.len());
 
     let leader = cluster.wait_for_servers(3);
-    let list = client(&cluster, "60s", &["list", "k"]);
+    let list = client(&cluster, &["list", "k", "--timeout=60s"]);
     let (lines, end) = printed(list, || cluster.kill9(&leader));
     assert_eq!(end, done);
     assert!(lines.iter().cloned().eq((0..ITEMS).map(key)), "{} lines", lines.len());
 
-    let mut dump = client(&cluster, "60s", &["dump"]);
+    let mut dump = client(&cluster, &["dump"]);
     let full = File::options().write(true).open("/dev/full").unwrap();
     let (code, said) = outcome(Running::start(dump.stdout(full)));
     assert!(code == Some(2) && said.contains("No space left"), "{code:?} {said}");
 
-    let dump = client(&cluster, "5s", &["dump"]);
+    let dump = client(&cluster, &["dump", "--timeout=5s"]);
     let lose_all = || cluster.running().iter().for_each(|name| cluster.kill9(name));
     let (lines, (code, said)) = printed(dump, lose_all);
     let incomplete = format!("The dump is incomplete: it ends after {} items", lines.len());
     assert!(code == Some(3) && said.contains(&incomplete), "{code:?} {said}");
+}
+
+#[test]
+fn a_load_outlasts_a_server_that_stalls_for_longer_than_other_commands_wait() {
+    let mut cluster = TestCluster::start(1);
+    let server = cluster.server("srv-1").pid();
+    let mut load = Running::start(client(&cluster, &["load", "-"]).stdin(Stdio::piped()));
+    let mut input = load.stdin.take().unwrap();
+    (0..ITEMS).for_each(|n| writeln!(input, "{}", line(n)).unwrap());
+    signal(server, Signal::SIGSTOP);
+    drop(input);
+    for _ in 0..2 {
+        let get = Running::start(&mut client(&cluster, &["get", "k"]));
+        assert_eq!(outcome(get).0, Some(3));
+    }
+    signal(server, Signal::SIGCONT);
+    assert_eq!(outcome(load), (Some(0), String::new()));
 }

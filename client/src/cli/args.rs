@@ -18,6 +18,7 @@ use crate::api::cluster::Cluster;
 use crate::bench::{Plan, RedisPlan, Shape};
 use crate::connection::access::AccessArgs;
 use crate::routing::router::Options;
+use crate::transfer::COPY_DEADLINE;
 
 /// Options that are also accepted with a single dash, such as `-lbip`.
 pub(super) const SINGLE_DASH_NAMES: [&str; 8] =
@@ -90,9 +91,9 @@ pub(crate) struct Target {
     /// The Unix socket of a load balancer or server, to ask only that node
     #[arg(short = 's', long, global = true, value_name = "PATH", conflicts_with_all = ["lb", "server"])]
     unix_socket: Option<PathBuf>,
-    /// Time limit for a request with all its retries, e.g. 500ms, 5s or 1m
-    #[arg(long, global = true, default_value = "5s", value_parser = input::positive_duration, value_name = "TIME")]
-    pub(crate) timeout: Duration,
+    /// Time limit for a request with all its retries, e.g. 500ms, 5s or 1m [default: 5s; 1m for dump and load]
+    #[arg(long, global = true, value_parser = input::positive_duration, value_name = "TIME")]
+    timeout: Option<Duration>,
 }
 
 /// Addresses of load balancers or of servers.
@@ -129,11 +130,21 @@ impl Target {
             Some(path) => access.at_unix_socket(path.as_path().into()),
             None => access,
         };
-        Ok(Options { deadline: self.timeout, access, ..Options::default() })
+        let defaults = Options::default();
+        Ok(Options { deadline: self.timeout.unwrap_or(defaults.deadline), access, ..defaults })
     }
 
     pub(super) fn cluster(&self) -> Result<Cluster, Stop> {
-        let options = self.options()?;
+        self.cluster_with(self.options()?)
+    }
+
+    /// The cluster for a command that copies all keys.
+    pub(super) fn cluster_for_copy(&self) -> Result<Cluster, Stop> {
+        let deadline = self.timeout.unwrap_or(COPY_DEADLINE);
+        self.cluster_with(Options { deadline, ..self.options()? })
+    }
+
+    fn cluster_with(&self, options: Options) -> Result<Cluster, Stop> {
         Ok(match self.addresses().map_err(Stop::Usage)? {
             Addresses::Lbs(lbs) => Cluster::new(lbs, options),
             Addresses::Servers(servers) => Cluster::with_servers(servers, options),

@@ -113,9 +113,11 @@ fn execute(arguments: &Arguments, console: &mut Console<'_>) -> Result<u8, Stop>
         Command::Dump(_) | Command::Load(_) if db.is_some() => Err(Stop::Usage(
             "a dump has the items of all databases: leave out --db, or the /N of the URL".into(),
         )),
-        Command::Dump(args) => transfer::dump(args, &runtime()?, &target.cluster()?, console),
+        Command::Dump(args) => {
+            transfer::dump(args, &runtime()?, &target.cluster_for_copy()?, console)
+        }
         Command::Load(args) => {
-            transfer::load(args, &runtime()?, &target.cluster()?, *json, console)
+            transfer::load(args, &runtime()?, &target.cluster_for_copy()?, *json, console)
         }
         Command::Watch(args) => {
             console.warn(base::input::prefix_warning(args.prefix.as_encoded_bytes()))?;

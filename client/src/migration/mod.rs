@@ -55,10 +55,6 @@ const SHORT: Duration = Duration::from_millis(250);
 /// seconds, and must not replace a later one.
 const AFTER_FAILURE: Duration = Duration::from_secs(5);
 
-/// Time limit for a request while all items are copied. It outlasts a failover of the cluster, which
-/// would otherwise make the copying begin anew.
-const COPY_DEADLINE: Duration = Duration::from_secs(60);
-
 /// Most copyings before the switch. With more, clients write faster than items can be copied.
 const ROUNDS: usize = 50;
 
@@ -191,7 +187,7 @@ impl Migration {
     /// Begins anew, also after a `flush_all`.
     async fn copy_all(&self) -> Result<Written, Error> {
         let patient = |store: &Cluster| {
-            store.another(Options { deadline: COPY_DEADLINE, ..store.options().clone() })
+            store.another(Options { deadline: transfer::COPY_DEADLINE, ..store.options().clone() })
         };
         let (from, to) = (patient(&self.memcached), patient(&self.cluster));
         to.flush_all(0).await?;

@@ -64,3 +64,7 @@ pub(crate) use whole::PART_BYTES;
 pub(crate) use write::write_records;
 pub use write::{write, write_and_check};
 pub use written::{Refused, Written};
+
+/// The time limit for a request while all keys are copied. A batch may take seconds on a busy server,
+/// and a failover must not end the copy halfway.
+pub(crate) const COPY_DEADLINE: std::time::Duration = std::time::Duration::from_secs(60);
