@@ -32,10 +32,16 @@ fn settle(run: &mut Run) {
             cure(run, host, &status)?;
             has_intended_roles(run, &status)
         });
-        assert_eq!(run.site.access.intruder(run.site.hosts[host].ip), None);
         assert_no_panic(&run.site.hosts[host].output());
     }
     run.wait("all hosts name one master", |run| name_one_master(run));
+    assert_no_intruder(run);
+}
+
+pub(super) fn assert_no_intruder(run: &Run) {
+    for host in run.site.hosts.iter().filter(|host| host.runs()) {
+        assert_eq!(run.site.access.intruder(host.ip), None, "a revoked login at {}", host.label);
+    }
 }
 
 /// Ends the clients' work, and accounts for all jobs.

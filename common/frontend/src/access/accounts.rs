@@ -190,9 +190,10 @@ impl Accounts {
 
 #[cfg(test)]
 mod tests {
+    use std::num::NonZeroU32;
     use std::path::Path;
 
-    use model::settings::REDIS_CONF;
+    use model::settings::{AUTH_FILE, DELETED_USER, PasswordHash, REDIS_CONF, StoredUser};
 
     use super::*;
 
@@ -204,6 +205,31 @@ mod tests {
         let mut settings = ClusterSettings::default();
         settings.apply(1, settings.adoption([(REDIS_CONF.into(), shared.into())].into()));
         Accounts::in_force((file, RedisConf(own)), &settings, None).unwrap()
+    }
+
+    #[test]
+    fn a_revoked_password_stays_out_at_a_node_that_has_not_restarted_with_the_new_one() {
+        let adopt = |settings: &mut ClusterSettings, password: &[u8]| {
+            let password = PasswordHash::with_iterations(password, b"salt", NonZeroU32::MIN);
+            let user =
+                StoredUser { name: "app".into(), prefix: Vec::new(), writes: true, password };
+            let change = settings.adoption([(AUTH_FILE.into(), user.to_string())].into());
+            settings.apply(settings.version() + 1, change);
+        };
+        let port = |settings: &ClusterSettings, line: &[u8]| {
+            let file = Users::parse(Path::new("users"), line).unwrap().0;
+            Accounts::in_force((Some(&file), RedisConf("")), settings, None).unwrap()
+        };
+        let mut settings = ClusterSettings::default();
+        adopt(&mut settings, b"first");
+        settings.set_by_client(2, b"user.app", DELETED_USER.as_bytes());
+        adopt(&mut settings, b"second");
+        let outdated = port(&settings, b"app:first");
+        assert!(outdated.log_in(b"app", b"first").is_none());
+        assert!(outdated.password_check(b"app", b"second").unwrap().verifier.hash.is_of(b"second"));
+        // After a change by files alone, each node's own file counts again.
+        adopt(&mut settings, b"third");
+        assert!(port(&settings, b"app:fourth").log_in(b"app", b"fourth").is_some());
     }
 
     #[test]

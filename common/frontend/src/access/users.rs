@@ -132,7 +132,7 @@ impl Users {
     }
 
     /// The users of a node. Its `own` file takes the place of the cluster's copy, and the cluster's
-    /// added and removed users come before both.
+    /// added, removed and redefined users come before both.
     pub(super) fn in_force(
         own: Option<&Users>,
         settings: &ClusterSettings,
@@ -142,8 +142,13 @@ impl Users {
         let Some(Users(own)) = own else {
             return Users(settings.users().map(stored).collect());
         };
-        let own = own.iter().filter(|user| !settings.overrides_user(&user.rights.name));
-        Users(own.cloned().chain(settings.added_users().map(stored)).collect())
+        let is_replaced =
+            |name: &[u8]| settings.overrides_user(name) || settings.has_redefined_user(name);
+        let own = own.iter().filter(|user| !is_replaced(&user.rights.name));
+        let redefined = settings.file_users().filter(|user| {
+            settings.has_redefined_user(&user.name) && !settings.overrides_user(&user.name)
+        });
+        Users(own.cloned().chain(redefined.chain(settings.added_users()).map(stored)).collect())
     }
 
     /// Keeps those that are wanted, and gives them the renamed commands.

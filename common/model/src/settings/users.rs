@@ -33,6 +33,10 @@ pub const DELETED_USER: &str = "deleted";
 /// The entry of a user that redis.conf defines or limits. Only nodes of earlier formats heed it.
 const IN_REDIS_CONF: &str = "in redis.conf";
 
+/// The prefix of a mark on a user that a client has changed, and that the file of users of a majority
+/// has then defined anew. Other nodes' files may still have the password that the client has revoked.
+const REDEFINED: &str = "redefined-user.";
+
 impl ClusterSettings {
     /// The entries of users, by their names.
     pub fn user_entries(&self) -> impl Iterator<Item = (&str, &Entry)> {
@@ -65,6 +69,13 @@ impl ClusterSettings {
     pub fn overrides_user(&self, name: &[u8]) -> bool {
         let entry = str::from_utf8(name).ok().and_then(|name| self.entry(&format!("{USER}{name}")));
         entry.is_some_and(|it| it.value != IN_REDIS_CONF)
+    }
+
+    /// Whether the cluster's copy of the file of users counts for this name, even at a node that has a
+    /// file of its own.
+    pub fn has_redefined_user(&self, name: &[u8]) -> bool {
+        let mark = format!("{REDEFINED}{}", String::from_utf8_lossy(name));
+        self.entry(&mark).is_some() && self.file_users().next().is_some()
     }
 
     /// The names of all users, with rules or without.
@@ -146,6 +157,23 @@ impl ClusterSettings {
                 None => true,
             };
             changes.then(|| (key, ruled.contains(name).then(|| IN_REDIS_CONF.to_owned())))
+        });
+        changes.chain(self.marks_after(after(AUTH_FILE))).collect()
+    }
+
+    /// The [`REDEFINED`] marks that begin or end when the cluster adopts this file of users.
+    fn marks_after(&self, auth_file: &str) -> Vec<(String, Option<String>)> {
+        let [old, new] = [self.value_or_default(AUTH_FILE), auth_file]
+            .map(|file| definitions(file, RedisConf("")));
+        let redefined =
+            old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name));
+        let changes = redefined.filter_map(|name| {
+            let mark = format!("{REDEFINED}{name}");
+            let entry = self.entry(&format!("{USER}{name}"));
+            match old.contains_key(name) && entry.is_some_and(|it| it.source.is_client()) {
+                true => Some((mark, Some(true.to_string()))),
+                false => self.entry(&mark).map(|_| (mark, None)),
+            }
         });
         changes.collect()
     }

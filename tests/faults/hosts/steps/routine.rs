@@ -7,6 +7,7 @@ use support::process::{signal, store_program};
 use support::resp::{Redis, command};
 
 use crate::hosts::access::{PORT, ask};
+use crate::hosts::rest::assert_no_intruder;
 use crate::hosts::run::{Run, ensure};
 
 /// The hosts restart one after the other, or all at once. One is started twice by mistake.
@@ -119,4 +120,13 @@ pub(super) fn change_logins(run: &mut Run) {
     }
     run.site.access.revoked.lock().unwrap().extend(logins);
     absent.into_iter().for_each(|host| run.start(host));
+    if run.site.setup.password {
+        // The command of each host gets the new password, too.
+        for &host in &hosts {
+            run.stop(host);
+            run.start(host);
+            run.await_service(&hosts);
+            assert_no_intruder(run);
+        }
+    }
 }
