@@ -76,7 +76,7 @@ fn cure(run: &mut Run, host: usize, status: &Value) -> Result<(), String> {
         match finding["id"].as_str().unwrap() {
             "pops-in-doubt" => run.redis(host, advised("DROP")?)?,
             "lb-away" | "server-away" if is_gone => run.types(host, advised("store remove")?)?,
-            id if id.contains("rival") => run.types(host, advised("clear")?)?,
+            "rival-stopped" => run.types(host, advised("clear")?)?,
             _ => continue,
         };
     }

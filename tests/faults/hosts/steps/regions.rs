@@ -1,7 +1,6 @@
 //! Steps with standbys: planned moves, and recoveries that are needed or not.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use support::errors::Call;
@@ -91,9 +90,7 @@ fn await_critical_finding(run: &mut Run, host: usize) {
     run.wait("the survivor reports its rival", |run| {
         let status = run.json(host, "status")?;
         let mut critical = findings(&status).filter(|it| it["severity"] == "critical");
-        ensure(critical.any(|it| it["id"].to_string().contains("rival")), || {
-            status["findings"].to_string()
-        })
+        ensure(critical.any(|it| it["id"] == "rival-stopped"), || status["findings"].to_string())
     });
 }
 
@@ -101,25 +98,26 @@ fn await_critical_finding(run: &mut Run, host: usize) {
 /// The real cluster goes on.
 pub(super) fn rehearse(run: &mut Run) {
     let host = run.shuffled(run.site.standbys())[0];
-    let is_declared = run.dice.one_in(3);
     let copied = run.await_copy(host);
-    run.keep_clients_away(&[host]);
-    if !is_declared {
-        run.site.partition(&[&[host]]);
+    if run.dice.one_in(3) {
+        run.stop(host);
+        recover(run, host, " --rehearse").unwrap();
+        run.types(host, "store up --servers 1 --dir rehearsal-data").unwrap();
+        run.await_writes(30);
+        run.types(host, "store down --dir rehearsal-data").unwrap();
+        run.types(host, "rm -r rehearsal-data").unwrap();
+        return run.start(host);
     }
+    run.keep_clients_away(&[host]);
+    run.site.partition(&[&[host]]);
     run.stop(host);
-    recover(run, host, if is_declared { " --rehearse" } else { "" }).unwrap();
+    recover(run, host, "").unwrap();
     run.start(host);
     assert!(run.read_list(host, "list").len() >= copied, "the copy lacks confirmed writes");
     run.await_writes(10);
-    if is_declared {
-        run.redis(host, "DEL list").unwrap();
-        run.idle(Duration::from_secs(2));
-    } else {
-        run.site.hosts[host].may_end = true;
-        run.site.partition(&[]);
-        await_retreat(run, host);
-    }
+    run.site.hosts[host].may_end = true;
+    run.site.partition(&[]);
+    await_retreat(run, host);
     run.await_service(&run.site.voters());
     rejoin(run, host);
 }
