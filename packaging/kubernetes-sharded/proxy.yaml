@@ -34,7 +34,7 @@ spec:
           labelSelector: {matchLabels: {app: store-proxy}}
       containers:
         - name: twemproxy
-          image: store-proxy:0.6.0
+          image: store-proxy:0.7.0
           args:
             - --conf-file=/config/nutcracker.yml
             - --output=/tmp/nutcracker.log
