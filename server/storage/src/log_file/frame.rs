@@ -131,23 +131,35 @@ fn body_difference(bytes: &[u8], head: Head, seed: u32, offset: usize) -> Option
     Some(stored ^ crc32c::crc32c_append(seed ^ offset as u32, body))
 }
 
-/// The head of the record at the beginning of `bytes`, if the record is off by exactly one bit.
-/// Then it was once written completely, and has changed since.
+/// The one bit by which a record differs from its checksums.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WrongBit {
+    /// The record's correct head.
+    pub(super) head: Head,
+    /// The offset of the bit's byte in the record.
+    pub(super) at: usize,
+    pub(super) mask: u8,
+}
+
+/// Finds the wrong bit of the record at the beginning of `bytes`, if it is off by exactly one.
 ///
-/// An unfinished write looks like that with a probability of one in four thousand millions for each
-/// bit of the record. The cost of this mistake is small: the server fetches an entry again that was
-/// never promised.
-pub(super) fn one_bit_off(bytes: &[u8], seed: u32, offset: usize) -> Option<Head> {
+/// Any other change looks like that with a probability of 2⁻³² for each bit of the record. That is too
+/// much to correct the bit.
+pub(super) fn one_bit_off(bytes: &[u8], seed: u32, offset: usize) -> Option<WrongBit> {
     if let Some(head) = head(bytes, seed, offset) {
         let difference = body_difference(bytes, head, seed, offset)?;
-        return is_one_bit(difference, head.total() - HEAD_BYTES).then_some(head);
+        let from_end = bit_for(difference, head.total() - HEAD_BYTES)?;
+        let last = head.total() - 1;
+        let bit = WrongBit { head, at: last - from_end / 8, mask: 0x80 >> (from_end % 8) };
+        // A record that also lacks its end matches only by chance.
+        let end = if bit.at == last { END ^ bit.mask } else { END };
+        return (bytes[last] == end).then_some(bit);
     }
     let mut flipped: [u8; HEAD_BYTES] = bytes.get(..HEAD_BYTES)?.try_into().ok()?;
     for bit in 0..HEAD_BYTES * 8 {
         flipped[bit / 8] ^= 1 << (bit % 8);
-        let found = head_and_body(&flipped, bytes, seed, offset);
-        if found.is_some() {
-            return found;
+        if let Some(head) = head_and_body(&flipped, bytes, seed, offset) {
+            return Some(WrongBit { head, at: bit / 8, mask: 1 << (bit % 8) });
         }
         flipped[bit / 8] ^= 1 << (bit % 8);
     }
@@ -162,18 +174,18 @@ fn head_and_body(other: &[u8], bytes: &[u8], seed: u32, offset: usize) -> Option
     (stored == crc32c::crc32c_append(seed ^ offset as u32, body)).then_some(head)
 }
 
-/// Whether one flipped bit among `length` bytes can change a CRC by `difference`. A CRC is linear,
-/// so the effect of a bit does not depend on the others. Each bit further from the end is one more
-/// step of the division.
-fn is_one_bit(difference: u32, length: usize) -> bool {
+/// The bit among `length` bytes, counted from their end, whose flip changes a CRC by `difference`. A
+/// CRC is linear, so the effect of a bit does not depend on the others. Each bit further from the end
+/// is one more step of the division.
+fn bit_for(difference: u32, length: usize) -> Option<usize> {
     let mut change = POLYNOMIAL;
-    for _ in 0..length * 8 {
+    for from_end in 0..length * 8 {
         if change == difference {
-            return true;
+            return Some(from_end);
         }
         change = (change >> 1) ^ if change & 1 == 1 { POLYNOMIAL } else { 0 };
     }
-    false
+    None
 }
 
 /// The first place from `from` on where a whole record begins.

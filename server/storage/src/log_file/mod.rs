@@ -129,7 +129,8 @@
 //! - A later segment contains records: it is only begun once the segment before it is sealed and
 //!   synced.
 //! - The disk refuses to read the place.
-//! - The record is off by exactly one bit, so it was whole once.
+//! - The record is off by exactly one bit, and no unwritten sector explains that. So it was whole
+//!   once.
 //!
 //! Otherwise it is a torn tail. Nothing in it was promised, and it is cut.
 //!

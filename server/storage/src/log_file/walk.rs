@@ -2,7 +2,9 @@
 //! unfinished write ends it. The meaning of the records does not matter here, so segments can be
 //! examined in parallel.
 
-use super::frame::{self, Found, HEAD_BYTES, is_zero, look, next_head, next_record, one_bit_off};
+use super::frame::{
+    self, Found, HEAD_BYTES, Head, is_zero, look, next_head, next_record, one_bit_off,
+};
 use super::record::SEAL;
 use super::segment::HEADER_BYTES;
 
@@ -74,6 +76,9 @@ pub(super) fn walk(bytes: &[u8], known: Known<'_>) -> Walk {
     walk
 }
 
+/// The smallest part of a write that a power cut can leave out.
+const SECTOR_BYTES: usize = 512;
+
 const WHAT: &str = "the checksum of the record does not match";
 const UNREADABLE: &str = "it cannot be read";
 const ONE_BIT: &str = "one bit of the record has changed";
@@ -103,7 +108,7 @@ fn kind_of(found: Found, bytes: usize) -> Option<u8> {
 ///
 /// If the machine stops during a write, any part of it may be on the disk, even later pages without
 /// earlier ones. But each record states how much was durable when it was written, so an earlier
-/// place was good once. The same holds for a record that is off by a single bit.
+/// place was good once. The same holds for a [`flipped_record`].
 fn judge(bytes: &[u8], known: Known<'_>, durable: usize, walk: &mut Walk) {
     let was_good = |gap: &mut Gap| {
         let unreadable = overlaps(known.unreadable, gap.at, gap.end);
@@ -113,7 +118,7 @@ fn judge(bytes: &[u8], known: Known<'_>, durable: usize, walk: &mut Walk) {
         if gap.at < durable || unreadable {
             return true;
         }
-        let head = one_bit_off(&bytes[gap.at..], known.seed, gap.at);
+        let head = flipped_record(bytes, known, gap.at);
         if let Some(head) = head {
             gap.kind = kind_of(Found::HeadAlone(head), gap.end - gap.at);
             gap.what = ONE_BIT;
@@ -156,7 +161,7 @@ fn judge_tail(bytes: &[u8], known: Known<'_>, walk: &mut Walk) {
         damaged(if kind.is_some() { end } else { bytes.len() }, kind, UNREADABLE);
     } else if is_zero(&tail[..tail.len().min(HEAD_BYTES)]) {
         // No record is only one bit away from zeros.
-    } else if let Some(head) = one_bit_off(tail, known.seed, at) {
+    } else if let Some(head) = flipped_record(bytes, known, at) {
         damaged(at + head.total(), Some(head.kind), ONE_BIT);
     } else if kind.is_some() && at < known.durable && end <= bytes.len() {
         damaged(end, kind, WHAT);
@@ -169,6 +174,24 @@ fn judge_tail(bytes: &[u8], known: Known<'_>, walk: &mut Walk) {
     }
     let used = used_to(bytes, known, walk.end);
     walk.torn_to = (used > walk.end).then_some(used);
+}
+
+/// The head of the record at `at`, if one of its bits has changed since it was written completely.
+///
+/// A torn record is off by one bit, too, if it lacks a sector that differs only so much from the earlier
+/// contents of the file. That is usual for sparse bitmaps. The earlier contents of a reused segment are
+/// unknown, so any sector counts that repeats one byte, with or without the bit.
+fn flipped_record(bytes: &[u8], known: Known<'_>, at: usize) -> Option<Head> {
+    let bit = one_bit_off(&bytes[at..], known.seed, at)?;
+    let sector = (at + bit.at) / SECTOR_BYTES * SECTOR_BYTES;
+    let from = sector.max(at);
+    let found = &bytes[from..bytes.len().min(sector + SECTOR_BYTES)];
+    let mut intended = found.to_vec();
+    intended[at + bit.at - from] ^= bit.mask;
+    let is_uniform = |bytes: &[u8]| bytes.iter().all(|byte| *byte == bytes[0]);
+    let may_be_unwritten =
+        if known.zeroed { is_zero(found) } else { is_uniform(found) || is_uniform(&intended) };
+    (!may_be_unwritten).then_some(bit.head)
 }
 
 fn overlaps(ranges: &[(usize, usize)], from: usize, to: usize) -> bool {
@@ -197,4 +220,66 @@ fn used_to(bytes: &[u8], known: Known<'_>, end: usize) -> usize {
         }
     }
     used
+}
+
+#[cfg(test)]
+mod tests {
+    use super::frame::FrameContext;
+    use super::*;
+
+    /// The offset of the only set bit of the bitmap, and that of a page without any.
+    const SET: usize = 5000;
+    const CLEAR: usize = 9000;
+
+    /// What follows the bitmap's record.
+    #[derive(Clone, Copy, PartialEq)]
+    enum Next {
+        Nothing,
+        SameBatch,
+        LaterBatch,
+    }
+
+    /// Whether a segment with a sparse bitmap counts as torn, and not as damaged, after a bit's flip.
+    fn is_torn((at, mask): (usize, u8), next: Next, zeroed: bool) -> bool {
+        let mut bytes = vec![0; HEADER_BYTES];
+        let mut context = FrameContext { seed: 7, offset: 0, durable: 0, votes: 0 };
+        frame::put(&mut bytes, context, 4, |out| {
+            out.resize(13_000, 0);
+            out[SET] = 4;
+        });
+        if next == Next::LaterBatch {
+            context.durable = bytes.len() as u32;
+        }
+        if next != Next::Nothing {
+            frame::put(&mut bytes, context, 6, |out| out.push(1));
+        }
+        let length = 16_384;
+        bytes.resize(length, 0);
+        bytes[at] ^= mask;
+        let known = Known { seed: 7, zeroed, complete: false, durable: 0, length, unreadable: &[] };
+        let found = walk(&bytes, known);
+        assert_eq!(found.torn_to.is_some(), found.gaps.is_empty(), "{found:?}");
+        found.torn_to.is_some()
+    }
+
+    #[test]
+    fn a_missing_page_with_one_set_bit_is_a_torn_write() {
+        for next in [Next::Nothing, Next::SameBatch] {
+            assert!(is_torn((SET, 4), next, true));
+            assert!(is_torn((SET, 4), next, false));
+            assert!(is_torn((CLEAR, 1), next, false), "an older bitmap shows through");
+        }
+    }
+
+    #[test]
+    fn a_wrong_bit_that_no_torn_write_explains_is_damage() {
+        for next in [Next::Nothing, Next::SameBatch] {
+            assert!(!is_torn((CLEAR, 1), next, true));
+            assert!(!is_torn((SET, 1), next, false));
+        }
+        for zeroed in [true, false] {
+            assert!(!is_torn((SET, 4), Next::LaterBatch, zeroed));
+            assert!(!is_torn((CLEAR, 1), Next::LaterBatch, zeroed));
+        }
+    }
 }
