@@ -8,7 +8,7 @@ mod master_watch;
 mod sentinel;
 mod server_link;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -45,7 +45,7 @@ use self::server_link::ServerLink;
 use crate::balancer::{Balancer, Input, Output, Settings};
 use crate::cluster::events::{Event, Severity};
 use crate::cluster::registry::LinkId;
-use crate::cluster::saved_state;
+use crate::cluster::saved_state::{self, SavedState};
 use crate::config::LbConfig;
 use client_port::{ClientPort, ReachWatch};
 use sentinel::Sentinel;
@@ -163,8 +163,7 @@ async fn serve(
     });
     let _rotating = dir.is_some().then(|| AbortOnDropHandle::new(tokio::spawn(rotating)));
     let reach = ReachWatch::new(&port_config);
-    let port_config =
-        tokio::spawn(Listener::serve(listener, port_config, port.clone(), shutdown.clone()));
+    let listening = Listener::serve(listener, port_config, port.clone(), shutdown.clone());
     ready();
 
     let (sender, mut inputs) = mpsc::channel(MAX_INPUTS);
@@ -180,14 +179,21 @@ async fn serve(
         access,
         options: config.options,
         follows_options: None,
+        saving: None,
         links: HashMap::new(),
         administrators: HashMap::new(),
         opened: 0,
         endpoint: endpoint.clone(),
         inputs: sender,
     };
-    let ended = event_loop.serve(&mut inputs, administrators, &shutdown, port_config).await;
-    event_loop.leave(inputs).await;
+    // The caller's thread may be another one than the runtime's, so that the start can wait for files.
+    let serving = tokio::spawn(async move {
+        let listening = tokio::spawn(listening);
+        let ended = event_loop.serve(&mut inputs, administrators, &shutdown, listening).await;
+        event_loop.leave(inputs).await;
+        ended
+    });
+    let ended = AbortOnDropHandle::new(serving).await.flatten();
     endpoint.close().await;
     ended.context("the client port broke down")
 }
@@ -206,6 +212,8 @@ struct EventLoop {
     options: Options,
     /// Tells the balancer the options, from the moment when the cluster is known.
     follows_options: Option<AbortOnDropHandle<()>>,
+    /// The last write of the saved state. The balancer asks for one at a time.
+    saving: Option<JoinHandle<()>>,
     links: HashMap<LinkId, Link>,
     /// Those at the HTTP port. For the balancer, each has a link like a command's.
     administrators: HashMap<LinkId, mpsc::Sender<OrderOutcome>>,
@@ -300,6 +308,11 @@ impl EventLoop {
         if let Some(sentinel) = self.sentinel.take() {
             sentinel.end().await;
         }
+        // The write must end while this node has the lock of its folder.
+        drop(inputs);
+        if let Some(saving) = self.saving.take() {
+            let _ = saving.await;
+        }
     }
 
     fn open(&mut self, link: &Link, hello: Hello) {
@@ -337,59 +350,62 @@ impl EventLoop {
         });
     }
 
-    /// Passes an input to the balancer and carries out its outputs, until none is left.
+    /// Passes an input to the balancer and carries out its outputs.
     fn handle(&mut self, input: Input) {
         if let Input::Closed { link, .. } = &input {
             self.forget(*link);
         }
-        let mut inputs = VecDeque::from([input]);
-        while let Some(input) = inputs.pop_front() {
-            let mut balancer = locked(&self.balancer);
-            let is_open = self.port.is_open();
-            let gap = self.access.certificate_gap(balancer.settings().client.ip());
-            balancer.handle_port(is_open, gap);
-            balancer.handle_state(self.state, self.sentinel.is_some() && is_open);
-            balancer.handle_input(self.started.elapsed(), input);
-            let outputs: Vec<_> = std::iter::from_fn(|| balancer.poll_output()).collect();
-            let routes = balancer.routes();
-            if let Some(sentinel) = &mut self.sentinel {
-                sentinel.update(&balancer, &self.inputs);
-            }
-            let master = balancer.master_to_watch().filter(|_| balancer.needs_plain_master());
-            if self.master_watch.as_ref().map(|watch| watch.client) != master {
-                self.master_watch =
-                    master.map(|at| MasterWatch::at_client_port(at, self.inputs.clone()));
-            }
-            self.reach.update(self.started.elapsed(), &routes, &balancer, self.sentinel.as_ref());
-            let (settings, are_newest) = balancer.cluster_settings();
-            self.access.set_settings(settings, are_newest);
-            let cluster = balancer.cluster();
-            drop(balancer);
-            if let (Some(cluster), None) = (cluster, &self.follows_options) {
-                self.follows_options = Some(self.follow_options(cluster));
-            }
-            self.port.with_router(|now, router| router.handle_routes(now, routes));
-            for output in outputs {
-                match output {
-                    Output::Send { link, message } => self.send(link, &message),
-                    Output::Close { link, reason } => {
-                        if let Some(link) = self.forget(link) {
-                            link.close(&reason);
-                        }
+        let mut balancer = locked(&self.balancer);
+        let is_open = self.port.is_open();
+        let gap = self.access.certificate_gap(balancer.settings().client.ip());
+        balancer.handle_port(is_open, gap);
+        balancer.handle_state(self.state, self.sentinel.is_some() && is_open);
+        balancer.handle_input(self.started.elapsed(), input);
+        let outputs: Vec<_> = std::iter::from_fn(|| balancer.poll_output()).collect();
+        let routes = balancer.routes();
+        if let Some(sentinel) = &mut self.sentinel {
+            sentinel.update(&balancer, &self.inputs);
+        }
+        let master = balancer.master_to_watch().filter(|_| balancer.needs_plain_master());
+        if self.master_watch.as_ref().map(|watch| watch.client) != master {
+            self.master_watch =
+                master.map(|at| MasterWatch::at_client_port(at, self.inputs.clone()));
+        }
+        self.reach.update(self.started.elapsed(), &routes, &balancer, self.sentinel.as_ref());
+        let (settings, are_newest) = balancer.cluster_settings();
+        self.access.set_settings(settings, are_newest);
+        let cluster = balancer.cluster();
+        drop(balancer);
+        if let (Some(cluster), None) = (cluster, &self.follows_options) {
+            self.follows_options = Some(self.follow_options(cluster));
+        }
+        self.port.with_router(|now, router| router.handle_routes(now, routes));
+        for output in outputs {
+            match output {
+                Output::Send { link, message } => self.send(link, &message),
+                Output::Close { link, reason } => {
+                    if let Some(link) = self.forget(link) {
+                        link.close(&reason);
                     }
-                    // This happens a few times in the life of a cluster, so it needs no thread.
-                    Output::Persist(saved) => {
-                        let result =
-                            self.dir.iter().try_for_each(|dir| saved_state::save(dir, &saved));
-                        let result = result.map_err(|error| format!("{error:#}"));
-                        inputs.push_back(Input::Persisted(result));
-                    }
-                    Output::Probe { folder, peer } => self.probe(folder, peer),
-                    Output::Log(event) => log(&event),
-                    Output::Audit { who, from, act } => audit::note(&who, from, &act),
                 }
+                Output::Persist(saved) => self.persist(saved),
+                Output::Probe { folder, peer } => self.probe(folder, peer),
+                Output::Log(event) => log(&event),
+                Output::Audit { who, from, act } => audit::note(&who, from, &act),
             }
         }
+    }
+
+    /// Writes the saved state on another thread; [`Input::Persisted`] follows.
+    fn persist(&mut self, saved: SavedState) {
+        let dir = self.dir.clone();
+        let inputs = self.inputs.clone();
+        self.saving = Some(tokio::task::spawn_blocking(move || {
+            let result = dir.iter().try_for_each(|dir| saved_state::save(dir, &saved));
+            // Fails only when the load balancer stops.
+            let _ = inputs
+                .blocking_send(Input::Persisted(result.map_err(|error| format!("{error:#}"))));
+        }));
     }
 
     fn follow_options(&self, cluster: ClusterId) -> AbortOnDropHandle<()> {

@@ -66,7 +66,6 @@ impl Member {
             is_fixed: resources.config.fixed.is_some(),
         };
         let mut replica = Replica::new(resources.clock.now(), driver, settings, disk.found);
-        resources.endpoint.set_hello(member_hello(&resources.folder, replica.driver()));
         (resources.progress)(Progress::Serving {
             client: resources.info.client,
             peer: resources.info.peer,
@@ -74,6 +73,12 @@ impl Member {
         });
         let mut devices =
             RealDevices::new(resources, cluster, NodeId(id.0), disk.log, replica.driver().saves())?;
+        // Links may open on another thread from now on, and must not carry an earlier report.
+        devices.report(replica.driver());
+        devices
+            .resources
+            .endpoint
+            .set_hello(member_hello(&devices.resources.folder, replica.driver()));
         devices.set_members(replica.driver());
         let Resources { access, config, inbox, clock, .. } = &devices.resources;
         let (now, options) = (clock.now(), access.options(cluster, &config.options));
@@ -81,6 +86,21 @@ impl Member {
         let _options = spawn(follow_options(Arc::clone(access), own, Arc::clone(inbox)));
         replica.handle_input(now, Input::Options(options), &mut devices);
         Ok(Member { replica, devices, _options })
+    }
+
+    /// Like [`Member::serve`]. A server that shares its runtime with a load balancer starts and ends on
+    /// another thread, which may wait for files. Only its turns are a task of the runtime.
+    pub(super) async fn serve_on_runtime(mut self) -> anyhow::Result<(Self, Ending)> {
+        let is_shared = self.devices.resources.config.direct.is_some();
+        let serving = Box::pin(async move {
+            let ending = self.serve().await;
+            (self, ending)
+        });
+        Ok(if is_shared {
+            AbortOnDropHandle::new(tokio::spawn(serving)).await?
+        } else {
+            serving.await
+        })
     }
 
     /// Runs the replica's turns until it ends.
@@ -265,13 +285,13 @@ impl Member {
         let (cluster, before) = (driver.process().cluster, ServerId(driver.node().id().0));
         self.replica.abandon(self.devices.resources.clock.now(), &mut self.devices);
         self.devices.resources.refuse_routed_so_far();
+        self.devices.resources.endpoint.set_hello(None);
         self.devices.transport.close();
         let mut resources = self.close(false);
         tracing::info!(%before, %id, "was removed, and returns as a learner");
         (resources.progress)(Progress::Rejoins { before, id });
         let log = log_file::high_water(&resources.config.log_file)?;
         resources.folder.adopt(cluster, id, log)?;
-        resources.endpoint.set_hello(None);
         resources.inbox.keep_for_another_member();
         Ok(resources)
     }
@@ -293,7 +313,7 @@ impl Member {
         }
         tracing::info!(applied = replica.driver().keystore().applied(), "stopped");
         if resources.config.direct.is_some() {
-            // Freeing millions of items would hold up the load balancer on this thread.
+            // Freeing millions of items would delay the next start in this process.
             tokio::task::spawn_blocking(move || drop(replica));
         }
         resources

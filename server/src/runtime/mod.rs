@@ -147,17 +147,16 @@ async fn take_part(mut resources: Resources) -> anyhow::Result<()> {
                 }
             };
             resources.access.prepare_options(cluster).await;
-            let opened;
-            (resources, opened) = resources.read_disk(id).await?;
-            match opened {
+            match startup::open(&resources, id, storage::replay::NEWEST_BYTES)? {
                 Opened::Disk(disk) => break (cluster, id, *disk),
                 Opened::Amnesia(why) => resources.forget_itself(&why)?,
             }
         };
         // Only now: the time for the disk would count against the load balancers' answers.
         resources.register();
-        let mut member = member::Member::start(resources, cluster, id, disk)?;
-        resources = match member.serve().await {
+        let member = member::Member::start(resources, cluster, id, disk)?;
+        let (member, ending) = member.serve_on_runtime().await?;
+        resources = match ending {
             Ending::Rejoins(id) => member.rejoin(id)?,
             ending => return member.end(ending).await,
         };
@@ -261,18 +260,6 @@ impl Resources {
         self.tasks.extend(reporting.map(spawn));
         self.tasks.extend(has_files.then(|| spawn(rotating)));
         Ok(())
-    }
-
-    /// Reads the files of a member. That stops all else on this thread, unless a load balancer shares it.
-    async fn read_disk(self, id: ServerId) -> anyhow::Result<(Self, Opened)> {
-        let is_shared = self.config.direct.is_some();
-        let read = move || {
-            startup::open(&self, id, storage::replay::NEWEST_BYTES).map(|opened| (self, opened))
-        };
-        match is_shared {
-            true => tokio::task::spawn_blocking(read).await?,
-            false => read(),
-        }
     }
 
     /// Continues as a new server, because the folder's contents cannot be relied on.

@@ -275,10 +275,12 @@ impl Folder {
         if !confirm(&mut identity.incarnations) || self.lock.is_none() {
             return;
         }
-        self.saving = Saving::default();
+        let earlier = std::mem::take(&mut self.saving);
         self.writes += 1;
         let (dir, identity, writes) = (self.dir.clone(), identity.clone(), self.writes);
         let write = move || {
+            // The new thread waits for the earlier write, as the caller must not.
+            drop(earlier);
             if let Err(error) = replace(&dir, &identity, writes) {
                 tracing::warn!(dir = %dir.display(), %error, "the confirmed incarnation could not be recorded");
             }

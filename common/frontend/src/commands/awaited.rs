@@ -196,6 +196,11 @@ impl Awaited {
         Awaited { questions, ..self }
     }
 
+    /// Whether [`Awaited::read`] writes a file, which the port's thread must not wait for.
+    pub(crate) fn writes_file(&self) -> bool {
+        self.questions.all.iter().any(|question| question.spec.name == "acl|save")
+    }
+
     /// Reads the last of these replies. The client of a `WATCH` gets `OK` in its place.
     pub fn read(&self, replies: &mut Replies) {
         self.questions.answer(replies);

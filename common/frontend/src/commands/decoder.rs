@@ -228,6 +228,12 @@ impl RedisDecoder {
                 .is_some_and(|it| it.verb == Some(Verb::Node))
     }
 
+    /// Whether decoding the next command reads a file, which the port's thread must not wait for.
+    #[inline]
+    pub(crate) fn reads_file(&self) -> bool {
+        self.state.is_paused && self.state.reads_file
+    }
+
     /// Makes it pause before all commands but those for data, or ends that.
     pub(crate) fn set_only_data(&mut self, takes_only_data: bool) {
         self.state.takes_only_data = takes_only_data;

@@ -33,6 +33,9 @@ use crate::introspection::{ClientState, Registration};
 /// The size of the buffer that the bodies of small transactions share.
 const BODIES_BYTES: usize = 4 * 1024;
 
+/// The only command whose decoding reads a file.
+const ACL_LOAD: &str = "acl|load";
+
 /// Holds all that a client's commands leave for its later ones.
 #[derive(Debug)]
 pub(super) struct Dispatcher {
@@ -62,6 +65,8 @@ pub(super) struct Dispatcher {
     pub(super) has_changed: bool,
     /// A command is parsed, and waits for the next batch.
     pub(super) is_paused: bool,
+    /// Whether the paused command is [`ACL_LOAD`].
+    pub(super) reads_file: bool,
     /// All commands wait that could change this state.
     pub(super) takes_only_data: bool,
     /// Whether the node has any monitor, and whether this connection is one.
@@ -101,6 +106,7 @@ impl Dispatcher {
             tally: Tally::default(),
             has_changed: false,
             is_paused: false,
+            reads_file: false,
             takes_only_data: false,
             is_monitored: Arc::default(),
             is_monitor: false,
@@ -229,7 +235,8 @@ impl Dispatcher {
             Err(_) if is_http(command.name()) => return Parsed::Broken,
             Err(error) => Err(self.explain_unknown(command, error)),
             Ok(spec) if self.max_value_bytes.is_none() && !spec.needs_no_login() => Err(NO_AUTH),
-            Ok(Spec { verb: Some(verb), .. }) if self.must_pause(*verb) => {
+            Ok(spec @ Spec { verb: Some(verb), .. }) if self.must_pause(*verb, spec.name) => {
+                self.reads_file = spec.name == ACL_LOAD;
                 return Parsed::Incomplete;
             }
             Ok(spec) => match self.count(spec, command) {
@@ -582,7 +589,7 @@ impl Dispatcher {
     }
 
     /// Whether a command must wait until the earlier ones are answered.
-    fn must_pause(&self, verb: Verb) -> bool {
+    fn must_pause(&self, verb: Verb, name: &str) -> bool {
         let begins_batch = match (verb, &self.queue) {
             (
                 Verb::ConfigGet
@@ -595,6 +602,7 @@ impl Dispatcher {
                 | Verb::Tracking,
                 None,
             ) => true,
+            (Verb::Configure, Some(_)) => name == ACL_LOAD,
             (Verb::Exec, Some(queue)) => !queue.questions.is_empty(),
             (Verb::Reset, _) => self.replying != Replying::On || self.tracking.is_some(),
             _ => false,
@@ -661,7 +669,7 @@ impl Dispatcher {
                     "ERR only a file of this node has that user: change it there, or give the file to the servers",
                 ));
             }
-            "acl|load" => {
+            ACL_LOAD => {
                 file = node.read_acl_file()?;
                 words = vec![LOAD_USERS.as_bytes(), &file];
             }

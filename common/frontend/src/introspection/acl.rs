@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Mutex;
 
 use base::input::text_file;
 use base::os::files::{Disk, FileSystem as _};
+use base::os::sync::locked;
 use model::commands::acl::{self, Renames};
 use model::commands::draft::Answer;
 use model::commands::{NO_PERMISSION, NOT_AN_INTEGER, Spec, check, help, integer, quoting};
@@ -52,8 +54,7 @@ pub(super) fn answer(
         ("users", _, Some(all)) => texts(all.names()),
         ("list", _, None) => texts([OPEN]),
         ("list", _, Some(all)) => texts(BTreeSet::from_iter(all.lines().chain(all.summaries()))),
-        ("save", _, None) => save(access, [OPEN.into()].into_iter())?,
-        ("save", _, Some(all)) => save(access, all.lines())?,
+        ("save", ..) => save(access)?,
         ("getuser", [name], _) => find(name).map_or(Reply::Nil, |user| user.describe()),
         ("log", [] | [_], _) => log.answer(arguments.first().copied())?,
         ("dryrun", [name, words @ ..], _) => {
@@ -102,9 +103,14 @@ fn path(access: &Access) -> Result<&Path, Reply> {
     access.directives.own().get("aclfile").filter(|it| !it.is_empty()).map(Path::new).ok_or(NO_FILE)
 }
 
-fn save(access: &Access, lines: impl Iterator<Item = Vec<u8>>) -> Answer {
+fn save(access: &Access) -> Answer {
+    // Saves run on threads of their own, and share one temporary file.
+    static SAVING: Mutex<()> = Mutex::new(());
+    let _saving = locked(&SAVING);
     let path = path(access)?;
-    let text = Vec::from_iter(lines.flat_map(|line| line.into_iter().chain(*b"\n")));
+    let lines: Vec<Vec<u8>> =
+        access.accounts().map_or_else(|| vec![OPEN.into()], |all| all.lines().collect());
+    let text = Vec::from_iter(lines.into_iter().flat_map(|line| line.into_iter().chain(*b"\n")));
     Disk::replace(path, &text).map(|()| Reply::OK).map_err(|error| {
         Reply::error(format!(
             "ERR There was an error trying to save the ACLs in {}: {error}",

@@ -69,6 +69,7 @@ impl Listener {
     ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         let service =
             if config.max_pause.is_some() { service } else { Arc::new(Punctual(service)) };
+        config.dir.iter().for_each(|dir| config.acks.inherit(unsent_acks(dir)));
         // Boxed, it is compiled once, and not in each crate that calls it.
         Box::pin(Listener::accept(listener, config, service, shutdown))
     }
@@ -135,7 +136,8 @@ impl Listener {
                 },
             }
         }
-        drop((reader, sockets));
+        drop(reader);
+        let unlinking = sockets.close();
         inherited.into_iter().for_each(|(socket, arrival)| arrival.pass_on(socket));
         let drained = async { while connections.join_next().await.is_some() {} };
         tokio::select! {
@@ -148,8 +150,13 @@ impl Listener {
         }
         closed.cancel();
         let _ = tokio::time::timeout(LEAVE_WITHIN, own_requests.join_all()).await;
-        if let Some(dir) = &config.dir {
-            leave_acks(dir, &config.acks.unsent());
+        let unsent = config.acks.unsent();
+        let saving = config
+            .dir
+            .clone()
+            .map(|dir| tokio::task::spawn_blocking(move || leave_acks(&dir, &unsent)));
+        for work in [unlinking, saving].into_iter().flatten() {
+            let _ = work.await;
         }
     }
 }
@@ -185,8 +192,7 @@ fn spawn_own_requests(
     service: &Arc<dyn Service>,
     closed: &CancellationToken,
 ) -> JoinSet<()> {
-    let PortConfig { acks, channels, answer_within, dir, .. } = config;
-    dir.iter().for_each(|dir| acks.inherit(unsent_acks(dir)));
+    let PortConfig { acks, channels, answer_within, .. } = config;
     let mut tasks = JoinSet::new();
     tasks.spawn(run_hub(channels.clone(), service.clone(), *answer_within, closed.clone()));
     tasks.spawn(config.tracker.clone().run(service.clone(), *answer_within, closed.clone()));

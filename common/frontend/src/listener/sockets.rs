@@ -32,6 +32,11 @@ impl ListeningSockets {
         ListeningSockets { tcp: tcp.collect(), unix: config.unix_socket.take(), turn: 0 }
     }
 
+    /// Closes them. Returns the thread that removes the file of a Unix socket.
+    pub(super) fn close(self) -> Option<tokio::task::JoinHandle<()>> {
+        self.unix.map(|socket| tokio::task::spawn_blocking(move || drop(socket)))
+    }
+
     /// Whether other hosts can reach any of them.
     pub(super) fn are_reachable(&self) -> bool {
         self.tcp.iter().flat_map(|(it, _)| it.local_addr()).any(|at| !at.ip().is_loopback())

@@ -48,11 +48,10 @@ struct Outgoing {
     size: u64,
 }
 
-struct Write {
-    meta: SnapshotMeta,
-    offset: u64,
-    data: Vec<u8>,
-    done: bool,
+/// Work on the file of an arriving snapshot.
+enum Work {
+    Write(Chunk),
+    Remove,
 }
 
 pub(crate) struct SnapshotFiles {
@@ -69,7 +68,7 @@ pub(crate) struct SnapshotFiles {
 
 /// The thread that writes arriving snapshots.
 struct Writer {
-    queue: mpsc::Sender<Write>,
+    queue: mpsc::Sender<Work>,
     thread: JoinHandle<()>,
 }
 
@@ -138,31 +137,38 @@ impl SnapshotFiles {
 
     /// Closes the snapshot that was sent to `peer`.
     pub(crate) fn forget(&self, peer: NodeId) {
-        locked(&self.outgoing).remove(&peer);
+        let open = locked(&self.outgoing).remove(&peer);
+        if open.is_some() {
+            // Closing a replaced checkpoint frees its blocks, which waits for the disk.
+            tokio::task::spawn_blocking(move || drop(open));
+        }
     }
 
     /// Removes an abandoned snapshot. It only takes room, so if this fails, the next attempt is
     /// soon enough.
-    pub(crate) fn remove_leftover(&self) {
-        let _ = files::remove_file(&side_path(&self.path));
+    pub(crate) fn remove_leftover(&mut self) {
+        let _ = self.send(Work::Remove);
     }
 
     /// Writes a chunk that has arrived; [`Input::ChunkWritten`] follows, or [`Input::Arrived`]
     /// after the last one.
     pub(crate) fn write(&mut self, meta: SnapshotMeta, offset: u64, data: Vec<u8>, done: bool) {
         let index = meta.index;
+        if let Err(error) = self.send(Work::Write(Chunk { meta, offset, data, done })) {
+            tracing::error!(index, %error, "no thread to receive a snapshot");
+            self.inbox.push(Input::ChunkWritten { index, next_offset: 0 });
+        }
+    }
+
+    /// Passes work to the writing thread, which starts when it is first needed.
+    fn send(&mut self, work: Work) -> io::Result<()> {
         let writer = match &self.writer {
             Some(writer) => writer,
-            None => match self.start_writer() {
-                Ok(writer) => self.writer.insert(writer),
-                Err(error) => {
-                    tracing::error!(index, %error, "no thread to receive a snapshot");
-                    return self.inbox.push(Input::ChunkWritten { index, next_offset: 0 });
-                }
-            },
+            None => self.writer.insert(self.start_writer()?),
         };
         // The thread lives as long as this sender.
-        let _ = writer.queue.send(Write { meta, offset, data, done });
+        let _ = writer.queue.send(work);
+        Ok(())
     }
 
     fn start_writer(&self) -> io::Result<Writer> {
@@ -246,10 +252,15 @@ impl Read for Reading<'_> {
 }
 
 impl Side {
-    fn run(mut self, chunks: &mpsc::Receiver<Write>, inbox: &Inbox) {
-        while let Ok(Write { meta, offset, data, done }) = chunks.recv()
+    fn run(mut self, chunks: &mpsc::Receiver<Work>, inbox: &Inbox) {
+        while let Ok(work) = chunks.recv()
             && !self.stops.load(Ordering::Relaxed)
         {
+            let Work::Write(Chunk { meta, offset, data, done }) = work else {
+                self.open = None;
+                let _ = files::remove_file(&self.path);
+                continue;
+            };
             let index = meta.index;
             let written = self.write(&meta, offset, &data);
             let next_offset = match written {

@@ -77,7 +77,9 @@ impl Placement {
         let Placement::Hosted(hosting) = self else {
             return signals::block_on(|shutdown| signals::as_task(node(shutdown)));
         };
-        let ended = hosting.runtime.block_on(signals::as_task(node(hosting.stop.child_token())));
+        // The node starts and ends on this thread, so the other node never waits for its files. It spawns
+        // its loop on the shared thread.
+        let ended = hosting.runtime.block_on(node(hosting.stop.child_token()));
         if locked(&hosting.serves_since).is_some() {
             reexec::HOSTED_HAS_SERVED.set(true);
         }

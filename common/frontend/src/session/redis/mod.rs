@@ -72,13 +72,27 @@ enum Activity {
 }
 
 /// The origin of a batch whose last reply the session needs.
+#[derive(Clone)]
 struct Reading {
     origin: Arc<dyn Finish>,
     awaited: Awaited,
 }
 
 impl Finish for Reading {
-    fn finish(&self, mut finished: Finished) {
+    fn finish(&self, finished: Finished) {
+        if self.awaited.writes_file()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let this = self.clone();
+            runtime.spawn_blocking(move || this.read(finished));
+        } else {
+            self.read(finished);
+        }
+    }
+}
+
+impl Reading {
+    fn read(&self, mut finished: Finished) {
         if finished.complete && finished.rest.requests.is_empty() {
             self.awaited.read(&mut finished.out);
         }
@@ -628,7 +642,7 @@ impl RedisSession {
         if self.core.awaits_rules(now) || self.awaits_users(now) {
             return Some(Step::Wait);
         }
-        if self.core.is_long_to_decode() {
+        if self.core.is_long_to_decode() || self.core.batcher.decoder.reads_file() {
             return Some(Step::Decode);
         }
         self.decode();
