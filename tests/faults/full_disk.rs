@@ -31,33 +31,47 @@ fn read(server: SocketAddr) -> Result<Option<String>, String> {
     value.map_err(|error| error.to_string())
 }
 
+/// Overwrites a key once. That takes room only in the logs.
+fn overwrite(server: SocketAddr) -> String {
+    Connection::open(server).unwrap().set("filler", &"f".repeat(100_000)).unwrap()
+}
+
+/// Uses up the segments that the logs have prepared.
+fn fill_logs(server: SocketAddr) {
+    assert!((0..10_000).any(|_| overwrite(server).contains("disk full")), "the logs get full");
+}
+
 #[test]
 fn a_full_disk_refuses_writes_serves_reads_and_heals() {
     let Some(mut trio) = Trio::start_on_small_disk(DISK_MIB) else { return };
     let servers = trio.addresses();
     assert_eq!(Connection::open(servers[0]).unwrap().set("color", "blue").unwrap(), "STORED");
+    assert_eq!(overwrite(servers[0]), "STORED");
     let mut workload = Workload::start(&servers);
     let term = |server| Connection::open(server).unwrap().stats().unwrap()["raft_term"].clone();
     for _ in 0..2 {
-        trio.disk().fill();
-        for attempts in 1.. {
-            let before = (servers.map(term), recoveries(&trio));
-            for refusal in workload.write_until_refused().unwrap() {
-                assert!(refusal.contains("disk full"), "{refusal}");
+        trio.disk().keep_full(|| {
+            for attempts in 1.. {
+                fill_logs(servers[0]);
+                let before = (servers.map(term), recoveries(&trio));
+                for refusal in workload.write_until_refused().unwrap() {
+                    assert!(refusal.contains("disk full"), "{refusal}");
+                }
+                workload.check(&servers).unwrap();
+                for server in servers {
+                    assert_eq!(read(server).unwrap().as_deref(), Some("blue"));
+                }
+                let infos =
+                    servers.map(|server| Redis::open(server).unwrap().ask("INFO persistence"));
+                if infos.concat().contains("aof_last_write_status:err") {
+                    break;
+                }
+                // A leader with a full log hands over, and the log of the next may still have room.
+                // And when one server gives up its reserve or old segments, the others can use that room.
+                let has_reason = (servers.map(term), recoveries(&trio)) != before;
+                assert!(has_reason && attempts < 3 * SERVERS, "{infos:?}");
             }
-            workload.check(&servers).unwrap();
-            for server in servers {
-                assert_eq!(read(server).unwrap().as_deref(), Some("blue"));
-            }
-            let infos = servers.map(|server| Redis::open(server).unwrap().ask("INFO persistence"));
-            if infos.concat().contains("aof_last_write_status:err") {
-                break;
-            }
-            // A leader with a full log hands over, and the log of the next may still have room.
-            // And when one server gives up its reserve or old segments, the others can use that room.
-            let has_reason = (servers.map(term), recoveries(&trio)) != before;
-            assert!(has_reason && attempts < 3 * SERVERS, "{infos:?}");
-        }
+        });
 
         trio.disk().free();
         let freed = Instant::now();

@@ -1,5 +1,7 @@
 //! `store redis-server` as one process, alone and on three hosts.
 
+mod disks;
+
 use std::fs;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -271,17 +273,20 @@ fn a_small_disk_takes_any_number_of_overwrites_and_a_full_one_takes_deletes() {
     let mut set = |key: usize| client.call(&["SET", &key.to_string(), &value]);
     (0..40_000).for_each(|number| assert_eq!(set(number % 100), "+OK", "write {number}"));
 
-    let mut keys = 100..;
-    eventually("the reserve is spent", PATIENCE, || {
-        let refusal = keys.by_ref().map(&mut set).find(|reply| reply != "+OK").unwrap();
-        assert!(refusal.starts_with("-MISCONF"), "{refusal}");
-        host.running.as_ref().unwrap().output().find("only deletes are taken").ok_or(refusal)
-    });
+    // The store refuses growth before it fills a disk, so another program does that.
+    let is_spent = || host.running.as_ref().unwrap().output().contains("only deletes are taken");
+    let keys = (0..100).cycle().take(40_000);
+    for key in keys.take_while(|_| !is_spent()) {
+        disk.fill();
+        let reply = set(key);
+        assert!(reply == "+OK" || reply.starts_with("-MISCONF"), "{reply}");
+    }
     host.start().says("only deletes are taken");
     let mut client = host.connect();
     assert_eq!(client.ask("GET 1"), value);
     assert!(client.ask("SET more 1").starts_with("-MISCONF"));
     client.expect(&[("DEL 1", ":1"), ("FLUSHALL", "+OK")]);
+    disk.free();
     eventually("writes go on", PATIENCE, || match client.ask("SET more 1") {
         reply if reply == "+OK" => Ok(()),
         reply => Err(reply),

@@ -235,10 +235,11 @@ fn items_expire_while_the_disks_are_full() {
     let sent = Instant::now();
     seconds.clone().for_each(|ttl| store(addresses[0], &format!("k{ttl}"), ttl));
     let stored = Instant::now();
-    trio.disk().fill();
     let (mut server, value) = (Connection::open(addresses[0]).unwrap(), "a".repeat(100_000));
     let mut answers = (0..10_000).map(|_| server.set("filler", &value).unwrap());
-    answers.find(|answer| answer.contains("disk")).expect("the disk gets full");
+    trio.disk()
+        .keep_full(|| answers.find(|answer| answer.contains("disk")))
+        .expect("the disk gets full");
 
     let ttl = sent.elapsed().as_secs() + 2;
     assert!(seconds.contains(&ttl), "the disk took {ttl} s to get full");

@@ -168,9 +168,9 @@ fn a_server_is_ready_when_it_has_caught_up_and_can_write() {
     supervisor.wait_for("STATUS=takes clients");
 }
 
-/// Its log has room that was reserved earlier, so no write has failed yet.
+/// Its log has room that was reserved earlier, and clients must reach it to delete data.
 #[test]
-fn a_server_that_starts_on_a_full_disk_is_not_ready() {
+fn a_server_that_starts_on_a_full_disk_is_ready() {
     let mut cluster = TestCluster::empty(1);
     let Some(disk) = SmallDisk::mount(&cluster.cwd().join("disk"), 64) else { return };
     cluster.start_lb();
@@ -187,9 +187,6 @@ fn a_server_that_starts_on_a_full_disk_is_not_ready() {
 
     disk.fill_but(4 << 20);
     let _server = start();
-    let said = supervisor.wait_for("STATUS=the server's disk is full");
-    assert!(!said.contains("takes clients"), "{said}");
-    disk.free();
     supervisor.wait_for("STATUS=takes clients");
 }
 

@@ -5,6 +5,8 @@
 //! its own indexes that it has caught up, because it learns only of commits that it has. So it is
 //! asked for a linearizable report ([`CURRENT`]).
 //!
+//! A server with a full disk stays ready while it keeps up. Clients must reach it to delete data.
+//!
 //! A load balancer is ready when it reaches a leader and serves clients. The leader's disk does not
 //! count: a proxy would drop all load balancers at once, and with them the reads that still work.
 
@@ -75,6 +77,25 @@ where
         }
     };
     takes_part(&report)?;
+    match keeps_up(&report, until, ask).await {
+        Err(_) if report.trouble == Some(Trouble::DiskFull) => cannot_write(Trouble::DiskFull),
+        current => serves_clients("server", current?.closed.as_deref()),
+    }
+}
+
+fn cannot_write(trouble: Trouble) -> Result<(), NotReady> {
+    Needs::Operator.because(format!("the server cannot write its log: {}", trouble.name()))
+}
+
+/// Waits for a report that has all acknowledged writes applied and synced.
+async fn keeps_up<F>(
+    report: &Report,
+    until: Instant,
+    ask: impl Fn(&'static str) -> F,
+) -> Result<Report, NotReady>
+where
+    F: Future<Output = Result<Report, String>>,
+{
     let Ok(Ok(mut report)) = timeout_at(until, ask(CURRENT)).await else {
         let applied = report.applied_index;
         return Needs::Time.because(format!("the server is catching up: it is at entry {applied}"));
@@ -94,20 +115,17 @@ where
         report = later;
     }
     takes_part(&report)?;
-    if let Some(free) = report.vitals.last_disk_bytes() {
-        let mebibytes = free >> 20;
-        return Needs::Operator
-            .because(format!("the server's disk is full: {mebibytes} MiB are free"));
-    }
-    serves_clients("server", report.closed.as_deref())
+    Ok(report)
 }
 
 /// Whether the server votes or is a standby, follows a leader and can write its log.
 fn takes_part(report: &Report) -> Result<(), NotReady> {
     let refills = |trouble| matches!(trouble, Trouble::DataDiffer | Trouble::Repairing);
     let trouble = report.trouble.filter(|trouble| trouble.prevents_leading());
-    if let Some(name) = trouble.filter(|trouble| !refills(*trouble)).map(Trouble::name) {
-        return Needs::Operator.because(format!("the server cannot write its log: {name}"));
+    // Whether a full disk still takes deletes shows in following a leader.
+    let trouble = trouble.filter(|it| *it != Trouble::DiskFull || report.leader.is_none());
+    if let Some(trouble) = trouble.filter(|trouble| !refills(*trouble)) {
+        return cannot_write(trouble);
     }
     let Some((_, id)) = report.member else {
         let needs = if report.heard_of.is_some() { Needs::Leader } else { Needs::Cluster };
@@ -209,10 +227,14 @@ mod tests {
             (promoted, Some(Needs::Time)),
             (in_trouble(Trouble::Repairing), Some(Needs::Time)),
             (in_trouble(Trouble::DataDiffer), Some(Needs::Time)),
-            (in_trouble(Trouble::DiskFull), Some(Needs::Operator)),
+            (in_trouble(Trouble::DiskFull), None),
+            (
+                Report { durable_index: Some(2), ..in_trouble(Trouble::DiskFull) },
+                Some(Needs::Operator),
+            ),
             (in_trouble(Trouble::ReadOnly), Some(Needs::Operator)),
             (Report { leader: None, ..in_trouble(Trouble::OverQuota) }, Some(Needs::Operator)),
-            (full, Some(Needs::Operator)),
+            (full, None),
             (closed, Some(Needs::Operator)),
         ] {
             assert_eq!(needs(report.clone()).await, expected, "{report:?}");

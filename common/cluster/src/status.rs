@@ -524,6 +524,9 @@ pub struct Condition {
     pub evicts: bool,
     /// Seconds since it last refused a write at that limit, unless room was made since.
     pub refused_ago_secs: Option<u64>,
+    /// The most memory of items for which its disk has room, once that is less than 1 GiB away.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_limit_bytes: Option<u64>,
     /// The cluster's time at the report, in Unix milliseconds.
     pub time_ms: Option<u64>,
     /// How many milliseconds its clock is behind the cluster's time.
@@ -554,6 +557,7 @@ impl Condition {
             limit_bytes: report.limit_bytes,
             evicts: report.evicts,
             refused_ago_secs: driver.refused_ago_secs,
+            disk_limit_bytes: driver.disk_limit_bytes,
             time_ms: driver.time_ms,
             clock_behind_ms: driver.clock_behind_ms,
             clock_ahead_ms: driver.clock_ahead_ms,

@@ -1,6 +1,8 @@
 //! A real, small file system for some processes only: a tmpfs in a mount namespace.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use super::namespace::Namespace;
 use super::skipped;
@@ -40,13 +42,30 @@ impl SmallDisk {
     /// Takes all the room that is left.
     pub fn fill(&self) {
         let mut bytes = 1 << 20;
-        let mut ballast = std::fs::File::create(self.outside().join("ballast")).unwrap();
+        let path = self.outside().join("ballast");
+        let mut ballast = std::fs::File::options().create(true).append(true).open(path).unwrap();
         while bytes >= 1 {
             use std::io::Write;
             if ballast.write_all(&vec![1; bytes]).is_err() {
                 bytes /= 2;
             }
         }
+    }
+
+    /// Keeps the disk full while `body` runs. Otherwise servers make room by shrinking their logs.
+    pub fn keep_full<T>(&self, body: impl FnOnce() -> T) -> T {
+        let is_over = AtomicBool::new(false);
+        self.fill();
+        std::thread::scope(|scope| {
+            let _stop = crate::Stop(&is_over);
+            scope.spawn(|| {
+                while !is_over.load(Ordering::Relaxed) {
+                    self.fill();
+                    std::thread::sleep(Duration::from_millis(2));
+                }
+            });
+            body()
+        })
     }
 
     /// Takes all the room but so many bytes.

@@ -51,6 +51,11 @@ pub enum ToPeer {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         takes_deletes: bool,
     },
+    /// For the leader, since version 7. It is repeated while the data are near the limit.
+    DiskLimit {
+        /// The most data for which the sender's disk has room.
+        bytes: u64,
+    },
     /// For the leader, since version 5: the report of a load balancer that cannot reach it.
     LbReport {
         /// The report.

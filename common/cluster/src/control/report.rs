@@ -223,6 +223,9 @@ pub struct DriverCounts {
     pub time_ms: Option<u64>,
     /// Seconds since it last refused a write at the memory limit, unless room was made since.
     pub refused_ago_secs: Option<u64>,
+    /// The most memory of items for which its disk has room, once that is less than 1 GiB away.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_limit_bytes: Option<u64>,
     /// Its commit index of five to ten seconds ago.
     pub earlier_commit_index: Option<u64>,
     /// For how many seconds it has committed nothing as the leader, although entries wait.

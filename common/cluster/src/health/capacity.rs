@@ -38,7 +38,17 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
     }
     // Once a write has failed, the server's trouble says so.
     for (name, _, said) in status.live().filter(|(.., said)| said.trouble.is_none()) {
-        if let Some(free) = said.vitals.last_disk_bytes() {
+        if let Some(limit) =
+            said.condition.disk_limit_bytes.filter(|limit| is_near(said.memory_bytes, *limit))
+        {
+            let cause = format!(
+                "the disk of {name} has room for {} of items, and they take {}",
+                size(limit),
+                size(said.memory_bytes)
+            );
+            let advice = "enlarge that disk, or delete items: at the limit, writes that add data are refused";
+            found.push(Finding::new(Kind::DiskNearlyFull, cause, advice).at(name));
+        } else if let Some(free) = said.vitals.last_disk_bytes() {
             let cause =
                 format!("the disk of {name} has {} free: its log soon cannot grow", size(free));
             found.push(Finding::new(Kind::DiskNearlyFull, cause, "free disk space there").at(name));

@@ -16,6 +16,7 @@ use state::command::Payload;
 use state::keystore::{Frozen, Keystore};
 use transport::{Lane, PathStats};
 
+use super::DiskSpace;
 use super::progress::{Arriving, Progress};
 use crate::requests::{Driver, ForwardId, Forwarder, Node, Task};
 
@@ -144,6 +145,11 @@ pub trait LogStore {
     /// From now on, segments have at most this size. Much larger ones give their room back.
     fn limit_segments(&mut self, _bytes: u64) {}
 
+    /// The last measurement of the disk. `None`: it counts as endless.
+    fn disk_space(&self) -> Option<DiskSpace> {
+        None
+    }
+
     /// Keeps some room in reserve, and gives it to the log once it `is_needed`. Returns whether the log lives on
     /// that. Called several times a second while the disk has little room.
     fn tend_reserve(&mut self, _is_needed: bool) -> bool {
@@ -225,7 +231,7 @@ pub trait ServerFolder {
     fn confirm_incarnation(&mut self, incarnation: Incarnation);
 
     /// Notes on disk that the next start must fetch all data from the other servers. Returns false
-    /// if that fails for now.
+    /// until the note is durable: call it again.
     fn want_refetch(&mut self, why: &str) -> bool;
 }
 

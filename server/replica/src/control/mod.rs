@@ -105,6 +105,7 @@ pub use devices::{
 };
 pub use disk::log::RETRY_LOG_AFTER;
 pub use disk::snapshots::{Arrived, CHUNK_BYTES, Chunk, Unread};
+pub use disk::space::{DiskSpace, RESERVE_BYTES};
 pub use input::{Input, Wrote};
 pub use network::leader_watch::{DIAL_WITHIN, Dialled, Watch};
 pub use shutdown::{Ending, NeedsRestart};
@@ -501,6 +502,7 @@ impl Replica {
         self.driver.process().counters.synced(took);
         self.files.write_errors.logged(now, &mut self.driver, &mut self.reporter, devices);
         self.driver.handle_synced(now, mark);
+        self.files.synced(now, &self.driver, devices);
     }
 
     /// Regular work, several times a second.

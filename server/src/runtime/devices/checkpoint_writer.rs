@@ -19,6 +19,7 @@ use state::keystore::Frozen;
 use storage::files::File;
 use storage::keystore_file::{self, CHECKPOINT_BYTES_PER_SECOND, Progress};
 
+use super::disk_gauge::DiskGauge;
 use super::dump_file::DumpFile;
 use crate::runtime::inbox::Inbox;
 
@@ -32,18 +33,32 @@ pub(crate) struct CheckpointWriter {
     stops: Arc<AtomicBool>,
     /// The current checkpoint goes at full speed.
     hurries: Arc<AtomicBool>,
+    /// The next checkpoint waits for the room of the one that the current thread frees.
+    has_successor: Arc<AtomicBool>,
+    gauge: Arc<DiskGauge>,
     thread: Option<JoinHandle<()>>,
     dump: Option<Arc<DumpFile>>,
 }
 
 impl CheckpointWriter {
     pub(crate) fn new(path: PathBuf, inbox: Arc<Inbox>, counters: Arc<Counters>) -> Self {
-        let (stops, hurries) = Default::default();
-        CheckpointWriter { path, inbox, counters, stops, hurries, thread: None, dump: None }
+        let (stops, hurries, has_successor, gauge) = Default::default();
+        CheckpointWriter {
+            path,
+            inbox,
+            counters,
+            stops,
+            hurries,
+            has_successor,
+            gauge,
+            thread: None,
+            dump: None,
+        }
     }
 
-    /// The same writer for a server that may run in Redis's place.
-    pub(crate) fn with_dump(mut self, dump: Option<Arc<DumpFile>>) -> Self {
+    /// The same writer on a measured disk, for a server that may run in Redis's place.
+    pub(crate) fn with_disk(mut self, gauge: Arc<DiskGauge>, dump: Option<Arc<DumpFile>>) -> Self {
+        self.gauge = gauge;
         self.dump = dump;
         self
     }
@@ -55,8 +70,12 @@ impl CheckpointWriter {
         self.hurries = Arc::default();
         let hurries = Arc::clone(&self.hurries);
         let dump = self.dump.clone().filter(|it| it.is_wanted());
+        std::mem::take(&mut self.has_successor).store(true, Ordering::Relaxed);
+        let has_successor = Arc::clone(&self.has_successor);
+        let gauge = Arc::clone(&self.gauge);
         let write = move || {
-            dump.iter().for_each(|it| it.write(&state, &stops));
+            let _paused = gauge.measure_and_pause();
+            dump.iter().for_each(|it| it.write(&state, gauge.last(), &stops));
             let mut at_rate = keystore_file::at_rate(CHECKPOINT_BYTES_PER_SECOND);
             let mut pace = |progress: Progress| match () {
                 () if stops.load(Ordering::Relaxed) => Err(io::ErrorKind::Interrupted.into()),
@@ -79,7 +98,8 @@ impl CheckpointWriter {
             // After a failure, the old one may have lost its name only until the next power cut.
             let old = old.ok().filter(|_| result.is_ok());
             inbox.push(Input::Checkpointed(result));
-            let has_no_time = || stops.load(Ordering::Relaxed);
+            let has_no_time =
+                || stops.load(Ordering::Relaxed) || has_successor.load(Ordering::Relaxed);
             if let Some(Err(error)) = old.map(|old| old.free_slowly(has_no_time)) {
                 tracing::debug!(%error, "the rest of the old checkpoint is freed at once");
             }

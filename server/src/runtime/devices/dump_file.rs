@@ -9,7 +9,9 @@ use std::time::Duration;
 use base::os::sync::locked;
 use base::os::time::unix_ms;
 use model::commands::draft::{DumpStatus, Saves};
+use replica::control::DiskSpace;
 use state::keystore::Frozen;
+use storage::files;
 use tools::backup::redis_files::Ledger;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -20,6 +22,8 @@ pub(crate) struct DumpFile {
     saves: Saves,
     /// Held while the files are looked at or changed.
     last: Mutex<LastSave>,
+    /// See [`Ledger::snapshot_paths`].
+    paths: Mutex<Vec<PathBuf>>,
 }
 
 /// The moment from which save points count.
@@ -44,6 +48,7 @@ impl DumpFile {
         {
             tracing::warn!("the files for Redis from the last stop become stale: {error:#}");
         }
+        let paths = Mutex::new(ledger.snapshot_paths());
         let now_s = unix_ms() / 1000;
         *saves.dump() = Some(DumpStatus {
             dir: ledger.layout.dir.display().to_string(),
@@ -55,6 +60,7 @@ impl DumpFile {
             data_dir: data_dir.to_owned(),
             server: server.to_owned(),
             saves: saves.clone(),
+            paths,
             last: Mutex::new(LastSave { tried_at_s: now_s, writes: 0, is_written: false }),
         });
         let watched = Arc::downgrade(&this);
@@ -67,10 +73,25 @@ impl DumpFile {
         self.saves.is_pending()
     }
 
-    pub(super) fn write(&self, state: &Frozen, stops: &AtomicBool) {
+    /// The names under which it needs room.
+    pub(super) fn paths(&self) -> Vec<PathBuf> {
+        locked(&self.paths).clone()
+    }
+
+    /// Writes it, unless it would take the `space` that checkpoints need.
+    pub(super) fn write(&self, state: &Frozen, space: Option<DiskSpace>, stops: &AtomicBool) {
         let mut last = locked(&self.last);
         let writes = self.status(|it| it.writes);
-        let result = self.ledger().and_then(|mut ledger| ledger.save(&self.server, state, stops));
+        let result = self.ledger().and_then(|mut ledger| {
+            let fits = space.is_none_or(|it| it.fits_dump(state.position().sum.memory_bytes));
+            anyhow::ensure!(
+                fits || !files::is_same_disk(&ledger.layout.dir, &self.data_dir),
+                "it would leave no room for checkpoints: enlarge the disk, or delete keys"
+            );
+            ledger.save(&self.server, state, stops)?;
+            *locked(&self.paths) = ledger.snapshot_paths();
+            Ok(())
+        });
         let error = result.err().map(|it| format!("{it:#}").replace(char::is_control, " "));
         last.tried_at_s = unix_ms() / 1000;
         if let Some(error) = &error {

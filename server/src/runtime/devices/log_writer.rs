@@ -5,7 +5,7 @@
 //! room. The driver meanwhile continues with everything that needs no disk.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, TryLockError, mpsc};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::Instant;
 
 use base::os::files::folder_of;
@@ -22,6 +22,8 @@ use crate::runtime::inbox::Inbox;
 enum Work {
     /// Write and sync a batch.
     Write(Persist<Payload>, Index),
+    /// See [`LogFile::note_commit`].
+    NoteCommit(Index),
     /// Remove the log before this entry.
     Compact(Index),
     /// See [`LogFile::limit_segments`].
@@ -84,20 +86,11 @@ impl LogWriter {
         let _ = self.work.send(Work::LimitSegments(bytes));
     }
 
-    /// Notes in the log how far it is committed, for the commands that print it. This happens only
-    /// while no batch is being written, and is not synced, because it is only a hint. Returns false
-    /// if there is no room for it, or the thread is busy with the log.
-    pub(crate) fn note_commit(&mut self, commit: Index) -> Result<bool, LogError> {
+    /// Lets the thread note in the log how far it is committed, for the commands that print it. The
+    /// mark is not synced, because it is only a hint.
+    pub(crate) fn note_commit(&mut self, commit: Index) {
         self.commit = commit;
-        let mut log = match self.log.try_lock() {
-            Ok(log) => log,
-            Err(TryLockError::Poisoned(log)) => log.into_inner(),
-            Err(TryLockError::WouldBlock) => return Ok(false),
-        };
-        match log.note_commit(commit) {
-            Err(LogError::NoRoom { .. }) => Ok(false),
-            done => done.map(|()| true),
-        }
+        let _ = self.work.send(Work::NoteCommit(commit));
     }
 }
 
@@ -148,8 +141,14 @@ fn write_beside(
 
 fn run(log: &Arc<Mutex<LogFile>>, queue: &mpsc::Receiver<Work>, inbox: &Arc<Inbox>) {
     let mut syncers = Syncers::new(Arc::clone(log), Arc::clone(inbox));
-    while let Ok(work) = queue.recv() {
+    let mut unnoted = None;
+    while let Some(work) = next_work(queue, unnoted) {
         let done = match work {
+            Work::NoteCommit(commit) => {
+                let noted = locked(log).note_commit(commit);
+                unnoted = matches!(noted, Err(LogError::NoRoom { .. })).then_some(commit);
+                if unnoted.is_some() { Ok(()) } else { noted }
+            }
             Work::Write(persist, commit) => until_there_is_room(log, queue, inbox, || {
                 // The report of an earlier batch would end the trouble of this one.
                 write_beside(log, (&persist, commit), &mut syncers, inbox)
@@ -169,6 +168,15 @@ fn run(log: &Arc<Mutex<LogFile>>, queue: &mpsc::Receiver<Work>, inbox: &Arc<Inbo
         if let Err(error) = done {
             return inbox.push(Input::LogFailed(error.to_string()));
         }
+    }
+}
+
+/// Waits for work. An `unnoted` commit index has found no room, and is retried in idle moments.
+fn next_work(queue: &mpsc::Receiver<Work>, unnoted: Option<Index>) -> Option<Work> {
+    let Some(commit) = unnoted else { return queue.recv().ok() };
+    match queue.recv_timeout(RETRY_LOG_AFTER) {
+        Err(mpsc::RecvTimeoutError::Timeout) => Some(Work::NoteCommit(commit)),
+        received => received.ok(),
     }
 }
 

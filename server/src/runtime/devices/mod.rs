@@ -3,7 +3,9 @@
 pub(super) mod backup_writer;
 pub(super) mod checkpoint_writer;
 pub(super) mod clock;
+mod disk_gauge;
 mod dump_file;
+mod file_job;
 pub(super) mod log_writer;
 mod reserve;
 pub(super) mod snapshot_files;
@@ -23,8 +25,8 @@ use model::settings::ClusterSettings;
 use nix::time::{ClockId, clock_gettime};
 use raft::{Envelope, Fetch, Index, NodeId, Persist, SnapshotMeta, Time};
 use replica::control::{
-    BackupStore, CheckpointStore, ClientPort, Input, Leader, Links, LoadBalancers, LogStore,
-    Monitor, Peers, ProcessorUse, ServerFolder, SnapshotStore, Threads, Wrote,
+    BackupStore, CheckpointStore, ClientPort, DiskSpace, Input, Leader, Links, LoadBalancers,
+    LogStore, Monitor, Peers, ProcessorUse, ServerFolder, SnapshotStore, Threads, Wrote,
 };
 use replica::requests::{Driver, ForwardId, Forwarder, Task};
 use state::command::Payload;
@@ -41,6 +43,8 @@ use super::startup::quarantine;
 use crate::config::{Arriving, Progress};
 use backup_writer::LogShipper;
 use checkpoint_writer::CheckpointWriter;
+use disk_gauge::DiskGauge;
+use file_job::FileJob;
 use log_writer::LogWriter;
 use snapshot_files::SnapshotFiles;
 
@@ -60,6 +64,10 @@ struct Files {
     log: LogWriter,
     reader: LogReader,
     reserve: reserve::Reserve,
+    gauge: Arc<DiskGauge>,
+    /// Writes the note that the next start must fetch all data. Returns whether that has worked.
+    refetch: FileJob<bool>,
+    has_tried_refetch: bool,
     shipper: LogShipper,
     checkpoints: CheckpointWriter,
     snapshots: SnapshotFiles,
@@ -77,7 +85,11 @@ impl Files {
             None => None,
         };
         let keystore_file = resources.config.keystore_file.clone();
+        let gauge = DiskGauge::start(&resources.config, dump.as_ref());
         Ok(Files {
+            gauge: Arc::clone(&gauge),
+            refetch: FileJob::default(),
+            has_tried_refetch: false,
             reader: log.reader(),
             reserve: reserve::Reserve::of(&resources.config.dir),
             shipper: LogShipper::new(cluster, log.reader()),
@@ -87,7 +99,7 @@ impl Files {
                 Arc::clone(&resources.inbox),
                 Arc::clone(&resources.counters),
             )
-            .with_dump(dump),
+            .with_disk(gauge, dump),
             snapshots: SnapshotFiles::new(keystore_file, Arc::clone(&resources.inbox)),
         })
     }
@@ -261,11 +273,10 @@ impl LogStore for RealDevices {
     }
 
     fn note_commit(&mut self, commit: Index) -> bool {
-        let Some(files) = &mut self.files else { return true };
-        files.log.note_commit(commit).unwrap_or_else(|error| {
-            self.resources.inbox.push(Input::LogFailed(error.to_string()));
-            false
-        })
+        if let Some(files) = &mut self.files {
+            files.log.note_commit(commit);
+        }
+        true
     }
 
     fn fetch(&mut self, fetch: Fetch) {
@@ -294,6 +305,10 @@ impl LogStore for RealDevices {
         if let Some(files) = &self.files {
             files.log.limit_segments(bytes as usize);
         }
+    }
+
+    fn disk_space(&self) -> Option<DiskSpace> {
+        self.files.as_ref()?.gauge.last()
     }
 
     fn tend_reserve(&mut self, is_needed: bool) -> bool {
@@ -402,10 +417,20 @@ impl ServerFolder for RealDevices {
     }
 
     fn want_refetch(&mut self, why: &str) -> bool {
-        if self.files.is_none() {
+        let Some(files) = &mut self.files else { return true };
+        if files.refetch.poll() == Some(true) {
             return true;
         }
-        let noted = quarantine::want_refetch(&self.resources.config.dir, why);
-        noted.inspect_err(|error| tracing::debug!(%error, "`refetch` is not written")).is_ok()
+        let dir = self.resources.config.dir.clone();
+        let why = why.to_owned();
+        let is_retry = files.has_tried_refetch;
+        files.has_tried_refetch |= files.refetch.start(move || {
+            let noted = quarantine::want_refetch(&dir, &why);
+            if !is_retry && let Err(error) = &noted {
+                tracing::error!(%error, "the need for a repair cannot be noted on its disk: it is tried again");
+            }
+            noted.is_ok()
+        });
+        false
     }
 }

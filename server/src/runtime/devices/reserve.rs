@@ -4,58 +4,60 @@
 use std::path::{Path, PathBuf};
 
 use base::os::usage::free_bytes;
+use replica::control::RESERVE_BYTES;
 use storage::files::{self, File};
-use tokio::task::JoinHandle;
 
-const BYTES: u64 = 8 << 20;
+use super::file_job::FileJob;
+
+pub(super) const FILE_NAME: &str = "reserve";
 
 pub(super) struct Reserve {
     dir: PathBuf,
-    /// Of the file, as last seen. An empty one is spent, which so outlasts a restart.
+    /// Last known file size. Zero marks the reserve as used, across restarts.
     length: Option<u64>,
-    filling: Option<JoinHandle<()>>,
+    /// Changes the file, and returns its new size.
+    job: FileJob<Option<u64>>,
 }
 
 impl Reserve {
     /// The reserve in a server's folder.
     pub(super) fn of(dir: &Path) -> Self {
-        let mut reserve = Reserve { dir: dir.to_owned(), length: None, filling: None };
-        reserve.look();
-        reserve
-    }
-
-    fn path(&self) -> PathBuf {
-        self.dir.join("reserve")
-    }
-
-    fn look(&mut self) {
-        self.length = File::open_rw(&self.path()).and_then(|file| file.len()).ok();
+        let length = length_of(&dir.join(FILE_NAME));
+        Reserve { dir: dir.to_owned(), length, job: FileJob::default() }
     }
 
     /// Spends it if it `is_needed`, and fills it if there is room. Returns whether it is spent. What fails is
-    /// tried again by the next call.
+    /// tried again by a later call.
     pub(super) fn tend(&mut self, is_needed: bool) -> bool {
-        let has_room = |bytes| free_bytes(&self.dir).is_some_and(|free| free >= bytes);
-        match self.length {
-            _ if self.filling.as_ref().is_some_and(|it| !it.is_finished()) => return false,
-            _ if self.filling.take().is_some() => {}
-            Some(1..) if is_needed => drop(File::create(&self.path())),
-            Some(0) if has_room(4 * BYTES) => drop(files::remove_file(&self.path())),
-            None if !is_needed && has_room(4 * BYTES) => {
-                let path = self.path();
-                self.filling = Some(tokio::task::spawn_blocking(move || fill(&path)));
-                return false;
+        self.length = self.job.poll().unwrap_or(self.length);
+        let is_filled = self.length.is_some_and(|length| length > 0);
+        if is_filled == is_needed {
+            let dir = self.dir.clone();
+            let has_started = self.job.start(move || {
+                let path = dir.join(FILE_NAME);
+                if is_needed {
+                    let _ = File::create(&path);
+                } else if free_bytes(&dir).is_some_and(|free| free >= 4 * RESERVE_BYTES) {
+                    fill(&path);
+                }
+                length_of(&path)
+            });
+            // Other writes must be refused before the log gets the room.
+            if has_started && is_needed {
+                self.length = Some(0);
             }
-            length => return length == Some(0),
         }
-        self.look();
         self.length == Some(0)
     }
 }
 
+fn length_of(path: &Path) -> Option<u64> {
+    File::open_rw(path).and_then(|file| file.len()).ok()
+}
+
 /// Random bytes also take room on a disk that compresses.
 fn fill(path: &Path) {
-    let mut bytes = vec![0_u8; BYTES as usize];
+    let mut bytes = vec![0_u8; RESERVE_BYTES as usize];
     rand::fill(&mut bytes[..]);
     if File::create(path).and_then(|file| file.write_all_at(&bytes, 0)).is_err() {
         let _ = files::remove_file(path);

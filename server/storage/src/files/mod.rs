@@ -274,3 +274,15 @@ impl Ownership {
         fs::set_permissions(path, Permissions::from_mode(self.mode | search))
     }
 }
+
+/// Whether both exist, on the same file system.
+pub fn is_same_disk(first: &Path, second: &Path) -> bool {
+    matches!((first.metadata(), second.metadata()), (Ok(first), Ok(second)) if first.dev() == second.dev())
+}
+
+/// The space that the files in a folder use, without those in its subfolders.
+pub fn bytes_of_files_in(dir: &Path) -> u64 {
+    let entries = dir.read_dir().into_iter().flatten().flatten();
+    // These blocks have 512 bytes, whatever the block size of the disk is.
+    entries.flat_map(|entry| entry.metadata()).map(|about| about.blocks() * 512).sum()
+}

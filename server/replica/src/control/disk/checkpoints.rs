@@ -7,7 +7,7 @@ use state::keystore::Frozen;
 use storage::keystore_file::WriteError;
 
 use super::log::Log;
-use super::space::{LEAST_BYTES, Space};
+use super::space::{DiskSpace, LEAST_BYTES, Space};
 use crate::control::{CheckpointStore, Found, elapsed};
 use crate::requests::{Driver, Now};
 
@@ -48,6 +48,8 @@ pub(crate) struct Checkpoints {
     failed: Option<Time>,
     /// Then a checkpoint is the only way to get room.
     pub(super) is_disk_full: bool,
+    /// The last measurement of the disk.
+    pub(super) disk: Option<DiskSpace>,
 }
 
 impl Checkpoints {
@@ -64,7 +66,17 @@ impl Checkpoints {
             data_bytes: found.data_bytes,
             failed: None,
             is_disk_full: false,
+            disk: None,
         }
+    }
+
+    pub(super) fn space(&self, driver: &Driver) -> Space {
+        Space::new(self.disk, driver.keystore().memory_bytes(), self.data_bytes)
+    }
+
+    /// Whether the log has used up the room that it has between two checkpoints.
+    pub(super) fn is_urgent(&self, driver: &Driver, log: &Log) -> bool {
+        log.grown_bytes() >= self.space(driver).between_checkpoints()
     }
 
     pub(super) fn newest(&self) -> Index {
@@ -97,7 +109,7 @@ impl Checkpoints {
         if let Some((state, meta)) = self.frozen.take_if(|(_, meta)| is_durable(driver, meta)) {
             self.is_writing = true;
             (self.renew, self.delay_bytes) = (false, 0);
-            log.begin_checkpoint();
+            log.begin_checkpoint(self.space(driver).during_checkpoint());
             self.data_bytes = driver.keystore().memory_bytes();
             devices.write_checkpoint(self.fitted(state, driver), meta);
         }
@@ -110,9 +122,9 @@ impl Checkpoints {
         let room = match () {
             () if self.is_disk_full => LEAST_BYTES,
             () if driver.saves().is_rewriting() => {
-                keystore.memory_bytes().clamp(LEAST_BYTES, Space::of(driver).for_tail_or_history())
+                keystore.memory_bytes().clamp(LEAST_BYTES, self.space(driver).for_tail_or_history())
             }
-            () => Space::of(driver).for_tail_or_history(),
+            () => self.space(driver).for_tail_or_history(),
         };
         if keystore.history().bytes() + keystore.ring().bytes() > room {
             state.without_history()
@@ -124,7 +136,7 @@ impl Checkpoints {
     /// The growth of the log that makes a checkpoint due.
     fn due_bytes(&self, driver: &Driver) -> u64 {
         (self.after_bytes.max(self.data_bytes).saturating_add(self.delay_bytes))
-            .min(Space::of(driver).between_checkpoints())
+            .min(self.space(driver).between_checkpoints())
     }
 
     fn is_due(&self, now: Now, driver: &Driver, log: &Log) -> bool {
@@ -142,7 +154,9 @@ impl Checkpoints {
                     && !keystore.has_large_series()
             }
         };
-        let pauses = !has_shrunk && self.failed.is_some_and(|at| elapsed(now, at) < RETRY_AFTER);
+        let pauses = !has_shrunk
+            && !self.is_urgent(driver, log)
+            && self.failed.is_some_and(|at| elapsed(now, at) < RETRY_AFTER);
         !pauses && (due || self.renew || self.failed.is_some() || driver.saves().is_pending())
     }
 

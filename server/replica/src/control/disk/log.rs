@@ -59,7 +59,9 @@ pub(crate) struct Log {
     latency: Duration,
     /// Bytes written since the last checkpoint began.
     grown_bytes: u64,
-    /// The same since the start.
+    /// While a checkpoint is written, the log takes no batch once it has grown by more.
+    most_grown_bytes: u64,
+    /// Bytes written since the start.
     written_bytes: u64,
     tail: Tail,
     /// The last index that is in the log-file or on its way there.
@@ -81,6 +83,7 @@ impl Log {
             average,
             latency,
             grown_bytes,
+            most_grown_bytes: u64::MAX,
             written_bytes: 0,
             tail,
             last,
@@ -93,15 +96,23 @@ impl Log {
         self.tail.length = tail_bytes;
     }
 
-    /// Whether anything is being written or synced.
+    /// Whether anything is being written or synced, or may wait for that.
     pub(crate) fn is_busy(&self) -> bool {
-        self.is_placing || !self.unsynced.is_empty()
+        self.is_placing || !self.unsynced.is_empty() || self.awaits_checkpoint()
+    }
+
+    /// Whether further batches would take the room of the checkpoint that is being written.
+    #[inline]
+    fn awaits_checkpoint(&self) -> bool {
+        self.grown_bytes > self.most_grown_bytes
     }
 
     /// Whether the next batch may be written.
     #[inline]
     pub(crate) fn takes_batch(&self) -> bool {
-        !self.is_placing && self.unsynced.back().is_none_or(|newest| newest.is_syncing)
+        !self.is_placing
+            && !self.awaits_checkpoint()
+            && self.unsynced.back().is_none_or(|newest| newest.is_syncing)
     }
 
     /// Whether a thread should write the batch instead of the loop.
@@ -199,9 +210,15 @@ impl Log {
         self.written_bytes
     }
 
-    /// Notes that a checkpoint of the whole log begins.
-    pub(crate) fn begin_checkpoint(&mut self) {
+    /// Notes that a checkpoint of the whole log begins, which leaves `room_bytes` for new batches.
+    pub(crate) fn begin_checkpoint(&mut self, room_bytes: u64) {
         self.grown_bytes = 0;
+        self.most_grown_bytes = room_bytes;
+    }
+
+    /// Notes that the checkpoint is written, or has failed.
+    pub(crate) fn end_checkpoint(&mut self) {
+        self.most_grown_bytes = u64::MAX;
     }
 
     /// The first index of the tail that stays for slow servers, if there is room for `most_bytes` of it. 0: the

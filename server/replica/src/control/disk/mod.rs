@@ -2,20 +2,22 @@
 //! the steps that concern several of them.
 
 mod checkpoints;
+mod data_limit;
 pub(super) mod log;
 pub(super) mod snapshots;
-mod space;
+pub(super) mod space;
 
 use raft::{Index, SnapshotMeta, Status};
 use state::keystore::Frozen;
 use storage::keystore_file::WriteError;
 
-use self::space::Space;
+use self::space::DiskSpace;
 use super::reporter::{Condition, Reporter};
 use super::shutdown::Shutdown;
-use super::{CheckpointStore, Found, LoadBalancers, LogStore, NeedsRestart, SnapshotStore};
+use super::{CheckpointStore, Found, Links, LoadBalancers, LogStore, NeedsRestart, SnapshotStore};
 use crate::requests::{Driver, Now};
 use checkpoints::Checkpoints;
+use data_limit::DataLimits;
 use log::{Log, WriteErrors};
 use snapshots::Snapshots;
 
@@ -25,6 +27,7 @@ pub(super) struct Files {
     pub(super) checkpoints: Checkpoints,
     pub(super) snapshots: Snapshots,
     pub(super) write_errors: WriteErrors,
+    pub(super) data_limits: DataLimits,
     /// The limit that the log-file has got last.
     segment_bytes: u64,
     /// The last checkpoint whose tail was given up for a full disk.
@@ -40,6 +43,7 @@ impl Files {
             checkpoints: Checkpoints::new(id, found, after_bytes),
             snapshots: Snapshots::default(),
             write_errors: WriteErrors::default(),
+            data_limits: DataLimits::default(),
             segment_bytes: space::usual_segment_bytes(),
             without_tail: 0,
         }
@@ -62,13 +66,18 @@ impl Files {
         now: Now,
         driver: &mut Driver,
         reporter: &mut Reporter,
-        devices: &mut (impl LogStore + LoadBalancers),
+        devices: &mut (impl LogStore + LoadBalancers + Links),
     ) {
-        let space = Space::of(driver);
-        if space.is_little() || self.write_errors.is_on_reserve() {
+        let disk = devices.disk_space();
+        self.checkpoints.disk = disk;
+        self.data_limits.tick(now, disk, driver, devices);
+        let space = self.checkpoints.space(driver);
+        let is_little = disk.is_some_and(DiskSpace::is_little);
+        if is_little || self.write_errors.is_on_reserve() {
             self.write_errors.tend_reserve(now, driver, reporter, devices);
         }
-        let is_full = space.is_little() && self.write_errors.is_disk_full();
+        let is_full =
+            is_little && (self.write_errors.is_disk_full() || self.checkpoints.have_failed());
         self.checkpoints.is_disk_full = is_full;
         let bytes = if is_full || driver.saves().is_rewriting() {
             space::LEAST_BYTES
@@ -105,6 +114,13 @@ impl Files {
         }
     }
 
+    /// A batch is durable. On a small disk, the log may use up its room long before the next tick.
+    pub(super) fn synced(&mut self, now: Now, driver: &Driver, devices: &mut impl CheckpointStore) {
+        if self.checkpoints.is_urgent(driver, &self.log) {
+            self.tick_checkpoints(now, driver, devices);
+        }
+    }
+
     /// A checkpoint was written, or the attempt failed. If it was written, the log before it can
     /// go.
     pub(super) fn checkpointed(
@@ -117,6 +133,7 @@ impl Files {
         devices: &mut (impl LogStore + SnapshotStore + LoadBalancers),
     ) {
         let sent = self.snapshots.oldest_sent(now, driver, devices);
+        self.log.end_checkpoint();
         let is_rewrite = driver.saves().is_rewriting();
         driver.saves().end(result.is_ok());
         match result {
@@ -124,7 +141,9 @@ impl Files {
                 let tail = match driver.keystore().checkpoint_after() {
                     Some(entries) => (index + 1).saturating_sub(entries),
                     None if is_rewrite && !driver.needs_old_entries() => index + 1,
-                    None => self.log.first_of_tail(Space::of(driver).for_tail_or_history()),
+                    None => {
+                        self.log.first_of_tail(self.checkpoints.space(driver).for_tail_or_history())
+                    }
                 };
                 let first = self.checkpoints.written(index, sent, tail);
                 driver.node_mut().checkpointed(index);

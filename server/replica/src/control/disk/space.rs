@@ -6,39 +6,75 @@
 //! | at most | of the spare room |
 //! | --- | --- |
 //! | the log between two checkpoints | a third |
+//! | the log while a checkpoint is written; further batches wait | a sixth |
 //! | the tail for slow servers; the history in a checkpoint | a tenth each |
 //! | a segment | a thirty-second |
 
 use storage::log_file::LogOptions;
 
-use crate::requests::Driver;
-
+/// The size of the file that keeps room for deletes on a full disk.
+pub const RESERVE_BYTES: u64 = 8 << 20;
 /// No bound is lower.
 pub(super) const LEAST_BYTES: u64 = 1 << 20;
 /// A disk with less free room may be full before it is measured again.
 const LITTLE_BYTES: u64 = 4 << 30;
 
+/// A measurement of a server's disk.
+#[derive(Clone, Copy, Debug)]
+pub struct DiskSpace {
+    /// The free space.
+    pub free_bytes: u64,
+    /// The free space, plus that of the server's log, checkpoint, reserve and `dump.rdb`.
+    pub total_bytes: u64,
+    /// Whether the disk must also hold a `dump.rdb`.
+    pub has_dump: bool,
+    /// False if the log and the checkpoints are on two disks. The fuller one is measured then.
+    pub is_one_disk: bool,
+}
+
+impl DiskSpace {
+    /// Whether the disk may be full within seconds.
+    pub fn is_little(self) -> bool {
+        self.free_bytes < LITTLE_BYTES
+    }
+
+    /// The most data that leave room for two checkpoints, the dump, and a log of half their size. A new
+    /// dump is written before the new checkpoint, and so borrows its room.
+    pub(super) fn data_limit(self) -> Option<u64> {
+        let halves = if self.has_dump { 7 } else { 5 };
+        self.is_one_disk.then(|| self.usable_bytes() / halves * 2)
+    }
+
+    /// Whether checkpoints of so many data still fit beside a dump of them.
+    pub fn fits_dump(self, data_bytes: u64) -> bool {
+        !self.is_one_disk || 3 * data_bytes + data_bytes / 4 <= self.usable_bytes()
+    }
+
+    /// The total without the reserve, and as much again for the smallest segments, tail and history.
+    fn usable_bytes(self) -> u64 {
+        self.total_bytes - (2 * RESERVE_BYTES).min(self.total_bytes / 2)
+    }
+}
+
 /// The room at the last measurement.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Space {
-    free_bytes: u64,
     spare_bytes: u64,
     data_bytes: u64,
 }
 
 impl Space {
-    /// A disk that is not measured counts as endless.
-    pub(super) fn of(driver: &Driver) -> Self {
-        let counters = &driver.process().counters;
-        let free_bytes = counters.disk_free_bytes().unwrap_or(u64::MAX);
-        let data_bytes = driver.keystore().memory_bytes();
-        let spare_bytes =
-            free_bytes.saturating_add(counters.disk_bytes()).saturating_sub(2 * data_bytes);
-        Space { free_bytes, spare_bytes, data_bytes }
+    /// The newest checkpoint has `old_bytes` of data. A disk that is not measured counts as endless.
+    pub(super) fn new(disk: Option<DiskSpace>, data_bytes: u64, old_bytes: u64) -> Self {
+        let spare_bytes = disk.map_or(u64::MAX, |disk| {
+            let old_copies = (1 + u64::from(disk.has_dump)) * old_bytes.max(data_bytes);
+            disk.total_bytes.saturating_sub(RESERVE_BYTES + old_copies + data_bytes)
+        });
+        Space { spare_bytes, data_bytes }
     }
 
-    pub(super) fn is_little(self) -> bool {
-        self.free_bytes < LITTLE_BYTES
+    pub(super) fn during_checkpoint(self) -> u64 {
+        self.between_checkpoints() / 2
     }
 
     /// However little room there is, checkpoints write at most eight times as much as the log.
@@ -58,4 +94,27 @@ impl Space {
 
 pub(super) fn usual_segment_bytes() -> u64 {
     LogOptions::default().segment_bytes as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn up_to_the_data_limit_all_files_fit_at_their_largest() {
+        for total_bytes in [32, 48, 96, 1000, 100_000].map(|mebibytes| mebibytes << 20) {
+            for has_dump in [false, true] {
+                let disk = DiskSpace { free_bytes: 0, total_bytes, has_dump, is_one_disk: true };
+                let limit = disk.data_limit().unwrap();
+                assert_eq!(disk.fits_dump(limit), has_dump);
+                for (data, old) in [(0, 0), (limit, 0), (limit, limit), (limit / 2, limit)] {
+                    let space = Space::new(Some(disk), data, old);
+                    let copies = data + old + u64::from(has_dump) * data.max(old);
+                    let log = space.between_checkpoints() + space.during_checkpoint();
+                    let rest = 3 * space.for_tail_or_history() + 3 * space.for_segment();
+                    assert!(RESERVE_BYTES + copies + log + rest <= total_bytes, "{disk:?}, {data}");
+                }
+            }
+        }
+    }
 }

@@ -48,9 +48,6 @@ impl Divergence {
         }
         tracing::error!("{why}: it serves nothing until it has fetched theirs");
         let is_noted = devices.want_refetch(&why);
-        if !is_noted {
-            tracing::error!("that cannot be noted on its disk: it is tried again");
-        }
         self.differ = Some(Differ { since: now.mono_us, why, is_noted });
         reporter.note(now, Condition::DataDiffer, driver, devices);
     }

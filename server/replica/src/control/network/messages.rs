@@ -240,6 +240,7 @@ impl Replica {
             ToPeer::LogTrouble { trouble, takes_deletes } => {
                 self.files.write_errors.reported(now, from, trouble, takes_deletes);
             }
+            ToPeer::DiskLimit { bytes } => self.files.data_limits.reported(now, from, bytes),
             ToPeer::LbReport { report } => {
                 self.balancers.handle_report(now, *report, &mut self.driver, devices);
             }

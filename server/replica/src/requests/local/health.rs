@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | it stops, or its data differ from those of the others | everything |
 //! | its log cannot be written, or those of too many followers | writes, if it leads |
+//! | the disks have no room for a larger checkpoint | writes that add data, if it leads |
 //! | it is cut off from the others | what would wait for a leader |
 
 use std::time::Duration;
@@ -27,6 +28,10 @@ pub(crate) struct Obstacles {
     pub(crate) of_followers: Option<Trouble>,
     /// Set while disks are full, but a majority has its reserve: the bytes that deletes have taken of that.
     reserve_used: Option<usize>,
+    /// The most bytes of items for which the disks of a majority have room, if that is near.
+    pub(crate) disk_limit: Option<u64>,
+    /// The same for this server's disk.
+    pub(crate) own_disk_limit: Option<u64>,
     pub(crate) cut_off: CutOff,
 }
 

@@ -90,6 +90,7 @@ pub(crate) fn make_report(local: &LocalState, backlog: Backlog, uptime_secs: u64
             clock_ahead_ms: local.clock.ahead_ms(),
             time_ms: Some(local.clock.cluster_ms()).filter(|time_ms| *time_ms > 0),
             refused_ago_secs: local.telemetry.recent.refused_ago_secs(),
+            disk_limit_bytes: local.obstacles.own_disk_limit,
             earlier_commit_index: Some(local.telemetry.recent.earlier_commit()),
             commit_stalled_secs: local.telemetry.recent.commit_stalled_secs(),
             data_disagree: local.integrity.is_disputed(),

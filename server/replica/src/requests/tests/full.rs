@@ -142,3 +142,25 @@ fn a_script_may_catch_the_error_of_a_full_store_and_pop() {
         }
     }
 }
+
+#[test]
+fn at_the_limit_of_the_disks_only_growth_is_refused() {
+    let turn = Budget { work_bytes: 0, ..Budget::TURN };
+    for thresholds in [Thresholds::default(), Thresholds { turn, ..Thresholds::default() }] {
+        let mut cluster = Cluster::led(3);
+        cluster.command(1, "set a 1, rpush jobs x y").is("+OK :2");
+        let driver = cluster.driver(1);
+        driver.set_thresholds(thresholds);
+        driver.local.obstacles.disk_limit = Some(driver.keystore().memory_bytes());
+        for grows in ["set b 1", "rpush jobs z", "eval redis.call('set','b','1') 0"] {
+            let answer = cluster.command(2, grows);
+            cluster.wait_for(&answer);
+            answer.is("-MISCONF disk full, not executed");
+        }
+        cluster.play(2, &set("b", "1")).is("SERVER_ERROR disk full, not executed");
+        cluster.play(2, &set("a", "2")).is("STORED");
+        cluster.driver(1).set_thresholds(Thresholds::default());
+        cluster.command(2, "set a 3, rpoplpush jobs active, lpop jobs").is("+OK $1 y $1 x");
+        cluster.command(2, "del active, set b 1").is(":1 +OK");
+    }
+}

@@ -21,6 +21,7 @@ use script::limits::Limits;
 use state::command::{Action, Command, Payload, RequestId};
 use state::keystore::Keystore;
 
+use super::disk_limit::{self, DISK_FULL};
 use super::proposals::{Cost, Proposals, Span};
 use super::unlogged::{ObservedState, Results, Unlogged, may_go_unlogged};
 use crate::requests::job::{Job, Jobs, Step, take_matching};
@@ -174,11 +175,13 @@ impl LongWrites {
     }
 
     /// Takes the result of a task. `admit` makes room for the growth of the keystore, if it can.
+    /// Earlier writes add `under_way` bytes.
     pub(crate) fn handle_ran(
         &mut self,
         now: Now,
         local: &mut LocalState,
         ran: Ran,
+        under_way: i64,
         unlogged: &mut Unlogged,
         admit: impl FnOnce(&mut Keystore, i64) -> bool,
     ) {
@@ -197,6 +200,8 @@ impl LongWrites {
             write.job.encoded_reply = Some(Box::new(ran.reply));
             let seen = ObservedState::at_end(&local.node, write.stamp, Some(write.guard));
             return unlogged.wait(now, &mut local.node, write.job, Results::Long, seen);
+        } else if ran.needs_room && !disk_limit::allows(local, ran.growth, under_way) {
+            write.abort(&DISK_FULL);
         } else if admit(&mut local.keystore, ran.growth) || !ran.needs_room {
             if ran.entries.len() > 1 || ran.is_reply_unlogged {
                 write.job.encoded_reply = Some(Box::new(ran.reply));

@@ -3,6 +3,7 @@
 //! A write of memcached is an entry as it is. A transaction runs first, and its effects are the entry.
 
 pub(super) mod admission;
+mod disk_limit;
 pub(super) mod expiry;
 mod long;
 pub(super) mod proposals;
@@ -85,7 +86,15 @@ impl Writes {
         }
         // The keystore's clock stands still between writes.
         let now_here = Now { wall_ms: stamp.clock_ms, ..now };
-        let admitted = self.admission.admit(now_here, local, self.proposals.cost(), &mut job);
+        let under_way = self.proposals.cost();
+        let growth = local
+            .obstacles
+            .disk_limit
+            .map(|_| disk_limit::admit(local, under_way.growth, &mut job));
+        let mut admitted = self.admission.admit(now_here, local, under_way, &mut job);
+        if local.keystore.limits().memory_bytes.is_none() {
+            admitted.cost.growth = growth.unwrap_or(0);
+        }
         if !job.has_writes() {
             return Step::Route(job);
         }
@@ -99,7 +108,7 @@ impl Writes {
     /// Takes the result of a long write, unless that was abandoned.
     pub(super) fn handle_ran(&mut self, now: Now, local: &mut LocalState, ran: Ran) {
         let under_way = self.proposals.cost().growth.cast_signed();
-        self.long.handle_ran(now, local, ran, &mut self.unlogged, |keystore, growth| {
+        self.long.handle_ran(now, local, ran, under_way, &mut self.unlogged, |keystore, growth| {
             self.admission.admit_effects(keystore, growth, under_way)
         });
     }

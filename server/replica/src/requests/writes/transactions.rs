@@ -21,6 +21,7 @@ use state::command::{Action, Command, Payload, RequestId};
 use state::keystore::sessions::Known;
 
 use super::Writes;
+use super::disk_limit::{self, DISK_FULL};
 use super::proposals::{Cost, Span};
 use super::unlogged::{ObservedState, Results, may_go_unlogged};
 use crate::requests::job::early_reads::{LoggedReads, MOST_LOGGED_BYTES};
@@ -119,8 +120,8 @@ impl Proposer<'_> {
         }
         job.encoded_reply = None;
         let end = job.plan_entries();
-        // The memory limit needs the sizes of what they replace.
-        let is_guarded = self.local.keystore.limits().memory_bytes.is_some()
+        // A limit needs the sizes of what they replace.
+        let is_guarded = self.has_limit()
             || job.follows().is_some()
             || self.notifications_need_state()
             || job.to_propose(end).any(|(_, transaction)| transaction.needs().state);
@@ -374,15 +375,27 @@ impl Proposer<'_> {
         Step::Route(job)
     }
 
+    /// Whether memory or disks limit the size of the items.
+    #[inline]
+    fn has_limit(&self) -> bool {
+        self.local.keystore.limits().memory_bytes.is_some()
+            || self.local.obstacles.disk_limit.is_some()
+    }
+
     /// Makes room for the effects, or drops them all. Returns by how much they make the keystore
-    /// grow, if they stay. `earlier` is that of the entries before them in their batch.
+    /// grow, unless the memory limit refuses them. `earlier` is that of the entries
+    /// before them in their batch.
     fn admit(&mut self, now: Now, stamp: Stamp, done: &mut Done, earlier: i64) -> Option<i64> {
-        if self.local.keystore.limits().memory_bytes.is_none() {
+        if !self.has_limit() {
             return Some(0);
         }
         let view = view_of(self.local, Some(&self.executor.lookahead), stamp);
         let growth = view.growth_by(&done.effects(None, &[]));
         let under_way = self.writes.proposals.cost().growth.cast_signed() + earlier;
+        if done.needs_room && !disk_limit::allows(self.local, growth, under_way) {
+            done.abort(DISK_FULL);
+            return Some(0);
+        }
         let LocalState { keystore, telemetry, .. } = self.local;
         if self.writes.admission.admit_effects(keystore, growth, under_way) || !done.needs_room {
             return Some(growth);

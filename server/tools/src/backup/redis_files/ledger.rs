@@ -133,6 +133,14 @@ impl Ledger {
         self.layout.save.as_deref().unwrap_or(if self.is_in_use() { &SAVE_POINTS } else { &[] })
     }
 
+    /// The names that the store's snapshot may have. None while nothing makes it write one.
+    pub fn snapshot_paths(&self) -> Vec<PathBuf> {
+        if !self.is_in_use() && self.save_points().is_empty() {
+            return Vec::new();
+        }
+        vec![self.layout.snapshot(), beside(&self.layout.snapshot(), OUTDATED)]
+    }
+
     /// The files that the store has neither loaded nor written.
     pub fn foreign(&self) -> Vec<PathBuf> {
         let is_known = |path: &Path| is_among(path, &self.loaded) || is_among(path, &self.written);

@@ -1,0 +1,86 @@
+//! Limits the data to what the disks can still write a checkpoint of.
+//!
+//! Only a checkpoint frees the log, and pops and deletes need the log, too. So a leader refuses growth while
+//! the next checkpoint still fits, and a queue can always drain.
+//!
+//! The limit in force is the highest one that a majority of the voters can keep. So a single full disk stops
+//! no writes, like any other failure of a minority.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cluster::control::ToPeer;
+use raft::{NodeId, Time};
+
+use super::space::DiskSpace;
+use crate::control::network::tell_peer;
+use crate::control::{Links, elapsed};
+use crate::requests::{Driver, Now};
+
+/// The first version whose servers know [`ToPeer::DiskLimit`].
+const DISK_LIMITS: u32 = 7;
+
+/// A limit that is further away is ignored, because checking it costs each write a lookup.
+const NEAR_BYTES: u64 = 1 << 30;
+
+/// A follower's report counts for this long, unless it is repeated.
+const REPORT_LASTS: Duration = Duration::from_secs(2);
+
+/// The followers' limits in bytes, and when they were reported.
+#[derive(Default)]
+pub(crate) struct DataLimits(BTreeMap<NodeId, (u64, Time)>);
+
+impl DataLimits {
+    /// Takes a follower's report.
+    pub(crate) fn reported(&mut self, now: Now, from: NodeId, bytes: u64) {
+        self.0.insert(from, (bytes, now.mono_us));
+    }
+
+    /// Reports this server's limit, and gives the driver the one in force.
+    pub(super) fn tick(
+        &mut self,
+        now: Now,
+        disk: Option<DiskSpace>,
+        driver: &mut Driver,
+        links: &mut impl Links,
+    ) {
+        let near = driver.keystore().memory_bytes() + NEAR_BYTES;
+        let own = disk.and_then(DiskSpace::data_limit).filter(|limit| *limit < near);
+        driver.local.obstacles.own_disk_limit = own;
+        if let Some((bytes, leader)) = own.zip(driver.local.other_leader())
+            && driver.local.versions.shares(leader, DISK_LIMITS)
+        {
+            tell_peer(leader, &ToPeer::DiskLimit { bytes }, links);
+        }
+        self.0.retain(|_, (_, at)| elapsed(now, *at) < REPORT_LASTS);
+        if own.is_none() && self.0.is_empty() {
+            driver.local.obstacles.disk_limit = None;
+            return;
+        }
+        let node = driver.node();
+        let others =
+            node.membership().voters().filter(|id| *id != node.id() && links.path(*id).is_some());
+        let limits = others.map(|id| self.0.get(&id).map(|(bytes, _)| *bytes)).chain([own]);
+        driver.local.obstacles.disk_limit =
+            of_majority(limits.collect(), node.membership().voters().count());
+    }
+}
+
+/// The highest limit that a majority of so many voters keeps, by the `limits` of the connected ones.
+fn of_majority(mut limits: Vec<Option<u64>>, voters: usize) -> Option<u64> {
+    limits.sort_by_key(|limit| std::cmp::Reverse(limit.unwrap_or(u64::MAX)));
+    *limits.get(voters / 2).or(limits.last())?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_disk_counts_once_the_majority_needs_it() {
+        assert_eq!(of_majority(vec![Some(5)], 1), Some(5));
+        assert_eq!(of_majority(vec![None, Some(5), None], 3), None);
+        assert_eq!(of_majority(vec![None, Some(5)], 3), Some(5));
+        assert_eq!(of_majority(vec![None, Some(5), Some(7)], 3), Some(7));
+    }
+}

@@ -1,0 +1,39 @@
+//! Refuses writes that would add more data than the disks have room for. As at the memory limit, commands
+//! that drain a queue always pass. Nothing is evicted for this limit.
+
+use model::response::Refusal;
+use model::transaction::Reply;
+use state::keystore::ITEM_OVERHEAD_BYTES;
+
+use crate::requests::job::Job;
+use crate::requests::local::LocalState;
+
+/// The reply to a refused transaction. It has the words of [`Refusal::DiskFull`].
+pub(super) const DISK_FULL: Reply = Reply::fixed_error("MISCONF disk full, not executed");
+
+/// Whether the items may grow by `growth` bytes, beside those `under_way`.
+#[inline]
+pub(super) fn allows(local: &LocalState, growth: i64, under_way: i64) -> bool {
+    let after = || local.keystore.memory_bytes().saturating_add_signed(growth + under_way);
+    growth <= 0 || local.obstacles.disk_limit.is_none_or(|limit| after() <= limit)
+}
+
+/// Returns by how much memcached's writes in a batch make the items grow. If that is too much, it refuses
+/// them all, so that their sender can repeat them in their order.
+#[cold]
+pub(super) fn admit(local: &LocalState, under_way: u64, job: &mut Job) -> u64 {
+    let growths = job.writes().filter_map(|(_, write)| {
+        let key = write.key()?;
+        let old = local.keystore.get(key).map(|item| item.string().len());
+        let new = write.value_bytes(old)?;
+        let item_bytes = ITEM_OVERHEAD_BYTES + (key.len() + new) as u64;
+        Some(old.map_or(item_bytes, |old| new.saturating_sub(old) as u64))
+    });
+    let growth: u64 = growths.sum();
+    // A write that may have been executed before can no longer be refused.
+    if job.attempt.is_exposed() || allows(local, growth.cast_signed(), under_way.cast_signed()) {
+        return growth;
+    }
+    job.refuse_writes(Refusal::DiskFull);
+    0
+}

@@ -1,0 +1,93 @@
+//! Measures the space that a server has for its log and its checkpoints.
+//!
+//! A checkpoint that is being written or freed takes space under no lasting name, and would make the disk
+//! seem smaller. So the gauge measures only between checkpoints.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::time::Duration;
+
+use base::os::files::folder_of;
+use base::os::sync::locked;
+use base::os::usage::{disk_bytes, free_bytes};
+use replica::control::DiskSpace;
+use storage::files;
+
+use super::dump_file::DumpFile;
+use super::{reserve, snapshot_files};
+use crate::config::ServerConfig;
+
+/// The time between two measurements: usually, and on a disk with little room.
+const INTERVAL: Duration = Duration::from_secs(5);
+const SHORT_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Default)]
+pub(crate) struct DiskGauge {
+    log_file: PathBuf,
+    keystore_file: PathBuf,
+    reserve: PathBuf,
+    dump: Weak<DumpFile>,
+    /// Held during a measurement or a checkpoint.
+    busy: Mutex<()>,
+    last: Mutex<Option<DiskSpace>>,
+}
+
+impl DiskGauge {
+    /// Measures now, and then regularly until it is dropped.
+    pub(super) fn start(config: &ServerConfig, dump: Option<&Arc<DumpFile>>) -> Arc<Self> {
+        let gauge = Arc::new(DiskGauge {
+            log_file: config.log_file.clone(),
+            keystore_file: config.keystore_file.clone(),
+            reserve: config.dir.join(reserve::FILE_NAME),
+            dump: dump.map(Arc::downgrade).unwrap_or_default(),
+            ..DiskGauge::default()
+        });
+        drop(gauge.measure_and_pause());
+        let watched = Arc::downgrade(&gauge);
+        // Without a thread, only checkpoints measure.
+        let _ = std::thread::Builder::new().name("disk-gauge".to_owned()).spawn(move || {
+            while let Some(gauge) = watched.upgrade() {
+                drop(gauge.measure_and_pause());
+                let is_little = gauge.last().is_some_and(DiskSpace::is_little);
+                drop(gauge);
+                std::thread::sleep(if is_little { SHORT_INTERVAL } else { INTERVAL });
+            }
+        });
+        gauge
+    }
+
+    /// The last measurement. `None`: the file system reports no size.
+    pub(super) fn last(&self) -> Option<DiskSpace> {
+        *locked(&self.last)
+    }
+
+    /// Measures, and not again until the guard is dropped.
+    pub(super) fn measure_and_pause(&self) -> MutexGuard<'_, ()> {
+        let busy = locked(&self.busy);
+        let space = self.measure();
+        *locked(&self.last) = space;
+        busy
+    }
+
+    fn measure(&self) -> Option<DiskSpace> {
+        let folder = folder_of(&self.keystore_file);
+        let mut paths = self.dump.upgrade().map(|dump| dump.paths()).unwrap_or_default();
+        paths.retain(|path| files::is_same_disk(folder_of(path), folder));
+        let has_dump = !paths.is_empty();
+        let incoming = snapshot_files::side_path(&self.keystore_file);
+        paths.extend([self.keystore_file.clone(), incoming, self.reserve.clone()]);
+        let own_bytes = || {
+            files::bytes_of_files_in(&self.log_file)
+                + paths.iter().map(|path| disk_bytes(path)).sum::<u64>()
+        };
+        // A segment that comes or goes meanwhile must count as free or as used.
+        let own_before = own_bytes();
+        let free_bytes = free_bytes(folder)?.min(free_bytes(&self.log_file)?);
+        Some(DiskSpace {
+            free_bytes,
+            total_bytes: free_bytes.saturating_add(own_before.max(own_bytes())),
+            has_dump,
+            is_one_disk: files::is_same_disk(&self.log_file, folder),
+        })
+    }
+}
