@@ -274,13 +274,16 @@ fn a_small_disk_takes_any_number_of_overwrites_and_a_full_one_takes_deletes() {
     (0..40_000).for_each(|number| assert_eq!(set(number % 100), "+OK", "write {number}"));
 
     // The store refuses growth before it fills a disk, so another program does that.
-    let is_spent = || host.running.as_ref().unwrap().output().contains("only deletes are taken");
-    let keys = (0..100).cycle().take(40_000);
-    for key in keys.take_while(|_| !is_spent()) {
-        disk.fill();
-        let reply = set(key);
-        assert!(reply == "+OK" || reply.starts_with("-MISCONF"), "{reply}");
-    }
+    eventually("the reserve is spent", PATIENCE, || {
+        let refusal = loop {
+            match set(0) {
+                reply if reply == "+OK" => disk.fill(),
+                refusal => break refusal,
+            }
+        };
+        assert!(refusal.starts_with("-MISCONF"), "{refusal}");
+        host.running.as_ref().unwrap().output().find("only deletes are taken").ok_or(refusal)
+    });
     host.start().says("only deletes are taken");
     let mut client = host.connect();
     assert_eq!(client.ask("GET 1"), value);

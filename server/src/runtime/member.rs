@@ -88,11 +88,14 @@ impl Member {
         Ok(Member { replica, devices, _options })
     }
 
-    /// Like [`Member::serve`]. A server that shares its runtime with a load balancer starts and ends on
+    /// Registers and serves. A server that shares its runtime with a load balancer starts and ends on
     /// another thread, which may wait for files. Only its turns are a task of the runtime.
     pub(super) async fn serve_on_runtime(mut self) -> anyhow::Result<(Self, Ending)> {
         let is_shared = self.devices.resources.config.direct.is_some();
         let serving = Box::pin(async move {
+            // Only now: the time for the disk would count against the load balancers' answers, and they
+            // must not get the report of a fresh server.
+            self.devices.resources.register();
             let ending = self.serve().await;
             (self, ending)
         });

@@ -152,8 +152,6 @@ async fn take_part(mut resources: Resources) -> anyhow::Result<()> {
                 Opened::Amnesia(why) => resources.forget_itself(&why)?,
             }
         };
-        // Only now: the time for the disk would count against the load balancers' answers.
-        resources.register();
         let member = member::Member::start(resources, cluster, id, disk)?;
         let (member, ending) = member.serve_on_runtime().await?;
         resources = match ending {
