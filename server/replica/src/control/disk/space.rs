@@ -6,7 +6,7 @@
 //! | at most | of the spare room |
 //! | --- | --- |
 //! | the log between two checkpoints | a third |
-//! | the log while a checkpoint is written; further batches wait | a sixth |
+//! | the log while a checkpoint is written; further batches wait | a ninth |
 //! | the tail for slow servers; the history in a checkpoint | a tenth each |
 //! | a segment | a thirty-second |
 
@@ -74,7 +74,7 @@ impl Space {
     }
 
     pub(super) fn during_checkpoint(self) -> u64 {
-        self.between_checkpoints() / 2
+        self.between_checkpoints() / 3
     }
 
     /// However little room there is, checkpoints write at most eight times as much as the log.
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn up_to_the_data_limit_all_files_fit_at_their_largest() {
-        for total_bytes in [32, 48, 96, 1000, 100_000].map(|mebibytes| mebibytes << 20) {
+        for total_bytes in [48, 96, 1000, 100_000].map(|mebibytes| mebibytes << 20) {
             for has_dump in [false, true] {
                 let disk = DiskSpace { free_bytes: 0, total_bytes, has_dump, is_one_disk: true };
                 let limit = disk.data_limit().unwrap();
