@@ -167,7 +167,7 @@ impl Startup {
                     ));
                     for before in replaces {
                         reporter.tell(&format!(
-                            "It takes the place of server {before}, which had its address."
+                            "It takes the place of server {before}, which had its address or name."
                         ));
                     }
                 }
