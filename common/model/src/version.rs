@@ -115,6 +115,9 @@ pub const POLLS: u32 = 6;
 /// The first version in which leadership moves to the host that sentinels name.
 pub const COLOCATION: u32 = 6;
 
+/// The first version in which the state counts clients' writes, and rival clusters compare them.
+pub const RIVALS: u32 = 7;
+
 /// The first version with Redis's ACLs, and with all parameters of `CONFIG SET`.
 pub const ACLS: u32 = 6;
 

@@ -200,6 +200,10 @@ impl<'a> Part<'a> {
     }
 }
 
+/// The encoded reply of a leader's own transactions, such as the removal of expired fields. It is a
+/// status that no command has, so these do not count as writes of clients.
+pub const HOUSEKEEPING_REPLY: &[u8] = b"\x07\x0cHOUSEKEEPING";
+
 const NAMED: u8 = 1;
 const OFFSET: u8 = 4;
 

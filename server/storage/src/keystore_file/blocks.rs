@@ -44,6 +44,7 @@ fn take_start(mut body: Bytes, version: u32) -> Option<Start> {
         version,
         flush_at_ms: number()?,
         skips: 0,
+        writes: 0,
         sum: Sum { items: number()?, ..Sum::default() },
     };
     let hasher = KeyHasher::with_seed(number()?);
@@ -53,6 +54,9 @@ fn take_start(mut body: Bytes, version: u32) -> Option<Start> {
     }
     if version >= 3 {
         position.skips = number()?;
+    }
+    if version >= model::version::RIVALS {
+        position.writes = number()?;
     }
     let membership = take_membership(&mut body)?;
     let meta = CheckpointMeta { index, term, membership };

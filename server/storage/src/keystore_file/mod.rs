@@ -21,7 +21,8 @@
 //!           12  .  body
 //! kind 1    position: index:u64 term:u64 cas counter:u64 clock_ms:u64 flush_at_ms:u64
 //!           items:u64 seed:u64 id:u64, from version 2 on offset_ms:u64, from version 3 on
-//!           skips:u64, then the membership as of that index, as in a log-file
+//!           skips:u64, from version 7 on writes:u64, then the membership as of that index,
+//!           as in a log-file
 //! kind 2    items of one group: group:u32, then each length:u32 and so many
 //!           bytes of the item, as described in `keystore/items/item.rs`. From version 4
 //!           on, the packed entries of an item's tree follow it in pieces of the same

@@ -211,6 +211,9 @@ fn stream<W: Write>(
     if version >= 3 {
         out.buffer.put_u64_le(position.skips);
     }
+    if version >= model::version::RIVALS {
+        out.buffer.put_u64_le(position.writes);
+    }
     put_membership(&mut out.buffer, &meta.membership);
     out.end(begin)?;
 

@@ -23,7 +23,7 @@ use model::transaction::{Budget, Done, Facts, Reply, Transaction};
 use model::version::{HIGH_DATABASES, TRANSACTIONS};
 use raft::{Index, Term};
 use script::Scripts;
-use state::command::Action;
+use state::command::{Action, HOUSEKEEPING_REPLY};
 use state::keystore::{Keystore, Lookahead, View};
 
 use super::job::Job;
@@ -126,7 +126,7 @@ impl Executor {
         let done =
             transaction.run(&view, scripts, Budget::whole(stamp.version, DEFAULT_SCRIPT_TIME));
         local
-            .propose_stamped(now, stamp, Action::Effects(done.effects(guard, Reply::ENCODED_OK)))
+            .propose_stamped(now, stamp, Action::Effects(done.effects(guard, HOUSEKEEPING_REPLY)))
             .then_some(done.reply)
     }
 

@@ -8,7 +8,7 @@ use std::ops::Bound::{Included, Unbounded};
 
 use model::operation::Stamp;
 use model::response::Missing;
-use model::version::OLDEST;
+use model::version::{OLDEST, RIVALS};
 
 use super::databases::{DatabaseId, PerDatabase};
 use super::item::Item;
@@ -31,6 +31,8 @@ pub struct Position {
     pub flush_at_ms: u64,
     /// A hash of the entries of format 3 whose writes were skipped: see `machine/apply.rs`.
     pub skips: u64,
+    /// How many writes of clients have changed a key or a setting, in entries since format 7.
+    pub writes: u64,
     /// The sums of the live items.
     pub sum: Sum,
 }
@@ -42,11 +44,27 @@ impl Default for Position {
     fn default() -> Self {
         let (applied, cas_counter, alive, offset_ms, flush_at_ms, skips, sum) = Default::default();
         let version = OLDEST;
-        Position { applied, cas_counter, alive, offset_ms, version, flush_at_ms, skips, sum }
+        Position {
+            applied,
+            cas_counter,
+            alive,
+            offset_ms,
+            version,
+            flush_at_ms,
+            skips,
+            writes: 0,
+            sum,
+        }
     }
 }
 
 impl Position {
+    /// Counts a client's write if it `has_changed` something. Older checkpoints could not keep the count.
+    #[inline]
+    pub(crate) fn count_write(&mut self, has_changed: bool) {
+        self.writes = self.writes.wrapping_add(u64::from(has_changed && self.version >= RIVALS));
+    }
+
     /// The time and the format of the last entry.
     #[inline]
     pub fn stamp(&self) -> Stamp {

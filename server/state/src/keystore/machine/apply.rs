@@ -18,12 +18,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use model::operation::{OpenSession, Operation, Outcome, Stamp};
-use model::transaction::{Effects, Reply};
+use model::operation::{DATABASES, OpenSession, Operation, Outcome, Stamp};
+use model::transaction::{Edit, Effect, Effects, Reply};
 use model::version::TRANSACTIONS;
 
 use super::Keystore;
-use crate::command::{Action, Command, Part, RequestId};
+use crate::command::{Action, Command, HOUSEKEEPING_REPLY, Part, RequestId};
 use crate::keystore::dataset::format0::{ITEM_INDEX, is_number};
 use crate::keystore::dataset::rules::{EditContext, WriteTarget};
 use crate::keystore::dataset::{Dataset, Evicted};
@@ -60,6 +60,16 @@ pub(crate) fn skips_with(skips: u64, index: u64, command: &Command<'_>) -> u64 {
 
 /// The outcome that stands for the reply `OK`, so that the table of sessions needs no bytes for it.
 const OK: Outcome = Outcome::Stored;
+
+/// Whether an effect changes a key or a setting. Messages, subscriptions and cached scripts do not.
+#[inline]
+fn changes_data(effect: &Effect<'_>) -> bool {
+    match effect.edit {
+        Edit::Remove | Edit::Deadline(_) | Edit::Put(_) | Edit::Splice(_) => effect.db < DATABASES,
+        Edit::Configure(_) | Edit::Swap(_) => true,
+        Edit::Hold | Edit::Publish(..) => false,
+    }
+}
 
 impl Keystore {
     /// Applies the command of the entry at `index`. A command that was applied before is not
@@ -204,6 +214,15 @@ impl Keystore {
             true => self.data.operate_and_notify(operation, stamp, hash),
             false => self.data.operate(operation, stamp, hash),
         };
+        let is_unchanged = matches!(
+            outcome,
+            Outcome::Opened
+                | Outcome::NotStored
+                | Outcome::Exists
+                | Outcome::NotFound
+                | Outcome::NonNumeric
+        );
+        self.data.keyspace.position.count_write(!is_unchanged);
         self.program.executed(applied, operation);
         Applied::Done(outcome)
     }
@@ -243,11 +262,15 @@ impl Keystore {
         }
         let mut context = EditContext::after(self.data.keyspace.position.cas_counter);
         let mut first_hash = Some(hash);
+        let mut has_changed = effects.flushed().any(|db| db < DATABASES);
         for effect in effects.iter() {
+            has_changed |= changes_data(&effect);
             let table = &self.data.keyspace.table;
             let hash = first_hash.take().unwrap_or_else(|| table.hash_in(effect.db, effect.key));
             self.data.apply_effect(effect, hash, &mut context);
         }
+        let is_of_client = command.id.is_some() || effects.reply != HOUSEKEEPING_REPLY;
+        self.data.keyspace.position.count_write(has_changed && is_of_client);
         if has_reference {
             return self.end_referring(command.id);
         }
@@ -322,6 +345,7 @@ impl Keystore {
             self.series.parts.clear();
             return not_applied;
         }
+        self.data.keyspace.position.count_write(true);
         self.series.commit(command.id, EditContext::after(self.cas_counter()));
         Applied::Unfinished
     }

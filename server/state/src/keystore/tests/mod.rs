@@ -18,6 +18,7 @@ mod restart;
 mod strings;
 mod table;
 mod trees;
+mod write_count;
 
 use std::collections::BTreeMap;
 
