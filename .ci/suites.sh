@@ -6,7 +6,7 @@
 long_faults=(
     balancers:: by_hand:: commands:: crowded:: disk_errors:: first_start:: greedy:: health:: interrupted::
     joining:: large_values:: links:: listing:: long_frames:: long_requests:: machine:: membership::
-    long_absence:: other_hosts:: regions:: relays:: slow:: slow_network:: soak::
+    long_absence:: other_hosts:: regions:: relays:: rivals:: slow:: slow_network:: soak::
 )
 
 # .ci/run runs these, except their submodules `older_releases`.

@@ -52,6 +52,12 @@ groups:
         annotations:
           summary: The servers hold different data, and no majority agrees.
 
+      - alert: StoreRivalStopped
+        expr: max by (job, cluster) (store_finding{id="rival-stopped"}) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: A recovery had split the cluster. The part that has stopped may have writes that this one lacks.
+
       - alert: StoreServerTrouble
         # The finding "server-trouble", with the name of the problem.
         expr: max by (job, cluster, server, trouble) (store_lb_server_trouble) == 1

@@ -55,6 +55,7 @@ pub fn status(balancer: &Balancer, counters: &Counters, routing: Routing, now: D
         settings: told.shown,
         wanted_voters: told.wanted_voters,
         switchover: told.switchover,
+        stopped_rivals: cluster::rivals::decode(told.stopped_rivals),
         cluster,
         at_ms: unix_ms(),
         leader: leading.as_ref().map(KnownLeader::name),

@@ -57,6 +57,7 @@ mod redis_crate;
 mod regions;
 mod relays;
 mod repair;
+mod rivals;
 mod routing;
 mod slow;
 mod slow_network;

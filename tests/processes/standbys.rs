@@ -74,12 +74,17 @@ fn a_standby_is_recovered_only_without_its_leader_which_then_stays_down() {
     home.store("start lb-1 far").expect(0);
     home.client("get early").expect(0);
     home.client("get stranded").expect(1);
+    home.client("set recovered 1").expect(0);
 
     home.store("start srv-1");
     eventually("the old leader stops", PATIENCE, || {
         let is_marked = home.home().join("srv-1/superseded").exists();
         (is_marked && home.pids().len() == 2).then_some(()).ok_or_else(String::new)
     });
+    await_status(&home, "the finding", |it| it["stopped_rivals"][0]["writes"] == 1);
+    home.store("status").says("has 1 write ").says("store clear-rivals");
+    home.store("clear-rivals").expect(0).says("srv-1");
+    assert!(!home.store("status").out.contains("rival"));
     home.store("down").expect(0);
     home.store("start srv-1").expect(1).complains("so it serves no more");
     home.store("keystore store-data/srv-1").expect(0).says("stranded");

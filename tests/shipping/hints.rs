@@ -27,6 +27,11 @@ const MENTIONS: &[&str] = &[
     "store reset-time",
     "store switchover",
     "store switchover --help",
+    // `rivals.rs` plays these.
+    "store clear-rivals",
+    "store log FOLDER",
+    "store recover FOLDER --rehearse",
+    "store up --servers 1 --dir {dir}",
     // `health.rs` and `settings.rs` play these.
     "store config",
     "store config set memory-limit {mebibytes}",

@@ -96,6 +96,11 @@ impl ClusterId {
         family == their_family && own.wrapping_sub(theirs).cast_signed() > 0
     }
 
+    /// Whether `other` is another cluster that stems from the same one by recoveries.
+    pub fn is_rival_of(self, other: ClusterId) -> bool {
+        self != other && self.descent().1 == other.descent().1
+    }
+
     fn descent(self) -> (u16, u64) {
         ((self.0 >> 64) as u16, self.0 as u64)
     }

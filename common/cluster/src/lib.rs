@@ -7,5 +7,6 @@ pub mod health;
 pub mod ids;
 pub mod incarnations;
 pub mod readiness;
+pub mod rivals;
 pub mod samples;
 pub mod status;

@@ -23,6 +23,7 @@ use super::control::{
     WatchCounts, WrittenToDisk,
 };
 use super::ids::{ClusterId, FolderId, ServerId};
+use super::rivals::{self, StoppedRival};
 
 /// What to ask a server for with `stats`, to get its [`Report`] only once it has applied everything
 /// that was acknowledged before.
@@ -64,6 +65,9 @@ pub struct Status {
     /// The future voters, while a switchover is under way.
     #[serde(default)]
     pub switchover: Option<String>,
+    /// The clusters that have given way to this one, until an operator clears them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stopped_rivals: Vec<StoppedRival>,
 }
 
 /// A load balancer.
@@ -339,12 +343,13 @@ impl Status {
                 Heard { report, state, ago: Duration::ZERO }
             })
             .collect();
-        let SettingsReport { shown: settings, wanted_voters, switchover, .. } =
+        let SettingsReport { shown: settings, wanted_voters, switchover, stopped_rivals, .. } =
             newest_settings(&heard);
         Status {
             settings,
             wanted_voters,
             switchover,
+            stopped_rivals: rivals::decode(stopped_rivals),
             cluster: reports.iter().find_map(|report| Some(report.member?.0)),
             leader: record.map(|record| record.info.name.clone()),
             at_ms: unix_ms(),

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster::control::{Hello, Party, ToServer};
+use cluster::control::{Hello, Party, Report, ToServer};
 use cluster::ids::FolderId;
 
 use super::{Balancer, Output};
@@ -92,6 +92,30 @@ impl Balancer {
 
     pub(super) fn refuse(&mut self, link: LinkId, who: &str, why: String) {
         self.turn_away(link, who, why, false);
+    }
+
+    /// Whether the report is from a rival that can settle with the servers which cluster stays.
+    pub(super) fn is_rival(&self, report: &Report) -> bool {
+        let both = self.cluster().zip(report.member);
+        report.newest_format >= model::version::RIVALS
+            && both.is_some_and(|(ours, (theirs, _))| ours.is_rival_of(theirs))
+    }
+
+    /// Sends a rival to this cluster's servers. A refusal would stop it, although it may have to stay.
+    pub(super) fn refer_rival(&mut self, link: LinkId, who: &str) {
+        if let Some(known) = self.links.get_mut(&link) {
+            known.phase = Phase::Over { since: self.now };
+        }
+        let text = format!(
+            "refused {who}: since a recovery, it belongs to another cluster than this load balancer"
+        );
+        self.log(Severity::Warning, text);
+        self.name_servers(link);
+    }
+
+    pub(super) fn name_servers(&mut self, link: LinkId) {
+        let servers = self.registry.iter().map(|entry| entry.report.info.peer).collect();
+        self.send(link, ToServer::Meet { servers });
     }
 
     /// Tells the process at the other end to stop, because an operator has removed it.

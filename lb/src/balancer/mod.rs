@@ -242,7 +242,7 @@ impl Balancer {
             ToLb::Operated { number, outcome } => self.operated(link, number, outcome),
             ToLb::Settings { settings } => self.told_settings(link, *settings),
             // Servers give no orders.
-            ToLb::Operate(_) => {}
+            ToLb::Operate(_) | ToLb::Survey => {}
         }
     }
 
@@ -270,6 +270,9 @@ impl Balancer {
         match registration::judge(&context, link, &report) {
             Admission::Accept => {}
             Admission::Hold => return,
+            Admission::Refuse(_) if self.is_rival(&report) => {
+                return self.refer_rival(link, &who());
+            }
             Admission::Refuse(why) => return self.refuse(link, &who(), why),
         }
 

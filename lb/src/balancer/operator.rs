@@ -69,6 +69,7 @@ impl Balancer {
         }
         match message {
             ToLb::Operate(wanted) => self.operate(link, wanted.clone()),
+            ToLb::Survey => self.name_servers(link),
             _ => {
                 self.operators.links.remove(&link);
                 let reason = "operators have nothing else to say".to_owned();

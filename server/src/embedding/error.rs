@@ -90,7 +90,7 @@ impl Failure {
         match ending {
             Ending::Stopped | Ending::Rejoins(_) => Ok(()),
             Ending::Restart(why) => Err(Failure::Disk(why.to_string())),
-            Ending::Superseded(by) => {
+            Ending::Superseded { by, .. } => {
                 Err(Failure::Refused(format!("cluster {by} has taken its place")))
             }
             Ending::Removed(why) | Ending::Refused(why) => Err(Failure::Refused(why)),

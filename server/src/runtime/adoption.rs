@@ -51,6 +51,7 @@ pub(super) async fn wait_for_adoption(
                 | Arrival::LinkClosed { .. }
                 | Arrival::LbLost(_)
                 | Arrival::Order(..)
+                | Arrival::Survey(_)
                 | Arrival::BackupAsked(_)
                 | Arrival::BackupConfirmed(..) => {}
             }

@@ -60,6 +60,8 @@ pub(crate) enum Arrival {
     LbMoved(Box<Remote>),
     /// An order of the operator on this link.
     Order(Link, Order),
+    /// The operator on this link asks for the server's claim.
+    Survey(Link),
     /// Somebody wants a backup.
     BackupAsked(Asker),
     /// The data were confirmed as current for this backup, or cannot be.

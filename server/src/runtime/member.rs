@@ -8,7 +8,7 @@ use cluster::control::{Hello, OrderOutcome, Party};
 use cluster::ids::{ClusterId, ServerId};
 use frontend::Access;
 use model::settings::Options;
-use model::version::Versions;
+use model::version::{RIVALS, Versions};
 use raft::NodeId;
 use replica::control::Wrote;
 use replica::control::membership::stale_here;
@@ -22,6 +22,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::devices::{RealDevices, backup_writer};
 use super::inbox::{Arrival, Inbox, Share};
+use super::network::rivals;
 use super::startup::Disk;
 use super::startup::identity::{incarnations_of, member_hello};
 use super::{Resources, spawn};
@@ -214,18 +215,12 @@ impl Member {
             Arrival::Link { link, hello: Hello { from: Party::Operator { name }, .. } } => {
                 return super::network::operators::listen(&link, &name, &devices.resources.inbox);
             }
-            Arrival::Link { link, hello: Hello { from: Party::Member { cluster, .. }, .. } }
-                if replica.driver().process().cluster.supersedes(cluster) =>
-            {
-                let why = "a recovered cluster has taken the place of the caller's";
-                return drop(tokio::spawn(super::close_after_hello(link, why)));
-            }
             Arrival::Link { link, hello } => {
+                if let Some(rival) = rivals::rival_in(&hello, replica.driver().process().cluster) {
+                    return self.meet_rival(now, link, rival, hello.versions);
+                }
                 let acknowledged = match &hello.from {
-                    Party::Member { cluster, id, .. } => {
-                        replica.handle_input(now, Input::Met(*cluster), devices);
-                        replica.acknowledged(NodeId(id.0))
-                    }
+                    Party::Member { id, .. } => replica.acknowledged(NodeId(id.0)),
                     _ => None,
                 };
                 let accepted = devices.transport.accept(&link, &hello, acknowledged);
@@ -253,6 +248,7 @@ impl Member {
                 let outcome = replica.handle_order(now, &order, devices).unwrap_or_else(refused);
                 return super::network::operators::answer(&link, outcome);
             }
+            Arrival::Survey(link) => return rivals::send(&link, replica.claim()),
             Arrival::BackupAsked(asker) => backup_writer::barrier(&devices.resources, asker),
             Arrival::BackupConfirmed(asker, Ok(()))
                 if backup_writer::is_too_early(replica.driver()) =>
@@ -269,11 +265,33 @@ impl Member {
         replica.handle_input(now, input, devices);
     }
 
+    /// Exchanges claims with a rival. With an earlier release, the ids in the hellos decide.
+    fn meet_rival(
+        &mut self,
+        now: Now,
+        link: transport::Link,
+        rival: ClusterId,
+        versions: Versions,
+    ) {
+        if versions.newest >= RIVALS {
+            let inbox = Arc::clone(&self.devices.resources.inbox);
+            tokio::spawn(rivals::exchange(link, self.replica.claim(), inbox));
+        } else {
+            tokio::spawn(super::close_after_hello(link, "this server belongs to a rival cluster"));
+            self.replica.handle_input(now, Input::Met(rival), &mut self.devices);
+        }
+    }
+
     /// Writes a last checkpoint and says goodbye.
     pub(super) async fn end(mut self, ending: Ending) -> anyhow::Result<()> {
         let is_stopped = matches!(ending, Ending::Stopped);
+        let survivor = if let Ending::Superseded { at, .. } = ending { at } else { None };
         let ended = self.devices.resources.told(ending);
         self.devices.resources.refuse_routed().await;
+        if let Some(address) = survivor {
+            let claim = self.replica.claim();
+            rivals::concede(&self.devices.resources.endpoint, address, claim).await;
+        }
         self.close(is_stopped).end().await?;
         ended
     }

@@ -64,7 +64,7 @@ fn first_state(resources: &Resources, state: ReplayedState) -> Disk {
     let ReplayedState { mut keystore, meta } = state;
     startup::limit(&mut keystore, &resources.config);
     let membership = Membership::of_voters([(NodeId(ID.0), info_bytes(&resources.info))]);
-    let entry = first_entry(&keystore, &[], meta.term + 1, unix_ms());
+    let entry = first_entry(&keystore, None, meta.term + 1, unix_ms());
     let restored = Restored {
         hard_state: HardState { term: entry.term, vote: None },
         commit: meta.index,

@@ -387,7 +387,9 @@ impl Resources {
         match ending {
             Ending::Stopped | Ending::Rejoins(_) => Ok(()),
             Ending::Removed(why) => Err(self.removed(why).into()),
-            Ending::Superseded(by) => Err(storage::superseded::record(&self.config.dir, by).into()),
+            Ending::Superseded { by, .. } => {
+                Err(storage::superseded::record(&self.config.dir, by).into())
+            }
             Ending::Restart(why) => Err(why.into()),
             Ending::Refused(why) => Err(anyhow::anyhow!(why)),
         }

@@ -11,7 +11,7 @@
 //! | [`keystore_file`] | the checkpoint of the keystore |
 //! | [`backup_file`] | a checkpoint with its origin |
 //! | [`identity`] | the folder of a server, and its identity |
-//! | [`superseded`] | the mark of a server whose cluster was replaced by a recovered one |
+//! | [`superseded`] | the mark of a server whose cluster has given way to a rival |
 //! | [`replay`] | the state that checkpoint and log amount to |
 
 pub mod backup_file;

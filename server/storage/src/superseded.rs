@@ -1,4 +1,4 @@
-//! The mark in the folder of a server whose cluster was replaced by a recovered one. With it, the server
+//! The mark in the folder of a server whose cluster has given way to a rival. With it, the server
 //! does not start, even while it cannot reach that cluster.
 
 use std::path::{Path, PathBuf};
@@ -9,15 +9,15 @@ use cluster::ids::ClusterId;
 
 use crate::files::{self, Disk};
 
-/// Only its presence counts. It has the id of the recovered cluster, for people.
+/// Only its presence counts. It has the id of the rival, for people.
 const FILE_NAME: &str = "superseded";
 
 /// Why the server of a folder must not serve.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "a recovered cluster has taken the place of this server's cluster, so it serves no more. Its data \
-     stay in {dir}, and may have writes that the new cluster lacks. To join the new cluster, move the \
-     data folder away, and start on an empty one with the cluster key",
+    "after a recovery, another cluster has taken the place of this server's cluster, so it serves no \
+     more. Its data stay in {dir}, and may have writes that the other cluster lacks. To join that \
+     cluster, move the data folder away, and start on an empty one with the cluster key",
     dir = .0.display()
 )]
 pub struct Superseded(PathBuf);

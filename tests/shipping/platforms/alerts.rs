@@ -63,6 +63,7 @@ const FINDINGS: &[(&str, &str)] = &[
     ("RedisFilesNotLoaded", "redis-files-not-loaded"),
     ("MoveUnfinished", "move-unfinished"),
     ("DataDisagree", "data-disagree"),
+    ("RivalStopped", "rival-stopped"),
     ("TooFewVoters", "fewer-voters"),
     ("VotersUnlinked", "voters-unlinked"),
     ("SwitchoverUnfinished", "switchover-unfinished"),

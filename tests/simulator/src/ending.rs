@@ -120,7 +120,7 @@ impl World {
 
     /// Checks whether the cluster has recovered.
     pub(crate) fn look_at_the_end(&mut self) {
-        if !self.healed {
+        if !self.healed || self.ending.is_over() {
             return;
         }
         self.queue.push(self.now + LOOK_EVERY, Event::Ending);

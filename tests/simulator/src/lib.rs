@@ -38,7 +38,8 @@
 //! | `restarts`, `greed` | servers that return soon after a crash; greedy clients |
 //! | `transfers` | leaders that restart while they send a snapshot |
 //! | `absence` | a server that stays away for minutes |
-//! | `regions` | standbys in a distant region, switchovers, and the meeting with a recovered cluster |
+//! | `regions` | standbys in a distant region, and switchovers |
+//! | `rivals` | which cluster gives way after a recovery, and what the survivor reports |
 //! | `busy` | clients that hardly pause |
 //! | `ending` | the end of all faults, and the recovery |
 //! | `late_minority` | a recovery in which some servers return only when the others serve |
@@ -154,6 +155,7 @@ mod queue;
 mod regions;
 mod repairs;
 mod restarts;
+mod rivals;
 mod rng;
 mod rot;
 mod routing;

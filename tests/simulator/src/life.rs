@@ -222,7 +222,7 @@ impl World {
                 self.hosts[host].disk.incarnations.confirm_last();
                 self.crash(host, RETRY);
             }
-            Ending::Superseded(by) => self.superseded(host, by),
+            Ending::Superseded { by, .. } => self.superseded(host, by),
             Ending::Refused(_) => self.crash(host, RETRY),
         }
     }

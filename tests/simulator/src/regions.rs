@@ -5,18 +5,15 @@
 //!   operator is interrupted.
 //! - A standby's disk has every entry that was committed before the lag that the leader reports. So
 //!   that lag bounds what the loss of the first region would cost at any moment.
-//! - A server stops when it meets a cluster that was recovered from its own, and for no other.
 
 use std::ops::Range;
 
-use cluster::control::{StandbyLag, ToServer};
+use cluster::control::StandbyLag;
 use cluster::ids::{ClusterId, ServerId};
 use model::settings::SWITCHOVER;
 use raft::{Index, Membership, NodeId};
-use replica::control::Input;
 use replica::control::membership::info_of;
 
-use crate::control::address_of;
 use crate::faults::{Fault, FaultSet};
 use crate::network::Cut;
 use crate::operator::Wish;
@@ -75,8 +72,8 @@ pub(crate) struct Regions {
     lags: [Vec<(ServerId, StandbyLag)>; MAX_HOSTS],
     /// The life of each host, and the end of its log at the first lags of that life.
     first_seen: [(u32, Index); MAX_HOSTS],
-    /// The recovered cluster that the servers have met.
-    successor: Option<ClusterId>,
+    /// The rival to which the servers may give way.
+    pub(crate) survivor: Option<ClusterId>,
 }
 
 pub(crate) fn is_standby(membership: &Membership, id: NodeId) -> bool {
@@ -255,41 +252,5 @@ impl World {
         if let Some(what) = broken {
             self.fail("the lag bounds the loss", what);
         }
-    }
-
-    /// At the very end, each server meets a stranger, and then a cluster that was recovered from its own.
-    pub(crate) fn meet_other_clusters(&mut self) {
-        let Some(own) = self.hosts[0].disk.cluster.filter(|_| self.plan.standbys > 0) else {
-            return;
-        };
-        let successor = own.successor(self.plan.seed);
-        self.regions.successor = Some(successor);
-        for host in 0..self.hosts.len() {
-            self.give(host, Input::Met(ClusterId(successor.0 ^ 1)));
-            let refusal = ToServer::Refused {
-                why: String::new(),
-                cluster: Some(successor),
-                dismissed: false,
-            };
-            let meeting = match host % 2 {
-                0 => Input::Met(successor),
-                _ => Input::FromLb { lb: address_of(0), message: refusal },
-            };
-            self.give(host, meeting);
-            if self.hosts[host].is_awake() {
-                self.fail("a superseded server stops", format!("h{host} goes on"));
-            }
-        }
-    }
-
-    /// The server on `host` has ended because it takes its cluster for superseded.
-    pub(crate) fn superseded(&mut self, host: usize, by: ClusterId) {
-        if self.regions.successor != Some(by) {
-            self.fail(
-                "only a successor stops a server",
-                format!("h{host} has ended for cluster {by}"),
-            );
-        }
-        self.stop_process(host);
     }
 }

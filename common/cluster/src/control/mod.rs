@@ -13,6 +13,7 @@ use model::version::Versions;
 use serde::{Deserialize, Serialize};
 
 use super::ids::{ClusterId, FolderId, ServerId};
+use super::rivals::Claim;
 
 pub use balancers::{CertificateGap, LbList, LbReport, LbState, ListedLb};
 pub use peer::ToPeer;
@@ -283,6 +284,9 @@ pub enum ToLb {
     },
     /// An operator's order for the leader.
     Operate(Order),
+    /// From `store recover`, since version 7. A server answers with [`ToServer::Claim`], a load
+    /// balancer with [`ToServer::Meet`].
+    Survey,
     /// The answer to [`ToServer::AskSettings`].
     Settings {
         /// The cluster's settings, as the sender has them.
@@ -432,6 +436,14 @@ pub enum ToServer {
     },
     /// For an operator's command: the outcome of its order.
     Operated(OrderOutcome),
+    /// From a server, for a rival or for `store recover`. Since version 7.
+    Claim(Box<Claim>),
+    /// For a server of a rival cluster, in place of a refusal: the servers decide which cluster stays.
+    /// Since version 7.
+    Meet {
+        /// The UDP addresses of the servers that the sender knows.
+        servers: Vec<SocketAddr>,
+    },
     /// Send the settings whose version was in the report.
     AskSettings,
     /// The sender's regular report, for a server that reports a list of load balancers.

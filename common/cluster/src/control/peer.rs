@@ -6,6 +6,7 @@ use model::settings::{ClusterSettings, Options};
 use serde::{Deserialize, Serialize};
 
 use super::{Backups, LbList, LbReport, ToLb, ToServer, Trouble};
+use crate::rivals::{Claim, StoppedRival};
 
 /// Messages between servers on the same lane: settings, backups, pings, the time, and the orders of load
 /// balancers that cannot reach the leader themselves. A follower relays these to the leader. No
@@ -71,6 +72,15 @@ pub enum ToPeer {
         /// The term in which it leads.
         term: u64,
     },
+    /// Since version 7: the sender has met a rival to which their cluster may have to give way.
+    Rival {
+        /// What the rival has said.
+        claim: Box<Claim>,
+        /// The sender has given way.
+        is_decided: bool,
+    },
+    /// For the leader, since version 7: record that this rival has given way.
+    StoppedRival(StoppedRival),
     /// Measures the network. The receiver answers with a [`ToPeer::Pong`].
     Ping {
         /// The sender's time in microseconds, for the pong.

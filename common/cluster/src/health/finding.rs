@@ -71,6 +71,7 @@ kinds! {
     WritesStalled "writes-stalled" Critical None;
     StoreFull "store-full" Critical Some("memory");
     DataDisagree "data-disagree" Critical Some("data");
+    RivalStopped "rival-stopped" Critical Some("data");
     CertificateExpired "certificate-expired" Critical None;
 
     ServerAway "server-away" Warning None;

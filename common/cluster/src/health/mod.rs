@@ -13,6 +13,7 @@
 //! | --- | --- |
 //! | `members.rs` | the leader, the voters, and each server's part in replication, load balancers |
 //! | `standbys.rs` | the lag of standbys, and the option that makes them |
+//! | `rivals.rs` | writes that were left in a cluster that has given way to this one |
 //! | `capacity.rs` | the memory limit, the memory of processes, connections |
 //! | `nodes.rs` | certificates, settings, open ports, versions |
 //! | `nodes.rs` | the cluster's time, and the nodes' clocks |
@@ -27,6 +28,7 @@ mod data;
 mod finding;
 mod members;
 mod nodes;
+mod rivals;
 mod standbys;
 #[cfg(test)]
 mod tests;
@@ -49,6 +51,7 @@ pub fn findings(status: &Status) -> Vec<Finding> {
         data::check_backups,
         data::check_queues,
         data::check_moves,
+        rivals::check,
     ];
     let mut found: Vec<_> = checks.iter().flat_map(|check| check(status)).collect();
     found.iter_mut().for_each(|finding| name_host(status, finding));

@@ -48,6 +48,12 @@ pub const SINCE_VERSION: u32 = 2;
 /// The record of a switchover that is under way: `srv-4 srv-5 #6 in CLUSTER`. Only leaders change it.
 pub const SWITCHOVER: &str = "switchover";
 
+/// The hidden setting that lists the recoveries from which the cluster stems, as JSON.
+pub const FORKS: &str = "forks";
+
+/// The hidden setting that lists the rival clusters that have given way to this one, as JSON.
+pub const STOPPED_RIVALS: &str = "stopped-rivals";
+
 /// So many orders are remembered, to tell a repeated order from a new one.
 const REMEMBERED_ORDERS: usize = 64;
 
@@ -222,7 +228,8 @@ impl ClusterSettings {
     #[must_use]
     pub fn for_restore(&self) -> ClusterSettings {
         let mut kept = self.clone();
-        kept.entries.retain(|name, _| ![BACKUP_TO, KEEP_LOG, VOTERS].contains(&name.as_str()));
+        let dropped = [BACKUP_TO, KEEP_LOG, VOTERS, FORKS, STOPPED_RIVALS];
+        kept.entries.retain(|name, _| !dropped.contains(&name.as_str()));
         kept
     }
 

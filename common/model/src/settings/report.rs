@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::catalog::show;
-use super::{ALL, AUTH_FILE, ClusterSettings, IN_FILE, Options, REQUIRE_TLS, Source, VOTERS};
+use super::{
+    ALL, AUTH_FILE, ClusterSettings, IN_FILE, Options, REQUIRE_TLS, STOPPED_RIVALS, Source, VOTERS,
+};
 
 /// The settings in a server's report. Earlier releases report none.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -21,6 +23,9 @@ pub struct SettingsReport {
     pub switchover: Option<String>,
     /// Its options that differ from the cluster's settings.
     pub conflicts: Vec<Conflict>,
+    /// The value of [`STOPPED_RIVALS`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stopped_rivals: Option<String>,
 }
 
 /// A setting, for people.
@@ -55,6 +60,7 @@ impl SettingsReport {
             wanted_voters: settings.get(VOTERS),
             switchover: settings.switchover().map(|(voters, _)| voters.to_owned()),
             conflicts: if is_pending { Vec::new() } else { settings.conflicts(own) },
+            stopped_rivals: settings.get(STOPPED_RIVALS),
         }
     }
 }

@@ -158,6 +158,8 @@ impl Churn {
             ToServer::Registered { .. }
             | ToServer::LbReport { .. }
             | ToServer::AskSettings
+            | ToServer::Claim(_)
+            | ToServer::Meet { .. }
             | ToServer::Campaign { .. }
             | ToServer::Operate { .. }
             | ToServer::Operated(_)

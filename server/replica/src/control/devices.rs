@@ -87,6 +87,9 @@ pub trait Peers {
     /// Takes the members' addresses from a load balancer, and looks for them there.
     fn set_whereabouts(&mut self, members: &[(cluster::ids::ServerId, SocketAddr)]);
 
+    /// Dials an address once. If a rival is there, [`Input::Rival`] follows at both ends.
+    fn seek_rival(&mut self, _address: SocketAddr) {}
+
     /// Watches the process of this leader, and of no other. [`Input::LeaderGone`] reports its end.
     fn watch(&mut self, leader: Option<Leader>);
 }

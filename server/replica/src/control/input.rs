@@ -78,8 +78,10 @@ pub enum Input {
     LinkLost(NodeId),
     /// A member refuses this server's participation, for this reason.
     TurnedAway(String),
-    /// A server of this cluster, which may be another one, is at the other end of a new link.
+    /// A server of this other cluster is at the other end of a new link. Its release makes no claims.
     Met(cluster::ids::ClusterId),
+    /// A server of a rival cluster has made this claim.
+    Rival(Box<cluster::rivals::Claim>),
     /// The process of the leader of this term has ended.
     LeaderGone {
         /// The server that led.

@@ -47,6 +47,7 @@
 //! | `backups` | who writes the next scheduled backup; when the log beside them is continued |
 //! | `settings.rs` | which of the cluster's settings are in force, and which options it adopts |
 //! | `orders.rs` | who carries out an order of a load balancer or an operator |
+//! | `rivals.rs` | whether this cluster gives way to one that a recovery has split off |
 //! | `reporter.rs` | when load balancers get a report, and which trouble it names |
 
 mod backups;
@@ -62,6 +63,7 @@ mod orders;
 pub mod pending_member;
 pub mod progress;
 mod reporter;
+mod rivals;
 mod settings;
 mod shutdown;
 #[cfg(test)]
@@ -71,6 +73,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::control::Reached;
+use cluster::rivals::Claim;
 use model::limits::REPORT_INTERVAL;
 use model::settings::ClusterSettings;
 use raft::{DurableMark, Index, NodeId, Persist, Restored, SnapshotMeta, Time};
@@ -96,6 +99,7 @@ use network::leader_watch::leader_gone;
 use network::messages::Forwarders;
 use network::missing_links::MissingLinks;
 use reporter::Reporter;
+use rivals::{Rivals, RivalsHandler};
 use settings::{InForce, SettingsHandler};
 use shutdown::Shutdown;
 
@@ -191,6 +195,7 @@ pub struct Replica {
     forwarders: Forwarders,
     missing_links: MissingLinks,
     joining: Joining,
+    rivals: Rivals,
     shutdown: Shutdown,
     /// The next time of the regular work.
     rings_at: Time,
@@ -225,6 +230,7 @@ impl Replica {
             forwarders: Forwarders::default(),
             missing_links: MissingLinks::default(),
             joining: Joining::new(now),
+            rivals: Rivals::default(),
             shutdown: Shutdown::default(),
             rings_at: 0,
             had_input: true,
@@ -253,6 +259,16 @@ impl Replica {
     /// The settings in force, and whether a leader has confirmed them.
     pub fn cluster_settings(&self) -> (&Arc<ClusterSettings>, bool) {
         (self.in_force.settings(), self.in_force.is_confirmed())
+    }
+
+    /// What this server tells a rival.
+    pub fn claim(&self) -> Claim {
+        rivals::claim(&self.driver, &self.in_force)
+    }
+
+    fn rivals(&mut self) -> RivalsHandler<'_> {
+        let Replica { rivals, in_force, driver, shutdown, .. } = self;
+        RivalsHandler { rivals, in_force, driver, shutdown }
     }
 
     fn settings(&mut self) -> SettingsHandler<'_> {
@@ -310,6 +326,7 @@ impl Replica {
             }
             Input::TurnedAway(why) => shutdown.refuse(why),
             Input::Met(cluster) => shutdown.end_if_superseded(cluster, driver),
+            Input::Rival(claim) => self.rivals().meet(now, *claim, devices),
             Input::LeaderGone { leader, term } => leader_gone(now, leader, term, driver, devices),
             Input::Syncing(mark) => files.log.syncing(mark),
             Input::Synced { mark, took } => self.synced(now, mark, took, devices),
@@ -526,6 +543,7 @@ impl Replica {
         if !self.shutdown.takes_nothing() {
             self.switchover().tick(now);
         }
+        self.rivals().tick(now, devices);
         let Replica { config, driver, files, in_force, reporter, shutdown, .. } = self;
         self.backups.follow_plan(driver, in_force, &mut files.log, config, devices);
         self.backups.tick(now, driver, shutdown, devices);

@@ -84,6 +84,8 @@ impl PendingMember {
             | ToServer::Admit { .. }
             | ToServer::Operated(_)
             | ToServer::AskSettings
+            | ToServer::Claim(_)
+            | ToServer::Meet { .. }
             | ToServer::RegisterWith { .. }
             | ToServer::LbReport { .. }
             | ToServer::Campaign { .. } => Heard::Nothing,

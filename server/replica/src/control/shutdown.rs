@@ -4,6 +4,7 @@
 //! go to its successor. No server may take its process for gone while it still leads. After that,
 //! it takes nothing new and answers the waiting requests.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster::control::HandOver;
@@ -29,8 +30,13 @@ pub enum Ending {
     Rejoins(ServerId),
     /// An operator has removed it. The text says why it must not return by itself.
     Removed(String),
-    /// This recovered cluster has taken the place of its own. It must never serve again.
-    Superseded(ClusterId),
+    /// Its cluster has given way to a rival. It must never serve again.
+    Superseded {
+        /// The rival.
+        by: ClusterId,
+        /// The rival's server that gets this one's final claim, unless its release takes none.
+        at: Option<SocketAddr>,
+    },
     /// Its state in memory is no longer usable.
     Restart(NeedsRestart),
     /// It must not or cannot take part until a person has looked at it.
@@ -91,10 +97,15 @@ impl Shutdown {
         self.end(Ending::Refused(why));
     }
 
-    /// Ends the replica for good if `met` was recovered from its cluster.
+    /// Ends the replica for good, whatever other reason it has to end.
+    pub(crate) fn give_way(&mut self, by: ClusterId, at: Option<SocketAddr>) {
+        self.ending = Some(Ending::Superseded { by, at });
+    }
+
+    /// Gives way if `met` was recovered from this cluster. That is the rule of releases without claims.
     pub(crate) fn end_if_superseded(&mut self, met: ClusterId, driver: &Driver) {
         if met.supersedes(driver.process().cluster) {
-            self.ending = Some(Ending::Superseded(met));
+            self.give_way(met, None);
         }
     }
 

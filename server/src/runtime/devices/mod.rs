@@ -36,6 +36,7 @@ use transport::{Lane, Link, PathStats};
 
 use super::Resources;
 use super::network::reply_path::{ForwardOrigin, LbLinks};
+use super::network::rivals;
 use super::network::transport::{Me, Transport};
 use super::network::watch_connection::LeaderWatch;
 use super::startup::identity::incarnations_of;
@@ -213,6 +214,11 @@ impl Peers for RealDevices {
 
     fn set_whereabouts(&mut self, members: &[(ServerId, SocketAddr)]) {
         self.transport.set_whereabouts(members);
+    }
+
+    fn seek_rival(&mut self, address: SocketAddr) {
+        let Resources { endpoint, inbox, .. } = &self.resources;
+        tokio::spawn(rivals::seek(endpoint.clone(), Arc::clone(inbox), self.cluster, address));
     }
 
     fn watch(&mut self, leader: Option<Leader>) {

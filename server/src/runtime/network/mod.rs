@@ -5,5 +5,6 @@ pub(super) mod lone_read;
 pub(super) mod operators;
 pub(super) mod registration;
 pub(super) mod reply_path;
+pub(super) mod rivals;
 pub(super) mod transport;
 pub(super) mod watch_connection;

@@ -16,11 +16,16 @@ pub(crate) fn listen(link: &Link, who: &str, inbox: &Arc<Inbox>) {
     let asked = move |asked| backups.push(Arrival::BackupAsked(Asker::Operator(asked)));
     let (inbox, operator, name) = (Arc::clone(inbox), link.clone(), who.to_owned());
     serve::listen(link, who, asked, move |frame| {
-        let Ok(ToLb::Operate(order)) = serde_json::from_slice(frame) else { return false };
-        if order == Order::ResetTime {
-            audit::note(&name, operator.remote(), "reset-time");
+        match serde_json::from_slice(frame) {
+            Ok(ToLb::Operate(order)) => {
+                if order == Order::ResetTime {
+                    audit::note(&name, operator.remote(), "reset-time");
+                }
+                inbox.push(Arrival::Order(operator.clone(), order));
+            }
+            Ok(ToLb::Survey) => inbox.push(Arrival::Survey(operator.clone())),
+            _ => return false,
         }
-        inbox.push(Arrival::Order(operator.clone(), order));
         true
     });
 }

@@ -15,13 +15,14 @@ use base::os::time::unix_ms;
 use bytes::BytesMut;
 use cluster::control::MemberInfo;
 use cluster::ids::{ClusterId, ServerId};
+use cluster::rivals::{self, Fork};
 use model::operation::{REVISION_OFFSET, Stamp};
-use model::settings::{Change, Source};
-use model::version::LONG_WORK;
+use model::settings::{Change, FORKS, Source};
+use model::version::{LONG_WORK, RIVALS};
 use raft::{
     Body, Entry, HardState, Index, Member, Membership, NodeId, Position, Restored, Suffrage, Term,
 };
-use state::command::{Action, Command, Payload, change_of};
+use state::command::{Action, Command, Payload};
 use state::keystore::Keystore;
 use storage::backup_file::BackupMeta;
 use storage::identity::{Folder, Identity};
@@ -95,7 +96,7 @@ fn fill(dir: &Path, founder: &Founder, state: &ReplayedState) -> anyhow::Result<
         log.reset(Position { index, term })?;
     }
     if !founder.keeps_revisions {
-        let entry = first_entry(&state.keystore, &[], term + 1, unix_ms());
+        let entry = first_entry(&state.keystore, None, term + 1, unix_ms());
         log.append(Some(HardState { term: entry.term, vote: Some(id) }), &[entry], index)?;
     }
     log.sync()?;
@@ -340,17 +341,38 @@ impl Survivor {
         members.filter_map(|member| serde_json::from_slice(&member.info).ok()).collect()
     }
 
+    /// Whether its log has ever reached its own admission, and so all that was written before.
+    pub fn has_caught_up(&self) -> bool {
+        let is_admitted = self.identity.server.is_some_and(|id| id.0 < self.membership().next_id);
+        // The membership may have been lost with the checkpoint.
+        self.last().index > 0 && (is_admitted || self.recovery.checkpoint_lost)
+    }
+
+    /// The state that a recovery would serve. The files stay as they are.
+    ///
+    /// # Errors
+    /// When an entry cannot be read.
+    pub fn into_state(self) -> anyhow::Result<ReplayedState> {
+        let Position { index, term } = self.last();
+        let mut keystore = replay_all(self.state, &self.recovery.restored.entries)?;
+        keystore.settle();
+        Ok(ReplayedState {
+            keystore,
+            meta: CheckpointMeta { index, term, ..CheckpointMeta::default() },
+        })
+    }
+
     fn membership(&self) -> &Membership {
         let Restored { memberships, snapshot, .. } = &self.recovery.restored;
         memberships.last().map_or(&snapshot.membership, |(_, membership)| membership)
     }
 
-    /// Makes the server the only voter of the new `cluster`. All entries in its log count from then on,
-    /// committed or not, because they may have been acknowledged.
+    /// Makes the server the only voter of the new `cluster`, in place of the `lost` one. All entries in
+    /// its log count from then on, committed or not, because they may have been acknowledged.
     ///
     /// # Errors
     /// Those of the disk. It can then be called again.
-    pub fn recover(self, cluster: ClusterId) -> anyhow::Result<()> {
+    pub fn recover(self, lost: ClusterId, cluster: ClusterId) -> anyhow::Result<()> {
         let server = self.identity.server.context("the server has no id")?;
         let id = NodeId(server.0);
         let (last, commit) = (self.last(), self.commit());
@@ -358,20 +380,24 @@ impl Survivor {
         let next_id = self.membership().next_id.max(id.0 + 1);
         let membership =
             Membership { members: [(id, member)].into(), next_id, ..Membership::default() };
-        let Survivor { mut folder, identity, opener, state, mut recovery, .. } = self;
+        let others = self.members().into_iter().filter(|it| it.folder != self.identity.folder);
+        let peers = others.map(|it| it.peer).collect();
+        let Survivor { mut folder, identity, opener, mut state, mut recovery, .. } = self;
         // The identity comes first. With only the new membership, the server could continue alone
         // in the old cluster, beside the other members.
         folder.save(Identity { cluster: Some(cluster), ..identity })?;
         let keystore_file = folder.dir().join("keystore-file");
         // A term above all others also ends the floor.
-        let Restored { hard_state, floor, entries, .. } = &recovery.restored;
+        let Restored { hard_state, floor, .. } = &recovery.restored;
         let term = hard_state.term.max(last.term).max(floor.map_or(0, |floor| floor.term)) + 1;
         let empty = ReplayedState::empty();
-        let keystore = state.as_ref().map_or(&empty.keystore, Replaying::keystore);
-        let first = first_entry(keystore, entries, term, unix_ms());
-        if let Some(mut state) = state {
+        if let Some(state) = &mut state {
             state.prepare(&keystore_file, &mut recovery)?;
         }
+        let keystore = replay_all(state, &recovery.restored.entries)?;
+        let writes = (keystore.stamp().version >= RIVALS).then(|| keystore.position().writes);
+        let fork = Fork { from: lost, to: cluster, index: last.index, writes, peers };
+        let first = first_entry(&keystore, Some(fork), term, unix_ms());
         let Recovery { mut restored, checkpoint_lost, repair, .. } = *recovery;
         if checkpoint_lost {
             let meta = CheckpointMeta { membership: membership.clone(), ..empty.meta };
@@ -384,6 +410,17 @@ impl Survivor {
         log.sync()?;
         Ok(storage::superseded::clear(folder.dir())?)
     }
+}
+
+/// The keystore after all `entries`, committed or not.
+fn replay_all(state: Option<Replaying>, entries: &[Entry<Payload>]) -> anyhow::Result<Keystore> {
+    let mut replayed = ReplayedState::empty();
+    if let Some(state) = state {
+        replayed.keystore = state.into_keystore();
+    }
+    let applied = replayed.keystore.applied();
+    entries.iter().filter(|it| it.index > applied).try_for_each(|it| replayed.apply(it))?;
+    Ok(replayed.keystore)
 }
 
 /// Reads the checkpoint at `path`. Without a state in the result, it is lost.
@@ -418,30 +455,31 @@ fn checkpoint(path: &Path) -> anyhow::Result<(Option<ReplayedState>, FoundCheckp
 /// So many revisions are left out if the clock is behind them.
 const FALLBACK_REVISIONS: u64 = 1_000_000_000_000;
 
-/// The first entry of a new cluster, which has `keystore` and then the `unapplied` entries.
+/// The first entry of a new cluster that has `keystore`. A recovered one notes its `fork` there.
 pub fn first_entry(
     keystore: &Keystore,
-    unapplied: &[Entry<Payload>],
+    fork: Option<Fork>,
     term: Term,
     unix_ms: u64,
 ) -> Entry<Payload> {
-    let index = unapplied.last().map_or(0, |last| last.index).max(keystore.applied()) + 1;
+    let index = keystore.applied() + 1;
     let mut stamp = keystore.stamp();
-    let mut settings = (**keystore.settings()).clone();
-    for entry in unapplied.iter().filter(|entry| entry.index > keystore.applied()) {
-        let Body::Command(payload) = &entry.body else { continue };
-        let Ok(command) = Command::decode(&payload.0) else { continue };
-        stamp = command.stamp();
-        if let Action::Configure { change } = command.action
-            && let Ok(change) = change_of(change)
-        {
-            settings.apply(entry.index, change);
-        }
-    }
+    let settings = keystore.settings();
     let used = index.saturating_add(settings.get(REVISION_OFFSET).unwrap_or(0));
     let by_clock = Some(unix_ms.saturating_mul(1000)).filter(|offset| *offset > used);
     let offset = by_clock.unwrap_or(used.saturating_add(FALLBACK_REVISIONS));
-    let change = Change::of(Source::Membership, REVISION_OFFSET, Some(offset.to_string()));
+    let mut change = Change::of(Source::Membership, REVISION_OFFSET, Some(offset.to_string()));
+    if let Some(fork) = fork {
+        let cluster = fork.to;
+        let mut forks: Vec<Fork> = rivals::decode(settings.get(FORKS));
+        forks.push(fork);
+        // A cluster with an unrelated id has no rivals.
+        forks.retain(|it| it.from.is_rival_of(cluster));
+        let json = serde_json::to_string(&forks).expect("they are plain data");
+        change.values.insert(FORKS.to_owned(), Some(json));
+        // Every write from here on must be counted.
+        stamp.version = stamp.version.max(RIVALS);
+    }
     let change = &serde_json::to_vec(&change).expect("a change is plain data");
     // Older programs know no offset, so they must not read this log.
     let stamp = Stamp { version: stamp.version.max(LONG_WORK), ..stamp };
@@ -464,8 +502,8 @@ mod tests {
         for unix_ms in [1_800_000_000_000, 1_800_000_001_000, 5] {
             let kept = state.keystore.history_end();
             let lost = EventId::end_of(kept.revision + 100_000);
-            let entry = first_entry(&state.keystore, &[], 1, unix_ms);
-            assert_eq!(entry, first_entry(&ReplayedState::empty().keystore, &log, 1, unix_ms));
+            let entry = first_entry(&state.keystore, None, 1, unix_ms);
+            assert_eq!(entry, first_entry(&replay_all(None, &log).unwrap(), None, 1, unix_ms));
             state.apply(&entry).unwrap();
             log.push(entry);
             let resumes = |place| state.keystore.excerpt(&EventsPoll::default(), place).is_ok();

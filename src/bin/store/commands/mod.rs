@@ -5,6 +5,7 @@ mod addlb;
 mod addsrv;
 pub(crate) mod aliases;
 mod backup;
+mod clear_rivals;
 mod config;
 mod doctor;
 mod down;
@@ -54,6 +55,7 @@ pub(crate) fn dispatch(command: Command) -> CommandResult {
         Command::Switchover(args) => switchover::run(&args),
         Command::Transfer(args) => transfer::run(&args),
         Command::Removelb(args) => removelb::run(&args),
+        Command::ClearRivals(args) => clear_rivals::run(&args),
         Command::ResetTime(args) => reset_time::run(&args),
         Command::Log(args) => log_and_keystore::log(&args),
         Command::Keystore(args) => log_and_keystore::keystore(&args),

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use base::os::files::FILE_MODE;
+use cluster::ids::{ClusterId, FolderId};
 use serde::{Deserialize, Serialize};
 
 use super::{DataDir, owner};
@@ -45,7 +46,11 @@ pub(crate) enum Work {
         node: String,
     },
     /// It makes a server the only voter of a new cluster, in several steps.
-    Recovers,
+    Recovers {
+        /// The server's folder and its cluster before the first step. Earlier releases noted neither.
+        #[serde(default)]
+        lost: Option<(FolderId, ClusterId)>,
+    },
 }
 
 /// The content of `commands.lock`.
@@ -164,6 +169,12 @@ impl CommandLock {
         Note::read(&self.data_dir).map_or(Ok(()), |note| note.refuse(&self.data_dir))
     }
 
+    /// The cluster that an interrupted recovery was taking this server's `folder` from.
+    pub(crate) fn interrupted_recovery(&self, folder: FolderId) -> Option<ClusterId> {
+        let Work::Recovers { lost } = Note::read(&self.data_dir)?.work else { return None };
+        lost.filter(|(noted, _)| *noted == folder).map(|(_, cluster)| cluster)
+    }
+
     /// Durably notes the work that begins now. If this command is killed, the next one finds the
     /// note.
     pub(crate) fn note(&mut self, work: Work) -> CommandResult {
@@ -214,7 +225,7 @@ impl Note {
                 "`{command}` did not get to its end, so {dir} does not hold the data: run it again. \
                  For an empty cluster, choose another folder with --dir, or remove this one"
             ),
-            Work::Recovers => format!(
+            Work::Recovers { .. } => format!(
                 "`{command}` did not get to its end: run it again, before anything starts on {dir}"
             ),
         }))

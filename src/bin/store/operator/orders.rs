@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::race;
-use cluster::control::{Order, OrderOutcome, Party, Role, ToLb, ToServer};
-use cluster::ids::ClusterId;
+use cluster::control::{Order, OrderOutcome, Role, ToLb, ToServer};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout_at};
 use transport::{ClusterKey, Endpoint, Lane, Link, Receive};
@@ -84,14 +83,6 @@ pub(crate) fn introduce(
             other => Err(Failure::refused(format!("an odd answer: {other:?}"))),
         }
     })
-}
-
-/// The cluster of the server at `peer`, if that answers as its leader.
-pub(crate) async fn cluster_led_at(peer: SocketAddr, key: ClusterKey) -> Option<ClusterId> {
-    let (endpoint, link, party) = query::greet(peer, &key).await.ok()?;
-    let Party::Member { cluster, .. } = party else { return None };
-    let outcome = OrderChannel::over(endpoint, link).ask(&Order::ReadSettings).await;
-    matches!(outcome, Ok(OrderOutcome::Done(_))).then_some(cluster)
 }
 
 pub(crate) fn run(

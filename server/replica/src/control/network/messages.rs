@@ -199,8 +199,13 @@ impl Replica {
             ToServer::LbReport { report } => {
                 self.balancers.handle_report(now, *report, &mut self.driver, devices);
             }
-            // Neither is for a replica.
-            ToServer::Operated(_) | ToServer::RegisterWith { .. } => {}
+            ToServer::Meet { servers } => {
+                for address in servers {
+                    devices.seek_rival(address);
+                }
+            }
+            // None of these is from a load balancer for a replica.
+            ToServer::Operated(_) | ToServer::Claim(_) | ToServer::RegisterWith { .. } => {}
             // The load balancer sees that the leader of `term` is gone, and that this server has the
             // longest log.
             ToServer::Campaign { term } => {
@@ -245,6 +250,10 @@ impl Replica {
                 self.balancers.handle_report(now, *report, &mut self.driver, devices);
             }
             ToPeer::LbList { list } => self.balancers.handle_list(&list, &mut self.driver, devices),
+            ToPeer::Rival { claim, is_decided } => {
+                self.rivals().judge(now.mono_us, *claim, is_decided, devices);
+            }
+            ToPeer::StoppedRival(rival) => self.rivals().note_stopped(rival),
             ToPeer::TooSlow { term } => self.colocation.note_slow_leader(term),
             ToPeer::Ping { sent_us, to_majority } => {
                 self.health.pinged(now, from, sent_us, to_majority, &self.driver, devices);

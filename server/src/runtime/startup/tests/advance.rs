@@ -237,7 +237,7 @@ fn the_last_server_of_a_cluster_keeps_its_whole_log() {
         let survivor = Survivor::open_with(dir, 0).unwrap();
         let known = survivor.last().index;
         assert!(known == last || damaged && known + 3 > last, "{known} of {last}");
-        survivor.recover(cluster::ids::ClusterId(2)).unwrap();
+        survivor.recover(cluster::ids::ClusterId(1), cluster::ids::ClusterId(2)).unwrap();
         let recovered = Known::of(start(dir, OPTIONS)).unwrap();
         // The last entries have the new revisions, and the membership with this server alone.
         assert_eq!((recovered.last.index, recovered.floor), (known + 2, None));

@@ -79,6 +79,13 @@ impl Miss {
 }
 
 impl Reached {
+    fn is_udp_only(&self) -> bool {
+        matches!(
+            (&self.tcp, &self.udp),
+            (Some(Err(Miss::Silence(_) | Miss::Closed(_))), Some(Ok(_)))
+        )
+    }
+
     /// The error if the node was asked, and has answered in no way.
     fn silence(&self) -> Option<&str> {
         match (&self.tcp, &self.udp) {
@@ -120,6 +127,7 @@ pub(super) fn check(
         reached
     })?;
     let timeout = shortest_timeout(nodes);
+    let is_here = |name: &str| nodes.iter().any(|it| it.node.name == name);
     let mut findings = Vec::new();
     let mut clocks = Vec::new();
     for ((peer, target), reached) in targets.iter().zip(reached) {
@@ -127,6 +135,9 @@ pub(super) fn check(
         let timeout = if leads_to_standby(nodes, status, *peer) { Duration::MAX } else { timeout };
         findings.push(match reached.silence().filter(|_| target.is_lb) {
             Some(error) => Finding::failed(&target.name, diagnosis::why(data_dir, *peer, error)),
+            None if !target.is_lb && !is_here(&target.name) && reached.is_udp_only() => {
+                udp_only(&target.name)
+            }
             None => judge(&target.name, *peer, &reached, timeout),
         });
         clocks.extend(reached.clock.map(|clock| (target.name.as_str(), clock)));
@@ -232,6 +243,15 @@ fn judge(name: &str, peer: SocketAddr, reached: &Reached, election_timeout: Dura
         ),
         _ => Finding::ok(name, what),
     }
+}
+
+/// Hosts need only the UDP ports of each other.
+fn udp_only(name: &str) -> Finding {
+    Finding::hint(
+        name,
+        "it answers by UDP, which is all that the cluster needs, but not by TCP",
+        "open its TCP port for clients that ask servers directly, and for a faster failover after a crash",
+    )
 }
 
 fn missed(name: &str, peer: SocketAddr, way: &str, miss: &Miss) -> Finding {

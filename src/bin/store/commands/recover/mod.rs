@@ -1,5 +1,6 @@
 //! `store recover`: makes a new cluster from a surviving server.
 
+mod rehearsal;
 mod remains;
 
 use cluster::ids::ClusterId;
@@ -7,7 +8,7 @@ use storage::identity::Identity;
 use storage::superseded;
 use tools::backup::restore::Survivor;
 
-use self::remains::Remains;
+use self::remains::{Obstacle, Remains};
 use super::restore::{FURTHER_HOSTS, elsewhere, remember};
 use super::server_files::Files;
 use crate::data_dir::command_lock::{CommandLock, Work};
@@ -17,6 +18,13 @@ use crate::operator::query;
 use crate::options::command_line::RecoverArgs;
 use crate::output::{self, CommandResult, Failure, say, suggestions, time};
 use crate::process::logging;
+
+const WARNING: &str = "This makes a new cluster of what this server holds. Do it only if the majority of the \
+    servers is lost for ever:\n\
+    - What was acknowledged, but had not reached this server, is lost.\n\
+    - If other members still run, or start again, there are two clusters with different data, \
+    until they meet this one. Keep clients away from them.\n\
+    - There is no way back: copy the folder first, or practise with --rehearse.";
 
 /// Runs `store recover`.
 pub(crate) fn run(args: &RecoverArgs) -> CommandResult {
@@ -35,39 +43,43 @@ pub(crate) fn run(args: &RecoverArgs) -> CommandResult {
     owner::become_that_of(&dir)?;
     let data_dir = DataDir::at(dir.parent().unwrap_or(&dir))?;
     let mut lock = CommandLock::wait(&data_dir)?;
-    refuse_following_standby(&files.node)?;
-    let lbs = stopped_load_balancers(&data_dir)?;
+    if !args.rehearse {
+        refuse_following_standby(&files.node)?;
+        stopped_load_balancers(&data_dir)?;
+    }
     let survivor = Survivor::open(&dir)?;
-    let Identity { name, folder, cluster: lost, .. } = survivor.identity().clone();
-    let lost = lost.expect("a survivor has a cluster");
-    let (own, others): (Vec<_>, Vec<_>) =
-        survivor.members().into_iter().partition(|it| it.folder == folder);
-    let look = || {
-        let remains = Remains::ask(&data_dir, lost, &others)?;
-        match remains.leader.as_ref().filter(|_| own.iter().any(|own| own.standby)) {
-            Some(leader) => Err(remains::refusal(lost, leader)),
-            None => Ok(remains),
-        }
-    };
-    let mut remains = look()?;
-    let others = Vec::from_iter(others.iter().map(|it| it.name.as_str()));
+    let Identity { name, folder, cluster: own, .. } = survivor.identity().clone();
+    let lost = lock.interrupted_recovery(folder).or(own).expect("a survivor has a cluster");
+    let others = survivor.members().into_iter().filter(|it| it.folder != folder);
+    let others = Vec::from_iter(others.map(|it| it.name));
+    let remains = Remains::ask(&data_dir, &survivor, lost)?;
+    if args.rehearse {
+        drop(lock);
+        refuse_incomplete(&survivor)?;
+        describe(&survivor, &others, &remains);
+        return rehearsal::run(survivor, &args.into);
+    }
+    remains.check()?;
+    refuse_incomplete(&survivor)?;
     describe(&survivor, &others, &remains);
+    say!("\n{WARNING}");
     if !args.i_understand_data_may_be_lost {
         if !confirmed()? {
             return Err(Failure::refused("nothing was changed"));
         }
         // The answer may have taken a long time.
-        stopped_load_balancers(&data_dir)?;
-        remains = look()?;
+        Remains::ask(&data_dir, &survivor, lost)?.check()?;
     }
-    // A copy that is made beside a running cluster must not stop that.
-    let cluster = match remains.leader.is_none() && superseded::check(&dir).is_ok() {
-        true => lost.successor(rand::random()),
-        false => ClusterId(rand::random()),
+    let lbs = stopped_load_balancers(&data_dir)?;
+    // A server that has given way must not stop the cluster that has stayed.
+    let cluster = match superseded::check(&dir) {
+        Ok(()) => lost.successor(rand::random()),
+        Err(_) => ClusterId(rand::random()),
     };
-    lock.note(Work::Recovers)?;
+    let noted = if cluster.is_rival_of(lost) { lost } else { cluster };
+    lock.note(Work::Recovers { lost: Some((folder, noted)) })?;
     let reach = time::shown(survivor.clock_ms());
-    survivor.recover(cluster)?;
+    survivor.recover(lost, cluster)?;
     for lb in &lbs {
         remember(&data_dir, &lb.name, cluster)?;
     }
@@ -83,6 +95,17 @@ pub(crate) fn run(args: &RecoverArgs) -> CommandResult {
     Ok(())
 }
 
+fn refuse_incomplete(survivor: &Survivor) -> CommandResult {
+    match survivor.has_caught_up() {
+        true => Ok(()),
+        false => Err(Failure::refused(format!(
+            "nothing was changed: {} has never caught up with its cluster, so it lacks even old \
+             writes. Recover another server, or make a new cluster of a backup with `store restore`",
+            survivor.identity().name
+        ))),
+    }
+}
+
 /// Spares the operator stopping a standby that cannot be recovered anyway.
 fn refuse_following_standby(node: &Node) -> CommandResult {
     let Some(settings) = node.running().and_then(|_| node.readable_settings()) else {
@@ -92,7 +115,7 @@ fn refuse_following_standby(node: &Node) -> CommandResult {
     let is_standby =
         report.members.iter().any(|it| it.info.folder == report.info.folder && it.info.standby);
     let leader = remains::leader_of(&report).filter(|_| is_standby);
-    leader.map_or(Ok(()), |leader| Err(remains::refusal(leader.1, &leader)))
+    leader.map_or(Ok(()), |leader| Err(Obstacle::Leader(leader).refusal()))
 }
 
 /// Says how the new cluster starts: in the same way as the old one.
@@ -137,7 +160,7 @@ fn stopped_load_balancers(data_dir: &DataDir) -> CommandResult<Vec<Node>> {
     }
 }
 
-fn describe(survivor: &Survivor, others: &[&str], remains: &Remains) {
+fn describe(survivor: &Survivor, others: &[String], remains: &Remains<'_>) {
     let identity = survivor.identity();
     let last = survivor.last();
     let cluster = identity.cluster.map_or("-".to_owned(), |id| id.to_string());
@@ -156,25 +179,12 @@ fn describe(survivor: &Survivor, others: &[&str], remains: &Remains) {
     for loss in survivor.losses() {
         say!("{:>24}  {loss}", "damaged");
     }
-    if let Some((leader, _)) = &remains.leader {
-        say!("{:>24}  {leader}, whose cluster goes on beside the new one", "still leading");
+    for (address, why) in &remains.silent {
+        say!("{:>24}  {address}: {why}", "not reached");
     }
-    for further in remains.reports.iter().filter(|it| it.last_index > last.index) {
-        say!(
-            "{:>24}  {}, up to entry {}",
-            "has a longer log",
-            further.info.name,
-            further.last_index
-        );
+    if let Some(obstacle) = &remains.obstacle {
+        say!("{:>24}  {obstacle}", "against a real recovery");
     }
-    say!(
-        "\nThis makes a new cluster of what this server holds. Do it only if the majority of the \
-         servers is lost for ever:\n\
-         - What was acknowledged, but had not reached this server, is lost.\n\
-         - If other members still run, or start again, there are two clusters with different data, \
-         until they meet this one. Keep clients away from them.\n\
-         - There is no way back: copy the folder first."
-    );
 }
 
 fn confirmed() -> CommandResult<bool> {

@@ -1,73 +1,224 @@
 //! What still answers of a cluster that an operator takes for lost.
+//!
+//! The survey uses the links between nodes, as a firewall between regions may pass nothing else. It
+//! begins with the members and load balancers that the folder knows, and follows the addresses that
+//! these name: a server that is still copying knows no member, and one that was away not the newest.
 
-use cluster::control::{MemberInfo, Report};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster::control::{Order, OrderOutcome, Party, Report, ToLb, ToServer};
 use cluster::ids::ClusterId;
+use model::version::RIVALS;
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use transport::ClusterKey;
+use tokio::time::timeout;
+use tools::backup::restore::Survivor;
+use transport::{ClusterKey, Endpoint, Lane, Receive};
 
-use crate::data_dir::DataDir;
-use crate::operator::{orders, query};
+use crate::data_dir::{DataDir, Node};
+use crate::operator::{hosts, query};
 use crate::output::{CommandResult, Failure};
 
-/// The answers of a survivor's former peers.
-pub(super) struct Remains {
-    /// The name of a server that leads the cluster, or one that was recovered from it.
-    pub(super) leader: Option<(String, ClusterId)>,
-    /// The reports of the servers that run.
-    pub(super) reports: Vec<Report>,
+/// A distant or busy node may need several handshakes, and a leader must not be missed.
+const LINK_WITHIN: Duration = Duration::from_secs(3);
+
+/// The same for a node on this machine.
+const LOCAL_LINK_WITHIN: Duration = Duration::from_secs(1);
+
+/// A node that has taken the link must answer within this time.
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+
+/// A reason not to recover a server, with the name of the other server. The weightiest is last.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Obstacle {
+    /// With the term and the index of its last entry.
+    LongerLog((u64, u64), String),
+    Leader(String),
+    Recovered(String),
 }
 
-impl Remains {
-    /// Asks the `others` at both of their ports, as a firewall between regions may pass only one.
-    pub(super) fn ask(
-        data_dir: &DataDir,
-        cluster: ClusterId,
-        others: &[MemberInfo],
-    ) -> CommandResult<Remains> {
-        // An interrupted recovery has changed the survivor's id already.
-        let is_related =
-            |it: ClusterId| it == cluster || it.supersedes(cluster) || cluster.supersedes(it);
-        let clients = Vec::from_iter(others.iter().map(|it| it.client));
-        let (leaders, answers) = std::thread::scope(|scope| {
-            let leaders = scope.spawn(|| leaders(data_dir, others));
-            let answers = query::all(&clients);
-            (leaders.join().expect("it does not panic"), answers)
-        });
-        let reports = answers?.into_iter().filter_map(|answer| answer.ok()?.server().ok());
-        let reports =
-            Vec::from_iter(reports.filter(|it| it.member.is_some_and(|(it, _)| is_related(it))));
-        let leader = leaders?.into_iter().find(|(_, it)| is_related(*it));
-        Ok(Remains { leader: leader.or_else(|| reports.iter().find_map(leader_of)), reports })
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Obstacle::LongerLog((_, index), name) => {
+                write!(f, "{name} has a longer log, up to entry {index}")
+            }
+            Obstacle::Leader(name) => write!(f, "the leader {name} still answers"),
+            Obstacle::Recovered(name) => write!(f, "{name} was recovered already"),
+        }
     }
 }
 
-/// The leader that a server follows, or is.
-pub(super) fn leader_of(report: &Report) -> Option<(String, ClusterId)> {
-    let leader = report.members.iter().find(|member| Some(member.id) == report.leader)?;
-    Some((leader.info.name.clone(), report.member?.0))
+impl Obstacle {
+    pub(super) fn refusal(&self) -> Failure {
+        let advice = match self {
+            Obstacle::LongerLog(..) => "Stop that server, and recover it instead",
+            Obstacle::Leader(_) => {
+                "To move the voters here without a loss, see `store switchover --help`. For a copy \
+                 that affects nobody, add --rehearse"
+            }
+            Obstacle::Recovered(_) => "Join its cluster with an empty folder",
+        };
+        Failure::refused(format!("nothing was changed: {self}. {advice}"))
+    }
 }
 
-/// Why a standby of `own` is not recovered.
-pub(super) fn refusal(own: ClusterId, (leader, cluster): &(String, ClusterId)) -> Failure {
-    Failure::refused(match cluster.supersedes(own) {
-        true => format!(
-            "nothing was changed: {leader} was recovered already. Join its cluster with an empty folder"
-        ),
-        false => format!(
-            "nothing was changed: the leader {leader} still answers. To move the voters here without a \
-             loss, see `store switchover --help`"
-        ),
-    })
+/// The result of a survey.
+pub(super) struct Remains<'a> {
+    survivor: &'a Survivor,
+    lost: ClusterId,
+    /// The weightiest obstacle.
+    pub(super) obstacle: Option<Obstacle>,
+    /// The addresses that have not answered, each with the reason.
+    pub(super) silent: BTreeMap<SocketAddr, String>,
 }
 
-/// Those of the `servers` that answer as leaders at their ports for servers.
-fn leaders(data_dir: &DataDir, servers: &[MemberInfo]) -> CommandResult<Vec<(String, ClusterId)>> {
-    let Ok(key) = ClusterKey::load(&data_dir.key_file()) else { return Ok(Vec::new()) };
-    query::wait_for(async {
-        let asked = servers.iter().map(|MemberInfo { name, peer, .. }| {
-            let (name, led) = (name.clone(), orders::cluster_led_at(*peer, key.clone()));
-            async move { Some((name, led.await?)) }
+impl<'a> Remains<'a> {
+    /// Asks all nodes of the `lost` cluster that can be found.
+    pub(super) fn ask(
+        data_dir: &DataDir,
+        survivor: &'a Survivor,
+        lost: ClusterId,
+    ) -> CommandResult<Self> {
+        let mut remains = Remains { survivor, lost, obstacle: None, silent: BTreeMap::new() };
+        let mut others = survivor.members();
+        others.retain(|it| it.folder != survivor.identity().folder);
+        let mut known = hosts::other_lbs(data_dir);
+        known.extend(others.iter().map(|it| it.peer));
+        let is_other =
+            |node: &Node| node.name != survivor.identity().name && node.running().is_some();
+        let beside = data_dir.servers()?.into_iter().filter(|(node, _)| is_other(node));
+        known.extend(beside.map(|(_, it)| it.peer));
+        let own_lbs = data_dir.load_balancers()?;
+        let recorded = survivor.identity().lbs.iter();
+        known.extend(recorded.filter(|lb| own_lbs.iter().all(|(_, own)| own.server != **lb)));
+        // Earlier releases tell the length of their logs only at their ports for clients.
+        let clients = Vec::from_iter(others.iter().map(|it| it.client));
+        let key = ClusterKey::load(&data_dir.key_file()).map_err(|error| error.to_string());
+        let (claimed, reports) = std::thread::scope(|scope| {
+            let reports = scope.spawn(|| query::all(&clients));
+            let claimed = query::wait_for(remains.survey(known, &key));
+            (claimed, reports.join().expect("it does not panic"))
         });
-        JoinSet::from_iter(asked).join_all().await.into_iter().flatten().collect()
-    })
+        let claimed = claimed?;
+        remains.silent.remove(&survivor.identity().peer);
+        for report in reports?.into_iter().filter_map(|answer| answer.ok()?.server().ok()) {
+            if let Some((cluster, _)) =
+                report.member.filter(|_| !claimed.contains(&report.info.peer))
+            {
+                let last = (survivor.last().term, report.last_index);
+                remains.judge(cluster, &report.info.name, leader_of(&report), last);
+            }
+        }
+        Ok(remains)
+    }
+
+    /// Fails if there is an obstacle.
+    pub(super) fn check(&self) -> CommandResult {
+        self.obstacle.as_ref().map_or(Ok(()), |obstacle| Err(obstacle.refusal()))
+    }
+
+    /// Asks the `next` addresses, and all that their answers name. Returns those that made a claim.
+    async fn survey(
+        &mut self,
+        mut next: Vec<SocketAddr>,
+        key: &Result<ClusterKey, String>,
+    ) -> Vec<SocketAddr> {
+        let mut asked = BTreeSet::new();
+        let mut claimed = Vec::new();
+        let mut pending = JoinSet::new();
+        loop {
+            for address in next.drain(..).filter(|address| asked.insert(*address)) {
+                let key = key.clone();
+                pending.spawn(async move { (address, ask(address, key).await) });
+            }
+            let Some(done) = pending.join_next().await else { return claimed };
+            let (address, answer) = done.expect("it does not panic");
+            match answer {
+                Ok((_, ToServer::Meet { servers })) => next = servers,
+                Ok((_, ToServer::Claim(claim))) if self.is_related(claim.cluster) => {
+                    claimed.push(address);
+                    self.judge(claim.cluster, &claim.name, claim.leader, claim.last);
+                    next = claim.members;
+                }
+                Ok((party, ToServer::Operated(outcome))) => {
+                    // The hello of a load balancer names no cluster.
+                    let cluster =
+                        if let Party::Member { cluster, .. } = party { cluster } else { self.lost };
+                    let leader = matches!(outcome, OrderOutcome::Done(_))
+                        .then(|| format!("behind {address}"));
+                    self.judge(cluster, &format!("the server at {address}"), leader, (0, 0));
+                }
+                Ok(_) => {}
+                Err(why) => drop(self.silent.insert(address, why)),
+            }
+        }
+    }
+
+    fn is_related(&self, cluster: ClusterId) -> bool {
+        cluster == self.lost || cluster.is_rival_of(self.lost)
+    }
+
+    /// Takes the answer of the server `name`, whose log ends with the term and the index `last`.
+    fn judge(&mut self, cluster: ClusterId, name: &str, leader: Option<String>, last: (u64, u64)) {
+        let own = self.survivor.last();
+        // The others may not have noticed yet that the survivor has stopped.
+        let leader = leader.filter(|it| it == name || *it != self.survivor.identity().name);
+        let found = match leader {
+            _ if !self.is_related(cluster) => None,
+            _ if cluster != self.lost && !self.lost.supersedes(cluster) => {
+                Some(Obstacle::Recovered(name.to_owned()))
+            }
+            Some(leader) => Some(Obstacle::Leader(leader)),
+            None => (cluster == self.lost && last > (own.term, own.index))
+                .then(|| Obstacle::LongerLog(last, name.to_owned())),
+        };
+        self.obstacle = self.obstacle.take().max(found);
+    }
+}
+
+/// The name of the leader that a server follows, or is.
+pub(super) fn leader_of(report: &Report) -> Option<String> {
+    let leader = report.members.iter().find(|member| Some(member.id) == report.leader)?;
+    Some(leader.info.name.clone())
+}
+
+/// Passes on a node's answers, and the reason why its link has closed.
+struct Answers(mpsc::UnboundedSender<Result<ToServer, String>>);
+
+impl Receive for Answers {
+    fn frame(&self, _lane: Lane, frame: Bytes) {
+        let _ = self.0.send(serde_json::from_slice(&frame).map_err(|error| error.to_string()));
+    }
+
+    fn closed(&self, reason: String) {
+        let _ = self.0.send(Err(reason));
+    }
+}
+
+/// Asks one node. An earlier release is asked for the settings, which only a leader tells.
+async fn ask(
+    address: SocketAddr,
+    key: Result<ClusterKey, String>,
+) -> Result<(Party, ToServer), String> {
+    let endpoint = Endpoint::of_operator(address, &key?).map_err(|error| error.to_string())?;
+    let within = if address.ip().is_loopback() { LOCAL_LINK_WITHIN } else { LINK_WITHIN };
+    let (link, hello) =
+        endpoint.connect_with_timeout(address, within).await.map_err(|error| error.to_string())?;
+    let question = match hello.versions.newest >= RIVALS {
+        true => ToLb::Survey,
+        false => ToLb::Operate(Order::ReadSettings),
+    };
+    let (sender, mut answers) = mpsc::unbounded_channel();
+    link.start(Arc::new(Answers(sender)));
+    let json = serde_json::to_vec(&question).expect("a question is plain data");
+    link.send(Lane::Control, &json).map_err(|error| error.to_string())?;
+    let answer = timeout(ANSWER_WITHIN, answers.recv()).await.ok().flatten();
+    endpoint.close().await;
+    Ok((hello.from, answer.ok_or("no answer in time")??))
 }

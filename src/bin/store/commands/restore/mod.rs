@@ -23,12 +23,12 @@ use crate::data_dir::command_lock::{CommandLock, Work};
 use crate::data_dir::launcher::{self, Launcher};
 use crate::data_dir::{DataDir, LOST_FOUND, RESTORING, ServerSettings, Settings, unreadable};
 use crate::node::sockets::{self, ListenAddresses, Port};
-use crate::options::command_line::RestoreArgs;
+use crate::options::command_line::{AddressArgs, RestoreArgs};
 use crate::output::{self, CommandResult, Failure, say, suggestions, time};
 use crate::process::logging;
 
 /// The default name of a load balancer.
-const LB_NAME: &str = "lb-1";
+pub(super) const LB_NAME: &str = "lb-1";
 
 /// How the other hosts get into a cluster that was restored or recovered.
 pub(super) const FURTHER_HOSTS: &str = "With several hosts, name this one first in --join everywhere. On each \
@@ -36,15 +36,26 @@ pub(super) const FURTHER_HOSTS: &str = "With several hosts, name this one first 
 
 /// Runs `store restore`.
 pub(crate) fn run(args: &RestoreArgs) -> CommandResult {
-    let data_dir = DataDir::at(args.data_dir.dir())?;
+    let data_dir = in_new_folder(args.data_dir.dir(), &args.name, |it| make(args, it))?;
+    advise(args, &data_dir);
+    Ok(())
+}
+
+/// Lets `make` create the server `name` in the unused data folder `dir`, and cleans up if that fails.
+pub(super) fn in_new_folder(
+    dir: &Path,
+    name: &str,
+    make: impl FnOnce(&DataDir) -> CommandResult,
+) -> CommandResult<DataDir> {
+    let data_dir = DataDir::at(dir)?;
     refuse_used(&data_dir)?;
     let is_new = !data_dir.dir().exists();
-    let data_dir = DataDir::create(args.data_dir.dir())?;
+    let data_dir = DataDir::create(dir)?;
     let mut lock = CommandLock::wait(&data_dir)?;
     // Another command may have used the folder meanwhile.
     refuse_used(&data_dir)?;
-    lock.note(Work::Restores { node: args.name.clone() })?;
-    let made = clear(&data_dir).and_then(|()| make(args, &data_dir));
+    lock.note(Work::Restores { node: name.to_owned() })?;
+    let made = clear(&data_dir).and_then(|()| make(&data_dir));
     if made.is_err() {
         clear(&data_dir)?;
         if is_new {
@@ -56,9 +67,7 @@ pub(crate) fn run(args: &RestoreArgs) -> CommandResult {
         }
     }
     lock.done();
-    made?;
-    advise(args, &data_dir);
-    Ok(())
+    made.map(|()| data_dir)
 }
 
 /// Says how the new cluster starts. The folder is new, so only its place can tell the user's way.
@@ -123,7 +132,7 @@ fn make(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult {
     if let Some(revisions) = args.bump_revision {
         state.skip(revisions);
     }
-    let (client, peer) = addresses(data_dir, args)?;
+    let (client, peer) = addresses(data_dir, &args.place, &args.name)?;
     ClusterKey::load_or_create(&data_dir.key_file())
         .map_err(|error| Failure::refused(error.to_string()))?;
     let keeps_revisions = args.bump_revision.is_some();
@@ -182,7 +191,7 @@ fn entries(data_dir: &DataDir) -> CommandResult<Vec<PathBuf>> {
 }
 
 /// Refuses a folder with any other content, because that belongs to someone.
-fn refuse_used(data_dir: &DataDir) -> CommandResult {
+pub(super) fn refuse_used(data_dir: &DataDir) -> CommandResult {
     let mut foreign = entries(data_dir)?;
     foreign.retain(|path| {
         !["cluster.key", "commands.lock", launcher::FILE, LOST_FOUND]
@@ -264,8 +273,12 @@ fn state(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult<ReplayedState>
 }
 
 /// Chooses the server's addresses. They are recorded in the membership, so they must be free now.
-fn addresses(data_dir: &DataDir, args: &RestoreArgs) -> CommandResult<(SocketAddr, SocketAddr)> {
-    let place = ListenAddresses::choose(&args.place, None, data_dir, Port::of_server(&args.name));
+pub(super) fn addresses(
+    data_dir: &DataDir,
+    asked: &AddressArgs,
+    name: &str,
+) -> CommandResult<(SocketAddr, SocketAddr)> {
+    let place = ListenAddresses::choose(asked, None, data_dir, Port::of_server(name));
     let sockets = place.bind(None, sockets::choose_another, &[])?;
     Ok((sockets.client_address, sockets.peer_address))
 }

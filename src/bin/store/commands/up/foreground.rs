@@ -47,6 +47,7 @@ pub(super) fn run(mut args: UpArgs, data_dir: &DataDir) -> CommandResult {
     CommandLock::release_share(data_dir);
     foreground.run(move |foreground| {
         let data_dir = &foreground.data_dir;
+        refuse_superseded(data_dir)?;
         redis::prepare(&mut args, data_dir)?;
         if !args.join.is_empty() {
             args.servers.get_or_insert(1);
@@ -96,6 +97,7 @@ pub(super) fn run(mut args: UpArgs, data_dir: &DataDir) -> CommandResult {
                 now.is_ok_and(|now| now.contradicts(&args))
                     .then_some("names in --join have new addresses, so all nodes start again")
             });
+            refuse_superseded(data_dir)?;
         }
         Ok(())
     })?;
@@ -169,6 +171,9 @@ fn watch(
     let mut is_ready = false;
     let mut last = Ok(());
     while !foreground.is_ending() {
+        if !foreground.hosts_all() && refuse_superseded(&foreground.data_dir).is_err() {
+            return;
+        }
         if let Some(reason) = reason_to_restart() {
             warn!("{reason}");
             return foreground.stop_nodes();
@@ -187,6 +192,18 @@ fn watch(
             () => (asked.elapsed() * 4).clamp(LOOK_EVERY, LOOK_AT_HOSTED_EVERY),
         });
     }
+}
+
+/// Fails once all servers of this host have given way to a rival cluster. Its load balancer would
+/// never serve again, but pass for alive.
+fn refuse_superseded(data_dir: &DataDir) -> CommandResult {
+    let servers = data_dir.servers().unwrap_or_default();
+    let members = servers.iter().filter(|(_, settings)| !settings.removed);
+    let marks = members.map(|(node, _)| {
+        storage::superseded::check(&node.dir).err().filter(|_| node.running().is_none())
+    });
+    let mark = marks.collect::<Option<Vec<_>>>().and_then(|mut all| all.pop());
+    mark.map_or(Ok(()), |mark| Err(Failure::refused(mark.to_string())))
 }
 
 /// Says so if the cluster serves.

@@ -283,9 +283,9 @@ pub(super) fn check_others(args: &UpArgs, data_dir: &DataDir) -> CommandResult {
         if needs_key && hosts::has_other_key(data_dir, other) {
             return Some(format!("{other} of --join has another cluster key than this host"));
         }
-        // After a recovery, the servers of the earlier cluster stop by themselves.
-        let is_rival = |it: &ClusterId| *it != own && !own.supersedes(*it);
-        let theirs = hosts::status_at(data_dir, &[other])?.cluster.filter(is_rival)?;
+        // After a recovery, the servers decide by themselves which cluster stays.
+        let is_foreign = |it: &ClusterId| *it != own && !own.is_rival_of(*it);
+        let theirs = hosts::status_at(data_dir, &[other])?.cluster.filter(is_foreign)?;
         Some(format!("{other} of --join has the cluster {theirs}, and this host has {own}"))
     };
     let others = args.join.iter().map(|it| it.address()).filter(|it| Some(*it) != self::own(args));

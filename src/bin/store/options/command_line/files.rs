@@ -180,13 +180,20 @@ pub(crate) struct RestoreArgs {
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  store recover store-data/srv-2\n\n\
     Use this only if a majority of the servers is lost for ever. The surviving server becomes a new\n\
-    cluster with its data. Writes that it had not received are lost, even acknowledged ones. Old\n\
-    members stop when they meet the new cluster: add new servers with `store addsrv`.\n\n\
-    A standby is not recovered while its leader answers: use `store switchover` then.")]
+    cluster with its data. Writes that it had not received are lost, even acknowledged ones. Once\n\
+    it has taken a write, old members stop when they meet it: add new servers with `store addsrv`.\n\n\
+    It refuses a server that has never caught up, and while a leader, a longer log or another\n\
+    recovered server answers. To practise, use --rehearse.")]
 pub(crate) struct RecoverArgs {
     /// The surviving server's folder, e.g. store-data/srv-2
     pub(crate) dir: PathBuf,
     /// Do not ask for confirmation
     #[arg(long)]
     pub(crate) i_understand_data_may_be_lost: bool,
+    /// Leave the server as it is, and recover a copy with its own id and key, which affects nobody
+    #[arg(long)]
+    pub(crate) rehearse: bool,
+    /// With --rehearse: the new data folder for the copy
+    #[arg(long, value_name = "DIR", default_value = "rehearsal-data", requires = "rehearse")]
+    pub(crate) into: PathBuf,
 }

@@ -19,7 +19,10 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "reset-time",
         ],
     ),
-    ("Copy and recover data", &["backup", "restore", "recover", "migrate", "rebalance"]),
+    (
+        "Copy and recover data",
+        &["backup", "restore", "recover", "clear-rivals", "migrate", "rebalance"],
+    ),
     ("Read files", &["log", "keystore", "verify"]),
 ];
 

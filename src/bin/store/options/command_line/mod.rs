@@ -106,6 +106,8 @@ pub(crate) enum Command {
     Rebalance(RebalanceArgs),
     /// Continue with one surviving server after a permanent loss of the majority
     Recover(RecoverArgs),
+    /// End the finding about clusters that have given way after a recovery
+    ClearRivals(ClusterArgs),
     /// Print the completions of `store` or `client` for a shell
     #[command(hide = true)]
     Completions(CompletionsArgs),
@@ -165,7 +167,7 @@ impl Command {
             Command::Config(args) => Some(&args.cluster),
             Command::User(args) => Some(&args.cluster),
             Command::Removelb(args) => Some(&args.cluster),
-            Command::ResetTime(args) => Some(args),
+            Command::ResetTime(args) | Command::ClearRivals(args) => Some(args),
             Command::Migrate(args) => Some(&args.cluster),
             _ => None,
         }
@@ -219,6 +221,7 @@ impl Command {
             | Command::User(_)
             | Command::Removelb(_)
             | Command::ResetTime(_)
+            | Command::ClearRivals(_)
             | Command::Switchover(_)
             | Command::Transfer(_) => &self.cluster()?.data_dir,
         };

@@ -1,0 +1,35 @@
+//! Writes that were left in a cluster that has given way to this one.
+
+use super::finding::{Finding, Kind};
+use crate::rivals::StoppedRival;
+use crate::status::Status;
+
+pub(super) fn check(status: &Status) -> Vec<Finding> {
+    status.stopped_rivals.iter().map(finding).collect()
+}
+
+fn finding(rival: &StoppedRival) -> Finding {
+    let StoppedRival { cluster, server, peer, shared_index, writes, uncounted_entries } = rival;
+    let counted = format!("{writes} write{}", if *writes == 1 { "" } else { "s" });
+    let has = match (shared_index, writes, uncounted_entries) {
+        (None, ..) => "may have writes".to_owned(),
+        (_, _, 0) => format!("has {counted}"),
+        (_, 0, entries) => format!("has {entries} log entries"),
+        (_, _, entries) => format!("has {counted} and {entries} further log entries"),
+    };
+    let host = peer.ip();
+    let cause = format!(
+        "after a recovery, the rival cluster {cluster} has given way: {server} on {host} {has} that \
+         this cluster lacks"
+    );
+    let after = shared_index.map(|index| format!(" after entry {index}")).unwrap_or_default();
+    let first = match (writes, uncounted_entries) {
+        (0, 0) => "let its hosts join with empty data folders".to_owned(),
+        _ => format!(
+            "with the folder of {server} on that host, `store log FOLDER` shows them{after}, and \
+             `store recover FOLDER --rehearse` makes a copy that serves them; write again what you need"
+        ),
+    };
+    let advice = format!("{first}, and then end this finding with `store clear-rivals`");
+    Finding::new(Kind::RivalStopped, cause, advice)
+}

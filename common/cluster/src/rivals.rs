@@ -1,0 +1,243 @@
+//! Decides which of two rivals stays. Rivals are clusters that stem from one by `store recover`.
+//!
+//! Two servers that meet exchange their [`Claim`]s, and each decides for itself:
+//!
+//! | rivals | who gives way |
+//! | --- | --- |
+//! | a copy that has taken a write, and an earlier generation | the earlier one |
+//! | a copy without a write, and an earlier generation with a leader | the copy |
+//! | the same without a leader | nobody yet, as only one of them serves |
+//! | two copies of one generation, of which one has taken a write | the other one |
+//! | two such copies otherwise | that with the lower id |
+//!
+//! **Invariant.** Two rivals never both give way, however old the claims are. A cluster that has
+//! taken a write says so for ever. Only its own leader concludes that it has taken none, and then
+//! takes no more.
+
+use std::net::SocketAddr;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::ids::ClusterId;
+
+/// A recovery: the point at which a copy has left its cluster.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Fork {
+    /// The cluster that was taken for lost.
+    pub from: ClusterId,
+    /// The recovered cluster.
+    pub to: ClusterId,
+    /// The last entry that the copy had.
+    pub index: u64,
+    /// The count of clients' writes at that entry. `None`: its format had no count.
+    pub writes: Option<u64>,
+    /// The UDP addresses of the other members. Rivals may appear there.
+    pub peers: Vec<SocketAddr>,
+}
+
+/// What a server tells a rival, or `store recover`, about itself and its cluster.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Claim {
+    /// Its cluster.
+    pub cluster: ClusterId,
+    /// Its name.
+    pub name: String,
+    /// Its UDP address.
+    pub peer: SocketAddr,
+    /// The name of the leader that it follows, or is. A leader without a majority steps down.
+    pub leader: Option<String>,
+    /// The term and the index of its last entry.
+    pub last: (u64, u64),
+    /// The last entry that it has applied.
+    pub applied: u64,
+    /// The count of clients' writes up to that entry.
+    pub writes: u64,
+    /// The recoveries from which its cluster stems, oldest first. Releases before format 7 noted none.
+    pub forks: Vec<Fork>,
+    /// Whether a leader has confirmed its settings, so that no fork is still on its way to it.
+    pub knows_forks: bool,
+    /// It has given way to the receiver, so these figures are final.
+    pub has_stopped: bool,
+    /// The UDP addresses of its cluster's members.
+    pub members: Vec<SocketAddr>,
+}
+
+/// Whether a cluster gives way to a rival.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Verdict {
+    /// It goes on.
+    Stays,
+    /// It stops for good.
+    GivesWay,
+    /// It stops for good if its leader confirms that it has taken no write.
+    GivesWayIfUnwritten,
+}
+
+/// A cluster that has given way, as its survivor remembers it until an operator clears that.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StoppedRival {
+    /// Its id.
+    pub cluster: ClusterId,
+    /// Its server with the most writes.
+    pub server: String,
+    /// That server's UDP address.
+    pub peer: SocketAddr,
+    /// The last entry that both clusters share. `None`: an earlier release did the recovery.
+    pub shared_index: Option<u64>,
+    /// The writes of clients that it has, and the survivor lacks.
+    pub writes: u64,
+    /// Further entries that the survivor lacks, and whose writes were not counted.
+    pub uncounted_entries: u64,
+}
+
+/// Reads the value of a setting with forks or stopped rivals.
+pub fn decode<T: DeserializeOwned>(setting: Option<String>) -> Vec<T> {
+    setting.and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default()
+}
+
+impl Claim {
+    /// The verdict on this server's cluster.
+    pub fn verdict(&self, rival: &Claim) -> Verdict {
+        if !self.cluster.is_rival_of(rival.cluster) || rival.has_stopped {
+            return Verdict::Stays;
+        }
+        let is_later = self.cluster.supersedes(rival.cluster);
+        let is_earlier = rival.cluster.supersedes(self.cluster);
+        let is_outranked = is_earlier || (!is_later && self.cluster < rival.cluster);
+        let rival_has_written = rival.has_written_since(self);
+        if is_outranked && rival_has_written {
+            return Verdict::GivesWay;
+        }
+        let is_dispensable =
+            !is_earlier && rival.leader.is_some() && !self.has_written_since(rival);
+        match is_dispensable && (is_later || is_outranked || rival_has_written) {
+            true => Verdict::GivesWayIfUnwritten,
+            false => Verdict::Stays,
+        }
+    }
+
+    /// The recovery by which this cluster has left the history of the `rival`, if that was noted.
+    fn fork_from(&self, rival: &Claim) -> Option<&Fork> {
+        let is_shared = |id| id == rival.cluster || rival.forks.iter().any(|it| it.to == id);
+        let first = self.forks.iter().find(|fork| !is_shared(fork.to))?;
+        (!first.from.supersedes(rival.cluster)).then_some(first)
+    }
+
+    /// Whether this recovered cluster is known to have taken a write since it left the `rival`. One
+    /// that an earlier release has recovered counts as such, because that release let it stay.
+    fn has_written_since(&self, rival: &Claim) -> bool {
+        let has_more = |fork: &Fork| self.writes > fork.writes.unwrap_or(0);
+        self.fork_from(rival).map_or(self.knows_forks, has_more)
+    }
+
+    /// What this server has that the `survivor` lacks. `None` if that is nothing, and if it has no
+    /// leader under which clients were served.
+    pub fn loss_for(&self, survivor: &Claim) -> Option<StoppedRival> {
+        let forks = self.fork_from(survivor).into_iter().chain(survivor.fork_from(self));
+        let fork = forks.min_by_key(|fork| fork.index);
+        let shared_index = fork.map(|fork| fork.index);
+        let shared_writes = fork.and_then(|fork| fork.writes);
+        let counted_to = shared_index.max(shared_writes.map(|_| self.applied)).unwrap_or(0);
+        let loss = StoppedRival {
+            cluster: self.cluster,
+            server: self.name.clone(),
+            peer: self.peer,
+            shared_index,
+            writes: shared_writes.map_or(0, |shared| self.writes.saturating_sub(shared)),
+            uncounted_entries: self.last.1.saturating_sub(counted_to),
+        };
+        (loss.writes > 0 || loss.uncounted_entries > 0 || self.leader.is_some()).then_some(loss)
+    }
+}
+
+impl StoppedRival {
+    /// Whether this record makes the `other` one needless.
+    pub fn covers(&self, other: &StoppedRival) -> bool {
+        let size = |it: &StoppedRival| (it.writes, it.uncounted_entries);
+        self.cluster == other.cluster && size(self) >= size(other)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Verdict::{GivesWay, GivesWayIfUnwritten, Stays};
+    use super::*;
+
+    /// A cluster with one entry for each write.
+    fn original(writes: u64) -> Claim {
+        Claim {
+            cluster: ClusterId(7),
+            name: "a".to_owned(),
+            peer: ([127, 0, 0, 1], 6001).into(),
+            leader: Some("a".to_owned()),
+            last: (1, writes),
+            applied: writes,
+            writes,
+            forks: Vec::new(),
+            knows_forks: true,
+            has_stopped: false,
+            members: Vec::new(),
+        }
+    }
+
+    /// A recovered copy of `source`, after `more` writes of its own.
+    fn copy(source: &Claim, random: u64, more: u64) -> Claim {
+        let to = source.cluster.successor(random);
+        let mut forks = source.forks.clone();
+        forks.push(Fork {
+            from: source.cluster,
+            to,
+            index: source.applied,
+            writes: Some(source.writes),
+            peers: Vec::new(),
+        });
+        Claim { cluster: to, forks, ..original(source.writes + more) }
+    }
+
+    fn verdicts(one: &Claim, other: &Claim) -> [Verdict; 2] {
+        [one.verdict(other), other.verdict(one)]
+    }
+
+    #[test]
+    fn a_copy_stays_only_with_a_write_or_without_a_leading_rival() {
+        let old = original(9);
+        let [unwritten, written] = [0, 1].map(|more| copy(&original(5), 1, more));
+        assert_eq!(verdicts(&old, &unwritten), [Stays, GivesWayIfUnwritten]);
+        assert_eq!(verdicts(&old, &copy(&unwritten, 1, 0)), [Stays, GivesWayIfUnwritten]);
+        assert_eq!(verdicts(&old, &written), [GivesWay, Stays]);
+        assert_eq!(verdicts(&old, &copy(&written, 1, 0)), [GivesWay, Stays]);
+        assert_eq!(verdicts(&Claim { leader: None, ..old }, &unwritten), [Stays, Stays]);
+    }
+
+    #[test]
+    fn a_copy_of_an_earlier_release_stays_but_an_empty_server_does_not_pass_for_one() {
+        let old = original(9);
+        let released = Claim { forks: Vec::new(), ..copy(&old, 1, 0) };
+        assert_eq!(verdicts(&old, &released), [GivesWay, Stays]);
+        assert_eq!(verdicts(&old, &copy(&released, 1, 0)), [GivesWay, Stays]);
+        assert_eq!(old.verdict(&Claim { knows_forks: false, ..released }), Stays);
+    }
+
+    #[test]
+    fn exactly_one_of_two_copies_gives_way() {
+        let twins = |low, high| verdicts(&copy(&original(5), 1, low), &copy(&original(3), 2, high));
+        assert_eq!(twins(0, 0), [GivesWayIfUnwritten, Stays]);
+        assert_eq!(twins(1, 0), [Stays, GivesWayIfUnwritten]);
+        assert_eq!(twins(0, 1), [GivesWay, Stays]);
+        assert_eq!(twins(1, 1), [GivesWay, Stays]);
+    }
+
+    #[test]
+    fn the_loss_counts_from_the_earlier_fork() {
+        let mut survivor = copy(&original(436), 2, 7);
+        let loss =
+            |of: Claim, to: &Claim| of.loss_for(to).map(|it| (it.writes, it.uncounted_entries));
+        assert_eq!(loss(original(545), &survivor), Some((109, 0)));
+        assert_eq!(loss(copy(&original(440), 1, 2), &survivor), Some((6, 0)));
+        assert_eq!(loss(Claim { last: (1, 440), ..original(0) }, &survivor), Some((0, 4)));
+        assert_eq!(loss(Claim { leader: None, ..original(430) }, &survivor), None);
+        survivor.forks[0].writes = None;
+        assert_eq!(loss(original(545), &survivor), Some((0, 109)));
+    }
+}

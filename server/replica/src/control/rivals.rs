@@ -1,0 +1,194 @@
+//! Looks for [rivals](cluster::rivals), gives way to them, or records that they have given way.
+//!
+//! The servers of a lost cluster dial the recovered one, because it is still their member. Two
+//! recovered copies would never meet, so the leader of a recovered cluster dials its former peers.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use cluster::control::ToPeer;
+use cluster::ids::ClusterId;
+use cluster::rivals::{self, Claim, Fork, StoppedRival, Verdict};
+use model::settings::{Change, FORKS, STOPPED_RIVALS, Source};
+use raft::{Index, Term, Time};
+
+use super::network::tell_peer;
+use super::settings::InForce;
+use super::shutdown::Shutdown;
+use super::{Links, Peers, elapsed};
+use crate::requests::{Driver, Now};
+
+/// The pause between two searches at the addresses of former peers.
+const SEARCH_EVERY: Duration = Duration::from_secs(3);
+
+/// A leader acts on a rival's claim for this long, while it waits for its log to be applied.
+const CLAIM_HOLDS: Duration = Duration::from_secs(1);
+
+/// What a server remembers about rivals.
+#[derive(Default)]
+pub(super) struct Rivals {
+    searched_at: Option<Time>,
+    /// The last rival that was logged.
+    logged: Option<ClusterId>,
+    /// The rival to which this leader gives way, unless its last entries turn out to have a write.
+    undecided: Option<(Time, Claim)>,
+    /// The rivals that have given way, until the settings have them.
+    unrecorded: Vec<StoppedRival>,
+    /// The last entry in which this leader has proposed to record some.
+    proposed: (Term, Index),
+}
+
+/// This server's claim.
+pub(super) fn claim(driver: &Driver, in_force: &InForce) -> Claim {
+    let node = driver.node();
+    let members = driver.roster().linked();
+    let leader = node.leader().map(|id| {
+        let known = members.iter().find(|member| member.id.0 == id.0);
+        known.map_or_else(|| format!("#{}", id.0), |member| member.info.name.clone())
+    });
+    Claim {
+        cluster: driver.process().cluster,
+        name: driver.process().info.name.clone(),
+        peer: driver.process().info.peer,
+        leader,
+        last: (node.least_term_at(node.last_index()), node.last_index()),
+        applied: driver.keystore().applied(),
+        writes: driver.keystore().position().writes,
+        forks: rivals::decode(in_force.settings().get(FORKS)),
+        knows_forks: in_force.is_confirmed(),
+        has_stopped: false,
+        members: members.iter().map(|member| member.info.peer).collect(),
+    }
+}
+
+/// [`Rivals`], with the parts of the loop that it needs.
+pub(super) struct RivalsHandler<'a> {
+    pub(super) rivals: &'a mut Rivals,
+    pub(super) in_force: &'a InForce,
+    pub(super) driver: &'a mut Driver,
+    pub(super) shutdown: &'a mut Shutdown,
+}
+
+impl RivalsHandler<'_> {
+    /// Takes a rival's claim from the rival itself.
+    pub(super) fn meet(&mut self, now: Now, rival: Claim, links: &mut impl Links) {
+        let own = claim(self.driver, self.in_force);
+        if self.rivals.logged.replace(rival.cluster) != Some(rival.cluster) {
+            tracing::warn!(cluster = %rival.cluster, server = rival.name, "met a rival cluster that a recovery has split off");
+        }
+        // The rival's last word may be lost, so a certain verdict is recorded without it.
+        if (rival.has_stopped || rival.verdict(&own) == Verdict::GivesWay)
+            && let Some(loss) = rival.loss_for(&own)
+        {
+            self.note_stopped(loss);
+        }
+        if own.verdict(&rival) == Verdict::GivesWayIfUnwritten
+            && let Some(leader) = self.driver.local.other_leader()
+        {
+            tell_peer(leader, &ToPeer::Rival { claim: Box::new(rival), is_decided: false }, links);
+            return;
+        }
+        self.judge(now.mono_us, rival, false, links);
+    }
+
+    /// Gives way if the claim, which arrived `at` that time, demands it. `is_decided`: a peer has done so.
+    pub(super) fn judge(
+        &mut self,
+        at: Time,
+        rival: Claim,
+        is_decided: bool,
+        links: &mut impl Links,
+    ) {
+        let own = claim(self.driver, self.in_force);
+        let node = self.driver.node();
+        let knows_all = node.is_leader() && own.knows_forks && own.applied == node.last_index();
+        match own.verdict(&rival) {
+            Verdict::Stays => {}
+            Verdict::GivesWayIfUnwritten if !knows_all && !is_decided => {
+                self.rivals.undecided = Some((at, rival));
+            }
+            Verdict::GivesWay | Verdict::GivesWayIfUnwritten => self.give_way(rival, links),
+        }
+    }
+
+    /// Ends this server, and tells its peers, which may not reach the rival themselves.
+    fn give_way(&mut self, rival: Claim, links: &mut impl Links) {
+        self.driver.local.obstacles.stopping = true;
+        self.shutdown.give_way(rival.cluster, Some(rival.peer));
+        let message = ToPeer::Rival { claim: Box::new(rival), is_decided: true };
+        let node = self.driver.node();
+        for peer in node.membership().members.keys().filter(|id| **id != node.id()) {
+            tell_peer(*peer, &message, links);
+        }
+    }
+
+    /// Keeps a rival that has given way until the settings have it.
+    pub(super) fn note_stopped(&mut self, rival: StoppedRival) {
+        merge(&mut self.rivals.unrecorded, rival);
+    }
+
+    /// Regular work, several times a second.
+    pub(super) fn tick(&mut self, now: Now, devices: &mut (impl Links + Peers)) {
+        if let Some((at, rival)) = self.rivals.undecided.take()
+            && elapsed(now, at) < CLAIM_HOLDS
+        {
+            self.judge(at, rival, false, devices);
+        }
+        if !self.rivals.unrecorded.is_empty() {
+            self.record(now, devices);
+        }
+        let is_due = self.rivals.searched_at.is_none_or(|at| elapsed(now, at) >= SEARCH_EVERY);
+        if is_due && self.driver.node().is_leader() && self.in_force.is_confirmed() {
+            self.rivals.searched_at = Some(now.mono_us);
+            self.search(devices);
+        }
+    }
+
+    fn search(&self, peers: &mut impl Peers) {
+        let forks: Vec<Fork> = rivals::decode(self.in_force.settings().get(FORKS));
+        for address in BTreeSet::from_iter(forks.into_iter().flat_map(|fork| fork.peers)) {
+            if self.driver.roster().linked().iter().all(|member| member.info.peer != address) {
+                peers.seek_rival(address);
+            }
+        }
+    }
+
+    /// Brings the unrecorded rivals into the settings, or to the leader.
+    fn record(&mut self, now: Now, links: &mut impl Links) {
+        let Rivals { unrecorded, proposed, .. } = &mut *self.rivals;
+        let mut all: Vec<StoppedRival> =
+            rivals::decode(self.in_force.settings().get(STOPPED_RIVALS));
+        unrecorded.retain(|new| !all.iter().any(|known| known.covers(new)));
+        if let Some(leader) = self.driver.local.other_leader() {
+            for rival in unrecorded {
+                tell_peer(leader, &ToPeer::StoppedRival(rival.clone()), links);
+            }
+            return;
+        }
+        let node = self.driver.node();
+        let applied = self.driver.keystore().applied();
+        let term = node.term();
+        // A list that is made from outdated settings would drop a rival.
+        let is_current = node.least_term_at(applied) == term && *proposed <= (term, applied);
+        if unrecorded.is_empty() || !node.is_leader() || !is_current {
+            return;
+        }
+        for rival in unrecorded {
+            merge(&mut all, rival.clone());
+        }
+        let json = serde_json::to_string(&all).expect("they are plain data");
+        let change = Change::of(Source::Membership, STOPPED_RIVALS, Some(json));
+        if self.driver.local.configure(now, &change).is_ok() {
+            tracing::error!(rivals = ?all, "a rival cluster has given way: see `store status`");
+            *proposed = (term, self.driver.node().last_index());
+        }
+    }
+}
+
+/// Adds a rival to a list that keeps the largest loss of each cluster.
+fn merge(all: &mut Vec<StoppedRival>, new: StoppedRival) {
+    if !all.iter().any(|known| known.covers(&new)) {
+        all.retain(|known| known.cluster != new.cluster);
+        all.push(new);
+    }
+}

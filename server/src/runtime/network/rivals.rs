@@ -1,0 +1,83 @@
+//! Links between servers of [rival](cluster::rivals) clusters. Each carries one claim in each direction.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster::control::{Hello, Party, ToServer};
+use cluster::ids::ClusterId;
+use cluster::rivals::Claim;
+use model::limits::PROBE_TIMEOUT;
+use replica::control::Input;
+use tokio::time::timeout;
+use transport::{Endpoint, Lane, Link, Receive};
+
+use crate::runtime::inbox::{Arrival, Inbox};
+
+/// A link stays open for this long, because a close would discard a claim that is under way.
+const OPEN_FOR: Duration = Duration::from_secs(1);
+
+struct ClaimReceiver {
+    inbox: Arc<Inbox>,
+    link: Link,
+}
+
+impl Receive for ClaimReceiver {
+    fn frame(&self, _lane: Lane, frame: Bytes) {
+        let Ok(ToServer::Claim(claim)) = serde_json::from_slice(&frame) else { return };
+        if claim.has_stopped {
+            self.link.close("the final claim has arrived");
+        }
+        self.inbox.push(Input::Rival(claim));
+    }
+
+    fn closed(&self, _reason: String) {}
+}
+
+/// The cluster of the server that has sent `hello`, if it is a rival of `own`.
+pub(crate) fn rival_in(hello: &Hello, own: ClusterId) -> Option<ClusterId> {
+    let Party::Member { cluster, .. } = hello.from else { return None };
+    cluster.is_rival_of(own).then_some(cluster)
+}
+
+/// Dials `address` once, and passes the link on if a rival of `own` answers.
+pub(crate) async fn seek(
+    endpoint: Endpoint,
+    inbox: Arc<Inbox>,
+    own: ClusterId,
+    address: SocketAddr,
+) {
+    if let Ok((link, hello)) = endpoint.connect(address).await
+        && rival_in(&hello, own).is_some()
+    {
+        inbox.push(Arrival::Link { link, hello });
+    }
+}
+
+/// Sends this server's claim, and passes the rival's to the replica.
+pub(crate) async fn exchange(link: Link, own: Claim, inbox: Arc<Inbox>) {
+    send(&link, own);
+    link.start(Arc::new(ClaimReceiver { inbox, link: link.clone() }));
+    let _ = timeout(OPEN_FOR, link.closed()).await;
+    link.close("this server belongs to a rival cluster");
+}
+
+/// Tells the survivor at `address` what this server had when it gave way.
+pub(crate) async fn concede(endpoint: &Endpoint, address: SocketAddr, own: Claim) {
+    match endpoint.connect_with_timeout(address, PROBE_TIMEOUT).await {
+        Ok((link, _)) => {
+            send(&link, Claim { has_stopped: true, ..own });
+            let _ = timeout(PROBE_TIMEOUT, link.closed()).await;
+        }
+        Err(error) => tracing::warn!(%error, "the rival was not told of this server's last writes"),
+    }
+}
+
+/// Sends a claim to a rival or an operator.
+pub(crate) fn send(link: &Link, claim: Claim) {
+    let json = serde_json::to_vec(&ToServer::Claim(Box::new(claim))).unwrap_or_default();
+    if let Err(error) = link.send(Lane::Control, &json) {
+        tracing::debug!(%error, "a claim was not sent");
+    }
+}

@@ -1,0 +1,27 @@
+//! `store clear-rivals`: ends the finding about clusters that have given way to this one.
+
+use std::collections::BTreeMap;
+
+use cluster::rivals::{self, StoppedRival};
+use model::settings::STOPPED_RIVALS;
+
+use super::config;
+use crate::options::command_line::ClusterArgs;
+use crate::output::{CommandResult, say};
+
+/// Runs `store clear-rivals`.
+pub(crate) fn run(args: &ClusterArgs) -> CommandResult {
+    let stopped: Vec<StoppedRival> = rivals::decode(config::settings(args)?.get(STOPPED_RIVALS));
+    if stopped.is_empty() {
+        say!("There is no rival to clear.");
+        return Ok(());
+    }
+    config::change(args, BTreeMap::from([(STOPPED_RIVALS.to_owned(), None)]))?;
+    for StoppedRival { cluster, server, peer, .. } in stopped {
+        say!(
+            "Cleared the rival {cluster}. The folder of {server} on {} stays as it is.",
+            peer.ip()
+        );
+    }
+    Ok(())
+}

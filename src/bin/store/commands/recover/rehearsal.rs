@@ -1,0 +1,49 @@
+//! `store recover --rehearse`: recovers a copy of a server into a new data folder.
+//!
+//! The copy has an unrelated id and its own key, and knows no address and no place for backups. It
+//! listens on loopback, because clients may have this host among their sentinels.
+
+use std::path::Path;
+
+use tools::backup::restore::{Founder, Survivor};
+use transport::ClusterKey;
+
+use crate::commands::restore::{self, LB_NAME};
+use crate::data_dir::DataDir;
+use crate::options::command_line::AddressArgs;
+use crate::output::{CommandResult, Failure, say, suggestions, time};
+
+const NAME: &str = "srv-1";
+
+/// Makes the copy in the data folder `into`.
+pub(super) fn run(survivor: Survivor, into: &Path) -> CommandResult {
+    let data_dir = DataDir::at(into)?;
+    if restore::refuse_used(&data_dir).is_err() || data_dir.own_key_file().exists() {
+        return Err(Failure::refused(format!(
+            "{} is not an empty folder: name a new one with --into",
+            into.display()
+        )));
+    }
+    let source = survivor.identity().name.clone();
+    let reach = time::shown(survivor.clock_ms());
+    let state = survivor.into_state()?;
+    restore::in_new_folder(into, NAME, |data_dir| {
+        let anywhere = AddressArgs { cip: None, cport: None, sip: None, sport: None };
+        let (client, peer) = restore::addresses(data_dir, &anywhere, NAME)?;
+        let founder = Founder { name: NAME.to_owned(), peer, client, keeps_revisions: false };
+        let prepare = |cluster| {
+            ClusterKey::load_or_create(&data_dir.own_key_file()).map_err(Failure::usage_of)?;
+            restore::remember(data_dir, LB_NAME, cluster)
+        };
+        restore::found(data_dir, &founder, &state, prepare).map(drop)
+    })?;
+    let dir = suggestions::path(into);
+    say!(
+        "\n{dir} holds a copy with {} items, as a cluster with its own id and key.",
+        state.keystore.len()
+    );
+    say!("Its data reach up to {reach}. {source} is unchanged.");
+    let start = suggestions::line(&format!("store up --servers 1 --dir {dir}"));
+    say!("Type next, to serve the copy on this machine:\n  {start}");
+    Ok(())
+}
