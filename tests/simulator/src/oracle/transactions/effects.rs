@@ -6,6 +6,7 @@ use bytes::Bytes;
 use model::operation::{CHANNELS_DB, Db, EventKind, ItemType, SCRIPTS_DB};
 use model::transaction::{Base, Edit, Effect, Effects, Put, Shape, Spliced, Swap};
 use raft::Index;
+use state::command::HOUSEKEEPING_REPLY;
 
 use super::commands::{NEW, Store, add};
 use super::watches::Holds;
@@ -108,6 +109,9 @@ fn splice(old: Option<Item>, spliced: &Spliced<'_>, held: &mut [Option<Stored>])
 
 /// The reply in an entry, which may refer to the string that its first change meets.
 fn reply_of(effects: &Effects<'_>, model: &Model) -> Option<Value> {
+    if effects.reply == HOUSEKEEPING_REPLY {
+        return Some(Value::Ok);
+    }
     let [255, rest @ ..] = effects.reply else { return Value::decode(effects.reply) };
     let (offset, rest) = rest.split_first_chunk().filter(|_| effects.guard.is_some())?;
     let (before, after) = rest.split_at_checked(u32::from_le_bytes(*offset) as usize)?;
