@@ -16,10 +16,13 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::control::{Report, Role, Trouble};
-use super::status::{CURRENT, Status};
+use super::status::{CURRENT, Server, State, Status};
 
 /// The longest time for one look at a server. Probes of Kubernetes wait for a second by default.
 pub const LOOK_WITHIN: Duration = Duration::from_millis(800);
+
+/// Begins the reason if a server could not be asked.
+pub const NO_ANSWER: &str = "the server does not answer";
 
 /// The time between two questions to a server whose disk is behind.
 const SYNC_POLL: Duration = Duration::from_millis(20);
@@ -70,9 +73,9 @@ where
     let until = Instant::now() + LOOK_WITHIN;
     let report = match timeout_at(until, ask("json")).await {
         Ok(Ok(report)) => report,
-        Ok(Err(why)) => return Needs::Time.because(format!("the server does not answer: {why}")),
+        Ok(Err(why)) => return Needs::Time.because(format!("{NO_ANSWER}: {why}")),
         Err(_) => {
-            let why = "the server does not answer yet: it may be reading its disk";
+            let why = format!("{NO_ANSWER} yet: it may be reading its disk");
             return Needs::Time.because(why);
         }
     };
@@ -81,6 +84,19 @@ where
         Err(_) if report.trouble == Some(Trouble::DiskFull) => cannot_write(Trouble::DiskFull),
         current => serves_clients("server", current?.closed.as_deref()),
     }
+}
+
+/// Whether a server that cannot be asked is ready by its last report to a load balancer. That report
+/// must have arrived `within` this time, and have the `committed` entries.
+pub fn is_reported_ready(server: &Server, committed: u64, within: Duration) -> bool {
+    server.said.as_ref().is_some_and(|said| {
+        server.state == State::Live
+            && Duration::from_millis(said.heard_ms) < within
+            && said.leader.is_some()
+            && said.applied_index >= committed
+            && said.closed.is_none()
+            && matches!(said.trouble, None | Some(Trouble::SlowCpu | Trouble::SlowNetwork))
+    })
 }
 
 fn cannot_write(trouble: Trouble) -> Result<(), NotReady> {

@@ -2,7 +2,7 @@
 //!
 //! 1. Everything that can be checked is checked before the first node stops.
 //! 2. A server stops only while the other voters that are ready are a majority. Each is asked itself,
-//!    as a load balancer's view may be a second old.
+//!    as a load balancer's view may be a second old. Behind a firewall, its next report counts.
 //! 3. The next one stops only when this one is ready again.
 //! 4. The leader is the last server, so leadership moves once. It hands over as it stops.
 //! 5. Load balancers come last.
@@ -16,6 +16,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use cluster::readiness::{self, LOOK_WITHIN, NO_ANSWER};
 use cluster::status::{Status, Vote};
 
 use super::start::{self, CheckedNode};
@@ -198,11 +199,32 @@ impl Restart<'_> {
     /// Whether the cluster has a majority that is ready without this server.
     fn can_spare(&self, checked: &CheckedNode) -> Result<(), Blocked> {
         let status = self.status().map_err(Blocked::ForNow)?;
-        majority_without(&status, checked.settings.peer(), ready)?;
+        let own_ip = checked.settings.client().ip();
+        majority_without(&status, checked.settings.peer(), |client| match client.ip() == own_ip {
+            true => ready(client),
+            false => self.ready_elsewhere(client, &status),
+        })?;
         if status.leader().is_some_and(|leader| leader.peer == checked.settings.peer()) {
             say!("{} leads, and hands over first.", checked.node.name);
         }
         Ok(())
+    }
+
+    /// Whether a server on another host is ready. Hosts need to open only their UDP ports to each
+    /// other, so one that does not answer is judged by a report that is newer than `before`.
+    fn ready_elsewhere(&self, client: SocketAddr, before: &Status) -> Result<(), String> {
+        let asked = Instant::now();
+        let why = match ready(client) {
+            Err(why) if why.starts_with(NO_ANSWER) => why,
+            answer => return answer,
+        };
+        let Some(leader) = before.leader().and_then(|it| it.said.as_ref()) else { return Err(why) };
+        std::thread::sleep(LOOK_WITHIN.saturating_sub(asked.elapsed()));
+        let is_ready = self.status()?.servers.values().any(|server| {
+            (server.client, server.vote) == (client, Some(Vote::Voter))
+                && readiness::is_reported_ready(server, leader.commit_index, LOOK_WITHIN)
+        });
+        if is_ready { Ok(()) } else { Err(why) }
     }
 
     /// Looks until the look succeeds, or the time is up. Returns the last reason.
@@ -238,7 +260,7 @@ fn is_back(checked: &CheckedNode) -> Result<(), Blocked> {
         return ready(client).map_err(Blocked::ForNow);
     }
     let status = query::status(&[client]).map_err(Blocked::ForNow)?;
-    cluster::readiness::balancer(&status).map_err(|not| Blocked::ForNow(not.why))
+    readiness::balancer(&status).map_err(|not| Blocked::ForNow(not.why))
 }
 
 /// Checks that the voters that are ready are a majority without the server at `peer`.
