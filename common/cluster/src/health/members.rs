@@ -134,8 +134,11 @@ fn away(status: &Status, name: &str, how: &str) -> Finding {
     let place = status.host_of(name).map(|ip| format!("on its host, {ip}: ")).unwrap_or_default();
     let cause = format!("{name} is down: {how}");
     let name = name.split('#').next().unwrap_or_default();
-    let advice =
+    let mut advice =
         format!("{place}look at the end of its server.log, then start it: `store start {name}`");
+    if status.is_on_several_hosts() {
+        advice += &format!("; if another host has replaced that one: `store removesrv {name}`");
+    }
     Finding::new(Kind::ServerAway, cause, advice)
 }
 
