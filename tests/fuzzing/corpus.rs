@@ -219,6 +219,7 @@ pub(crate) fn forwards() -> Vec<Bytes> {
 fn report(cluster: ClusterId, record: &MemberRecord) -> Report {
     let (id, address) = (record.id, record.info.peer);
     Report {
+        unlinked: Vec::new(),
         standbys: vec![(ServerId(4), cluster::control::StandbyLag { ms: 150, bytes: 4096 })],
         newest_format: 3,
         sentinels: Vec::new(),

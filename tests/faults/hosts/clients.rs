@@ -14,7 +14,7 @@ use super::ledger::Ledger;
 use crate::nemesis::dice::Dice;
 
 /// The pause of a client between two commands.
-const PAUSE: Duration = Duration::from_millis(40);
+const PAUSE: Duration = Duration::from_millis(80);
 
 /// The errors by which a command has had no effect.
 const REFUSALS: [&str; 3] = ["-LOADING ", "-TRYAGAIN ", "-MISCONF "];
@@ -81,7 +81,7 @@ impl Client {
         let shared = Arc::clone(&self.shared);
         let mut current = None;
         while !shared.stop.load(Ordering::Relaxed) {
-            thread::sleep(if current.is_some() { PAUSE } else { 3 * PAUSE });
+            thread::sleep(if current.is_some() { PAUSE } else { 2 * PAUSE });
             let Some((ip, mut connection)) = current.take().or_else(|| self.connect()) else {
                 continue;
             };

@@ -8,6 +8,9 @@ const STEPS: usize = 4;
 /// The steps of a single host before it grows.
 const STEPS_ALONE: usize = 2;
 
+/// The size of the volumes in a run that fills them.
+pub(super) const SMALL_VOLUME_MIB: u32 = 96;
+
 /// How the cluster comes about.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) enum Origin {
@@ -119,7 +122,7 @@ impl Plan {
             cluster_clients: dice.one_in(3),
             firewall: dice.one_in(2),
             standbys,
-            volume_mib: if steps.contains(&Step::FillVolumes) { 96 } else { 1024 },
+            volume_mib: if steps.contains(&Step::FillVolumes) { SMALL_VOLUME_MIB } else { 1024 },
         };
         let steps = steps.into_iter().map(|step| (step, Dice::new(dice.below(u64::MAX))));
         Plan { setup, steps: steps.collect() }

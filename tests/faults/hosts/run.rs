@@ -84,7 +84,7 @@ impl Run {
             match look(self) {
                 Ok(found) => return found,
                 Err(why) => {
-                    assert!(began.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}: {why}")
+                    assert!(began.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}: {why}");
                 }
             }
             self.idle((began.elapsed() / 3).clamp(TICK, LOOK_EVERY));

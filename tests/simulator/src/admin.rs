@@ -63,13 +63,13 @@ impl World {
                 self.out.watch.trace.note(|| format!("h{host} dies when it is to join"));
                 self.crash(host, RESTART);
             }
-            Heard::Joins(assignment) => self.join(host, lb, assignment),
+            Heard::Joins(assignment) => self.join(host, lb, &assignment),
             Heard::Registered { is_news: false, .. } | Heard::Nothing => {}
         }
     }
 
-    fn join(&mut self, host: usize, lb: usize, assignment: Assignment) {
-        let Assignment { cluster, id, ref voters, .. } = assignment;
+    fn join(&mut self, host: usize, lb: usize, assignment: &Assignment) {
+        let Assignment { cluster, id, ref voters, .. } = *assignment;
         self.out.watch.trace.note(|| format!("h{host} is {id} from now on"));
         let first = Membership::of_voters(
             voters.iter().map(|voter| (NodeId(voter.id.0), membership::info_bytes(&voter.info))),

@@ -51,6 +51,7 @@ pub(super) fn fail_in_turn(run: &mut Run) {
         assert!(rate <= limit, "an absent host gets {rate} packets a second");
     }
     run.await_writes(10);
+    run.types(third, "store restart --all --wait 1s").expect_err("the majority needs this host");
     run.site.kill(second);
     run.idle_up_to(2000);
     run.start(first);

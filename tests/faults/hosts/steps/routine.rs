@@ -7,6 +7,7 @@ use support::process::{signal, store_program};
 use support::resp::{Redis, command};
 
 use crate::hosts::access::{PORT, ask};
+use crate::hosts::plan::SMALL_VOLUME_MIB;
 use crate::hosts::rest::assert_no_intruder;
 use crate::hosts::run::{Run, ensure};
 
@@ -23,7 +24,10 @@ pub(super) fn restart_hosts(run: &mut Run) {
     run.types(hosts[0], &line).expect_err("a host runs only once");
     run.wait("the doctor finds nothing", |run| {
         let report = run.json(hosts[0], "doctor")?;
-        let mut checks = report["checks"].as_array().unwrap().iter();
+        // A volume that clients can fill is smaller than the doctor advises.
+        let is_small = run.site.setup.volume_mib == SMALL_VOLUME_MIB;
+        let checks = report["checks"].as_array().unwrap().iter();
+        let mut checks = checks.filter(|it| !(is_small && it["about"] == "space"));
         // The status has the findings, too, and they are cured after each step.
         let problem = checks.find(|it| it["state"] == "problem" && it["id"].is_null());
         ensure(problem.is_none(), || format!("{problem:?}"))

@@ -128,7 +128,8 @@ fn replacements(change: impl Fn(&mut [MemberRecord], &mut [PeerStatus])) -> [Vec
     change(&mut members, &mut status.peers);
     let voters = members.iter().filter(|it| it.voter);
     status.membership =
-        raft::Membership::of_voters(voters.map(|it| (NodeId(it.id.0), info_bytes(&it.info))));
+        raft::Membership::of_voters(voters.map(|it| (NodeId(it.id.0), info_bytes(&it.info))))
+            .into();
     let all =
         Replacements { now: NOW, node: driver.node(), status: &status, members, by_name: true };
     [all.due(), all.waiting()].map(|ids| ids.iter().map(|id| id.0).collect())
