@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use base::os::{container, systemd};
 use cluster::readiness;
+use cluster::status::{State, Status, Vote};
 use serde_json::json;
 use tracing::{error, info, warn};
 use transport::ClusterKey;
@@ -184,7 +185,7 @@ fn watch(
         }
         last = looked;
         let asked = Instant::now();
-        is_ready = is_ready || announce_if_ready(args).is_some();
+        is_ready = is_ready || announce_if_ready(args, &foreground.data_dir).is_some();
         std::thread::sleep(match () {
             () if began.elapsed().as_secs() == 0 => POLL,
             () if is_ready && foreground.hosts_all() => LOOK_AT_HOSTED_EVERY,
@@ -207,11 +208,26 @@ fn refuse_superseded(data_dir: &DataDir) -> CommandResult {
 }
 
 /// Says so if the cluster serves.
-fn announce_if_ready(args: &UpArgs) -> Option<()> {
+fn announce_if_ready(args: &UpArgs, data_dir: &DataDir) -> Option<()> {
     let status = Cluster::of_folder(&args.data_dir).ok()?.status().ok()?;
     readiness::balancer(&status).ok()?;
+    if !args.join.is_empty() && !servers_have_roles(data_dir, &status) {
+        return None;
+    }
     announce(args, status.lb.as_ref()?.client);
     Some(())
+}
+
+/// Whether this host's running servers vote or are standbys. Operators stop the next host once this
+/// one is ready. If that came before a replacement has its vote, no majority would be left.
+fn servers_have_roles(data_dir: &DataDir, status: &Status) -> bool {
+    let has_role = |peer| {
+        let mut live =
+            status.servers.values().filter(|it| it.peer == peer && it.state == State::Live);
+        live.any(|server| server.vote == Some(Vote::Voter) || server.standby)
+    };
+    let servers = data_dir.servers().unwrap_or_default();
+    servers.iter().all(|(node, own)| own.removed || node.running().is_none() || has_role(own.peer))
 }
 
 /// Says that clients are served at this address.
