@@ -37,6 +37,7 @@ mod links;
 mod listing;
 mod locked_commands;
 mod locks;
+mod long_absence;
 mod long_frames;
 mod long_requests;
 mod lost_files;

@@ -1,5 +1,5 @@
 //! Three hosts of `store redis-server` with a password keep three sound voters: through old and lost
-//! volumes, restarts, and a long absence.
+//! volumes, and restarts.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -19,7 +19,7 @@ use support::{copy_folder, eventually};
 
 const OLDER_STATE: &str = "an older state of the folder";
 
-struct Hosts {
+pub(crate) struct Hosts {
     running: [Option<Foreground>; 3],
     ips: [Ipv4Addr; 3],
     home: Background,
@@ -27,7 +27,7 @@ struct Hosts {
 
 impl Hosts {
     /// Returns the hosts, and their numbers with the leader's first.
-    fn start() -> (Hosts, [usize; 3]) {
+    pub(crate) fn start() -> (Hosts, [usize; 3]) {
         let home = Background::with(support::places::undisturbed());
         let mut hosts =
             Hosts { running: Default::default(), ips: [(); 3].map(|()| own_ip()), home };
@@ -45,7 +45,7 @@ impl Hosts {
         command(store_program(), &self.volume(host), &Vec::from_iter(line.split(' ')))
     }
 
-    fn start_host(&mut self, host: usize) {
+    pub(crate) fn start_host(&mut self, host: usize) {
         let key = self.volume(host).join("store-data/cluster.key");
         fs::create_dir_all(key.parent().unwrap()).unwrap();
         fs::write(&key, "5a1c".repeat(16)).unwrap();
@@ -57,11 +57,11 @@ impl Hosts {
         self.running[host] = Some(Foreground::start(&mut self.command(host, &line)));
     }
 
-    fn host(&self, host: usize) -> &Foreground {
+    pub(crate) fn host(&self, host: usize) -> &Foreground {
         self.running[host].as_ref().unwrap()
     }
 
-    fn kill(&mut self, host: usize) {
+    pub(crate) fn kill(&mut self, host: usize) {
         self.running[host] = None;
     }
 
@@ -79,7 +79,7 @@ impl Hosts {
         })
     }
 
-    fn write(&self, host: usize, count: usize) {
+    pub(crate) fn write(&self, host: usize, count: usize) {
         let mut client = Redis::open((self.ips[host], 6379).into()).unwrap();
         client.expect(&[("AUTH secret", "+OK")]);
         client.expect(&vec![("SET key value", "+OK"); count]);
@@ -135,20 +135,4 @@ fn a_host_with_a_new_volume_and_address_is_ready_once_any_other_may_fail() {
     hosts.host(lost).wait_until_ready();
     hosts.kill(leader);
     hosts.write(other, 1);
-}
-
-mod long_absence {
-    use super::*;
-
-    #[test]
-    fn a_host_that_was_down_for_33_seconds_makes_a_majority_again() {
-        let (mut hosts, [a, b, c]) = Hosts::start();
-        hosts.kill(c);
-        std::thread::sleep(Duration::from_secs(33));
-        hosts.write(a, 1);
-        hosts.kill(b);
-        hosts.start_host(c);
-        hosts.host(c).wait_until_ready();
-        hosts.write(a, 1);
-    }
 }

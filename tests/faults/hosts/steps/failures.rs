@@ -12,7 +12,10 @@ use crate::hosts::run::{Run, ensure, without};
 /// Longer than the default of `--dead-after`.
 const LONG_ABSENCE: Duration = Duration::from_secs(34);
 
-/// The packets that each running host may send to an absent one in a second.
+/// By this time, the pauses between dials have reached their maximum.
+const BACKED_OFF_AFTER: Duration = Duration::from_secs(12);
+
+/// The packets that each running host may then send to an absent one in a second.
 const MAX_PACKETS_TO_ABSENT: u64 = 25;
 
 /// Overlapping faults at any hosts, also at all of them.
@@ -43,9 +46,10 @@ pub(super) fn fail_in_turn(run: &mut Run) {
     let [first, second, third] = run.shuffled(run.site.voters())[..] else { unreachable!() };
     run.stop_or_kill(first);
     if run.dice.one_in(2) {
+        run.idle(BACKED_OFF_AFTER);
         let began = Instant::now();
         let before = undelivered_packets(run, first);
-        run.idle(LONG_ABSENCE);
+        run.idle(LONG_ABSENCE - BACKED_OFF_AFTER);
         let rate = (undelivered_packets(run, first) - before) / began.elapsed().as_secs();
         let limit = MAX_PACKETS_TO_ABSENT * run.site.running().len() as u64;
         assert!(rate <= limit, "an absent host gets {rate} packets a second");

@@ -1,0 +1,17 @@
+//! One of three hosts keeps its vote through an absence beyond the default of `--dead-after`.
+
+use std::time::Duration;
+
+use crate::voters::Hosts;
+
+#[test]
+fn a_host_that_was_down_for_33_seconds_makes_a_majority_again() {
+    let (mut hosts, [a, b, c]) = Hosts::start();
+    hosts.kill(c);
+    std::thread::sleep(Duration::from_secs(33));
+    hosts.write(a, 1);
+    hosts.kill(b);
+    hosts.start_host(c);
+    hosts.host(c).wait_until_ready();
+    hosts.write(a, 1);
+}
