@@ -48,6 +48,7 @@ fn a_folder_that_is_not_there_is_an_error_and_is_not_made() {
         ("transfer --dir nowhere", 2, "nowhere"),
         ("switchover srv-1 --dir nowhere", 2, "nowhere"),
         ("reset-time --dir nowhere", 2, "is not a folder"),
+        ("clear-rivals --dir nowhere", 2, "is not a folder"),
         ("backup a.backup --dir nowhere", 2, "is not a folder"),
         ("migrate --from 127.0.0.1:1 --dir nowhere", 2, "is not a folder"),
         ("log nowhere", 2, "is not a folder"),
