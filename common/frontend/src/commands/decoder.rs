@@ -221,11 +221,15 @@ impl RedisDecoder {
         self.state.pending.as_ref()?.0.questions.info_without_cluster()
     }
 
-    /// Whether it has paused before a command that only the node answers.
+    /// Whether it has paused before a command that the node answers only if it knows the users.
     pub(crate) fn asks_node(&self, input: &[u8]) -> bool {
         self.state.is_paused
-            && Spec::of(self.parser.command(input).words())
-                .is_some_and(|it| it.verb == Some(Verb::Node))
+            && match Spec::of(self.parser.command(input).words()).and_then(|it| it.verb) {
+                Some(Verb::Shutdown) => {
+                    self.state.node.as_ref().is_some_and(|it| !it.knows_client())
+                }
+                verb => verb == Some(Verb::Node),
+            }
     }
 
     /// Whether decoding the next command reads a file, which the port's thread must not wait for.

@@ -194,6 +194,11 @@ impl Registration {
         );
     }
 
+    /// Whether the node can tell who this client is: it knows the users, or has checked a password.
+    pub(crate) fn knows_client(&self) -> bool {
+        self.knows_users() || self.client.user().has_logged_in() && self.access.needs_login()
+    }
+
     /// Lets the process end with this connection.
     ///
     /// # Errors
@@ -205,7 +210,7 @@ impl Registration {
             ));
         }
         let user = self.client.user();
-        if !(self.knows_users() || user.has_logged_in() && self.access.needs_login()) {
+        if !self.knows_client() {
             return Err(refusal(Refusal::NoLeader));
         }
         // The users may have become known since the client was let in.

@@ -125,6 +125,21 @@ async fn nothing_is_told_before_the_users_are_known() {
 }
 
 #[tokio::test]
+async fn shutdown_waits_until_the_users_are_known() {
+    let config = PortConfig { allow_shutdown: true, ..PortConfig::default() };
+    let access = config.access.clone();
+    access.set_settings(&Arc::default(), false);
+    let running = start_with(Memory::default(), config).await;
+    let mut client = running.connect().await;
+    send(&mut client, "ECHO a;SHUTDOWN").await;
+    expect(&mut client, "$1\r\na\r\n").await;
+    let mut settings = model::settings::ClusterSettings::default();
+    settings.set_by_client(1, b"user.default", b"acl\t0\ton\tnopass\t+get");
+    access.set_settings(&Arc::new(settings), true);
+    expect(&mut client, "-NOPERM").await;
+}
+
+#[tokio::test]
 async fn replies_can_be_turned_off() {
     let running = start(Memory::holding(), 10).await;
     let mut client = running.connect().await;
