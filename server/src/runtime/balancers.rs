@@ -53,6 +53,10 @@ impl Resources {
 
     /// Registers with the load balancer at `lb`, too, if that is a new one.
     pub(super) fn register_with(&mut self, lb: SocketAddr) {
+        for ended in self.to_lbs.extract_if(.., |it| it.is_introduced && it.sender.is_closed()) {
+            let address = Remote::from(ended.addresses.borrow()[0]);
+            self.config.lbs.retain(|lb| *lb != address);
+        }
         if !self.to_lbs.iter().any(|known| known.addresses.borrow().first() == Some(&lb)) {
             tracing::info!(%lb, "there is another load balancer");
             self.config.lbs.push(lb.into());
@@ -84,16 +88,18 @@ impl Resources {
 
     fn start_registration(&mut self, remote: Remote, is_introduced: bool) {
         // A stale name may have another's address. Answers must still reach the one that has asked.
-        let id = match self.to_lbs.iter().any(|known| known.id == remote.address()) {
-            true => SocketAddr::from((Ipv4Addr::UNSPECIFIED, self.to_lbs.len() as u16)),
-            false => remote.address(),
-        };
+        let mut id = remote.address();
+        while self.to_lbs.iter().any(|known| known.id == id) {
+            id = SocketAddr::from((Ipv4Addr::UNSPECIFIED, id.port().wrapping_add(1)));
+        }
+        let listed = self.to_lbs.iter().filter(|known| is_introduced && !known.is_introduced);
         let (sender, messages) = mpsc::unbounded_channel();
         let (found, addresses) = watch::channel(vec![remote.address()]);
         let lb = Lb {
             id,
             remote,
             addresses: found,
+            listed: listed.map(|known| known.addresses.clone()).collect(),
             may_found: !is_introduced && Some(id) == config::founder(&self.config.lbs),
             has_others: self.config.lbs.len() > 1,
             key_file: self.config.key_file.clone(),
@@ -113,7 +119,7 @@ impl Resources {
 
     pub(super) fn tell_lb(&self, lb: SocketAddr, message: ToLb) {
         if let Some(registration) = self.to_lbs.iter().find(|known| known.id == lb) {
-            // The task lives as long as this sender.
+            // A task that has ended has no link.
             let _ = registration.sender.send(message);
         }
     }

@@ -140,6 +140,8 @@ pub(crate) struct Lb {
     pub(crate) remote: Remote,
     /// Its current addresses, in the order in which they are dialled.
     pub(crate) addresses: watch::Sender<Vec<SocketAddr>>,
+    /// For one that was introduced: the current addresses of those in the server's own list.
+    pub(crate) listed: Vec<watch::Receiver<Vec<SocketAddr>>>,
     /// Only one load balancer in a server's list may found a cluster: [`crate::config::founder`].
     pub(crate) may_found: bool,
     /// The file with this server's cluster key, which the load balancer must have as well.
@@ -183,7 +185,7 @@ impl Linked {
     }
 }
 
-/// Keeps the server registered with `lb` for as long as it runs.
+/// Keeps the server registered with `lb` for as long as it runs, or until a listed name takes over.
 pub(crate) async fn keep_registered(
     lb: Lb,
     endpoint: Endpoint,
@@ -192,7 +194,17 @@ pub(crate) async fn keep_registered(
     mut messages: mpsc::UnboundedReceiver<ToLb>,
     progress: ProgressFn,
 ) {
-    let Lb { id: lb, mut remote, addresses, may_found, key_file, linked, has_others, direct } = lb;
+    let Lb {
+        id: lb,
+        mut remote,
+        addresses,
+        listed,
+        may_found,
+        key_file,
+        linked,
+        has_others,
+        direct,
+    } = lb;
     let listed_at = remote.address();
     let started = Instant::now();
     let mut answered = started;
@@ -200,7 +212,8 @@ pub(crate) async fn keep_registered(
     let mut lookups = Lookups::default();
     // Since when this name has led to a load balancer that has another link.
     let mut duplicate_since = None;
-    loop {
+    // A listed name that leads here will also follow the load balancer to its next address.
+    while !listed.iter().any(|addresses| addresses.borrow().first() == Some(&listed_at)) {
         if let Some(mut found) = lookups.poll(&remote).await {
             found.sort_by_key(|at| *at != listed_at);
             remote.note(found[0]);
