@@ -211,6 +211,7 @@ impl Balancer {
             may_be_master: is_candidate && !self.serves_only_its_host(),
             is_master: false,
             is_standby: false,
+            may_have_moved: false,
             certificate_gap: certificate,
         }
     }

@@ -35,6 +35,10 @@ pub struct ListedLb {
     /// Whether all servers on its host are standbys. Sentinels then name it only if no other serves.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_standby: bool,
+    /// Whether another one with its name or its address was added since its last report. If it stays
+    /// silent, that one is its successor.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_have_moved: bool,
     /// Set if its certificate for clients lacks the IP address of `client`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_gap: Option<CertificateGap>,

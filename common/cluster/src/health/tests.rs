@@ -102,6 +102,7 @@ fn another_load_balancer_that_is_silent() {
             may_be_master: false,
             is_master: false,
             is_standby: false,
+            may_have_moved: false,
             certificate_gap: None,
         };
         let list = LbList { balancers: vec![lb], ..LbList::default() };

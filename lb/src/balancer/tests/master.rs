@@ -18,6 +18,7 @@ fn list(changes: u64, port: u16, state: LbState) -> Option<LbList> {
         may_be_master: true,
         is_master: true,
         is_standby: false,
+        may_have_moved: false,
         certificate_gap: None,
     };
     Some(LbList { version: (1, changes), epoch: changes, balancers: vec![master] })

@@ -174,18 +174,11 @@ const MAX_LISTED: usize = 64;
 #[derive(Default, Debug)]
 struct ListKeeper {
     list: LbList,
-    contacts: BTreeMap<(String, SocketAddr), Contact>,
+    heard_at: BTreeMap<(String, SocketAddr), Duration>,
     /// The term in which this server leads, and since when.
     leading: Option<(Term, Duration)>,
     ticked_at: Duration,
     standby_hosts: Vec<IpAddr>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Contact {
-    heard_at: Duration,
-    /// When this server has added it to the list, if it has.
-    added_at: Option<Duration>,
 }
 
 fn key(lb: &ListedLb) -> (String, SocketAddr) {
@@ -199,7 +192,7 @@ impl ListKeeper {
         let mut all = self.list.balancers.clone();
         let known = all.iter_mut().find(|lb| lb.is(own));
         if known.is_some() {
-            self.contact(now, own).heard_at = now;
+            self.heard_at.insert(key(own), now);
         }
         let Some(term) = leads else { return false };
         if let Some(known) = known {
@@ -209,7 +202,10 @@ impl ListKeeper {
                 let Some(at) = all.iter().position(is_silent) else { return false };
                 all.remove(at);
             }
-            self.contacts.insert(key(own), Contact { heard_at: now, added_at: Some(now) });
+            self.heard_at.insert(key(own), now);
+            for lb in &mut all {
+                lb.may_have_moved |= lb.name == own.name || lb.client == own.client;
+            }
             all.push(ListedLb { is_master: false, ..own.clone() });
             all.sort_by_key(key);
         }
@@ -220,7 +216,7 @@ impl ListKeeper {
     fn handle_gone(&mut self, now: Duration, term: Term, client: SocketAddr) -> bool {
         let mut all = self.list.balancers.clone();
         for lb in all.iter_mut().filter(|lb| lb.client == client && lb.state == LbState::Live) {
-            if now >= self.contact(now, lb).heard_at + GONE_AFTER {
+            if now >= self.last_heard(now, lb) + GONE_AFTER {
                 lb.state = LbState::Silent;
             }
         }
@@ -230,10 +226,10 @@ impl ListKeeper {
     /// Misses those that were not heard. Returns whether the list has changed.
     fn handle_tick(&mut self, now: Duration, leads: Option<Term>) -> bool {
         if now > std::mem::replace(&mut self.ticked_at, now) + STALL {
-            self.contacts.values_mut().for_each(|contact| contact.heard_at = now);
+            self.heard_at.values_mut().for_each(|heard_at| *heard_at = now);
         }
         let listed = &self.list.balancers;
-        self.contacts.retain(|(name, client), _| {
+        self.heard_at.retain(|(name, client), _| {
             listed.iter().any(|lb| (&lb.name, &lb.client) == (name, client))
         });
         self.leading.take_if(|(term, _)| Some(*term) != leads);
@@ -246,7 +242,7 @@ impl ListKeeper {
                 LbState::Draining | LbState::Stopped => (LB_SILENT_AFTER, LbState::Stopped),
                 LbState::Live | LbState::Silent => (LB_SILENT_AFTER, LbState::Silent),
             };
-            if now >= (self.contact(now, lb).heard_at + limit).max(since + GRACE) {
+            if now >= (self.last_heard(now, lb) + limit).max(since + GRACE) {
                 lb.state = then;
             }
         }
@@ -260,23 +256,14 @@ impl ListKeeper {
         self.decide(term, all)
     }
 
-    fn contact(&mut self, now: Duration, lb: &ListedLb) -> &mut Contact {
-        self.contacts.entry(key(lb)).or_insert(Contact { heard_at: now, added_at: None })
-    }
-
-    /// Whether a load balancer has ended, and come back with another name or address.
-    fn has_moved(&self, lb: &ListedLb) -> bool {
-        let heard_at = self.contacts.get(&key(lb)).map(|contact| contact.heard_at);
-        let follows = |((name, client), contact): (&(String, SocketAddr), &Contact)| {
-            (*name == lb.name) != (*client == lb.client) && contact.added_at > heard_at
-        };
-        matches!(lb.state, LbState::Silent | LbState::Restarting)
-            && self.contacts.iter().any(follows)
+    /// When this server last heard a load balancer, or else first asked about it.
+    fn last_heard(&mut self, now: Duration, lb: &ListedLb) -> Duration {
+        *self.heard_at.entry(key(lb)).or_insert(now)
     }
 
     /// Makes `all` the list, with a master if there can be one. Returns whether that is a change.
     fn decide(&mut self, term: Term, mut all: Vec<ListedLb>) -> bool {
-        all.retain(|lb| lb.state != LbState::Stopped && !self.has_moved(lb));
+        all.retain(|lb| lb.state != LbState::Stopped && !has_moved(lb));
         for lb in &mut all {
             lb.is_master &= lb.may_be_master && !is_silent(lb);
             lb.is_standby = self.standby_hosts.contains(&lb.client.ip());
@@ -301,6 +288,11 @@ impl ListKeeper {
     }
 }
 
+/// Whether a load balancer has ended, and come back with another name or address.
+fn has_moved(lb: &ListedLb) -> bool {
+    lb.may_have_moved && matches!(lb.state, LbState::Silent | LbState::Restarting)
+}
+
 fn is_silent(lb: &ListedLb) -> bool {
     lb.state == LbState::Silent
 }
@@ -323,6 +315,7 @@ mod tests {
             may_be_master: true,
             is_master: false,
             is_standby: false,
+            may_have_moved: false,
             certificate_gap: None,
         }
     }
@@ -456,6 +449,17 @@ mod tests {
         leader.hears(1_000, &namesakes);
         assert_eq!(leader.hears(3_000, &namesakes[1..]), "lb-2 Silent, *lb-3 Live, lb-3 Live");
         assert_eq!(leader.hears(3_000, &namesakes[2..]), "lb-2 Silent, *lb-3 Live, lb-3 Silent");
+    }
+
+    #[test]
+    fn the_next_leader_knows_of_a_move() {
+        let mut leader = Server::leader();
+        let moved = ListedLb { client: ([10, 0, 0, 9], 5002).into(), ..lb(3, Live) };
+        let live = [lb(1, Live), lb(2, Live), moved];
+        assert_eq!(leader.hears(250, &live), "lb-1 Live, *lb-2 Live, lb-3 Live, lb-3 Live");
+        let mut next = Server { leads: Some(2), ..Server::default() };
+        next.keeper.list.merge(&leader.keeper.list);
+        assert_eq!(next.hears(4_000, &live), "lb-1 Live, *lb-2 Live, lb-3 Live");
     }
 
     #[test]
