@@ -11,6 +11,9 @@ use crate::hosts::plan::SMALL_VOLUME_MIB;
 use crate::hosts::rest::assert_no_intruder;
 use crate::hosts::run::{Run, ensure};
 
+/// A port with a password closes a connection that has not logged in by this time.
+const LOGIN_LIMIT: Duration = Duration::from_secs(10);
+
 /// The hosts restart one after the other, or all at once. One is started twice by mistake.
 pub(super) fn restart_hosts(run: &mut Run) {
     let hosts = run.shuffled(run.site.running());
@@ -57,12 +60,14 @@ pub(super) fn restart_nodes(run: &mut Run) {
         return;
     }
     run.without_errors(|run| {
+        let opened = Instant::now();
         let mut silent = run.site.access.open(ip, PORT).unwrap();
         let _script = run.dice.one_in(3).then(|| start_long_script(run, host));
         run.idle(Duration::from_millis(200));
         run.types(host, &line).unwrap();
-        if !run.site.setup.tls {
-            silent.try_call(&["PING"]).expect("a connection survives a restart");
+        if let (false, Err(error)) = (run.site.setup.tls, silent.try_call(&["PING"])) {
+            let is_late = run.site.setup.password && opened.elapsed() >= LOGIN_LIMIT;
+            assert!(is_late, "a restart has closed a connection: {error}");
         }
     });
 }
