@@ -182,16 +182,17 @@ fn introduce(join: &[Remote], node: &Node, data_dir: &DataDir, server: SocketAdd
     loop {
         let told = others(join, node, data_dir, own).and_then(|mut others| {
             // Hosts may share one configuration, which names them all.
-            let is_listed = others.contains(&server);
             others.retain(|other| *other != server);
             if others.is_empty() {
                 return Ok(None);
             }
             let servers = orders::introduce(data_dir, server, &others)?;
-            // Later servers learn of an unlisted one only from the others, and any of these may be lost.
-            if !is_listed && join.len() > 1 {
+            // A later server may have another list, as after a switchover. It learns of the rest from
+            // those that it knows, so each of them must know all.
+            if join.len() > 1 {
                 for other in others {
-                    let _ = orders::introduce(data_dir, server, &[other]);
+                    let _ = orders::introduce(data_dir, server, &[other])
+                        .and_then(|_| orders::introduce(data_dir, other, &[server]));
                 }
             }
             Ok(Some(servers))
