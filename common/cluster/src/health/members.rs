@@ -133,10 +133,12 @@ fn server(status: &Status, name: &str, server: &Server) -> Option<Finding> {
 fn away(status: &Status, name: &str, how: &str) -> Finding {
     let place = status.host_of(name).map(|ip| format!("on its host, {ip}: ")).unwrap_or_default();
     let cause = format!("{name} is down: {how}");
+    // `removesrv` would take the name for that of the successor. The leader removes the other one.
+    let shares_name = name.contains('#');
     let name = name.split('#').next().unwrap_or_default();
     let mut advice =
         format!("{place}look at the end of its server.log, then start it: `store start {name}`");
-    if status.is_on_several_hosts() {
+    if status.is_on_several_hosts() && !shares_name {
         advice += &format!("; if another host has replaced that one: `store removesrv {name}`");
     }
     Finding::new(Kind::ServerAway, cause, advice)
