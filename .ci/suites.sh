@@ -4,7 +4,7 @@
 
 # .ci/release runs these, and .ci/run the rest of `faults`.
 long_faults=(
-    balancers:: by_hand:: commands:: crowded:: disk_errors:: first_start:: greedy:: health:: hosts::
+    balancers:: by_hand:: commands:: crowded:: disk_errors:: first_start:: greedy:: health::
     interrupted:: joining:: large_values:: links:: listing:: long_frames:: long_requests:: machine:: membership::
     long_absence:: other_hosts:: regions:: relays:: rivals:: slow:: slow_network:: soak::
 )
