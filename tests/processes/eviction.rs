@@ -33,14 +33,18 @@ fn store(connection: &mut Connection, from: usize, to: usize) {
 #[test]
 fn a_full_cache_stores_on_and_keeps_what_is_in_use() {
     let mut cluster = TestCluster::start_with(3, &format!("-m {LIMIT_MIB} --evict lru"));
-    let leader = cluster.wait_for_servers(3);
+    cluster.wait_for_servers(3);
     let mut lb = Connection::open(cluster.lb_client()).unwrap();
     store(&mut lb, 0, ITEMS);
 
-    let counted = cluster.connect(&leader).stats().unwrap();
-    let number = |name: &str| counted[name].parse::<usize>().unwrap();
-    assert!(number("evictions") > ITEMS / 2, "{counted:?}");
-    assert!(number("bytes") <= LIMIT_MIB << 20, "{counted:?}");
+    // A server counts what it evicts as the leader, and on a busy disk it hands that role over.
+    let leader = cluster.wait_for_servers(3);
+    let number = |server: &str, name: &str| {
+        cluster.connect(server).stats().unwrap()[name].parse::<usize>().unwrap()
+    };
+    let evictions = ["srv-1", "srv-2", "srv-3"].map(|server| number(server, "evictions"));
+    assert!((ITEMS / 2 + 1..ITEMS).contains(&evictions.iter().sum()), "{evictions:?}");
+    assert!(number(&leader, "bytes") <= LIMIT_MIB << 20);
     // Tools that ask the load balancer show how full the cache is.
     assert_eq!(lb.stats().unwrap()["limit_maxbytes"], (LIMIT_MIB << 20).to_string());
     let list = |name: &str| {

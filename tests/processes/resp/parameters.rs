@@ -34,7 +34,7 @@ fn config_set_overrides_the_file_until_that_changes() {
         up.stop(SIGTERM);
         (up, client) = start(&home, conf);
         let wanted = format!("[maxmemory, {values}, busy-reply-threshold, 7]");
-        play(&mut client, &format!("AUTH one -> -WRONGPASS\nAUTH {password} -> +OK"));
+        play(&mut client, &format!("AUTH {password} -> +OK\nAUTH one -> -WRONGPASS"));
         client.expect(&[("CONFIG GET maxmemory timeout busy-reply-threshold", &wanted)]);
     }
     assert_eq!(client.call(&["CONFIG", "SET", "requirepass", ""]), "+OK");
