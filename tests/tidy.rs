@@ -127,6 +127,7 @@ const ROOMS: &[&str] = &[
     "lb/",
     "client/",
     "embed/",
+    "host/",
     "web/",
     "tests/",
     "benches/",

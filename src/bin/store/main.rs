@@ -15,13 +15,6 @@
 //! Each room imports only those below it.
 
 mod commands;
-mod data_dir;
-mod node;
-mod operator;
-mod options;
-mod output;
-mod process;
-mod supervisor;
 
 use std::process::ExitCode;
 
@@ -29,6 +22,7 @@ use clap::CommandFactory;
 use client::values::double_dashes;
 
 use commands::aliases;
+use host::{operator, options, output, process};
 use options::command_line::Cli;
 use options::sources;
 use output::{CommandResult, complain};

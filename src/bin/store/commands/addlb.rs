@@ -4,14 +4,14 @@ use std::net::SocketAddr;
 
 use base::os::dns::Remote;
 
-use crate::data_dir::{DataDir, Node, ServerSettings};
-use crate::node::announce::LbAddresses;
-use crate::node::load_balancer::{self, Plan};
-use crate::node::{lifecycle, sockets};
-use crate::operator::{hosts, orders};
-use crate::options::command_line::AddLbArgs;
-use crate::output::{CommandResult, complain, say, suggestions};
-use crate::supervisor::{Reporter, Supervisor};
+use host::data_dir::{DataDir, Node, ServerSettings};
+use host::node::announce::LbAddresses;
+use host::node::load_balancer::{self, Plan};
+use host::node::{lifecycle, sockets};
+use host::operator::{hosts, orders};
+use host::options::command_line::AddLbArgs;
+use host::output::{CommandResult, complain, say, suggestions};
+use host::supervisor::{Reporter, Supervisor};
 
 /// Runs the command.
 pub(crate) fn run(args: &AddLbArgs) -> CommandResult {

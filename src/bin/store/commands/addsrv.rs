@@ -5,17 +5,17 @@ use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
 use base::os::dns::Remote;
 use serde_json::json;
 
-use crate::data_dir::command_lock::CommandLock;
-use crate::data_dir::{DataDir, Node};
-use crate::node::lifecycle;
-use crate::node::server::{self, Plan};
-use crate::node::sockets::{self, ListenAddresses, Port};
-use crate::operator::{Cluster, hosts};
-use crate::options::Origin;
-use crate::options::command_line::{AddSrvArgs, ServerArgs};
-use crate::output::{self, CommandResult, Failure, complain};
-use crate::process::reexec;
-use crate::supervisor::{Reporter, Startup, Supervisor};
+use host::data_dir::command_lock::CommandLock;
+use host::data_dir::{DataDir, Node};
+use host::node::lifecycle;
+use host::node::server::{self, Plan};
+use host::node::sockets::{self, ListenAddresses, Port};
+use host::operator::{Cluster, hosts};
+use host::options::Origin;
+use host::options::command_line::{AddSrvArgs, ServerArgs};
+use host::output::{self, CommandResult, Failure, complain};
+use host::process::reexec;
+use host::supervisor::{Reporter, Startup, Supervisor};
 
 /// Runs the command.
 pub(crate) fn run(args: &AddSrvArgs) -> CommandResult {

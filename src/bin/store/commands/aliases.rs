@@ -17,7 +17,7 @@ use std::path::Path;
 use base::input::command_line::CommandLine;
 
 use super::server_files::Files;
-use crate::data_dir::DataDir;
+use host::data_dir::DataDir;
 
 /// The options whose values this file looks at.
 const WITH_VALUES: [&str; 11] = [

@@ -19,11 +19,11 @@ use transport::backups::link::{AboutRdb, Wanted};
 use transport::backups::{self, FetchError, Fetched, choose};
 
 use super::server_files::Files;
-use crate::data_dir::DataDir;
-use crate::operator::Cluster;
-use crate::options::command_line::BackupArgs;
-use crate::output::{CommandResult, Failure, complain, time};
-use crate::process::signals;
+use host::data_dir::DataDir;
+use host::operator::Cluster;
+use host::options::command_line::BackupArgs;
+use host::output::{CommandResult, Failure, complain, time};
+use host::process::signals;
 
 /// The source of a backup.
 enum Source {

@@ -6,8 +6,8 @@ use cluster::rivals::{self, StoppedRival};
 use model::settings::STOPPED_RIVALS;
 
 use super::config;
-use crate::options::command_line::ClusterArgs;
-use crate::output::{CommandResult, say};
+use host::options::command_line::ClusterArgs;
+use host::output::{CommandResult, say};
 
 /// Runs `store clear-rivals`.
 pub(crate) fn run(args: &ClusterArgs) -> CommandResult {

@@ -20,10 +20,10 @@ use model::settings::{
 };
 use serde_json::json;
 
-use crate::operator::{Cluster, access, orders, query};
-use crate::options::RawOptions;
-use crate::options::command_line::{ClusterArgs, ConfigAction, SettingsArgs};
-use crate::output::{CommandResult, Failure, complain, say, table};
+use host::operator::{Cluster, access, orders, query};
+use host::options::RawOptions;
+use host::options::command_line::{ClusterArgs, ConfigAction, SettingsArgs};
+use host::output::{CommandResult, Failure, complain, say, table};
 
 /// The row of the users, which `store user` changes.
 const USERS: &str = "users";

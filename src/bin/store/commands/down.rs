@@ -3,12 +3,12 @@
 use std::io::ErrorKind;
 use std::time::Instant;
 
-use crate::data_dir::DataDir;
-use crate::data_dir::command_lock::CommandLock;
-use crate::options::command_line::DownArgs;
-use crate::output::{CommandResult, Failure, complain, say};
-use crate::process::lifeline::{self, Greeting};
-use crate::supervisor::stop::{MOMENT, POLL, end_all, end_orphans};
+use host::data_dir::DataDir;
+use host::data_dir::command_lock::CommandLock;
+use host::options::command_line::DownArgs;
+use host::output::{CommandResult, Failure, complain, say};
+use host::process::lifeline::{self, Greeting};
+use host::supervisor::stop::{MOMENT, POLL, end_all, end_orphans};
 
 /// Runs `store down`.
 pub(crate) fn run(args: &DownArgs) -> CommandResult {

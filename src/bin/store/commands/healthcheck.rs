@@ -19,12 +19,12 @@ use client::Access;
 use cluster::readiness;
 use transport::ClusterKey;
 
-use crate::data_dir::DataDir;
-use crate::operator::query;
-use crate::options::command_line::{DEFAULT_DIR, has_nodes};
-use crate::options::sources;
-use crate::output::{CommandResult, Failure};
-use crate::process::program::installed_at;
+use host::data_dir::DataDir;
+use host::operator::query;
+use host::options::command_line::{DEFAULT_DIR, has_nodes};
+use host::options::sources;
+use host::output::{CommandResult, Failure};
+use host::process::program::installed_at;
 
 /// The load balancer must answer within this time.
 const TIMEOUT: Duration = Duration::from_secs(3);

@@ -9,8 +9,8 @@ use tools::inspect::print::{
 };
 
 use super::server_files::{Files, named};
-use crate::options::command_line::{KeystoreArgs, LogArgs};
-use crate::output::{CommandResult, Failure};
+use host::options::command_line::{KeystoreArgs, LogArgs};
+use host::output::{CommandResult, Failure};
 
 /// Runs `store log DIR`.
 pub(crate) fn log(args: &LogArgs) -> CommandResult {

@@ -6,8 +6,8 @@ use std::io::Write;
 use anyhow::Context;
 use clap::ValueEnum;
 
-use crate::options::command_line::{CompletionsArgs, ManArgs, Program};
-use crate::output::{CommandResult, Failure, say};
+use host::options::command_line::{CompletionsArgs, ManArgs, Program};
+use host::output::{CommandResult, Failure, say};
 
 /// Runs `store completions`.
 pub(crate) fn completions(args: &CompletionsArgs) -> CommandResult {

@@ -32,8 +32,8 @@ mod up;
 mod user;
 mod verify;
 
-use crate::options::command_line::Command;
-use crate::output::CommandResult;
+use host::options::command_line::Command;
+use host::output::CommandResult;
 
 /// Runs a command.
 pub(crate) fn dispatch(command: Command) -> CommandResult {

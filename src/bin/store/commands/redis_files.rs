@@ -9,8 +9,8 @@ use indicatif::HumanBytes;
 use storage::replay::ReplayedState;
 use tools::backup::redis_files::{self, Layout, Ledger, Loaded, Source};
 
-use crate::data_dir::DataDir;
-use crate::output::{CommandResult, Failure, complain, suggestions};
+use host::data_dir::DataDir;
+use host::output::{CommandResult, Failure, complain, suggestions};
 
 /// The time between two lines of progress.
 const TELL_EVERY: Duration = Duration::from_secs(2);
@@ -137,7 +137,7 @@ pub(super) fn save_final(data_dir: &DataDir) -> CommandResult {
     else {
         return Ok(());
     };
-    let state = if servers.len() == 1 && !crate::operator::is_spread(data_dir)? {
+    let state = if servers.len() == 1 && !host::operator::is_spread(data_dir)? {
         Some(state_of(&node.dir)?)
     } else {
         None

@@ -2,9 +2,9 @@
 
 use cluster::control::Order;
 
-use crate::operator::orders;
-use crate::options::command_line::RemoveLbArgs;
-use crate::output::{CommandResult, say};
+use host::operator::orders;
+use host::options::command_line::RemoveLbArgs;
+use host::output::{CommandResult, say};
 
 /// Runs `store removelb`.
 pub(crate) fn run(args: &RemoveLbArgs) -> CommandResult {

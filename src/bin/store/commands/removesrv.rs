@@ -8,11 +8,11 @@ use cluster::ids::FolderId;
 use storage::identity::Folder;
 use tokio::time::{Instant, sleep};
 
-use crate::data_dir::{DataDir, Node, owner};
-use crate::operator::Cluster;
-use crate::operator::orders::{self, OrderChannel, RETRY_AFTER, ordered};
-use crate::options::command_line::RemoveArgs;
-use crate::output::{CommandResult, Failure, complain};
+use host::data_dir::{DataDir, Node, owner};
+use host::operator::Cluster;
+use host::operator::orders::{self, OrderChannel, RETRY_AFTER, ordered};
+use host::options::command_line::RemoveArgs;
+use host::output::{CommandResult, Failure, complain};
 
 /// The process of a removed server must end within this time.
 const STOPS_WITHIN: Duration = Duration::from_secs(2);

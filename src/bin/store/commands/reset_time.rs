@@ -2,9 +2,9 @@
 
 use cluster::control::Order;
 
-use crate::operator::orders;
-use crate::options::command_line::ClusterArgs;
-use crate::output::{CommandResult, say};
+use host::operator::orders;
+use host::options::command_line::ClusterArgs;
+use host::output::{CommandResult, say};
 
 /// Runs `store reset-time`.
 pub(crate) fn run(args: &ClusterArgs) -> CommandResult {

@@ -20,17 +20,17 @@ use cluster::readiness::{self, LOOK_WITHIN, NO_ANSWER};
 use cluster::status::{Status, Vote};
 
 use super::start::{self, CheckedNode};
-use crate::data_dir::{DataDir, Node, Settings};
-use crate::node::preflight::Claimed;
-use crate::operator::{Cluster, access, query};
-use crate::options::command_line::RestartArgs;
-use crate::output::{CommandResult, Failure, complain, say};
-use crate::process::handover::Keeper;
-use crate::process::logging::writer::LogFormat;
-use crate::process::{lifeline, program};
-use crate::supervisor::Supervisor;
-use crate::supervisor::one_process;
-use crate::supervisor::stop::{self, Process};
+use host::data_dir::{DataDir, Node, Settings};
+use host::node::preflight::Claimed;
+use host::operator::{Cluster, access, query};
+use host::options::command_line::RestartArgs;
+use host::output::{CommandResult, Failure, complain, say};
+use host::process::handover::Keeper;
+use host::process::logging::writer::LogFormat;
+use host::process::{lifeline, program};
+use host::supervisor::Supervisor;
+use host::supervisor::one_process;
+use host::supervisor::stop::{self, Process};
 
 /// The time between two looks at the cluster.
 const POLL: Duration = Duration::from_millis(50);

@@ -6,49 +6,47 @@ use std::path::Path;
 use base::input::cluster_file::ClusterFile;
 use base::os::files;
 
-use crate::data_dir::Node;
-use crate::node::fixed_server::{Paths, serve_member};
-use crate::node::lifecycle;
-use crate::options::command_line::RunArgs;
-use crate::output::{CommandResult, Failure};
+use host::data_dir::Node;
+use host::node::fixed_server::{Paths, serve_member};
+use host::node::lifecycle;
+use host::options::command_line::RunArgs;
+use host::output::{CommandResult, Failure};
 
 /// Runs the command.
 pub(crate) fn run(args: &RunArgs) -> CommandResult {
-    let paths = Paths::choose(args)?;
+    let paths = paths(args)?;
     let cluster = ClusterFile::load(&paths.config).map_err(|e| Failure::usage(e.to_string()))?;
     let node = Node { name: format!("srv-{}", args.pid), dir: paths.dir.clone() };
     lifecycle::run(&node, args.log_format, false, || serve_member(args, paths, cluster, &node))
 }
 
-impl Paths {
-    fn choose(args: &RunArgs) -> CommandResult<Self> {
-        let (config, log, keystore) = match (&args.config, args.paths.as_slice()) {
-            (Some(config), [log, keystore]) | (None, [config, log, keystore]) => {
-                (config, log, keystore)
-            }
-            (Some(_), _) => {
-                return Err(Failure::usage(
-                    "with --config, give the pid, the log-file and the keystore-file only",
-                ));
-            }
-            (None, _) => {
-                return Err(Failure::usage(
-                    "give the pid, the configuration, the log-file and the keystore-file: \
+fn paths(args: &RunArgs) -> CommandResult<Paths> {
+    let (config, log, keystore) = match (&args.config, args.paths.as_slice()) {
+        (Some(config), [log, keystore]) | (None, [config, log, keystore]) => {
+            (config, log, keystore)
+        }
+        (Some(_), _) => {
+            return Err(Failure::usage(
+                "with --config, give the pid, the log-file and the keystore-file only",
+            ));
+        }
+        (None, _) => {
+            return Err(Failure::usage(
+                "give the pid, the configuration, the log-file and the keystore-file: \
                      store run 1 config.json log-1 keystore-1",
-                ));
-            }
-        };
-        let absolute = |path: &Path| {
-            std::path::absolute(path)
-                .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
-        };
-        let log = absolute(log)?;
-        // Several servers may share a folder. So each needs its own folder for its identity and its
-        // lock, of which a folder can have only one.
-        let dir = match &args.folder {
-            Some(dir) => absolute(dir)?,
-            None => files::beside(&log, ".server"),
-        };
-        Ok(Paths { config: absolute(config)?, keystore: absolute(keystore)?, log, dir })
-    }
+            ));
+        }
+    };
+    let absolute = |path: &Path| {
+        std::path::absolute(path)
+            .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
+    };
+    let log = absolute(log)?;
+    // Several servers may share a folder. So each needs its own folder for its identity and its
+    // lock, of which a folder can have only one.
+    let dir = match &args.folder {
+        Some(dir) => absolute(dir)?,
+        None => files::beside(&log, ".server"),
+    };
+    Ok(Paths { config: absolute(config)?, keystore: absolute(keystore)?, log, dir })
 }

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use tools::backup::repository::Location;
 
-use crate::data_dir::{DataDir, Node, Settings, is_folder};
-use crate::operator::query;
-use crate::options::command_line::{DEFAULT_DIR, DataDirArgs, data_folder};
-use crate::options::values;
-use crate::output::{CommandResult, Failure, complain, suggestions};
+use host::data_dir::{DataDir, Node, Settings, is_folder};
+use host::operator::query;
+use host::options::command_line::{DEFAULT_DIR, DataDirArgs, data_folder};
+use host::options::values;
+use host::output::{CommandResult, Failure, complain, suggestions};
 
 /// The place that an argument names. It may be a URL.
 pub(super) fn place(path: &Path) -> CommandResult<Location> {

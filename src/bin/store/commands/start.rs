@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use crate::data_dir::{DataDir, Node, ServerSettings, Settings, owner};
-use crate::node::preflight::{Claimed, Needs};
-use crate::node::server;
-use crate::operator::hosts;
-use crate::options::command_line::StartArgs;
-use crate::options::{LbOptions, OF_ONE_NODE, Origin, RawOptions, ServerOptions};
-use crate::output::{CommandResult, Failure, say};
-use crate::process::logging::writer::LogFormat;
-use crate::supervisor::{Reporter, Startup, Supervisor};
+use host::data_dir::{DataDir, Node, ServerSettings, Settings, owner};
+use host::node::preflight::{Claimed, Needs};
+use host::node::server;
+use host::operator::hosts;
+use host::options::command_line::StartArgs;
+use host::options::{LbOptions, OF_ONE_NODE, Origin, RawOptions, ServerOptions};
+use host::output::{CommandResult, Failure, say};
+use host::process::logging::writer::LogFormat;
+use host::supervisor::{Reporter, Startup, Supervisor};
 
 /// Runs the command.
 pub(crate) fn run(args: &StartArgs) -> CommandResult {

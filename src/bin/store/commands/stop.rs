@@ -1,11 +1,11 @@
 //! `store stop`: stops one node.
 
-use crate::data_dir::DataDir;
-use crate::data_dir::command_lock::CommandLock;
-use crate::options::command_line::StopArgs;
-use crate::output::{CommandResult, complain, say};
-use crate::process::lifeline::{self, Greeting};
-use crate::supervisor::stop::{self, Process};
+use host::data_dir::DataDir;
+use host::data_dir::command_lock::CommandLock;
+use host::options::command_line::StopArgs;
+use host::output::{CommandResult, complain, say};
+use host::process::lifeline::{self, Greeting};
+use host::supervisor::stop::{self, Process};
 
 /// Runs the command.
 pub(crate) fn run(args: &StopArgs) -> CommandResult {

@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use cluster::control::{Order, OrderOutcome};
 
-use crate::operator::orders::{self, OrderChannel, RETRY_AFTER};
-use crate::options::command_line::SwitchoverArgs;
-use crate::output::{CommandResult, Failure, complain};
+use host::operator::orders::{self, OrderChannel, RETRY_AFTER};
+use host::options::command_line::SwitchoverArgs;
+use host::output::{CommandResult, Failure, complain};
 
 /// Runs `store switchover`. It repeats the order to learn how far the leader has come.
 pub(crate) fn run(args: &SwitchoverArgs) -> CommandResult {

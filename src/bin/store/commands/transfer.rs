@@ -2,9 +2,9 @@
 
 use cluster::control::{Order, OrderOutcome};
 
-use crate::operator::orders::{self, OrderChannel};
-use crate::options::command_line::TransferArgs;
-use crate::output::{CommandResult, Failure};
+use host::operator::orders::{self, OrderChannel};
+use host::options::command_line::TransferArgs;
+use host::output::{CommandResult, Failure};
 
 /// Runs `store transfer`.
 pub(crate) fn run(args: &TransferArgs) -> CommandResult {

@@ -12,8 +12,8 @@ use model::settings::{
 use serde_json::json;
 
 use super::config;
-use crate::options::command_line::{UserAction, UserArgs};
-use crate::output::{CommandResult, Failure, complain, say, table};
+use host::options::command_line::{UserAction, UserArgs};
+use host::output::{CommandResult, Failure, complain, say, table};
 
 /// Runs the command.
 pub(crate) fn run(args: &UserArgs) -> CommandResult {

@@ -8,9 +8,9 @@ use tools::backup::repository::{Location, Repository};
 use tools::inspect::verify::{self, Finding, Health};
 
 use super::server_files::Files;
-use crate::data_dir::{DataDir, Node, Settings, is_folder};
-use crate::options::command_line::{VerifyArgs, data_folder};
-use crate::output::{CommandResult, Failure, emit, say, table};
+use host::data_dir::{DataDir, Node, Settings, is_folder};
+use host::options::command_line::{VerifyArgs, data_folder};
+use host::output::{CommandResult, Failure, emit, say, table};
 
 /// Advice about damaged files.
 const WAY_OUT: &str = "\

@@ -1,8 +1,8 @@
 //! The files of users and certificates of the folder's nodes.
 
 use super::{Finding, Grade};
-use crate::data_dir::DataDir;
-use crate::operator::access;
+use host::data_dir::DataDir;
+use host::operator::access;
 
 const ABOUT: &str = "access";
 

@@ -4,10 +4,10 @@ use cluster::health;
 use cluster::status::{Balancer, Status};
 
 use super::{Finding, Grade, LocalNode, network};
-use crate::data_dir::{DataDir, Settings, last_exit};
-use crate::operator::{Cluster, query};
-use crate::options::command_line::ClusterArgs;
-use crate::output::{CommandResult, backup_schedule};
+use host::data_dir::{DataDir, Settings, last_exit};
+use host::operator::{Cluster, query};
+use host::options::command_line::ClusterArgs;
+use host::output::{CommandResult, backup_schedule};
 
 const ABOUT: &str = "cluster";
 

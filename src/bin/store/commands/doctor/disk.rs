@@ -10,8 +10,8 @@ use base::os::files::{Disk, FileSystem as _};
 
 use super::folder::existing;
 use super::{Finding, LocalNode, shortest_timeout};
-use crate::data_dir::DataDir;
-use crate::output::table::micros;
+use host::data_dir::DataDir;
+use host::output::table::micros;
 
 /// How long the disk is measured.
 const DURATION: Duration = Duration::from_secs(1);

@@ -9,9 +9,9 @@ use nix::unistd::{AccessFlags, access};
 use transport::ClusterKey;
 
 use super::{Finding, LocalNode};
-use crate::data_dir::{DataDir, owner};
-use crate::output::suggestions;
-use crate::output::table::size;
+use host::data_dir::{DataDir, owner};
+use host::output::suggestions;
+use host::output::table::size;
 
 /// The permission bits of all users except the owner.
 const OTHERS: u32 = 0o077;

@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use model::limits::DEFAULT_MAX_CONNECTIONS;
 
 use super::{Finding, Grade, LocalNode};
-use crate::data_dir::Settings;
-use crate::node::sockets::{self, LB_PORTS, LOOPBACK, ListenAddresses};
-use crate::operator::access;
-use crate::options::{LbOptions, ServerOptions};
-use crate::process::open_files;
+use host::data_dir::Settings;
+use host::node::sockets::{self, LB_PORTS, LOOPBACK, ListenAddresses};
+use host::operator::access;
+use host::options::{LbOptions, ServerOptions};
+use host::process::open_files;
 
 const PORTS: &str = "ports";
 
@@ -98,7 +98,7 @@ mod tests {
 
     use super::super::tests::stopped;
     use super::*;
-    use crate::data_dir::{DataDir, ServerSettings};
+    use host::data_dir::{DataDir, ServerSettings};
 
     #[test]
     fn the_limit_of_files_is_compared_with_the_clients() {

@@ -25,10 +25,10 @@ use ::cluster::health::{self, Kind};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::data_dir::{DataDir, Node, Settings, is_folder, launcher};
-use crate::options::command_line::DoctorArgs;
-use crate::options::{RawOptions, ServerOptions};
-use crate::output::{CommandResult, Failure, emit, say, suggestions};
+use host::data_dir::{DataDir, Node, Settings, is_folder, launcher};
+use host::options::command_line::DoctorArgs;
+use host::options::{RawOptions, ServerOptions};
+use host::output::{CommandResult, Failure, emit, say, suggestions};
 
 /// How bad a finding is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
@@ -187,7 +187,7 @@ fn to_text(findings: &[Finding]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::data_dir::tests::server;
+    use host::data_dir::tests::server;
 
     /// A node with the settings of srv-1, which does not run.
     pub(super) fn stopped(data_dir: &DataDir, name: &str) -> LocalNode {

@@ -12,10 +12,10 @@ use transport::{ClusterKey, ConnectError};
 
 use super::cluster::{Clock, compare_clocks};
 use super::{Finding, LocalNode, shortest_timeout};
-use crate::data_dir::{DataDir, Settings};
-use crate::operator::{access, diagnosis, query};
-use crate::output::CommandResult;
-use crate::output::table::micros;
+use host::data_dir::{DataDir, Settings};
+use host::operator::{access, diagnosis, query};
+use host::output::CommandResult;
+use host::output::table::micros;
 
 /// A node must answer within this time.
 const ANSWER: Duration = Duration::from_secs(1);

@@ -13,9 +13,9 @@ use tools::backup::redis_files::Source;
 
 use super::outcome::{STAY, conclude, failure, show_forecast};
 use super::{counter, target};
-use crate::operator::query::wait_for;
-use crate::options::command_line::MigrateArgs;
-use crate::output::{CommandResult, Failure};
+use host::operator::query::wait_for;
+use host::options::command_line::MigrateArgs;
+use host::output::{CommandResult, Failure};
 
 pub(super) fn run(args: &MigrateArgs, path: &Path) -> CommandResult {
     let name = path.display();

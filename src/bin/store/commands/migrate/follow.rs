@@ -14,9 +14,9 @@ use tokio::time::sleep;
 use super::counter;
 use super::outcome::{failure, failure_to_open, show_report};
 use super::serve::listen_for_enter;
-use crate::options::command_line::MigrateArgs;
-use crate::output::{CommandResult, complain, say};
-use crate::process::state;
+use host::options::command_line::MigrateArgs;
+use host::output::{CommandResult, complain, say};
+use host::process::state;
 
 const MEASURE_EVERY: Duration = Duration::from_millis(500);
 const SHOW_EVERY: Duration = Duration::from_secs(5);

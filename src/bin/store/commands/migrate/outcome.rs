@@ -7,7 +7,7 @@ use client::transaction::TransactionError;
 use client::transfer::redis::{CopyError, Forecast, Report, SourceError, Url};
 
 use super::{exit_result, show_refused};
-use crate::output::{CommandResult, Failure, say};
+use host::output::{CommandResult, Failure, say};
 
 pub(super) const STAY: &str = "the items copied before that stay in the cluster";
 

@@ -6,9 +6,9 @@ use client::{Access, Cluster};
 
 use super::outcome::{STAY, conclude, failure, failure_to_open, show_forecast};
 use super::{counter, follow, target};
-use crate::operator::query::wait_for;
-use crate::options::command_line::MigrateArgs;
-use crate::output::{CommandResult, Failure};
+use host::operator::query::wait_for;
+use host::options::command_line::MigrateArgs;
+use host::output::{CommandResult, Failure};
 
 pub(super) fn run(args: &MigrateArgs, url: &Url, access: Access) -> CommandResult {
     if let Some(why) = conflict(args, url) {

@@ -13,11 +13,11 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use super::show_refused;
-use crate::operator::query::wait_for;
-use crate::operator::{Cluster, access};
-use crate::options::command_line::{Memcached, MigrateArgs};
-use crate::output::{CommandResult, Failure, complain, say};
-use crate::process::{open_files, signals};
+use host::operator::query::wait_for;
+use host::operator::{Cluster, access};
+use host::options::command_line::{Memcached, MigrateArgs};
+use host::output::{CommandResult, Failure, complain, say};
+use host::process::{open_files, signals};
 
 /// The pause between two copyings.
 const COPY_EVERY: Duration = Duration::from_millis(200);

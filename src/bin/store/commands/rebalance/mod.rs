@@ -10,9 +10,9 @@ use client::transfer::rebalance::{Plan, Prefer, RebalanceError, Report};
 use client::{Access, Cluster, Options, lbs};
 use serde_json::json;
 
-use crate::operator::query::wait_for;
-use crate::options::command_line::{Preferred, RebalanceArgs};
-use crate::output::{CommandResult, Failure, complain, say};
+use host::operator::query::wait_for;
+use host::options::command_line::{Preferred, RebalanceArgs};
+use host::output::{CommandResult, Failure, complain, say};
 use ring::Ring;
 
 /// A failover of a cluster costs time, and nothing else.

@@ -11,13 +11,13 @@ use tools::backup::restore::Survivor;
 use self::remains::{Obstacle, Remains};
 use super::restore::{FURTHER_HOSTS, elsewhere, remember};
 use super::server_files::Files;
-use crate::data_dir::command_lock::{CommandLock, Work};
-use crate::data_dir::launcher::Launcher;
-use crate::data_dir::{DataDir, Node, Settings, owner};
-use crate::operator::query;
-use crate::options::command_line::RecoverArgs;
-use crate::output::{self, CommandResult, Failure, say, suggestions, time};
-use crate::process::logging;
+use host::data_dir::command_lock::{CommandLock, Work};
+use host::data_dir::launcher::Launcher;
+use host::data_dir::{DataDir, Node, Settings, owner};
+use host::operator::query;
+use host::options::command_line::RecoverArgs;
+use host::output::{self, CommandResult, Failure, say, suggestions, time};
+use host::process::logging;
 
 const WARNING: &str = "This makes a new cluster of what this server holds. Do it only if the majority of the \
     servers is lost for ever:\n\

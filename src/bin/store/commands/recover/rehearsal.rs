@@ -9,9 +9,9 @@ use tools::backup::restore::{Founder, Survivor};
 use transport::ClusterKey;
 
 use crate::commands::restore::{self, LB_NAME};
-use crate::data_dir::DataDir;
-use crate::options::command_line::AddressArgs;
-use crate::output::{CommandResult, Failure, say, suggestions, time};
+use host::data_dir::DataDir;
+use host::options::command_line::AddressArgs;
+use host::output::{CommandResult, Failure, say, suggestions, time};
 
 const NAME: &str = "srv-1";
 

@@ -20,9 +20,9 @@ use tokio::time::timeout;
 use tools::backup::restore::Survivor;
 use transport::{ClusterKey, Endpoint, Lane, Receive};
 
-use crate::data_dir::{DataDir, Node};
-use crate::operator::{hosts, query};
-use crate::output::{CommandResult, Failure};
+use host::data_dir::{DataDir, Node};
+use host::operator::{hosts, query};
+use host::output::{CommandResult, Failure};
 
 /// A distant or busy node may need several handshakes, and a leader must not be missed.
 const LINK_WITHIN: Duration = Duration::from_secs(3);

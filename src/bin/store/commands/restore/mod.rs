@@ -19,13 +19,13 @@ use storage::replay::ReplayedState;
 use tools::backup::restore::{self, Founder};
 use transport::ClusterKey;
 
-use crate::data_dir::command_lock::{CommandLock, Work};
-use crate::data_dir::launcher::{self, Launcher};
-use crate::data_dir::{DataDir, LOST_FOUND, RESTORING, ServerSettings, Settings, unreadable};
-use crate::node::sockets::{self, ListenAddresses, Port};
-use crate::options::command_line::{AddressArgs, RestoreArgs};
-use crate::output::{self, CommandResult, Failure, say, suggestions, time};
-use crate::process::logging;
+use host::data_dir::command_lock::{CommandLock, Work};
+use host::data_dir::launcher::{self, Launcher};
+use host::data_dir::{DataDir, LOST_FOUND, RESTORING, ServerSettings, Settings, unreadable};
+use host::node::sockets::{self, ListenAddresses, Port};
+use host::options::command_line::{AddressArgs, RestoreArgs};
+use host::output::{self, CommandResult, Failure, say, suggestions, time};
+use host::process::logging;
 
 /// The default name of a load balancer.
 pub(super) const LB_NAME: &str = "lb-1";

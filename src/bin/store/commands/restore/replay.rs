@@ -16,8 +16,8 @@ use tools::backup::repository::{self, KeptLog};
 use tools::backup::restore::{self, Until};
 
 use crate::commands::server_files::Files;
-use crate::options::command_line::RestoreArgs;
-use crate::output::{CommandResult, Failure, complain, say, time};
+use host::options::command_line::RestoreArgs;
+use host::output::{CommandResult, Failure, complain, say, time};
 
 /// Advice for a restore that has used only the place of the backups.
 pub(super) const TRY_A_SERVER: &str =

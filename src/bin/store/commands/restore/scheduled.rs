@@ -15,8 +15,8 @@ use tools::backup::repository::{Generation, Kept, Listed, Location, Repository, 
 use tools::backup::restore::Until;
 
 use super::replay::{self, Outcome};
-use crate::options::command_line::RestoreArgs;
-use crate::output::{CommandResult, Failure, complain, say, table, time};
+use host::options::command_line::RestoreArgs;
+use host::output::{CommandResult, Failure, complain, say, table, time};
 
 /// Loads the newest backup that has nothing later than `--until`, and applies the log behind it.
 pub(super) fn state(location: &Location, args: &RestoreArgs) -> CommandResult<ReplayedState> {

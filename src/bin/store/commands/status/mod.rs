@@ -16,11 +16,11 @@ use std::time::{Duration, Instant};
 use cluster::status::Status;
 use serde_json::json;
 
-use crate::data_dir::last_exit::{self, LastExit};
-use crate::data_dir::{DataDir, Node, Settings, launcher};
-use crate::operator::Cluster;
-use crate::options::command_line::StatusArgs;
-use crate::output::{CommandResult, Failure, emit, say, table};
+use host::data_dir::last_exit::{self, LastExit};
+use host::data_dir::{DataDir, Node, Settings, launcher};
+use host::operator::Cluster;
+use host::options::command_line::StatusArgs;
+use host::output::{CommandResult, Failure, emit, say, table};
 use view::View;
 
 /// The time between two updates in watch mode.

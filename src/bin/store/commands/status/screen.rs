@@ -21,9 +21,9 @@ use cluster::status::ClusterEvent;
 
 use super::Observation;
 use super::view::{self, Columns, Tone, View};
-use crate::data_dir::last_exit;
-use crate::output::suggestions;
-use crate::output::table::{age, count, micros};
+use host::data_dir::last_exit;
+use host::output::suggestions;
+use host::output::table::{age, count, micros};
 
 /// The width of a chart's name and of its newest value.
 const CHART_LABEL: usize = 18;

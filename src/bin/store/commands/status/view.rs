@@ -11,8 +11,8 @@ use cluster::ids::split_number;
 use cluster::status::{Said, Server, State, Status, Vote};
 use serde_json::json;
 
-use crate::output::backup_schedule;
-use crate::output::table::{self, age, count, micros, size, uptime};
+use host::output::backup_schedule;
+use host::output::table::{self, age, count, micros, size, uptime};
 
 /// The status at one moment.
 pub(super) struct View {

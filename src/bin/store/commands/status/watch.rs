@@ -19,9 +19,9 @@ use tokio_util::sync::CancellationToken;
 use super::screen::{Screen, Update};
 use super::view::Tone;
 use super::{Observation, WATCH, look};
-use crate::operator::{Cluster, query};
-use crate::output::CommandResult;
-use crate::process::signals;
+use host::operator::{Cluster, query};
+use host::output::CommandResult;
+use host::process::signals;
 
 /// How long a key is waited for before the next look at news and signals.
 const BLINK: Duration = Duration::from_millis(50);

@@ -15,9 +15,9 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::task::JoinSet;
 
-use crate::data_dir::DataDir;
-use crate::operator::{access, query};
-use crate::output::{self, CommandResult, Failure, say};
+use ::host::data_dir::DataDir;
+use ::host::operator::{access, query};
+use ::host::output::{self, CommandResult, Failure, say};
 
 /// The data set: `demo:1`, `demo:2` and so on.
 const ITEMS: usize = 1000;

@@ -14,12 +14,12 @@ use nix::net::if_::InterfaceFlags;
 use storage::identity::Folder;
 
 use super::join::{self, JoinList};
-use crate::data_dir::{DataDir, Node, Settings};
-use crate::node::sockets::LOOPBACK;
-use crate::operator::hosts;
-use crate::options::command_line::UpArgs;
-use crate::options::values::LB_SERVER_PORT;
-use crate::output::{CommandResult, Failure};
+use ::host::data_dir::{DataDir, Node, Settings};
+use ::host::node::sockets::LOOPBACK;
+use ::host::operator::hosts;
+use ::host::options::command_line::UpArgs;
+use ::host::options::values::LB_SERVER_PORT;
+use ::host::output::{CommandResult, Failure};
 
 /// A server keeps so many addresses of load balancers without a check, which delays a start by a second.
 const MAX_UNCHECKED_ADDRESSES: usize = 8;

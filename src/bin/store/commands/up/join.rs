@@ -11,9 +11,9 @@ use base::os::dns::Remote;
 use tracing::warn;
 
 use super::host;
-use crate::data_dir::DataDir;
-use crate::operator::orders;
-use crate::output::CommandResult;
+use ::host::data_dir::DataDir;
+use ::host::operator::orders;
+use ::host::output::CommandResult;
 
 /// The pause before a name without an address is looked up again.
 const LOOK_UP_EVERY: Duration = Duration::from_millis(250);
@@ -126,7 +126,7 @@ pub(super) fn count(hosts: &[Remote], own: Option<SocketAddr>) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::data_dir::{ServerSettings, Settings};
+    use ::host::data_dir::{ServerSettings, Settings};
 
     fn at(ip: &str) -> SocketAddr {
         SocketAddr::new(ip.parse().unwrap(), 5001)

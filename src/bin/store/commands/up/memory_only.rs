@@ -18,13 +18,13 @@ use storage::replay::ReplayedState;
 
 use super::{foreground, host, nodes, redis};
 use crate::commands::redis_files;
-use crate::data_dir::DataDir;
-use crate::node::memory_only::MemoryNodes;
-use crate::options::RawOptions;
-use crate::options::command_line::{UpArgs, has_nodes};
-use crate::output::{CommandResult, Failure, REFUSED, complain, emit, say};
-use crate::process::program;
-use crate::process::{logging, open_files, reexec, signals};
+use ::host::data_dir::DataDir;
+use ::host::node::memory_only::MemoryNodes;
+use ::host::options::RawOptions;
+use ::host::options::command_line::{UpArgs, has_nodes};
+use ::host::output::{CommandResult, Failure, REFUSED, complain, emit, say};
+use ::host::process::program;
+use ::host::process::{logging, open_files, reexec, signals};
 
 /// Whether the option is given or implied. Redis's flags against its files have always been durable here.
 /// So they imply it only where the start would fail otherwise.

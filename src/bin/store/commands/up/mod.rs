@@ -12,16 +12,16 @@ mod redis;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use crate::data_dir::DataDir;
-use crate::data_dir::launcher::Launcher;
-use crate::operator::{self, Cluster, access, query};
-use crate::options::RawOptions;
-use crate::options::command_line::UpArgs;
-use crate::output::{CommandResult, Failure, say};
-use crate::process::lifeline::{self, Greeting};
-use crate::process::reexec;
-use crate::supervisor::Background;
-use crate::supervisor::one_process;
+use ::host::data_dir::DataDir;
+use ::host::data_dir::launcher::Launcher;
+use ::host::operator::{self, Cluster, access, query};
+use ::host::options::RawOptions;
+use ::host::options::command_line::UpArgs;
+use ::host::output::{CommandResult, Failure, say};
+use ::host::process::lifeline::{self, Greeting};
+use ::host::process::reexec;
+use ::host::supervisor::Background;
+use ::host::supervisor::one_process;
 use nodes::Nodes;
 
 /// The whole cluster must have a leader within this time.
@@ -71,7 +71,7 @@ fn start(args: &UpArgs, data_dir: &DataDir, mut nodes: Nodes<'_>, began: Instant
         true => None,
         false => Some(nodes.start_lbs(names.len(), &RawOptions::default())?),
     };
-    nodes.load(files, &names).inspect_err(|_| drop(crate::supervisor::stop::end_all(data_dir)))?;
+    nodes.load(files, &names).inspect_err(|_| drop(::host::supervisor::stop::end_all(data_dir)))?;
     let mut processes = nodes.start_servers(&names)?;
     nodes.list(&names);
     access::warn_of(&access::files(data_dir));

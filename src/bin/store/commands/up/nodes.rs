@@ -7,15 +7,15 @@ use tools::backup::restore::Founder;
 use super::host;
 use crate::commands::redis_files::FirstStart;
 use crate::commands::restore;
-use crate::data_dir::{DataDir, LbSettings, ServerSettings};
-use crate::node::announce::LbAddresses;
-use crate::node::{server, sockets};
-use crate::operator::{diagnosis, hosts, query};
-use crate::options::command_line::UpArgs;
-use crate::options::{LbOptions, OF_ONE_NODE, Origin, RawOptions, ServerOptions};
-use crate::output::{CommandResult, Failure, say, table};
-use crate::process::logging::writer::LogFormat;
-use crate::supervisor::{Background, Reporter, Startup, Supervisor};
+use ::host::data_dir::{DataDir, LbSettings, ServerSettings};
+use ::host::node::announce::LbAddresses;
+use ::host::node::{server, sockets};
+use ::host::operator::{diagnosis, hosts, query};
+use ::host::options::command_line::UpArgs;
+use ::host::options::{LbOptions, OF_ONE_NODE, Origin, RawOptions, ServerOptions};
+use ::host::output::{CommandResult, Failure, say, table};
+use ::host::process::logging::writer::LogFormat;
+use ::host::supervisor::{Background, Reporter, Startup, Supervisor};
 
 /// The default number of servers in a new cluster.
 const DEFAULT_SERVERS: usize = 3;

@@ -7,12 +7,12 @@ use anyhow::Context;
 use base::os::files::{Disk, FileSystem as _};
 use model::settings::{REDIS_CONF, RedisConf};
 
-use crate::data_dir::DataDir;
-use crate::node::sockets::LOOPBACK;
-use crate::operator::{access, hosts};
-use crate::options::command_line::UpArgs;
-use crate::options::values::LB_SERVER_PORT;
-use crate::output::{CommandResult, complain};
+use ::host::data_dir::DataDir;
+use ::host::node::sockets::LOOPBACK;
+use ::host::operator::{access, hosts};
+use ::host::options::command_line::UpArgs;
+use ::host::options::values::LB_SERVER_PORT;
+use ::host::output::{CommandResult, complain};
 
 /// Whether the load balancer and the server share a process. Several servers must fail one by one.
 pub(super) fn is_one_process(args: &UpArgs) -> bool {

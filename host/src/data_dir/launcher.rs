@@ -1,0 +1,155 @@
+//! What has started the nodes of a folder, so that messages advise the same way again. `store up` after
+//! `store redis-server` would add two servers, and a node that is started by hand escapes its unit.
+//!
+//! A process in the foreground leaves a note: in the data folder if it stands for the whole host, or else in
+//! the folder of its node. The note has no arguments, as those may be passwords.
+
+use std::fmt;
+use std::fs;
+use std::path::Path;
+
+use base::os::files::{Disk, FileSystem as _};
+use base::os::{container, systemd};
+use serde::{Deserialize, Serialize};
+
+use super::DataDir;
+use crate::options::command_line::DEFAULT_DIR;
+use crate::output::suggestions;
+use crate::process::lifeline;
+
+/// The name of the note.
+pub const FILE: &str = "launcher.json";
+
+/// The package's unit for a host, its file, and its folder.
+const UNIT: &str = "store";
+const UNIT_FILE: &str = "/usr/lib/systemd/system/store.service";
+pub const UNIT_DIR: &str = "/var/lib/store";
+
+/// A way to start. It is shown as the subject or the object of a sentence.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Launcher {
+    Unit { name: String, is_of_user: bool },
+    Container,
+    RedisServer,
+    UpInForeground,
+}
+
+impl fmt::Display for Launcher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Launcher::Unit { name, is_of_user } => {
+                let scope = if *is_of_user { " --user" } else { "" };
+                write!(f, "`systemctl{scope} start {}`", suggestions::quoted(name))
+            }
+            Launcher::Container => f.write_str("a start of the container"),
+            Launcher::RedisServer => f.write_str("`store redis-server` with its usual arguments"),
+            Launcher::UpInForeground => {
+                f.write_str("`store up --foreground` with its usual arguments")
+            }
+        }
+    }
+}
+
+impl Launcher {
+    /// The container or the unit that runs this process, if any.
+    pub fn of_process() -> Option<Launcher> {
+        if container::is_image() {
+            return Some(Launcher::Container);
+        }
+        // A shell or a CI job may be within some unit, too. Only newer systemds name their process.
+        let is_main = std::env::var("SYSTEMD_EXEC_PID")
+            .map_or(systemd::listens(), |pid| pid.parse() == Ok(std::process::id()));
+        Self::of_cgroups(&fs::read_to_string("/proc/self/cgroup").ok().filter(|_| is_main)?)
+    }
+
+    fn of_cgroups(lines: &str) -> Option<Launcher> {
+        let mut own =
+            lines.lines().filter(|it| it.starts_with("0::") || it.contains(":name=systemd:"));
+        let (above, name) = own.find_map(|it| it.strip_suffix(".service")?.rsplit_once('/'))?;
+        Some(Launcher::Unit { name: name.to_owned(), is_of_user: above.contains("/user@") })
+    }
+
+    /// What will start a folder that has never run, if its place tells.
+    pub fn expected(data_dir: &DataDir) -> Option<Launcher> {
+        if container::is_image() {
+            return Some(Launcher::Container);
+        }
+        let within = data_dir.dir().strip_prefix(UNIT_DIR).ok()?;
+        let is_served = within.as_os_str().is_empty() || within == Path::new(DEFAULT_DIR);
+        (is_served && Path::new(UNIT_FILE).exists())
+            .then(|| Launcher::Unit { name: UNIT.to_owned(), is_of_user: false })
+    }
+
+    /// The note in a data folder, or in the folder of a node.
+    pub fn read(dir: &Path) -> Option<Launcher> {
+        serde_json::from_slice(&fs::read(dir.join(FILE)).ok()?).ok()
+    }
+
+    /// Writes or removes that note. Only advice depends on it, so a full disk is no error.
+    pub fn record(dir: &Path, launcher: Option<&Launcher>) {
+        match launcher.map(serde_json::to_vec) {
+            _ if Launcher::read(dir).as_ref() == launcher => {}
+            Some(Ok(text)) => drop(Disk::replace(&dir.join(FILE), &text)),
+            _ => drop(fs::remove_file(dir.join(FILE))),
+        }
+    }
+}
+
+/// From now on, messages advise the way in which this folder was started.
+pub fn fit_advice(data_dir: &DataDir) {
+    let data_dir = data_dir.clone();
+    suggestions::replace_by(Box::new(move |command| instead_of(&data_dir, command)));
+}
+
+/// What to advise in place of a command, if that does not fit.
+fn instead_of(data_dir: &DataDir, command: &str) -> Option<String> {
+    let host = Launcher::read(data_dir.dir());
+    match command.split(' ').collect::<Vec<_>>()[..] {
+        ["store", "up"] => for_all(data_dir),
+        ["store", "addsrv", ..] if !command.contains("--name") => host.map(|_| {
+            "a further host, which names this one in --join (see high-availability.md in the manual)".to_owned()
+        }),
+        ["store", "start", name] => {
+            let dir = data_dir.node(name).dir;
+            if !dir.exists() {
+                // It is on another host, which probably starts as this one does.
+                return Some(format!("{}, or `{command}` if the rest of its host runs", host?));
+            }
+            let host = host.filter(|_| lifeline::listener(data_dir.dir()).is_none());
+            Launcher::read(&dir).or(host).map(|it| it.to_string())
+        }
+        _ => None,
+    }
+}
+
+/// What starts all nodes of the folder.
+fn for_all(data_dir: &DataDir) -> Option<String> {
+    let nodes = data_dir.nodes().ok()?;
+    let mut each = Vec::from_iter(nodes.iter().filter_map(|it| Launcher::read(&it.dir)));
+    each.dedup();
+    if each.is_empty() {
+        each.extend(Launcher::read(data_dir.dir()).or_else(|| Launcher::expected(data_dir)));
+    }
+    each.iter().map(Launcher::to_string).reduce(|all, next| format!("{all} with {next}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_unit_is_found_in_either_hierarchy() {
+        for (lines, advice) in [
+            ("0::/system.slice/store.service\n", Some("`systemctl start store`")),
+            ("2:cpu:/b.service\n1:name=systemd:/a.service\n0::/\n", Some("`systemctl start a`")),
+            (
+                "0::/user.slice/user@7.service/app.slice/a.service\n",
+                Some("`systemctl --user start a`"),
+            ),
+            ("0::/user.slice/user@7.service/terminal.scope\n", None),
+        ] {
+            assert_eq!(Launcher::of_cgroups(lines).map(|it| it.to_string()).as_deref(), advice);
+        }
+    }
+}

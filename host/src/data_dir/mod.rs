@@ -1,0 +1,402 @@
+//! The data folder. It has one folder for each node, the cluster key, and the recorded settings
+//! with which each node can be started again.
+//!
+//! ```text
+//! store-data/
+//!   cluster.key
+//!   directives           Redis's directives of the last start, with hashes for passwords
+//!   requirepass          the file of users that `--requirepass` stands for
+//!   redis-files.json     which of Redis's files the store has loaded or written
+//!   launcher.json        what starts this host, unless a command does so in the background
+//!   commands.lock        held while a command starts nodes
+//!   lb-1/, srv-1/, ...
+//!     lock               held by the running process, holds its pid
+//!     settings.json      addresses and options of the last start; settings.json.copy has the same
+//!     server.log         log of the background process
+//! ```
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `settings` | the recorded settings of a node |
+//! | `command_lock` | one command at a time on a data folder, and the rest of a killed one |
+//! | `last_exit` | why a node ended by itself |
+//! | `launcher` | what has started the nodes, and advice that fits it |
+//! | `owner` | the user that a folder belongs to |
+
+pub mod command_lock;
+pub mod last_exit;
+pub mod launcher;
+pub mod owner;
+pub mod settings;
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use base::os::{files, folder_lock};
+use cluster::ids::split_number;
+use transport::ClusterKey;
+
+use crate::output::{CommandResult, Failure};
+use crate::process::image;
+use crate::process::state::ProcessState;
+
+pub use settings::{FixedSettings, LbSettings, ServerSettings, Settings};
+
+/// The file with the settings of the node's last run; see `settings.rs`.
+pub const SETTINGS: &str = "settings.json";
+const LOCK: &str = "lock";
+
+/// A folder that belongs to root, at the top of a disk.
+pub const LOST_FOUND: &str = "lost+found";
+
+/// The longest wait for the end of a process that was killed. Its disk may hang.
+const ENDING: Duration = Duration::from_secs(5);
+
+/// The variable with the path of the cluster key, if that is not in the data folder.
+const KEY_VARIABLE: &str = "STORE_KEY_FILE";
+
+/// The end of a folder's name while `restore` creates the server in it. Such a folder is not yet a
+/// node.
+pub const RESTORING: &str = ".restoring";
+
+/// The data folder.
+#[derive(Clone, Debug)]
+pub struct DataDir {
+    dir: PathBuf,
+}
+
+/// The folder of one node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Node {
+    /// The name of the node and of its folder.
+    pub name: String,
+    /// The path of the folder.
+    pub dir: PathBuf,
+}
+
+impl DataDir {
+    /// The data folder at `dir`, which need not exist.
+    pub fn at(dir: &Path) -> CommandResult<Self> {
+        let dir = std::path::absolute(dir)
+            .with_context(|| format!("cannot find the folder {}", dir.display()))?;
+        Ok(DataDir { dir })
+    }
+
+    /// The data folder at `dir`, created if it does not exist.
+    pub fn create(dir: &Path) -> CommandResult<Self> {
+        let data_dir = DataDir::at(dir)?;
+        files::make_dirs(&data_dir.dir).map_err(|error| {
+            let advice = owner::advice(&data_dir.dir, &error);
+            Failure::usage(format!(
+                "cannot make the folder {}: {error}; choose another with --dir{advice}",
+                data_dir.dir.display()
+            ))
+        })?;
+        Ok(data_dir)
+    }
+
+    /// The absolute path of the folder.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// The path of the cluster key. The variable comes first: containers and hosts with a store of
+    /// secrets have the key elsewhere.
+    pub fn key_file(&self) -> PathBuf {
+        let named = std::env::var_os(KEY_VARIABLE).filter(|path| !path.is_empty());
+        let named = named.filter(|_| !(image::lacks_key() && self.own_key_file().exists()));
+        named.map_or_else(|| self.own_key_file(), PathBuf::from)
+    }
+
+    /// Where a new key for all nodes of this folder belongs. In the image, that is the one volume.
+    pub fn place_for_key(&self) -> PathBuf {
+        if image::lacks_key() { self.own_key_file() } else { self.key_file() }
+    }
+
+    /// Makes the cluster key if there is none, and returns its path.
+    pub fn ensure_key(&self) -> CommandResult<PathBuf> {
+        ClusterKey::load_or_create(&self.key_file()).map_err(Failure::usage_of)?;
+        Ok(self.key_file())
+    }
+
+    /// The path of the key that the folder makes for itself.
+    pub fn own_key_file(&self) -> PathBuf {
+        self.dir.join("cluster.key")
+    }
+
+    /// The path of the file that a command locks while it changes the folder.
+    pub fn lock_file(&self) -> PathBuf {
+        self.dir.join("commands.lock")
+    }
+
+    /// The folder of a node, which need not exist.
+    pub fn node(&self, name: &str) -> Node {
+        Node { name: name.to_owned(), dir: self.dir.join(name) }
+    }
+
+    /// All nodes in the folder, sorted by name, with numbers in their order.
+    pub fn nodes(&self) -> CommandResult<Vec<Node>> {
+        let entries = match fs::read_dir(&self.dir) {
+            Ok(entries) => entries,
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+            Err(error) => return Err(unreadable(&self.dir, &error)),
+        };
+        let mut nodes = Vec::new();
+        for entry in entries {
+            let entry = entry.with_context(|| format!("cannot read {}", self.dir.display()))?;
+            let Ok(name) = entry.file_name().into_string() else { continue };
+            if name == LOST_FOUND {
+                continue;
+            }
+            let node = self.node(&name);
+            // The file is opened to find out whether this user may read it. Otherwise another
+            // user's running node could be reported as stopped.
+            let has = |file| match fs::File::open(node.dir.join(file)) {
+                Ok(_) => Ok(true),
+                Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                    Err(unreadable(&node.dir, &error))
+                }
+                Err(_) => Ok(false),
+            };
+            if !name.ends_with(RESTORING) && (has(SETTINGS)? || has(LOCK)?) {
+                nodes.push(node);
+            }
+        }
+        nodes.sort_by(|one, other| split_number(&one.name).cmp(&split_number(&other.name)));
+        Ok(nodes)
+    }
+
+    /// The node with that name, which must exist.
+    pub fn find(&self, name: &str) -> CommandResult<Node> {
+        let names: Vec<_> = self.nodes()?.into_iter().map(|node| node.name).collect();
+        if names.iter().any(|known| known == name) {
+            return Ok(self.node(name));
+        }
+        let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        Err(Failure::usage(format!(
+            "there is no node {name} in {}: it holds {known}; choose another folder with --dir, or \
+             run this on the node's host",
+            self.dir.display()
+        )))
+    }
+
+    /// The nodes whose recorded settings are damaged, so that their kind is unknown.
+    pub fn unreadable(&self) -> CommandResult<Vec<Node>> {
+        Ok(self.nodes()?.into_iter().filter(|node| node.settings().is_err()).collect())
+    }
+
+    /// The servers, with their recorded settings.
+    pub fn servers(&self) -> CommandResult<Vec<(Node, ServerSettings)>> {
+        let mut servers = Vec::new();
+        for node in self.nodes()? {
+            if let Some(Settings::Server(settings)) = node.readable_settings() {
+                servers.push((node, settings));
+            }
+        }
+        Ok(servers)
+    }
+
+    /// The load balancers, with their recorded settings.
+    pub fn load_balancers(&self) -> CommandResult<Vec<(Node, LbSettings)>> {
+        let mut lbs = Vec::new();
+        for node in self.nodes()? {
+            if let Some(Settings::LoadBalancer(settings)) = node.readable_settings() {
+                lbs.push((node, settings));
+            }
+        }
+        Ok(lbs)
+    }
+
+    /// Whether any of its nodes has belonged to a cluster, or may have.
+    pub fn has_cluster(&self) -> CommandResult<bool> {
+        Ok(self.nodes()?.iter().any(|node| {
+            let saved = lb::cluster::saved_state::peek(&node.dir);
+            saved.is_some_and(|it| it.cluster.is_some())
+                || ["log-file", "keystore-file"].iter().any(|file| node.dir.join(file).exists())
+        }))
+    }
+
+    /// The name for a new server: the first srv-N whose folder does not exist, or has a stopped
+    /// server that no load balancer has ever accepted.
+    pub fn next_server_name(&self, reserved: &[String]) -> CommandResult<String> {
+        for number in 1.. {
+            let node = self.node(&format!("srv-{number}"));
+            if reserved.contains(&node.name) {
+                continue;
+            }
+            let unused = match node.settings() {
+                Ok(None) => true,
+                Ok(Some(Settings::Server(server))) => !server.registered,
+                Ok(Some(Settings::LoadBalancer(_) | Settings::Fixed(_))) | Err(_) => false,
+            };
+            if !node.dir.exists() || (unused && node.running().is_none()) {
+                return Ok(node.name);
+            }
+        }
+        unreachable!("there are more numbers than folders")
+    }
+}
+
+impl Node {
+    /// The pid of the process that runs on this folder. The recorded pid counts only while the lock
+    /// is held, so a stale one is never signalled.
+    ///
+    /// Waits for a process that is ending. After `kill -9`, the system may have to close thousands
+    /// of connections before it releases the lock.
+    pub fn running(&self) -> Option<u32> {
+        let until = Instant::now() + ENDING;
+        loop {
+            let pid = folder_lock::holder(&self.dir)?;
+            if ProcessState::of(pid) != ProcessState::Exiting || Instant::now() > until {
+                return Some(pid);
+            }
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
+
+    /// Why the process that runs on this folder, by the id `pid`, is no process of this system;
+    /// `None`: it is one, as far as can be seen.
+    pub fn elsewhere(&self, pid: u32) -> Option<String> {
+        let is_here = folder_lock::is_held_by(&self.dir, pid).unwrap_or(true);
+        // It may have ended since.
+        (!is_here && self.running() == Some(pid)).then(|| {
+            format!(
+                "{} runs in a container or on another host that shares {}: no process here has the \
+                 folder, though its lock names process {pid}. Stop it there",
+                self.name,
+                self.dir.display()
+            )
+        })
+    }
+
+    /// The log of the background process.
+    pub fn log_path(&self) -> PathBuf {
+        self.dir.join("server.log")
+    }
+}
+
+/// Whether this folder exists.
+///
+/// # Errors
+/// This is unknown, for example because the folder belongs to another user.
+pub fn is_folder(path: &Path) -> CommandResult<bool> {
+    match fs::metadata(path) {
+        Ok(found) => Ok(found.is_dir()),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            Ok(false)
+        }
+        Err(error) => Err(Failure::usage(format!("cannot look at {}: {error}", path.display()))),
+    }
+}
+
+/// The error for a folder that cannot be read.
+pub fn unreadable(dir: &Path, error: &std::io::Error) -> Failure {
+    let advice = owner::advice(dir, error);
+    Failure::usage(format!("cannot read {}: {error}{advice}", dir.display()))
+}
+
+// Nodes that run although their folder was deleted, for example by `rm -rf store-data`. They keep
+// their ports, and no lock names them any more. But they still have their lock files open.
+
+/// Finds those whose folders were in the data folder, which may be gone as well. Returns them with
+/// their process ids.
+pub fn orphans_of(data_dir: &DataDir) -> Vec<(Node, u32)> {
+    let Ok(processes) = fs::read_dir("/proc") else { return Vec::new() };
+    let dir = canonical(data_dir.dir());
+    let pids = processes.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let orphan = |pid| Some((data_dir.node(&deleted(&dir, pid)?), pid));
+    pids.filter_map(orphan).collect()
+}
+
+/// The path as the system shows it, also of a folder that does not exist.
+fn canonical(dir: &Path) -> PathBuf {
+    let beside = || Some(dir.parent()?.canonicalize().ok()?.join(dir.file_name()?));
+    dir.canonicalize().ok().or_else(beside).unwrap_or_else(|| dir.to_owned())
+}
+
+/// The name of the deleted folder in `dir` that the process uses.
+fn deleted(dir: &Path, pid: u32) -> Option<String> {
+    let files = fs::read_dir(format!("/proc/{pid}/fd")).ok()?;
+    files.flatten().find_map(|file| {
+        let open = fs::read_link(file.path()).ok()?;
+        let folder = Path::new(open.to_str()?.strip_suffix("/lock (deleted)")?);
+        let name = folder.file_name()?.to_str()?;
+        (folder.parent() == Some(dir)).then(|| name.to_owned())
+    })
+}
+
+/// Fails if there are any. They would be in the way of new nodes.
+pub fn refuse_orphans(data_dir: &DataDir) -> CommandResult {
+    let orphans = orphans_of(data_dir);
+    if orphans.is_empty() {
+        return Ok(());
+    }
+    let names: Vec<_> = orphans.iter().map(|(node, _)| &*node.name).collect();
+    let pids: Vec<_> = orphans.iter().map(|(_, pid)| pid.to_string()).collect();
+    Err(Failure::refused(format!(
+        "{} still run, although their folders in {} were deleted: `kill {}` ends them",
+        names.join(", "),
+        data_dir.dir().display(),
+        pids.join(" ")
+    )))
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::options::RawOptions;
+    use base::os::dns::Remote;
+    use std::fs::File;
+
+    pub fn server(registered: bool) -> Settings {
+        let [client, peer, lb] =
+            ["127.0.0.1:7001", "127.0.0.1:6001", "127.0.0.1:5001"].map(|at| at.parse().unwrap());
+        let options = RawOptions::default().with("dead_after", "1s");
+        let settings = ServerSettings::new(client, peer, vec![Remote::Address(lb)]);
+        Settings::Server(ServerSettings { options, registered, ..settings })
+    }
+
+    #[test]
+    fn settings_come_back_and_nodes_are_in_order() {
+        let temp = tempfile::tempdir().unwrap();
+        let data_dir = DataDir::create(&temp.path().join("a/b")).unwrap();
+        assert!(data_dir.nodes().unwrap().is_empty());
+        for name in ["srv-10", "srv-2", "lb-1"] {
+            let node = data_dir.node(name);
+            fs::create_dir(&node.dir).unwrap();
+            node.record(&server(true)).unwrap();
+            assert_eq!(node.settings().unwrap(), Some(server(true)));
+        }
+        let names: Vec<_> = data_dir.nodes().unwrap().into_iter().map(|node| node.name).collect();
+        assert_eq!(names, ["lb-1", "srv-2", "srv-10"]);
+    }
+
+    #[test]
+    fn a_new_server_never_takes_a_used_folder() {
+        let temp = tempfile::tempdir().unwrap();
+        let data_dir = DataDir::create(temp.path()).unwrap();
+        assert_eq!(data_dir.next_server_name(&[]).unwrap(), "srv-1");
+        fs::create_dir(data_dir.node("srv-1").dir).unwrap();
+        data_dir.node("srv-1").record(&server(true)).unwrap();
+        fs::create_dir(data_dir.node("srv-2").dir).unwrap();
+        data_dir.node("srv-2").record(&server(false)).unwrap();
+        assert_eq!(data_dir.next_server_name(&[]).unwrap(), "srv-2");
+        assert_eq!(data_dir.next_server_name(&["srv-2".to_owned()]).unwrap(), "srv-3");
+    }
+
+    #[test]
+    fn only_a_held_lock_names_a_process() {
+        let temp = tempfile::tempdir().unwrap();
+        let node = DataDir::create(temp.path()).unwrap().node("srv-1");
+        assert_eq!(node.running(), None);
+        fs::create_dir(&node.dir).unwrap();
+        fs::write(node.dir.join(LOCK), "4711\n").unwrap();
+        assert_eq!(node.running(), None, "a stale pid");
+        let held = File::options().write(true).open(node.dir.join(LOCK)).unwrap();
+        held.lock().unwrap();
+        assert_eq!(node.running(), Some(4711));
+    }
+}

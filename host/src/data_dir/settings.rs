@@ -1,0 +1,341 @@
+//! The recorded settings of a node, with which it can be started again.
+//!
+//! `settings.json` exists twice. If both copies are damaged, a server is started with the addresses
+//! in its identity, and a load balancer needs them on the command line.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+
+use anyhow::Context;
+use base::os::dns::Remote;
+use base::os::files::{self, Disk, FileSystem as _};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use storage::identity::Folder;
+use tracing::warn;
+
+use super::{Node, SETTINGS};
+use crate::options::RawOptions;
+use crate::output::{CommandResult, Failure, complain};
+
+/// The settings of a node's last start.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", tag = "kind")]
+pub enum Settings {
+    /// A load balancer.
+    LoadBalancer(LbSettings),
+    /// A server.
+    Server(ServerSettings),
+    /// A server of a fixed cluster.
+    Fixed(FixedSettings),
+}
+
+/// The settings of a load balancer's last start.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LbSettings {
+    /// Its address for clients.
+    pub client: SocketAddr,
+    /// Its address for servers.
+    pub server: SocketAddr,
+    /// The typed values of `LbOptions`.
+    pub options: RawOptions,
+}
+
+/// The settings of a server's last start.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ServerSettings {
+    /// Its address for clients.
+    pub client: SocketAddr,
+    /// Its address for other servers and load balancers.
+    pub peer: SocketAddr,
+    /// Its load balancers.
+    pub lbs: Vec<Remote>,
+    /// The typed values of `ServerOptions`.
+    pub options: RawOptions,
+    /// Whether a load balancer has ever accepted it. A folder that was never registered can be used
+    /// for the next new server.
+    pub registered: bool,
+    /// Whether an operator has removed it from its cluster. `up` does not start it then.
+    pub removed: bool,
+}
+
+impl ServerSettings {
+    /// The settings of a server that was never accepted, and that has only addresses.
+    pub fn new(client: SocketAddr, peer: SocketAddr, lbs: Vec<Remote>) -> Self {
+        let (options, registered, removed) = (RawOptions::default(), false, false);
+        ServerSettings { client, peer, lbs, options, registered, removed }
+    }
+}
+
+/// The settings of the last start of a server in a fixed cluster.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct FixedSettings {
+    /// Its address for clients.
+    pub client: SocketAddr,
+    /// Its address for other servers.
+    pub peer: SocketAddr,
+    /// Its log-file.
+    pub log_file: PathBuf,
+    /// Its keystore-file.
+    pub keystore_file: PathBuf,
+}
+
+impl Settings {
+    /// The node's address for clients.
+    pub fn client(&self) -> SocketAddr {
+        match self {
+            Settings::LoadBalancer(lb) => lb.client,
+            Settings::Server(server) => server.client,
+            Settings::Fixed(server) => server.client,
+        }
+    }
+
+    /// The options of the node's last start. A server of a fixed cluster records none.
+    pub fn options(&self) -> Option<&RawOptions> {
+        match self {
+            Settings::LoadBalancer(lb) => Some(&lb.options),
+            Settings::Server(server) => Some(&server.options),
+            Settings::Fixed(_) => None,
+        }
+    }
+
+    /// The node's address for servers.
+    pub fn peer(&self) -> SocketAddr {
+        match self {
+            Settings::LoadBalancer(lb) => lb.server,
+            Settings::Server(server) => server.peer,
+            Settings::Fixed(server) => server.peer,
+        }
+    }
+}
+
+impl Node {
+    /// The paths of the settings and of their copy.
+    pub fn settings_files(&self) -> [PathBuf; 2] {
+        let path = self.dir.join(SETTINGS);
+        [path.clone(), files::copy_of(&path)]
+    }
+
+    /// The recorded settings. If a server's settings are lost, its identity provides all of them
+    /// except the options.
+    pub fn settings(&self) -> CommandResult<Option<Settings>> {
+        let lost = match files::either(&self.dir.join(SETTINGS), Self::read_settings) {
+            Ok(Some(settings)) => return Ok(Some(settings)),
+            Ok(None) => None,
+            Err(failure) => Some(failure),
+        };
+        let server = self.identified().map(Settings::Server);
+        match (lost, &server) {
+            (None, _) => {}
+            (Some(failure), Some(_)) => self.warn_once(&format!(
+                "{failure}, and its copy cannot be used either: {} keeps its addresses; give its \
+                 options again",
+                self.name
+            )),
+            (Some(failure), None) => {
+                return Err(Failure::refused(format!(
+                    "{failure}, and its copy cannot be used either: start {} with its addresses \
+                     on the command \
+                     line",
+                    self.name
+                )));
+            }
+        }
+        Ok(server)
+    }
+
+    fn identified(&self) -> Option<ServerSettings> {
+        let identity = Folder::look(&self.dir).ok()??;
+        let registered = identity.cluster.is_some();
+        let lbs = identity.lbs.into_iter().map(Remote::Address).collect();
+        let settings = ServerSettings::new(identity.client, identity.peer, lbs);
+        Some(ServerSettings { registered, ..settings })
+    }
+
+    /// Reads one of the [files](Node::settings_files). Returns `None` if it does not exist.
+    pub fn read_settings(path: &Path) -> CommandResult<Option<Settings>> {
+        let text = match fs::read(path) {
+            Ok(text) => text,
+            Err(error)
+                if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) =>
+            {
+                return Ok(None);
+            }
+            Err(error) => {
+                return Err(Failure::refused(format!("cannot read {}: {error}", path.display())));
+            }
+        };
+        serde_json::from_slice(&text)
+            .and_then(|mut settings| {
+                convert_format0(&mut settings);
+                keep_memory_limit(&mut settings);
+                serde_json::from_value(settings)
+            })
+            .map(Some)
+            .map_err(|error| Failure::refused(format!("{} is damaged ({error})", path.display())))
+    }
+
+    /// The recorded settings. If they are damaged, it prints a warning and returns `None`, because
+    /// one node must not stop a command for all nodes.
+    pub fn readable_settings(&self) -> Option<Settings> {
+        self.settings().unwrap_or_else(|failure| {
+            self.warn_once(&failure.message);
+            None
+        })
+    }
+
+    fn warn_once(&self, warning: &str) {
+        static WARNED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+        let mut warned = WARNED.lock().unwrap_or_else(PoisonError::into_inner);
+        if warned.insert(self.dir.clone()) {
+            complain!("store: warning: {warning}");
+        }
+    }
+
+    /// Records that an operator has removed the server. The record stays until the server is
+    /// accepted again.
+    pub fn record_removed(&self) -> CommandResult {
+        if let Some(Settings::Server(server)) = self.settings()?
+            && !server.removed
+        {
+            self.record(&Settings::Server(ServerSettings { removed: true, ..server }))?;
+        }
+        Ok(())
+    }
+
+    /// Records the settings. An unreadable file is kept under another name.
+    pub fn record(&self, settings: &Settings) -> anyhow::Result<()> {
+        let path = self.dir.join(SETTINGS);
+        let mut text = serde_json::to_vec_pretty(settings)?;
+        text.push(b'\n');
+        if Self::read_settings(&path).is_err() {
+            let aside = files::beside(&path, ".damaged");
+            warn!(kept = %aside.display(), "{} was damaged and is written again", path.display());
+            fs::rename(&path, &aside)
+                .with_context(|| format!("cannot move {} out of the way", path.display()))?;
+        }
+        Disk::replace_twice(&path, &text)
+            .with_context(|| format!("cannot write {}", path.display()))
+    }
+}
+
+/// Earlier releases took any number for MiB, also one that is now refused as meant in bytes. Such a
+/// record gets its unit, so that the node starts with the limit that it had.
+fn keep_memory_limit(settings: &mut serde_json::Value) {
+    if let Some(serde_json::Value::String(limit)) = settings.pointer_mut("/options/memory_limit")
+        && limit.parse::<u32>().is_ok()
+        && base::input::memory_limit(limit).is_err()
+    {
+        limit.push('m');
+    }
+}
+
+/// Restricts the files of a node at `path` to their owner. That includes older files with wider
+/// permissions.
+pub fn keep_private(path: &Path) {
+    match files::narrow(path) {
+        Ok(0) => {}
+        Ok(open) => {
+            warn!(open, "others could read files in {}: now only their owner can", path.display());
+        }
+        Err(error) => warn!("others may be able to read {}: {error}", path.display()),
+    }
+}
+
+// The `settings.json` of format 0. It has a field for each option, whether it was typed or not.
+
+/// Each option: its field, its name today, its unit, and its default in format 0.
+const OPTIONS: [(&str, &str, &str, &str); 9] = [
+    ("dead_after_ms", "dead_after", "ms", "30000ms"),
+    ("heartbeat_ms", "heartbeat", "ms", "50ms"),
+    ("election_timeout", "election_timeout", "", "200ms..400ms"),
+    ("max_item_bytes", "max_item_size", "", "1048576"),
+    ("checkpoint_after_bytes", "checkpoint_after", "", "67108864"),
+    ("keep_log", "keep_log", "", "false"),
+    ("memory_limit_mib", "memory_limit", "", "0"),
+    ("expect", "expect", "", "2"),
+    ("policy", "policy", "", "leader"),
+];
+
+/// Gives settings of format 0 today's form: an option counts as typed unless it has its default.
+/// Other settings stay as they are.
+fn convert_format0(settings: &mut Value) {
+    let Some(fields) = settings.as_object_mut() else { return };
+    if fields.contains_key("options") || !fields.contains_key("max_item_bytes") {
+        return;
+    }
+    let mut options = Map::new();
+    for (field, name, unit, default) in OPTIONS {
+        let typed = match fields.remove(field) {
+            None => continue,
+            Some(Value::String(word)) => word,
+            Some(range @ Value::Object(_)) => {
+                format!("{}ms..{}ms", range["low_ms"], range["high_ms"])
+            }
+            Some(value) => format!("{value}{unit}"),
+        };
+        if typed != default {
+            options.insert(name.to_owned(), typed.into());
+        }
+    }
+    fields.insert("options".to_owned(), options.into());
+    fields.insert("removed".to_owned(), json!(false));
+}
+
+#[cfg(test)]
+mod tests {
+    use storage::identity::Identity;
+
+    use super::*;
+    use crate::data_dir::DataDir;
+    use crate::data_dir::tests::server;
+
+    #[test]
+    fn a_damaged_record_leaves_out_only_its_own_node() {
+        let temp = tempfile::tempdir().unwrap();
+        let data_dir = DataDir::create(temp.path()).unwrap();
+        for name in ["srv-1", "srv-2", "srv-3"] {
+            fs::create_dir(data_dir.node(name).dir).unwrap();
+            data_dir.node(name).record(&server(true)).unwrap();
+        }
+        let servers = || -> Vec<_> {
+            data_dir.servers().unwrap().into_iter().map(|(node, _)| node.name).collect()
+        };
+        let [first, copy] = data_dir.node("srv-2").settings_files();
+        fs::write(&first, "{").unwrap();
+        assert_eq!(servers(), ["srv-1", "srv-2", "srv-3"], "its copy counts");
+        fs::write(copy, "").unwrap();
+        assert_eq!(servers(), ["srv-1", "srv-3"]);
+        assert_eq!(data_dir.unreadable().unwrap(), [data_dir.node("srv-2")]);
+        assert!(data_dir.load_balancers().unwrap().is_empty());
+        assert_eq!(data_dir.next_server_name(&[]).unwrap(), "srv-4", "it is not free");
+        let failure = data_dir.node("srv-2").settings().unwrap_err().to_string();
+        assert!(
+            failure.contains("srv-2/settings.json") && failure.contains("command line"),
+            "{failure}"
+        );
+        // The next start writes it again.
+        data_dir.node("srv-2").record(&server(true)).unwrap();
+        assert_eq!(servers(), ["srv-1", "srv-2", "srv-3"]);
+        assert_eq!(fs::read(files::beside(&first, ".damaged")).unwrap(), b"{");
+    }
+
+    #[test]
+    fn a_server_without_settings_is_where_its_identity_says() {
+        let temp = tempfile::tempdir().unwrap();
+        let node = DataDir::create(temp.path()).unwrap().node("srv-1");
+        let Settings::Server(known) = server(false) else { unreachable!() };
+        let lbs = known.lbs.iter().map(Remote::address).collect();
+        let identity = Identity::new("srv-1", known.peer, known.client, lbs);
+        Folder::open(&node.dir).unwrap().save(identity).unwrap();
+        for path in node.settings_files() {
+            fs::write(path, "").unwrap();
+        }
+        let found = ServerSettings::new(known.client, known.peer, known.lbs);
+        assert_eq!(node.settings().unwrap(), Some(Settings::Server(found)));
+    }
+}

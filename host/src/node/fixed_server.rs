@@ -1,0 +1,249 @@
+//! The process of a server in a fixed cluster, which has a configuration file and no load balancer.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::time::Duration;
+
+use base::input::cluster_file::{ClusterFile, ClusterServer};
+use base::os::dns::Remote;
+use cluster::control::{MemberInfo, MemberRecord};
+use cluster::ids::{ClusterId, FolderId, ServerId};
+use server::config::{FixedCluster, NamedMember, Progress, ServerConfig};
+use storage::identity::{Folder, Identity};
+use tracing::warn;
+use transport::ClusterKey;
+
+use super::sockets::{self, ListenAddresses};
+use super::{auto_restart, lifecycle};
+use crate::data_dir::settings::keep_private;
+use crate::data_dir::{FixedSettings, Node, Settings};
+use crate::options::command_line::RunArgs;
+use crate::options::{Parsed, ServerOptions};
+use crate::output::{CommandResult, Failure, say};
+use crate::process::{signals, spawn_without_signals};
+
+/// Lines for people that wait to be printed. A start has fewer.
+const MAX_WAITING: usize = 16;
+
+/// The pause before a name that was not found is looked up again.
+const LOOK_UP_EVERY: Duration = Duration::from_secs(1);
+
+pub fn serve_member(
+    args: &RunArgs,
+    paths: Paths,
+    cluster: ClusterFile,
+    node: &Node,
+) -> CommandResult {
+    cluster.server(args.pid).map_err(|e| Failure::usage(e.to_string()))?;
+    lifecycle::claim(node)?;
+    let Some(cluster) = look_up(cluster, args.pid, node)? else { return Ok(()) };
+    let own = cluster.server(args.pid).map_err(|e| Failure::usage(e.to_string()))?;
+    let (client, peer) = (own.client.address(), own.address.address());
+    keep_private(&paths.log);
+    keep_private(&paths.keystore);
+    let key_file = args.key.clone().unwrap_or_else(|| paths.config.with_file_name("cluster.key"));
+    ClusterKey::load_or_create(&key_file).map_err(Failure::usage_of)?;
+    let advice = |_: &str| format!("its address comes from {}", paths.config.display());
+    let options = options(&args.server, &cluster, &own)?;
+    if options.standby {
+        return Err(Failure::usage("all servers of a fixed cluster vote: leave out --standby"));
+    }
+    let listen = options.listen;
+    let sockets = ListenAddresses::at(client, peer).bind(listen, advice, &[])?;
+    let http = sockets::bind_http(options.http, listen.unwrap_or(client.ip()))?;
+    let sockets = sockets.with_http(http);
+    let config = ServerConfig {
+        log_file: paths.log.clone(),
+        keystore_file: paths.keystore.clone(),
+        fixed: Some(fixed_cluster(&cluster, args.pid)),
+        // A fixed membership never loses a member.
+        dead_after: Duration::ZERO,
+        options: args.server.raw.settings()?,
+        ..options.config(&node.name, &node.dir, key_file)
+    };
+    let node = node.clone();
+    let told = spawn_printer();
+    let tell = move |line: String| drop(told.try_send(line));
+    let progress = Arc::new(move |progress: Progress| match progress {
+        Progress::Serving { client, peer, .. } => {
+            auto_restart::serves(&node);
+            // Recorded only now, because the folder's lock is now held.
+            let settings = Settings::Fixed(FixedSettings {
+                client,
+                peer,
+                log_file: paths.log.clone(),
+                keystore_file: paths.keystore.clone(),
+            });
+            if let Err(error) = node.record(&settings) {
+                warn!("`store log` will not find the files: {error:#}");
+            }
+            tell(format!(
+                "{} serves clients at {client} and servers at {peer}; Ctrl-C stops it.",
+                node.name
+            ));
+        }
+        Progress::Member { id, role, .. } => {
+            tell(format!("{} is server {id} of its cluster, {}.", node.name, role.name()));
+        }
+        Progress::Repairing { what } => tell(format!("{} repairs its files: {what}", node.name)),
+        Progress::Registered { .. }
+        | Progress::Rejoins { .. }
+        | Progress::Syncing { .. }
+        | Progress::Voter { .. }
+        | Progress::Standby { .. }
+        | Progress::Removed
+        | Progress::NotRegistered { .. }
+        | Progress::SetAside { .. } => {}
+    });
+    let run = |shutdown| signals::as_task(server::run(config, sockets, progress, shutdown));
+    Ok(signals::block_on(run)?)
+}
+
+/// Takes lines for people. A thread prints them, because a terminal or a pipe may take nothing for a
+/// while, and the server must not wait for it.
+fn spawn_printer() -> SyncSender<String> {
+    let (lines, told) = sync_channel(MAX_WAITING);
+    // Without a thread, nobody takes the lines, and they are dropped.
+    spawn_without_signals("progress", move || told.iter().for_each(|line: String| say!("{line}")));
+    lines
+}
+
+/// Finds the addresses behind the names of the members, and waits until that is possible. The first
+/// start needs all of them. Later, the server's own are enough, as it remembers the others. Returns
+/// `None` if the server is stopped meanwhile.
+fn look_up(cluster: ClusterFile, pid: u64, node: &Node) -> CommandResult<Option<ClusterFile>> {
+    let is_member = |folder| matches!(folder, Ok(Some(Identity { cluster: Some(_), .. })));
+    let needs_all = !is_member(Folder::look(&node.dir));
+    let mut cluster = cluster.looked_up();
+    let mut waits_for = None;
+    loop {
+        let mut remotes = cluster.servers.iter().chain(&cluster.clients);
+        let needed =
+            |(of, remote): &(&u64, &Remote)| !remote.is_found() && (needs_all || **of == pid);
+        let Some((_, missing)) = remotes.find(needed) else { return Ok(Some(cluster)) };
+        if waits_for.as_ref() != Some(missing) {
+            warn!("waits until the address of {missing} can be found");
+            waits_for = Some(missing.clone());
+        }
+        if signals::is_stopped_within(LOOK_UP_EVERY)? {
+            return Ok(None);
+        }
+        cluster = cluster.looked_up();
+    }
+}
+
+/// Chooses the options. Typed values come first, then those of the configuration.
+fn options(
+    parsed: &Parsed<ServerOptions>,
+    cluster: &ClusterFile,
+    own: &ClusterServer,
+) -> CommandResult<ServerOptions> {
+    let mut options = parsed.values.clone();
+    if parsed.raw.has("dead_after") {
+        return Err(Failure::usage(
+            "--dead-after is for clusters with a load balancer: the members of this one are fixed",
+        ));
+    }
+    if let Some(heartbeat) = cluster.heartbeat.filter(|_| !parsed.raw.has("heartbeat")) {
+        options.heartbeat = heartbeat;
+    }
+    if let Some(shortest) = own.election_timeout.filter(|_| !parsed.raw.has("election_timeout")) {
+        // The file has one number for each server: the shortest wait. The random part on top of it
+        // keeps elections from colliding.
+        options.election_timeout = (shortest, shortest * 2);
+    }
+    // Release b67f1a9 started a fixed server with any heartbeat.
+    let (heartbeat, (shortest, _)) = (options.heartbeat, options.election_timeout);
+    if heartbeat >= shortest {
+        options.heartbeat = shortest / 4;
+        crate::output::complain!(
+            "store: a heartbeat of {heartbeat:?} is not shorter than the election timeout, so it is \
+             shortened: choose a shorter --heartbeat or a longer --election-timeout"
+        );
+    }
+    options.check()?;
+    Ok(options)
+}
+
+/// The paths of one server's files.
+pub struct Paths {
+    pub config: PathBuf,
+    pub log: PathBuf,
+    pub keystore: PathBuf,
+    pub dir: PathBuf,
+}
+
+/// All members, the same on every server, because their ids are derived from the file.
+fn fixed_cluster(file: &ClusterFile, pid: u64) -> FixedCluster {
+    let mut text = String::from("cluster");
+    for (pid, address) in &file.servers {
+        text.push_str(&format!(" {pid}={address}"));
+    }
+    let cluster = fnv_128(text.as_bytes());
+    let (mut members, mut named) = (Vec::new(), Vec::new());
+    for ((&pid, peer), client) in file.servers.iter().zip(file.clients.values()) {
+        let id = ServerId(pid);
+        let info = MemberInfo {
+            folder: FolderId(fnv_128(format!("{cluster:032x} {pid}").as_bytes())),
+            name: format!("srv-{pid}"),
+            peer: peer.address(),
+            client: client.address(),
+            incarnation: None,
+            standby: false,
+        };
+        members.push(MemberRecord { id, voter: true, info });
+        if [peer, client].iter().any(|remote| matches!(remote, Remote::Named { .. })) {
+            named.push(NamedMember { id, peer: peer.clone(), client: client.clone() });
+        }
+    }
+    FixedCluster { cluster: ClusterId(cluster), id: ServerId(pid), members, named }
+}
+
+/// FNV-1a with 128 bits. It spreads well, needs no secret, and never changes.
+fn fnv_128(bytes: &[u8]) -> u128 {
+    const OFFSET: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
+    const PRIME: u128 = 0x0000_0000_0100_0000_0000_0000_0000_013b;
+    bytes.iter().fold(OFFSET, |hash, &byte| (hash ^ u128::from(byte)).wrapping_mul(PRIME))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    fn file(text: &str) -> ClusterFile {
+        ClusterFile::parse(Path::new("config.json"), text).unwrap()
+    }
+
+    #[test]
+    fn ids_are_the_same_on_every_server_and_for_every_shape() {
+        let one = file(r#"{"Ser": {"1": "127.0.0.1:6001", "2": "127.0.0.1:6002"}}"#);
+        let other = file(
+            r#"{"object": {"total": 2, "Servers": [
+                {"mypid": 2, "url": "127.0.0.1:6002"}, {"mypid": 1, "url": "127.0.0.1:6001"}]}}"#,
+        );
+        let (one, other) = (fixed_cluster(&one, 1), fixed_cluster(&other, 2));
+        assert_eq!(one.cluster, other.cluster);
+        assert_eq!(one.members, other.members);
+        assert_ne!(one.members[0].info.folder, one.members[1].info.folder);
+        let moved = file(r#"{"Ser": {"1": "127.0.0.1:6001", "2": "127.0.0.1:6003"}}"#);
+        assert_ne!(fixed_cluster(&moved, 1).cluster, one.cluster);
+    }
+
+    #[test]
+    fn a_name_stays_the_same_member_wherever_it_is() {
+        let file = file(r#"{"Ser": {"1": "localhost:6001", "2": "127.0.0.1:6002"}}"#);
+        let (before, now) = (fixed_cluster(&file, 2), fixed_cluster(&file.looked_up(), 2));
+        assert_eq!(before.cluster, now.cluster);
+        assert_ne!(before.members[0].info.peer, now.members[0].info.peer);
+        assert_eq!(now.named.iter().map(|member| member.id).collect::<Vec<_>>(), [ServerId(1)]);
+    }
+
+    #[test]
+    fn the_hash_is_the_published_one() {
+        assert_eq!(fnv_128(b""), 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d);
+        assert_eq!(fnv_128(b"a"), 0xd228_cb69_6f1a_8caf_7891_2b70_4e4a_8964);
+    }
+}

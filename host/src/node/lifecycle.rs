@@ -1,0 +1,100 @@
+//! The common part of all node processes: their log, signals and lock, and a report of the end.
+
+use anyhow::Context;
+use base::os::files::make_dirs;
+use base::os::{folder_lock, systemd};
+use tracing::{error, info};
+
+use super::announce::{self, Announcement};
+use super::auto_restart;
+use super::placement::Placement;
+use crate::data_dir::launcher::Launcher;
+use crate::data_dir::{Node, last_exit};
+use crate::output::{CommandResult, Failure};
+use crate::process::logging::writer::{self, LogFormat};
+use crate::process::{handover, lifeline, logging, open_files, signals};
+
+/// Runs a node in this process until it is asked to stop, or must stay down. The reason is logged,
+/// reported to the parent, and returned.
+pub fn run(
+    node: &Node,
+    format: LogFormat,
+    announce: bool,
+    body: impl FnOnce() -> CommandResult,
+) -> CommandResult {
+    let name = &node.name;
+    if announce {
+        announce::enable();
+    }
+    let attach = || if announce { lifeline::attach(&node.dir, name) } else { Ok(()) };
+    // Only a background process has its standard error in a file of its own.
+    let result = logging::start(name, format, announce.then(|| node.log_path()))
+        .map_err(Failure::usage)
+        .and_then(|()| signals::listen().map(drop).map_err(Failure::from))
+        .and_then(|()| attach().map_err(Failure::from))
+        .and_then(|()| Ok(systemd::extend_start().context("cannot start a thread")?))
+        .and_then(|()| open_files::raise_limit().map_err(Failure::usage))
+        .and_then(|()| auto_restart::restart_on_panic(node))
+        .and_then(|()| {
+            handover::inherit(&node.dir);
+            let ended = body();
+            handover::finish(&node.dir);
+            ended
+        })
+        .or_else(|failure| auto_restart::after(node, failure));
+    report_end(node, &result, &Placement::OwnProcess);
+    writer::flush();
+    result
+}
+
+/// Logs why a node stays down, and tells the command that has started it.
+pub(super) fn report_end(node: &Node, result: &CommandResult, placement: &Placement) {
+    let name = &node.name;
+    match result {
+        Ok(()) => {
+            last_exit::forget(node);
+            info!(name, "stopped");
+        }
+        Err(failure) => {
+            error!(name, "ends: {failure}");
+            placement.announce(&Announcement::Failed {
+                why: failure.message.clone(),
+                code: failure.code,
+            });
+        }
+    }
+}
+
+/// Creates the folder of this process's node, and locks it. Fails if another process uses it.
+pub fn claim(node: &Node) -> CommandResult {
+    make_dirs(&node.dir)
+        .with_context(|| format!("cannot make the folder {}", node.dir.display()))
+        .map_err(Failure::usage_of)?;
+    // The lock may have been kept over a restart.
+    let is_ours = folder_lock::is_held_by(&node.dir, std::process::id()) == Some(true);
+    if !is_ours {
+        expect_stopped(node)?;
+    }
+    folder_lock::lock_for_life(&node.dir).map_err(anyhow::Error::from)?;
+    Launcher::record(
+        &node.dir,
+        Launcher::of_process().filter(|_| !announce::is_enabled()).as_ref(),
+    );
+    Ok(())
+}
+
+/// Fails if a process runs on the folder.
+pub fn expect_stopped(node: &Node) -> CommandResult {
+    let Some(pid) = node.running() else { return Ok(()) };
+    // `store stop` looks for a folder with the node's name. The folder of a server in a fixed
+    // cluster has another one.
+    let stop = match node.dir.ends_with(&node.name) {
+        true => format!("store stop {}", node.name),
+        false => format!("kill {pid}"),
+    };
+    Err(Failure::refused(format!(
+        "{} already runs on {} (pid {pid}): stop it first with `{stop}`",
+        node.name,
+        node.dir.display()
+    )))
+}

@@ -1,0 +1,185 @@
+//! Finds what the next start of a node would refuse, while its process still runs. Only a server's data
+//! are not read.
+
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+
+use base::os::handover::overlap;
+use frontend::{PortOptions, UnixSocketFile};
+use server::config::HttpAccess;
+use transport::{ClusterKey, ConnectError};
+
+use super::further_sockets;
+use super::sockets::{self, ListenAddresses, Port, Purpose, Reserved};
+use crate::data_dir::{DataDir, Node, Settings};
+use crate::operator::query;
+use crate::options::values::{self, HttpAddress};
+use crate::options::{FurtherSockets, RawOptions};
+use crate::output::{CommandResult, Failure};
+use crate::process::logging::writer::append_to;
+use crate::process::{logging, open_files, state};
+
+/// What a start needs.
+pub struct Needs {
+    place: ListenAddresses,
+    listen: Option<IpAddr>,
+    http: HttpAddress,
+    sentinel: HttpAddress,
+    further: Option<FurtherSockets>,
+    http_access: HttpAccess,
+    port: PortOptions,
+}
+
+/// The places at which the nodes that were checked so far will listen, each with its node.
+#[derive(Default)]
+pub struct Claimed {
+    ports: Vec<(SocketAddr, Purpose<'static>, String)>,
+    paths: Vec<(UnixSocketFile, String)>,
+}
+
+impl Needs {
+    pub fn of_lb(changed: &RawOptions, data_dir: &DataDir, node: &Node) -> CommandResult<Self> {
+        let plan = super::load_balancer::plan(&changed.parse()?, data_dir, node)?;
+        Ok(Needs {
+            place: plan.place,
+            listen: plan.options.listen,
+            // It does without its default port if need be.
+            http: plan.options.http.unwrap_or(HttpAddress::Off),
+            sentinel: plan.options.sentinel.sentinel_port,
+            further: Some(plan.options.further),
+            http_access: plan.options.http_port.access(),
+            port: plan.options.port.read(),
+        })
+    }
+
+    pub fn of_server(changed: &RawOptions, data_dir: &DataDir, node: &Node) -> CommandResult<Self> {
+        let plan = super::server::plan(&changed.parse()?, data_dir, node)?;
+        Ok(Needs {
+            place: plan.place,
+            listen: plan.options.listen,
+            http: plan.options.http,
+            sentinel: HttpAddress::Off,
+            further: None,
+            http_access: plan.options.http_port.access(),
+            port: plan.options.port.read(),
+        })
+    }
+
+    /// Checks the files that decide who may use the client port.
+    pub fn check_access(&self) -> CommandResult {
+        self.port.access.warnings().map_err(Failure::usage_of)?;
+        let socket = self.port.unix_socket.as_ref();
+        socket.map(UnixSocketFile::check).transpose().map(drop).map_err(Failure::usage_of)
+    }
+
+    /// Checks all the rest. `before` is how the node has run so far.
+    pub fn check_restart(
+        &self,
+        data_dir: &DataDir,
+        (node, before): (&Node, &Settings),
+        claimed: &mut Claimed,
+    ) -> CommandResult {
+        logging::check_levels().and_then(|()| open_files::raise_limit()).map_err(Failure::usage)?;
+        let log = node.log_path();
+        append_to(&log)
+            .map_err(|error| Failure::usage(format!("cannot write {}: {error}", log.display())))?;
+        let is_lb = matches!(before, Settings::LoadBalancer(_));
+        if is_lb {
+            lb::cluster::saved_state::check(&node.dir)?;
+        }
+        if is_lb || self.http != HttpAddress::Off {
+            self.http_access.check().map_err(Failure::usage_of)?;
+        }
+        check_key(data_dir, node, before.peer())?;
+        self.check_ports(data_dir, node, claimed)?;
+        self.check_reached(before)?;
+        self.check_unix_socket(node, claimed)
+    }
+
+    /// Checks that the node does not leave an address of this machine at which the others look for it.
+    fn check_reached(&self, before: &Settings) -> CommandResult {
+        let earlier = before.options().and_then(|it| values::listen(it.get("listen")?).ok());
+        let new = self.listen.filter(|ip| !ip.is_unspecified() && Some(*ip) != earlier);
+        let (known, _) = self.place.peer;
+        match new.filter(|ip| *ip != known && UdpSocket::bind((known, 0)).is_ok()) {
+            Some(ip) => Err(Failure::usage(format!(
+                "it would listen at {ip}, but the others look for it at {known}: choose --listen 0.0.0.0"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    fn check_ports(&self, data_dir: &DataDir, node: &Node, claimed: &mut Claimed) -> CommandResult {
+        let reserved = Reserved::others(data_dir, node)?;
+        let at = |(ip, port): (IpAddr, Port)| (self.listen.unwrap_or(ip), port);
+        let client = at(self.place.client);
+        let mut wanted = vec![
+            (Some(client), Purpose::CLIENTS),
+            (Some(at(self.place.peer)), Purpose::SERVERS),
+            (sockets::place_of(self.sentinel, client.0), Purpose::SENTINEL),
+            (sockets::place_of(self.http, client.0), Purpose::HTTP),
+        ];
+        if let Some(options) = &self.further {
+            let first = sockets::probe(client, Purpose::CLIENTS, &reserved, node.running())?;
+            let needed = further_sockets::addresses(options, first)?
+                .into_iter()
+                .filter(|it| !it.is_optional);
+            let places = needed.map(|it| Some((it.place.ip(), Port::Exactly(it.place.port()))));
+            wanted.extend(places.map(|place| (place, Purpose::FURTHER)));
+        }
+        for (place, purpose) in wanted {
+            let Some(place) = place else { continue };
+            let address = sockets::probe(place, purpose, &reserved, node.running())?;
+            // A further socket takes only its own family.
+            let collides = |other: SocketAddr| {
+                overlap(other, address)
+                    && (purpose != Purpose::FURTHER || other.is_ipv4() == address.is_ipv4())
+            };
+            let mut alike = claimed.ports.iter().filter(|it| it.1.protocol == purpose.protocol);
+            if let Some((_, other, name)) = alike.find(|it| collides(it.0)) {
+                return Err(Failure::usage(format!(
+                    "{address} ({purpose}) is also the port of {name} ({other}); {}",
+                    purpose.advice
+                )));
+            }
+            claimed.ports.push((address, purpose, node.name.clone()));
+        }
+        Ok(())
+    }
+
+    fn check_unix_socket(&self, node: &Node, claimed: &mut Claimed) -> CommandResult {
+        let Some(file) = &self.port.unix_socket else { return Ok(()) };
+        if let Some((_, name)) = claimed.paths.iter().find(|(other, _)| other.path == file.path) {
+            return Err(Failure::usage(format!(
+                "{} is also the socket of {name}; choose another path with --unix-socket",
+                file.path.display()
+            )));
+        }
+        claimed.paths.push((file.clone(), node.name.clone()));
+        match node
+            .running()
+            .is_some_and(|pid| state::has_unix_socket(pid, &file.path) != Some(false))
+        {
+            true => Ok(()),
+            false => query::wait_for(async { file.probe() })?.map_err(Failure::usage_of),
+        }
+    }
+}
+
+/// Checks that the key can be read, and that the running node at `peer` has no other.
+fn check_key(data_dir: &DataDir, node: &Node, peer: SocketAddr) -> CommandResult {
+    let file = data_dir.key_file();
+    let key = ClusterKey::load(&file).map_err(Failure::usage_of)?;
+    let greeting = async {
+        let (endpoint, ..) = query::greet(peer, &key).await?;
+        endpoint.close().await;
+        Ok(())
+    };
+    match node.running().map(|_| query::wait_for(greeting)).transpose()? {
+        Some(Err(ConnectError::DifferentKey { .. })) => Err(Failure::usage(format!(
+            "it runs with another cluster key than {}: name its file with STORE_KEY_FILE. To change \
+             the key at once, stop the node and start it",
+            file.display()
+        ))),
+        _ => Ok(()),
+    }
+}

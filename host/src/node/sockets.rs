@@ -1,0 +1,431 @@
+//! Binds ports: exactly the requested one, or the next free one.
+
+use std::fmt;
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::time::Duration;
+
+use base::os::handover;
+use base::os::sockets::Sockets;
+use client::status;
+use cluster::ids::split_number;
+use frontend::PortOptions;
+use nix::errno::Errno;
+use tracing::warn;
+
+use crate::data_dir::{DataDir, Node, Settings};
+use crate::operator::{access, query};
+use crate::options::command_line::AddressArgs;
+use crate::options::values::{HttpAddress, LB_SERVER_PORT};
+use crate::output::{CommandResult, Failure};
+use crate::process::{reexec, state};
+
+/// The default address for everything that listens.
+pub const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
+/// The default ports of a load balancer, for clients and for servers.
+pub const LB_PORTS: [Port; 2] =
+    [Port::Exactly(client::lbs::CLIENT_PORT), Port::Exactly(LB_SERVER_PORT)];
+
+/// The default port of a load balancer for the dashboard and metrics.
+const LB_HTTP_PORT: u16 = 5080;
+
+/// The default port for clients of the server within a single `store redis-server`. People run further
+/// instances at 7001 and the ports after it.
+pub(super) const LONE_SERVER_PORT: Port = Port::From(27001);
+
+/// How many ports are tried before giving up.
+const SEARCH: u16 = 200;
+
+/// The choice of a port.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Port {
+    /// This port or none; 0 for any port.
+    Exactly(u16),
+    /// The port that the node had before, or none.
+    Own(u16),
+    /// This port, or the next free one.
+    From(u16),
+}
+
+impl Port {
+    /// The same port, or the next free one unless it was `asked` for.
+    pub(super) fn giving_way(self, asked: Option<u16>) -> Port {
+        match self {
+            // A node that restarts by itself is known at its ports.
+            Port::Exactly(port) | Port::Own(port) if asked.is_none() && !reexec::has_served() => {
+                Port::From(port)
+            }
+            same => same,
+        }
+    }
+
+    /// The default ports of the server `name`, for clients and for servers. For srv-N they are 7000
+    /// + N and 6000 + N.
+    pub fn of_server(name: &str) -> [Port; 2] {
+        let number = match split_number(name) {
+            ("srv-", number @ 1..=999) => number as u16,
+            _ => 1,
+        };
+        [Port::From(7000 + number), Port::From(6000 + number)]
+    }
+}
+
+/// The addresses at which a node listens.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ListenAddresses {
+    pub client: (IpAddr, Port),
+    pub peer: (IpAddr, Port),
+}
+
+impl ListenAddresses {
+    /// Chooses the addresses, each for clients and for servers. Requested ones come first, then the
+    /// recorded ones of the node, then the default: the IP address of the other nodes in the data
+    /// folder.
+    pub fn choose(
+        asked: &AddressArgs,
+        recorded: Option<[SocketAddr; 2]>,
+        data_dir: &DataDir,
+        default: [Port; 2],
+    ) -> Self {
+        let beside = beside(data_dir);
+        let choose = |which: usize, ip: Option<IpAddr>, port: Option<u16>| {
+            let recorded = recorded.map(|recorded| recorded[which]);
+            let own = recorded.map(|address| Port::Own(address.port()));
+            (
+                ip.or(recorded.map(|address| address.ip())).unwrap_or(beside[which]),
+                port.map(Port::Exactly).or(own).unwrap_or(default[which]),
+            )
+        };
+        ListenAddresses {
+            client: choose(0, asked.cip, asked.cport),
+            peer: choose(1, asked.sip, asked.sport),
+        }
+    }
+
+    /// Exactly these addresses.
+    pub fn at(client: SocketAddr, peer: SocketAddr) -> Self {
+        let exactly = |address: SocketAddr| (address.ip(), Port::Exactly(address.port()));
+        ListenAddresses { client: exactly(client), peer: exactly(peer) }
+    }
+
+    /// Binds the sockets, at the IP address `listen` if there is one. `advice` explains how to
+    /// choose another port with the given option.
+    pub fn bind(
+        &self,
+        listen: Option<IpAddr>,
+        advice: impl Fn(&str) -> String,
+        reserved: &[Reserved],
+    ) -> CommandResult<Sockets> {
+        let at = |(ip, port): (IpAddr, Port)| (listen.unwrap_or(ip), port);
+        let (cport, sport) = (advice("--cport"), advice("--sport"));
+        let clients = Purpose { advice: &cport, ..Purpose::CLIENTS };
+        let owner = |address| reserved.iter().find(|reserved| reserved.client == address);
+        let client = bind(at(self.client), clients, owner, listen_at)?;
+        let servers = Purpose { advice: &sport, ..Purpose::SERVERS };
+        let owner = |address| reserved.iter().find(|reserved| reserved.peer == address);
+        let peer = bind(at(self.peer), servers, owner, UdpSocket::bind)?;
+        let sockets = Sockets::new(client, peer).map_err(|error| {
+            Failure::refused(format!("cannot use the ports that it listens on: {error}"))
+        })?;
+        Ok(sockets.reached_at(self.client.0, self.peer.0))
+    }
+
+    /// Binds the sockets of a node that takes no peer. The one for other nodes gets any port of the loopback.
+    pub(super) fn bind_alone(&self, listen: Option<IpAddr>) -> CommandResult<Sockets> {
+        let (ip, port) = self.client;
+        let own = ListenAddresses {
+            client: (listen.unwrap_or(ip), port),
+            peer: (LOOPBACK, Port::Exactly(0)),
+        };
+        Ok(own.bind(None, |_| choose_another("--port"), &[])?.reached_at(ip, LOOPBACK))
+    }
+}
+
+/// Binds the port of a node for HTTP, if it has one. `client` is the node's IP address for clients.
+pub fn bind_http(place: HttpAddress, client: IpAddr) -> CommandResult<Option<TcpListener>> {
+    place_of(place, client)
+        .map(|at| bind(at, Purpose::HTTP, |_| None, listen_at_any_family))
+        .transpose()
+}
+
+/// The same for Sentinel's protocol.
+pub fn bind_sentinel(place: HttpAddress, client: IpAddr) -> CommandResult<Option<TcpListener>> {
+    place_of(place, client).map(|at| bind(at, Purpose::SENTINEL, |_| None, listen_at)).transpose()
+}
+
+pub(super) fn place_of(place: HttpAddress, client: IpAddr) -> Option<(IpAddr, Port)> {
+    match place {
+        HttpAddress::Off => None,
+        HttpAddress::Port(port) => Some((client, Port::Exactly(port))),
+        HttpAddress::At(address) => Some((address.ip(), Port::Exactly(address.port()))),
+    }
+}
+
+/// The address that a node will get at `place`, once its process `pid` has ended.
+pub(super) fn probe(
+    place: (IpAddr, Port),
+    purpose: Purpose<'_>,
+    reserved: &[Reserved],
+    pid: Option<u32>,
+) -> CommandResult<SocketAddr> {
+    let is_udp = purpose == Purpose::SERVERS;
+    let owner = |at| reserved.iter().find(|it| at == if is_udp { it.peer } else { it.client });
+    bind(place, purpose, owner, |address| {
+        let is_own = |pid| state::is_only_of(pid, purpose.protocol, address) != Some(false);
+        let bound = match is_udp {
+            true => UdpSocket::bind(address).map(drop),
+            false => listen_at_any_family(address).map(drop),
+        };
+        match bound {
+            Err(error) if error.kind() != ErrorKind::AddrInUse || !pid.is_some_and(is_own) => {
+                Err(error)
+            }
+            _ => Ok(address),
+        }
+    })
+}
+
+/// The socket that this process has inherited for the address, or else a new one.
+fn listen_at(address: SocketAddr) -> io::Result<TcpListener> {
+    handover::take_tcp(address).map_or_else(|| TcpListener::bind(address), |it| Ok(it.into()))
+}
+
+/// `[::]` means all addresses, also on a system without IPv6.
+fn listen_at_any_family(address: SocketAddr) -> io::Result<TcpListener> {
+    listen_at(address).or_else(|error| {
+        let lacks_family = error.raw_os_error() == Some(Errno::EAFNOSUPPORT as i32);
+        match lacks_family && address.ip().is_unspecified() {
+            true => listen_at((Ipv4Addr::UNSPECIFIED, address.port()).into()),
+            false => Err(error),
+        }
+    })
+}
+
+/// Binds the default port of a load balancer for HTTP, or the next free one. If there is none, it
+/// does without.
+///
+/// Clients that may ask the client port for `stats` may also see the dashboard. If that port
+/// requires a password or a certificate, the dashboard is only on this machine.
+pub fn bind_default_http(client: IpAddr, clients: &PortOptions) -> Option<TcpListener> {
+    let ip = if clients.access.are_open() { client } else { LOOPBACK };
+    let purpose = Purpose { protocol: "TCP", audience: "HTTP", advice: "choose one with --http" };
+    let bound = bind((ip, Port::From(LB_HTTP_PORT)), purpose, |_| None, listen_at);
+    bound.inspect_err(|failure| warn!("no dashboard and no metrics: {failure}")).ok()
+}
+
+/// The IP addresses of the data folder's first node, for clients and for servers. Another node can
+/// be reached at the same ones.
+fn beside(data_dir: &DataDir) -> [IpAddr; 2] {
+    let nodes = data_dir.nodes().unwrap_or_default();
+    let first = nodes.iter().find_map(Node::readable_settings);
+    first.map_or([LOOPBACK; 2], |first| [first.client().ip(), first.peer().ip()])
+}
+
+/// The advice to choose another port with an option of the same command.
+pub fn choose_another(option: &str) -> String {
+    format!("choose another with {option}")
+}
+
+/// A requested address, for people.
+pub fn shown((ip, port): (IpAddr, Port)) -> String {
+    match port {
+        Port::Exactly(port) | Port::Own(port) => SocketAddr::new(ip, port).to_string(),
+        Port::From(port) => format!("{} (or the next free port)", SocketAddr::new(ip, port)),
+    }
+}
+
+/// A stopped node that will return to its addresses. No other node takes them.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Reserved {
+    node: Node,
+    client: SocketAddr,
+    peer: SocketAddr,
+}
+
+impl Reserved {
+    /// The stopped nodes of the data folder, without `own`.
+    pub fn others(data_dir: &DataDir, own: &Node) -> CommandResult<Vec<Reserved>> {
+        let nodes = data_dir.nodes()?.into_iter().filter(|node| node != own);
+        let reserved = nodes.filter(|node| node.running().is_none()).filter_map(|node| {
+            let settings = node.readable_settings()?;
+            // A server that was never registered is unknown to all others, so its addresses are
+            // free.
+            let is_known = !matches!(&settings, Settings::Server(server) if !server.registered);
+            let (client, peer) = (settings.client(), settings.peer());
+            is_known.then_some(Reserved { node, client, peer })
+        });
+        Ok(reserved.collect())
+    }
+}
+
+/// The purpose of a socket, for errors.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Purpose<'a> {
+    /// `TCP` or `UDP`.
+    pub(super) protocol: &'static str,
+    /// The kind of processes that connect to it.
+    audience: &'static str,
+    /// How to choose another address.
+    pub(super) advice: &'a str,
+}
+
+impl Purpose<'static> {
+    pub(super) const CLIENTS: Self =
+        Purpose { protocol: "TCP", audience: "clients", advice: "choose another `cport`" };
+    pub(super) const FURTHER: Self =
+        Purpose { advice: "choose another port, or leave this address out", ..Purpose::CLIENTS };
+    pub(super) const SERVERS: Self =
+        Purpose { protocol: "UDP", audience: "servers", advice: "choose another `sport`" };
+    pub(super) const HTTP: Self =
+        Purpose { protocol: "TCP", audience: "HTTP", advice: "choose another with --http" };
+    pub(super) const SENTINEL: Self = Purpose {
+        protocol: "TCP",
+        audience: "Sentinel",
+        advice: "choose another with --sentinel-port",
+    };
+}
+
+impl fmt::Display for Purpose<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}, for {}", self.protocol, self.audience)
+    }
+}
+
+pub(super) fn bind<'a, S>(
+    (ip, port): (IpAddr, Port),
+    purpose: Purpose<'_>,
+    owner: impl Fn(SocketAddr) -> Option<&'a Reserved>,
+    bind: impl Fn(SocketAddr) -> io::Result<S>,
+) -> CommandResult<S> {
+    let (first, last) = match port {
+        Port::Exactly(port) | Port::Own(port) => (port, port),
+        Port::From(port) => (port, port.saturating_add(SEARCH)),
+    };
+    let advice = purpose.advice;
+    let is_own = matches!(port, Port::Own(_));
+    for port in first..=last {
+        let address = SocketAddr::new(ip, port);
+        if let Some(Reserved { node, .. }) = owner(address).filter(|_| !is_own) {
+            if first == last {
+                return Err(Failure::usage(format!(
+                    "{address} ({purpose}) belongs to {}, which does not run: {advice}; or, if that \
+                     one is gone for good, move {} away",
+                    node.name,
+                    node.dir.display()
+                )));
+            }
+            continue;
+        }
+        match bind(address) {
+            Ok(socket) => return Ok(socket),
+            Err(error) if error.kind() == ErrorKind::AddrInUse => {}
+            Err(error) => {
+                let why = match error.kind() {
+                    ErrorKind::AddrNotAvailable => format!(
+                        "this machine does not have the address {ip}; if others reach it there, add \
+                         --listen 0.0.0.0"
+                    ),
+                    _ => format!("{error}; {advice}"),
+                };
+                let why = format!("cannot listen on {address} ({purpose}): {why}");
+                return Err(Failure { heals: reexec::has_served(), ..Failure::usage(why) });
+            }
+        }
+    }
+    let taken = if first == last {
+        let address = SocketAddr::new(ip, first);
+        let holder = holder(address, purpose);
+        format!("{address} ({purpose}) is taken by {holder}; {advice}")
+    } else {
+        format!("{ip}, ports {first} to {last} ({purpose}) are all taken; {advice}")
+    };
+    Err(Failure { heals: reexec::has_served(), ..Failure::usage(taken) })
+}
+
+/// Names the process that listens there, if it tells.
+fn holder(address: SocketAddr, purpose: Purpose<'_>) -> String {
+    let asked = (purpose.protocol == "TCP").then(|| {
+        query::wait_for(status::ask(address, Duration::from_millis(300), &access::access()))
+    });
+    match asked {
+        Some(Ok(Ok(peer))) => peer.to_string(),
+        _ => "another process".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::data_dir::ServerSettings;
+
+    /// Binds the port for servers alone.
+    fn peer(port: Port, reserved: &[Reserved]) -> CommandResult<SocketAddr> {
+        peer_at(LOOPBACK, port, reserved)
+    }
+
+    fn peer_at(ip: IpAddr, port: Port, reserved: &[Reserved]) -> CommandResult<SocketAddr> {
+        let place = ListenAddresses { client: (ip, Port::Exactly(0)), peer: (ip, port) };
+        Ok(place.bind(None, choose_another, reserved)?.peer_address)
+    }
+
+    #[test]
+    fn a_taken_port_is_named_or_passed_over() {
+        let taken = UdpSocket::bind((LOOPBACK, 0)).unwrap();
+        let port = taken.local_addr().unwrap().port();
+        let failure = peer(Port::Exactly(port), &[]).unwrap_err();
+        assert_eq!(failure.code, crate::output::USAGE);
+        assert!(failure.message.contains(&format!("127.0.0.1:{port}")), "{failure}");
+        assert!(failure.message.contains("--sport"), "{failure}");
+        assert!(peer(Port::From(port), &[]).unwrap().port() > port);
+    }
+
+    #[test]
+    fn an_address_of_another_machine_is_no_matter_of_ports() {
+        // TEST-NET-1 is nobody's.
+        let elsewhere = SocketAddr::from(([192, 0, 2, 1], 0));
+        let failure =
+            ListenAddresses::at(elsewhere, elsewhere).bind(None, choose_another, &[]).unwrap_err();
+        assert!(failure.message.contains("does not have the address 192.0.2.1"), "{failure}");
+        assert!(!failure.message.contains("--cport"), "{failure}");
+    }
+
+    #[test]
+    fn the_port_of_one_that_is_away_is_kept_for_it() {
+        // No other test has this address, and the system assigns no such port.
+        let [_, _, high, low] = std::process::id().to_be_bytes();
+        let taken = SocketAddr::from(([127, 202, high, low], 30_000));
+        let peer = |port, reserved| peer_at(taken.ip(), port, reserved);
+        let node = Node { name: "srv-2".to_owned(), dir: "/data/srv-2".into() };
+        let reserved = [Reserved { node, client: taken, peer: taken }];
+        let failure = peer(Port::Exactly(taken.port()), &reserved).unwrap_err().message;
+        assert!(
+            failure.contains("belongs to srv-2") && failure.contains("/data/srv-2"),
+            "{failure}"
+        );
+        assert!(peer(Port::From(taken.port()), &reserved).unwrap().port() > taken.port());
+        // Copies of a folder name the same addresses: each has what it says itself.
+        assert!(peer(Port::Own(taken.port()), &reserved).is_ok());
+    }
+
+    #[test]
+    fn what_was_asked_for_comes_first() {
+        let asked = AddressArgs { cip: None, cport: Some(1), sip: None, sport: None };
+        let recorded = ["127.0.0.2:2", "127.0.0.2:3"].map(|address| address.parse().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let data_dir = DataDir::at(dir.path()).unwrap();
+        let place = ListenAddresses::choose(&asked, Some(recorded), &data_dir, LB_PORTS);
+        assert_eq!(place.client, (recorded[0].ip(), Port::Exactly(1)));
+        assert_eq!(place.peer, (recorded[1].ip(), Port::Own(3)));
+        let fresh = ListenAddresses::choose(&asked, None, &data_dir, Port::of_server("srv-12"));
+        assert_eq!(fresh.peer, (LOOPBACK, Port::From(6012)));
+        // Beside another node.
+        let [client, peer] = recorded;
+        let first = Settings::Server(ServerSettings::new(client, peer, Vec::new()));
+        let node = data_dir.node("srv-1");
+        std::fs::create_dir(&node.dir).unwrap();
+        node.record(&first).unwrap();
+        let second = ListenAddresses::choose(&asked, None, &data_dir, Port::of_server("srv-2"));
+        assert_eq!(second.peer, (peer.ip(), Port::From(6002)));
+    }
+}

@@ -1,0 +1,76 @@
+//! Explains why a load balancer does not answer, from its folder and its process.
+
+use std::net::SocketAddr;
+
+use super::query;
+use crate::data_dir::{DataDir, Node};
+use crate::process::state::ProcessState;
+
+/// The error for a load balancer that does not answer servers.
+pub const BY_UDP: &str = "no answer by UDP";
+
+/// What to do if a port turns a command away.
+pub const LET_IN: &str = "commands get in with the cluster's cluster.key in the data folder, \
+                                 or with STORE_LOGIN, STORE_TLS_CA and STORE_TLS_IDENTITY";
+
+/// Explains that one of these addresses is a load balancer's address for servers, if the folder knows
+/// it. Nothing listens there for commands.
+pub fn for_servers(data_dir: &DataDir, addresses: &[SocketAddr]) -> Option<String> {
+    let known = data_dir.load_balancers().ok()?;
+    let (node, lb) = known.into_iter().find(|(_, lb)| addresses.contains(&lb.server))?;
+    let (name, peer, client) = (node.name, lb.server, lb.client);
+    Some(format!("{peer} is the address of {name} for servers: commands ask it at {client}"))
+}
+
+/// Explains why the load balancer at `address` does not answer, and what to do. `error` is what
+/// came instead of an answer.
+pub fn why(data_dir: &DataDir, address: SocketAddr, error: &str) -> String {
+    if client::is_about_access(error) {
+        return format!(
+            "the load balancer at {address} turns this command away ({error}): {LET_IN}"
+        );
+    }
+    // The caller already reports a problem, so an unreadable folder is ignored here.
+    let known = data_dir.load_balancers().unwrap_or_default();
+    let found = known.iter().find(|(_, lb)| lb.server == address || lb.client == address);
+    let for_clients = |name: &str, peer: SocketAddr| {
+        format!("{address} is where {name} serves clients: servers register with it at {peer}")
+    };
+    let Some((node, lb)) = found else {
+        let lb = query::status(&[address]).ok().and_then(|status| status.lb);
+        return match lb {
+            Some(lb) => for_clients(&lb.name, lb.peer),
+            None => format!(
+                "no load balancer answers at {address} ({error}): is one running there, and can \
+                 this host reach it? \
+                 `store addlb` adds one here, `addsrv --join` names another"
+            ),
+        };
+    };
+    let name = &node.name;
+    if error == BY_UDP && lb.client == address {
+        return for_clients(name, lb.server);
+    }
+    let pid = node.running();
+    if let Some(why) = pid.and_then(|pid| node.elsewhere(pid)) {
+        return why;
+    }
+    let is_stopped = |node: Node| node.running().is_none();
+    match pid {
+        None if data_dir.nodes().unwrap_or_default().into_iter().all(is_stopped) => {
+            "none of the folder's nodes runs: `store up` starts them".to_owned()
+        }
+        None => format!(
+            "load balancer {name} at {address} does not run: start it with `store start {name}`"
+        ),
+        Some(pid) if ProcessState::of(pid) == ProcessState::Suspended => format!(
+            "load balancer {name} at {address} is suspended (pid {pid}): `kill -CONT {pid}` \
+             continues it"
+        ),
+        // It may be healthy, and only have too much to do.
+        Some(pid) => format!(
+            "load balancer {name} at {address} runs (pid {pid}), but gave no answer: {error}. If \
+             that lasts, restart it: `store stop {name}`, then `store start {name}`"
+        ),
+    }
+}

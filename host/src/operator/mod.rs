@@ -1,0 +1,328 @@
+//! Asks a running cluster, and gives it orders.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `query` | asks load balancers and servers, as a client |
+//! | `access` | how commands get in at ports for clients |
+//! | `orders` | orders for the leader, and the operator's links that carry them |
+//! | `hosts` | the nodes on other hosts |
+//! | `diagnosis` | why a load balancer does not answer |
+//!
+//! This file finds the cluster that a command asks. Its load balancers are given on the command
+//! line, or known from the data folder. `store --help` has the order.
+
+pub mod access;
+pub mod diagnosis;
+pub mod hosts;
+pub mod orders;
+pub mod query;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use base::os::dns::Remote;
+use client::lbs::{self, LbNames};
+use client::race;
+use cluster::control::Report;
+use cluster::status::{State, Status};
+use transport::ClusterKey;
+
+use crate::data_dir::{DataDir, LbSettings, ServerSettings, Settings, is_folder};
+use crate::options::command_line::{ClusterArgs, DataDirArgs};
+use crate::output::{CommandResult, Failure, complain};
+use query::LbLink;
+
+/// Why a fixed cluster gives no status.
+const FIXED: &str = "its servers are a fixed cluster, without a load balancer";
+
+/// A cluster, identified by its load balancers.
+pub struct Cluster {
+    data_dir: DataDir,
+    lbs: Lbs,
+}
+
+/// How the load balancers are known.
+enum Lbs {
+    /// By their addresses for clients: from the command line, from the variable, or by default.
+    Named(Vec<SocketAddr>),
+    /// As nodes of the data folder. Those on other hosts come after them.
+    Own(Vec<LbSettings>),
+    /// From the servers in the folder, which has no load balancer. These are the addresses for
+    /// servers that they register with. There are none for a restored server that has not started.
+    OfServers(Vec<SocketAddr>),
+    /// There are none, because the folder's servers are a fixed cluster.
+    None,
+}
+
+impl Cluster {
+    /// Finds the cluster that `args` mean.
+    ///
+    /// # Errors
+    /// The given folder does not exist, or has nothing to do with a cluster.
+    pub fn find(args: &ClusterArgs) -> CommandResult<Cluster> {
+        let data_dir = DataDir::at(args.data_dir.dir())?;
+        let no_folder = |why: &str| {
+            let dir = data_dir.dir().display();
+            Err(Failure::usage(format!("{dir} {why}: choose another folder with --dir")))
+        };
+        if args.data_dir.is_given() && !is_folder(data_dir.dir())? {
+            return no_folder("is not a folder");
+        }
+        if let Some(named) = args.lbs.addresses().map_err(Failure::usage)? {
+            access::url()?;
+            return Ok(Cluster { data_dir, lbs: Lbs::Named(named) });
+        }
+        if let Some(lbs) = of_folder(&data_dir)? {
+            return Ok(Cluster { data_dir, lbs });
+        }
+        if args.data_dir.is_given() && !data_dir.key_file().exists() {
+            return no_folder("holds neither a node nor a cluster key");
+        }
+        let lbs = match lbs::of_environment().map_err(Failure::usage)? {
+            Some(named) => named,
+            None => {
+                let local = lbs::local();
+                complain!(
+                    "store: {} knows no load balancer, so {} is asked; name others with --lb or {}",
+                    data_dir.dir().display(),
+                    local,
+                    lbs::VARIABLE
+                );
+                vec![local]
+            }
+        };
+        access::url()?;
+        Ok(Cluster { data_dir, lbs: Lbs::Named(lbs) })
+    }
+
+    /// Like [`find`](Self::find), for a command that takes no `--lb`.
+    pub fn of_folder(data_dir: &DataDirArgs) -> CommandResult<Cluster> {
+        Cluster::find(&ClusterArgs { lbs: LbNames::default(), data_dir: data_dir.clone() })
+    }
+
+    /// The cluster with the load balancers at these addresses for servers.
+    pub fn registering(data_dir: &DataDir, peers: Vec<SocketAddr>) -> Cluster {
+        Cluster { data_dir: data_dir.clone(), lbs: Lbs::OfServers(peers) }
+    }
+
+    /// Whether it never has load balancers.
+    pub fn is_fixed(&self) -> bool {
+        matches!(self.lbs, Lbs::None)
+    }
+
+    /// The data folder.
+    pub fn data_dir(&self) -> &DataDir {
+        &self.data_dir
+    }
+
+    /// Whether the cluster is known from the data folder.
+    pub fn is_of_folder(&self) -> bool {
+        !matches!(self.lbs, Lbs::Named(_))
+    }
+
+    /// Where its load balancers serve clients.
+    ///
+    /// # Errors
+    /// No source has the address.
+    pub fn clients(&self) -> Result<Vec<SocketAddr>, String> {
+        let all = |peers: &[_]| hosts::client_addresses(&self.data_dir, peers, peers.len());
+        match &self.lbs {
+            Lbs::Named(addresses) => Ok(addresses.clone()),
+            Lbs::Own(lbs) => {
+                Ok(lbs.iter().map(|lb| lb.client).chain(all(&self.others())).collect())
+            }
+            Lbs::OfServers(peers) => match all(peers) {
+                // This waits longer, and tells why.
+                none if none.is_empty() => Ok(vec![self.introduced(peers)?]),
+                found => Ok(found),
+            },
+            Lbs::None => Err(FIXED.to_owned()),
+        }
+    }
+
+    /// Asks the load balancers, and returns the status from the first that answers.
+    ///
+    /// # Errors
+    /// None answers. The error has the reason of each, and what to do.
+    pub fn status(&self) -> Result<Status, String> {
+        match &self.lbs {
+            Lbs::Named(addresses) => query::status(addresses)
+                .map_err(|why| diagnosis::for_servers(&self.data_dir, addresses).unwrap_or(why)),
+            Lbs::Own(lbs) => {
+                let addresses: Vec<_> = lbs.iter().map(|lb| lb.client).collect();
+                let elsewhere =
+                    |errors| hosts::status_at(&self.data_dir, &self.others()).ok_or(errors);
+                query::status_or_errors(&addresses).or_else(elsewhere).map_err(|errors| {
+                    // Their folders explain more than a refused connection.
+                    let each = addresses.iter().zip(&errors);
+                    let each = each.map(|(lb, error)| diagnosis::why(&self.data_dir, *lb, error));
+                    let mut each: Vec<_> = each.collect();
+                    each.dedup();
+                    format!("no load balancer answers: {}", each.join("; "))
+                })
+            }
+            Lbs::OfServers(peers) => query::status(&[self.introduced(peers)?]),
+            Lbs::None => Err(FIXED.to_owned()),
+        }
+    }
+
+    /// Makes a status from the servers' own answers if no load balancer answers. It asks the
+    /// servers of the folder, and those that they know. Returns `None` if none answers, or if the
+    /// command line named a cluster elsewhere.
+    pub fn of_servers(&self) -> CommandResult<Option<Status>> {
+        if !self.is_of_folder() {
+            return Ok(None);
+        }
+        let nodes = self.data_dir.nodes()?.into_iter().filter_map(|node| {
+            let settings = node.readable_settings()?;
+            let is_server = !matches!(settings, Settings::LoadBalancer(_));
+            is_server.then(|| (settings.client(), node.running().is_some()))
+        });
+        let own: BTreeMap<SocketAddr, bool> = nodes.collect();
+        let ask = |addresses: Vec<SocketAddr>| -> CommandResult<Vec<Report>> {
+            let answers = query::all(&addresses)?.into_iter();
+            Ok(answers.filter_map(|answer| answer.ok()?.server().ok()).collect())
+        };
+        let mut reports = ask(own.keys().copied().collect())?;
+        let members = reports.iter().flat_map(|report| &report.members);
+        let others: BTreeSet<_> = members.map(|member| member.info.client).collect();
+        reports.extend(ask(others.into_iter().filter(|other| !own.contains_key(other)).collect())?);
+        let mut status = Status::of_servers(&reports);
+        for server in status.servers.values_mut().filter(|server| !server.state.is_live()) {
+            if own.get(&server.client) == Some(&false) {
+                server.state = State::Stopped;
+            }
+        }
+        Ok((!reports.is_empty()).then_some(status))
+    }
+
+    /// The addresses where the load balancers accept orders, which are those for servers.
+    ///
+    /// # Errors
+    /// The addresses are unknown, or the cluster is fixed and takes no orders.
+    pub fn peers(&self) -> CommandResult<Vec<SocketAddr>> {
+        match &self.lbs {
+            Lbs::Own(lbs) => Ok(lbs.iter().map(|lb| lb.server).chain(self.others()).collect()),
+            Lbs::None => Err(Failure::refused(
+                "the servers of a fixed cluster take no orders: its configuration determines the \
+                 members",
+            )),
+            Lbs::OfServers(peers) => Ok(peers.clone()),
+            Lbs::Named(addresses) => match self.status() {
+                Ok(status) => Ok(vec![peer(&status).map_err(Failure::unreachable)?]),
+                // In release b67f1a9, `--lb` of an order named addresses for servers.
+                Err(why) => match self.dial(addresses) {
+                    Ok((peer, _)) => Ok(vec![peer]),
+                    Err(_) => Err(Failure::unreachable(why)),
+                },
+            },
+        }
+    }
+
+    fn others(&self) -> Vec<SocketAddr> {
+        hosts::other_lbs(&self.data_dir)
+    }
+
+    /// Finds a load balancer's address for clients. `peers` are the load balancers' addresses for
+    /// servers.
+    fn introduced(&self, peers: &[SocketAddr]) -> Result<SocketAddr, String> {
+        if peers.is_empty() {
+            return Err("its server was restored, and has not started yet: `store up` starts a \
+                        whole cluster"
+                .to_owned());
+        }
+        let (peer, client) = self.dial(peers)?;
+        reached(client, peer)
+    }
+
+    /// Dials the load balancers at these addresses for servers. Returns the address of the first
+    /// that answers, and the one at which it says that it serves clients.
+    fn dial(&self, peers: &[SocketAddr]) -> Result<(SocketAddr, SocketAddr), String> {
+        let key = ClusterKey::load(&self.data_dir.key_file()).map_err(|error| error.to_string())?;
+        let found = query::wait_for(async {
+            match race::first_good(peers, |peer| query::dial(peer, &key)).await {
+                Ok((peer, LbLink { endpoint, client, .. })) => {
+                    endpoint.close().await;
+                    Ok((peer, client))
+                }
+                Err(all) => {
+                    let all: Vec<_> = all.into_iter().map(|(_, error)| error).collect();
+                    Err(format!("no load balancer answers: {}", all.join("; ")))
+                }
+            }
+        });
+        found.unwrap_or_else(|failure| Err(failure.message))
+    }
+}
+
+/// The addresses where servers register with these load balancers. Each of them may serve clients
+/// at several addresses.
+///
+/// # Errors
+/// One of them does not answer. A server must know all of them.
+pub fn registration(lbs: &[Vec<SocketAddr>]) -> CommandResult<Vec<SocketAddr>> {
+    let peers = lbs.iter().map(|addresses| {
+        let status = query::status_or_errors(addresses).map_err(|errors| errors.join("; "));
+        status.and_then(|status| peer(&status)).map_err(|why| {
+            let shown: Vec<_> = addresses.iter().map(SocketAddr::to_string).collect();
+            Failure::unreachable(format!(
+                "the load balancer at {} was asked for its address for servers: {why}; give that \
+                 address with --join",
+                shown.join(" or ")
+            ))
+        })
+    });
+    peers.collect()
+}
+
+/// The address for servers of the load balancer that made this status.
+fn peer(status: &Status) -> Result<SocketAddr, String> {
+    let lb = status.lb.as_ref().ok_or("it gives no address for servers")?;
+    reached(lb.peer, lb.client)
+}
+
+/// Whether other hosts may have nodes of the folder's cluster, as they can reach those of the folder.
+pub fn is_spread(data_dir: &DataDir) -> CommandResult<bool> {
+    let lbs = data_dir.load_balancers()?;
+    // A restored server knows no load balancer before its first start. It is the whole cluster.
+    let is_member = |server: &ServerSettings| server.registered && !server.lbs.is_empty();
+    let servers: Vec<_> =
+        data_dir.servers()?.into_iter().map(|(_, it)| it).filter(is_member).collect();
+    let of_lbs = lbs.iter().map(|(_, lb)| [lb.client, lb.server]);
+    let own: Vec<_> = of_lbs.chain(servers.iter().map(|it| [it.client, it.peer])).collect();
+    if own.iter().any(|[client, _]| !client.ip().is_loopback()) {
+        return Ok(true);
+    }
+    // People try several hosts on one machine, each at its own address 127.0.0.x.
+    let joined = servers.iter().flat_map(|server| &server.lbs).map(Remote::address);
+    let memories = lbs.iter().filter_map(|(node, _)| lb::cluster::saved_state::peek(&node.dir));
+    let founders = memories.flat_map(|memory| memory.voters).map(|voter| voter.info.peer);
+    let is_here = |place: SocketAddr| own.iter().flatten().any(|own| own.ip() == place.ip());
+    Ok(!joined.chain(founders).all(is_here))
+}
+
+fn of_folder(data_dir: &DataDir) -> CommandResult<Option<Lbs>> {
+    let own: Vec<_> = data_dir.load_balancers()?.into_iter().map(|(_, lb)| lb).collect();
+    if !own.is_empty() {
+        return Ok(Some(Lbs::Own(own)));
+    }
+    let servers = data_dir.servers()?;
+    if servers.is_empty() {
+        let mut settings =
+            data_dir.nodes()?.into_iter().filter_map(|node| node.readable_settings());
+        let is_fixed = settings.any(|settings| matches!(settings, Settings::Fixed(_)));
+        return Ok(is_fixed.then_some(Lbs::None));
+    }
+    let lbs = servers.iter().flat_map(|(_, server)| &server.lbs);
+    let peers: BTreeSet<_> = lbs.flat_map(Remote::addresses).collect();
+    Ok(Some(Lbs::OfServers(peers.into_iter().collect())))
+}
+
+/// Checks an address that the load balancer at `known` gives as its own. A loopback address is
+/// useless on another host.
+fn reached(address: SocketAddr, known: SocketAddr) -> Result<SocketAddr, String> {
+    match address.ip().is_loopback() && !known.ip().is_loopback() {
+        true => Err(format!("the load balancer at {known} serves {address} on its own host only")),
+        false => Ok(address),
+    }
+}

@@ -1,0 +1,61 @@
+//! Points in time in the form in which they are typed and shown: RFC 3339.
+
+use base::input;
+use jiff::Timestamp;
+use tools::backup::restore::Until;
+
+/// Parses the end of a restore: an index, `@seconds` since 1970, or a time like
+/// `2026-03-01T12:00:00Z`.
+pub fn until(text: &str) -> Result<Until, String> {
+    if let Ok(index) = text.trim().parse() {
+        return Ok(Until::Index(index));
+    }
+    let time = input::point_in_time(text);
+    let clock_ms = time.and_then(|time| u64::try_from(time.as_millisecond()).ok());
+    clock_ms.map(Until::ClockMs).ok_or_else(|| {
+        format!(
+            "`{text}` is not a point in time: write an index like 123456, a time like \
+             2026-03-01T12:00:00Z or 2026-03-01T12:00:00.250+02:00, or seconds since 1970 like @1772366400"
+        )
+    })
+}
+
+/// Formats a time; `never` for 0.
+pub fn shown(unix_ms: u64) -> String {
+    match i64::try_from(unix_ms).map(Timestamp::from_millisecond) {
+        Ok(Ok(time)) if unix_ms > 0 => format!("{time:.3}"),
+        _ => "never".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_those_of_the_standard() {
+        for (text, ms) in [
+            ("1970-01-01T00:00:00Z", 0),
+            ("2026-03-01t12:00:00.25z", 1_772_366_400_250),
+            ("2026-03-01 10:30:00-01:30", 1_772_366_400_000),
+            ("@1772366400", 1_772_366_400_000),
+            ("@1772366400.5", 1_772_366_400_500),
+        ] {
+            assert_eq!(until(text), Ok(Until::ClockMs(ms)), "{text}");
+        }
+        assert_eq!(until("1772366400"), Ok(Until::Index(1_772_366_400)));
+        for bad in
+            ["", "-1", "@", "@x", "@5m", "noon", "2026-03-01T12:00:00", "1969-12-31T23:59:59Z"]
+        {
+            assert!(until(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn what_is_shown_is_read_back() {
+        for ms in [1, 951_868_799_001, 1_772_366_400_250, 4_102_444_800_000] {
+            assert_eq!(until(&shown(ms)), Ok(Until::ClockMs(ms)), "{}", shown(ms));
+        }
+        assert_eq!(shown(0), "never");
+    }
+}

@@ -1,0 +1,196 @@
+//! Structured logging to standard error, which is `server.log` for a background process.
+//!
+//! `STORE_LOG` chooses what is logged: a level, or a level for each crate. An administrator can change
+//! it at the HTTP port, a client by `verbosity`. The audit log is always written.
+
+pub mod hosted;
+pub mod logfile;
+#[cfg(feature = "otlp")]
+mod spans;
+pub mod writer;
+
+use std::io::{IsTerminal, Write};
+use std::path::{Path, PathBuf};
+
+use base::telemetry::{audit, log_levels};
+use jiff::Timestamp;
+use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{Layer as _, reload};
+
+use writer::{LINES, LogFormat, LogLines, append_to, complain};
+
+#[cfg(feature = "otlp")]
+use spans::start as spans;
+
+/// Chooses what is logged.
+const VARIABLE: &str = "STORE_LOG";
+
+/// The name under which `store up --foreground` logs.
+pub const FOREGROUND: &str = "up";
+
+/// Targets of log lines, each with another name that a filter may use for it.
+const ALIASES: [(&str, &str); 13] = [
+    ("store_storage", "store_server"),
+    ("store_replica::control", "store_server::control"),
+    ("store_replica::requests", "store_server::requests"),
+    ("store_tools::backup", "store_server::backup"),
+    ("store_tools::inspect", "store_server::inspect"),
+    ("store_base::auth", "store_common::auth"),
+    ("store_base::input", "store_common::input"),
+    ("store_base::os", "store_common::os"),
+    ("store_base::telemetry", "store_common::telemetry"),
+    ("store_cluster", "store_common::cluster"),
+    ("store_frontend", "store_common::port"),
+    ("store_protocol", "store_common::protocol"),
+    ("store_transport", "store_common::quic"),
+];
+
+/// Starts logging for the node `name`. `file` is where standard error goes, if this process is to look
+/// after it.
+///
+/// # Errors
+/// `STORE_LOG` says something that cannot be understood.
+pub fn start(name: &str, format: LogFormat, file: Option<PathBuf>) -> Result<(), String> {
+    let asked = std::env::var(VARIABLE).ok().filter(|asked| !asked.is_empty());
+    let levels = asked.unwrap_or_else(|| "info".to_owned());
+    let targets = filter(&levels).map_err(|why| format!("{VARIABLE}={why}"))?;
+    let (targets, handle) = reload::Layer::new(targets);
+    log_levels::on_change(&levels, move |asked| {
+        handle.reload(filter(asked)?).map_err(|error| error.to_string())
+    });
+    let (spans, warnings) = spans(name);
+    let lines = LINES.get_or_init(|| LogLines::start(file, format));
+    let lines = tracing_subscriber::fmt::layer()
+        .with_writer(lines.clone())
+        // A line that cannot be written would be complained of where it could
+        // not be written, which ends the process.
+        .log_internal_errors(false);
+    let lines = match format {
+        // The lines of hosted nodes also go to files.
+        LogFormat::Text => {
+            lines.with_ansi(std::io::stderr().is_terminal() && name != FOREGROUND).boxed()
+        }
+        LogFormat::Json => lines.json().boxed(),
+    };
+    tracing_subscriber::registry().with(lines).with(targets).with(spans).init();
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
+    Ok(())
+}
+
+/// Checks `STORE_LOG` for a node that is started from here.
+pub fn check_levels() -> Result<(), String> {
+    let asked = std::env::var(VARIABLE).ok().filter(|asked| !asked.is_empty());
+    asked.map_or(Ok(()), |it| filter(&it).map(drop).map_err(|why| format!("{VARIABLE}={why}")))
+}
+
+/// The variables may be meant for other programs, so they are no error.
+#[cfg(not(feature = "otlp"))]
+fn spans(_: &str) -> (Option<tracing_subscriber::layer::Identity>, Vec<String>) {
+    let names = ["OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"].into_iter();
+    let set = names.filter(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()));
+    (None, set.map(|name| format!("{name} has no effect: build with `--features otlp`")).collect())
+}
+
+/// Notes in the log file of a stopped node what an administrator has done to it.
+pub fn note_act(log: &Path, act: &str) {
+    let (now, target, who) = (Timestamp::now(), audit::TARGET, audit::who());
+    let line = format!("{now}  INFO {target}: {act} who={who:?}\n");
+    let written = append_to(log).and_then(|mut file| file.write_all(line.as_bytes()));
+    if let Err(error) = written {
+        complain(&format!("store: the audit log in {} lacks this act: {error}", log.display()));
+    }
+}
+
+/// `info`, `store_server=trace,info`: levels, alone or for a crate. The audit log always passes. The
+/// library's own parser would take a misspelt level for a crate, and log nothing.
+fn filter(asked: &str) -> Result<Targets, String> {
+    let is_name = |name: &str| {
+        name.starts_with(|c: char| c.is_alphanumeric() || "_-:".contains(c))
+            && !name.contains(['[', '='])
+    };
+    let add = |targets: Targets, directive: &str| {
+        let level = directive.rsplit('=').next().map(str::trim).filter(|it| !it.is_empty());
+        let level: LevelFilter = level?.parse().ok()?;
+        match directive.rsplit_once('=').map(|(name, _)| name.trim()) {
+            None => Some(targets.with_default(level)),
+            Some(name) => is_name(name).then(|| targets.with_target(name, level)),
+        }
+    };
+    let targets = asked.split(',').try_fold(Targets::new(), add).ok_or_else(|| {
+        format!(
+            "{asked} is not understood: choose a level (error, warn, info, debug, trace), or levels \
+             for crates, e.g. store_server=trace,info"
+        )
+    })?;
+    let by_alias = Vec::from_iter(
+        ALIASES.iter().flat_map(|(target, alias)| levels_by_alias(&targets, target, alias)),
+    );
+    Ok(targets.with_targets(by_alias).with_target(audit::TARGET, LevelFilter::INFO))
+}
+
+/// The levels that `filter` gives to `target` and its modules under the name `alias`. There are none
+/// if it names the target itself, or its crate.
+fn levels_by_alias(filter: &Targets, target: &str, alias: &str) -> Vec<(String, LevelFilter)> {
+    if filter.iter().any(|(name, _)| target.starts_with(name) && !alias.starts_with(name)) {
+        return Vec::new();
+    }
+    let covering = filter.iter().filter(|(name, _)| alias.starts_with(name));
+    let whole =
+        covering.max_by_key(|(name, _)| name.len()).map(|(_, level)| (target.to_owned(), level));
+    let modules = filter.iter().filter_map(|(name, level)| {
+        Some((format!("{target}{}", name.strip_prefix(alias)?), level))
+    });
+    whole.into_iter().chain(modules).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::Level;
+
+    use super::*;
+
+    #[test]
+    fn the_longest_name_decides_and_the_audit_log_always_passes() {
+        let passes =
+            |asked: &str, target, level| filter(asked).unwrap().would_enable(target, &level);
+        assert!(passes("store_server=trace,warn", "store_server::control", Level::TRACE));
+        assert!(!passes("store_server=trace,warn", "store_lb", Level::INFO));
+        assert!(!passes("store_lb=debug", "store_server", Level::ERROR));
+        assert!(passes("store_server=debug", "store_storage::log_file", Level::DEBUG));
+        assert!(!passes("store_storage=warn,store_server=debug", "store_storage", Level::INFO));
+        assert!(passes("store_server=debug", "store_replica::control::disk", Level::DEBUG));
+        assert!(passes("store_common::quic::link=debug", "store_transport::link", Level::DEBUG));
+        assert!(!passes("store_common::quic=debug", "store_frontend", Level::DEBUG));
+        assert!(!passes(
+            "store_replica=warn,store_server=debug",
+            "store_replica::control",
+            Level::INFO
+        ));
+        for asked in ["off".to_owned(), format!("{}=off", audit::TARGET)] {
+            assert!(passes(&asked, audit::TARGET, Level::INFO), "{asked}");
+        }
+        assert!(filter(&format!("{}[{{who}}]=off", audit::TARGET)).is_err());
+    }
+
+    #[test]
+    fn nonsense_is_refused() {
+        for good in [
+            "info",
+            "DEBUG",
+            "store_lb=debug",
+            "store_server=trace,info",
+            "off",
+            "store_*=debug,info",
+        ] {
+            assert!(filter(good).is_ok(), "{good}");
+        }
+        for bad in ["nonsense", "store_server=loud", "info,,", "=", "store_server=trace,hm"] {
+            let why = filter(bad).unwrap_err();
+            assert!(why.contains(bad), "{why}");
+        }
+    }
+}

@@ -1,0 +1,563 @@
+//! Sends slow requests to a collector of traces, by OTLP over HTTP.
+//!
+//! ```text
+//! lb-1    slow request command="set" client=10.0.0.7:51234 took_ms=214 trace=9f3c…0011
+//! srv-2   slow request command="set" node=10.0.0.1:5001    took_ms=212 trace=9f3c…0011
+//! ```
+//!
+//! Each such line in the log becomes a span, and its fields the span's attributes. The spans of a
+//! request have the same trace, as all nodes log the same name for it. The node that its client has
+//! asked has the root.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::time::{Duration, SystemTime};
+
+use base::auth::pki::PkiFile;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use percent_encoding::percent_decode_str;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+use serde_json::{Map, Value, json};
+use tracing::field::{Field, Visit};
+use tracing::{Event, Subscriber};
+use tracing_subscriber::Layer;
+use tracing_subscriber::layer::Context;
+use ureq::http::header::{
+    AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER, TRANSFER_ENCODING,
+};
+use ureq::http::{HeaderMap, HeaderName, HeaderValue, Uri};
+use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
+
+use crate::process::spawn_without_signals;
+
+/// Spans that wait to be sent. The log has at most ten in a second.
+const MAX_WAITING: usize = 256;
+
+/// Spans are dropped after so many requests. With pauses that double, these take about 40 s.
+const ATTEMPTS: u32 = 7;
+const FIRST_PAUSE: Duration = Duration::from_millis(500);
+
+/// The longest pause that a collector can ask for.
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+
+/// Takes spans out of what is logged.
+pub struct Spans(SyncSender<Value>);
+
+/// Starts sending the spans of the node `name`, if the environment names a collector. Returns warnings
+/// about its variables, too.
+pub fn start(name: &str) -> (Option<Spans>, Vec<String>) {
+    let get = |name: &str| std::env::var_os(name).map(|value| value.to_string_lossy().into_owned());
+    let (collector, warnings) = collector_of(&get, name);
+    let spans = collector.and_then(|collector| {
+        let (queue, waiting) = sync_channel(MAX_WAITING);
+        spawn_without_signals("spans", move || send_all(&collector, &waiting))
+            .then_some(Spans(queue))
+    });
+    (spans, warnings)
+}
+
+impl<S: Subscriber> Layer<S> for Spans {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        // Nothing else that is logged has a trace.
+        if event.metadata().fields().field("trace").is_some() {
+            let mut fields = Fields::default();
+            event.record(&mut fields);
+            let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+            // If the collector is slow, spans are missing there.
+            let _ = self.0.try_send(fields.span(now.unwrap_or_default()));
+        }
+    }
+}
+
+#[derive(Default)]
+struct Fields(Map<String, Value>);
+
+impl Visit for Fields {
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        self.0.insert(field.name().to_owned(), value.into());
+    }
+
+    fn record_str(&mut self, field: &Field, value: &str) {
+        self.0.insert(field.name().to_owned(), value.into());
+    }
+
+    fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
+        self.0.insert(field.name().to_owned(), format!("{value:?}").into());
+    }
+}
+
+impl Fields {
+    /// The span of a request that was answered at `end`, since 1970.
+    fn span(mut self, end: Duration) -> Value {
+        let took = Duration::from_millis(self.0["took_ms"].as_u64().unwrap_or_default());
+        let trace = match self.0.remove("trace") {
+            Some(Value::String(trace)) => trace,
+            // It has passed this node alone.
+            _ => random() + &random(),
+        };
+        // Everybody knows the id of the root.
+        let root = trace[16..].to_owned();
+        let (span, parent) = match self.0.contains_key("node") {
+            true => (random(), root),
+            false => (root, String::new()),
+        };
+        let attributes = self.0.iter().map(|(name, value)| match value {
+            // Integers of 64 bits are strings in this format.
+            Value::Number(value) => json!({"key": name, "value": {"intValue": value.to_string()}}),
+            value => json!({"key": name, "value": {"stringValue": value}}),
+        });
+        json!({
+            "traceId": trace,
+            "spanId": span,
+            "parentSpanId": parent,
+            "name": self.0["command"],
+            "kind": 2,
+            "startTimeUnixNano": end.saturating_sub(took).as_nanos().to_string(),
+            "endTimeUnixNano": end.as_nanos().to_string(),
+            "attributes": attributes.collect::<Vec<_>>(),
+        })
+    }
+}
+
+/// 64 random bits as 16 hexadecimal digits.
+fn random() -> String {
+    format!("{:016x}", rand::random::<u64>().max(1))
+}
+
+/// Sends spans until the process ends.
+fn send_all(collector: &Collector, waiting: &Receiver<Value>) {
+    let attribute = |(key, value)| json!({"key": key, "value": {"stringValue": value}});
+    let resource: Vec<_> = collector.resource.iter().map(attribute).collect();
+    let mut is_failing = false;
+    while let Ok(first) = waiting.recv() {
+        let spans: Vec<_> = [first].into_iter().chain(waiting.try_iter()).collect();
+        let body = json!({"resourceSpans": [{
+            "resource": {"attributes": resource},
+            "scopeSpans": [{"scope": {"name": "store"}, "spans": spans}],
+        }]});
+        let body = body.to_string();
+        for attempt in 1..=ATTEMPTS {
+            let Err(Unsent { error, retry_after }) = send(collector, &body) else {
+                is_failing = false;
+                break;
+            };
+            if !std::mem::replace(&mut is_failing, true) {
+                let url = collector.shown.as_str();
+                tracing::warn!(url, %error, "the collector of traces does not take spans");
+            }
+            if attempt == ATTEMPTS || !is_transient(&error) {
+                break;
+            }
+            // With jitter, so that the nodes do not all return at once.
+            let backoff =
+                (FIRST_PAUSE * (1 << (attempt - 1))).mul_f64(1.0 + rand::random::<f64>() / 2.0);
+            std::thread::sleep(backoff.max(retry_after.unwrap_or_default()).min(LONGEST_PAUSE));
+        }
+    }
+}
+
+/// Why spans were not taken, and how long the collector asks to wait.
+struct Unsent {
+    error: ureq::Error,
+    retry_after: Option<Duration>,
+}
+
+/// Whether OTLP lets the request be repeated: after these four statuses, or without an answer.
+fn is_transient(error: &ureq::Error) -> bool {
+    match error {
+        ureq::Error::StatusCode(status) => matches!(status, 429 | 502..=504),
+        _ => true,
+    }
+}
+
+fn send(collector: &Collector, body: &str) -> Result<(), Unsent> {
+    let mut request = collector.agent.post(&collector.url).content_type("application/json");
+    for (name, value) in &collector.headers {
+        request = request.header(name, value);
+    }
+    let answer = request.send(body).map_err(|error| Unsent { error, retry_after: None })?;
+    if answer.status().is_success() {
+        return Ok(());
+    }
+    let retry_after = answer.headers().get(RETRY_AFTER).and_then(|it| pause(it.to_str().ok()?));
+    Err(Unsent { error: ureq::Error::StatusCode(answer.status().as_u16()), retry_after })
+}
+
+/// Reads `Retry-After`: seconds, or a date.
+fn pause(text: &str) -> Option<Duration> {
+    text.parse().map(Duration::from_secs).ok().or_else(|| {
+        let until = jiff::fmt::rfc2822::parse(text).ok()?.timestamp();
+        until.duration_since(jiff::Timestamp::now()).try_into().ok()
+    })
+}
+
+// Reads OpenTelemetry's variables: where spans go, and how.
+//
+// These variables are often set for a whole machine, and meant for other programs. So a bad one is a
+// warning, never an error. They may hold passwords, so no warning repeats a value.
+
+/// The specification's default for the time in which the collector must answer.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
+
+/// A collector of traces.
+pub(super) struct Collector {
+    /// Without user and password. Its path or query may still be secret.
+    pub(super) url: Uri,
+    /// The scheme, host and port, for the log.
+    pub(super) shown: String,
+    pub(super) headers: HeaderMap,
+    /// What describes this node.
+    pub(super) resource: BTreeMap<String, String>,
+    pub(super) agent: ureq::Agent,
+}
+
+/// The collector that the variables name for the node `name`, and warnings about them. `get` reads a
+/// variable.
+fn collector_of(
+    get: &dyn Fn(&str) -> Option<String>,
+    name: &str,
+) -> (Option<Collector>, Vec<String>) {
+    let mut variables = Variables { get, warnings: Vec::new() };
+    let collector = variables.collector(name).unwrap_or_else(|why| {
+        variables.warnings.push(format!("no traces are sent: {why}"));
+        None
+    });
+    (collector, variables.warnings)
+}
+
+struct Variables<'a> {
+    get: &'a dyn Fn(&str) -> Option<String>,
+    warnings: Vec<String>,
+}
+
+impl Variables<'_> {
+    /// An empty variable counts as one that is not set.
+    fn value(&self, name: &str) -> Option<String> {
+        (self.get)(name).map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
+    }
+
+    /// The name and the value of an option of the exporter. That for traces wins over the general one.
+    fn option(&self, option: &str) -> Option<(String, String)> {
+        let names = ["TRACES_", ""].map(|signal| format!("OTEL_EXPORTER_OTLP_{signal}{option}"));
+        names.into_iter().find_map(|name| self.value(&name).map(|value| (name, value)))
+    }
+
+    fn collector(&mut self, name: &str) -> Result<Option<Collector>, String> {
+        let Some((variable, endpoint)) = self.option("ENDPOINT") else { return Ok(None) };
+        if self.is_switched_off() {
+            return Ok(None);
+        }
+        let (url, login) = address(&endpoint, !variable.contains("TRACES")).ok_or_else(|| {
+            format!(
+                "{variable} is not an address for OTLP over HTTP: write it like \
+                 http://127.0.0.1:4318, with %-escapes in a password"
+            )
+        })?;
+        if let Some((variable, protocol)) = self.option("PROTOCOL")
+            && !protocol.to_ascii_lowercase().starts_with("http/")
+        {
+            self.warnings.push(format!("{variable} is ignored: spans are sent as http/json"));
+        }
+        let mut headers = self.headers();
+        if let Some(login) = login {
+            headers.entry(AUTHORIZATION).or_insert(login);
+        }
+        let config = ureq::Agent::config_builder()
+            .tls_config(self.tls()?)
+            .timeout_global(self.timeout())
+            .http_status_as_error(false)
+            // The headers are for this collector alone.
+            .max_redirects(0);
+        let authority = url.authority().map_or("", |authority| authority.as_str());
+        let shown = format!("{}://{authority}", url.scheme_str().unwrap_or_default());
+        let (resource, agent) = (self.resource(name), config.build().new_agent());
+        Ok(Some(Collector { url, shown, headers, resource, agent }))
+    }
+
+    fn is_switched_off(&mut self) -> bool {
+        let word = |name| self.value(name).map(|value| value.to_ascii_lowercase());
+        let (disabled, sampler) = (word("OTEL_SDK_DISABLED"), word("OTEL_TRACES_SAMPLER"));
+        let exporters = word("OTEL_TRACES_EXPORTER").unwrap_or_else(|| "otlp".to_owned());
+        if !matches!(disabled.as_deref(), None | Some("true" | "false")) {
+            self.warnings.push("OTEL_SDK_DISABLED is ignored: write true or false".to_owned());
+        }
+        let is_wanted = exporters.split(',').any(|exporter| exporter.trim() == "otlp");
+        if !is_wanted && exporters != "none" {
+            self.warnings.push("no traces are sent: OTEL_TRACES_EXPORTER lacks otlp".to_owned());
+        }
+        !is_wanted
+            || disabled.as_deref() == Some("true")
+            || matches!(sampler.as_deref(), Some("always_off" | "parentbased_always_off"))
+    }
+
+    fn headers(&mut self) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        let Some((variable, list)) = self.option("HEADERS") else { return headers };
+        for (number, pair) in (1..).zip(pairs(&list)) {
+            let is_added = pair.is_some_and(|(name, value)| {
+                let (Ok(name), Ok(value)) =
+                    (HeaderName::try_from(name), HeaderValue::try_from(value))
+                else {
+                    return false;
+                };
+                ![CONTENT_TYPE, CONTENT_LENGTH, TRANSFER_ENCODING].contains(&name)
+                    && headers.try_insert(name, value).is_ok()
+            });
+            if !is_added {
+                self.warnings.push(format!(
+                    "header {number} of {variable} is ignored: write them like api-key=abc,team=x%20y"
+                ));
+            }
+        }
+        headers
+    }
+
+    fn resource(&mut self, name: &str) -> BTreeMap<String, String> {
+        let own = [("service.name", "store"), ("service.instance.id", name)];
+        let mut resource =
+            BTreeMap::from(own.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        let list = self.value("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default();
+        match pairs(&list).collect::<Option<Vec<_>>>() {
+            Some(attributes) => resource.extend(attributes),
+            None => self.warnings.push(
+                "OTEL_RESOURCE_ATTRIBUTES is ignored: write it like team=cache,zone=a".to_owned(),
+            ),
+        }
+        resource
+            .extend(self.value("OTEL_SERVICE_NAME").map(|name| ("service.name".to_owned(), name)));
+        resource
+    }
+
+    /// `None`: no limit.
+    fn timeout(&mut self) -> Option<Duration> {
+        let Some((variable, text)) = self.option("TIMEOUT") else { return Some(ANSWERS_WITHIN) };
+        let Ok(ms) = text.parse::<u32>() else {
+            self.warnings.push(format!("{variable} is ignored: write milliseconds, like 10000"));
+            return Some(ANSWERS_WITHIN);
+        };
+        (ms > 0).then(|| Duration::from_millis(ms.into()))
+    }
+
+    /// The name of an option, and the contents of the file that it names.
+    fn file(&self, option: &str) -> Result<Option<(String, Vec<u8>)>, String> {
+        let Some((variable, path)) = self.option(option) else { return Ok(None) };
+        // A pipe or a device might never end.
+        let read = std::fs::metadata(&path).and_then(|found| match found.is_file() {
+            true => PkiFile::read(path.as_ref())
+                .map(|file| file.pem().to_vec())
+                .map_err(std::io::Error::other),
+            false => Err(std::io::Error::other("it is no regular file")),
+        });
+        let pem =
+            read.map_err(|error| format!("the file of {variable} cannot be read: {error}"))?;
+        Ok(Some((variable, pem)))
+    }
+
+    fn certificates(&self, option: &str) -> Result<Option<Vec<CertificateDer<'static>>>, String> {
+        let Some((variable, pem)) = self.file(option)? else { return Ok(None) };
+        match CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>() {
+            Ok(found) if !found.is_empty() => Ok(Some(found)),
+            _ => Err(format!("the file of {variable} has no certificates in PEM")),
+        }
+    }
+
+    /// Without a certificate of its own, the collector needs one that the machine trusts.
+    fn tls(&self) -> Result<TlsConfig, String> {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let converted = |all: &[CertificateDer<'_>]| -> Vec<_> {
+            all.iter().map(|one| Certificate::from_der(one).to_owned()).collect()
+        };
+        let roots = self.certificates("CERTIFICATE")?;
+        let roots = roots.map_or(RootCerts::PlatformVerifier, |roots| {
+            RootCerts::new_with_certs(&converted(&roots))
+        });
+        let own = match (self.certificates("CLIENT_CERTIFICATE")?, self.file("CLIENT_KEY")?) {
+            (None, None) => None,
+            (Some(chain), Some((variable, pem))) => {
+                // The library panics if they do not belong together.
+                let fits = PrivateKeyDer::from_pem_slice(&pem)
+                    .is_ok_and(|key| CertifiedKey::from_der(chain.clone(), key, &provider).is_ok());
+                let key = PrivateKey::from_pem(&pem).ok().filter(|_| fits).ok_or_else(|| {
+                    format!(
+                        "the file of {variable} has no unencrypted key for the client's certificate"
+                    )
+                })?;
+                Some(ClientCert::new_with_certs(&converted(&chain), key))
+            }
+            _ => {
+                return Err(
+                    "set both OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE and _CLIENT_KEY".to_owned()
+                );
+            }
+        };
+        let tls = TlsConfig::builder().root_certs(roots).client_cert(own);
+        Ok(tls.unversioned_rustls_crypto_provider(provider).build())
+    }
+}
+
+/// The URL for spans, and the header for the user and password that were in it. An endpoint that
+/// `is_base` serves all signals, so it gets the path for traces.
+fn address(endpoint: &str, is_base: bool) -> Option<(Uri, Option<HeaderValue>)> {
+    let (scheme, rest) = endpoint.split_once("://")?;
+    let scheme = ["http", "https"].into_iter().find(|known| known.eq_ignore_ascii_case(scheme))?;
+    let (authority, rest) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+    // It may end a password that has a slash. Its first part would be taken for the host, and logged.
+    if rest.contains('@') && authority.contains(':') {
+        return None;
+    }
+    let (login, host) =
+        authority.rsplit_once('@').map_or((None, authority), |(login, host)| (Some(login), host));
+    let (path, query) = rest.split_at(rest.find(['?', '#']).unwrap_or(rest.len()));
+    let url: Uri = match is_base {
+        true => format!("{scheme}://{host}{}/v1/traces{query}", path.trim_end_matches('/')),
+        false => format!("{scheme}://{host}{path}{query}"),
+    }
+    .parse()
+    .ok()?;
+    let name = url.host().filter(|name| !name.is_empty())?;
+    if name != host && url.port().is_none() {
+        return None;
+    }
+    let login = login.and_then(|login| {
+        let mut login: Vec<u8> = percent_decode_str(login).collect();
+        if !login.contains(&b':') {
+            login.push(b':');
+        }
+        HeaderValue::try_from(format!("Basic {}", STANDARD.encode(login))).ok()
+    });
+    Some((url, login))
+}
+
+/// Reads `a=1,b=x%20y`. `None` stands for a part that is no such pair.
+fn pairs(list: &str) -> impl Iterator<Item = Option<(String, String)>> {
+    let decoded = |text: &str| percent_decode_str(text.trim()).decode_utf8().ok().map(String::from);
+    list.split(',').filter(|part| !part.trim().is_empty()).map(move |part| {
+        let (name, value) = part.split_once('=')?;
+        Some((decoded(name).filter(|name| !name.is_empty())?, decoded(value)?))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `_X` stands for `OTEL_EXPORTER_OTLP_X`. Nothing is sent anywhere.
+    fn read(set: &[(&str, &str)]) -> (Option<Collector>, String) {
+        let get = |name: &str| {
+            let short = name.strip_prefix("OTEL_EXPORTER_OTLP").unwrap_or(name);
+            let mut all = [("_ENDPOINT", "http://c:4318")].into_iter().chain(set.iter().copied());
+            all.rfind(|(name, _)| *name == short).map(|(_, value)| value.to_owned())
+        };
+        let (collector, warnings) = collector_of(&get, "srv-1");
+        let warnings = warnings.join("\n");
+        assert!(!warnings.contains("hush"), "{warnings}");
+        (collector, warnings)
+    }
+
+    #[test]
+    fn only_the_general_endpoint_gets_the_path_for_traces() {
+        for (variable, value, url) in [
+            ("_ENDPOINT", " HTTPS://c/ ", "https://c/v1/traces"),
+            ("_ENDPOINT", "http://[::1]:1/a/?key=hush", "http://[::1]:1/a/v1/traces?key=hush"),
+            ("_ENDPOINT", "http://me:hu@sh@c", "http://c/v1/traces"),
+            ("_TRACES_ENDPOINT", "http://t/hush/", "http://t/hush/"),
+            ("_TRACES_ENDPOINT", "http://t", "http://t/"),
+            ("_TRACES_ENDPOINT", "", "http://c:4318/v1/traces"),
+        ] {
+            let collector = read(&[(variable, value)]).0.unwrap();
+            assert_eq!(collector.url.to_string(), url);
+            assert!(url.starts_with(&collector.shown) && !collector.shown.contains("hush"));
+        }
+    }
+
+    #[test]
+    fn what_switches_traces_off_is_named_if_it_may_be_a_mistake() {
+        for (variable, value, is_named) in [
+            ("_ENDPOINT", "", false),
+            ("OTEL_SDK_DISABLED", "True", false),
+            ("OTEL_TRACES_EXPORTER", "none", false),
+            ("OTEL_TRACES_SAMPLER", "always_off", false),
+            ("OTEL_TRACES_EXPORTER", "zipkin", true),
+            ("_ENDPOINT", "127.0.0.1:4317", true),
+            ("_ENDPOINT", "grpc://me:hush@c", true),
+            ("_ENDPOINT", "http://", true),
+            ("_ENDPOINT", "http://me:hush", true),
+            ("_ENDPOINT", "http://hush:1/hush@c", true),
+            ("_TRACES_ENDPOINT", "http://c/hush hush", true),
+            ("_CERTIFICATE", "/no/such/hush", true),
+            ("_CERTIFICATE", "/", true),
+            ("_CERTIFICATE", "Cargo.toml", true),
+            ("_CLIENT_KEY", "Cargo.toml", true),
+        ] {
+            let (collector, warnings) = read(&[(variable, value)]);
+            assert!(collector.is_none(), "{variable}={value}");
+            assert_eq!(warnings.contains(variable), is_named, "{variable}={value}: {warnings}");
+        }
+    }
+
+    #[test]
+    fn other_bad_variables_are_ignored_with_a_warning() {
+        for (variable, value) in [
+            ("OTEL_SDK_DISABLED", "1"),
+            ("OTEL_RESOURCE_ATTRIBUTES", "service.name=x,hush"),
+            ("_TIMEOUT", "10s"),
+            ("_TRACES_TIMEOUT", "-1"),
+            ("_PROTOCOL", "grpc"),
+            ("_HEADERS", "Authorization: hush"),
+            ("_HEADERS", "a=hush%0d%0ab: 1"),
+            ("_HEADERS", "content-length=1"),
+        ] {
+            let (collector, warnings) = read(&[(variable, value)]);
+            let collector = collector.unwrap();
+            assert!(warnings.contains(variable), "{variable}={value}: {warnings}");
+            assert!(collector.headers.is_empty() && collector.resource["service.name"] == "store");
+            assert_eq!(collector.agent.config().timeouts().global, Some(ANSWERS_WITHIN));
+        }
+    }
+
+    #[test]
+    fn the_more_specific_variable_wins() {
+        let (collector, warnings) = read(&[
+            ("_ENDPOINT", "http://me:hush@c"),
+            ("_HEADERS", "general=1"),
+            ("_TRACES_HEADERS", " Authorization = Bearer%20a==, b=%2C ,"),
+            ("_TIMEOUT", "5"),
+            ("_TRACES_TIMEOUT", "0"),
+            ("OTEL_RESOURCE_ATTRIBUTES", "service.name=x,zone=a%20b"),
+            ("OTEL_SERVICE_NAME", "cache"),
+        ]);
+        let Collector { headers, resource, agent, .. } = collector.unwrap();
+        assert_eq!((headers.len(), warnings.as_str()), (2, ""));
+        assert!(headers["authorization"] == "Bearer a==" && headers["b"] == ",", "{headers:?}");
+        assert_eq!(resource.into_values().collect::<Vec<_>>(), ["srv-1", "cache", "a b"]);
+        assert_eq!(agent.config().timeouts().global, None);
+    }
+
+    #[test]
+    fn a_client_certificate_needs_its_own_key() {
+        let dir = tempfile::tempdir().unwrap();
+        let write = |name: &str, pem: String| {
+            std::fs::write(dir.path().join(name), pem).unwrap();
+            dir.path().join(name).display().to_string()
+        };
+        let [own, other] =
+            [(); 2].map(|()| rcgen::generate_simple_self_signed(["c".to_owned()]).unwrap());
+        let certificate = write("certificate", own.cert.pem());
+        for (key, fits) in [(own.signing_key, true), (other.signing_key, false)] {
+            let key = write("key", key.serialize_pem());
+            let set = [
+                ("_CERTIFICATE", &*certificate),
+                ("_CLIENT_CERTIFICATE", &certificate),
+                ("_CLIENT_KEY", &key),
+            ];
+            let (collector, warnings) = read(&set);
+            let has_it =
+                collector.is_some_and(|it| it.agent.config().tls_config().client_cert().is_some());
+            assert_eq!((has_it, warnings.is_empty()), (fits, fits), "{warnings}");
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Finds a program again after its file was replaced or deleted, as an upgrade does.
+
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// On Linux, this path leads to the running program, whatever has become of its file.
+const RUNNING: &str = "/proc/self/exe";
+
+/// The program of another process. It stays open, so it can be started after that process has ended.
+pub struct Program {
+    file: File,
+    installed_at: PathBuf,
+}
+
+impl Program {
+    /// The program of the process `pid`. `None` if that is this program, or cannot be read.
+    pub fn other_of(pid: u32) -> Option<Program> {
+        let link = link_of(pid);
+        let file = File::open(&link).ok().filter(|_| !is_run_by(pid))?;
+        Some(Program { file, installed_at: installed_at(&link).ok()? })
+    }
+
+    /// A command that starts it, as long as `self` lives.
+    pub fn command(&self) -> Command {
+        let open = format!("/proc/self/fd/{}", self.file.as_raw_fd());
+        let mut command = Command::new(prefer_installed(self.installed_at.clone(), open.into()));
+        command.arg0(&self.installed_at);
+        command
+    }
+}
+
+/// A path by which this process can start its own program.
+pub fn own() -> io::Result<PathBuf> {
+    Ok(prefer_installed(std::env::current_exe()?, RUNNING.into()))
+}
+
+/// A path by which another process can start this program, while this process runs.
+pub fn own_for_others() -> io::Result<PathBuf> {
+    Ok(prefer_installed(std::env::current_exe()?, link_of(std::process::id())))
+}
+
+/// Whether the process `pid` runs the same file as this one.
+pub fn is_run_by(pid: u32) -> bool {
+    identity(&link_of(pid)) == identity(&link_of(std::process::id()))
+}
+
+/// The path from which a process was started, by its link `exe`. Another file may be there by now.
+pub fn installed_at(link: &Path) -> io::Result<PathBuf> {
+    let path = fs::read_link(link)?;
+    let bytes = path.as_os_str().as_bytes();
+    Ok(OsStr::from_bytes(bytes.strip_suffix(b" (deleted)").unwrap_or(bytes)).into())
+}
+
+/// A process is named after its path. So the `open` one in /proc serves only if the file has changed.
+fn prefer_installed(installed: PathBuf, open: PathBuf) -> PathBuf {
+    if identity(&open).is_none_or(|it| Some(it) == identity(&installed)) { installed } else { open }
+}
+
+fn link_of(pid: u32) -> PathBuf {
+    format!("/proc/{pid}/exe").into()
+}
+
+fn identity(path: &Path) -> Option<(u64, u64)> {
+    fs::metadata(path).ok().map(|it| (it.dev(), it.ino()))
+}

@@ -1,0 +1,174 @@
+//! A node that this command has started. It announces the progress of its start on its standard
+//! output.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader, Read, Seek, SeekFrom};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::process::Child;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use server::config::Progress;
+
+use super::stop;
+use crate::data_dir::Node;
+use crate::node::announce::{Announcement, LbAddresses};
+use crate::output::{CommandResult, Failure};
+
+/// A load balancer must serve within this time. It has next to nothing to do.
+const LB_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A process whose start has failed is killed if it does not end within this time.
+const KILL_AFTER: Duration = Duration::from_secs(2);
+
+/// How many bytes of the log's end are shown if a process dies without a report.
+const LOG_TAIL_BYTES: u64 = 2000;
+
+/// A node that was started as a background process, or is hosted.
+#[derive(Debug)]
+pub struct Background {
+    pub(super) node: Node,
+    pid: u32,
+    /// `None` if it is hosted.
+    child: Option<Child>,
+    announcements: Receiver<Announcement>,
+}
+
+impl Background {
+    pub(super) fn new(node: Node, mut child: Child) -> CommandResult<Self> {
+        let stdout = child.stdout.take().context("the background process has no output")?;
+        Ok(Background {
+            node,
+            pid: child.id(),
+            child: Some(child),
+            announcements: read_announcements(stdout),
+        })
+    }
+
+    /// A node that the process `pid` hosts.
+    pub(super) fn hosted(node: Node, pid: u32, announcements: UnixStream) -> Self {
+        Background { node, pid, child: None, announcements: read_announcements(announcements) }
+    }
+
+    pub fn pid(&self) -> u32 {
+        self.pid
+    }
+
+    /// Waits until a load balancer serves.
+    pub fn wait_for_lb(&mut self) -> CommandResult<LbAddresses> {
+        match self.next(Instant::now() + LB_TIMEOUT)? {
+            Some(Announcement::LoadBalancer(addresses)) => Ok(addresses),
+            _ => Err(self.too_slow(LB_TIMEOUT)),
+        }
+    }
+
+    /// Waits for the next step of a server. Returns `None` if there is none until `until`.
+    pub(super) fn next_step(&mut self, until: Instant) -> CommandResult<Option<Progress>> {
+        match self.next(until)? {
+            Some(Announcement::Server { progress }) => Ok(Some(progress)),
+            _ => Ok(None),
+        }
+    }
+
+    /// Fails with the reason if the process has ended, or waits before it restarts.
+    fn next(&mut self, until: Instant) -> CommandResult<Option<Announcement>> {
+        match self.announcements.recv_timeout(until.saturating_duration_since(Instant::now())) {
+            Ok(Announcement::Waits { why }) => Err(Failure::unreachable(format!(
+                "{} does not serve yet: {why}\nIt keeps running (pid {}) and trying; its log: {}",
+                self.node.name,
+                self.pid(),
+                self.node.log_path().display()
+            ))),
+            Ok(last @ Announcement::Failed { .. }) => self.ended(Some(last)),
+            Ok(announcement) => Ok(Some(announcement)),
+            Err(RecvTimeoutError::Timeout) => Ok(None),
+            Err(RecvTimeoutError::Disconnected) => self.ended(None),
+        }
+    }
+
+    /// Checks that the process still runs, without waiting.
+    pub fn check(&mut self) -> CommandResult {
+        let runs = match &mut self.child {
+            Some(child) => child.try_wait().context("cannot look at the process")?.is_none(),
+            None => self.node.running().is_some(),
+        };
+        if runs { Ok(()) } else { self.ended(self.announcements.try_iter().last()) }
+    }
+
+    /// Waits for a process that is ending, so that its lock is free, and fails with its reason.
+    fn ended<T>(&mut self, last: Option<Announcement>) -> CommandResult<T> {
+        let status = match &mut self.child {
+            Some(child) => {
+                format!(" with {}", child.wait().context("cannot wait for the process")?)
+            }
+            None => {
+                self.await_hosted_end();
+                String::new()
+            }
+        };
+        let (name, log) = (&self.node.name, self.node.log_path());
+        let (tail, log) = (tail(&log).unwrap_or_default(), log.display());
+        Err(match last {
+            Some(Announcement::Failed { why, code }) => Failure {
+                code,
+                ..Failure::refused(format!("{name} did not start: {why}\nIts log: {log}"))
+            },
+            _ => Failure::refused(format!(
+                "{name} ended{status} while it started; the end of its log {log}:\n{tail}"
+            )),
+        })
+    }
+
+    /// Ends the process, because its start has failed.
+    pub(super) fn terminate(mut self) {
+        // Cannot fail for lack of permission, because this user has started it.
+        let _ = stop::terminate(&self.node, self.pid);
+        let Some(child) = &mut self.child else { return self.await_hosted_end() };
+        let until = Instant::now() + KILL_AFTER;
+        while matches!(child.try_wait(), Ok(None)) && Instant::now() < until {
+            std::thread::sleep(stop::POLL);
+        }
+        // Neither does anything to a process that has ended.
+        let _ = child.kill();
+        let _ = child.wait();
+    }
+
+    /// The announcements of a hosted node end once its lock is free.
+    fn await_hosted_end(&self) {
+        while self.announcements.recv_timeout(KILL_AFTER).is_ok() {}
+    }
+
+    /// The error for a node that does not serve within `timeout`.
+    pub(super) fn too_slow(&self, timeout: Duration) -> Failure {
+        Failure::refused(format!(
+            "{} (pid {}) does not serve after {} s; its log: {}",
+            self.node.name,
+            self.pid(),
+            timeout.as_secs(),
+            self.node.log_path().display()
+        ))
+    }
+}
+
+fn read_announcements(from: impl Read + Send + 'static) -> Receiver<Announcement> {
+    let (sender, announcements) = mpsc::channel();
+    std::thread::spawn(move || {
+        let lines = BufReader::new(from).lines().map_while(Result::ok);
+        lines
+            .filter_map(|line| serde_json::from_str(&line).ok())
+            .try_for_each(|it| sender.send(it).ok())
+    });
+    announcements
+}
+
+/// The last lines of a file.
+fn tail(path: &Path) -> std::io::Result<String> {
+    let mut file = File::open(path)?;
+    let length = file.metadata()?.len();
+    file.seek(SeekFrom::Start(length.saturating_sub(LOG_TAIL_BYTES)))?;
+    let mut bytes = Vec::new();
+    file.read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}

@@ -1,0 +1,135 @@
+//! How a start is reported: in sentences and with a progress bar for people, or as JSON for programs.
+
+use std::io::{IsTerminal, stderr};
+use std::net::{IpAddr, SocketAddr};
+use std::time::{Duration, Instant};
+
+use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use serde::Serialize;
+use serde_json::json;
+use server::config::{Arriving, Progress};
+
+use crate::operator::access;
+use crate::options::ClientPort;
+use crate::output::{emit, say};
+
+/// The time between two lines, if no bar can be drawn.
+const LINES: Duration = Duration::from_secs(2);
+
+/// The form of the reports.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Reporter {
+    /// Sentences, with a progress bar on a terminal.
+    Text,
+    /// One JSON object per line.
+    Json,
+}
+
+#[derive(Serialize)]
+struct Line<'a> {
+    name: &'a str,
+    #[serde(flatten)]
+    progress: &'a Progress,
+}
+
+impl Reporter {
+    /// Prints a text for people.
+    pub fn tell(self, text: &str) {
+        if self == Reporter::Text {
+            say!("{text}");
+        }
+    }
+
+    /// Reports a step of the command itself, and not of the server.
+    pub fn own_step(self, name: &str, step: &str, mut more: serde_json::Value) {
+        if self == Reporter::Json {
+            more["name"] = json!(name);
+            more["step"] = json!(step);
+            emit!("{more}");
+        }
+    }
+
+    /// Reports a step of the server. As text, those that depend on earlier ones are left to the
+    /// caller.
+    pub(super) fn step(self, name: &str, progress: &Progress) {
+        if self == Reporter::Json
+            && let Ok(line) = serde_json::to_string(&Line { name, progress })
+        {
+            emit!("{line}");
+        }
+        self.tell(&match progress {
+            Progress::Member { id, role, .. } => format!("{name} is server {id}, {}.", role.name()),
+            Progress::Rejoins { before, id } => format!(
+                "{name} was removed from the cluster, as server {before}: it returns as server {id} \
+                 with its data."
+            ),
+            Progress::Repairing { what } => format!("{name} repairs its files: {what}"),
+            Progress::SetAside { why, aside } => format!(
+                "{name} joins as a new server, because its files are damaged: {why}\n\
+                 Its old files are in {}.",
+                aside.display()
+            ),
+            _ => return,
+        });
+    }
+
+    /// Warns of mistakes in the access files of a node that serves at `client`, and of a port that is
+    /// open to other hosts.
+    pub fn warn_of_access(self, port: &ClientPort, listen: Option<IpAddr>, client: SocketAddr) {
+        let files = port.read().access;
+        access::warn_of(std::slice::from_ref(&files));
+        if !listen.unwrap_or(client.ip()).is_loopback() && files.are_open() {
+            self.tell(&format!(
+                "Warning: anyone who reaches {client} can read and write everything, unless the \
+                 cluster has users."
+            ));
+        }
+    }
+}
+
+/// The progress of a server that fetches missing data: as a bar on a terminal, otherwise as an
+/// occasional line. The bar is cleared when this is dropped.
+pub struct Bar {
+    bar: Option<ProgressBar>,
+    reporter: Reporter,
+    said: Option<Instant>,
+}
+
+impl Bar {
+    pub fn new(reporter: Reporter) -> Self {
+        let drawn = reporter == Reporter::Text && stderr().is_terminal();
+        Bar { bar: drawn.then(bar), reporter, said: None }
+    }
+
+    /// Shows how much of a snapshot has arrived, or of the entries after it.
+    pub fn show(&mut self, name: &str, applied: u64, commit: u64, snapshot: Option<Arriving>) {
+        let (what, permille) = match snapshot {
+            Some(Arriving { bytes, permille }) => {
+                (format!("a snapshot, {}", HumanBytes(bytes)), u64::from(permille))
+            }
+            None => (format!("entries, {applied} of {commit}"), applied * 1000 / commit.max(1)),
+        };
+        if let Some(bar) = &self.bar {
+            bar.update(|state| state.set_pos(permille));
+            bar.set_message(format!("{name} fetches {what}"));
+        } else if self.said.is_none_or(|said| said.elapsed() >= LINES) {
+            self.said = Some(Instant::now());
+            self.reporter.tell(&format!("{name} fetches {what}, {} %.", permille / 10));
+        }
+    }
+
+    pub fn clear(&mut self) {
+        if let Some(bar) = self.bar.take() {
+            bar.finish_and_clear();
+        }
+    }
+}
+
+fn bar() -> ProgressBar {
+    let bar = ProgressBar::new(1000);
+    // An invalid template would be an error in this line, and the plain bar is good enough then.
+    if let Ok(style) = ProgressStyle::with_template("{msg} [{bar:30}] {percent} %") {
+        bar.set_style(style);
+    }
+    bar
+}

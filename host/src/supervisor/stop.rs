@@ -1,0 +1,143 @@
+//! Stops nodes in an orderly way, and checks that they have ended.
+
+use std::time::{Duration, Instant};
+
+use base::os::files::folder_of;
+use nix::errno::Errno;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use crate::data_dir::{self, DataDir, Node, Settings, owner};
+use crate::output::{CommandResult, Failure, complain, say};
+use crate::process::lifeline::{self, Greeting};
+use crate::process::state::{self, ProcessState};
+
+/// A process must hand over, flush and end within this time.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Suspended processes get this long to be resumed.
+pub const MOMENT: Duration = Duration::from_secs(1);
+
+/// The time between two looks at a process that ends.
+pub const POLL: Duration = Duration::from_millis(5);
+
+/// The process of a node.
+pub struct Process {
+    node: Node,
+    pid: u32,
+    /// Whether its folder was deleted, so that no lock tells whether it runs.
+    is_orphan: bool,
+}
+
+impl Process {
+    /// The process that runs on the node's folder.
+    pub fn of(node: Node) -> Option<Process> {
+        node.running().map(|pid| Process { node, pid, is_orphan: false })
+    }
+
+    fn ask_to_end(&self) -> CommandResult {
+        if let Some(why) = self.node.elsewhere(self.pid) {
+            return Err(Failure::refused(why));
+        }
+        terminate(&self.node, self.pid)
+            .map_err(|why| Failure::refused(format!("{} runs on: {why}", self.node.name)))
+    }
+
+    fn runs(&self) -> bool {
+        match self.is_orphan {
+            true => state::exists(self.pid) && ProcessState::of(self.pid) != ProcessState::Exiting,
+            false => self.node.running() == Some(self.pid),
+        }
+    }
+
+    fn is_suspended(&self) -> bool {
+        ProcessState::of(self.pid) == ProcessState::Suspended
+    }
+
+    fn why_not_ended(&self, waited: Duration) -> String {
+        let (name, pid, log) = (&self.node.name, self.pid, self.node.log_path());
+        if self.is_suspended() {
+            return format!(
+                "{name} is suspended (pid {pid}): `kill -CONT {pid}` continues it, so that it can end"
+            );
+        }
+        let advice = match self.is_orphan {
+            true => "`store down` waits again".to_owned(),
+            false => format!("`store stop {name}` waits again; its log: {}", log.display()),
+        };
+        format!("{name} has not ended after {} s (pid {pid}): {advice}", waited.as_secs())
+    }
+}
+
+/// Asks a node to end, which runs in the process `pid`.
+///
+/// # Errors
+/// The process belongs to another user.
+pub(super) fn terminate(node: &Node, pid: u32) -> CommandResult {
+    if lifeline::is_hosted(&node.dir, pid) {
+        lifeline::tell(folder_of(&node.dir), &Greeting::End(node.name.clone()));
+        return Ok(());
+    }
+    match i32::try_from(pid).map(|pid| kill(Pid::from_raw(pid), Signal::SIGTERM)) {
+        Ok(Err(Errno::EPERM)) => Err(Failure::refused(owner::of_process(pid))),
+        // The process may have ended meanwhile. The caller checks the lock next.
+        _ => Ok(()),
+    }
+}
+
+/// Ends all running nodes. Returns whether there were any.
+pub fn end_all(data_dir: &DataDir) -> CommandResult<bool> {
+    let running = data_dir.nodes()?.into_iter().filter_map(Process::of);
+    let (lbs, servers): (Vec<_>, Vec<_>) = running.partition(|process| {
+        matches!(process.node.readable_settings(), Some(Settings::LoadBalancer(_)))
+    });
+    let any = !(servers.is_empty() && lbs.is_empty());
+    // Servers end first, so their goodbye reaches a load balancer that still listens. A process
+    // that hangs does not keep the others from ending.
+    end(servers).and(end(lbs)).map(|()| any)
+}
+
+/// Ends the nodes that run though their folder was deleted. Returns whether there were any.
+pub fn end_orphans(data_dir: &DataDir) -> CommandResult<bool> {
+    let orphans = data_dir::orphans_of(data_dir);
+    let any = !orphans.is_empty();
+    end(orphans.into_iter().map(|(node, pid)| Process { node, pid, is_orphan: true })).map(|()| any)
+}
+
+/// Asks processes to end, and waits for those that this user may end.
+pub fn end(processes: impl IntoIterator<Item = Process>) -> CommandResult {
+    let (mut asked, mut refused) = (Vec::new(), Ok(()));
+    for process in processes {
+        match process.ask_to_end() {
+            Ok(()) => asked.push(process),
+            failed => refused = refused.and(failed),
+        }
+    }
+    wait(asked).and(refused)
+}
+
+/// Waits until the processes have ended. Suspended ones cannot end, so it stops waiting once only
+/// those are left.
+fn wait(mut left: Vec<Process>) -> CommandResult {
+    let (began, mut told) = (Instant::now(), false);
+    loop {
+        for Process { node, pid, is_orphan } in left.extract_if(.., |process| !process.runs()) {
+            let deleted = if is_orphan { " Its folder was deleted before." } else { "" };
+            say!("{} (pid {pid}) stopped.{deleted}", node.name);
+        }
+        if left.is_empty() {
+            return Ok(());
+        }
+        let waited = began.elapsed();
+        if waited > TIMEOUT || (waited > MOMENT && left.iter().all(Process::is_suspended)) {
+            let each = left.iter().map(|process| process.why_not_ended(waited));
+            return Err(Failure::unreachable(each.collect::<Vec<_>>().join("\n")));
+        }
+        if waited > MOMENT && !std::mem::replace(&mut told, true) {
+            let each = left.iter().map(|it| format!("{} (pid {})", it.node.name, it.pid));
+            let (each, seconds) = (each.collect::<Vec<_>>().join(", "), TIMEOUT.as_secs());
+            complain!("store: waiting up to {seconds} s for the end of {each}");
+        }
+        std::thread::sleep(POLL);
+    }
+}
