@@ -77,6 +77,7 @@ pub fn status(balancer: &Balancer, counters: &Counters, routing: Routing, now: D
             config_version: balancer.view().version,
             settings_version: balancer.cluster_settings().0.version(),
             conflicts: balancer.conflicts(),
+            overridden: counters.overridden(),
             closed: counters.closed_because(),
             vitals: counters.vitals(),
             routing,

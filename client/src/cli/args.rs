@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use base::input::{self, RedisUrl};
 use clap::{Args, Parser, Subcommand};
+use model::commands::{Access, Spec};
 
 use super::exit::Stop;
 use super::lbs::{self, LbNames};
@@ -94,6 +95,9 @@ pub(crate) struct Target {
     /// Time limit for a request with all its retries, e.g. 500ms, 5s or 1m [default: 5s; 1m for dump and load]
     #[arg(long, global = true, value_parser = input::positive_duration, value_name = "TIME")]
     timeout: Option<Duration>,
+    /// See [`Command::may_guess`].
+    #[arg(skip)]
+    pub(super) may_guess: bool,
 }
 
 /// Addresses of load balancers or of servers.
@@ -160,7 +164,10 @@ impl Target {
         }
         let lbs = match self.lbs.addresses()? {
             Some(lbs) => lbs,
-            None => lbs::of_environment()?.unwrap_or_else(|| vec![lbs::local()]),
+            None => match lbs::of_environment()? {
+                Some(lbs) => lbs,
+                None => vec![lbs::find(self.may_guess)?],
+            },
         };
         Ok(Addresses::Lbs(lbs))
     }
@@ -206,6 +213,18 @@ pub(crate) enum Command {
 }
 
 impl Command {
+    /// Whether it may take the only host of this machine, if none is named. It must destroy nothing.
+    pub(super) fn may_guess(&self) -> bool {
+        match self {
+            Command::Request(request) => !matches!(request, Request::Delete(_) | Request::Flush(_)),
+            Command::Redis { words } => Spec::of(words.iter().map(|it| it.as_encoded_bytes()))
+                .is_some_and(|it| it.access == Access::Read && !it.needs_connection()),
+            Command::Txn(_) | Command::Load(_) | Command::Shell | Command::Bench { .. } => false,
+            Command::Watch(_) | Command::Dump(_) => true,
+            Command::Lock(_) | Command::SuperviseLocked(_) | Command::RunLocked(_) => true,
+        }
+    }
+
     /// Whether the command ends when its output pipe is closed. Writes do not: their exit code says
     /// whether they took effect. Neither does a script for the shell, which may have writes, nor a
     /// watch with a command.

@@ -57,6 +57,12 @@ pub struct LbNames {
     lbport: Option<u16>,
 }
 
+impl From<SocketAddr> for LbNames {
+    fn from(address: SocketAddr) -> Self {
+        LbNames { lb: vec![address.to_string()], ..LbNames::default() }
+    }
+}
+
 impl LbNames {
     /// The load balancers on the command line, or `None`.
     ///
@@ -118,11 +124,19 @@ pub fn each_of_environment() -> Result<Option<Vec<Vec<SocketAddr>>>, String> {
 
 /// The load balancer to ask if none is named: [`DEFAULT`], or in our image the one of the container.
 pub fn local() -> SocketAddr {
+    find(false).unwrap_or(DEFAULT)
+}
+
+/// Like [`local`], but a command that `may_guess` also takes the only host that runs on this machine.
+///
+/// # Errors
+/// The command must not choose among the running hosts. The error lists them.
+pub fn find(may_guess: bool) -> Result<SocketAddr, String> {
     #[cfg(target_os = "linux")]
-    if let Some(address) = base::os::container::published() {
-        return address;
+    if let Some(host) = base::os::local_hosts::choose(DEFAULT, may_guess)? {
+        return Ok(host.client);
     }
-    DEFAULT
+    Ok(DEFAULT)
 }
 
 /// Whether `client` asks exactly this load balancer without any option.

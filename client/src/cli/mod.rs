@@ -52,10 +52,11 @@ pub fn command_line() -> clap::Command {
 /// code: 0 done, 1 refused, 2 wrong command line, 3 unreachable or outcome unknown.
 pub fn run(arguments: impl IntoIterator<Item = OsString>, console: &mut Console<'_>) -> u8 {
     let words = double_dashes(&args::SINGLE_DASH_NAMES, arguments);
-    let arguments = match aliases::parse(&redis_line::reword(&words).unwrap_or(words)) {
+    let mut arguments = match aliases::parse(&redis_line::reword(&words).unwrap_or(words)) {
         Ok(arguments) => arguments,
         Err(error) => return explain(&with_suggestion(error, command_line()), console),
     };
+    arguments.target.may_guess = arguments.command.may_guess();
     let is_own = console.is_process;
     let console = &mut Console {
         stdin: console.stdin,

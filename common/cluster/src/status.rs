@@ -112,6 +112,9 @@ pub struct Balancer {
     /// Its options that differ from the cluster's settings.
     #[serde(default)]
     pub conflicts: Vec<Conflict>,
+    /// The directives of its host that clients have overridden.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub overridden: Vec<Conflict>,
     /// Why it serves no clients, if it cannot honour the cluster's settings.
     #[serde(default)]
     pub closed: Option<String>,

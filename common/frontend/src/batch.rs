@@ -54,6 +54,9 @@ pub struct Batch {
     pub waited: Duration,
     /// Whether it must fail at a server that does not lead, instead of going on to the leader.
     pub stays_here: bool,
+    /// Set on its way from a load balancer to the lone server in its process, until that takes it. If it is
+    /// dropped meanwhile, it is [given back](Batch::give_back).
+    pub is_direct: bool,
     /// Whether its replies must fit into one frame, because its forwarder knows no long frames.
     pub needs_one_frame: bool,
     /// Whether a slow disk makes its reply late. False if a user has chosen its time limit.
@@ -230,6 +233,7 @@ impl Batch {
             ids: WriteIds::default(),
             waited: Duration::ZERO,
             stays_here: false,
+            is_direct: false,
             needs_one_frame: false,
             waits_for_disk: true,
             follows: None,
@@ -449,7 +453,10 @@ fn answered(request: &Request, error: &Reply) -> Request {
 
 impl Drop for Batch {
     fn drop(&mut self) {
-        self.return_to_origin(false, Waits::default());
+        if self.is_direct {
+            self.leave(Left { requests: self.requests.len(), keys: 0 });
+        }
+        self.return_to_origin(self.is_direct, Waits::default());
     }
 }
 

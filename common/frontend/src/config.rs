@@ -226,8 +226,11 @@ impl PortConfig {
     pub(crate) fn publish_limits(&self) {
         let counters = &self.counters;
         counters.slow().set(self.log_slow);
-        let [slower_than, length] = [Parameter::SlowerThanMicros, Parameter::SlowLogLength]
-            .map(|it| self.access.directives.get(it));
+        let [slower_than, length] = [
+            const { Parameter::named("slowlog-log-slower-than") },
+            const { Parameter::named("slowlog-max-len") },
+        ]
+        .map(|it| self.access.directives.get(it));
         let logged = self.log_slow.map_or(-1, |from| from.as_micros() as i64);
         counters.slow_requests.set_limits(slower_than.unwrap_or(logged), length);
         *locked(&counters.access) = Arc::downgrade(&self.access);
@@ -240,7 +243,8 @@ impl PortConfig {
 
     /// The most connections now.
     pub(crate) fn connection_limit(&self) -> usize {
-        let Some(wanted) = self.access.directives.get(Parameter::MaxClients) else {
+        let Some(wanted) = self.access.directives.get(const { Parameter::named("maxclients") })
+        else {
             return self.max_connections;
         };
         (wanted as usize).min(most_clients().max(self.max_connections))
@@ -249,7 +253,7 @@ impl PortConfig {
     /// The time after which an idle connection is closed now.
     #[inline]
     pub(crate) fn idle_limit(&self) -> Option<Duration> {
-        match self.access.directives.get(Parameter::TimeoutSeconds) {
+        match self.access.directives.get(const { Parameter::named("timeout") }) {
             None => self.idle_timeout,
             Some(seconds) => (seconds > 0).then(|| Duration::from_secs(seconds.unsigned_abs())),
         }

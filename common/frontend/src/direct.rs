@@ -2,7 +2,7 @@
 //!
 //! | the server | a batch |
 //! | --- | --- |
-//! | is the only member, and leads | goes to it as if it had come to the server's own port |
+//! | is the only member, and leads | goes to it without ids; what the server does not execute comes back to the router |
 //! | has peers | stays with the router, which numbers its writes, and hands a copy of its requests over |
 //!
 //! So whenever another server could take over, the router can repeat a write there, and it takes effect
@@ -35,6 +35,7 @@ pub struct Direct {
     load_balancer: AtomicU64,
     server: Mutex<Option<Arc<dyn DirectServer>>>,
     is_alone: AtomicBool,
+    has_internal_port: AtomicBool,
 }
 
 impl Direct {
@@ -59,6 +60,16 @@ impl Direct {
     #[inline]
     pub fn server(&self) -> Option<Arc<dyn DirectServer>> {
         locked(&self.server).clone()
+    }
+
+    /// Notes whether the server's own port is [internal](crate::Entrances::is_internal).
+    pub fn set_internal_port(&self, is_internal: bool) {
+        self.has_internal_port.store(is_internal, Relaxed);
+    }
+
+    /// Whether it is. The load balancer then names itself to clients that ask for servers.
+    pub fn has_internal_port(&self) -> bool {
+        self.has_internal_port.load(Relaxed)
     }
 
     /// Notes whether the server leads a cluster that has no other member.

@@ -81,7 +81,7 @@ mod tests;
 
 pub use access::{
     Access, AccessError, AccessFiles, ClientAddress, Entrances, PasswordCheck, Proxies, ProxyPlace,
-    TlsFiles, UnixSocket, UnixSocketFile, copy_of_users,
+    Servers, TlsFiles, UnixSocket, UnixSocketFile, copy_of_users,
 };
 pub use batch::{
     Batch, Finish, Finished, LogPlace, RdbSource, Responder, Rest, Returning, Service, Wait, Waits,

@@ -173,6 +173,10 @@ pub fn rehearses() -> bool {
     false
 }
 
+/// The first format whose servers write their hosts' files for another node, and report that their
+/// start gives a password.
+pub const SAVED_FILES: u32 = 7;
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -133,7 +133,7 @@ impl Endpoint {
     }
 
     /// The cluster key for new links.
-    pub(crate) fn key(&self) -> ClusterKey {
+    pub fn key(&self) -> ClusterKey {
         locked(&self.0.key).clone()
     }
 

@@ -97,7 +97,7 @@ impl CommandLock {
     }
 
     /// Gives up the share of the lock, if this process has one as its standard input.
-    pub fn release_share(data_dir: &DataDir) {
+    pub(crate) fn release_share(data_dir: &DataDir) {
         let input =
             io::stdin().as_fd().try_clone_to_owned().and_then(|it| File::from(it).metadata());
         let [input, lock] = [input, data_dir.lock_file().metadata()]
@@ -165,7 +165,7 @@ impl CommandLock {
     }
 
     /// Fails if a killed command must be run again first.
-    pub fn refuse_unfinished(&self) -> CommandResult {
+    pub(crate) fn refuse_unfinished(&self) -> CommandResult {
         Note::read(&self.data_dir).map_or(Ok(()), |note| note.refuse(&self.data_dir))
     }
 

@@ -38,7 +38,7 @@ pub fn note(node: &Node, why: &str, pause: Option<Duration>) {
 }
 
 /// Removes the note, because the node serves again or was asked to end.
-pub fn forget(node: &Node) {
+pub(crate) fn forget(node: &Node) {
     // Usually there is no note.
     let _ = fs::remove_file(path(node));
 }

@@ -10,10 +10,10 @@ use std::path::Path;
 
 use base::os::files::{Disk, FileSystem as _};
 use base::os::{container, systemd};
+use config::values::DEFAULT_DIR;
 use serde::{Deserialize, Serialize};
 
 use super::DataDir;
-use crate::options::command_line::DEFAULT_DIR;
 use crate::output::suggestions;
 use crate::process::lifeline;
 
@@ -23,15 +23,25 @@ pub const FILE: &str = "launcher.json";
 /// The package's unit for a host, its file, and its folder.
 const UNIT: &str = "store";
 const UNIT_FILE: &str = "/usr/lib/systemd/system/store.service";
+/// The `dir` of the package's unit.
 pub const UNIT_DIR: &str = "/var/lib/store";
 
 /// A way to start. It is shown as the subject or the object of a sentence.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Launcher {
-    Unit { name: String, is_of_user: bool },
+    /// A unit of systemd.
+    Unit {
+        /// Its name.
+        name: String,
+        /// Whether it needs `systemctl --user`.
+        is_of_user: bool,
+    },
+    /// Our image.
     Container,
+    /// `store redis-server`.
     RedisServer,
+    /// `store up --foreground`.
     UpInForeground,
 }
 
@@ -53,7 +63,7 @@ impl fmt::Display for Launcher {
 
 impl Launcher {
     /// The container or the unit that runs this process, if any.
-    pub fn of_process() -> Option<Launcher> {
+    pub(crate) fn of_process() -> Option<Launcher> {
         if container::is_image() {
             return Some(Launcher::Container);
         }

@@ -37,16 +37,15 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use base::os::{files, folder_lock};
 use cluster::ids::split_number;
+pub use settings::{FixedSettings, LbSettings, ServerSettings, Settings};
 use transport::ClusterKey;
 
 use crate::output::{CommandResult, Failure};
 use crate::process::image;
 use crate::process::state::ProcessState;
 
-pub use settings::{FixedSettings, LbSettings, ServerSettings, Settings};
-
 /// The file with the settings of the node's last run; see `settings.rs`.
-pub const SETTINGS: &str = "settings.json";
+pub(crate) const SETTINGS: &str = "settings.json";
 const LOCK: &str = "lock";
 
 /// A folder that belongs to root, at the top of a disk.
@@ -112,12 +111,12 @@ impl DataDir {
     }
 
     /// Where a new key for all nodes of this folder belongs. In the image, that is the one volume.
-    pub fn place_for_key(&self) -> PathBuf {
+    pub(crate) fn place_for_key(&self) -> PathBuf {
         if image::lacks_key() { self.own_key_file() } else { self.key_file() }
     }
 
     /// Makes the cluster key if there is none, and returns its path.
-    pub fn ensure_key(&self) -> CommandResult<PathBuf> {
+    pub(crate) fn ensure_key(&self) -> CommandResult<PathBuf> {
         ClusterKey::load_or_create(&self.key_file()).map_err(Failure::usage_of)?;
         Ok(self.key_file())
     }
@@ -211,7 +210,7 @@ impl DataDir {
     }
 
     /// Whether any of its nodes has belonged to a cluster, or may have.
-    pub fn has_cluster(&self) -> CommandResult<bool> {
+    pub(crate) fn has_cluster(&self) -> CommandResult<bool> {
         Ok(self.nodes()?.iter().any(|node| {
             let saved = lb::cluster::saved_state::peek(&node.dir);
             saved.is_some_and(|it| it.cluster.is_some())
@@ -303,7 +302,7 @@ pub fn unreadable(dir: &Path, error: &std::io::Error) -> Failure {
 
 /// Finds those whose folders were in the data folder, which may be gone as well. Returns them with
 /// their process ids.
-pub fn orphans_of(data_dir: &DataDir) -> Vec<(Node, u32)> {
+pub(crate) fn orphans_of(data_dir: &DataDir) -> Vec<(Node, u32)> {
     let Ok(processes) = fs::read_dir("/proc") else { return Vec::new() };
     let dir = canonical(data_dir.dir());
     let pids = processes.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
@@ -329,7 +328,7 @@ fn deleted(dir: &Path, pid: u32) -> Option<String> {
 }
 
 /// Fails if there are any. They would be in the way of new nodes.
-pub fn refuse_orphans(data_dir: &DataDir) -> CommandResult {
+pub(crate) fn refuse_orphans(data_dir: &DataDir) -> CommandResult {
     let orphans = orphans_of(data_dir);
     if orphans.is_empty() {
         return Ok(());
@@ -346,15 +345,16 @@ pub fn refuse_orphans(data_dir: &DataDir) -> CommandResult {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use super::*;
-    use crate::options::RawOptions;
-    use base::os::dns::Remote;
     use std::fs::File;
+
+    use base::os::dns::Remote;
+
+    use super::*;
 
     pub fn server(registered: bool) -> Settings {
         let [client, peer, lb] =
             ["127.0.0.1:7001", "127.0.0.1:6001", "127.0.0.1:5001"].map(|at| at.parse().unwrap());
-        let options = RawOptions::default().with("dead_after", "1s");
+        let options = serde_json::from_str(r#"{"dead_after":"1s"}"#).unwrap();
         let settings = ServerSettings::new(client, peer, vec![Remote::Address(lb)]);
         Settings::Server(ServerSettings { options, registered, ..settings })
     }

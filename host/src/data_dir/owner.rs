@@ -48,7 +48,7 @@ pub fn expect_own(folder: &Path) -> CommandResult {
 }
 
 /// Explains why another user's process cannot be ended, and who can end it.
-pub fn of_process(pid: u32) -> String {
+pub(crate) fn of_process(pid: u32) -> String {
     match Path::new("/proc").join(pid.to_string()).metadata() {
         Ok(process) => format!("process {pid} belongs to {}", run_as(process.uid())),
         Err(_) => format!("process {pid} belongs to another user"),

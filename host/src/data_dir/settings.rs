@@ -13,13 +13,13 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::Context;
 use base::os::dns::Remote;
 use base::os::files::{self, Disk, FileSystem as _};
+use config::{NodeKind, Record};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use storage::identity::Folder;
 use tracing::warn;
 
 use super::{Node, SETTINGS};
-use crate::options::RawOptions;
 use crate::output::{CommandResult, Failure, complain};
 
 /// The settings of a node's last start.
@@ -41,8 +41,8 @@ pub struct LbSettings {
     pub client: SocketAddr,
     /// Its address for servers.
     pub server: SocketAddr,
-    /// The typed values of `LbOptions`.
-    pub options: RawOptions,
+    /// The options that it was given.
+    pub options: Record,
 }
 
 /// The settings of a server's last start.
@@ -54,8 +54,8 @@ pub struct ServerSettings {
     pub peer: SocketAddr,
     /// Its load balancers.
     pub lbs: Vec<Remote>,
-    /// The typed values of `ServerOptions`.
-    pub options: RawOptions,
+    /// The options that it was given.
+    pub options: Record,
     /// Whether a load balancer has ever accepted it. A folder that was never registered can be used
     /// for the next new server.
     pub registered: bool,
@@ -66,7 +66,7 @@ pub struct ServerSettings {
 impl ServerSettings {
     /// The settings of a server that was never accepted, and that has only addresses.
     pub fn new(client: SocketAddr, peer: SocketAddr, lbs: Vec<Remote>) -> Self {
-        let (options, registered, removed) = (RawOptions::default(), false, false);
+        let (options, registered, removed) = (Record::default(), false, false);
         ServerSettings { client, peer, lbs, options, registered, removed }
     }
 }
@@ -85,6 +85,14 @@ pub struct FixedSettings {
 }
 
 impl Settings {
+    /// The kind of the node.
+    pub fn kind(&self) -> NodeKind {
+        match self {
+            Settings::LoadBalancer(_) => NodeKind::LoadBalancer,
+            Settings::Server(_) | Settings::Fixed(_) => NodeKind::Server,
+        }
+    }
+
     /// The node's address for clients.
     pub fn client(&self) -> SocketAddr {
         match self {
@@ -95,7 +103,7 @@ impl Settings {
     }
 
     /// The options of the node's last start. A server of a fixed cluster records none.
-    pub fn options(&self) -> Option<&RawOptions> {
+    pub fn options(&self) -> Option<&Record> {
         match self {
             Settings::LoadBalancer(lb) => Some(&lb.options),
             Settings::Server(server) => Some(&server.options),
@@ -236,7 +244,7 @@ fn keep_memory_limit(settings: &mut serde_json::Value) {
 
 /// Restricts the files of a node at `path` to their owner. That includes older files with wider
 /// permissions.
-pub fn keep_private(path: &Path) {
+pub(crate) fn keep_private(path: &Path) {
     match files::narrow(path) {
         Ok(0) => {}
         Ok(open) => {

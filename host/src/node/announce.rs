@@ -64,7 +64,7 @@ impl Announcement {
         }
     }
 
-    pub(super) fn send_to(&self, mut command: impl Write) {
+    pub(crate) fn send_to(&self, mut command: impl Write) {
         if let Ok(line) = serde_json::to_string(self) {
             // The command ends as soon as it knows enough. Sending fails then, which is no error.
             let _ = command.write_all((line + "\n").as_bytes());

@@ -15,6 +15,7 @@
 //!   `systemctl start` fails with the reason. From then on, the supervisor restarts it.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
+use std::os::unix::process::CommandExt;
 use std::panic;
 use std::time::{Duration, Instant};
 
@@ -24,9 +25,9 @@ use tracing::{error, warn};
 use super::announce::Announcement;
 use crate::data_dir::{Node, last_exit};
 use crate::output::{CommandResult, Failure};
-use crate::process::logging::writer;
+use crate::process::logging::{FOREGROUND, writer};
 use crate::process::reexec::{self, SERVES_SINCE, exec, last_restart};
-use crate::process::signals;
+use crate::process::{program, signals};
 
 /// The pause after the first failure. It doubles with each further one.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
@@ -35,7 +36,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
 /// A node that has served for this long starts to count its failures from zero again.
-pub const CALM: Duration = Duration::from_secs(60);
+pub(crate) const CALM: Duration = Duration::from_secs(60);
 
 /// Most restarts while a supervisor waits for the start. Their pauses add up to three seconds.
 const MAX_RESTARTS_AT_START: u32 = 5;
@@ -58,31 +59,46 @@ fn failures(node: &Node) -> Option<u32> {
     has_ever.then(|| last_restart().map_or(0, |(failures, _)| failures))
 }
 
-pub fn pause_after(failures: u32) -> Duration {
+pub(crate) fn pause_after(failures: u32) -> Duration {
     FIRST_PAUSE.saturating_mul(2u32.saturating_pow(failures)).min(LONGEST_PAUSE)
 }
 
-/// Through the log, because the usual hook would wait for a full pipe at standard error.
-pub fn log_panic(name: &str, panicked: &panic::PanicHookInfo<'_>) {
-    let backtrace = Backtrace::capture();
-    match backtrace.status() {
-        BacktraceStatus::Captured => error!(name, "{panicked}\n{backtrace}"),
-        _ => error!(name, "{panicked}"),
-    }
+/// From now on, a panic of any thread is logged, and `restart` gets its message. If that returns, the
+/// process ends as it would have without this hook.
+fn restart_on_panic(name: String, restart: impl Fn(&str) + Send + Sync + 'static) {
+    panic::set_hook(Box::new(move |panicked| {
+        // Through the log, because the usual hook would wait for a full pipe at standard error.
+        let backtrace = Backtrace::capture();
+        match backtrace.status() {
+            BacktraceStatus::Captured => error!(name, "{panicked}\n{backtrace}"),
+            _ => error!(name, "{panicked}"),
+        }
+        writer::flush();
+        restart(&panicked.to_string());
+    }));
 }
 
-/// Treats a panic of any thread as a failure of the node from now on. Fails with the panic after
-/// which this program was restarted, if there was one.
-pub fn restart_on_panic(node: &Node) -> CommandResult {
+/// After a panic, the process of a host starts anew, and its watchdog then starts the nodes. If this is
+/// such a start, it first waits, the longer the more panics there were.
+pub(crate) fn guard_host() {
+    let panics = reexec::began_empty().unwrap_or(0);
+    if let Some(earlier) = panics.checked_sub(1) {
+        std::thread::sleep(pause_after(earlier));
+    }
+    let began = Instant::now();
+    restart_on_panic(FOREGROUND.to_owned(), move |_| {
+        let panics = if began.elapsed() < CALM { panics + 1 } else { 1 };
+        let _ = program::own().map(|program| reexec::empty(&program, panics).exec());
+    });
+}
+
+/// In a node's own process, a panic is a failure of that node. Fails with the panic after which this
+/// program was restarted, if there was one.
+pub(crate) fn guard_node(node: &Node) -> CommandResult {
     let node = node.clone();
-    panic::set_hook(Box::new(move |panicked| {
-        log_panic(&node.name, panicked);
-        match failures(&node) {
-            // If the restart fails, the process ends, as it would have without this hook.
-            Some(failures) => drop(exec(&node.name, failures, Some(&panicked.to_string()))),
-            None => writer::flush(),
-        }
-    }));
+    restart_on_panic(node.name.clone(), move |why| {
+        let _ = failures(&node).map(|failures| exec(&node.name, failures, Some(why)));
+    });
     match reexec::panicked() {
         None => Ok(()),
         Some(why) => Err(Failure {
@@ -120,7 +136,7 @@ pub fn after(node: &Node, failure: Failure) -> CommandResult {
 
 /// Keeps the process of a removed server until it is asked to stop. If it ended, its supervisor would
 /// start it again, and so bring the server back.
-pub fn stay_idle(node: &Node, removed: &Failure) -> CommandResult {
+pub(crate) fn stay_idle(node: &Node, removed: &Failure) -> CommandResult {
     warn!(name = node.name, "idle until it is stopped: {removed}");
     // A start that does not complete would be repeated, too.
     systemd::started(&format!("idle until it is stopped: {}", removed.message));

@@ -9,17 +9,17 @@ use base::input::cluster_file::{ClusterFile, ClusterServer};
 use base::os::dns::Remote;
 use cluster::control::{MemberInfo, MemberRecord};
 use cluster::ids::{ClusterId, FolderId, ServerId};
+use config::Config;
+use config::options::{DEAD_AFTER, ELECTION_TIMEOUT, HEARTBEAT, HTTP, LISTEN, STANDBY};
 use server::config::{FixedCluster, NamedMember, Progress, ServerConfig};
 use storage::identity::{Folder, Identity};
 use tracing::warn;
 use transport::ClusterKey;
 
 use super::sockets::{self, ListenAddresses};
-use super::{auto_restart, lifecycle};
+use super::{auto_restart, configs, lifecycle};
 use crate::data_dir::settings::keep_private;
 use crate::data_dir::{FixedSettings, Node, Settings};
-use crate::options::command_line::RunArgs;
-use crate::options::{Parsed, ServerOptions};
 use crate::output::{CommandResult, Failure, say};
 use crate::process::{signals, spawn_without_signals};
 
@@ -29,38 +29,42 @@ const MAX_WAITING: usize = 16;
 /// The pause before a name that was not found is looked up again.
 const LOOK_UP_EVERY: Duration = Duration::from_secs(1);
 
+/// Runs the server with the number `pid` in its `cluster`.
 pub fn serve_member(
-    args: &RunArgs,
+    options: &Config,
+    pid: u64,
+    key: Option<PathBuf>,
     paths: Paths,
     cluster: ClusterFile,
     node: &Node,
 ) -> CommandResult {
-    cluster.server(args.pid).map_err(|e| Failure::usage(e.to_string()))?;
+    cluster.server(pid).map_err(|e| Failure::usage(e.to_string()))?;
     lifecycle::claim(node)?;
-    let Some(cluster) = look_up(cluster, args.pid, node)? else { return Ok(()) };
-    let own = cluster.server(args.pid).map_err(|e| Failure::usage(e.to_string()))?;
+    let Some(cluster) = look_up(cluster, pid, node)? else { return Ok(()) };
+    let own = cluster.server(pid).map_err(|e| Failure::usage(e.to_string()))?;
     let (client, peer) = (own.client.address(), own.address.address());
     keep_private(&paths.log);
     keep_private(&paths.keystore);
-    let key_file = args.key.clone().unwrap_or_else(|| paths.config.with_file_name("cluster.key"));
+    let key_file = key.unwrap_or_else(|| paths.config.with_file_name("cluster.key"));
     ClusterKey::load_or_create(&key_file).map_err(Failure::usage_of)?;
     let advice = |_: &str| format!("its address comes from {}", paths.config.display());
-    let options = options(&args.server, &cluster, &own)?;
-    if options.standby {
+    let (heartbeat, election_timeout) = timing(options, &cluster, &own)?;
+    if options.get(STANDBY) {
         return Err(Failure::usage("all servers of a fixed cluster vote: leave out --standby"));
     }
-    let listen = options.listen;
+    let listen = options.given(LISTEN);
     let sockets = ListenAddresses::at(client, peer).bind(listen, advice, &[])?;
-    let http = sockets::bind_http(options.http, listen.unwrap_or(client.ip()))?;
+    let http = sockets::bind_http(options.get(HTTP), listen.unwrap_or(client.ip()))?;
     let sockets = sockets.with_http(http);
     let config = ServerConfig {
         log_file: paths.log.clone(),
         keystore_file: paths.keystore.clone(),
-        fixed: Some(fixed_cluster(&cluster, args.pid)),
+        fixed: Some(fixed_cluster(&cluster, pid)),
         // A fixed membership never loses a member.
         dead_after: Duration::ZERO,
-        options: args.server.raw.settings()?,
-        ..options.config(&node.name, &node.dir, key_file)
+        heartbeat: heartbeat.min(configs::MAX_HEARTBEAT),
+        election_timeout,
+        ..configs::server(options, &node.name, &node.dir, key_file)
     };
     let node = node.clone();
     let told = spawn_printer();
@@ -133,44 +137,44 @@ fn look_up(cluster: ClusterFile, pid: u64, node: &Node) -> CommandResult<Option<
     }
 }
 
-/// Chooses the options. Typed values come first, then those of the configuration.
-fn options(
-    parsed: &Parsed<ServerOptions>,
+/// Chooses the heartbeat and the election timeout. Options come first, then the configuration.
+fn timing(
+    options: &Config,
     cluster: &ClusterFile,
     own: &ClusterServer,
-) -> CommandResult<ServerOptions> {
-    let mut options = parsed.values.clone();
-    if parsed.raw.has("dead_after") {
+) -> CommandResult<(Duration, (Duration, Duration))> {
+    if options.has(DEAD_AFTER) {
         return Err(Failure::usage(
             "--dead-after is for clusters with a load balancer: the members of this one are fixed",
         ));
     }
-    if let Some(heartbeat) = cluster.heartbeat.filter(|_| !parsed.raw.has("heartbeat")) {
-        options.heartbeat = heartbeat;
-    }
-    if let Some(shortest) = own.election_timeout.filter(|_| !parsed.raw.has("election_timeout")) {
-        // The file has one number for each server: the shortest wait. The random part on top of it
-        // keeps elections from colliding.
-        options.election_timeout = (shortest, shortest * 2);
-    }
+    let heartbeat =
+        options.given(HEARTBEAT).or(cluster.heartbeat).unwrap_or(options.get(HEARTBEAT));
+    // The file has one number for each server: the shortest wait. The random part on top of it
+    // keeps elections from colliding.
+    let in_file = own.election_timeout.map(|shortest| (shortest, shortest * 2));
+    let timeout @ (shortest, _) =
+        options.given(ELECTION_TIMEOUT).or(in_file).unwrap_or(options.get(ELECTION_TIMEOUT));
     // Release b67f1a9 started a fixed server with any heartbeat.
-    let (heartbeat, (shortest, _)) = (options.heartbeat, options.election_timeout);
     if heartbeat >= shortest {
-        options.heartbeat = shortest / 4;
         crate::output::complain!(
             "store: a heartbeat of {heartbeat:?} is not shorter than the election timeout, so it is \
              shortened: choose a shorter --heartbeat or a longer --election-timeout"
         );
+        return Ok((shortest / 4, timeout));
     }
-    options.check()?;
-    Ok(options)
+    Ok((heartbeat, timeout))
 }
 
 /// The paths of one server's files.
 pub struct Paths {
+    /// The cluster's config.json.
     pub config: PathBuf,
+    /// The log-file.
     pub log: PathBuf,
+    /// The keystore-file.
     pub keystore: PathBuf,
+    /// The directory for its other files.
     pub dir: PathBuf,
 }
 

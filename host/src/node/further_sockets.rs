@@ -4,12 +4,13 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 
 use base::os::handover;
+use config::Config;
+use config::options::{ALSO_LISTEN, PLAIN_PORT};
+use config::values::Wanted;
 use socket2::{Domain, Socket, Type};
 use tracing::{info, warn};
 
 use super::sockets::{self, Port, Purpose};
-use crate::options::FurtherSockets;
-use crate::options::values::Wanted;
 use crate::output::{CommandResult, Failure};
 
 /// Their addresses, for a load balancer whose `first` socket listens there.
@@ -17,15 +18,15 @@ use crate::output::{CommandResult, Failure};
 /// # Errors
 /// The plain port is the one with TLS.
 pub(super) fn addresses(
-    options: &FurtherSockets,
+    options: &Config,
     first: SocketAddr,
 ) -> CommandResult<Vec<Wanted<SocketAddr>>> {
-    if options.plain_port().is_some_and(|it| it.place == first.port()) {
+    if options.get(PLAIN_PORT).is_some_and(|it| it.place == first.port()) {
         return Err(Failure::usage("--plain-port is the same as --cport: choose another"));
     }
     let is_covered = |ip: IpAddr| first.ip().is_unspecified() && (first.is_ipv6() || ip.is_ipv4());
     let mut ips = vec![Wanted { place: first.ip(), is_optional: false }];
-    for ip in options.ips().filter(|it| !is_covered(it.place)) {
+    for ip in options.get(ALSO_LISTEN).into_iter().filter(|it| !is_covered(it.place)) {
         if ips.iter().all(|known| known.place != ip.place) {
             // Files name ::1 also on hosts without IPv6.
             let is_absent = UdpSocket::bind((ip.place, 0)).is_err();
@@ -34,7 +35,7 @@ pub(super) fn addresses(
     }
     let ports = [Wanted { place: first.port(), is_optional: false }]
         .into_iter()
-        .chain(options.plain_port());
+        .chain(options.get(PLAIN_PORT));
     let all = ports.flat_map(|port| {
         ips.iter().map(move |ip| Wanted {
             place: SocketAddr::new(ip.place, port.place),
@@ -45,7 +46,7 @@ pub(super) fn addresses(
 }
 
 /// Listens at those addresses.
-pub(super) fn bind(options: &FurtherSockets, first: SocketAddr) -> CommandResult<Vec<TcpListener>> {
+pub(super) fn bind(options: &Config, first: SocketAddr) -> CommandResult<Vec<TcpListener>> {
     let mut bound = Vec::new();
     for Wanted { place, is_optional } in addresses(options, first)? {
         // `--listen ::` takes IPv4, too. As a further address, `::` leaves that to the others.

@@ -1,10 +1,10 @@
 //! The life of a hosted node. A thread starts it, and waits for its end. It restarts by the rules of
 //! [`auto_restart`](super::auto_restart), but within its process, so that the other node goes on.
 
-use std::ffi::OsString;
 use std::sync::Arc;
 
 use base::os::sync::locked;
+use config::{Config, NodeKind};
 use tracing::error;
 
 use super::announce::Announcement;
@@ -13,26 +13,28 @@ use super::placement::{Hosting, Placement};
 use super::{lifecycle, load_balancer, server};
 use crate::data_dir::launcher::Launcher;
 use crate::data_dir::{DataDir, Node, last_exit};
-use crate::options::command_line::Command;
-use crate::options::sources;
-use crate::output::{CommandResult, Failure};
+use crate::output::CommandResult;
 use crate::process::{handover, reexec};
 
-/// Runs a node until it is stopped, or must stay down. `words` are the command line that its own process
-/// would have. The caller holds the lock of its folder.
-pub fn run(words: Vec<OsString>, data_dir: &DataDir, node: &Node, hosting: &Arc<Hosting>) {
+/// Runs a node until it is stopped, or must stay down. The caller holds the lock of its folder.
+pub fn run(
+    kind: NodeKind,
+    options: &Config,
+    data_dir: &DataDir,
+    node: &Node,
+    hosting: &Arc<Hosting>,
+) {
     let placement = &Placement::Hosted(Arc::clone(hosting));
+    let serve = || match kind {
+        NodeKind::LoadBalancer => load_balancer::serve(options, data_dir, node, placement, None),
+        NodeKind::Server => server::serve(options, data_dir, node, placement, None),
+    };
+    if hosting.memory.is_some() {
+        return lifecycle::report_end(node, &serve(), placement);
+    }
     Launcher::record(&node.dir, None);
-    let result =
-        sources::parse(words, &sources::Variables::new(std::env::vars_os())).and_then(|cli| {
-            let cli = cli.map_err(|error| Failure::usage(error.to_string()))?;
-            handover::take_kept(&node.dir);
-            keep_running(node, hosting, || match &cli.command {
-                Command::Addlb(args) => load_balancer::serve(args, data_dir, node, placement, None),
-                Command::Addsrv(args) => server::serve(args, data_dir, node, placement, None),
-                _ => Err(Failure::usage("only addlb and addsrv start a node")),
-            })
-        });
+    handover::take_kept(&node.dir);
+    let result = keep_running(node, hosting, serve);
     handover::finish(&node.dir);
     lifecycle::report_end(node, &result, placement);
 }
@@ -52,7 +54,7 @@ fn keep_running(
         last_exit::note(node, &failure.message, pause);
         let Some(pause) = pause else { return Err(failure) };
         error!(name = node.name, ?pause, "restarts after a pause: {failure}");
-        Announcement::Waits { why: failure.message }.send_to(&*hosting.command);
+        let _ = hosting.announcements.send(Announcement::Waits { why: failure.message });
         let stopped = async { tokio::time::timeout(pause, hosting.stop.cancelled()).await };
         if hosting.runtime.block_on(stopped).is_ok() {
             break;

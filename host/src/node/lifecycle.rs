@@ -3,6 +3,7 @@
 use anyhow::Context;
 use base::os::files::make_dirs;
 use base::os::{folder_lock, systemd};
+use config::values::LogFormat;
 use tracing::{error, info};
 
 use super::announce::{self, Announcement};
@@ -11,7 +12,7 @@ use super::placement::Placement;
 use crate::data_dir::launcher::Launcher;
 use crate::data_dir::{Node, last_exit};
 use crate::output::{CommandResult, Failure};
-use crate::process::logging::writer::{self, LogFormat};
+use crate::process::logging::writer;
 use crate::process::{handover, lifeline, logging, open_files, signals};
 
 /// Runs a node in this process until it is asked to stop, or must stay down. The reason is logged,
@@ -34,7 +35,7 @@ pub fn run(
         .and_then(|()| attach().map_err(Failure::from))
         .and_then(|()| Ok(systemd::extend_start().context("cannot start a thread")?))
         .and_then(|()| open_files::raise_limit().map_err(Failure::usage))
-        .and_then(|()| auto_restart::restart_on_panic(node))
+        .and_then(|()| auto_restart::guard_node(node))
         .and_then(|()| {
             handover::inherit(&node.dir);
             let ended = body();
@@ -57,7 +58,7 @@ pub(super) fn report_end(node: &Node, result: &CommandResult, placement: &Placem
         }
         Err(failure) => {
             error!(name, "ends: {failure}");
-            placement.announce(&Announcement::Failed {
+            placement.announce(Announcement::Failed {
                 why: failure.message.clone(),
                 code: failure.code,
             });

@@ -5,20 +5,18 @@ use std::time::Duration;
 
 use base::os::dns::Remote;
 use base::os::sockets::Sockets;
+use config::options::*;
+use config::{Config, NodeKind, Record};
 use lb::config::LbConfig;
 use tracing::{info, warn};
 
 use super::announce::{Announcement, LbAddresses};
 use super::placement::Placement;
-use super::sockets::{self, LB_PORTS, ListenAddresses, Reserved};
-use super::{further_sockets, lifecycle};
+use super::sockets::{self, LB_PORTS, ListenAddresses};
+use super::{configs, further_sockets, lifecycle};
 use crate::data_dir::command_lock::CommandLock;
-use crate::data_dir::settings::keep_private;
 use crate::data_dir::{DataDir, LbSettings, Node, Settings};
 use crate::operator::orders;
-use crate::options::command_line::{AddLbArgs, LbArgs};
-use crate::options::sources::{self, Table};
-use crate::options::{LbOptions, Parsed, RawOptions};
 use crate::output::{CommandResult, Failure};
 use crate::process::{reexec, spawn_without_signals};
 
@@ -28,15 +26,16 @@ const INTRODUCE_EVERY: Duration = Duration::from_secs(10);
 /// The settings for the start of a load balancer.
 #[derive(Debug)]
 pub struct Plan {
+    /// Where it will listen.
     pub place: ListenAddresses,
-    pub options: LbOptions,
-    /// The options in the form in which they are recorded.
-    pub(super) raw: RawOptions,
+    /// The options that count.
+    pub options: Config,
     /// Whether it has never run before.
     pub is_new: bool,
 }
 
-pub fn plan(parsed: &Parsed<LbArgs>, data_dir: &DataDir, node: &Node) -> CommandResult<Plan> {
+/// Chooses the settings of a load balancer that is `given` these options now.
+pub fn plan(given: &Config, data_dir: &DataDir, node: &Node) -> CommandResult<Plan> {
     let recorded = match node.readable_settings() {
         None => None,
         Some(Settings::LoadBalancer(lb)) => Some(lb),
@@ -47,22 +46,21 @@ pub fn plan(parsed: &Parsed<LbArgs>, data_dir: &DataDir, node: &Node) -> Command
             )));
         }
     };
-    let before = recorded.as_ref().map_or_else(RawOptions::default, |lb| lb.options.clone());
-    let parsed = sources::combine(parsed, &before, Table::Lb)?;
-    let raw = parsed.raw.only::<LbOptions>().without_alone();
+    let options =
+        configs::resolve(given, recorded.as_ref().map(|it| &it.options), NodeKind::LoadBalancer)?;
     let place = recorded.map(|lb| [lb.client, lb.server]);
     let is_new = place.is_none();
-    let mut place = ListenAddresses::choose(&parsed.values.place, place, data_dir, LB_PORTS);
-    if parsed.raw.is_alone() {
-        place.peer.1 = place.peer.1.giving_way(parsed.values.place.sport);
+    let mut place = ListenAddresses::choose(&options, place, data_dir, LB_PORTS);
+    if options.is_alone {
+        place.peer.1 = place.peer.1.giving_way(options.given(SPORT));
     }
-    Ok(Plan { place, options: raw.read()?, raw, is_new })
+    Ok(Plan { place, options, is_new })
 }
 
 /// Runs the load balancer in this process.
-pub fn run(args: &AddLbArgs, data_dir: &DataDir, node: &Node) -> CommandResult {
-    lifecycle::run(node, args.node.log_format, args.node.announce, || {
-        let lock = match args.node.announce {
+pub fn run(given: &Config, data_dir: &DataDir, node: &Node) -> CommandResult {
+    lifecycle::run(node, given.get(LOG_FORMAT), given.get(ANNOUNCE), || {
+        let lock = match given.get(ANNOUNCE) {
             true => CommandLock::inherit(data_dir),
             // It does not wait for the lock. After a boot of the machine, servers may read their files
             // for a long time.
@@ -72,54 +70,50 @@ pub fn run(args: &AddLbArgs, data_dir: &DataDir, node: &Node) -> CommandResult {
             lock.refuse_unfinished()?;
         }
         lifecycle::claim(node)?;
-        serve(args, data_dir, node, &Placement::OwnProcess, lock)
+        serve(given, data_dir, node, &Placement::OwnProcess, lock)
     })
 }
 
 /// Serves on a folder that this process has locked. It releases `lock` once it has taken its ports.
 pub(super) fn serve(
-    args: &AddLbArgs,
+    given: &Config,
     data_dir: &DataDir,
     node: &Node,
     placement: &Placement,
     lock: Option<CommandLock>,
 ) -> CommandResult {
-    keep_private(&node.dir);
-    let Plan { place, options, raw, is_new: _ } = plan(&args.lb, data_dir, node)?;
-    let raw = raw.with_log_format(args.node.log_format);
-    let key_file = data_dir.ensure_key()?;
-    let reserved = Reserved::others(data_dir, node)?;
-    let sockets = place.bind(options.listen, sockets::choose_another, &reserved)?;
+    let Plan { place, options, is_new: _ } = plan(given, data_dir, node)?;
+    let (sockets, key_file) =
+        placement.open((data_dir, node), &place, options.given(LISTEN), sockets::choose_another)?;
     let sockets = bind_others(sockets, &options)?;
     let http = sockets.http_address;
-    let settings =
-        LbSettings { client: sockets.client_address, server: sockets.peer_address, options: raw };
-    let mut config = options.config(&node.name, &node.dir, key_file);
-    // In Redis's place, init scripts and test fixtures rely on it.
-    config.clients.allow_shutdown |=
-        matches!(placement, Placement::Hosted(_)) && !settings.options.has("enable_shutdown");
-    let is_key_new = args.new_key == Some(true) && !reexec::has_served();
-    let config = LbConfig {
-        options: settings.options.settings()?,
-        is_key_new,
-        direct: placement.direct(),
-        ..config
+    let settings = LbSettings {
+        client: sockets.client_address,
+        server: sockets.peer_address,
+        options: Record::of_node(&options, NodeKind::LoadBalancer),
     };
-    // Otherwise, the command that started this process has it introduced.
-    let introduces_itself = !args.node.announce || !args.join.is_empty();
-    let (join, own) = (args.join.clone(), place.peer.0);
+    let mut config = LbConfig {
+        is_key_new: options.get(NEW_KEY) && !reexec::has_served(),
+        key_in_memory: placement.memory().map(|it| it.key.clone()),
+        direct: placement.direct(),
+        ..configs::load_balancer(&options, &node.name, &node.dir, key_file)
+    };
+    let is_hosted = matches!(placement, Placement::Hosted(_));
+    // In Redis's place, init scripts and test fixtures rely on it.
+    config.clients.allow_shutdown |= is_hosted && !options.has(ENABLE_SHUTDOWN);
+    // Otherwise, the command that has started this node has it introduced.
+    let introduces_itself = !(is_hosted || options.get(ANNOUNCE)) || options.has(JOIN);
+    let (join, own) = (options.join(), place.peer.0);
     let (data_dir, node) = (data_dir.clone(), node.clone());
     let placed = placement.clone();
     let ready = move || {
-        info!(client = %settings.client, server = %settings.server, expect = options.expect, "serving");
+        info!(client = %settings.client, server = %settings.server, expect = options.get(EXPECT), "serving");
         let LbSettings { client, server, .. } = settings;
         let announcement = Announcement::LoadBalancer(LbAddresses { client, server, http });
-        if let Err(error) = node.record(&Settings::LoadBalancer(settings)) {
-            warn!("a restart will need its addresses on the command line: {error:#}");
-        }
+        placed.record(&node, &Settings::LoadBalancer(settings));
         drop(lock);
         placed.serves(&node);
-        placed.announce(&announcement);
+        placed.announce(announcement);
         if introduces_itself {
             spawn_without_signals("introduction", move || {
                 introduce(&join, &node, &data_dir, server, own);
@@ -132,15 +126,15 @@ pub(super) fn serve(
 }
 
 /// Adds the further sockets for clients, and those for Sentinel and HTTP.
-pub(super) fn bind_others(mut sockets: Sockets, options: &LbOptions) -> CommandResult<Sockets> {
-    let listen = options.listen.unwrap_or(sockets.client_address.ip());
+fn bind_others(mut sockets: Sockets, options: &Config) -> CommandResult<Sockets> {
+    let listen = options.given(LISTEN).unwrap_or(sockets.client_address.ip());
     let first = SocketAddr::new(listen, sockets.client_address.port());
-    sockets.further = further_sockets::bind(&options.further, first)?;
-    sockets.sentinel = sockets::bind_sentinel(options.sentinel.sentinel_port, listen)?;
-    let http = match options.http {
+    sockets.further = further_sockets::bind(options, first)?;
+    sockets.sentinel = sockets::bind_sentinel(options.get(SENTINEL_PORT), listen)?;
+    let http = match options.given(HTTP) {
         Some(http) => sockets::bind_http(http, listen)?,
-        None if options.port.read().entrances.is_unix_only => None,
-        None => sockets::bind_default_http(listen, &options.port.read()),
+        None if options.get(UNIX_ONLY) => None,
+        None => sockets::bind_default_http(listen, &options.client_port()),
     };
     Ok(sockets.with_http(http))
 }

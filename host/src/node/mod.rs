@@ -5,7 +5,7 @@
 //! | `server`, `load_balancer`, `fixed_server` | one kind of node each, from its options to its crate |
 //! | `lifecycle` | what every node does at its start and at its end |
 //! | `placement`, `hosted` | what differs if it shares the process of `store redis-server` |
-//! | `memory_only` | a load balancer and a server without files, in one process |
+//! | `configs` | from its options to the configurations of its crates |
 //! | `sockets`, `further_sockets` | its addresses and ports |
 //! | `preflight` | what its next start would refuse |
 //! | `auto_restart` | its restart after a failure |
@@ -13,12 +13,12 @@
 
 pub mod announce;
 pub mod auto_restart;
+mod configs;
 pub mod fixed_server;
 mod further_sockets;
 pub mod hosted;
 pub mod lifecycle;
 pub mod load_balancer;
-pub mod memory_only;
 pub mod placement;
 pub mod preflight;
 pub mod server;

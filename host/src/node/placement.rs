@@ -1,20 +1,27 @@
 //! What depends on whether a node has its own process, or is *hosted* in that of `store redis-server`.
 
 use std::io::ErrorKind;
-use std::net::{SocketAddr, UdpSocket};
-use std::os::unix::net::UnixStream;
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::path::PathBuf;
+use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use base::os::handover;
+use base::os::sockets::Sockets;
 use base::os::sync::locked;
 use frontend::Direct;
+use storage::replay::ReplayedState;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
+use transport::ClusterKey;
 
 use super::announce::Announcement;
 use super::auto_restart;
-use crate::data_dir::{Node, last_exit};
+use super::sockets::{ListenAddresses, Reserved};
+use crate::data_dir::settings::keep_private;
+use crate::data_dir::{DataDir, Node, Settings, last_exit};
+use crate::output::CommandResult;
 use crate::process::{reexec, signals};
 
 /// The longest wait for the socket of a hosted node that has ended, and the pause between two looks at it.
@@ -24,23 +31,79 @@ const LOOK_EVERY: Duration = Duration::from_millis(2);
 /// Where a node runs.
 #[derive(Clone)]
 pub enum Placement {
+    /// In a process of its own.
     OwnProcess,
+    /// In the process of its host.
     Hosted(Arc<Hosting>),
 }
 
 /// What a hosted node gets from its process.
 pub struct Hosting {
-    /// That of both nodes.
-    pub runtime: Handle,
-    pub direct: Arc<Direct>,
+    /// The runtime that both nodes share.
+    pub(crate) runtime: Handle,
+    pub(crate) direct: Arc<Direct>,
     /// It stands for SIGTERM.
-    pub stop: CancellationToken,
-    /// The connection to the command that has started the node.
-    pub command: Arc<UnixStream>,
-    pub serves_since: Mutex<Option<Instant>>,
+    pub(crate) stop: CancellationToken,
+    /// For whoever has started the node.
+    pub(crate) announcements: Sender<Announcement>,
+    /// Set if the host has no disk.
+    pub(crate) memory: Option<Arc<Memory>>,
+    pub(crate) serves_since: Mutex<Option<Instant>>,
+}
+
+/// What a host without a disk has in place of its data directory.
+pub struct Memory {
+    /// Only this process knows it.
+    pub(crate) key: ClusterKey,
+    first_state: Mutex<Option<ReplayedState>>,
+}
+
+impl Memory {
+    pub(crate) fn new() -> Self {
+        Memory { key: ClusterKey::generate(), first_state: Mutex::default() }
+    }
+
+    /// Sets the data with which the server begins.
+    pub(crate) fn begin_with(&self, state: ReplayedState) {
+        *locked(&self.first_state) = Some(state);
+    }
+
+    pub(super) fn take_state(&self) -> ReplayedState {
+        locked(&self.first_state).take().unwrap_or_else(ReplayedState::empty)
+    }
 }
 
 impl Placement {
+    pub(super) fn memory(&self) -> Option<&Memory> {
+        let Placement::Hosted(hosting) = self else { return None };
+        hosting.memory.as_deref()
+    }
+
+    /// Binds a node's ports, and returns them with the file of its cluster key.
+    pub(super) fn open(
+        &self,
+        (data_dir, node): (&DataDir, &Node),
+        place: &ListenAddresses,
+        listen: Option<IpAddr>,
+        advice: impl Fn(&str) -> String,
+    ) -> CommandResult<(Sockets, PathBuf)> {
+        if self.memory().is_some() {
+            return Ok((place.bind_alone(listen)?, PathBuf::new()));
+        }
+        keep_private(&node.dir);
+        let key_file = data_dir.ensure_key()?;
+        Ok((place.bind(listen, advice, &Reserved::others(data_dir, node)?)?, key_file))
+    }
+
+    /// Records how the node runs, for its next start.
+    pub(super) fn record(&self, node: &Node, settings: &Settings) {
+        if self.memory().is_none()
+            && let Err(error) = node.record(settings)
+        {
+            tracing::warn!("a restart will need its addresses on the command line: {error:#}");
+        }
+    }
+
     /// The way to the other node of this process.
     pub(super) fn direct(&self) -> Option<Arc<Direct>> {
         let Placement::Hosted(hosting) = self else { return None };
@@ -48,10 +111,10 @@ impl Placement {
     }
 
     /// Reports to the command that has started the node, if that listens.
-    pub(super) fn announce(&self, announcement: &Announcement) {
+    pub(super) fn announce(&self, announcement: Announcement) {
         match self {
             Placement::OwnProcess => announcement.send(),
-            Placement::Hosted(hosting) => announcement.send_to(&*hosting.command),
+            Placement::Hosted(hosting) => drop(hosting.announcements.send(announcement)),
         }
     }
 

@@ -4,16 +4,16 @@
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
 use base::os::handover::overlap;
+use config::options::{HTTP, LISTEN, SENTINEL_PORT};
+use config::values::HttpAddress;
+use config::{Config, NodeKind};
 use frontend::{PortOptions, UnixSocketFile};
-use server::config::HttpAccess;
 use transport::{ClusterKey, ConnectError};
 
-use super::further_sockets;
 use super::sockets::{self, ListenAddresses, Port, Purpose, Reserved};
+use super::{configs, further_sockets};
 use crate::data_dir::{DataDir, Node, Settings};
 use crate::operator::query;
-use crate::options::values::{self, HttpAddress};
-use crate::options::{FurtherSockets, RawOptions};
 use crate::output::{CommandResult, Failure};
 use crate::process::logging::writer::append_to;
 use crate::process::{logging, open_files, state};
@@ -21,11 +21,7 @@ use crate::process::{logging, open_files, state};
 /// What a start needs.
 pub struct Needs {
     place: ListenAddresses,
-    listen: Option<IpAddr>,
-    http: HttpAddress,
-    sentinel: HttpAddress,
-    further: Option<FurtherSockets>,
-    http_access: HttpAccess,
+    options: Config,
     port: PortOptions,
 }
 
@@ -37,31 +33,21 @@ pub struct Claimed {
 }
 
 impl Needs {
-    pub fn of_lb(changed: &RawOptions, data_dir: &DataDir, node: &Node) -> CommandResult<Self> {
-        let plan = super::load_balancer::plan(&changed.parse()?, data_dir, node)?;
-        Ok(Needs {
-            place: plan.place,
-            listen: plan.options.listen,
-            // It does without its default port if need be.
-            http: plan.options.http.unwrap_or(HttpAddress::Off),
-            sentinel: plan.options.sentinel.sentinel_port,
-            further: Some(plan.options.further),
-            http_access: plan.options.http_port.access(),
-            port: plan.options.port.read(),
-        })
-    }
-
-    pub fn of_server(changed: &RawOptions, data_dir: &DataDir, node: &Node) -> CommandResult<Self> {
-        let plan = super::server::plan(&changed.parse()?, data_dir, node)?;
-        Ok(Needs {
-            place: plan.place,
-            listen: plan.options.listen,
-            http: plan.options.http,
-            sentinel: HttpAddress::Off,
-            further: None,
-            http_access: plan.options.http_port.access(),
-            port: plan.options.port.read(),
-        })
+    /// What a node needs that gets these `changed` options.
+    pub fn of(
+        kind: NodeKind,
+        changed: &Config,
+        data_dir: &DataDir,
+        node: &Node,
+    ) -> CommandResult<Self> {
+        let (place, options) = match kind {
+            NodeKind::LoadBalancer => super::load_balancer::plan(changed, data_dir, node)
+                .map(|it| (it.place, it.options))?,
+            NodeKind::Server => {
+                super::server::plan(changed, data_dir, node).map(|it| (it.place, it.options))?
+            }
+        };
+        Ok(Needs { place, port: options.client_port(), options })
     }
 
     /// Checks the files that decide who may use the client port.
@@ -86,8 +72,8 @@ impl Needs {
         if is_lb {
             lb::cluster::saved_state::check(&node.dir)?;
         }
-        if is_lb || self.http != HttpAddress::Off {
-            self.http_access.check().map_err(Failure::usage_of)?;
+        if is_lb || self.options.get(HTTP) != HttpAddress::Off {
+            configs::http_access(&self.options).check().map_err(Failure::usage_of)?;
         }
         check_key(data_dir, node, before.peer())?;
         self.check_ports(data_dir, node, claimed)?;
@@ -97,8 +83,9 @@ impl Needs {
 
     /// Checks that the node does not leave an address of this machine at which the others look for it.
     fn check_reached(&self, before: &Settings) -> CommandResult {
-        let earlier = before.options().and_then(|it| values::listen(it.get("listen")?).ok());
-        let new = self.listen.filter(|ip| !ip.is_unspecified() && Some(*ip) != earlier);
+        let earlier = before.options().and_then(|it| it.given(LISTEN));
+        let new =
+            self.options.given(LISTEN).filter(|ip| !ip.is_unspecified() && Some(*ip) != earlier);
         let (known, _) = self.place.peer;
         match new.filter(|ip| *ip != known && UdpSocket::bind((known, 0)).is_ok()) {
             Some(ip) => Err(Failure::usage(format!(
@@ -110,22 +97,21 @@ impl Needs {
 
     fn check_ports(&self, data_dir: &DataDir, node: &Node, claimed: &mut Claimed) -> CommandResult {
         let reserved = Reserved::others(data_dir, node)?;
-        let at = |(ip, port): (IpAddr, Port)| (self.listen.unwrap_or(ip), port);
+        let at = |(ip, port): (IpAddr, Port)| (self.options.given(LISTEN).unwrap_or(ip), port);
         let client = at(self.place.client);
         let mut wanted = vec![
             (Some(client), Purpose::CLIENTS),
             (Some(at(self.place.peer)), Purpose::SERVERS),
-            (sockets::place_of(self.sentinel, client.0), Purpose::SENTINEL),
-            (sockets::place_of(self.http, client.0), Purpose::HTTP),
+            (sockets::place_of(self.options.get(SENTINEL_PORT), client.0), Purpose::SENTINEL),
+            (sockets::place_of(self.options.get(HTTP), client.0), Purpose::HTTP),
         ];
-        if let Some(options) = &self.further {
-            let first = sockets::probe(client, Purpose::CLIENTS, &reserved, node.running())?;
-            let needed = further_sockets::addresses(options, first)?
-                .into_iter()
-                .filter(|it| !it.is_optional);
-            let places = needed.map(|it| Some((it.place.ip(), Port::Exactly(it.place.port()))));
-            wanted.extend(places.map(|place| (place, Purpose::FURTHER)));
-        }
+
+        let first = sockets::probe(client, Purpose::CLIENTS, &reserved, node.running())?;
+        let needed = further_sockets::addresses(&self.options, first)?
+            .into_iter()
+            .filter(|it| !it.is_optional);
+        let places = needed.map(|it| Some((it.place.ip(), Port::Exactly(it.place.port()))));
+        wanted.extend(places.map(|place| (place, Purpose::FURTHER)));
         for (place, purpose) in wanted {
             let Some(place) = place else { continue };
             let address = sockets::probe(place, purpose, &reserved, node.running())?;

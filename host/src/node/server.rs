@@ -5,39 +5,38 @@ use std::sync::{Arc, mpsc};
 
 use base::os::dns::Remote;
 use client::lbs;
+use config::options::*;
+use config::values::LB_SERVER_PORT;
+use config::{Config, NodeKind, Record};
 use server::config::{Progress, ServerConfig};
 use tracing::warn;
 
 use super::announce::Announcement;
 use super::placement::Placement;
-use super::sockets::{self, LOOPBACK, ListenAddresses, Port, Reserved};
-use super::{auto_restart, lifecycle};
+use super::sockets::{self, LOOPBACK, ListenAddresses, Port};
+use super::{auto_restart, configs, lifecycle};
 use crate::data_dir::command_lock::CommandLock;
-use crate::data_dir::settings::keep_private;
 use crate::data_dir::{DataDir, Node, ServerSettings, Settings};
 use crate::operator;
-use crate::options::command_line::{AddSrvArgs, ServerArgs};
-use crate::options::sources::{self, Table};
-use crate::options::values::{self, LB_SERVER_PORT};
-use crate::options::{Parsed, RawOptions, ServerOptions};
 use crate::output::{CommandResult, Failure, REMOVED};
 use crate::process::reexec;
 
 /// The settings for the start of a server.
 #[derive(Debug)]
 pub struct Plan {
+    /// Where it will listen.
     pub place: ListenAddresses,
+    /// The load balancers with which it registers.
     pub lbs: Vec<Remote>,
-    pub options: ServerOptions,
-    /// The options in the form in which they are recorded.
-    pub(super) raw: RawOptions,
+    /// The options that count.
+    pub options: Config,
     /// Whether a load balancer has accepted this folder before.
     pub registered: bool,
 }
 
 /// Chooses the settings. Given values come first, then the recorded ones of the node, then the
 /// defaults.
-pub fn plan(parsed: &Parsed<ServerArgs>, data_dir: &DataDir, node: &Node) -> CommandResult<Plan> {
+pub fn plan(given: &Config, data_dir: &DataDir, node: &Node) -> CommandResult<Plan> {
     let settings = match node.readable_settings() {
         None => None,
         Some(Settings::Server(server)) => Some(server),
@@ -50,35 +49,31 @@ pub fn plan(parsed: &Parsed<ServerArgs>, data_dir: &DataDir, node: &Node) -> Com
     };
     // A server that was never registered is unknown to all others, so it may move.
     let recorded = settings.as_ref().filter(|server| server.registered);
-    let before = recorded.map_or_else(RawOptions::default, |server| server.options.clone());
-    let parsed = &sources::combine(parsed, &before, Table::Server)?;
-    let raw = parsed.raw.only::<ServerOptions>().without_alone();
-    let options: ServerOptions = raw.read()?;
-    options.check()?;
+    let options = configs::resolve(given, recorded.map(|it| &it.options), NodeKind::Server)?;
+    options.check_server()?;
     let place = recorded.map(|server| [server.client, server.peer]);
     let [client, peer] = Port::of_server(&node.name);
-    let client = if parsed.raw.is_alone() { sockets::LONE_SERVER_PORT } else { client };
-    let asked = &parsed.values.place;
-    let mut place = ListenAddresses::choose(asked, place, data_dir, [client, peer]);
-    if parsed.raw.is_alone() {
-        place.client.1 = place.client.1.giving_way(asked.cport);
-        place.peer.1 = place.peer.1.giving_way(asked.sport);
+    let client = if options.is_alone { sockets::LONE_SERVER_PORT } else { client };
+    let mut place = ListenAddresses::choose(&options, place, data_dir, [client, peer]);
+    if options.is_alone {
+        place.client.1 = place.client.1.giving_way(options.given(CPORT));
+        place.peer.1 = place.peer.1.giving_way(options.given(SPORT));
     }
-    let lbs = load_balancers(&parsed.values, data_dir, recorded)?;
-    Ok(Plan { place, lbs, options, raw, registered: recorded.is_some() })
+    let lbs = load_balancers(&options, data_dir, recorded)?;
+    Ok(Plan { place, lbs, options, registered: recorded.is_some() })
 }
 
 /// Chooses the load balancers: those on the command line; otherwise the recorded ones and those of
 /// the same data folder or its servers; otherwise those of the variable, or the default.
 pub fn load_balancers(
-    args: &ServerArgs,
+    options: &Config,
     data_dir: &DataDir,
     recorded: Option<&ServerSettings>,
 ) -> CommandResult<Vec<Remote>> {
     let recorded = recorded.map_or(&[][..], |server| &server.lbs);
-    if !args.join.is_empty() {
+    if let Some(join) = options.given(JOIN) {
         let mut named: Vec<_> =
-            args.join.iter().map(|lb| found(lb, recorded)).collect::<CommandResult<_>>()?;
+            join.iter().map(|lb| found(lb, recorded)).collect::<CommandResult<_>>()?;
         // A server that restarts by itself also keeps those that were introduced to it.
         for lb in recorded.iter().filter(|_| reexec::has_served()) {
             // A name may have another address by now.
@@ -90,11 +85,6 @@ pub fn load_balancers(
             }
         }
         return Ok(named);
-    }
-    if args.lbip.is_some() || args.lbport.is_some() {
-        let host = args.lbip.as_deref().unwrap_or("127.0.0.1");
-        let lb = values::load_balancer(host, args.lbport.unwrap_or(LB_SERVER_PORT));
-        return Ok(vec![found(&lb.map_err(Failure::usage)?, recorded)?]);
     }
     let mut known: Vec<_> = recorded.iter().cloned().map(Remote::looked_up).collect();
     // Load balancers of this folder may have been added or moved since.
@@ -131,15 +121,15 @@ fn found(lb: &Remote, recorded: &[Remote]) -> CommandResult<Remote> {
 
 /// Runs the server in this process. It releases `lock` once it has taken its name and its ports.
 pub fn run(
-    args: &AddSrvArgs,
+    given: &Config,
     data_dir: &DataDir,
     node: &Node,
     lock: Option<CommandLock>,
 ) -> CommandResult {
-    lifecycle::run(node, args.node.log_format, args.node.announce, || {
+    lifecycle::run(node, given.get(LOG_FORMAT), given.get(ANNOUNCE), || {
         lifecycle::claim(node)?;
-        match serve(args, data_dir, node, &Placement::OwnProcess, lock) {
-            Err(failure) if args.idle_when_removed && failure.code == REMOVED => {
+        match serve(given, data_dir, node, &Placement::OwnProcess, lock) {
+            Err(failure) if given.get(IDLE_WHEN_REMOVED) && failure.code == REMOVED => {
                 auto_restart::stay_idle(node, &failure)
             }
             ended => ended,
@@ -149,35 +139,36 @@ pub fn run(
 
 /// Serves on a folder that this process has locked.
 pub(super) fn serve(
-    args: &AddSrvArgs,
+    given: &Config,
     data_dir: &DataDir,
     node: &Node,
     placement: &Placement,
     lock: Option<CommandLock>,
 ) -> CommandResult {
-    keep_private(&node.dir);
-    let mut plan = plan(&args.server, data_dir, node)?;
-    plan.raw = plan.raw.with_log_format(args.node.log_format);
-    let key_file = data_dir.ensure_key()?;
-    let reserved = Reserved::others(data_dir, node)?;
+    let plan = plan(given, data_dir, node)?;
     // The command may have been `store up`, which chooses no ports for servers.
     let moved = |option: &str| {
         format!("`store addsrv --name {} {option}=0` starts it at a free one", node.name)
     };
-    let sockets = plan.place.bind(plan.options.listen, moved, &reserved)?;
-    let listen = plan.options.listen.unwrap_or(plan.place.client.0);
-    let sockets = sockets.with_http(sockets::bind_http(plan.options.http, listen)?);
-    let config = plan.options.config(&node.name, &node.dir, key_file);
-    let goes_on = reexec::has_served();
-    let options = plan.raw.settings()?;
-    let config = ServerConfig {
+    let listen = plan.options.given(LISTEN);
+    let (sockets, key_file) = placement.open((data_dir, node), &plan.place, listen, moved)?;
+    let listen = listen.unwrap_or(plan.place.client.0);
+    let sockets = sockets.with_http(sockets::bind_http(plan.options.get(HTTP), listen)?);
+    let mut config = ServerConfig {
         lbs: plan.lbs.clone(),
-        options,
-        goes_on,
+        goes_on: reexec::has_served(),
         direct: placement.direct(),
-        data_dir: Some(data_dir.dir().to_owned()),
-        ..config
+        data_dir: placement.memory().is_none().then(|| data_dir.dir().to_owned()),
+        ..configs::server(&plan.options, &node.name, &node.dir, key_file)
     };
+    if let Some(direct) = &config.direct {
+        // A firewall that was made for Redis does not know this port.
+        let is_single =
+            plan.lbs.iter().all(|lb| [LOOPBACK, plan.place.peer.0].contains(&lb.address().ip()));
+        let is_internal = is_single && !listen.is_loopback() && !plan.options.has(CPORT);
+        config.clients.entrances.is_internal = is_internal;
+        direct.set_internal_port(is_internal);
+    }
     let mut recorder = Recorder {
         node: node.clone(),
         placement: placement.clone(),
@@ -191,14 +182,26 @@ pub(super) fn serve(
     let telling = std::thread::spawn(move || {
         while let Ok(Some(progress)) = next.recv() {
             recorder.note(&progress);
-            recorder.placement.announce(&Announcement::Server { progress });
+            recorder.placement.announce(Announcement::Server { progress });
         }
     });
     let end = steps.clone();
     let progress = Arc::new(move |progress: Progress| drop(steps.send(Some(progress))));
     let udp = sockets.peer.local_addr().ok();
-    let ended =
-        placement.block_on(udp, |shutdown| server::run(config, sockets, progress, shutdown));
+    let ended = match placement.memory() {
+        Some(memory) => placement.block_on(udp, |shutdown| {
+            server::run_in_memory(
+                config,
+                sockets,
+                (memory.key.clone(), memory.take_state()),
+                progress,
+                shutdown,
+            )
+        }),
+        None => {
+            placement.block_on(udp, |shutdown| server::run(config, sockets, progress, shutdown))
+        }
+    };
     // All steps are reported before the reason for the end.
     let _ = end.send(None);
     let _ = telling.join();
@@ -258,16 +261,14 @@ impl Recorder {
             return;
         }
         let settings = ServerSettings {
-            options: self.plan.raw.clone(),
+            options: Record::of_node(&self.plan.options, NodeKind::Server),
             registered: accepted,
             ..ServerSettings::new(client, peer, self.plan.lbs.clone())
         };
         if self.recorded.as_ref() == Some(&settings) {
             return;
         }
-        if let Err(error) = self.node.record(&Settings::Server(settings.clone())) {
-            warn!("a restart will need its addresses on the command line: {error:#}");
-        }
+        self.placement.record(&self.node, &Settings::Server(settings.clone()));
         self.recorded = Some(settings);
     }
 }
@@ -280,12 +281,10 @@ mod tests {
     use super::*;
 
     fn recorder(node: &Node, registered: bool) -> Recorder {
-        let raw = RawOptions::default();
         let plan = Plan {
             place: ListenAddresses::at(lb(), lb()),
             lbs: vec![lb().into()],
-            options: raw.read().unwrap(),
-            raw,
+            options: Config::default(),
             registered,
         };
         Recorder {

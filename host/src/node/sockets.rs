@@ -9,14 +9,15 @@ use base::os::handover;
 use base::os::sockets::Sockets;
 use client::status;
 use cluster::ids::split_number;
+use config::Config;
+use config::options::{CIP, CPORT, SIP, SPORT};
+use config::values::{HttpAddress, LB_SERVER_PORT};
 use frontend::PortOptions;
 use nix::errno::Errno;
 use tracing::warn;
 
 use crate::data_dir::{DataDir, Node, Settings};
 use crate::operator::{access, query};
-use crate::options::command_line::AddressArgs;
-use crate::options::values::{HttpAddress, LB_SERVER_PORT};
 use crate::output::{CommandResult, Failure};
 use crate::process::{reexec, state};
 
@@ -74,7 +75,9 @@ impl Port {
 /// The addresses at which a node listens.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ListenAddresses {
+    /// For clients.
     pub client: (IpAddr, Port),
+    /// For other nodes.
     pub peer: (IpAddr, Port),
 }
 
@@ -83,7 +86,7 @@ impl ListenAddresses {
     /// recorded ones of the node, then the default: the IP address of the other nodes in the data
     /// folder.
     pub fn choose(
-        asked: &AddressArgs,
+        asked: &Config,
         recorded: Option<[SocketAddr; 2]>,
         data_dir: &DataDir,
         default: [Port; 2],
@@ -98,8 +101,8 @@ impl ListenAddresses {
             )
         };
         ListenAddresses {
-            client: choose(0, asked.cip, asked.cport),
-            peer: choose(1, asked.sip, asked.sport),
+            client: choose(0, asked.given(CIP), asked.given(CPORT)),
+            peer: choose(1, asked.given(SIP), asked.given(SPORT)),
         }
     }
 
@@ -143,14 +146,17 @@ impl ListenAddresses {
 }
 
 /// Binds the port of a node for HTTP, if it has one. `client` is the node's IP address for clients.
-pub fn bind_http(place: HttpAddress, client: IpAddr) -> CommandResult<Option<TcpListener>> {
+pub(crate) fn bind_http(place: HttpAddress, client: IpAddr) -> CommandResult<Option<TcpListener>> {
     place_of(place, client)
         .map(|at| bind(at, Purpose::HTTP, |_| None, listen_at_any_family))
         .transpose()
 }
 
 /// The same for Sentinel's protocol.
-pub fn bind_sentinel(place: HttpAddress, client: IpAddr) -> CommandResult<Option<TcpListener>> {
+pub(crate) fn bind_sentinel(
+    place: HttpAddress,
+    client: IpAddr,
+) -> CommandResult<Option<TcpListener>> {
     place_of(place, client).map(|at| bind(at, Purpose::SENTINEL, |_| None, listen_at)).transpose()
 }
 
@@ -207,7 +213,7 @@ fn listen_at_any_family(address: SocketAddr) -> io::Result<TcpListener> {
 ///
 /// Clients that may ask the client port for `stats` may also see the dashboard. If that port
 /// requires a password or a certificate, the dashboard is only on this machine.
-pub fn bind_default_http(client: IpAddr, clients: &PortOptions) -> Option<TcpListener> {
+pub(crate) fn bind_default_http(client: IpAddr, clients: &PortOptions) -> Option<TcpListener> {
     let ip = if clients.access.are_open() { client } else { LOOPBACK };
     let purpose = Purpose { protocol: "TCP", audience: "HTTP", advice: "choose one with --http" };
     let bound = bind((ip, Port::From(LB_HTTP_PORT)), purpose, |_| None, listen_at);
@@ -410,7 +416,8 @@ mod tests {
 
     #[test]
     fn what_was_asked_for_comes_first() {
-        let asked = AddressArgs { cip: None, cport: Some(1), sip: None, sport: None };
+        let mut asked = Config::default();
+        asked.set(CPORT, 1);
         let recorded = ["127.0.0.2:2", "127.0.0.2:3"].map(|address| address.parse().unwrap());
         let dir = tempfile::tempdir().unwrap();
         let data_dir = DataDir::at(dir.path()).unwrap();

@@ -16,19 +16,16 @@ use frontend::AccessFiles;
 use transport::ClusterKey;
 
 use crate::data_dir::DataDir;
-use crate::options::ClientPort;
-use crate::options::command_line::{Command, DEFAULT_DIR};
 use crate::output::{CommandResult, Failure, complain};
 
 static DIR: OnceLock<PathBuf> = OnceLock::new();
 static LB_NAMES: OnceLock<Vec<String>> = OnceLock::new();
 
-/// Uses the data folder and the names of load balancers of `command` from now on.
-pub fn init(command: &Command) {
-    let dir = command.data_dir().map_or_else(|| PathBuf::from(DEFAULT_DIR), PathBuf::from);
+/// Uses this data folder and these names of load balancers from now on.
+pub fn init(dir: PathBuf, lb_names: Vec<String>) {
     // Set only once, by `main`.
     let _ = DIR.set(dir);
-    let _ = LB_NAMES.set(command.lb_names());
+    let _ = LB_NAMES.set(lb_names);
 }
 
 /// Reads how this process gets access now. Nodes may have been started since the last call.
@@ -102,5 +99,5 @@ pub fn warn_of(files: &[AccessFiles]) {
 
 /// The options of a node's port for clients.
 pub fn port(node: &crate::data_dir::Node) -> Option<frontend::PortOptions> {
-    Some(node.readable_settings()?.options()?.read::<ClientPort>().ok()?.read())
+    Some(node.readable_settings()?.options()?.config().ok()?.client_port())
 }

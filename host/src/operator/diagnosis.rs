@@ -15,7 +15,7 @@ pub const LET_IN: &str = "commands get in with the cluster's cluster.key in the 
 
 /// Explains that one of these addresses is a load balancer's address for servers, if the folder knows
 /// it. Nothing listens there for commands.
-pub fn for_servers(data_dir: &DataDir, addresses: &[SocketAddr]) -> Option<String> {
+pub(crate) fn for_servers(data_dir: &DataDir, addresses: &[SocketAddr]) -> Option<String> {
     let known = data_dir.load_balancers().ok()?;
     let (node, lb) = known.into_iter().find(|(_, lb)| addresses.contains(&lb.server))?;
     let (name, peer, client) = (node.name, lb.server, lb.client);

@@ -56,7 +56,7 @@ pub(super) fn client_addresses(
 }
 
 /// Those of these addresses for servers at which a load balancer answers.
-pub fn answering(data_dir: &DataDir, peers: &[SocketAddr]) -> Vec<SocketAddr> {
+pub(crate) fn answering(data_dir: &DataDir, peers: &[SocketAddr]) -> Vec<SocketAddr> {
     dial_all(data_dir, peers, peers.len()).into_iter().map(|(peer, _)| peer).collect()
 }
 
@@ -93,7 +93,7 @@ pub fn status_at(data_dir: &DataDir, peers: &[SocketAddr]) -> Option<Status> {
 }
 
 /// Whether a node answers at this address for servers, and has another cluster key.
-pub fn has_other_key(data_dir: &DataDir, peer: SocketAddr) -> bool {
+pub(crate) fn has_other_key(data_dir: &DataDir, peer: SocketAddr) -> bool {
     let Ok(key) = ClusterKey::load(&data_dir.key_file()) else { return false };
     let greeted = query::wait_for(async {
         timeout(query::ANSWER, query::greet(peer, &key)).await.ok()?.err()
@@ -107,7 +107,7 @@ fn status(data_dir: &DataDir) -> Option<Status> {
 }
 
 /// The names of the servers on other hosts, as far as a load balancer tells.
-pub fn names_elsewhere(data_dir: &DataDir) -> CommandResult<Vec<String>> {
+pub(crate) fn names_elsewhere(data_dir: &DataDir) -> CommandResult<Vec<String>> {
     let here: Vec<_> = data_dir.nodes()?.iter().filter_map(Node::readable_settings).collect();
     let mut servers = status(data_dir).map(|status| status.servers).unwrap_or_default();
     servers.retain(|_, server| here.iter().all(|node| node.peer().ip() != server.peer.ip()));

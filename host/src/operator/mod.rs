@@ -2,6 +2,7 @@
 //!
 //! | module | contents |
 //! | --- | --- |
+//! | `target` | the options that name a cluster |
 //! | `query` | asks load balancers and servers, as a client |
 //! | `access` | how commands get in at ports for clients |
 //! | `orders` | orders for the leader, and the operator's links that carry them |
@@ -16,6 +17,7 @@ pub mod diagnosis;
 pub mod hosts;
 pub mod orders;
 pub mod query;
+mod target;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -25,12 +27,12 @@ use client::lbs::{self, LbNames};
 use client::race;
 use cluster::control::Report;
 use cluster::status::{State, Status};
+use query::LbLink;
+pub use target::{ClusterArgs, DataDirArgs};
 use transport::ClusterKey;
 
 use crate::data_dir::{DataDir, LbSettings, ServerSettings, Settings, is_folder};
-use crate::options::command_line::{ClusterArgs, DataDirArgs};
 use crate::output::{CommandResult, Failure, complain};
-use query::LbLink;
 
 /// Why a fixed cluster gives no status.
 const FIXED: &str = "its servers are a fixed cluster, without a load balancer";
@@ -81,7 +83,7 @@ impl Cluster {
         let lbs = match lbs::of_environment().map_err(Failure::usage)? {
             Some(named) => named,
             None => {
-                let local = lbs::local();
+                let local = lbs::find(false).map_err(Failure::usage)?;
                 complain!(
                     "store: {} knows no load balancer, so {} is asked; name others with --lb or {}",
                     data_dir.dir().display(),
@@ -96,8 +98,9 @@ impl Cluster {
     }
 
     /// Like [`find`](Self::find), for a command that takes no `--lb`.
-    pub fn of_folder(data_dir: &DataDirArgs) -> CommandResult<Cluster> {
-        Cluster::find(&ClusterArgs { lbs: LbNames::default(), data_dir: data_dir.clone() })
+    pub fn of_folder(data_dir: &DataDir) -> CommandResult<Cluster> {
+        let data_dir = DataDirArgs { dir: Some(data_dir.dir().to_owned()) };
+        Cluster::find(&ClusterArgs { lbs: LbNames::default(), data_dir })
     }
 
     /// The cluster with the load balancers at these addresses for servers.
@@ -260,7 +263,7 @@ impl Cluster {
 ///
 /// # Errors
 /// One of them does not answer. A server must know all of them.
-pub fn registration(lbs: &[Vec<SocketAddr>]) -> CommandResult<Vec<SocketAddr>> {
+pub(crate) fn registration(lbs: &[Vec<SocketAddr>]) -> CommandResult<Vec<SocketAddr>> {
     let peers = lbs.iter().map(|addresses| {
         let status = query::status_or_errors(addresses).map_err(|errors| errors.join("; "));
         status.and_then(|status| peer(&status)).map_err(|why| {
@@ -282,7 +285,7 @@ fn peer(status: &Status) -> Result<SocketAddr, String> {
 }
 
 /// Whether other hosts may have nodes of the folder's cluster, as they can reach those of the folder.
-pub fn is_spread(data_dir: &DataDir) -> CommandResult<bool> {
+pub(crate) fn is_spread(data_dir: &DataDir) -> CommandResult<bool> {
     let lbs = data_dir.load_balancers()?;
     // A restored server knows no load balancer before its first start. It is the whole cluster.
     let is_member = |server: &ServerSettings| server.registered && !server.lbs.is_empty();

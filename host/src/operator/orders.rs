@@ -12,9 +12,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 use transport::{ClusterKey, Endpoint, Lane, Link, Receive};
 
 use super::Cluster;
+use super::ClusterArgs;
 use super::query::{self, LbLink};
 use crate::data_dir::DataDir;
-use crate::options::command_line::ClusterArgs;
 use crate::output::{CommandResult, Failure, complain, say};
 
 /// An order must be carried out within this time.
@@ -62,7 +62,7 @@ pub fn order(args: &ClusterArgs, order: &Order) -> CommandResult<String> {
 }
 
 /// Whether a leader answers through the load balancer at this address for servers.
-pub fn reaches_leader(data_dir: &DataDir, lb: SocketAddr) -> bool {
+pub(crate) fn reaches_leader(data_dir: &DataDir, lb: SocketAddr) -> bool {
     let ask = async |mut channel: OrderChannel| match channel.ask(&Order::ReadSettings).await? {
         OrderOutcome::Done(settings) => Ok(settings),
         _ => Err(Failure::unreachable("no server leads")),
@@ -85,6 +85,7 @@ pub fn introduce(
     })
 }
 
+/// Gives an order to the cluster, and prints its outcome.
 pub fn run(
     args: &ClusterArgs,
     give: impl AsyncFnOnce(OrderChannel) -> CommandResult<String>,
@@ -116,6 +117,7 @@ pub struct OrderChannel {
     endpoint: Endpoint,
     link: Link,
     answers: mpsc::UnboundedReceiver<OrderOutcome>,
+    /// When it stops trying.
     pub until: Instant,
     /// The reported reasons for waiting.
     told: Vec<String>,
@@ -179,6 +181,7 @@ impl OrderChannel {
         self.until = Instant::now() + TIMEOUT;
     }
 
+    /// Asks once for the outcome of an order.
     pub async fn ask(&mut self, wanted: &Order) -> CommandResult<OrderOutcome> {
         let message = ToLb::Operate(wanted.clone());
         let text = serde_json::to_vec(&message).unwrap_or_default();

@@ -14,7 +14,7 @@ use super::access;
 use crate::output::CommandResult;
 
 /// A load balancer or a server must answer within this time.
-pub(super) const ANSWER: Duration = Duration::from_secs(1);
+pub(crate) const ANSWER: Duration = Duration::from_secs(1);
 
 /// Waits for answers from other processes.
 pub fn wait_for<T>(answers: impl Future<Output = T>) -> CommandResult<T> {
@@ -112,7 +112,7 @@ pub struct LbLink {
 }
 
 /// Dials the load balancer whose address for servers is `lb`.
-pub async fn dial(lb: SocketAddr, key: &ClusterKey) -> Result<LbLink, String> {
+pub(crate) async fn dial(lb: SocketAddr, key: &ClusterKey) -> Result<LbLink, String> {
     match greet(lb, key).await.map_err(|error| error.to_string())? {
         (endpoint, link, Party::LoadBalancer { client, .. }) => {
             Ok(LbLink { endpoint, link, client })

@@ -114,6 +114,12 @@ impl fmt::Display for Failure {
     }
 }
 
+impl From<config::Error> for Failure {
+    fn from(error: config::Error) -> Self {
+        Failure::usage(error.0)
+    }
+}
+
 impl From<anyhow::Error> for Failure {
     fn from(error: anyhow::Error) -> Self {
         let code = if error.is::<server::Removed>() { REMOVED } else { REFUSED };

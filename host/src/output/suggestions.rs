@@ -11,6 +11,8 @@ use std::sync::OnceLock;
 use base::input::without_passwords;
 use clap::Command;
 
+use crate::process::arguments;
+
 static COMPLETION: OnceLock<Completion> = OnceLock::new();
 
 static REPLACEMENT: OnceLock<Replacement> = OnceLock::new();
@@ -34,7 +36,7 @@ pub fn init(definition: fn() -> Command, options: Vec<(&'static str, String)>) {
 }
 
 /// Asks `replacement` about each suggestion from now on. Only the first call counts.
-pub fn replace_by(replacement: Replacement) {
+pub(crate) fn replace_by(replacement: Replacement) {
     let _ = REPLACEMENT.set(replacement);
 }
 
@@ -99,18 +101,15 @@ pub fn quoted(word: &str) -> String {
 }
 
 /// This process's command line, ready to be typed again, but without a password.
-pub fn own_command_line() -> String {
-    let mut is_secret = false;
-    let words = std::env::args_os().map(|word| {
-        let word = word.to_string_lossy();
-        let flag = word.split(['=', ' ']).next().unwrap_or_default().to_ascii_lowercase();
-        let has_secret = matches!(&*flag, "--requirepass" | "--masterauth" | "--primaryauth");
-        match std::mem::replace(&mut is_secret, has_secret && flag.len() == word.len()) {
-            true => "PASSWORD".to_owned(),
-            false if has_secret && !is_secret => format!("{flag}=PASSWORD"),
-            false => quoted(&without_passwords(&word)),
-        }
-    });
+pub(crate) fn own_command_line() -> String {
+    let words = arguments::ALL.iter().zip(arguments::passwords(&arguments::ALL)).map(
+        |(word, password_at)| match password_at
+            .map(|at| String::from_utf8_lossy(&word.as_encoded_bytes()[..at]))
+        {
+            Some(before) => quoted(&format!("{before}PASSWORD")),
+            None => quoted(&without_passwords(&word.to_string_lossy())),
+        },
+    );
     words.collect::<Vec<_>>().join(" ")
 }
 
@@ -148,13 +147,25 @@ fn same_file(one: &Path, other: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use clap::{Arg, ArgAction};
+
     use super::*;
-    use crate::options::command_line::Cli;
-    use clap::CommandFactory;
+
+    fn definition() -> Command {
+        let [dir, lb, json] = ["dir", "lb", "json"].map(|name| Arg::new(name).long(name));
+        let operand = Arg::new("operand").required(true);
+        Command::new("store").subcommands([
+            Command::new("up").arg(&dir),
+            Command::new("status").args([&dir, &lb, &json.action(ArgAction::SetTrue)]),
+            Command::new("stop").args([&dir, &operand]),
+            Command::new("recover").arg(&operand),
+            Command::new("backup").args([&dir, &operand]),
+        ])
+    }
 
     fn completed(command: &str) -> String {
         let options = vec![("dir", "my data/it's".to_owned()), ("lb", "a:1".to_owned())];
-        let completion = Completion { definition: Cli::command, options };
+        let completion = Completion { definition, options };
         complete(command, &completion, &|name| format!("bin/{name}"))
     }
 

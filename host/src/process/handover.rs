@@ -53,6 +53,7 @@ pub(super) static FOLDER: OnceLock<PathBuf> = OnceLock::new();
 pub struct Keeper(PathBuf);
 
 impl Keeper {
+    /// Waits for the sockets of the node in `dir`.
     pub fn start(dir: &Path) -> io::Result<Keeper> {
         // A command that was killed has left its file.
         let _ = fs::remove_file(dir.join(FILE));
@@ -95,7 +96,7 @@ pub fn inherit(dir: &Path) {
 }
 
 /// Takes the sockets that a command has kept for the node in `dir`.
-pub fn take_kept(dir: &Path) {
+pub(crate) fn take_kept(dir: &Path) {
     let Some(keeper) = call_keeper(dir, TAKES) else { return };
     let warn = |error: &io::Error| warn!(%error, "cannot take over all sockets");
     while let Ok(Some(passed)) = receive(&keeper).inspect_err(warn) {
@@ -117,7 +118,7 @@ fn take_activated() -> io::Result<()> {
 }
 
 /// Gives the listening sockets to a command that restarts the node in `dir`, if there is one.
-pub fn give_listeners(dir: &Path) {
+pub(crate) fn give_listeners(dir: &Path) {
     let Some(keeper) = call_keeper(dir, GIVES) else { return };
     let listeners = handover::expect_successor();
     if let Err(error) = listeners.iter().try_for_each(|it| send(&keeper, it.as_raw_fd(), &[])) {

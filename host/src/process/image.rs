@@ -15,7 +15,7 @@ pub(super) const KEY_FILE: &str = "/key/cluster.key";
 const TOOLS: [&str; 5] = ["sh", "bash", "redis-cli", "valkey-cli", "redis-benchmark"];
 
 /// Whether this is the image, and no cluster key is mounted in it.
-pub fn lacks_key() -> bool {
+pub(crate) fn lacks_key() -> bool {
     std::env::var_os("STORE_KEY_FILE").is_some_and(|path| path == KEY_FILE)
         && matches!(Path::new(KEY_FILE).try_exists(), Ok(false))
 }

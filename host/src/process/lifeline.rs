@@ -19,13 +19,13 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use base::os::files::folder_of;
+use config::{NodeKind, Record};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 use nix::unistd::{Pid, Uid};
 use serde::{Deserialize, Serialize};
 
-use super::logging::hosted::NodeKind;
 use super::logging::writer;
 use super::program;
 use super::spawn_without_signals;
@@ -48,9 +48,16 @@ pub enum Greeting {
     Stop(String),
     /// `store down`: everything is to end.
     Down,
-    /// This node is to be hosted, with the command line that it would have. If it is, one empty line
+    /// This node is to be hosted, with these options. If it is, one empty line
     /// follows, and then its announcements.
-    Host { name: String, kind: NodeKind, words: Vec<OsString> },
+    Host {
+        /// The node.
+        name: String,
+        /// Load balancer or server.
+        kind: NodeKind,
+        /// What it is given now.
+        options: Record,
+    },
     /// This hosted node is to end, as by SIGTERM.
     End(String),
     /// The process is to go on as this program, unless any node would end with it.
@@ -78,7 +85,7 @@ pub fn variable() -> Option<(&'static str, &'static str)> {
 
 /// Whether the other side is this user, root, or the folder's owner. An abstract socket has no
 /// permissions of its own.
-pub fn is_trusted(stream: &UnixStream, data_dir: &Path) -> bool {
+pub(crate) fn is_trusted(stream: &UnixStream, data_dir: &Path) -> bool {
     getsockopt(stream, PeerCredentials).is_ok_and(|peer| {
         [0, Uid::effective().as_raw()].contains(&peer.uid())
             || data_dir.metadata().is_ok_and(|folder| folder.uid() == peer.uid())
@@ -86,7 +93,7 @@ pub fn is_trusted(stream: &UnixStream, data_dir: &Path) -> bool {
 }
 
 /// Whether the other side may choose what this process runs: it is this user, or root.
-pub fn is_own_user(stream: &UnixStream) -> bool {
+pub(crate) fn is_own_user(stream: &UnixStream) -> bool {
     getsockopt(stream, PeerCredentials)
         .is_ok_and(|peer| [0, Uid::effective().as_raw()].contains(&peer.uid()))
 }
@@ -113,7 +120,7 @@ pub fn is_hosted(dir: &Path, pid: u32) -> bool {
 
 /// Sends a [`Greeting::Host`]. Returns the connection and the process if that hosts the node. One of
 /// another program is not asked, as a node runs the program of the command that starts it.
-pub fn ask_to_host(data_dir: &Path, greeting: &Greeting) -> Option<(UnixStream, u32)> {
+pub(crate) fn ask_to_host(data_dir: &Path, greeting: &Greeting) -> Option<(UnixStream, u32)> {
     let pid = listener(data_dir).filter(|pid| program::is_run_by(*pid))?;
     Some((ask(data_dir, greeting)?, pid))
 }
@@ -147,7 +154,7 @@ pub fn tell(data_dir: &Path, order: &Greeting) -> bool {
 }
 
 /// Ties this process, which is the node in `dir`, to its folder's `store up --foreground`, if any.
-pub fn attach(dir: &Path, name: &str) -> anyhow::Result<()> {
+pub(crate) fn attach(dir: &Path, name: &str) -> anyhow::Result<()> {
     let Some(stream) = connect(folder_of(dir), &Greeting::Node(name.to_owned())) else {
         ensure!(std::env::var_os(REQUIRED).is_none(), "the command that started it has ended");
         return Ok(());

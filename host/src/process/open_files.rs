@@ -60,7 +60,7 @@ pub fn limit_of(pid: u32) -> Option<u64> {
 }
 
 /// Makes room for the client connections that are `wanted`, and returns for how many there is some.
-pub fn for_clients(wanted: usize) -> usize {
+pub(crate) fn for_clients(wanted: usize) -> usize {
     let room = clients_within(limit());
     if room < wanted {
         warn!(

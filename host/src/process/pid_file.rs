@@ -7,12 +7,15 @@ use std::path::{Path, PathBuf};
 pub struct PidFile(PathBuf);
 
 impl PidFile {
+    pub(crate) fn at(path: &Path) -> Self {
+        PidFile(path.to_owned())
+    }
+
     /// As Redis does, the process runs on without a file that it cannot write.
-    pub fn write(path: &Path) -> Self {
+    pub fn write(path: &Path) {
         if let Err(error) = fs::write(path, contents()) {
             tracing::warn!("cannot write the pidfile {}: {error}", path.display());
         }
-        PidFile(path.to_owned())
     }
 }
 

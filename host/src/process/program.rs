@@ -21,7 +21,7 @@ pub struct Program {
 
 impl Program {
     /// The program of the process `pid`. `None` if that is this program, or cannot be read.
-    pub fn other_of(pid: u32) -> Option<Program> {
+    pub(crate) fn other_of(pid: u32) -> Option<Program> {
         let link = link_of(pid);
         let file = File::open(&link).ok().filter(|_| !is_run_by(pid))?;
         Some(Program { file, installed_at: installed_at(&link).ok()? })
@@ -42,7 +42,7 @@ pub fn own() -> io::Result<PathBuf> {
 }
 
 /// A path by which another process can start this program, while this process runs.
-pub fn own_for_others() -> io::Result<PathBuf> {
+pub(crate) fn own_for_others() -> io::Result<PathBuf> {
     Ok(prefer_installed(std::env::current_exe()?, link_of(std::process::id())))
 }
 

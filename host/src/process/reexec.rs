@@ -20,7 +20,7 @@ const RESTARTED: &str = "STORE_BEGAN_AGAIN";
 const PANICKED: &str = "STORE_PANICKED";
 
 /// When the node of this process began to serve.
-pub static SERVES_SINCE: OnceLock<Instant> = OnceLock::new();
+pub(crate) static SERVES_SINCE: OnceLock<Instant> = OnceLock::new();
 
 /// Set for a `store redis-server` that leaves the start of its nodes to a command, or to its watchdog: the
 /// number of its panics in a row.
@@ -28,7 +28,7 @@ const EMPTY: &str = "STORE_BEGAN_EMPTY";
 
 thread_local! {
     /// Whether the hosted node that this thread starts has served.
-    pub static HOSTED_HAS_SERVED: Cell<bool> = const { Cell::new(false) };
+    pub(crate) static HOSTED_HAS_SERVED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Whether the node has served since it was started by a command.
@@ -37,7 +37,7 @@ pub fn has_served() -> bool {
 }
 
 /// The number of panics in a row, if this process was started by [`empty`].
-pub fn began_empty() -> Option<u32> {
+pub(crate) fn began_empty() -> Option<u32> {
     std::env::var(EMPTY).ok()?.parse().ok()
 }
 
@@ -48,8 +48,9 @@ pub fn empty(program: &Path, panics: u32) -> Command {
     command
 }
 
-fn same_line(program: &Path) -> Command {
-    let mut line = std::env::args_os();
+/// This command line once more, as `program`.
+pub(crate) fn same_line(program: &Path) -> Command {
+    let mut line = super::arguments::ALL.iter().cloned();
     let mut command = Command::new(program);
     command.arg0(line.next().unwrap_or_else(|| program.into())).args(line);
     if systemd::listens() && !systemd::waits() {
@@ -67,14 +68,14 @@ pub fn last_restart() -> Option<(u32, String)> {
 }
 
 /// The panic after which this program was restarted.
-pub fn panicked() -> Option<String> {
+pub(crate) fn panicked() -> Option<String> {
     std::env::var(PANICKED).ok()
 }
 
 /// Replaces the process by a new start of the program, which closes all files and ends all other
 /// threads. The process keeps the lock of its folder, and signals that it has not obeyed yet. Returns
 /// only if that fails, with the reason.
-pub fn exec(name: &str, failures: u32, panicked: Option<&str>) -> std::io::Error {
+pub(crate) fn exec(name: &str, failures: u32, panicked: Option<&str>) -> std::io::Error {
     let program = match program::own() {
         Ok(program) => program,
         Err(error) => return error,

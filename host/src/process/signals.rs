@@ -109,7 +109,7 @@ pub fn listen() -> anyhow::Result<CancellationToken> {
 }
 
 /// Runs `body` on a runtime of one thread until it ends. Ctrl-C or SIGTERM cancels its token.
-pub fn block_on<F, T>(body: impl FnOnce(CancellationToken) -> F) -> anyhow::Result<T>
+pub(crate) fn block_on<F, T>(body: impl FnOnce(CancellationToken) -> F) -> anyhow::Result<T>
 where
     F: Future<Output = anyhow::Result<T>>,
 {
@@ -128,13 +128,15 @@ where
 
 /// Runs `body` as a task of the runtime. Use it in [`block_on`] for what is woken often: each time
 /// before the runtime continues the body of `block_on` itself, it asks the kernel for more events.
-pub async fn as_task<T: Send + 'static>(body: impl Future<Output = T> + Send + 'static) -> T {
+pub(crate) async fn as_task<T: Send + 'static>(
+    body: impl Future<Output = T> + Send + 'static,
+) -> T {
     // Nothing aborts the task, so it can only fail by a panic.
     tokio::spawn(body).await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
 /// Waits for `pause`. Returns whether Ctrl-C or SIGTERM came during or before it.
-pub fn is_stopped_within(pause: Duration) -> anyhow::Result<bool> {
+pub(crate) fn is_stopped_within(pause: Duration) -> anyhow::Result<bool> {
     if listen().is_err() {
         // No thread can be started, which may be the very reason for this pause. Signals then end
         // the process in the usual way.

@@ -73,7 +73,7 @@ const LISTENING: [&str; 2] = ["0A", "07"];
 
 /// Whether `address` is taken by the process `pid` alone. `protocol` is `TCP` or `UDP`. `None`: the
 /// system does not tell.
-pub fn is_only_of(pid: u32, protocol: &str, address: SocketAddr) -> Option<bool> {
+pub(crate) fn is_only_of(pid: u32, protocol: &str, address: SocketAddr) -> Option<bool> {
     let own = sockets_of(pid)?;
     let file = format!("/proc/net/{}", protocol.to_lowercase());
     let table =
@@ -88,7 +88,7 @@ pub fn is_only_of(pid: u32, protocol: &str, address: SocketAddr) -> Option<bool>
 }
 
 /// Whether the process `pid` has the Unix socket at `path`. `None`: the system does not tell.
-pub fn has_unix_socket(pid: u32, path: &Path) -> Option<bool> {
+pub(crate) fn has_unix_socket(pid: u32, path: &Path) -> Option<bool> {
     let own = sockets_of(pid)?;
     let table = fs::read("/proc/net/unix").ok()?;
     let is_it = |line: &str| {

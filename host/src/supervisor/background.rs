@@ -3,7 +3,6 @@
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek, SeekFrom};
-use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Child;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
@@ -48,10 +47,11 @@ impl Background {
     }
 
     /// A node that the process `pid` hosts.
-    pub(super) fn hosted(node: Node, pid: u32, announcements: UnixStream) -> Self {
-        Background { node, pid, child: None, announcements: read_announcements(announcements) }
+    pub(super) fn hosted(node: Node, pid: u32, announcements: Receiver<Announcement>) -> Self {
+        Background { node, pid, child: None, announcements }
     }
 
+    /// The id of its process.
     pub fn pid(&self) -> u32 {
         self.pid
     }
@@ -111,6 +111,10 @@ impl Background {
         let (name, log) = (&self.node.name, self.node.log_path());
         let (tail, log) = (tail(&log).unwrap_or_default(), log.display());
         Err(match last {
+            // A node without a disk has no log of its own.
+            Some(Announcement::Failed { why, code }) if !self.node.dir.exists() => {
+                Failure { code, ..Failure::refused(why) }
+            }
             Some(Announcement::Failed { why, code }) => Failure {
                 code,
                 ..Failure::refused(format!("{name} did not start: {why}\nIts log: {log}"))
@@ -122,7 +126,7 @@ impl Background {
     }
 
     /// Ends the process, because its start has failed.
-    pub(super) fn terminate(mut self) {
+    pub(crate) fn terminate(mut self) {
         // Cannot fail for lack of permission, because this user has started it.
         let _ = stop::terminate(&self.node, self.pid);
         let Some(child) = &mut self.child else { return self.await_hosted_end() };
@@ -152,7 +156,7 @@ impl Background {
     }
 }
 
-fn read_announcements(from: impl Read + Send + 'static) -> Receiver<Announcement> {
+pub(super) fn read_announcements(from: impl Read + Send + 'static) -> Receiver<Announcement> {
     let (sender, announcements) = mpsc::channel();
     std::thread::spawn(move || {
         let lines = BufReader::new(from).lines().map_while(Result::ok);

@@ -7,28 +7,28 @@ use std::io::{self, BufRead, BufReader, ErrorKind, IsTerminal, Write};
 use std::net::Shutdown;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::os::unix::process::CommandExt;
+use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use base::os::sync::locked;
 use base::os::systemd;
+use config::options::{LOG_FORMAT, MEMORY_ONLY};
+use config::values::LogFormat;
+use config::{Config, HostConfig, NodeKind};
 use nix::sys::signal::{SigSet, Signal, kill};
-use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 use tracing::{info, warn};
 
-use super::Supervisor;
 use super::one_process::OneProcess;
 use super::stop::POLL;
-use crate::data_dir::command_lock::CommandLock;
 use crate::data_dir::{DataDir, Node, Settings};
-use crate::node::auto_restart::{CALM, pause_after};
-use crate::options::RawOptions;
+use crate::node::announce::Announcement;
+use crate::node::placement::Memory;
 use crate::output::{CommandResult, Failure};
 use crate::process::lifeline::{self, Greeting};
-use crate::process::logging::hosted::NodeKind;
-use crate::process::logging::writer::{self, LogFormat};
+use crate::process::logging::writer;
 use crate::process::program::Program;
 use crate::process::reexec;
 use crate::process::{logging, spawn_without_signals, state};
@@ -39,8 +39,8 @@ const ENDS_WITHIN: Duration = Duration::from_secs(7);
 /// How long the end waits for whoever reads the log.
 const LAST_LINES: Duration = Duration::from_secs(1);
 
-/// What the threads of `store up --foreground` share.
-pub struct Foreground {
+/// What the threads of a host's process share.
+pub(crate) struct Foreground {
     pub data_dir: DataDir,
     pub(super) format: LogFormat,
     /// The first reason to end.
@@ -54,17 +54,15 @@ pub struct Foreground {
     /// Set for `store redis-server`.
     one_process: Option<OneProcess>,
     /// While it is open, no new folder gets the number after which the socket is named.
-    _folder: File,
+    _folder: Option<File>,
 }
 
 impl Foreground {
     /// Takes over a folder on which nothing runs. Must be called before other threads start, because
     /// they would receive the signals.
-    pub fn begin(
-        data_dir: &DataDir,
-        format: LogFormat,
-        hosts_nodes: bool,
-    ) -> CommandResult<Arc<Self>> {
+    pub(crate) fn begin(data_dir: &DataDir, config: &HostConfig) -> CommandResult<Arc<Self>> {
+        let format = config.options.get(LOG_FORMAT);
+        let has_disk = !config.options.get(MEMORY_ONLY);
         let dir = data_dir.dir().display();
         let is_in_use = || {
             Failure::refused(format!(
@@ -74,12 +72,13 @@ impl Foreground {
         // The first process of a container gets only the signals that it blocks or handles.
         let signals = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]);
         signals.thread_block().context("cannot listen to signals")?;
-        let listener = match lifeline::listen(data_dir.dir()) {
+        let listener = match has_disk.then(|| lifeline::listen(data_dir.dir())).transpose() {
             Err(error) if error.kind() == ErrorKind::AddrInUse => return Err(is_in_use()),
             other => other.context("cannot listen for nodes")?,
         };
         // Those of a command that was killed may still be stopping.
-        if !wait_for(&data_dir.nodes()?, |_| ()) {
+        let nodes = data_dir.nodes()?;
+        if !wait_for(|| running(&nodes).collect(), |_| ()) {
             return Err(is_in_use());
         }
         logging::start(logging::FOREGROUND, format, None).map_err(Failure::usage)?;
@@ -91,17 +90,26 @@ impl Foreground {
             lifelines: Mutex::default(),
             programs: Mutex::default(),
             stopped: Mutex::default(),
-            one_process: hosts_nodes.then(OneProcess::start).transpose()?,
-            _folder: File::open(data_dir.dir()).with_context(|| format!("cannot read {dir}"))?,
+            one_process: config
+                .redis
+                .is_one_process
+                .then(|| OneProcess::start(has_disk))
+                .transpose()?,
+            _folder: has_disk
+                .then(|| File::open(data_dir.dir()))
+                .transpose()
+                .with_context(|| format!("cannot read {dir}"))?,
         });
         this.spawn("signals", move |this| this.wait_for_signal(signals));
-        this.spawn("lifelines", move |this| this.accept(&listener));
+        if let Some(listener) = listener {
+            this.spawn("lifelines", move |this| this.accept(&listener));
+        }
         Ok(this)
     }
 
     /// Runs `work` on a thread until it fails, or a signal or `store down` comes. So the end never
     /// waits for a start that takes long. Then stops all nodes.
-    pub fn run(
+    pub(crate) fn run(
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> CommandResult + Send + 'static,
     ) -> CommandResult {
@@ -118,34 +126,61 @@ impl Foreground {
     }
 
     /// Whether nothing must be started any more.
-    pub fn is_ending(&self) -> bool {
+    pub(crate) fn is_ending(&self) -> bool {
         self.outcome.get().is_some()
     }
 
     /// Whether all nodes run in this process. Then none can die by itself.
-    pub fn hosts_all(&self) -> bool {
+    pub(crate) fn hosts_all(&self) -> bool {
         self.one_process.as_ref().is_some_and(|it| it.running() == 2) && !self.has_lifelines()
+    }
+
+    /// Set if the host has no disk.
+    pub(crate) fn memory(&self) -> Option<&Memory> {
+        self.one_process.as_ref()?.memory.as_deref()
+    }
+
+    /// Starts a node in this process, if that has a place for it.
+    pub(super) fn host(
+        &self,
+        kind: NodeKind,
+        name: &str,
+        options: Config,
+    ) -> Option<Receiver<Announcement>> {
+        let one_process = self.one_process.as_ref()?;
+        locked(&self.stopped).remove(name);
+        locked(&self.programs).remove(name);
+        one_process.host(&self.data_dir, kind, name, options)
+    }
+
+    /// The program that a node has last run, unless it is that of this process.
+    pub(super) fn program_of(&self, node: &Node) -> Option<Arc<Program>> {
+        locked(&self.programs).get(&node.name).cloned()
     }
 
     fn has_lifelines(&self) -> bool {
         locked(&self.lifelines).values().any(|it| it.strong_count() > 0)
     }
 
-    fn is_stopped_by_operator(&self, node: &Node) -> bool {
+    pub(super) fn is_stopped_by_operator(&self, node: &Node) -> bool {
         locked(&self.stopped).contains(&node.name)
     }
 
     /// Stops the load balancers first, as they need the servers to answer their last requests.
-    pub fn stop_nodes(&self) {
+    pub(crate) fn stop_nodes(&self) {
         let nodes = self.data_dir.nodes().unwrap_or_default().into_iter();
         let (lbs, servers): (Vec<_>, Vec<_>) = nodes.partition(is_lb);
         let lifeline = |node: &Node| locked(&self.lifelines).get(&node.name)?.upgrade();
-        for nodes in [lbs, servers] {
+        for (kind, nodes) in [(NodeKind::LoadBalancer, lbs), (NodeKind::Server, servers)] {
+            let hosted = || self.one_process.as_ref()?.node(kind);
             // Again and again, as a node may be starting just now.
-            wait_for(&nodes, |node| {
-                let _ = lifeline(node).map(|it| it.shutdown(Shutdown::Write));
-                self.one_process.iter().for_each(|it| it.end(&node.name));
-            });
+            wait_for(
+                || running(&nodes).chain(hosted()).collect(),
+                |node| {
+                    let _ = lifeline(node).map(|it| it.shutdown(Shutdown::Write));
+                    self.one_process.iter().for_each(|it| it.end(&node.name));
+                },
+            );
             for node in nodes.iter().filter(|node| lifeline(node).is_some()) {
                 if let Some(pid) = node.running().filter(|pid| node.elsewhere(*pid).is_none()) {
                     warn!("{} (pid {pid}) does not stop, and is killed", node.name);
@@ -155,7 +190,7 @@ impl Foreground {
         }
     }
 
-    fn end(&self, outcome: CommandResult) {
+    pub(super) fn end(&self, outcome: CommandResult) {
         let _ = self.outcome.set(outcome);
     }
 
@@ -206,7 +241,8 @@ impl Foreground {
                 locked(&self.stopped).remove(&name);
                 locked(&self.lifelines).insert(name.clone(), Arc::downgrade(stream));
                 for line in lines {
-                    let line = self.format.labelled(&name, &String::from_utf8_lossy(&line));
+                    let line =
+                        writer::labelled(self.format, &name, &String::from_utf8_lossy(&line));
                     logging::logfile::copy(line.as_bytes());
                     let _ = io::stderr().write_all(line.as_bytes());
                 }
@@ -218,16 +254,12 @@ impl Foreground {
                 // The connection stays open until this process ends.
                 lines.for_each(drop);
             }
-            Some(Greeting::Host { name, kind, words }) => {
-                if let Some(one_process) = one_process {
-                    locked(&self.stopped).remove(&name);
-                    locked(&self.programs).remove(&name);
-                    one_process.host(
-                        &self.data_dir,
-                        (&self.data_dir.node(&name), kind),
-                        words,
-                        stream,
-                    );
+            Some(Greeting::Host { name, kind, options }) => {
+                let options = one_process.and(options.config().ok());
+                if let Some(announcements) = options.and_then(|it| self.host(kind, &name, it)) {
+                    // The node also runs if the command is gone.
+                    let _ = (&**stream).write_all(b"\n");
+                    announcements.iter().for_each(|it| it.send_to(&**stream));
                 }
             }
             Some(Greeting::End(name)) => self.one_process.iter().for_each(|it| it.end(&name)),
@@ -246,105 +278,23 @@ impl Foreground {
     }
 }
 
-fn is_lb(node: &Node) -> bool {
+pub(super) fn is_lb(node: &Node) -> bool {
     matches!(node.readable_settings(), Some(Settings::LoadBalancer(_)))
 }
 
-/// Waits until these nodes have ended, and `nudge`s those that run. Returns whether they have.
-fn wait_for(nodes: &[Node], nudge: impl Fn(&Node)) -> bool {
+fn running(nodes: &[Node]) -> impl Iterator<Item = Node> {
+    nodes.iter().filter(|node| node.running().is_some()).cloned()
+}
+
+/// Waits until no node is `running`, and `nudge`s those that are. Returns whether all have ended.
+fn wait_for(running: impl Fn() -> Vec<Node>, nudge: impl Fn(&Node)) -> bool {
     let until = Instant::now() + ENDS_WITHIN;
     loop {
-        let running: Vec<_> = nodes.iter().filter(|node| node.running().is_some()).collect();
+        let running = running();
         if running.is_empty() || Instant::now() > until {
             return running.is_empty();
         }
-        running.into_iter().for_each(&nudge);
+        running.iter().for_each(&nudge);
         std::thread::sleep(POLL);
-    }
-}
-
-// Starts the dead nodes of a `store up --foreground` again, as they ran before.
-//
-// A node stays down if an operator has stopped or removed it. Nothing is started while another
-// command has the folder's lock: `store restart` stops nodes, too.
-
-/// After so many restarts in a row, a node that gets no process ends the command, unless another node of
-/// its kind runs. Whatever has started the command can then see the failure, and start it anew.
-const MAX_FAILED_STARTS: u32 = 5;
-
-/// Remembers the restarts, so that the pauses between them grow.
-pub struct Watchdog<'a> {
-    foreground: &'a Foreground,
-    /// What load balancers need at each start, and do not record.
-    for_lbs: RawOptions,
-    /// For each node, its last restart, and how many came shortly before that.
-    restarts: BTreeMap<String, (Instant, u32)>,
-}
-
-impl<'a> Watchdog<'a> {
-    pub fn new(foreground: &'a Foreground, for_lbs: RawOptions) -> Self {
-        Watchdog { foreground, for_lbs, restarts: BTreeMap::new() }
-    }
-
-    /// Starts the nodes that are due. It does not wait for them: their logs tell how they fare.
-    pub fn look(&mut self) -> CommandResult {
-        // The first process of a container also inherits the children of others.
-        while waitpid(None, Some(WaitPidFlag::WNOHANG)).is_ok_and(|it| it.pid().is_some()) {}
-        let (data_dir, format) = (&self.foreground.data_dir, self.foreground.format);
-        let nodes = data_dir.nodes()?;
-        if nodes.iter().all(|node| self.due(node).is_none()) {
-            return Ok(());
-        }
-        let Some(lock) = CommandLock::try_take(data_dir)? else { return Ok(()) };
-        lock.refuse_unfinished()?;
-        let supervisor = Supervisor { data_dir, lock };
-        for node in &nodes {
-            let Some(settings) = self.due(node) else { continue };
-            let last = self.restarts.get(&node.name).filter(|(at, _)| at.elapsed() < CALM);
-            let failures = last.map_or(0, |(_, failures)| failures + 1);
-            self.restarts.insert(node.name.clone(), (Instant::now(), failures));
-            warn!("{} has ended, and starts again", node.name);
-            let (kind, options) = match settings {
-                Settings::LoadBalancer(_) => (NodeKind::LoadBalancer, &self.for_lbs),
-                _ => (NodeKind::Server, &RawOptions::default()),
-            };
-            let program = locked(&self.foreground.programs).get(&node.name).cloned();
-            if let Err(failure) =
-                supervisor.start(kind, &node.name, options, format, program.as_deref())
-            {
-                let stands_in =
-                    |other: &Node| is_lb(other) == is_lb(node) && other.running().is_some();
-                if failures >= MAX_FAILED_STARTS && !nodes.iter().any(stands_in) {
-                    self.foreground.end(Err(Failure::refused(format!(
-                        "{} stays down, so all nodes stop: {failure}. Mend that, and run this command again",
-                        node.name
-                    ))));
-                }
-                return Err(failure);
-            }
-        }
-        Ok(())
-    }
-
-    /// The settings of a node that should be started now.
-    fn due(&self, node: &Node) -> Option<Settings> {
-        let last = self.restarts.get(&node.name);
-        // Orders come before the end of a node, so they are looked at after it.
-        if node.running().is_some()
-            || last.is_some_and(|(at, failures)| at.elapsed() < pause_after(*failures))
-            || self.foreground.is_stopped_by_operator(node)
-            || self.foreground.is_ending()
-        {
-            return None;
-        }
-        node.readable_settings().filter(|settings| match settings {
-            Settings::LoadBalancer(_) => true,
-            Settings::Server(server) => {
-                server.registered
-                    && !server.removed
-                    && storage::superseded::check(&node.dir).is_ok()
-            }
-            Settings::Fixed(_) => false,
-        })
     }
 }

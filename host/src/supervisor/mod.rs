@@ -9,6 +9,7 @@
 //! | `startup` | a server's way from its start to its vote |
 //! | `reporter` | how a start is reported: as text, or as JSON |
 //! | `foreground` | shows the logs of a folder's nodes, and ends them with this process |
+//! | `watchdog` | starts the dead ones again |
 //! | `one_process` | the two nodes in the process of `store redis-server` |
 //! | `stop` | the end of processes |
 
@@ -18,116 +19,136 @@ pub mod one_process;
 mod reporter;
 mod startup;
 pub mod stop;
+mod watchdog;
 
 use std::ffi::OsString;
+use std::fs::File;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 use anyhow::Context;
+pub use background::Background;
 use base::os::files;
+use config::options::LOG_FORMAT;
+use config::{Config, NodeKind, Record};
+pub(crate) use foreground::Foreground;
+pub use reporter::Reporter;
+pub use startup::Startup;
+pub(crate) use watchdog::Watchdog;
 
-use crate::data_dir::DataDir;
 use crate::data_dir::command_lock::CommandLock;
-use crate::options::RawOptions;
+use crate::data_dir::{DataDir, Node};
+use crate::node::placement::Memory;
 use crate::output::{CommandResult, Failure};
 use crate::process::lifeline;
 use crate::process::lifeline::Greeting;
-use crate::process::logging::hosted::NodeKind;
-use crate::process::logging::writer::{LogFormat, append_to};
+use crate::process::logging::writer::append_to;
 use crate::process::program::{self, Program};
-
-pub use background::Background;
-pub use foreground::{Foreground, Watchdog};
-pub use reporter::Reporter;
-pub use startup::Startup;
 
 /// Starts the nodes of a data folder. No other command changes the folder until this is dropped.
 pub struct Supervisor<'a> {
+    /// That folder.
     pub data_dir: &'a DataDir,
-    lock: CommandLock,
+    /// A host without a disk has none.
+    lock: Option<CommandLock>,
+    /// Set if this process is the folder's host.
+    host: Option<&'a Foreground>,
 }
 
 impl<'a> Supervisor<'a> {
     /// Waits for the folder's lock; see [`CommandLock::to_start`].
     pub fn lock(data_dir: &'a DataDir) -> CommandResult<Self> {
-        Ok(Supervisor { data_dir, lock: CommandLock::to_start(data_dir)? })
+        Ok(Supervisor { data_dir, lock: Some(CommandLock::to_start(data_dir)?), host: None })
     }
 
-    /// Starts a load balancer. [`Background::wait_for_lb`] waits until it serves.
-    pub fn start_lb(
-        &self,
-        name: &str,
-        options: &RawOptions,
-        log: LogFormat,
-    ) -> CommandResult<Background> {
-        self.start(NodeKind::LoadBalancer, name, options, log, None)
+    /// The same in the process of the folder's host.
+    pub(crate) fn of_host(host: &'a Foreground) -> CommandResult<Self> {
+        let data_dir = &host.data_dir;
+        let lock = host.memory().is_none().then(|| CommandLock::to_start(data_dir)).transpose()?;
+        Ok(Supervisor { data_dir, lock, host: Some(host) })
     }
 
-    /// Starts a server. [`Startup`] follows it.
-    pub fn start_server(
-        &self,
-        name: &str,
-        options: &RawOptions,
-        log: LogFormat,
-    ) -> CommandResult<Background> {
-        self.start(NodeKind::Server, name, options, log, None)
+    pub(crate) fn is_host(&self) -> bool {
+        self.host.is_some()
     }
 
-    /// Has the node hosted, or else starts this program as its process. That shares the lock until it holds
-    /// that of its own folder. With an `other` program, the node always gets a process, which runs that.
-    fn start(
+    pub(crate) fn memory(&self) -> Option<&Memory> {
+        self.host?.memory()
+    }
+
+    /// Starts a node within the process of its host if that takes it, or else in one of its own.
+    /// [`Background::wait_for_lb`] or [`Startup`] follows it.
+    pub fn start(&self, kind: NodeKind, name: &str, options: &Config) -> CommandResult<Background> {
+        let node = self.data_dir.node(name);
+        if self.memory().is_none() {
+            if kind == NodeKind::LoadBalancer {
+                // The command creates the key, so it exists before the first server needs it.
+                self.data_dir.ensure_key()?;
+            }
+            open_log(&node)?;
+        }
+        let hosted = match self.host {
+            Some(host) => host.host(kind, name, options.clone()).map(|it| (it, std::process::id())),
+            None => {
+                let greeting = Greeting::Host {
+                    name: name.to_owned(),
+                    kind,
+                    options: Record::of_start(options),
+                };
+                let asked = lifeline::ask_to_host(self.data_dir.dir(), &greeting);
+                asked.map(|(stream, pid)| (background::read_announcements(stream), pid))
+            }
+        };
+        match hosted {
+            Some((announcements, pid)) => Ok(Background::hosted(node, pid, announcements)),
+            None => self.spawn(kind, node, options, None),
+        }
+    }
+
+    /// Starts a process for a node, with this program or an `other` one. It shares the lock until it holds
+    /// that of its own folder.
+    fn spawn(
         &self,
         kind: NodeKind,
-        name: &str,
-        options: &RawOptions,
-        log: LogFormat,
+        node: Node,
+        options: &Config,
         other: Option<&Program>,
     ) -> CommandResult<Background> {
-        if kind == NodeKind::LoadBalancer {
-            // The command creates the key, so it exists before the first server needs it.
-            self.data_dir.ensure_key()?;
-        }
-        let node = self.data_dir.node(name);
-        files::make_dirs(&node.dir).map_err(|error| {
-            Failure::usage(format!("cannot make the folder {}: {error}", node.dir.display()))
-        })?;
-        let path = node.log_path();
-        let stderr =
-            append_to(&path).with_context(|| format!("cannot write {}", path.display()))?;
+        let lock =
+            self.lock.as_ref().context("cannot start a thread: raise the limit of processes")?;
         let mut dir = OsString::from("--dir=");
         dir.push(self.data_dir.dir());
         let command = if kind == NodeKind::Server { "addsrv" } else { "addlb" };
-        let mut words =
-            Vec::from(["store", command, "--foreground", "--announce"].map(OsString::from));
-        words.extend([
-            dir,
-            format!("--name={name}").into(),
-            format!("--log-format={}", log.as_str()).into(),
-        ]);
-        words.extend(options.words());
-        let greeting = Greeting::Host { name: name.to_owned(), kind, words: words.clone() };
-        if other.is_none()
-            && let Some((announcements, pid)) =
-                lifeline::ask_to_host(self.data_dir.dir(), &greeting)
-        {
-            return Ok(Background::hosted(node, pid, announcements));
-        }
+        let mut options = options.clone();
+        options.set(LOG_FORMAT, options.get(LOG_FORMAT));
         let mut process = match other {
             Some(program) => program.command(),
             None => Command::new(program::own().context("cannot find this program's own file")?),
         };
         let child = process
-            .args(&words[1..])
+            .args([command, "--foreground", "--announce"])
+            .arg(dir)
+            .arg(format!("--name={}", node.name))
+            .args(Record::of_start(&options).flags())
             // systemd has not started this node, and hears nothing of it.
             .env_remove(base::os::systemd::SOCKET)
             .envs(lifeline::variable())
-            .stdin(self.lock.share().context("cannot share the lock")?)
+            .stdin(lock.share().context("cannot share the lock")?)
             .stdout(Stdio::piped())
-            .stderr(stderr)
+            .stderr(open_log(&node)?)
             // Its own process group, so Ctrl-C in the terminal does not reach it.
             .process_group(0)
             .spawn()
             .context("cannot start a background process")?;
         Background::new(node, child)
     }
+}
+
+/// Makes a node's folder, and opens its log.
+fn open_log(node: &Node) -> CommandResult<File> {
+    files::make_dirs(&node.dir).map_err(|error| {
+        Failure::usage(format!("cannot make the folder {}: {error}", node.dir.display()))
+    })?;
+    let path = node.log_path();
+    Ok(append_to(&path).with_context(|| format!("cannot write {}", path.display()))?)
 }

@@ -1,16 +1,17 @@
 //! How a start is reported: in sentences and with a progress bar for people, or as JSON for programs.
 
 use std::io::{IsTerminal, stderr};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use config::Config;
+use config::options::LISTEN;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use serde::Serialize;
 use serde_json::json;
 use server::config::{Arriving, Progress};
 
 use crate::operator::access;
-use crate::options::ClientPort;
 use crate::output::{emit, say};
 
 /// The time between two lines, if no bar can be drawn.
@@ -75,10 +76,10 @@ impl Reporter {
 
     /// Warns of mistakes in the access files of a node that serves at `client`, and of a port that is
     /// open to other hosts.
-    pub fn warn_of_access(self, port: &ClientPort, listen: Option<IpAddr>, client: SocketAddr) {
-        let files = port.read().access;
+    pub fn warn_of_access(self, options: &Config, client: SocketAddr) {
+        let files = options.access_files();
         access::warn_of(std::slice::from_ref(&files));
-        if !listen.unwrap_or(client.ip()).is_loopback() && files.are_open() {
+        if !options.given(LISTEN).unwrap_or(client.ip()).is_loopback() && files.are_open() {
             self.tell(&format!(
                 "Warning: anyone who reaches {client} can read and write everything, unless the \
                  cluster has users."
@@ -89,20 +90,26 @@ impl Reporter {
 
 /// The progress of a server that fetches missing data: as a bar on a terminal, otherwise as an
 /// occasional line. The bar is cleared when this is dropped.
-pub struct Bar {
+pub(super) struct Bar {
     bar: Option<ProgressBar>,
     reporter: Reporter,
     said: Option<Instant>,
 }
 
 impl Bar {
-    pub fn new(reporter: Reporter) -> Self {
+    pub(super) fn new(reporter: Reporter) -> Self {
         let drawn = reporter == Reporter::Text && stderr().is_terminal();
         Bar { bar: drawn.then(bar), reporter, said: None }
     }
 
     /// Shows how much of a snapshot has arrived, or of the entries after it.
-    pub fn show(&mut self, name: &str, applied: u64, commit: u64, snapshot: Option<Arriving>) {
+    pub(super) fn show(
+        &mut self,
+        name: &str,
+        applied: u64,
+        commit: u64,
+        snapshot: Option<Arriving>,
+    ) {
         let (what, permille) = match snapshot {
             Some(Arriving { bytes, permille }) => {
                 (format!("a snapshot, {}", HumanBytes(bytes)), u64::from(permille))
@@ -118,7 +125,7 @@ impl Bar {
         }
     }
 
-    pub fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         if let Some(bar) = self.bar.take() {
             bar.finish_and_clear();
         }

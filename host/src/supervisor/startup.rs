@@ -74,7 +74,7 @@ impl Startup {
     ///
     /// # Errors
     /// The server ends, or is not accepted.
-    pub fn wait_accepted(mut self) -> CommandResult<Background> {
+    pub(crate) fn wait_accepted(mut self) -> CommandResult<Background> {
         while !self.registrations.is_accepted() {
             match self.process.next_step(self.registrations.until())? {
                 Some(progress) => self.registrations.note(&progress),
@@ -86,7 +86,7 @@ impl Startup {
 
     /// Like [`wait_accepted`](Self::wait_accepted), for a host with `--join`. Its own load balancer runs,
     /// so silence only means that the host is slow, or that names have changed.
-    pub fn wait_accepted_patiently(mut self) -> CommandResult<Background> {
+    pub(crate) fn wait_accepted_patiently(mut self) -> CommandResult<Background> {
         self.registrations.extend();
         self.wait_accepted()
     }

@@ -242,7 +242,7 @@ impl Balancer {
             ToLb::Operated { number, outcome } => self.operated(link, number, outcome),
             ToLb::Settings { settings } => self.told_settings(link, *settings),
             // Servers give no orders.
-            ToLb::Operate(_) | ToLb::Survey => {}
+            ToLb::Operate(_) | ToLb::Survey | ToLb::Save(_) => {}
         }
     }
 

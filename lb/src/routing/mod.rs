@@ -29,6 +29,7 @@
 //! The servers behind them are the balancer's business.
 
 mod job;
+mod path;
 mod reads;
 mod routes;
 #[cfg(test)]
@@ -58,6 +59,7 @@ use reads::Reads;
 use routes::Chooser;
 
 pub use job::{Job, proceed};
+pub use path::Path;
 pub(crate) use routes::Quorum;
 pub use routes::Routes;
 pub use wire::Wire;

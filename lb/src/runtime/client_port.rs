@@ -2,21 +2,22 @@
 //! routes requests that need the keystore.
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use base::os::sync::locked;
 use base::os::time::unix_ms;
+use cluster::control::{OrderOutcome, Save};
 use cluster::status::Routing;
 use cluster::status::{Status, json_statistics};
-use frontend::Direct;
 use frontend::stats::{Stats, resets};
 use frontend::{
     Batch, Counters, Isolation, MAX_PAUSE, PortConfig, RdbSource, Reach, Responder, Service,
     ShardSource,
 };
-use model::request::Kind;
+use frontend::{Direct, Servers};
 use model::request::Request;
 use model::response::{Response, Statistics};
 use protocol::resp::Shard;
@@ -29,7 +30,7 @@ use super::sentinel::Sentinel;
 use super::server_link::ServerLink;
 use crate::balancer::Balancer;
 use crate::config::Policy;
-use crate::routing::{Job, Router, Routes, proceed};
+use crate::routing::{Job, Path, Router, Routes, proceed};
 use crate::stats;
 
 /// Serves the clients of a load balancer.
@@ -53,29 +54,40 @@ pub(crate) struct ClientPort {
 
 impl Service for ClientPort {
     fn call(&self, batch: Batch) {
-        // The router keeps polls, as they outlast a restart of the server.
-        let needs_router = |it: &Request| it.kind() == Kind::Cluster || it.poll().is_some();
-        if let Some(server) = self.direct.as_deref().and_then(Direct::lone_server)
-            && !batch.requests.iter().any(needs_router)
-            && batch.requests.iter().any(|it| it.kind() != Kind::Local)
-        {
-            let count = &self.unrouted[usize::from(batch.requests.iter().any(Request::is_write))];
-            count.fetch_add(batch.requests.len() as u64, Ordering::Relaxed);
-            return server.call(batch);
+        match Path::of(batch, self.direct.as_deref().and_then(Direct::lone_server)) {
+            Path::Direct(server, batch) => {
+                let count =
+                    &self.unrouted[usize::from(batch.requests.iter().any(Request::is_write))];
+                count.fetch_add(batch.requests.len() as u64, Ordering::Relaxed);
+                server.call(batch);
+            }
+            Path::Routed(batch) => {
+                let now = self.now();
+                let deadline = now + batch.time_left();
+                self.proceed(now, Some(Job::new(batch, deadline)));
+            }
+            Path::Back => {}
         }
-        // The router could repeat it before the batch that it follows.
-        if batch.follows.is_some() {
-            return batch.give_back();
-        }
-        let now = self.now();
-        let deadline = now + batch.time_left();
-        self.proceed(now, Some(Job::new(batch, deadline)));
     }
 }
 
 impl ShardSource for ClientPort {
     fn shard(&self) -> Shard {
         self.balancer().shard()
+    }
+}
+
+/// The servers that this load balancer knows, with the endpoint that has its key.
+pub(super) struct KnownServers(pub(super) Weak<ClientPort>, pub(super) Endpoint);
+
+impl Servers for KnownServers {
+    fn members(&self) -> Vec<(String, SocketAddr)> {
+        let servers = self.0.upgrade().into_iter().flat_map(|port| port.status().servers);
+        servers.filter(|(_, it)| it.vote.is_some()).map(|(name, it)| (name, it.peer)).collect()
+    }
+
+    fn ask(&self, peer: SocketAddr, save: &Save) -> Result<OrderOutcome, String> {
+        transport::ask_to_save(peer, &self.1.key(), save)
     }
 }
 
@@ -218,10 +230,13 @@ impl ClientPort {
         let request = to.request;
         match request {
             Request::Discover { elasticache: true } => {
-                to.send(self.balancer().server_list().response());
+                let mut list = self.balancer().server_list();
+                list.servers = self.reachable(list.servers);
+                to.send(list.response());
             }
             Request::Discover { elasticache: false } => {
-                to.send(Response::Servers(&self.balancer().get_servers(self.policy)));
+                let servers = self.balancer().get_servers(self.policy);
+                to.send(Response::Servers(&self.reachable(servers)));
             }
             Request::Stats { what } => self.stats(what, to),
             Request::Get { .. }
@@ -236,6 +251,19 @@ impl ClientPort {
             | Request::Quit
             | Request::Answered { .. } => debug_assert!(false, "{request:?} is answered elsewhere"),
         }
+    }
+
+    /// Clients reach the server of a single host through this port.
+    fn reachable(&self, mut servers: Vec<SocketAddr>) -> Vec<SocketAddr> {
+        if let [only] = &mut servers[..]
+            && self
+                .direct
+                .as_ref()
+                .is_some_and(|it| it.has_internal_port() && it.server().is_some())
+        {
+            only.set_port(self.port);
+        }
+        servers
     }
 
     fn stats(&self, what: &[u8], to: &mut Responder<'_>) {

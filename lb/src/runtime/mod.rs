@@ -146,6 +146,7 @@ async fn serve(
     let port = ClientPort::new(balancer.clone(), config.policy, started, counters, client.port());
     let port = Arc::new(port.with_direct(config.direct));
     let _timer = AbortOnDropHandle::new(tokio::spawn(port.clone().run_timer()));
+    access.set_servers(client_port::KnownServers(Arc::downgrade(&port), endpoint.clone()));
     port_config.rdb_source = Some(port.clone().rdb_source(endpoint.clone()));
     port_config.shard_source = Some(port.clone());
     usage::watch(Vec::from_iter(dir.clone()), &port_config.counters);

@@ -213,7 +213,13 @@ impl Member {
                 Input::LbCount(devices.resources.config.lbs.len())
             }
             Arrival::Link { link, hello: Hello { from: Party::Operator { name }, .. } } => {
-                return super::network::operators::listen(&link, &name, &devices.resources.inbox);
+                let resources = &devices.resources;
+                return super::network::operators::listen(
+                    &link,
+                    &name,
+                    &resources.inbox,
+                    &resources.access,
+                );
             }
             Arrival::Link { link, hello } => {
                 if let Some(rival) = rivals::rival_in(&hello, replica.driver().process().cluster) {

@@ -21,7 +21,7 @@ use transport::ClusterKey;
 
 use super::member::Member;
 use super::startup::{self, Disk};
-use super::{Addresses, Resources, spawn, stop_on};
+use super::{Addresses, ProgressFn, Resources, spawn, stop_on};
 use crate::config::ServerConfig;
 
 const ID: ServerId = ServerId(1);
@@ -33,8 +33,8 @@ const ID: ServerId = ServerId(1);
 pub fn run_in_memory(
     config: ServerConfig,
     sockets: Sockets,
-    key: ClusterKey,
-    state: ReplayedState,
+    (key, state): (ClusterKey, ReplayedState),
+    progress: ProgressFn,
     shutdown: CancellationToken,
 ) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send>> {
     Box::pin(async move {
@@ -42,7 +42,7 @@ pub fn run_in_memory(
         let addresses = Addresses { client: client_address, peer: peer_address };
         let folder = Folder::in_memory();
         let mut resources =
-            Resources::with_folder(folder, config, &key, peer, addresses, Arc::new(drop))?;
+            Resources::with_folder(folder, config, &key, peer, addresses, progress)?;
         resources.serve_clients(client, http, key)?;
         let stopping =
             stop_on(shutdown, Arc::clone(&resources.inbox), resources.config.direct.clone());

@@ -240,6 +240,10 @@ impl Resources {
         port_config.rdb_source = Some(RdbSource::new(move |request| relay.reply(request)));
         let access = Arc::clone(&port_config.access);
         access.set_settings(&Arc::default(), false);
+        access.set_servers(network::operators::Members(
+            self.reports.subscribe(),
+            self.endpoint.clone(),
+        ));
         self.access = Arc::clone(&access);
         let service: Arc<dyn Service> = Arc::clone(&self.inbox) as Arc<dyn Service>;
         let node = || Node::new(NodeKind::Server, service.clone(), Arc::clone(&counters));

@@ -1,31 +1,24 @@
-//! The `store` command. It runs load balancers and servers, in the foreground or as background
-//! processes, and manages them.
+//! The `store` command. It parses its command line, calls the libraries `config` and `host`, and prints.
 //!
 //! | room | contents |
 //! | --- | --- |
 //! | `commands` | what each command does, in a file or folder of its name |
-//! | `supervisor` | starts nodes as background processes, follows their start, and stops them |
-//! | `node` | the process of a node: its sockets, its start and end, its restart after a failure |
-//! | `operator` | finds a running cluster, asks it, and gives it orders |
-//! | `data_dir` | the data folder: its nodes, their recorded settings, its lock |
-//! | `options` | the command line, variables and the configuration file |
-//! | `output` | what commands print: errors and exit codes, tables, suggested commands |
-//! | `process` | this process and the operating system: signals, the log, open files |
-//!
-//! Each room imports only those below it.
+//! | `command_line` | the commands, their own options and their help |
 
+mod command_line;
 mod commands;
 
 use std::process::ExitCode;
 
 use clap::CommandFactory;
 use client::values::double_dashes;
-
+use command_line::{Cli, Invocation};
 use commands::aliases;
-use host::{operator, options, output, process};
-use options::command_line::Cli;
-use options::sources;
-use output::{CommandResult, complain};
+use config::sources;
+use config::values::DEFAULT_DIR;
+use host::output::{self, CommandResult, complain, emit};
+use host::{operator, process};
+use model::commands::REDIS_VERSION;
 
 /// glibc's allocator stood still for 100 ms and more when a million items expired.
 #[global_allocator]
@@ -47,6 +40,16 @@ fn main() -> ExitCode {
         process::signals::let_through();
     }
     let words = double_dashes(&SINGLE_DASH_NAMES, std::env::args_os());
+    if matches!(sources::of_redis_server(&words), Some([only]) if only == "-v" || only == "--version")
+    {
+        // Test fixtures take the first number for the version of Redis.
+        emit!(
+            "Redis server v={REDIS_VERSION} sha=00000000:0 malloc=mimalloc bits={} build=0",
+            usize::BITS
+        );
+        emit!("store {}", env!("CARGO_PKG_VERSION"));
+        return ExitCode::SUCCESS;
+    }
     let makes_nodes = sources::is_up(&words)
         || words.get(1).is_some_and(|it| MAKING_NODES.iter().any(|name| it == name));
     if let Err(error) = process::image_user::drop_privileges(makes_nodes) {
@@ -54,7 +57,7 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     let variables = sources::Variables::new(std::env::vars_os());
-    let parsed = sources::parse(aliases::reword(&words), &variables);
+    let parsed = command_line::parse(aliases::reword(&words), &variables);
     match parsed.and_then(|cli| run(cli.unwrap_or_else(|error| output::exit_with(&error)))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
@@ -64,11 +67,20 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(cli: Cli) -> CommandResult {
-    output::suggestions::init(Cli::command, cli.command.repeated_options());
-    operator::access::init(&cli.command);
-    if cli.command.only_looks() {
+fn run(mut invocation: Invocation) -> CommandResult {
+    if !host::run::is_daemon() {
+        invocation.notes.iter().for_each(|note| complain!("store: {note}"));
+    }
+    invocation.find_host()?;
+    output::suggestions::init(Cli::command, invocation.repeated_options());
+    let dir = invocation.dir().unwrap_or_else(|| DEFAULT_DIR.into());
+    operator::access::init(dir, client::lbs::typed_names(&invocation.lbs()));
+    if invocation.command.only_looks() {
         client::output::end_with_reader();
     }
-    commands::dispatch(cli.command)
+    let elsewhere = invocation.hosts_elsewhere();
+    commands::dispatch(invocation.command, invocation.config).map_err(|mut failure| {
+        failure.message.extend(elsewhere.map(|hosts| format!("\nstore: {hosts}")));
+        failure
+    })
 }

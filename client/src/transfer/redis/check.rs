@@ -203,9 +203,10 @@ pub(super) async fn compare_settings(
         notes.push("it demands no login, but the cluster does: give the programs one".to_owned());
     }
     if let Some(count @ 1..) = info.number("connected_slaves") {
-        notes.push(format!(
-            "its {count} replicas cannot follow the cluster: move their readers, too"
-        ));
+        forecast.problems.push(format!(
+            "its {count} replicas cannot follow the store, so a sentinel could promote stale data: stop \
+             the sentinels and then the replicas before the switch, and move their readers"
+));
     }
     Ok(())
 }

@@ -6,6 +6,8 @@ pub mod dns;
 pub mod files;
 pub mod folder_lock;
 pub mod handover;
+#[cfg(target_os = "linux")]
+pub mod local_hosts;
 pub mod reload;
 pub mod shutdown;
 pub mod sockets;

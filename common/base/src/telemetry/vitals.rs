@@ -30,6 +30,12 @@ pub struct Vitals {
     pub host_cert_expires_ms: Option<u64>,
     /// A certificate near or after its end that a client has shown within the last hour.
     pub expiring_client_cert: Option<ClientCertificate>,
+    /// A port at which anybody gets in, although the one with TLS asks for certificates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub open_plain_port: Option<u16>,
+    /// The address of a replica of Redis that has tried to follow it within the last minute.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused_replica: Option<IpAddr>,
 }
 
 /// A certificate that a client has shown.

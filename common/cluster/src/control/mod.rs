@@ -5,6 +5,7 @@
 mod balancers;
 mod peer;
 mod report;
+mod save;
 
 use std::net::SocketAddr;
 
@@ -21,6 +22,7 @@ pub use report::{
     Backups, Cause, DriverCounts, HandOver, Queue, Report, SentinelInfo, Shipped, StandbyLag,
     Waiting, WatchCounts, WrittenBackup, WrittenToDisk,
 };
+pub use save::{FileChange, Save};
 
 /// The first frame on every link, in both directions.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -287,6 +289,8 @@ pub enum ToLb {
     /// From `store recover`, since version 7. A server answers with [`ToServer::Claim`], a load
     /// balancer with [`ToServer::Meet`].
     Survey,
+    /// From another node, since version 7. A server answers with [`ToServer::Operated`].
+    Save(Box<Save>),
     /// The answer to [`ToServer::AskSettings`].
     Settings {
         /// The cluster's settings, as the sender has them.

@@ -72,6 +72,7 @@ kinds! {
     StoreFull "store-full" Critical Some("memory");
     DataDisagree "data-disagree" Critical Some("data");
     RivalStopped "rival-stopped" Critical Some("data");
+    ReplicaRefused "replica-refused" Critical None;
     CertificateExpired "certificate-expired" Critical None;
 
     ServerAway "server-away" Warning None;
@@ -93,6 +94,7 @@ kinds! {
     CertificateExpiring "certificate-expiring" Warning None;
     CertificateLacksAddress "certificate-lacks-address" Warning None;
     SettingsDiffer "settings-differ" Warning Some("settings");
+    PlainPortOpen "plain-port-open" Warning None;
     NodeClosed "node-closed" Warning None;
     ClusterTimeOff "cluster-time-off" Warning Some("time");
     ClockOff "clock-off" Warning Some("clock");
@@ -105,6 +107,7 @@ kinds! {
     ClientCertificateExpiring "client-certificate-expiring" Hint None;
     CertificateNeedsName "certificate-needs-name" Hint None;
     OptionOverridden "option-overridden" Hint Some("settings");
+    DirectiveOverridden "directive-overridden" Hint Some("settings");
     StandbyOptionDiffers "standby-option-differs" Hint None;
     NoBackups "no-backups" Hint Some("backups");
     OpenToAll "open-to-all" Hint Some("access");

@@ -17,8 +17,16 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
         let own = certificates(&node, status.at_ms)
             .chain(conflicts(status, &node))
             .chain(closed(&node))
+            .chain(plain_port(&node))
+            .chain(replica(&node))
             .chain(client_certificate(&node, status.at_ms));
         found.extend(own.map(|finding| finding.at(node.name)));
+    }
+    if let Some(lb) = &status.lb {
+        let words = Conflict::overrides_in_words(&lb.overridden);
+        found.extend(words.map(|(cause, advice)| {
+            Finding::new(Kind::DirectiveOverridden, cause, advice).at(&lb.name)
+        }));
     }
     found.extend(status.load_balancers.iter().filter_map(certificate_gap));
     found.extend([limits(status), open_ports(status), versions(status)].into_iter().flatten());
@@ -103,6 +111,25 @@ fn conflicts(status: &Status, node: &Node<'_>) -> impl Iterator<Item = Finding> 
     let unused = "the cluster's values count: change the options at its next start";
     let differing = finding(Kind::SettingsDiffer, differing, same);
     differing.into_iter().chain(finding(Kind::OptionOverridden, overridden, unused))
+}
+
+fn plain_port(node: &Node<'_>) -> Option<Finding> {
+    let port = node.vitals.open_plain_port?;
+    let cause =
+        format!("{} asks for client certificates, but lets anybody in at port {port}", node.name);
+    Some(Finding::new(Kind::PlainPortOpen, cause, "start it with `port 0`, or with a password"))
+}
+
+fn replica(node: &Node<'_>) -> Option<Finding> {
+    let from = node.vitals.refused_replica?;
+    let cause = format!(
+        "a replica of Redis at {from} tries to follow {}, and gets no writes. If a sentinel promotes \
+         it, clients see old data",
+        node.name
+    );
+    let advice =
+        "stop Redis's sentinels, and then its replicas; this ends a minute after the last attempt";
+    Some(Finding::new(Kind::ReplicaRefused, cause, advice))
 }
 
 fn closed(node: &Node<'_>) -> Option<Finding> {

@@ -164,6 +164,16 @@ impl Accounts {
         })
     }
 
+    /// Those lines as a file. Redis can read the passwords of `default` that are `known`.
+    pub(crate) fn file(&self, known: &[Vec<u8>]) -> String {
+        let lines = self.with_rules.iter().map(|(name, account)| {
+            let mut user = account.user.clone();
+            user.unsalt(if name == DEFAULT_USER.as_bytes() { known } else { &[] });
+            format!("user {} {}\n", String::from_utf8_lossy(name), user.rules().join(" "))
+        });
+        lines.collect()
+    }
+
     /// For the other users, the rules of Redis that come closest. They have no passwords.
     pub(crate) fn summaries(&self) -> impl Iterator<Item = Vec<u8>> {
         self.logins.rights().filter(|it| !self.with_rules.contains_key(&it.name)).map(|rights| {

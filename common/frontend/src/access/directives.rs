@@ -1,21 +1,30 @@
 //! The directives that a node has from its host's redis.conf, and the parameters that its port obeys.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use base::input::text_file::{self, FileError};
-use model::commands::setting_for;
-use model::settings::directives::catalog::OF_PORTS;
-use model::settings::{ACL_FILE_TIME, ClusterSettings, IN_FILE, Options, REDIS_CONF, RedisConf};
+use base::os::sync::locked;
+use model::settings::directives::{self, ALL, Scope};
+use model::settings::{
+    ClusterSettings, IN_FILE, Options, REDIS_CONF, RedisConf, SAVED, setting_for,
+};
 
-/// The parameters of [`OF_PORTS`], in its order.
+/// A directive with [`Scope::Port`], by the number of its row.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Parameter {
-    AclLogLength,
-    MaxClients,
-    SlowerThanMicros,
-    SlowLogLength,
-    TimeoutSeconds,
+pub(crate) struct Parameter(usize);
+
+impl Parameter {
+    /// In a constant, a wrong name does not compile.
+    pub(crate) const fn named(name: &str) -> Parameter {
+        let mut row = 0;
+        while !ALL[row].name.eq_ignore_ascii_case(name) {
+            row += 1;
+        }
+        assert!(matches!(ALL[row].scope, Scope::Port));
+        Parameter(row)
+    }
 }
 
 const UNSET: i64 = i64::MIN;
@@ -23,60 +32,101 @@ const UNSET: i64 = i64::MIN;
 #[derive(Debug)]
 pub(crate) struct Directives {
     /// `None` at a node that was not started in Redis's place.
-    text: Option<String>,
-    values: [AtomicI64; 5],
+    pub(super) path: Option<PathBuf>,
+    text: Mutex<Arc<str>>,
+    values: Box<[AtomicI64]>,
 }
 
 impl Default for Directives {
     fn default() -> Self {
-        Directives { text: None, values: [UNSET; 5].map(AtomicI64::new) }
+        let values = ALL.iter().map(|_| AtomicI64::new(UNSET)).collect();
+        Directives { path: None, text: Mutex::default(), values }
     }
+}
+
+fn read_text(path: &Path) -> Result<Arc<str>, FileError> {
+    Ok(String::from_utf8_lossy(&text_file::read(path)?).into())
 }
 
 impl Directives {
     /// Without the file, as after a move of the data folder, the cluster's copy counts.
     pub(crate) fn read(path: Option<&Path>) -> Result<Directives, FileError> {
         let path = path.filter(|it| !matches!(it.try_exists(), Ok(false)));
-        let bytes = path.map(text_file::read).transpose()?;
-        let text = bytes.map(|it| String::from_utf8_lossy(&it).into_owned());
-        Ok(Directives { text, ..Directives::default() })
+        let text = Mutex::new(path.map(read_text).transpose()?.unwrap_or_default());
+        Ok(Directives { path: path.map(Path::to_owned), text, ..Directives::default() })
     }
 
-    pub(crate) fn own(&self) -> RedisConf<'_> {
-        RedisConf(self.text.as_deref().unwrap_or_default())
+    /// Directives that are in no file.
+    pub(super) fn of_text(text: &str) -> Directives {
+        Directives {
+            path: Some(PathBuf::new()),
+            text: Mutex::new(text.into()),
+            ..Directives::default()
+        }
+    }
+
+    /// Follows what any node of this host has [saved](super::saving). Returns whether that is new.
+    pub(super) fn reload(&self) -> bool {
+        let text = self.path.as_deref().and_then(|path| read_text(path).ok());
+        let saved = text.filter(|it| RedisConf(it).get(SAVED).is_some() && *it != self.text());
+        saved.map(|text| *locked(&self.text) = text).is_some()
+    }
+
+    /// All of them, as a [`RedisConf`].
+    pub(crate) fn text(&self) -> Arc<str> {
+        locked(&self.text).clone()
+    }
+
+    /// The value of one, if the host has it.
+    pub(crate) fn own(&self, name: &str) -> Option<String> {
+        RedisConf(&self.text()).get(name).map(str::to_owned)
     }
 
     /// Its value, if that overrides the port's options.
     #[inline]
     pub(crate) fn get(&self, parameter: Parameter) -> Option<i64> {
-        Some(self.values[parameter as usize].load(Ordering::Relaxed)).filter(|it| *it != UNSET)
+        Some(self.values[parameter.0].load(Ordering::Relaxed)).filter(|it| *it != UNSET)
     }
 
     pub(super) fn obey(&self, settings: &ClusterSettings) {
-        for (name, value) in OF_PORTS.split(' ').zip(&self.values) {
-            // The options have these two from the file already.
-            let own = self.own().get(name).filter(|_| !["maxclients", "timeout"].contains(&name));
-            let number = settings.parameter(name).or(own).and_then(|it| it.parse().ok());
+        for (row, value) in ALL.iter().zip(&self.values).filter(|(row, _)| row.scope == Scope::Port)
+        {
+            // An option has the file's value already, or overrides it.
+            let own = self.own(row.name).filter(|_| row.option.is_none());
+            let number =
+                settings.parameter(row.name).or(own.as_deref()).and_then(|it| it.parse().ok());
             value.store(number.unwrap_or(UNSET), Ordering::Relaxed);
         }
     }
 
     /// The `given` options, with what the cluster adopts of these directives.
     pub(super) fn added_to(&self, given: &Options) -> Options {
-        const OTHERS: [&str; 4] =
-            ["acl-pubsub-default", "maxmemory", "maxmemory-policy", "notify-keyspace-events"];
         let mut all = given.clone();
-        if self.text.is_none() {
+        if self.path.is_none() {
             return all;
         }
-        let own = self.own();
+        let text = self.text();
+        let own = RedisConf(&text);
         all.extend(own.has_had_rights().then(|| (REDIS_CONF.to_owned(), own.rights())));
-        all.extend(own.get(ACL_FILE_TIME).map(|time| (ACL_FILE_TIME.to_owned(), time.to_owned())));
-        for name in OF_PORTS.split(' ').chain(OTHERS) {
-            let text = own.get(name).unwrap_or_default();
-            let (name, value) =
-                setting_for(name, text).unwrap_or_else(|| (name, Ok(text.to_owned())));
-            all.insert(format!("{IN_FILE}{name}"), value.unwrap_or_default());
+        all.extend(own.get(SAVED).map(|id| (SAVED.to_owned(), id.to_owned())));
+        for row in directives::shared() {
+            let stored = |conf: RedisConf<'_>| conf.get(row.name).map(|it| row.stored(it));
+            let setting = setting_for(row.name, "").map(|(setting, _)| setting);
+            let now = stored(own);
+            // The option still has the value that the file had at the start.
+            if let Some((option, now)) = setting.and_then(|it| all.get_mut(it)).zip(now.as_ref())
+                && own.saved().get(row.name).is_some()
+                && *option == stored(own.at_start()).unwrap_or_else(|| row.stored(row.default))
+            {
+                option.clone_from(now);
+            }
+            // `save ""` must differ from no line at all.
+            let now = now
+                .map(|it| if it.is_empty() && setting.is_none() { "\"\"".to_owned() } else { it });
+            all.insert(
+                format!("{IN_FILE}{}", setting.unwrap_or(row.name)),
+                now.unwrap_or_default(),
+            );
         }
         all
     }

@@ -13,6 +13,8 @@ pub struct Entrances {
     pub is_unix_plain: bool,
     /// Whether TCP is only for commands that have the cluster key.
     pub is_unix_only: bool,
+    /// Whether other machines need the cluster key while the cluster has only one voter.
+    pub is_internal: bool,
 }
 
 /// What an entrance asks of a client without the cluster key.

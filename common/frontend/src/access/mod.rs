@@ -30,7 +30,9 @@ mod entrances;
 mod gate;
 mod hashing;
 mod in_force;
+mod overrides;
 mod proxy;
+mod saving;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -43,7 +45,7 @@ use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use base::auth::cluster_key::ClusterKey;
@@ -56,7 +58,7 @@ use base::telemetry::vitals::{ClientCertificate, Vitals};
 use bytes::{Buf as _, BytesMut};
 use cluster::control::CertificateGap;
 use model::limits::REQUEST_DEADLINE;
-use model::settings::{ClusterSettings, DEFAULT_USER, PROTECTED_BY_PASSWORD, RequiredTls};
+use model::settings::{ClusterSettings, DEFAULT_USER, PROTECTED_BY_PASSWORD, RequiredTls, VOTERS};
 use protocol::Protocol;
 use protocol::memcached::{PORT_CLOSED, PROVES_KEY, SPEAK_TLS, TLS_HANDSHAKE};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -77,6 +79,7 @@ pub use entrances::Entrances;
 pub(crate) use gate::{Gate, Review};
 pub use hashing::PasswordCheck;
 pub use proxy::{Proxies, ProxyPlace};
+pub use saving::Servers;
 pub use settings::copy_of_users;
 pub use tls::TlsFiles;
 pub(crate) use tls::TlsSession;
@@ -89,6 +92,7 @@ pub(crate) const LINGER: Duration = Duration::from_secs(1);
 
 const PROTECTED: &str = "protected mode: without a password, only its own host is served";
 
+const INTERNAL: &str = "other machines are served only at this host's port for Redis";
 const UNIX_ONLY: &str = "clients are served only at the Unix socket";
 
 /// The reason why a file that decides about access cannot be used.
@@ -144,6 +148,9 @@ pub struct Access {
     settings: Mutex<Arc<ClusterSettings>>,
     is_unconfirmed: AtomicBool,
     pub(crate) directives: Directives,
+    servers: OnceLock<Box<dyn Servers>>,
+    /// Until this is set, the password of this node's start counts even if a client has turned it off.
+    may_lose_password: AtomicBool,
     /// The cluster's limit for values; 0 if it has none.
     max_value_bytes: AtomicUsize,
     in_force: Arc<Published>,
@@ -166,6 +173,11 @@ impl Access {
         access.expiries.set_host_ms(key.expires_ms());
         access.combine(&ClusterSettings::default());
         Ok(access)
+    }
+
+    /// The rules of a simulated host with these directives. It reads no file.
+    pub fn of_directives(text: &str) -> Self {
+        Access::default().with_directives(Directives::of_text(text))
     }
 
     /// The same rules for a port whose entrances differ.
@@ -193,6 +205,11 @@ impl Access {
             tls_cert_expires_ms: self.rules().expires_ms,
             host_cert_expires_ms: self.expiries.host_ms(),
             expiring_client_cert: self.expiries.client(unix_ms()),
+            open_plain_port: self.entrances.plain_port.filter(|_| {
+                self.files.required_tls() == RequiredTls::ClientCertificate
+                    && !self.is_restricted()
+                    && self.is_confirmed()
+            }),
             ..Vitals::default()
         }
     }
@@ -208,6 +225,7 @@ impl Access {
     /// # Errors
     /// As [`Access::load`]. The previous rules then stay in force.
     pub fn reload(&self) -> Result<bool, AccessError> {
+        self.reload_directives();
         let (before, new) = (self.rules(), Rules::read(&self.files)?);
         new.warn(&before);
         let is_new = before.bytes != new.bytes;
@@ -219,9 +237,15 @@ impl Access {
         Ok(is_new)
     }
 
+    fn reload_directives(&self) {
+        if self.directives.reload() {
+            self.combine(&locked(&self.settings));
+        }
+    }
+
     /// Whether there are files that may change.
     pub(crate) fn has_files(&self) -> bool {
-        self.files != AccessFiles::default()
+        self.files != AccessFiles::default() || self.has_directives()
     }
 
     /// Whether every client that can reach the port gets in.
@@ -282,7 +306,17 @@ impl Access {
     fn is_protected_from(&self, client: ClientAddress) -> bool {
         !client.ip().to_canonical().is_loopback()
             && self.accounts().is_some_and(|all| all.anonymous().is_some())
-            && self.directives.own().get(PROTECTED_BY_PASSWORD).is_some()
+            && self.directives.own(PROTECTED_BY_PASSWORD).is_some()
+    }
+
+    /// Whether this is a single host's internal port, and the client is on another machine.
+    fn is_internal_to(&self, socket: &TcpStream) -> bool {
+        let is_local = || {
+            let [own, peer] = [socket.local_addr(), socket.peer_addr()]
+                .map(|it| it.ok().map(|it| it.ip().to_canonical()));
+            own == peer || peer.is_some_and(|ip| ip.is_loopback())
+        };
+        self.entrances.is_internal && self.settings().get(VOTERS).unwrap_or(1) == 1 && !is_local()
     }
 
     /// The gate for a client without TLS, which has no time limit for its login.
@@ -339,6 +373,8 @@ impl Access {
         let closed = (entrance == Entrance::Closed).then(|| UNIX_ONLY.to_owned()).or(self.closed());
         let closed =
             closed.or_else(|| self.is_protected_from(client).then(|| PROTECTED.to_owned()));
+        let closed =
+            closed.or_else(|| self.is_internal_to(from.as_ref()).then(|| INTERNAL.to_owned()));
         let by_key = locked(&self.by_key).clone();
         let is_by_key = input[0] == PROVES_KEY;
         let config = match (input[0], tls, by_key, closed) {

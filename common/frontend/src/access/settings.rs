@@ -10,8 +10,9 @@ use base::input::text_file;
 use base::os::sync::locked;
 use cluster::ids::ClusterId;
 use model::settings::{
-    AUTH_FILE, CLUSTER_CLIENTS, ClusterSettings, MAX_ITEM_SIZE, MAX_USERS, Options, PasswordHash,
-    RequiredTls, StoredUser, TOO_MANY_USERS, UNHASHED_USERS,
+    AUTH_FILE, CLUSTER_CLIENTS, ClusterSettings, Conflict, GIVES_PASSWORD, MAX_ITEM_SIZE,
+    MAX_USERS, Options, PasswordHash, RedisConf, RequiredTls, StoredUser, TOO_MANY_USERS,
+    UNHASHED_USERS,
 };
 use tokio::sync::{oneshot, watch};
 
@@ -53,6 +54,15 @@ impl Access {
             self.max_value_bytes.store(own.get(MAX_ITEM_SIZE).unwrap_or(0), Ordering::Relaxed);
             self.combine(&own);
         }
+        if are_confirmed
+            && !self.may_lose_password.load(Ordering::Relaxed)
+            && (own.password_reset().is_none() || !self.gives_password())
+        {
+            self.may_lose_password.store(true, Ordering::Relaxed);
+            if let Some((cause, advice)) = Conflict::overrides_in_words(&self.overridden(&own)) {
+                tracing::warn!("{cause}; {advice}");
+            }
+        }
         let first_confirmed = &self.in_force.first_confirmed;
         if are_confirmed {
             first_confirmed.fetch_min(self.in_force.generation(), Ordering::AcqRel);
@@ -80,6 +90,11 @@ impl Access {
         }
     }
 
+    /// A client of this port changes the password, so the one of the start may end.
+    pub(crate) fn expect_new_password(&self) {
+        self.may_lose_password.store(true, Ordering::Relaxed);
+    }
+
     /// Whether the port still waits for those.
     pub(crate) fn is_behind(&self) -> bool {
         self.in_force.is_behind()
@@ -97,9 +112,18 @@ impl Access {
 
     /// Puts the files and these settings in force.
     pub(super) fn combine(&self, settings: &ClusterSettings) {
+        let reset = settings.password_reset();
+        let reset = reset
+            .filter(|_| !self.may_lose_password.load(Ordering::Relaxed) && self.gives_password());
+        let closed = reset.map(|change| {
+            let mut closed = settings.clone();
+            closed.apply(settings.version(), change);
+            closed
+        });
+        let settings = closed.as_ref().unwrap_or(settings);
         let (own, tls) = (self.rules(), self.files.required_tls());
         let rules = self.in_force.rules().next(
-            (own.users.as_deref(), self.directives.own()),
+            (own.users.as_deref(), RedisConf(&self.directives.text())),
             tls,
             settings,
         );
@@ -171,7 +195,15 @@ impl Access {
                 locked(&self.copier).copy(users, (cluster, &ClusterSettings::default()), || false);
             copy.unwrap_or_else(|| UNHASHED_USERS.to_owned())
         });
-        with_users(&self.directives.added_to(given), copy)
+        self.complete(given, copy)
+    }
+
+    /// Adds what the cluster adopts of this host's directives, and the `copy` of its file of users.
+    fn complete(&self, given: &Options, copy: Option<String>) -> Options {
+        let mut all = self.directives.added_to(given);
+        all.extend(copy.map(|copy| (AUTH_FILE.to_owned(), copy)));
+        all.extend(self.gives_password().then(|| (GIVES_PASSWORD.to_owned(), true.to_string())));
+        all
     }
 
     /// Copies the file of users on another thread. That ends early if this future is dropped.
@@ -192,31 +224,29 @@ impl Access {
         copy.await.ok()?
     }
 
-    /// Passes this node's options to `take`, once its passwords are hashed and whenever its copy of the
-    /// users changes. Never returns.
+    /// Passes this node's options to `take`, once its passwords are hashed and whenever they change.
+    /// Never returns.
     pub async fn follow_options(
         self: Arc<Self>,
         cluster: ClusterId,
         given: Options,
         take: impl Fn(Options),
     ) {
-        let given = self.directives.added_to(&given);
-        if self.files.users.is_none() {
-            take(given);
-            return std::future::pending().await;
-        }
         let mut changes = self.changes();
         let in_force = || locked(&self.settings).clone();
         let mut last = None;
         loop {
             let rules = self.rules();
             let settings = in_force();
+            let directives = self.directives.text();
             let copy = self.hash_users(cluster, Arc::clone(&settings)).await;
-            if copy.is_some() && copy != last {
-                take(with_users(&given, copy.clone()));
-                last = copy;
+            let is_complete = copy.is_some() || self.files.users.is_none();
+            let options = self.complete(&given, copy);
+            if is_complete && last.replace(options.clone()).is_none_or(|last| last != options) {
+                take(options);
             }
             while Arc::ptr_eq(&rules, &self.rules())
+                && Arc::ptr_eq(&directives, &self.directives.text())
                 && in_force().entry(AUTH_FILE) == settings.entry(AUTH_FILE)
             {
                 // This is the sender, so the channel stays open.
@@ -224,10 +254,6 @@ impl Access {
             }
         }
     }
-}
-
-fn with_users(given: &Options, copy: Option<String>) -> Options {
-    given.clone().into_iter().chain(copy.map(|copy| (AUTH_FILE.to_owned(), copy))).collect()
 }
 
 // The copy of a node's file of users, as the value of the setting `auth-file`.

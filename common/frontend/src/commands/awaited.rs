@@ -132,6 +132,9 @@ impl Question {
             self.node.await_settings(
                 integer(version[1..].trim_ascii_end()).map_or(0, i64::unsigned_abs),
             );
+            if self.spec.name == "acl|load" {
+                self.node.note_acl_load();
+            }
             return out.text.put_slice(reply);
         }
         let answer = if self.spec.verb == Some(Verb::ConfigGet) {
@@ -198,7 +201,10 @@ impl Awaited {
 
     /// Whether [`Awaited::read`] writes a file, which the port's thread must not wait for.
     pub(crate) fn writes_file(&self) -> bool {
-        self.questions.all.iter().any(|question| question.spec.name == "acl|save")
+        self.questions
+            .all
+            .iter()
+            .any(|it| ["acl|save", "acl|load", "config|rewrite"].contains(&it.spec.name))
     }
 
     /// Reads the last of these replies. The client of a `WATCH` gets `OK` in its place.

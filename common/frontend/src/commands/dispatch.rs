@@ -353,6 +353,13 @@ impl Dispatcher {
                 }
                 return self.enqueue(Some(verb), command);
             }
+            // Many clients ignore this error, and would go on in the wrong database.
+            (Verb::Select, _) if self.selects_missing_database(command) => {
+                self.is_closed = true;
+                return Err(Reply::fixed_error(
+                    "ERR DB index is out of range: this store has 256 databases",
+                ));
+            }
             (Verb::Configure, _) => return self.configure(command),
             (Verb::ConfigGet | Verb::Info | Verb::Node | Verb::ResetStats, _) => {
                 return self.ask_node(verb, command);
@@ -614,6 +621,13 @@ impl Dispatcher {
         self.node.clone().ok_or(Reply::fixed_error("ERR this connection belongs to no node"))
     }
 
+    fn selects_missing_database(&self, command: Command<'_>) -> bool {
+        let number = command.words().nth(1).and_then(commands::integer);
+        number
+            .zip(self.node.as_ref())
+            .is_some_and(|(number, node)| node.lacks_declared_database(number))
+    }
+
     fn is_cluster_enabled(&self) -> bool {
         self.node.as_ref().is_some_and(|node| node.is_cluster_enabled())
     }
@@ -621,6 +635,9 @@ impl Dispatcher {
     /// A more helpful `error` for some subcommands that the store lacks.
     #[cold]
     fn explain_unknown(&self, command: Command<'_>, error: Reply) -> Reply {
+        if command.name().eq_ignore_ascii_case(b"psync") && self.max_value_bytes.is_some() {
+            self.node.iter().for_each(|node| node.note_replica());
+        }
         match (Spec::of(command.words()).map(|spec| spec.name), command.words().nth(1)) {
             (Some("cluster"), Some(_)) if !self.is_cluster_enabled() => CLUSTER_DISABLED,
             _ => error,

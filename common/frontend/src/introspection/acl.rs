@@ -1,12 +1,10 @@
 //! The subcommands of `ACL` that a node answers from the users in force at its port.
 
 use std::collections::BTreeSet;
-use std::path::Path;
-use std::sync::Mutex;
+use std::path::PathBuf;
 
 use base::input::text_file;
-use base::os::files::{Disk, FileSystem as _};
-use base::os::sync::locked;
+use cluster::control::FileChange;
 use model::commands::acl::{self, Renames};
 use model::commands::draft::Answer;
 use model::commands::{NO_PERMISSION, NOT_AN_INTEGER, Spec, check, help, integer, quoting};
@@ -99,28 +97,31 @@ fn new_password(bits: i64) -> Answer {
     Ok(Reply::Bulk(bytes.iter().map(|byte| b"0123456789abcdef"[usize::from(byte & 15)]).collect()))
 }
 
-fn path(access: &Access) -> Result<&Path, Reply> {
-    access.directives.own().get("aclfile").filter(|it| !it.is_empty()).map(Path::new).ok_or(NO_FILE)
+fn path(access: &Access) -> Result<PathBuf, Reply> {
+    access.directives.own("aclfile").filter(|it| !it.is_empty()).map(PathBuf::from).ok_or(NO_FILE)
 }
 
 fn save(access: &Access) -> Answer {
-    // Saves run on threads of their own, and share one temporary file.
-    static SAVING: Mutex<()> = Mutex::new(());
-    let _saving = locked(&SAVING);
-    let path = path(access)?;
-    let lines: Vec<Vec<u8>> =
-        access.accounts().map_or_else(|| vec![OPEN.into()], |all| all.lines().collect());
-    let text = Vec::from_iter(lines.into_iter().flat_map(|line| line.into_iter().chain(*b"\n")));
-    Disk::replace(path, &text).map(|()| Reply::OK).map_err(|error| {
-        Reply::error(format!(
-            "ERR There was an error trying to save the ACLs in {}: {error}",
-            path.display()
-        ))
-    })
+    path(access)?;
+    let change = || {
+        let known = access.own_default_passwords();
+        let text = access.accounts().map_or_else(|| format!("{OPEN}\n"), |all| all.file(&known));
+        Ok(FileChange::Acl { text: Some(text) })
+    };
+    let failed =
+        |why| Reply::error(format!("ERR There was an error trying to save the ACLs: {why}"));
+    access.save_everywhere(change).map(|()| Reply::OK).map_err(failed)
+}
+
+/// After `ACL LOAD`, the cluster must learn what the files say now, to tell a later edit. It blocks.
+pub(super) fn note_load(access: &Access) {
+    if let Err(why) = access.save_everywhere(|| Ok(FileChange::Acl { text: None })) {
+        tracing::warn!("the users are loaded, but not every host has read its ACL file: {why}");
+    }
 }
 
 /// The text of this node's ACL file.
 pub(super) fn read_file(access: &Access) -> Result<Vec<u8>, Reply> {
-    text_file::read_decoded(path(access)?)
+    text_file::read_decoded(&path(access)?)
         .map_err(|error| Reply::error(format!("ERR Error loading ACLs, opening file {error}")))
 }

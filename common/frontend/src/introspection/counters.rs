@@ -1,6 +1,7 @@
 //! The counters and measurements of a port.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, Weak};
 use std::time::{Duration, Instant};
@@ -12,6 +13,7 @@ use base::telemetry::histogram::Histogram;
 use base::telemetry::vitals::Vitals;
 use cluster::control::WrittenToDisk;
 use model::commands::draft::Baseline;
+use model::settings::Conflict;
 use model::settings::directives::REDACTED;
 use model::transaction::Reply;
 
@@ -91,6 +93,8 @@ macro_rules! counters {
             pub(crate) allows_shutdown: Counter,
             pub(crate) open_to_all: Counter,
             pub(crate) closed_because: Mutex<Option<String>>,
+            /// The address and the time of the last `PSYNC`.
+            pub(crate) last_replica: Mutex<Option<(IpAddr, Instant)>>,
             /// The memory that the cgroup uses, and its limit.
             pub(super) cgroup: Mutex<Option<(u64, u64)>>,
             pub(crate) access: Mutex<Weak<Access>>,
@@ -313,6 +317,7 @@ impl Counters {
             max_connections: self.max_connections(),
             waiters: self.waiters(),
             subscribers: self.subscribers(),
+            refused_replica: self.refused_replica(),
             ..access.map(|access| access.vitals()).unwrap_or_default()
         }
     }
@@ -340,6 +345,19 @@ impl Counters {
     /// The free room on the disk of the node's files, once that is measured.
     pub fn disk_free_bytes(&self) -> Option<u64> {
         *locked(&self.disk_free_bytes)
+    }
+
+    /// A replica of Redis tries each second.
+    pub(crate) fn refused_replica(&self) -> Option<IpAddr> {
+        locked(&self.last_replica)
+            .filter(|(_, at)| at.elapsed().as_secs() < 60)
+            .map(|(from, _)| from)
+    }
+
+    /// The directives of the port's host that clients have overridden.
+    pub fn overridden(&self) -> Vec<Conflict> {
+        let access = locked(&self.access).upgrade();
+        access.map(|it| it.overridden(&it.settings())).unwrap_or_default()
     }
 
     /// Why the port serves no clients, if its node cannot honour the cluster's settings.

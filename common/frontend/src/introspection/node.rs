@@ -4,12 +4,14 @@ use std::fmt::Debug;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use base::os::shutdown::FinalSave;
+use base::os::sync::locked;
 use bytes::Bytes;
 use model::commands::acl::{Denial, Keyspace};
 use model::commands::{NO_PERMISSION, Spec, help};
+use model::operation::DATABASES;
 use model::response::Refusal;
 use model::settings::DEFAULT_USER;
 use model::transaction::Reply;
@@ -118,6 +120,7 @@ impl Registration {
                 reset_statistics(&self.counters);
                 Ok(Reply::OK)
             }
+            "config|rewrite" => self.parameters().rewrite(),
             _ if spec.first_word() == "acl" => {
                 acl::answer((&self.access, &self.counters.acl_log), &user, spec, arguments)
             }
@@ -155,6 +158,26 @@ impl Registration {
         }
     }
 
+    /// See [`acl::note_load`].
+    pub(crate) fn note_acl_load(&self) {
+        acl::note_load(&self.access);
+    }
+
+    /// Whether the host's `databases` promises this one, which the store lacks.
+    pub(crate) fn lacks_declared_database(&self, number: i64) -> bool {
+        let declared = || self.access.directives.own("databases")?.parse::<i64>().ok();
+        number >= DATABASES.into() && Some(number) < declared()
+    }
+
+    /// Notes that this client is a replica of Redis, which gets no writes here.
+    pub(crate) fn note_replica(&self) {
+        let from = self.client.origin().ip();
+        if self.counters.refused_replica().is_none() {
+            tracing::error!(%from, "a replica of Redis gets no writes here: stop it and its sentinels");
+        }
+        *locked(&self.counters.last_replica) = Some((from, Instant::now()));
+    }
+
     /// Whether only this node's files have a user, so that the leader would take it for a new one.
     pub(crate) fn is_only_own_user(&self, name: &[u8]) -> bool {
         let is_implied = name == DEFAULT_USER.as_bytes() && !self.access.needs_login();
@@ -190,7 +213,7 @@ impl Registration {
         self.counters.acl_log.add(
             event,
             client,
-            self.access.directives.get(Parameter::AclLogLength),
+            self.access.directives.get(const { Parameter::named("acllog-max-len") }),
         );
     }
 

@@ -2,9 +2,10 @@
 
 use base::os::sync::locked;
 use model::commands::acl::Password;
-use model::commands::{config_set_failed, glob, integer};
-use model::settings::DEFAULT_USER;
-use model::settings::directives::{REDACTED, catalog, parameters};
+use model::commands::{NO_PERMISSION, config_set_failed, glob, integer};
+use model::operation::DATABASES;
+use model::settings::directives::{self, Directive, REDACTED, Scope};
+use model::settings::{CONFIG_FILE, DEFAULT_USER};
 use model::transaction::Reply;
 use nix::sys::resource::{Resource, getrlimit};
 
@@ -13,7 +14,8 @@ use super::counters::Counters;
 use crate::access::Access;
 
 /// A server tells what the store does for these. A file's value is shown instead, as it asks for no more.
-const AS_IN_THE_FILE: &str = "appendfsync appendonly databases save slowlog-max-len";
+const AS_IN_THE_FILE: [&str; 5] =
+    ["appendfsync", "appendonly", "databases", "save", "slowlog-max-len"];
 
 /// The open files that `maxclients` leaves for the log, for links, and for a second port.
 const OWN_FILES: u64 = 512;
@@ -34,20 +36,20 @@ pub(crate) fn most_clients() -> usize {
 impl Parameters<'_> {
     /// The whole reply to `CONFIG GET`, of which a server has given these names and values.
     pub(crate) fn get(&self, patterns: &[&[u8]], of_server: &[[&[u8]; 2]]) -> Reply {
-        let mut left = Vec::from_iter(parameters::names());
-        left.sort_unstable();
+        let mut left = Vec::from_iter(
+            directives::parameters().flat_map(|row| row.names().map(move |it| (it, row))),
+        );
+        left.sort_unstable_by_key(|(name, _)| *name);
         let mut found = Vec::new();
         for word in patterns {
             let pattern = word.to_ascii_lowercase();
-            for alias in left.extract_if(.., |name| glob::matches(&pattern, name.as_bytes())) {
-                let name = parameters::main_name(alias);
-                let is_own = catalog::is_among(&name, AS_IN_THE_FILE)
-                    && self.access.directives.own().get(&name).is_some()
-                    && self.access.settings().parameter(&name).is_none();
+            for (alias, row) in left.extract_if(.., |it| glob::matches(&pattern, it.0.as_bytes())) {
+                let is_own = self.is_as_in_the_file(row)
+                    && self.access.settings().parameter(row.name).is_none();
                 let told = of_server
                     .iter()
                     .find(|it| !is_own && it[0].eq_ignore_ascii_case(alias.as_bytes()));
-                let value = told.map_or_else(|| self.own_value(&name), |it| it[1].to_vec());
+                let value = told.map_or_else(|| self.own_value(row), |it| it[1].to_vec());
                 let shown = if pattern == alias.as_bytes() { word } else { alias.as_bytes() };
                 found.push((Reply::bulk(shown), Reply::Bulk(value.into())));
             }
@@ -55,17 +57,48 @@ impl Parameters<'_> {
         Reply::Map(found)
     }
 
-    fn own_value(&self, name: &str) -> Vec<u8> {
-        let text = match (name, self.access.directives.own().get(name)) {
+    fn is_as_in_the_file(&self, row: &Directive) -> bool {
+        let is_true = |it: String| {
+            row.name != "databases" || it.parse().is_ok_and(|it: u32| it <= DATABASES.into())
+        };
+        AS_IN_THE_FILE.contains(&row.name)
+            && self.access.directives.own(row.name).is_some_and(is_true)
+    }
+
+    /// `CONFIG REWRITE`. It blocks.
+    pub(super) fn rewrite(&self) -> Result<Reply, Reply> {
+        // Without Redis's directives, no start can contradict the cluster's settings.
+        if !self.access.has_directives() {
+            return Ok(Reply::OK);
+        } else if self.user.is_confined() {
+            return Err(NO_PERMISSION);
+        } else if self.access.directives.own(CONFIG_FILE).is_none() {
+            return Err(Reply::fixed_error("ERR The server is running without a config file"));
+        }
+        let saved =
+            self.access.save_everywhere(|| self.access.conf_change(&self.known_passwords()));
+        saved
+            .map(|()| Reply::OK)
+            .map_err(|why| Reply::error(format!("ERR Rewriting config file: {why}")))
+    }
+
+    fn known_passwords(&self) -> Vec<Vec<u8>> {
+        let mut known = self.access.own_default_passwords();
+        known.push(locked(&self.counters.last_password.0).clone());
+        known
+    }
+
+    fn own_value(&self, row: &Directive) -> Vec<u8> {
+        let text = match (row.name, self.access.directives.own(row.name)) {
             ("requirepass", _) => return self.password(),
             ("maxclients", _) => self.counters.max_connections().to_string(),
             ("timeout", _) => self.counters.idle_timeout_s().to_string(),
-            (_, Some(value)) => value.to_owned(),
+            (_, Some(value)) => value,
             ("port", None) => self.counters.tcp_port().to_string(),
             ("slowlog-log-slower-than", None) => {
                 self.counters.slow_requests.threshold_us().to_string()
             }
-            (_, None) => parameters::default(name).unwrap_or_default().to_owned(),
+            (_, None) => row.default.to_owned(),
         };
         text.into_bytes()
     }
@@ -80,9 +113,7 @@ impl Parameters<'_> {
             .filter(|_| self.user.scope.has_all_rights())
             .map(|it| it.passwords)
             .unwrap_or_default();
-        let mut known = self.access.own_default_passwords();
-        known.push(locked(&self.counters.last_password.0).clone());
-        known
+        self.known_passwords()
             .into_iter()
             .find(|it| hashes.contains(&Password::of(it)))
             .unwrap_or_else(|| REDACTED.into())
@@ -101,26 +132,26 @@ impl Parameters<'_> {
         let mut kept = Vec::new();
         let mut concerns_node = false;
         for [word, value] in pairs {
-            let name = parameters::main_name(&String::from_utf8_lossy(word).to_ascii_lowercase());
+            let Some(row) = directives::parameter(word) else {
+                return Ok((arguments.to_vec(), false));
+            };
+            let name = row.name;
             let most = most_clients().max(self.counters.max_connections() as usize);
             if name == "maxclients" && integer(value).is_some_and(|it| it > most as i64) {
                 let why = format!(
                     "The operating system is not able to handle the specified number of clients, try with {most}"
                 );
-                return Err(config_set_failed(&name, &why));
+                return Err(config_set_failed(name, &why));
             }
             if name == "requirepass" {
                 *locked(&self.counters.last_password.0) = value.to_vec();
+                self.access.expect_new_password();
             }
-            let is_fixed = catalog::is_fixed(&name) && parameters::default(&name).is_some();
-            if !(is_fixed && self.own_value(&name) == *value) {
+            if row.is_mutable() || self.own_value(row) != *value {
                 kept.extend([*word, *value]);
             }
-            let overrides_file = catalog::is_among(&name, AS_IN_THE_FILE)
-                && self.access.directives.own().get(&name).is_some();
-            concerns_node |= name == "requirepass"
-                || overrides_file
-                || catalog::is_among(&name, catalog::OF_PORTS);
+            concerns_node |=
+                name == "requirepass" || row.scope == Scope::Port || self.is_as_in_the_file(row);
         }
         Ok((kept, concerns_node))
     }

@@ -70,7 +70,8 @@ fn check_write(operation: &Operation<Bytes>, scope: &Scope) -> Result<(), Denial
         Operation::Touch(it) if it.fetch == Fetch::Outcome => &["expire"],
         Operation::Touch(_) => &["getex"],
         Operation::Refresh(_) => &["getex", "set"],
-        Operation::Flush(_) => &["flushdb"],
+        // Operators who forbid either one want no way to empty the store.
+        Operation::Flush(_) => &["flushdb", "flushall"],
         Operation::OpenSession(_) if scope.is_read_only => &["set"],
         Operation::OpenSession(_) => &[],
     };

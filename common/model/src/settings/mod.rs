@@ -34,8 +34,10 @@ pub use catalog::{
     READS, REQUIRE_TLS, RETURN_IN_DOUBT, RequiredTls, SCRIPT_TIME, SENTINEL_NAME, Setting, VOTERS,
     default as default_of,
 };
+pub use directives::setting_for;
 pub use redis_conf::{
-    ACL_FILE_TIME, BY_CLIENT, IN_FILE, PROTECTED_BY_PASSWORD, REDIS_CONF, RedisConf,
+    BY_CLIENT, CONFIG_FILE, GIVES_PASSWORD, IN_FILE, PROTECTED_BY_PASSWORD, REDIS_CONF, RedisConf,
+    SAVED,
 };
 pub use report::{Conflict, SettingsReport, Shown};
 pub use user::{MAX_USERS, PasswordHash, StoredUser, TOO_MANY_USERS, UNHASHED_USERS};
@@ -53,6 +55,10 @@ pub const FORKS: &str = "forks";
 
 /// The hidden setting that lists the rival clusters that have given way to this one, as JSON.
 pub const STOPPED_RIVALS: &str = "stopped-rivals";
+
+/// The hidden setting of a cluster that was made from a backup, until its first start. The options of
+/// that start win over all that the backup has.
+const RESTORED: &str = "restored";
 
 /// So many orders are remembered, to tell a repeated order from a new one.
 const REMEMBERED_ORDERS: usize = 64;
@@ -173,9 +179,10 @@ impl ClusterSettings {
         for name in change.values.keys() {
             self.entries.remove(&format!("{name}{OLD_PASSWORD}"));
         }
+        let yields = change.source == Source::Options && !self.is_restored();
         for (name, value) in change.values {
             match value {
-                _ if change.source == Source::Options && self.is_by_operator(&name) => None,
+                _ if yields && self.is_by_operator(&name) => None,
                 Some(value) => {
                     self.entries.insert(name, Entry { value, source: change.source.clone() })
                 }
@@ -230,7 +237,18 @@ impl ClusterSettings {
         let mut kept = self.clone();
         let dropped = [BACKUP_TO, KEEP_LOG, VOTERS, FORKS, STOPPED_RIVALS];
         kept.entries.retain(|name, _| !dropped.contains(&name.as_str()));
+        if !kept.entries.is_empty() {
+            kept.entries.insert(
+                RESTORED.to_owned(),
+                Entry { value: true.to_string(), source: Source::Options },
+            );
+        }
         kept
+    }
+
+    /// Whether they come from a backup, and the first start has not brought its options yet.
+    pub fn is_restored(&self) -> bool {
+        self.entries.contains_key(RESTORED)
     }
 
     /// The cluster's entry for a setting.
@@ -250,6 +268,16 @@ impl ClusterSettings {
 
     /// Those `options` that the cluster would adopt from a majority of its voters.
     pub fn adoptable(&self, options: &Options) -> Options {
+        if self.is_restored() {
+            let says_nothing = |name: &str, value: &str| {
+                name == GIVES_PASSWORD || name.starts_with(IN_FILE) && value.is_empty()
+            };
+            return options
+                .clone()
+                .into_iter()
+                .filter(|(name, value)| !says_nothing(name, value))
+                .collect();
+        }
         // Even with their default values, these have another effect once they are set.
         let unset = [MAX_ITEM_SIZE, DEAD_AFTER].into_iter().filter(|it| self.entry(it).is_none());
         let given = unset.filter_map(|name| options.get_key_value(name));
@@ -259,6 +287,7 @@ impl ClusterSettings {
 
     fn differing<'a>(&self, own: &'a Options) -> impl Iterator<Item = (&'a String, &'a String)> {
         own.iter().filter(|(name, value)| match self.value_or_default(name) {
+            _ if *name == GIVES_PASSWORD => false,
             cluster if *name == AUTH_FILE && *value == UNHASHED_USERS => cluster.is_empty(),
             cluster if cluster == *value => false,
             _ => {

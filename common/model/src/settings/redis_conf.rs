@@ -3,7 +3,11 @@
 //! A value from `CONFIG SET` outlasts restarts. It ends when the servers start with a file that has
 //! another value for that directive than the file before.
 
-use super::{Change, ClusterSettings, Options, Source, catalog};
+use super::directives::{Directive, setting_for};
+use super::{
+    AUTH_FILE, Change, ClusterSettings, EVICT, EvictionPolicy, Options, RESTORED, Source,
+    UNHASHED_USERS, catalog,
+};
 
 /// The directives about rights, as a [`RedisConf`].
 pub const REDIS_CONF: &str = "redis-conf";
@@ -15,8 +19,15 @@ pub const BY_CLIENT: &str = "redis.";
 /// file has none.
 pub const IN_FILE: &str = "file.";
 
-/// When the ACL file of a single host was written.
-pub const ACL_FILE_TIME: &str = "file.aclfile-time";
+/// The id of the last `CONFIG REWRITE`, `ACL SAVE` or `ACL LOAD`. Options that come with a new one are no
+/// edit: the files have caught up with the clients.
+pub const SAVED: &str = "file.saved";
+
+/// An option that is never adopted: the server's start gives `default` a password.
+pub const GIVES_PASSWORD: &str = "file.password";
+
+/// A line in a node's own directives: the path of its redis.conf.
+pub const CONFIG_FILE: &str = "config-file";
 
 /// A line in a node's own directives: it serves other hosts only because its file has a password.
 pub const PROTECTED_BY_PASSWORD: &str = "protected-by-password";
@@ -35,6 +46,24 @@ impl<'a> RedisConf<'a> {
     /// The value that counts.
     pub fn get(self, name: &str) -> Option<&'a str> {
         self.all(name).last()
+    }
+
+    /// The lines from [`SAVED`] on, which override the earlier ones.
+    #[must_use]
+    pub fn saved(self) -> Self {
+        RedisConf(&self.0[self.at_start().0.len()..])
+    }
+
+    /// The lines before those.
+    #[must_use]
+    pub fn at_start(self) -> Self {
+        let lines = self.0.split_inclusive('\n').take_while(|line| !line.starts_with(SAVED));
+        RedisConf(&self.0[..lines.map(str::len).sum()])
+    }
+
+    /// Whether its users begin with all channels.
+    pub fn gives_all_channels(self) -> bool {
+        self.get("acl-pubsub-default") == Some("allchannels")
     }
 
     /// The names and the stored forms of its users.
@@ -70,6 +99,17 @@ impl ClusterSettings {
         self.entry(&format!("{BY_CLIENT}{name}")).map(|entry| &*entry.value)
     }
 
+    /// The same for any directive, also one that is a setting.
+    pub fn by_client(&self, row: &Directive) -> Option<String> {
+        let Some((setting, _)) = setting_for(row.name, "") else {
+            return self.parameter(row.name).map(str::to_owned);
+        };
+        let value = &self.entry(setting).filter(|it| it.source.is_client())?.value;
+        let policy =
+            value.parse().ok().filter(|_| setting == EVICT).map(EvictionPolicy::redis_name);
+        Some(policy.unwrap_or(value).to_owned())
+    }
+
     /// Whether a new user gets all channels.
     pub fn gives_all_channels(&self) -> bool {
         const NAME: &str = "acl-pubsub-default";
@@ -88,10 +128,22 @@ impl ClusterSettings {
 
     /// The change by which the cluster adopts these options, and drops what they outdate.
     pub fn adoption(&self, options: Options) -> Change {
+        let is_save = options.contains_key(SAVED);
         let mut values = self.users_after(&options);
-        let changed = options.keys().filter_map(|name| name.strip_prefix(IN_FILE));
-        let outdated = changed.filter(|name| self.parameter(name).is_some());
-        values.extend(outdated.map(|name| (format!("{BY_CLIENT}{name}"), None)));
+        for name in
+            options.keys().filter_map(|name| name.strip_prefix(IN_FILE)).filter(|_| !is_save)
+        {
+            let outdated = [format!("{BY_CLIENT}{name}"), name.to_owned()].into_iter();
+            let outdated =
+                outdated.filter(|it| self.entry(it).is_some_and(|it| it.source.is_client()));
+            values.extend(outdated.map(|it| (it, None)));
+            // The option has not been offered if it had the client's value, so the file stands in for it.
+            let in_file = options.get(&format!("{IN_FILE}{name}")).filter(|it| !it.is_empty());
+            values.entry(name.to_owned()).and_modify(|value| *value = in_file.cloned());
+        }
+        if self.is_restored() && options.get(AUTH_FILE).is_none_or(|it| it != UNHASHED_USERS) {
+            values.insert(RESTORED.to_owned(), None);
+        }
         values.extend(options.into_iter().map(|(name, value)| (name, Some(value))));
         Change { source: Source::Options, values }
     }

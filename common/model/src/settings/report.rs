@@ -50,6 +50,39 @@ pub struct Conflict {
     pub cluster: String,
 }
 
+impl Conflict {
+    /// What clients have overridden of a host's directives, and the ways out. `None` if that is nothing.
+    /// A password and a user come without values.
+    pub fn overrides_in_words(all: &[Conflict]) -> Option<(String, String)> {
+        let each = all.iter().map(|Conflict { setting, node, cluster }| {
+            match setting.strip_prefix("user ") {
+                Some(user) => (
+                    format!("the user {}", user.escape_debug()),
+                    "`ACL LOAD` or `ACL SETUSER`".to_owned(),
+                ),
+                None if node == cluster => {
+                    (setting.clone(), format!("`CONFIG SET {setting} PASSWORD`"))
+                }
+                None => (
+                    format!("{setting} from {node:?} to {cluster:?}"),
+                    format!("`CONFIG SET {setting} {node:?}`"),
+                ),
+            }
+        });
+        let (changes, ways_back): (Vec<_>, Vec<_>) = each.unzip();
+        let cause = format!(
+            "clients have changed what this host's configuration gives: {}",
+            changes.join(", ")
+        );
+        let advice = format!(
+            "to keep that, run `CONFIG REWRITE` (with an ACL file also `ACL SAVE`), or change the \
+             flags; to go back, run {}",
+            ways_back.join(" and ")
+        );
+        (!all.is_empty()).then_some((cause, advice))
+    }
+}
+
 impl SettingsReport {
     /// The report of the server `name`.
     pub fn new(settings: &ClusterSettings, is_pending: bool, name: &str, own: &Options) -> Self {

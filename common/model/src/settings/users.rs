@@ -9,8 +9,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::redis_conf::{ACL_FILE_TIME, REDIS_CONF, RedisConf};
-use super::{AUTH_FILE, ClusterSettings, Entry, Options, StoredUser};
+use super::redis_conf::{REDIS_CONF, RedisConf, SAVED};
+use super::{AUTH_FILE, Change, ClusterSettings, Entry, Options, Source, StoredUser};
 
 /// The prefix of the entries of users. From `store user`, the value is a [`StoredUser`],
 /// or empty for a removed user.
@@ -126,18 +126,41 @@ impl ClusterSettings {
             || self.user_entries().any(|(_, entry)| !is_of_acls(&entry.value))
     }
 
-    /// The entries of users that change when the cluster adopts these options. A user that a file
-    /// defines anew loses what ACL commands have done to it. After a change of an ACL file, all do but
-    /// `default`, unless the file has it.
+    /// The users that ACL commands have changed, each in its stored form unless it is deleted.
+    pub fn users_by_clients(&self) -> BTreeMap<&str, Option<&str>> {
+        let entries = self.user_entries().filter(|(_, entry)| is_by_client(entry));
+        entries.map(|(name, entry)| (name, entry.value.strip_prefix(ACL_USER))).collect()
+    }
+
+    /// If a client has turned the password of `default` off: the change that makes the files count again.
+    pub fn password_reset(&self) -> Option<Change> {
+        let key = format!("{USER}{DEFAULT_USER}");
+        self.entry(&key).filter(|it| it.source.is_client() && !self.needs_login())?;
+        let is_ruled = self.redis_conf().users().any(|(name, _)| name == DEFAULT_USER);
+        Some(Change::of(Source::Options, &key, is_ruled.then(|| IN_REDIS_CONF.to_owned())))
+    }
+
+    /// The entries of users that change when the cluster adopts these options. A user that an edit
+    /// defines anew loses what ACL commands have done to it. All others stay as they are.
     pub(super) fn users_after(&self, adopted: &Options) -> BTreeMap<String, Option<String>> {
         let after = |name: &str| adopted.get(name).map_or(self.value_or_default(name), |it| it);
-        let conf = RedisConf(after(REDIS_CONF));
+        let given =
+            |name: &str| adopted.get(name).filter(|_| self.is_restored()).map_or("", |it| it);
+        // The users of the first start after a restore replace those of the backup.
+        let replaced = definitions(given(AUTH_FILE), RedisConf(given(REDIS_CONF)));
+        let is_shadowing = |line: &&str| {
+            !adopted.contains_key(REDIS_CONF)
+                && RedisConf(line).users().any(|it| replaced.contains_key(it.0))
+        };
+        let conf =
+            Vec::from_iter(after(REDIS_CONF).lines().filter(|it| !is_shadowing(it))).join("\n");
+        let shortened =
+            (conf != after(REDIS_CONF)).then(|| (REDIS_CONF.to_owned(), Some(conf.clone())));
+        let conf = RedisConf(&conf);
+        let is_save = adopted.contains_key(SAVED);
         let old = definitions(self.value_or_default(AUTH_FILE), self.redis_conf());
         let mut new = definitions(after(AUTH_FILE), conf);
-        let is_reloaded = conf.get("aclfile").is_some()
-            && (adopted.contains_key(ACL_FILE_TIME) || conf.users().ne(self.redis_conf().users()));
         let mut ruled = BTreeSet::from_iter(conf.users().map(|(name, _)| name.to_owned()));
-        let has_default = ruled.contains(DEFAULT_USER);
         if conf.get("rename-command").is_some() {
             ruled.extend(new.keys().cloned().chain([DEFAULT_USER.to_owned()]));
         }
@@ -149,16 +172,19 @@ impl ClusterSettings {
             self.user_entries().map(|(name, _)| name).chain(ruled.iter().map(String::as_str));
         let changes = names.filter_map(|name| {
             let key = format!("{USER}{name}");
-            let is_redefined = old.get(name) != new.get(name)
-                || is_reloaded && (has_default || name != DEFAULT_USER);
+            let is_redefined = !is_save && old.get(name) != new.get(name);
             let changes = match self.entry(&key) {
                 Some(entry) if entry.value == IN_REDIS_CONF => !ruled.contains(name),
-                Some(entry) => entry.source.is_client() && is_redefined,
+                Some(entry) => is_by_client(entry) && is_redefined || replaced.contains_key(name),
+                // A client has deleted it while the files were written.
+                None if is_save && !old.contains_key(name) && name != DEFAULT_USER => {
+                    return Some((key, Some(DELETED_USER.to_owned())));
+                }
                 None => true,
             };
             changes.then(|| (key, ruled.contains(name).then(|| IN_REDIS_CONF.to_owned())))
         });
-        changes.chain(self.marks_after(after(AUTH_FILE))).collect()
+        changes.chain(shortened).chain(self.marks_after(after(AUTH_FILE))).collect()
     }
 
     /// The [`REDEFINED`] marks that begin or end when the cluster adopts this file of users.
@@ -179,13 +205,18 @@ impl ClusterSettings {
     }
 }
 
-/// What the files say about each user.
+fn is_by_client(entry: &Entry) -> bool {
+    entry.source.is_client() || entry.value == DELETED_USER
+}
+
+/// What the files say about each user. A line with rules hides the file of users.
 fn definitions(auth_file: &str, conf: RedisConf<'_>) -> BTreeMap<String, String> {
     let name_in = |line: &str| String::from_utf8(line.parse::<StoredUser>().ok()?.name).ok();
     let lines = auth_file.lines().filter_map(|line| Some((name_in(line)?, line)));
     let mut all = BTreeMap::<String, String>::new();
-    for (name, text) in lines.chain(conf.users().map(|(name, text)| (name.to_owned(), text))) {
+    for (name, text) in lines {
         all.entry(name).or_default().push_str(text);
     }
+    all.extend(conf.users().map(|(name, text)| (name.to_owned(), text.to_owned())));
     all
 }

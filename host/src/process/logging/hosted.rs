@@ -8,40 +8,31 @@ use std::path::PathBuf;
 
 use base::os::files;
 use base::telemetry::audit;
-use serde::{Deserialize, Serialize};
+use config::NodeKind;
 
 /// At this size, a new log file begins, and the one before the last is deleted.
 pub(super) const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
-
-/// Which of the two.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum NodeKind {
-    LoadBalancer,
-    Server,
-}
 
 thread_local! {
     /// The node that this thread starts and waits for.
     pub(super) static OF_THREAD: Cell<Option<NodeKind>> = const { Cell::new(None) };
 }
 
-impl NodeKind {
-    /// Whose a line with this target is. They share a thread, so what both ports log counts as the load
-    /// balancer's. `None`: it is about the process.
-    pub(super) fn of_target(target: &str) -> Option<NodeKind> {
-        let is_in = |modules: &[&str]| modules.iter().any(|it| target.starts_with(it));
-        if is_in(&[
-            "store_lb",
-            "store_frontend",
-            "store_web",
-            "store::node::load_balancer",
-            audit::TARGET,
-        ]) {
-            return Some(NodeKind::LoadBalancer);
-        }
-        (!is_in(&["store::supervisor", "store::commands"])).then_some(NodeKind::Server)
+/// Whose a line with this target is. They share a thread, so what both ports log counts as the load
+/// balancer's. `None`: it is about the process.
+pub(super) fn of_target(target: &str) -> Option<NodeKind> {
+    let is_in = |modules: &[&str]| modules.iter().any(|it| target.starts_with(it));
+    if is_in(&[
+        "store_lb",
+        "store_frontend",
+        "store_web",
+        "store_host::node::load_balancer",
+        audit::TARGET,
+    ]) {
+        return Some(NodeKind::LoadBalancer);
     }
+    (!is_in(&["store_host::supervisor", "store_host::launch", "store_host::run"]))
+        .then_some(NodeKind::Server)
 }
 
 /// The log file of one node.

@@ -13,16 +13,15 @@ use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 use base::telemetry::{audit, log_levels};
+use config::values::LogFormat;
 use jiff::Timestamp;
+#[cfg(feature = "otlp")]
+use spans::start as spans;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer as _, reload};
-
-use writer::{LINES, LogFormat, LogLines, append_to, complain};
-
-#[cfg(feature = "otlp")]
-use spans::start as spans;
+use writer::{LINES, LogLines, append_to, complain};
 
 /// Chooses what is logged.
 const VARIABLE: &str = "STORE_LOG";
@@ -31,7 +30,8 @@ const VARIABLE: &str = "STORE_LOG";
 pub const FOREGROUND: &str = "up";
 
 /// Targets of log lines, each with another name that a filter may use for it.
-const ALIASES: [(&str, &str); 13] = [
+const ALIASES: [(&str, &str); 14] = [
+    ("store_host", "store"),
     ("store_storage", "store_server"),
     ("store_replica::control", "store_server::control"),
     ("store_replica::requests", "store_server::requests"),
@@ -82,7 +82,7 @@ pub fn start(name: &str, format: LogFormat, file: Option<PathBuf>) -> Result<(),
 }
 
 /// Checks `STORE_LOG` for a node that is started from here.
-pub fn check_levels() -> Result<(), String> {
+pub(crate) fn check_levels() -> Result<(), String> {
     let asked = std::env::var(VARIABLE).ok().filter(|asked| !asked.is_empty());
     asked.map_or(Ok(()), |it| filter(&it).map(drop).map_err(|why| format!("{VARIABLE}={why}")))
 }

@@ -20,11 +20,13 @@ use std::time::Duration;
 
 use base::os::files::{self, FILE_MODE};
 use base::telemetry::log_queue::{LogQueue, LogReader, log_queue};
+use config::NodeKind;
+use config::values::LogFormat;
 use jiff::Timestamp;
 use nix::unistd::dup2_stderr;
 use tracing_subscriber::fmt::MakeWriter;
 
-use super::hosted::{MAX_FILE_BYTES, NodeKind, NodeLog, OF_THREAD};
+use super::hosted::{MAX_FILE_BYTES, NodeLog, OF_THREAD};
 use crate::process::spawn_without_signals;
 
 /// Lines that wait to be written: what a node says in its busiest second.
@@ -39,39 +41,19 @@ pub(super) static LINES: OnceLock<LogLines> = OnceLock::new();
 /// Where a copy of each line goes: to the `store up --foreground` that shows it.
 pub(in crate::process) static COPY: OnceLock<UnixStream> = OnceLock::new();
 
-/// How log lines are written.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, clap::ValueEnum)]
-pub enum LogFormat {
-    /// For people.
-    #[default]
-    Text,
-    /// One JSON object for each event.
-    Json,
-}
-
-impl LogFormat {
-    /// The name on the command line.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            LogFormat::Text => "text",
-            LogFormat::Json => "json",
-        }
-    }
-
-    /// A line of a node's log, with the node's name.
-    pub fn labelled(self, name: &str, line: &str) -> String {
-        match (self, line.strip_prefix('{')) {
-            (LogFormat::Text, _) => format!("{name:<5} | {line}\n"),
-            (LogFormat::Json, Some(rest)) => format!("{{\"node\":\"{name}\",{rest}\n"),
-            (LogFormat::Json, None) => {
-                format!("{}\n", serde_json::json!({ "node": name, "fields": { "message": line } }))
-            }
+/// A line of a node's log, with the node's name.
+pub(crate) fn labelled(format: LogFormat, name: &str, line: &str) -> String {
+    match (format, line.strip_prefix('{')) {
+        (LogFormat::Text, _) => format!("{name:<5} | {line}\n"),
+        (LogFormat::Json, Some(rest)) => format!("{{\"node\":\"{name}\",{rest}\n"),
+        (LogFormat::Json, None) => {
+            format!("{}\n", serde_json::json!({ "node": name, "fields": { "message": line } }))
         }
     }
 }
 
 /// Opens a log file, to add lines.
-pub fn append_to(path: &Path) -> io::Result<File> {
+pub(crate) fn append_to(path: &Path) -> io::Result<File> {
     File::options().append(true).create(true).mode(FILE_MODE).open(path)
 }
 
@@ -103,7 +85,7 @@ pub fn flush() {
 }
 
 /// The log file was moved away: a new one is begun.
-pub fn reopen() {
+pub(crate) fn reopen() {
     if let Some(lines) = LINES.get() {
         // With a full queue nothing is written, wherever that would be.
         lines.hand_over(Task::Reopen);
@@ -145,7 +127,7 @@ impl MakeWriter<'_> for LogLines {
 
     fn make_writer_for(&self, event: &tracing::Metadata<'_>) -> LogLines {
         LogLines {
-            node: OF_THREAD.get().or_else(|| NodeKind::of_target(event.target())),
+            node: OF_THREAD.get().or_else(|| super::hosted::of_target(event.target())),
             ..self.clone()
         }
     }
@@ -201,10 +183,12 @@ impl<W: Write> Writer<W> {
                 Task::Line(mut line, node) => {
                     if let Some(log) = node.and_then(|it| self.hosted[it as usize].as_mut()) {
                         log.write(&line);
-                        line = self
-                            .format
-                            .labelled(&log.name, String::from_utf8_lossy(&line).trim_end())
-                            .into();
+                        line = labelled(
+                            self.format,
+                            &log.name,
+                            String::from_utf8_lossy(&line).trim_end(),
+                        )
+                        .into();
                     }
                     self.line(&line, missing);
                 }

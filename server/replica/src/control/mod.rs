@@ -461,11 +461,10 @@ impl Replica {
         }
         self.shutdown.stop_if_handed_over(now, &mut self.driver, devices);
         match self.shutdown.ended(now, &self.driver, &self.files.log) {
-            Some(Ending::Stopped) => {
-                self.driver.refuse_unexecuted(now);
-                Turn::Ended(Ending::Stopped)
+            Some(ending) => {
+                self.driver.handle_end(now);
+                Turn::Ended(ending)
             }
-            Some(ending) => Turn::Ended(ending),
             None => Turn::Rest,
         }
     }

@@ -21,10 +21,10 @@ use std::time::Duration;
 
 use cluster::control::{OrderOutcome, ToPeer};
 use model::settings::{
-    Change, ClusterSettings, DEAD_AFTER, EVICT, MEMORY_LIMIT, Options, READS, REDIS_CONF,
-    SINCE_VERSION, SWITCHOVER, SettingsReport, Source, VOTERS,
+    Change, ClusterSettings, DEAD_AFTER, EVICT, GIVES_PASSWORD, MEMORY_LIMIT, Options, READS,
+    REDIS_CONF, SINCE_VERSION, SWITCHOVER, SettingsReport, Source, VOTERS,
 };
-use model::version::ACLS;
+use model::version::{ACLS, SAVED_FILES};
 use raft::{Index, NodeId, Term, Time};
 use state::keystore::KeystoreLimits;
 
@@ -216,6 +216,11 @@ impl SettingsHandler<'_> {
             differing.retain(|name, _| {
                 name != REDIS_CONF || self.driver.local.versions.shares(leader, ACLS)
             });
+            if !*is_confirmed && self.driver.local.versions.shares(leader, SAVED_FILES) {
+                differing.extend(
+                    options.get(GIVES_PASSWORD).map(|it| (GIVES_PASSWORD.to_owned(), it.clone())),
+                );
+            }
             let message = ToPeer::Options { confirmed, differing };
             if tell_peer(leader, &message, devices) {
                 *told = Some((leader, now.mono_us));
@@ -307,7 +312,16 @@ impl SettingsHandler<'_> {
         }
         let won = votes.into_iter().filter(|(_, votes)| 2 * votes > membership.voters().count());
         let won: Options = won.map(|(option, _)| option).collect();
-        (!won.is_empty()).then(|| settings.adoption(won))
+        let is_due = !won.is_empty() || settings.is_restored() && self.has_heard_a_majority();
+        is_due.then(|| settings.adoption(won)).or_else(|| self.password_reset())
+    }
+
+    /// Stored state never removes a password that the start of a server gives.
+    fn password_reset(&self) -> Option<Change> {
+        let InForce { settings, options, leading, is_confirmed, .. } = &self.in_force;
+        let waiting = leading.heard.values().filter(|it| !it.is_answered).map(|it| &it.options);
+        let mut starting = waiting.chain((!is_confirmed).then_some(options));
+        starting.any(|it| it.contains_key(GIVES_PASSWORD)).then(|| settings.password_reset())?
     }
 
     /// A cluster wants as many voters as it has had alive at the same time, except in a switchover.

@@ -246,6 +246,8 @@ impl Forwarding {
             || local.obstacles.cut_off.is_certain(now, &local.node);
         if local.obstacles.stopping {
             job.give_up(Refusal::ShuttingDown);
+        } else if job.can_go_to_router() && !local.node.is_leader() {
+            job.finish_in_part();
         } else if is_hopeless && !job.persists(now.mono()) {
             job.give_up(Refusal::NoLeader);
         } else if let Err(job) = self.parked.park(job) {

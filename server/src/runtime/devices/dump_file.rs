@@ -12,7 +12,7 @@ use model::commands::draft::{DumpStatus, Saves};
 use replica::control::DiskSpace;
 use state::keystore::Frozen;
 use storage::files;
-use tools::backup::redis_files::Ledger;
+use tools::backup::redis_files::{Ledger, SavePoint};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
@@ -123,8 +123,9 @@ impl DumpFile {
         } else {
             u64::MAX
         };
-        let is_due =
-            ledger.save_points().iter().any(|it| seconds >= it.seconds && writes >= it.writes);
+        let points = self.status(|it| it.save.as_deref().map(SavePoint::all_of));
+        let points = points.as_deref().unwrap_or(ledger.save_points());
+        let is_due = points.iter().any(|it| seconds >= it.seconds && writes >= it.writes);
         if is_due && !self.saves.is_pending() && !foreign.contains(&ledger.layout.snapshot()) {
             self.saves.request();
         }

@@ -1,17 +1,21 @@
 //! Links of operators to this server. They ask for a backup, or give orders where the cluster has no
-//! load balancer.
+//! load balancer. Nodes use such links to have each other write their hosts' files.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use base::telemetry::audit;
-use cluster::control::{Order, OrderOutcome, ToLb, ToServer};
+use cluster::control::{Order, OrderOutcome, Report, Save, ToLb, ToServer};
+use frontend::{Access, Servers};
+use tokio::sync::watch;
 use tools::backup::serve;
-use transport::{Lane, Link};
+use transport::{Endpoint, Lane, Link};
 
 use crate::runtime::inbox::{Arrival, Asker, Inbox};
 
 /// Waits for the requests of the operator `who` on this link.
-pub(crate) fn listen(link: &Link, who: &str, inbox: &Arc<Inbox>) {
+pub(crate) fn listen(link: &Link, who: &str, inbox: &Arc<Inbox>, access: &Arc<Access>) {
+    let access = Arc::clone(access);
     let backups = Arc::clone(inbox);
     let asked = move |asked| backups.push(Arrival::BackupAsked(Asker::Operator(asked)));
     let (inbox, operator, name) = (Arc::clone(inbox), link.clone(), who.to_owned());
@@ -24,6 +28,11 @@ pub(crate) fn listen(link: &Link, who: &str, inbox: &Arc<Inbox>) {
                 inbox.push(Arrival::Order(operator.clone(), order));
             }
             Ok(ToLb::Survey) => inbox.push(Arrival::Survey(operator.clone())),
+            Ok(ToLb::Save(save)) => {
+                let access = Arc::clone(&access);
+                let operator = operator.clone();
+                tokio::task::spawn_blocking(move || answer(&operator, access.save(&save)));
+            }
             _ => return false,
         }
         true
@@ -35,5 +44,18 @@ pub(crate) fn answer(link: &Link, outcome: OrderOutcome) {
     let json = serde_json::to_vec(&ToServer::Operated(outcome)).unwrap_or_default();
     if let Err(error) = link.send(Lane::Control, &json) {
         tracing::debug!(%error, "an operator is gone");
+    }
+}
+
+/// The members in this server's reports, with the endpoint that has its key.
+pub(crate) struct Members(pub(crate) watch::Receiver<Report>, pub(crate) Endpoint);
+
+impl Servers for Members {
+    fn members(&self) -> Vec<(String, SocketAddr)> {
+        self.0.borrow().members.iter().map(|it| (it.info.name.clone(), it.info.peer)).collect()
+    }
+
+    fn ask(&self, peer: SocketAddr, save: &Save) -> Result<OrderOutcome, String> {
+        transport::ask_to_save(peer, &self.1.key(), save)
     }
 }

@@ -3,30 +3,30 @@
 use std::net::SocketAddr;
 
 use base::os::dns::Remote;
-
+use config::options::{EXPECT, FOREGROUND, JOIN, NAME};
+use config::{Config, NodeKind};
 use host::data_dir::{DataDir, Node, ServerSettings};
 use host::node::announce::LbAddresses;
 use host::node::load_balancer::{self, Plan};
 use host::node::{lifecycle, sockets};
 use host::operator::{hosts, orders};
-use host::options::command_line::AddLbArgs;
 use host::output::{CommandResult, complain, say, suggestions};
 use host::supervisor::{Reporter, Supervisor};
 
 /// Runs the command.
-pub(crate) fn run(args: &AddLbArgs) -> CommandResult {
-    let data_dir = DataDir::create(args.node.data_dir.dir())?;
-    let node = data_dir.node(&args.name);
-    if args.node.foreground {
-        return load_balancer::run(args, &data_dir, &node);
+pub(crate) fn run(options: &Config) -> CommandResult {
+    let data_dir = DataDir::create(&options.dir())?;
+    let node = data_dir.node(options.given(NAME).as_deref().unwrap_or("lb-1"));
+    if options.get(FOREGROUND) {
+        return load_balancer::run(options, &data_dir, &node);
     }
     let supervisor = Supervisor::lock(&data_dir)?;
     lifecycle::expect_stopped(&node).map_err(|mut failure| {
         failure.message += ", or add another with --name, --cport and --sport";
         failure
     })?;
-    let plan = load_balancer::plan(&args.lb, &data_dir, &node)?;
-    let mut others = load_balancer::others(&args.join, &node, &data_dir, plan.place.peer.0)?;
+    let plan = load_balancer::plan(options, &data_dir, &node)?;
+    let mut others = load_balancer::others(&options.join(), &node, &data_dir, plan.place.peer.0)?;
     if others.is_empty() && plan.is_new {
         others.extend(hosts::lbs_in_use(&data_dir)?.iter().flat_map(Remote::addresses));
     }
@@ -36,14 +36,17 @@ pub(crate) fn run(args: &AddLbArgs) -> CommandResult {
         sockets::shown(plan.place.client),
         sockets::shown(plan.place.peer)
     );
-    let mut process = supervisor.start_lb(&args.name, &args.lb.raw, args.node.log_format)?;
+    let mut own = options.for_node(NodeKind::LoadBalancer, true);
+    // This command introduces it.
+    own.unset(JOIN);
+    let mut process = supervisor.start(NodeKind::LoadBalancer, &node.name, &own)?;
     say!("Starting Load Balancer with pid[{}]", process.pid());
     let LbAddresses { client, server, http } = process.wait_for_lb()?;
-    say!("{} serves clients at {client} and servers at {server}.", args.name);
+    say!("{} serves clients at {client} and servers at {server}.", node.name);
     if let Some(http) = http {
         say!("Its dashboard is at http://{http}");
     }
-    Reporter::Text.warn_of_access(&plan.options.port, plan.options.listen, client);
+    Reporter::Text.warn_of_access(&plan.options, client);
     others.retain(|other| *other != server);
     match others.is_empty() {
         true => advise(&data_dir, server, &plan)?,
@@ -77,7 +80,7 @@ fn advise(data_dir: &DataDir, lb: SocketAddr, plan: &Plan) -> CommandResult {
         return Ok(());
     }
     if plan.is_new {
-        say!("A new cluster begins with {} servers (--expect).", plan.options.expect);
+        say!("A new cluster begins with {} servers (--expect).", plan.options.get(EXPECT));
     }
     say!("Add a server with `store addsrv`, see the cluster with `store status`.");
     Ok(())

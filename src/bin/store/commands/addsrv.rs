@@ -3,54 +3,56 @@
 use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
 
 use base::os::dns::Remote;
-use serde_json::json;
-
+use config::options::{ANNOUNCE, CIP, FOREGROUND, LISTEN, NAME, SIP};
+use config::{Config, NodeKind, Origin};
 use host::data_dir::command_lock::CommandLock;
 use host::data_dir::{DataDir, Node};
 use host::node::lifecycle;
 use host::node::server::{self, Plan};
 use host::node::sockets::{self, ListenAddresses, Port};
 use host::operator::{Cluster, hosts};
-use host::options::Origin;
-use host::options::command_line::{AddSrvArgs, ServerArgs};
 use host::output::{self, CommandResult, Failure, complain};
 use host::process::reexec;
 use host::supervisor::{Reporter, Startup, Supervisor};
+use serde_json::json;
+
+use crate::command_line::AddSrvArgs;
 
 /// Runs the command.
-pub(crate) fn run(args: &AddSrvArgs) -> CommandResult {
-    if let Some(name) = args.name.as_ref().filter(|_| args.existing) {
-        hosts::find_node(&DataDir::at(args.node.data_dir.dir())?, name)?;
+pub(crate) fn run(args: &AddSrvArgs, options: &Config) -> CommandResult {
+    if let Some(name) = options.given(NAME).as_ref().filter(|_| args.existing) {
+        hosts::find_node(&DataDir::at(&options.dir())?, name)?;
     }
-    let data_dir = DataDir::create(args.node.data_dir.dir())?;
-    if args.node.foreground {
+    let data_dir = DataDir::create(&options.dir())?;
+    if options.get(FOREGROUND) {
         let lock = match () {
-            () if args.node.announce => CommandLock::inherit(&data_dir),
+            () if options.get(ANNOUNCE) => CommandLock::inherit(&data_dir),
             // It takes the place of a process that served, and waits for no command.
             () if reexec::has_served() => CommandLock::try_take(&data_dir)?,
             () => Some(CommandLock::to_start(&data_dir)?),
         };
-        return server::run(args, &data_dir, &choose_node(args, &data_dir)?, lock);
+        return server::run(options, &data_dir, &choose_node(options, &data_dir)?, lock);
     }
     let supervisor = Supervisor::lock(&data_dir)?;
-    let node = choose_node(args, &data_dir)?;
+    let node = choose_node(options, &data_dir)?;
     let name = &node.name;
     lifecycle::expect_stopped(&node)?;
-    let plan = server::plan(&args.server, &data_dir, &node)?;
+    let plan = server::plan(options, &data_dir, &node)?;
     if !plan.registered {
         expect_route(&plan)?;
         expect_key(&data_dir, &plan.lbs)?;
-        check_host(args, &data_dir, name, &plan)?;
+        check_host(options, &data_dir, name, &plan)?;
     }
     let stopped = if plan.registered { Vec::new() } else { stopped(&data_dir)? };
-    if args.name.is_some() && !args.json {
+    if options.has(NAME) && !args.json {
         confirm_new(name, &stopped)?;
     }
     let reporter = if args.json { Reporter::Json } else { Reporter::Text };
     let (client, peer) = (sockets::shown(plan.place.client), sockets::shown(plan.place.peer));
     reporter.tell("Distributed Key Value Store.");
     reporter.tell(&format!("Adding Server @ clients {client}, servers {peer}"));
-    let process = supervisor.start_server(name, &args.server.raw, args.node.log_format)?;
+    let process =
+        supervisor.start(NodeKind::Server, name, &options.for_node(NodeKind::Server, true))?;
     reporter.own_step(name, "started", json!({ "pid": process.pid() }));
     reporter.tell(&format!("Starting Server with pid[{}]", process.pid()));
     let startup = Startup::wait_serving(process, &data_dir, &plan, reporter)?;
@@ -64,28 +66,28 @@ pub(crate) fn run(args: &AddSrvArgs) -> CommandResult {
         );
     }
     drop(supervisor);
-    reporter.warn_of_access(&plan.options.port, plan.options.listen, client);
+    reporter.warn_of_access(&plan.options, client);
     startup.follow(args.wait, true)
 }
 
 /// The server that the command line names, or else a new one.
-fn choose_node(args: &AddSrvArgs, data_dir: &DataDir) -> CommandResult<Node> {
+fn choose_node(options: &Config, data_dir: &DataDir) -> CommandResult<Node> {
     // A restarted command line without a name would choose the next free one.
     let before = || reexec::last_restart().map(|(_, name)| name);
-    let name = match args.name.clone().or_else(before) {
+    let name = match options.given(NAME).or_else(before) {
         Some(name) => name,
-        None => data_dir.next_server_name(&taken_names(&args.server.values, data_dir)?)?,
+        None => data_dir.next_server_name(&taken_names(options, data_dir)?)?,
     };
     Ok(data_dir.node(&name))
 }
 
 /// The names that the cluster's other servers have, as far as a load balancer tells. A server that
 /// is gone, and had the IP address of the new one, may have lost its folder: its name is free.
-fn taken_names(args: &ServerArgs, data_dir: &DataDir) -> CommandResult<Vec<String>> {
-    let lbs = server::load_balancers(args, data_dir, None)?;
+fn taken_names(options: &Config, data_dir: &DataDir) -> CommandResult<Vec<String>> {
+    let lbs = server::load_balancers(options, data_dir, None)?;
     let lbs = lbs.iter().flat_map(Remote::addresses).collect();
     let Ok(status) = Cluster::registering(data_dir, lbs).status() else { return Ok(Vec::new()) };
-    let (ip, _) = ListenAddresses::choose(&args.place, None, data_dir, Port::of_server("")).peer;
+    let (ip, _) = ListenAddresses::choose(options, None, data_dir, Port::of_server("")).peer;
     let others = status.servers.into_iter();
     let others = others.filter(|(_, server)| server.state.is_live() || server.peer.ip() != ip);
     // A namesake is shown as `srv-1#7`.
@@ -95,15 +97,13 @@ fn taken_names(args: &ServerArgs, data_dir: &DataDir) -> CommandResult<Vec<Strin
 
 /// Refuses a new server with the name of one on another host: the command was meant for that host.
 /// With typed addresses, it is meant as a replacement. Also warns of a second voter on this host.
-fn check_host(args: &AddSrvArgs, data_dir: &DataDir, name: &str, plan: &Plan) -> CommandResult {
+fn check_host(options: &Config, data_dir: &DataDir, name: &str, plan: &Plan) -> CommandResult {
     let own = plan.place.peer.0;
     let lbs: Vec<_> = plan.lbs.iter().flat_map(Remote::addresses).collect();
     let Some(status) = hosts::status_at(data_dir, &lbs) else { return Ok(()) };
     if let Some(namesake) = status.servers.get(name).filter(|it| it.peer.ip() != own) {
         let fact = format!("the cluster has a server {name} on the host {}", namesake.peer.ip());
-        let raw = &args.server.raw;
-        let is_typed = |option: &&str| raw.has(option) && raw.origin(option) == Origin::Typed;
-        if !["cip", "sip"].iter().any(is_typed) {
+        if [CIP, SIP].into_iter().all(|it| options.origin(it) != Some(Origin::Typed)) {
             return Err(Failure::refused(format!(
                 "{fact}, so nothing was changed: `store start {name}` starts it there. For a new \
                  server here, choose another --name, or add --sip {own}"
@@ -123,7 +123,7 @@ fn check_host(args: &AddSrvArgs, data_dir: &DataDir, name: &str, plan: &Plan) ->
 /// Checks that a new server can reach a load balancer. A socket for IPv4 sends nothing to IPv6
 /// addresses, and only one for all addresses does the reverse.
 fn expect_route(plan: &Plan) -> CommandResult {
-    let own = plan.options.listen.unwrap_or(plan.place.peer.0);
+    let own = plan.options.given(LISTEN).unwrap_or(plan.place.peer.0);
     let lbs: Vec<_> = plan.lbs.iter().flat_map(Remote::addresses).collect();
     let is_alike = |lb: &SocketAddr| lb.ip().to_canonical().is_ipv4() == own.is_ipv4();
     if own == Ipv6Addr::UNSPECIFIED || lbs.iter().any(is_alike) {

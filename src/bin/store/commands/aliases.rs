@@ -9,15 +9,15 @@
 //! | `--dir` of a missing folder, where the command needs none | without `--dir` |
 //!
 //! None of them has another meaning today. Two old forms cannot be told from their words:
-//! `--lb HOST:5001` of orders is in `Cluster::peers`, a long heartbeat in `ServerOptions::config`.
+//! `--lb HOST:5001` of orders is in `Cluster::peers`, a long heartbeat in the host's `node/configs.rs`.
 
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
 use base::input::command_line::CommandLine;
+use host::data_dir::DataDir;
 
 use super::server_files::Files;
-use host::data_dir::DataDir;
 
 /// The options whose values this file looks at.
 const WITH_VALUES: [&str; 11] = [

@@ -8,6 +8,10 @@ use std::time::{Duration, Instant};
 use base::input::Address;
 use base::os::files::{self, Disk, FileSystem as _, folder_of};
 use base::os::time::unix_ms;
+use host::data_dir::DataDir;
+use host::operator::Cluster;
+use host::output::{CommandResult, Failure, complain, time};
+use host::process::signals;
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use model::rdb::Format;
 use storage::backup_file::{self, BackupMeta};
@@ -19,11 +23,7 @@ use transport::backups::link::{AboutRdb, Wanted};
 use transport::backups::{self, FetchError, Fetched, choose};
 
 use super::server_files::Files;
-use host::data_dir::DataDir;
-use host::operator::Cluster;
-use host::options::command_line::BackupArgs;
-use host::output::{CommandResult, Failure, complain, time};
-use host::process::signals;
+use crate::command_line::BackupArgs;
 
 /// The source of a backup.
 enum Source {

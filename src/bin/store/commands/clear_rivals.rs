@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use cluster::rivals::{self, StoppedRival};
+use host::output::{CommandResult, say};
 use model::settings::STOPPED_RIVALS;
 
 use super::config;
-use host::options::command_line::ClusterArgs;
-use host::output::{CommandResult, say};
+use crate::command_line::ClusterArgs;
 
 /// Runs `store clear-rivals`.
 pub(crate) fn run(args: &ClusterArgs) -> CommandResult {

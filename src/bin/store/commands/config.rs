@@ -9,7 +9,10 @@ use base::telemetry::audit;
 use client::status::Peer;
 use cluster::control::Order;
 use cluster::status::Status;
+use config::{Config, Origin, options};
 use frontend::{AccessFiles, copy_of_users};
+use host::operator::{Cluster, access, orders, query};
+use host::output::{CommandResult, Failure, complain, say, table};
 use model::commands::glob::MAX_PATTERN_BYTES;
 use model::limits::MAX_SCRIPT_TIME;
 use model::settings::{
@@ -20,10 +23,7 @@ use model::settings::{
 };
 use serde_json::json;
 
-use host::operator::{Cluster, access, orders, query};
-use host::options::RawOptions;
-use host::options::command_line::{ClusterArgs, ConfigAction, SettingsArgs};
-use host::output::{CommandResult, Failure, complain, say, table};
+use crate::command_line::{ClusterArgs, ConfigAction, SettingsArgs};
 
 /// The row of the users, which `store user` changes.
 const USERS: &str = "users";
@@ -137,15 +137,11 @@ fn read(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<String>
             _ => Err(wrong("write a number from 1 to 64")),
         },
         name => {
-            let typed = RawOptions::default().with(&name.replace('-', "_"), value);
-            let read = typed.settings()?.remove(name).ok_or_else(|| wrong("it has no option"))?;
-            // The servers run in other folders than this command.
-            match name == BACKUP_TO && !read.starts_with("s3://") {
-                true => {
-                    Ok(std::path::absolute(read).map_err(Failure::usage_of)?.display().to_string())
-                }
-                false => Ok(read),
-            }
+            let mut typed = Config::default();
+            options::find(name)
+                .map(|option| typed.parse(option, value, Origin::Typed))
+                .transpose()?;
+            typed.settings().remove(name).ok_or_else(|| wrong("it has no option"))
         }
     }
 }
@@ -155,7 +151,8 @@ fn status(cluster: &Cluster) -> CommandResult<Status> {
 }
 
 fn get(args: &SettingsArgs, name: Option<&str>) -> CommandResult {
-    let status = status(&Cluster::find(&args.cluster)?)?;
+    let cluster = Cluster::find(&args.cluster)?;
+    let status = status(&cluster)?;
     if status.settings.is_empty() {
         return Err(Failure::unreachable(
             "no server reports settings: none runs, or all have an older program; see `store status`",
@@ -171,8 +168,35 @@ fn get(args: &SettingsArgs, name: Option<&str>) -> CommandResult {
                 "{}",
                 table::render(&["SETTING", "VALUE", "SOURCE"], &[false; 3], &rows).trim_end()
             );
+            show_options(&cluster)?;
             warn_of_conflicts(&status);
         }
+    }
+    Ok(())
+}
+
+/// Prints the other options of this host's nodes, each with its origin.
+fn show_options(cluster: &Cluster) -> CommandResult {
+    let mut nodes_by_value = BTreeMap::<_, Vec<String>>::new();
+    for node in cluster.data_dir().nodes()?.into_iter().filter(|_| cluster.is_of_folder()) {
+        let given =
+            node.readable_settings().and_then(|it| it.options()?.config().ok()).unwrap_or_default();
+        for (option, value) in given
+            .iter()
+            .filter(|(it, _)| !it.is_hidden && ALL.iter().all(|setting| setting.name != it.name))
+        {
+            let row = [option.name, &value.text, value.origin.name()].map(str::to_owned);
+            nodes_by_value.entry(row).or_default().push(node.name.clone());
+        }
+    }
+    let rows = Vec::from_iter(
+        nodes_by_value.into_iter().map(|(row, nodes)| [&row[..], &[nodes.join(", ")]].concat()),
+    );
+    if !rows.is_empty() {
+        say!(
+            "\n{}",
+            table::render(&["OPTION", "VALUE", "ORIGIN", "NODES"], &[false; 4], &rows).trim_end()
+        );
     }
     Ok(())
 }

@@ -5,10 +5,11 @@ use std::time::Instant;
 
 use host::data_dir::DataDir;
 use host::data_dir::command_lock::CommandLock;
-use host::options::command_line::DownArgs;
 use host::output::{CommandResult, Failure, complain, say};
 use host::process::lifeline::{self, Greeting};
 use host::supervisor::stop::{MOMENT, POLL, end_all, end_orphans};
+
+use crate::command_line::DownArgs;
 
 /// Runs `store down`.
 pub(crate) fn run(args: &DownArgs) -> CommandResult {
@@ -48,5 +49,5 @@ pub(crate) fn run(args: &DownArgs) -> CommandResult {
         false if had_orphans => {}
         false => say!("Nothing runs on {}.", data_dir.dir().display()),
     }
-    super::redis_files::save_final(&data_dir)
+    host::launch::redis_files::save_final(&data_dir)
 }

@@ -14,17 +14,16 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
-use base::os::container;
+use base::os::local_hosts;
 use client::Access;
 use cluster::readiness;
-use transport::ClusterKey;
-
+use config::sources;
+use config::values::{DEFAULT_DIR, has_nodes};
 use host::data_dir::DataDir;
 use host::operator::query;
-use host::options::command_line::{DEFAULT_DIR, has_nodes};
-use host::options::sources;
 use host::output::{CommandResult, Failure};
 use host::process::program::installed_at;
+use transport::ClusterKey;
 
 /// The load balancer must answer within this time.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -40,7 +39,7 @@ pub(crate) fn run() -> CommandResult {
     let dir = dir.map(|dir| OsStr::from_bytes(dir).into()).or_else(|| hosted_folder(up));
     let dir = dir.unwrap_or_else(|| DEFAULT_DIR.into());
     // With --memory-only there is no folder, and a process that has begun to serve ends if it cannot.
-    if !has_nodes(&dir) && container::published().is_some_and(answers) {
+    if !has_nodes(&dir) && local_hosts::running().first().is_some_and(|it| answers(it.client)) {
         return Ok(());
     }
     DataDir::at(&dir)

@@ -4,13 +4,13 @@
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
 
 use base::os::terminal::Output;
+use host::output::{CommandResult, Failure};
 use tools::inspect::print::{
     ItemOptions, PrintError, PrintOptions, follow_log_file, print_keystore_file, print_log_file,
 };
 
 use super::server_files::{Files, named};
-use host::options::command_line::{KeystoreArgs, LogArgs};
-use host::output::{CommandResult, Failure};
+use crate::command_line::{KeystoreArgs, LogArgs};
 
 /// Runs `store log DIR`.
 pub(crate) fn log(args: &LogArgs) -> CommandResult {

@@ -5,9 +5,9 @@ use std::io::Write;
 
 use anyhow::Context;
 use clap::ValueEnum;
-
-use host::options::command_line::{CompletionsArgs, ManArgs, Program};
 use host::output::{CommandResult, Failure, say};
+
+use crate::command_line::{CompletionsArgs, ManArgs, Program};
 
 /// Runs `store completions`.
 pub(crate) fn completions(args: &CompletionsArgs) -> CommandResult {

@@ -1,5 +1,5 @@
 //! What each command does, in a file or folder of its name. Their options and help are in
-//! `options/command_line`.
+//! `command_line`.
 
 mod addlb;
 mod addsrv;
@@ -15,7 +15,6 @@ mod manual;
 mod migrate;
 mod rebalance;
 mod recover;
-mod redis_files;
 mod removelb;
 mod removesrv;
 mod reset_time;
@@ -32,21 +31,23 @@ mod up;
 mod user;
 mod verify;
 
-use host::options::command_line::Command;
+use ::config::HostConfig;
 use host::output::CommandResult;
 
+use crate::command_line::Command;
+
 /// Runs a command.
-pub(crate) fn dispatch(command: Command) -> CommandResult {
+pub(crate) fn dispatch(command: Command, host: HostConfig) -> CommandResult {
     match command {
-        Command::Up(args) => up::run(*args),
+        Command::Up(args) => up::run(&args, host),
         Command::Healthcheck => healthcheck::run(),
-        Command::Addlb(args) => addlb::run(&args),
-        Command::Addsrv(args) => addsrv::run(&args),
-        Command::Run(args) => run::run(&args),
+        Command::Addlb(_) => addlb::run(&host.options),
+        Command::Addsrv(args) => addsrv::run(&args, &host.options),
+        Command::Run(args) => run::run(&args, &host.options),
         Command::Status(args) => status::run(&args),
         Command::Doctor(args) => doctor::run(&args),
-        Command::Start(args) => start::run(&args),
-        Command::Restart(args) => restart::run(&args),
+        Command::Start(args) => start::run(&args, &host.options),
+        Command::Restart(args) => restart::run(&args, &host.options),
         Command::Config(args) => config::run(&args),
         Command::User(args) => user::run(&args),
         Command::Stop(args) => stop::run(&args),

@@ -1,10 +1,10 @@
 //! `store removelb`: has the cluster forget a load balancer that is gone for good.
 
 use cluster::control::Order;
-
 use host::operator::orders;
-use host::options::command_line::RemoveLbArgs;
 use host::output::{CommandResult, say};
+
+use crate::command_line::RemoveLbArgs;
 
 /// Runs `store removelb`.
 pub(crate) fn run(args: &RemoveLbArgs) -> CommandResult {

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use cluster::control::{Order, OrderOutcome};
 use cluster::ids::FolderId;
-use storage::identity::Folder;
-use tokio::time::{Instant, sleep};
-
 use host::data_dir::{DataDir, Node, owner};
 use host::operator::Cluster;
 use host::operator::orders::{self, OrderChannel, RETRY_AFTER, ordered};
-use host::options::command_line::RemoveArgs;
 use host::output::{CommandResult, Failure, complain};
+use storage::identity::Folder;
+use tokio::time::{Instant, sleep};
+
+use crate::command_line::RemoveArgs;
 
 /// The process of a removed server must end within this time.
 const STOPS_WITHIN: Duration = Duration::from_secs(2);

@@ -1,10 +1,10 @@
 //! `store reset-time`: sets a cluster's time back to that of its servers' clocks.
 
 use cluster::control::Order;
-
 use host::operator::orders;
-use host::options::command_line::ClusterArgs;
 use host::output::{CommandResult, say};
+
+use crate::command_line::ClusterArgs;
 
 /// Runs `store reset-time`.
 pub(crate) fn run(args: &ClusterArgs) -> CommandResult {

@@ -18,19 +18,21 @@ use std::time::{Duration, Instant};
 
 use cluster::readiness::{self, LOOK_WITHIN, NO_ANSWER};
 use cluster::status::{Status, Vote};
-
-use super::start::{self, CheckedNode};
+use config::Config;
+use config::options::LOG_FORMAT;
+use config::values::LogFormat;
 use host::data_dir::{DataDir, Node, Settings};
 use host::node::preflight::Claimed;
 use host::operator::{Cluster, access, query};
-use host::options::command_line::RestartArgs;
 use host::output::{CommandResult, Failure, complain, say};
 use host::process::handover::Keeper;
-use host::process::logging::writer::LogFormat;
 use host::process::{lifeline, program};
 use host::supervisor::Supervisor;
 use host::supervisor::one_process;
 use host::supervisor::stop::{self, Process};
+
+use super::start::{self, CheckedNode};
+use crate::command_line::RestartArgs;
 
 /// The time between two looks at the cluster.
 const POLL: Duration = Duration::from_millis(50);
@@ -39,8 +41,8 @@ const POLL: Duration = Duration::from_millis(50);
 const NOTICE_AFTER: Duration = Duration::from_secs(2);
 
 /// Runs the command.
-pub(crate) fn run(args: &RestartArgs) -> CommandResult {
-    let data_dir = DataDir::at(args.shared.data_dir.dir())?;
+pub(crate) fn run(args: &RestartArgs, changed: &Config) -> CommandResult {
+    let data_dir = DataDir::at(&changed.dir())?;
     let named = start::find(&data_dir, &args.names)?;
     if data_dir.nodes()?.is_empty() {
         let dir = data_dir.dir().display();
@@ -51,11 +53,11 @@ pub(crate) fn run(args: &RestartArgs) -> CommandResult {
     let supervisor = Supervisor::lock(&data_dir)?;
     let nodes = if args.all { running(&data_dir)? } else { named };
     let formats = nodes.iter().map(background_format).collect::<CommandResult<Vec<_>>>()?;
-    let mut left = CheckedNode::all(&data_dir, nodes, &args.shared.changed.raw)?;
+    let mut left = CheckedNode::all(&data_dir, nodes, changed)?;
     let mut claimed = Claimed::default();
     for (checked, format) in left.iter_mut().zip(formats) {
         checked.check_restart(&data_dir, &mut claimed)?;
-        checked.log_format = format.unwrap_or(checked.log_format);
+        format.inspect(|it| checked.changed.set(LOG_FORMAT, *it));
     }
     let restart = Restart { supervisor, args };
     let mut done = Vec::new();
@@ -141,7 +143,7 @@ impl Restart<'_> {
     /// The cluster as a load balancer sees it, or else as its servers do.
     fn status(&self) -> Result<Status, String> {
         let cluster =
-            Cluster::of_folder(&self.args.shared.data_dir).map_err(|failure| failure.message)?;
+            Cluster::of_folder(self.supervisor.data_dir).map_err(|failure| failure.message)?;
         cluster.status().or_else(|why| cluster.of_servers().ok().flatten().ok_or(why))
     }
 

@@ -5,24 +5,34 @@ use std::path::Path;
 
 use base::input::cluster_file::ClusterFile;
 use base::os::files;
-
+use config::Config;
+use config::options::LOG_FORMAT;
 use host::data_dir::Node;
 use host::node::fixed_server::{Paths, serve_member};
 use host::node::lifecycle;
-use host::options::command_line::RunArgs;
 use host::output::{CommandResult, Failure};
 
+use crate::command_line::RunArgs;
+
 /// Runs the command.
-pub(crate) fn run(args: &RunArgs) -> CommandResult {
+pub(crate) fn run(args: &RunArgs, options: &Config) -> CommandResult {
     let paths = paths(args)?;
     let cluster = ClusterFile::load(&paths.config).map_err(|e| Failure::usage(e.to_string()))?;
     let node = Node { name: format!("srv-{}", args.pid), dir: paths.dir.clone() };
-    lifecycle::run(&node, args.log_format, false, || serve_member(args, paths, cluster, &node))
+    lifecycle::run(&node, options.get(LOG_FORMAT), false, || {
+        serve_member(options, args.pid, args.key.clone(), paths, cluster, &node)
+    })
 }
 
 fn paths(args: &RunArgs) -> CommandResult<Paths> {
     let (config, log, keystore) = match (&args.config, args.paths.as_slice()) {
         (Some(config), [log, keystore]) | (None, [config, log, keystore]) => {
+            (config, log, keystore)
+        }
+        // `--config` has named a file with options.
+        (Some(file), [config, log, keystore])
+            if file.extension().is_some_and(|it| it == "toml") =>
+        {
             (config, log, keystore)
         }
         (Some(_), _) => {

@@ -3,13 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use tools::backup::repository::Location;
-
+use config::values;
+use config::values::{DEFAULT_DIR, data_folder};
 use host::data_dir::{DataDir, Node, Settings, is_folder};
 use host::operator::query;
-use host::options::command_line::{DEFAULT_DIR, DataDirArgs, data_folder};
-use host::options::values;
 use host::output::{CommandResult, Failure, complain, suggestions};
+use tools::backup::repository::Location;
+
+use crate::command_line::DataDirArgs;
 
 /// The place that an argument names. It may be a URL.
 pub(super) fn place(path: &Path) -> CommandResult<Location> {

@@ -2,22 +2,22 @@
 
 use std::time::Duration;
 
+use config::options::LOG_FORMAT;
+use config::{Config, Definition, NodeKind, Origin, Record};
 use host::data_dir::{DataDir, Node, ServerSettings, Settings, owner};
 use host::node::preflight::{Claimed, Needs};
 use host::node::server;
 use host::operator::hosts;
-use host::options::command_line::StartArgs;
-use host::options::{LbOptions, OF_ONE_NODE, Origin, RawOptions, ServerOptions};
 use host::output::{CommandResult, Failure, say};
-use host::process::logging::writer::LogFormat;
 use host::supervisor::{Reporter, Startup, Supervisor};
 
+use crate::command_line::StartArgs;
+
 /// Runs the command.
-pub(crate) fn run(args: &StartArgs) -> CommandResult {
-    let data_dir = DataDir::at(args.shared.data_dir.dir())?;
+pub(crate) fn run(args: &StartArgs, changed: &Config) -> CommandResult {
+    let data_dir = DataDir::at(&changed.dir())?;
     let nodes = find(&data_dir, &args.names)?;
     let supervisor = Supervisor::lock(&data_dir)?;
-    let changed = &args.shared.changed.raw;
     let mut checked = CheckedNode::all(&data_dir, nodes, changed)?;
     // Servers register with the load balancers.
     checked.sort_by_key(|checked| !checked.is_lb());
@@ -25,7 +25,7 @@ pub(crate) fn run(args: &StartArgs) -> CommandResult {
     for checked in &checked {
         let name = &checked.node.name;
         match checked.node.running() {
-            Some(pid) if changed.names().any(|name| changed.origin(name) == Origin::Typed) => {
+            Some(pid) if typed(changed).next().is_some() => {
                 failures.push(Failure::refused(format!(
                     "{name} runs already (pid {pid}), with the options that it had: \
                      `store restart {name}` takes the same ones as this command"
@@ -38,6 +38,12 @@ pub(crate) fn run(args: &StartArgs) -> CommandResult {
     }
     let message = Failure::messages(&failures);
     failures.into_iter().next().map_or(Ok(()), |first| Err(Failure { message, ..first }))
+}
+
+/// The options of nodes that were typed.
+fn typed(options: &Config) -> impl Iterator<Item = &'static Definition> {
+    let typed = options.iter().filter(|(_, value)| value.origin == Origin::Typed).map(|(it, _)| it);
+    typed.filter(|it| it.is_of(NodeKind::Server) || it.is_of(NodeKind::LoadBalancer))
 }
 
 /// The nodes with these names, each once.
@@ -57,8 +63,7 @@ pub(super) struct CheckedNode {
     pub(super) node: Node,
     pub(super) settings: Settings,
     /// The options that change.
-    changed: RawOptions,
-    pub(super) log_format: LogFormat,
+    pub(super) changed: Config,
 }
 
 impl CheckedNode {
@@ -66,11 +71,11 @@ impl CheckedNode {
     pub(super) fn all(
         data_dir: &DataDir,
         nodes: Vec<Node>,
-        changed: &RawOptions,
+        changed: &Config,
     ) -> CommandResult<Vec<CheckedNode>> {
-        let is_typed = |name: &&str| changed.has(name) && changed.origin(name) == Origin::Typed;
-        if let Some(name) = OF_ONE_NODE.into_iter().find(is_typed).filter(|_| nodes.len() > 1) {
-            let option = name.replace('_', "-");
+        if let Some(option) = typed(changed).find(|it| it.is_exclusive).filter(|_| nodes.len() > 1)
+        {
+            let option = option.name;
             return Err(Failure::usage(format!("nodes cannot share --{option}: name only one")));
         }
         let (mut all, several) = (Vec::<CheckedNode>::new(), nodes.len() > 1);
@@ -79,19 +84,18 @@ impl CheckedNode {
             // As with `store up`, what only one node can have is the first load balancer's.
             let is_lb = matches!(settings, Settings::LoadBalancer(_));
             let is_first = !several || (is_lb && !all.iter().any(CheckedNode::is_lb));
-            let changed = if is_first { changed.clone() } else { changed.for_further_nodes() };
-            let changed =
-                if is_lb { changed.only::<LbOptions>() } else { changed.only::<ServerOptions>() };
-            let log_format = settings.options().map(RawOptions::log_format).unwrap_or_default();
-            let checked = CheckedNode { node, settings, changed, log_format };
+            let mut changed = changed.for_node(settings.kind(), is_first);
+            changed.set(LOG_FORMAT, settings.options().map(Record::log_format).unwrap_or_default());
+            let checked = CheckedNode { node, settings, changed };
             checked.check(data_dir).map_err(|failure| checked.refusal(failure))?;
             all.push(checked);
         }
-        let is_taken = |name: &&str| all.iter().any(|checked| checked.changed.has(name));
-        if let Some(name) = changed.names().filter(is_typed).find(|name| !is_taken(name)) {
-            let option = name.replace('_', "-");
+        if let Some(option) =
+            typed(changed).find(|option| !all.iter().any(|it| option.is_of(it.settings.kind())))
+        {
             let kind =
-                if changed.only::<LbOptions>().has(name) { "load balancers" } else { "servers" };
+                if option.is_of(NodeKind::LoadBalancer) { "load balancers" } else { "servers" };
+            let option = option.name;
             return Err(Failure::usage(format!("--{option} is an option of {kind}: name those")));
         }
         Ok(all)
@@ -120,10 +124,7 @@ impl CheckedNode {
     }
 
     fn needs(&self, data_dir: &DataDir) -> CommandResult<Needs> {
-        match self.is_lb() {
-            true => Needs::of_lb(&self.changed, data_dir, &self.node),
-            false => Needs::of_server(&self.changed, data_dir, &self.node),
-        }
+        Needs::of(self.settings.kind(), &self.changed, data_dir, &self.node)
     }
 
     fn refusal(&self, mut failure: Failure) -> Failure {
@@ -139,12 +140,12 @@ impl CheckedNode {
         let (name, data_dir) = (&self.node.name, supervisor.data_dir);
         let serves = |pid, client| say!("{name} (pid {pid}) serves clients at {client}.");
         if self.is_lb() {
-            let mut process = supervisor.start_lb(name, &self.changed, self.log_format)?;
+            let mut process = supervisor.start(NodeKind::LoadBalancer, name, &self.changed)?;
             serves(process.pid(), process.wait_for_lb()?.client);
             return Ok(());
         }
-        let plan = server::plan(&self.changed.parse()?, data_dir, &self.node)?;
-        let process = supervisor.start_server(name, &self.changed, self.log_format)?;
+        let plan = server::plan(&self.changed, data_dir, &self.node)?;
+        let process = supervisor.start(NodeKind::Server, name, &self.changed)?;
         let pid = process.pid();
         let startup = Startup::wait_serving(process, data_dir, &plan, Reporter::Text)?;
         serves(pid, startup.client);

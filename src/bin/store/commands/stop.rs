@@ -2,10 +2,11 @@
 
 use host::data_dir::DataDir;
 use host::data_dir::command_lock::CommandLock;
-use host::options::command_line::StopArgs;
 use host::output::{CommandResult, complain, say};
 use host::process::lifeline::{self, Greeting};
 use host::supervisor::stop::{self, Process};
+
+use crate::command_line::StopArgs;
 
 /// Runs the command.
 pub(crate) fn run(args: &StopArgs) -> CommandResult {

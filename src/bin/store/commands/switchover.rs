@@ -3,10 +3,10 @@
 use std::time::Instant;
 
 use cluster::control::{Order, OrderOutcome};
-
 use host::operator::orders::{self, OrderChannel, RETRY_AFTER};
-use host::options::command_line::SwitchoverArgs;
 use host::output::{CommandResult, Failure, complain};
+
+use crate::command_line::SwitchoverArgs;
 
 /// Runs `store switchover`. It repeats the order to learn how far the leader has come.
 pub(crate) fn run(args: &SwitchoverArgs) -> CommandResult {

@@ -1,10 +1,10 @@
 //! `store transfer`: hands leadership to another server.
 
 use cluster::control::{Order, OrderOutcome};
-
 use host::operator::orders::{self, OrderChannel};
-use host::options::command_line::TransferArgs;
 use host::output::{CommandResult, Failure};
+
+use crate::command_line::TransferArgs;
 
 /// Runs `store transfer`.
 pub(crate) fn run(args: &TransferArgs) -> CommandResult {

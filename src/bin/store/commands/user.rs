@@ -3,6 +3,7 @@
 use std::io::{IsTerminal, Read, stdin};
 
 use base::input::{prefix_warning, text_file};
+use host::output::{CommandResult, Failure, complain, say, table};
 use model::commands::acl::{Password, defined_users};
 use model::limits::MAX_LOGIN_BYTES;
 use model::settings::{
@@ -12,8 +13,7 @@ use model::settings::{
 use serde_json::json;
 
 use super::config;
-use host::options::command_line::{UserAction, UserArgs};
-use host::output::{CommandResult, Failure, complain, say, table};
+use crate::command_line::{UserAction, UserArgs};
 
 /// Runs the command.
 pub(crate) fn run(args: &UserArgs) -> CommandResult {

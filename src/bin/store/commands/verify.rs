@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use config::values::data_folder;
+use host::data_dir::{DataDir, Node, Settings, is_folder};
+use host::output::{CommandResult, Failure, emit, say, table};
 use serde_json::json;
 use tools::backup::repository::{Location, Repository};
 use tools::inspect::verify::{self, Finding, Health};
 
 use super::server_files::Files;
-use host::data_dir::{DataDir, Node, Settings, is_folder};
-use host::options::command_line::{VerifyArgs, data_folder};
-use host::output::{CommandResult, Failure, emit, say, table};
+use crate::command_line::VerifyArgs;
 
 /// Advice about damaged files.
 const WAY_OUT: &str = "\

@@ -6,7 +6,7 @@
 
 use smallvec::SmallVec;
 
-use super::names::{key_use, traits};
+use super::names::{CHANGES, key_use, traits};
 use super::selector::{KeyUse, Selector};
 use crate::commands::arguments::is;
 use crate::commands::draft::{CHANGES_PREFIX, Reply, Scope, may_hear};
@@ -100,6 +100,11 @@ impl Scope {
         if spec.is_internal() {
             return self.check_internal(spec, words);
         }
+        if spec.has(READS_CHANGES) {
+            let mut prefixes =
+                spec.keys_of(words.iter().copied()).filter_map(|key| history_prefix(spec, key));
+            prefixes.try_for_each(|prefix| self.check_history(prefix))?;
+        }
         self.decide(spec.name, words.get(1).copied(), |uses, varies| {
             let uses = if varies { labels::key_flags_with(spec, words).map(key_use) } else { uses };
             let arguments = words.iter().skip(1).copied();
@@ -120,6 +125,13 @@ impl Scope {
                     .collect(),
             }
         })
+    }
+
+    /// The history shows the present and former values of strings and hashes.
+    fn check_history(&self, prefix: &[u8]) -> Result<(), Denial> {
+        ["xread", "get", "hgetall", CHANGES]
+            .into_iter()
+            .try_for_each(|name| self.decide_as(name, Keyspace::Prefix(prefix)))
     }
 
     /// Subscriptions and the history are narrowed to the prefix where they are read.
@@ -156,7 +168,7 @@ impl Scope {
             spec.keys_of(words.iter().copied())
                 .try_for_each(|key| self.decide_as(name, Keyspace::Key(key)))
         };
-        let watches = |prefix: &&[u8]| self.decide_as("xread", Keyspace::Prefix(prefix));
+        let watches = |prefix: &&[u8]| self.check_history(prefix);
         match spec.name {
             // The command within a waiter's poll is checked when it is parsed.
             "item.echo" | "waiters.poll" => Ok(()),

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::user::User;
-use crate::settings::{ClusterSettings, RedisConf};
+use super::user::{Password, User};
+use crate::settings::{ClusterSettings, DEFAULT_USER, RedisConf};
 
 impl User {
     /// Reads the words after `user` in a line, and adds the user to the `others` of its file.
@@ -54,4 +54,19 @@ pub fn parse_file(text: &[u8], all_channels: bool) -> Result<BTreeMap<String, Us
 pub fn defined_users(settings: &ClusterSettings, conf: RedisConf<'_>) -> BTreeMap<String, User> {
     let each = settings.acl_users(conf);
     each.filter_map(|(name, text)| Some((name.to_owned(), User::from_stored(text)?))).collect()
+}
+
+/// The lines of a [`RedisConf`] for the users of a host that has this `requirepass`.
+pub fn lines_for_nodes(
+    mut users: BTreeMap<String, User>,
+    requirepass: Option<Password>,
+) -> Vec<String> {
+    users.retain(|name, user| name != DEFAULT_USER || *user != User::open());
+    // Redis would drop the password.
+    if let Some((default, password)) =
+        users.get_mut(DEFAULT_USER).filter(|it| it.is_nopass).zip(requirepass)
+    {
+        default.add_password(password);
+    }
+    users.iter().map(|(name, user)| format!("user {name} {}", user.stored())).collect()
 }

@@ -22,6 +22,9 @@ const ELSEWHERE: &str = "\
     module|loadex module|unload pfdebug pfselftest psync replicaof restore-asking script|debug \
     slaveof trimslots xcfgset xidmprecord xnack";
 
+/// The permission for the history of changes. Like `MONITOR`, that shows values which are gone.
+pub(super) const CHANGES: &str = "changes";
+
 const UNKNOWN: &str = "Unknown command or category name in ACL";
 
 /// The labels of a command, in a form that is quick to check.
@@ -49,6 +52,7 @@ pub(super) fn traits(name: &str) -> Option<Traits> {
                 all.insert(spec.name, Traits { categories, keys: flags.map(key_use), varies });
             }
         }
+        all.insert(CHANGES, Traits { categories: all["monitor"].categories, ..all["get"] });
         all
     });
     ALL.get(name).copied()
@@ -72,7 +76,7 @@ pub(super) fn check(rule: &str) -> Result<(), &'static str> {
     let Some(name) = rule.strip_prefix(['+', '-']).map(str::to_ascii_lowercase) else {
         return Ok(());
     };
-    if name == "@all" || category_bit(&name) != 0 || is_command(&name) {
+    if name == "@all" || name == CHANGES || category_bit(&name) != 0 || is_command(&name) {
         return Ok(());
     }
     let parts = name.rsplit_once('|').filter(|it| rule.starts_with('+') && is_command(it.0));

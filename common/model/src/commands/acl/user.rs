@@ -42,7 +42,8 @@ impl Password {
         text.parse().ok().filter(PasswordHash::is_affordable).map(Password::Salted).ok_or(NO_HASH)
     }
 
-    fn text(&self) -> String {
+    /// The hash as a rule has it.
+    pub fn text(&self) -> String {
         match self {
             Password::Sha256(digits) => digits.clone(),
             Password::Salted(hash) => hash.to_string(),
@@ -196,6 +197,15 @@ impl User {
         self.is_nopass = false;
         if !self.passwords.contains(&password) {
             self.passwords.push(password);
+        }
+    }
+
+    /// Hashes those of its passwords that are `known` as Redis does, which reads no salted ones.
+    pub fn unsalt(&mut self, known: &[Vec<u8>]) {
+        for password in &mut self.passwords {
+            if let Some(plain) = known.iter().find(|plain| password.is_of(plain)) {
+                *password = Password::of(plain);
+            }
         }
     }
 

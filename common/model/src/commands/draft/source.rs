@@ -353,6 +353,8 @@ pub struct DumpStatus {
     pub writes: u64,
     /// Whether another server leads, and so gets the saves.
     pub follows: bool,
+    /// The value of `save`, if a client has set one.
+    pub save: Option<String>,
 }
 
 impl Saves {

@@ -15,10 +15,10 @@ use crate::commands::glob;
 use crate::commands::spec::{ANY_KEY, FORMAT_3, FULL_RIGHTS, NO_KEY, NO_SCRIPT, Spec, Verb, since};
 use crate::limits::MAX_SLOW_REQUESTS;
 use crate::operation::{DATABASES, FIRST_HIGH_DB};
-use crate::settings::directives::{REDACTED, catalog, parameters, syntax};
+use crate::settings::directives::{self, Directive, REDACTED};
 use crate::settings::{
-    BY_CLIENT, DEFAULT_USER, EVICT, EvictionPolicy, KeyspaceEvents, MEMORY_LIMIT,
-    NOTIFY_KEYSPACE_EVENTS, Source, default_of,
+    BY_CLIENT, DEFAULT_USER, EVICT, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS, Source, default_of,
+    setting_for,
 };
 use crate::version::ACLS;
 
@@ -30,8 +30,8 @@ const CONFIG: &[Spec] = &[
         .with(NO_SCRIPT | FULL_RIGHTS)
         .by(Verb::Configure),
     Spec::connection("config|help", 2, NO_KEY, Verb::Node),
-    // Each change is durable already.
-    Spec::read("config|rewrite", 2, NO_KEY, |_, _| Ok(Reply::OK)).with(NO_SCRIPT),
+    // The client's node writes the files. One of an earlier release passes the command on.
+    Spec::read("config|rewrite", 2, NO_KEY, |_, _| Ok(Reply::OK)).with(NO_SCRIPT).by(Verb::Node),
     Spec::read("config|resetstat", 2, NO_KEY, reset_stats)
         .with(ANY_KEY | NO_SCRIPT | FULL_RIGHTS | since(5))
         .by(Verb::ResetStats),
@@ -67,10 +67,10 @@ fn known(draft: &Draft<'_>) -> Vec<(&'static str, String)> {
     if let Some(dump) = &*facts.saves.dump() {
         all.extend([("dbfilename", dump.name.clone()), ("dir", dump.dir.clone())]);
     }
-    for name in parameters::names() {
-        if let Some(value) = draft.settings().parameter(&parameters::main_name(name)) {
-            all.retain(|(other, _)| *other != name);
-            all.push((name, value.to_owned()));
+    for row in directives::parameters() {
+        if let Some(value) = draft.settings().parameter(row.name) {
+            all.retain(|(other, _)| *other != row.name);
+            all.extend(row.names().map(|name| (name, value.to_owned())));
         }
     }
     all
@@ -106,18 +106,18 @@ fn config_set(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let mut seen = Vec::new();
     let mut password = None;
     for [word, value] in pairs {
-        let alias = parameters::names().find(|name| is(word, name));
-        let name = parameters::main_name(alias.ok_or_else(|| quoting(UNKNOWN, word, "'"))?);
+        let row = directives::parameter(word).ok_or_else(|| quoting(UNKNOWN, word, "'"))?;
+        let name = row.name;
         let old = known.iter().find(|it| it.0 == name).map(|it| &*it.1);
         if seen.contains(&name) {
-            return Err(failed(&name, "duplicate parameter"));
+            return Err(failed(name, "duplicate parameter"));
         } else if value.len() > MAX_VALUE_BYTES {
-            return Err(failed(&name, "the value is too long"));
+            return Err(failed(name, "the value is too long"));
         } else if name == "requirepass" {
             password = Some(value).filter(|it| *it != REDACTED);
         } else {
-            let change = change(draft, &name, old, &String::from_utf8_lossy(value));
-            changes.extend(change.map_err(|why| failed(&name, &why))?);
+            let change = change(draft, row, old, &String::from_utf8_lossy(value));
+            changes.extend(change.map_err(|why| failed(name, &why))?);
         }
         seen.push(name);
     }
@@ -147,12 +147,13 @@ pub fn failed(name: &str, why: &str) -> Reply {
 /// The entry that must change, with its value, for a parameter to go from `old` to `new`.
 fn change(
     draft: &Draft<'_>,
-    name: &str,
+    row: &Directive,
     old: Option<&str>,
     new: &str,
 ) -> Result<Option<(String, String)>, String> {
+    let name = row.name;
     let Some((setting, value)) = setting_for(name, new) else {
-        let is_fixed = catalog::is_fixed(name);
+        let is_fixed = !row.is_mutable();
         // Where the entry can be written, it overrides what a node's file says.
         if old.is_some_and(|old| old.eq_ignore_ascii_case(new))
             && (is_fixed || draft.version() < ACLS)
@@ -169,8 +170,7 @@ fn change(
         if asks_for_file && draft.facts().saves.is_memory_only() {
             return Err("this store writes no file: start it without --memory-only".to_owned());
         }
-        let is_secret = catalog::is_among(name, catalog::PASSWORDS) && !new.is_empty();
-        let value = syntax::check(name, &[if is_secret { REDACTED } else { new }])?;
+        let value = row.syntax.check(&[new])?;
         let is_new = draft.settings().parameter(name) != Some(&value);
         return Ok(is_new.then(|| (format!("{BY_CLIENT}{name}"), value)));
     };
@@ -192,23 +192,4 @@ fn change(
             Err(format!("an operator has chosen '{old}': change {setting} with `store config`"))
         }
     }
-}
-
-/// The setting that a parameter stands for, if there is one, with this value in its stored form.
-pub fn setting_for(name: &str, text: &str) -> Option<(&'static str, Result<String, &'static str>)> {
-    Some(match name {
-        "maxmemory" => (
-            MEMORY_LIMIT,
-            syntax::bytes(text).map(|it| it.to_string()).ok_or("argument must be a memory value"),
-        ),
-        "maxmemory-policy" => {
-            let policy =
-                syntax::nearest_policy(&text.to_ascii_lowercase()).parse::<EvictionPolicy>();
-            (EVICT, policy.map(|it| it.to_string()))
-        }
-        NOTIFY_KEYSPACE_EVENTS => {
-            (NOTIFY_KEYSPACE_EVENTS, text.parse::<KeyspaceEvents>().map(|it| it.to_string()))
-        }
-        _ => return None,
-    })
 }

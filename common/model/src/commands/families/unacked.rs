@@ -20,7 +20,7 @@ use collections::packing::{put_bytes, put_number, take_bytes, take_number, take_
 use collections::types::{End, Hash, List, SortedSet};
 
 use super::withdrawn;
-use crate::commands::acl::KeyUse;
+use crate::commands::acl::Keyspace;
 use crate::commands::arguments::{integer, is};
 use crate::commands::draft::{Answer, Draft, Open, Reply, WRONG_TYPE};
 use crate::commands::errors::SYNTAX_ERROR;
@@ -67,11 +67,21 @@ fn matching(draft: &mut Draft<'_>, words: &[Bytes]) -> Result<Vec<u64>, Reply> {
     };
     glob::check(pattern)?;
     let scope = draft.scope();
-    let wanted = KeyUse { reads: true, writes: is(&words[1], "return") || is(&words[1], "drop") };
+    // The commands that show or do the same, for a list and for a sorted set.
+    let like: [&[&'static str]; 2] = match () {
+        () if is(&words[1], "return") => [&["lrange", "lpush"], &["zrange", "zadd"]],
+        () if is(&words[1], "drop") => [&["lpop"], &["zpopmin"]],
+        () => [&["lrange"], &["zrange"]],
+    };
+    let db = draft.db();
     let now_ms = draft.now_ms().cast_unsigned();
     tags_of(draft, |pop, work_bytes| {
         pop.is_in_doubt(now_ms)
-            && scope.has_key(pop.key, wanted)
+            && pop.key.starts_with(&scope.prefix)
+            && like[usize::from(pop.origin == Origin::SortedSet)]
+                .iter()
+                .all(|name| scope.decide_as(name, Keyspace::Key(pop.key)).is_ok())
+            && (pop.db == db || scope.decide_as("select", Keyspace::Unnamed).is_ok())
             && glob::matches_counting(pattern, pop.key, work_bytes)
     })
 }

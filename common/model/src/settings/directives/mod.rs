@@ -1,8 +1,54 @@
 //! Redis's directives: the lines of a redis.conf, which `CONFIG` calls parameters.
 
-pub mod catalog;
-pub mod parameters;
+mod directive;
 pub mod syntax;
+mod table;
+
+pub use directive::{Directive, Effect, Scope, setting_for};
+pub use syntax::Syntax;
+pub use table::{ALL, DURABLE};
 
 /// Stands for a password that is set, and is not known or not to be shown.
 pub const REDACTED: &str = "(redacted)";
+
+/// The directive with this name or alias, in any letter case.
+pub fn find(name: impl AsRef<[u8]>) -> Option<&'static Directive> {
+    let is_named = |known: &str| known.as_bytes().eq_ignore_ascii_case(name.as_ref());
+    ALL.iter().find(|it| it.names().any(is_named))
+}
+
+/// The directives that `CONFIG` knows.
+pub fn parameters() -> impl Iterator<Item = &'static Directive> {
+    ALL.iter().filter(|it| it.scope != Scope::File)
+}
+
+/// The one of them with this name or alias.
+pub fn parameter(name: &[u8]) -> Option<&'static Directive> {
+    find(name).filter(|it| it.scope != Scope::File)
+}
+
+/// The directives with an effect whose values the cluster keeps, from files and from `CONFIG SET`.
+pub fn shared() -> impl Iterator<Item = &'static Directive> {
+    ALL.iter().filter(|it| it.is_used() && it.is_mutable() && it.syntax != Syntax::Password)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_name_has_one_row_whose_default_is_valid() {
+        for row in ALL {
+            assert!(row.names().all(|name| std::ptr::eq(find(name).unwrap(), row)), "{}", row.name);
+        }
+        for row in parameters() {
+            assert_eq!(
+                row.syntax.check(&[row.default]).as_deref(),
+                Ok(row.default),
+                "{}",
+                row.name
+            );
+        }
+        assert!(find("hash-nonsense").is_none());
+    }
+}

@@ -110,11 +110,21 @@ impl Driver {
         std::mem::take(&mut self.forwarding.refused)
     }
 
-    /// This server has stopped. Its own clients learn which batches were not executed, so a load balancer
-    /// in its process can send those again.
-    pub(crate) fn refuse_unexecuted(&mut self, now: Now) {
-        let waiting = self.take_unexecuted(|job| job.forwarded.is_none());
+    /// This server ends. Direct batches keep their connections, and what was not executed goes to the router.
+    /// After a stop, its own clients learn what was not executed, too.
+    pub(crate) fn handle_end(&mut self, now: Now) {
+        let is_direct = |job: &Job| job.is_direct;
+        let mut waiting = match std::mem::replace(&mut self.local.obstacles.stopping, true) {
+            true => self.take_unexecuted(|job| job.forwarded.is_none()),
+            false => self.take_unexecuted(is_direct),
+        };
+        waiting.extend(self.forwarding.parked.take_if(|job| is_direct(job)));
         self.abort(now, waiting, Ended::NotExecuted);
+        let mut undecided = self.forwarding.take_sent(|_, job| is_direct(job));
+        undecided.extend(self.writes.proposals.take_if(|_, job| is_direct(job)));
+        undecided
+            .extend(self.unfinished.as_mut().and_then(|(_, job)| job.take_if(|it| it.is_direct)));
+        self.abort(now, undecided, Ended::Unanswered);
     }
 
     /// Takes the matching batches whose next request has no entry, and all listings.

@@ -109,6 +109,7 @@ impl Driver {
         self.forwarding.unpark |= !self.forwarding.parked.is_empty();
         telemetry.peak_memory_bytes = telemetry.peak_memory_bytes.max(keystore.memory_bytes());
         if let Some(dump) = &mut *telemetry.saves.dump() {
+            dump.save = keystore.settings().parameter("save").map(str::to_owned);
             dump.writes = telemetry.counts.writes();
             dump.follows = node.leader().is_some_and(|leader| leader != node.id());
         }

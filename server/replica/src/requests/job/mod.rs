@@ -41,6 +41,8 @@ pub(crate) struct Job {
     pub(super) lapses_at: Duration,
     /// The sender and its number, if the batch was forwarded to this server.
     pub(super) forwarded: Option<ForwardId>,
+    /// Whether it has come past the router in this process, which can send it elsewhere or later.
+    pub(super) is_direct: bool,
     /// Set if its sender confirms the leader. It then drops the replies unless this mandate holds.
     pub(super) mandate: Option<Mandate>,
     /// The ids of the requests from the cursor on, and whether these were sent before.
@@ -85,7 +87,7 @@ impl Pending for Job {
 impl Job {
     /// A batch. `ids` are those of its writes, if the sender has named them.
     pub(super) fn new(
-        batch: Batch,
+        mut batch: Batch,
         ids: WriteIds,
         deadline: Duration,
         forwarded: Option<ForwardId>,
@@ -98,6 +100,7 @@ impl Job {
             is_cut_late: forwarded.is_some() && batch.requests.iter().all(gets_one),
             has_transactions: batch.requests.iter().any(|request| request.transaction().is_some()),
             paused_until: batch.overtime().map_or(Duration::ZERO, |more| deadline + more),
+            is_direct: std::mem::take(&mut batch.is_direct),
             lapses_at: Duration::MAX,
             batch,
             cursor: 0,
@@ -320,6 +323,11 @@ impl Job {
         self.cursor > 0 && !self.attempt.is_exposed() && !self.batch.is_halved()
     }
 
+    /// Whether the router in this process can take over the requests that were not executed.
+    pub(super) fn can_go_to_router(&self) -> bool {
+        self.is_direct && !self.attempt.is_exposed() && !self.batch.is_halved()
+    }
+
     /// Whether a batch of transactions can end at the cursor, and leave the others for later.
     pub(super) fn can_end_here(&self) -> bool {
         self.cursor > 0
@@ -411,6 +419,9 @@ impl Job {
     /// Ends the batch without executing the remaining requests. If they were sent before, their
     /// outcome is unknown.
     pub(super) fn give_up(self: Box<Self>, why: Refusal) {
+        if matches!(why, Refusal::ShuttingDown | Refusal::DataDiffer) && self.can_go_to_router() {
+            return self.finish_in_part();
+        }
         let failure = self.attempt.give_up(why);
         self.fail(failure);
     }

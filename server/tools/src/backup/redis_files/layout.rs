@@ -36,6 +36,19 @@ pub struct SavePoint {
     pub writes: u64,
 }
 
+impl SavePoint {
+    /// The points in a value of `save`.
+    pub fn all_of(value: &str) -> Vec<SavePoint> {
+        let numbers: Vec<u64> = value.split_whitespace().flat_map(str::parse).collect();
+        numbers
+            .as_chunks()
+            .0
+            .iter()
+            .map(|&[seconds, writes]| SavePoint { seconds, writes })
+            .collect()
+    }
+}
+
 /// The data of a Redis.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Source {

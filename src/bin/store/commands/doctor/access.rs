@@ -1,8 +1,9 @@
 //! The files of users and certificates of the folder's nodes.
 
-use super::{Finding, Grade};
 use host::data_dir::DataDir;
 use host::operator::access;
+
+use super::{Finding, Grade};
 
 const ABOUT: &str = "access";
 

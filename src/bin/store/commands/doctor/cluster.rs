@@ -2,12 +2,12 @@
 
 use cluster::health;
 use cluster::status::{Balancer, Status};
-
-use super::{Finding, Grade, LocalNode, network};
 use host::data_dir::{DataDir, Settings, last_exit};
 use host::operator::{Cluster, query};
-use host::options::command_line::ClusterArgs;
 use host::output::{CommandResult, backup_schedule};
+
+use super::{Finding, Grade, LocalNode, network};
+use crate::command_line::ClusterArgs;
 
 const ABOUT: &str = "cluster";
 

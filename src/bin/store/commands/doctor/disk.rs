@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use base::os::files::{Disk, FileSystem as _};
+use host::data_dir::DataDir;
+use host::output::table::micros;
 
 use super::folder::existing;
 use super::{Finding, LocalNode, shortest_timeout};
-use host::data_dir::DataDir;
-use host::output::table::micros;
 
 /// How long the disk is measured.
 const DURATION: Duration = Duration::from_secs(1);

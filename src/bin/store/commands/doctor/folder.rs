@@ -4,14 +4,14 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use host::data_dir::{DataDir, owner};
+use host::output::suggestions;
+use host::output::table::size;
 use nix::sys::statvfs::statvfs;
 use nix::unistd::{AccessFlags, access};
 use transport::ClusterKey;
 
 use super::{Finding, LocalNode};
-use host::data_dir::{DataDir, owner};
-use host::output::suggestions;
-use host::output::table::size;
 
 /// The permission bits of all users except the owner.
 const OTHERS: u32 = 0o077;

@@ -2,14 +2,14 @@
 
 use std::net::IpAddr;
 
-use model::limits::DEFAULT_MAX_CONNECTIONS;
-
-use super::{Finding, Grade, LocalNode};
+use config::options::LISTEN;
 use host::data_dir::Settings;
 use host::node::sockets::{self, LB_PORTS, LOOPBACK, ListenAddresses};
 use host::operator::access;
-use host::options::{LbOptions, ServerOptions};
 use host::process::open_files;
+use model::limits::DEFAULT_MAX_CONNECTIONS;
+
+use super::{Finding, Grade, LocalNode};
 
 const PORTS: &str = "ports";
 
@@ -76,8 +76,8 @@ pub(super) fn ports(nodes: &[LocalNode]) -> Vec<Finding> {
 /// The address of a node's own, if others reach it at another one.
 fn listens_at(settings: &Settings) -> Option<IpAddr> {
     match settings {
-        Settings::Server(server) => server.options.read::<ServerOptions>().ok()?.listen,
-        Settings::LoadBalancer(lb) => lb.options.read::<LbOptions>().ok()?.listen,
+        Settings::Server(server) => server.options.given(LISTEN),
+        Settings::LoadBalancer(lb) => lb.options.given(LISTEN),
         Settings::Fixed(_) => None,
     }
 }
@@ -96,9 +96,10 @@ fn default_ports() -> Finding {
 mod tests {
     use std::net::UdpSocket;
 
+    use host::data_dir::{DataDir, ServerSettings};
+
     use super::super::tests::stopped;
     use super::*;
-    use host::data_dir::{DataDir, ServerSettings};
 
     #[test]
     fn the_limit_of_files_is_compared_with_the_clients() {

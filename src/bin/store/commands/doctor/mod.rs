@@ -22,13 +22,14 @@ mod network;
 use std::time::Duration;
 
 use ::cluster::health::{self, Kind};
+use config::Record;
+use config::options::ELECTION_TIMEOUT;
+use host::data_dir::{DataDir, Node, Settings, is_folder, launcher};
+use host::output::{CommandResult, Failure, emit, say, suggestions};
 use serde::Serialize;
 use serde_json::json;
 
-use host::data_dir::{DataDir, Node, Settings, is_folder, launcher};
-use host::options::command_line::DoctorArgs;
-use host::options::{RawOptions, ServerOptions};
-use host::output::{CommandResult, Failure, emit, say, suggestions};
+use crate::command_line::DoctorArgs;
 
 /// How bad a finding is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
@@ -163,8 +164,8 @@ fn shortest_timeout(nodes: &[LocalNode]) -> Duration {
         Some(Settings::Server(server)) => Some(server.options.clone()),
         Some(Settings::LoadBalancer(_) | Settings::Fixed(_)) | None => None,
     });
-    let options = typed.chain([RawOptions::default()]).filter_map(|typed| typed.read().ok());
-    options.map(|options: ServerOptions| options.election_timeout.0).min().unwrap_or_default()
+    let options = typed.chain([Record::default()]).filter_map(|typed| typed.config().ok());
+    options.map(|options| options.get(ELECTION_TIMEOUT).0).min().unwrap_or_default()
 }
 
 fn to_text(findings: &[Finding]) -> String {
@@ -186,8 +187,9 @@ fn to_text(findings: &[Finding]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use host::data_dir::tests::server;
+
+    use super::*;
 
     /// A node with the settings of srv-1, which does not run.
     pub(super) fn stopped(data_dir: &DataDir, name: &str) -> LocalNode {

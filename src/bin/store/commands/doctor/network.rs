@@ -8,14 +8,14 @@ use base::os::time::unix_ms;
 use client::Options;
 use cluster::health::{self, Kind};
 use cluster::status::Status;
-use transport::{ClusterKey, ConnectError};
-
-use super::cluster::{Clock, compare_clocks};
-use super::{Finding, LocalNode, shortest_timeout};
 use host::data_dir::{DataDir, Settings};
 use host::operator::{access, diagnosis, query};
 use host::output::CommandResult;
 use host::output::table::micros;
+use transport::{ClusterKey, ConnectError};
+
+use super::cluster::{Clock, compare_clocks};
+use super::{Finding, LocalNode, shortest_timeout};
 
 /// A node must answer within this time.
 const ANSWER: Duration = Duration::from_secs(1);

@@ -7,15 +7,15 @@ use std::path::Path;
 use base::os::files::{Disk, FileSystem as _};
 use client::transfer::Progress;
 use client::transfer::redis::RdbFile;
+use host::operator::query::wait_for;
+use host::output::{CommandResult, Failure};
 use model::rdb::Format;
 use tools::backup::rdb::Items;
 use tools::backup::redis_files::Source;
 
 use super::outcome::{STAY, conclude, failure, show_forecast};
 use super::{counter, target};
-use host::operator::query::wait_for;
-use host::options::command_line::MigrateArgs;
-use host::output::{CommandResult, Failure};
+use crate::command_line::MigrateArgs;
 
 pub(super) fn run(args: &MigrateArgs, path: &Path) -> CommandResult {
     let name = path.display();
@@ -45,7 +45,7 @@ pub(super) fn run(args: &MigrateArgs, path: &Path) -> CommandResult {
 
 /// Runs the commands of an AOF in memory, and writes the result to a file without a name.
 fn snapshot_of(source: &Source) -> CommandResult<File> {
-    let state = crate::commands::redis_files::read(source, true)?.state.keystore.freeze();
+    let state = host::launch::redis_files::read(source, true)?.state.keystore.freeze();
     let path = std::env::temp_dir().join(format!("store-{:016x}.rdb", rand::random::<u64>()));
     let write = || -> io::Result<File> {
         let mut out = BufWriter::new(Disk::create(&path)?);

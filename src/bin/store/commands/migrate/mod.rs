@@ -18,11 +18,11 @@ use std::time::Duration;
 use base::input::text_file::Lines;
 use client::transfer::{self, Progress, Which, Written};
 use client::{Access, AccessArgs, Error, Options, is_about_access};
-
 use host::operator::query::wait_for;
 use host::operator::{Cluster, access};
-use host::options::command_line::{MigrateArgs, Source};
 use host::output::{CommandResult, Failure, complain, say};
+
+use crate::command_line::{MigrateArgs, Source};
 
 /// A failover of the cluster costs time, and nothing else.
 const DEADLINE: Duration = Duration::from_secs(60);

@@ -5,9 +5,9 @@ use std::fmt::Display;
 use client::is_about_access;
 use client::transaction::TransactionError;
 use client::transfer::redis::{CopyError, Forecast, Report, SourceError, Url};
+use host::output::{CommandResult, Failure, say};
 
 use super::{exit_result, show_refused};
-use host::output::{CommandResult, Failure, say};
 
 pub(super) const STAY: &str = "the items copied before that stay in the cluster";
 

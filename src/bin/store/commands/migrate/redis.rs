@@ -3,12 +3,12 @@
 use client::transfer::Progress;
 use client::transfer::redis::{CopyError, Follower, Forecast, Source, Url};
 use client::{Access, Cluster};
+use host::operator::query::wait_for;
+use host::output::{CommandResult, Failure};
 
 use super::outcome::{STAY, conclude, failure, failure_to_open, show_forecast};
 use super::{counter, follow, target};
-use host::operator::query::wait_for;
-use host::options::command_line::MigrateArgs;
-use host::output::{CommandResult, Failure};
+use crate::command_line::MigrateArgs;
 
 pub(super) fn run(args: &MigrateArgs, url: &Url, access: Access) -> CommandResult {
     if let Some(why) = conflict(args, url) {

@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use client::Access;
 use client::migration::Migration;
+use host::operator::query::wait_for;
+use host::operator::{Cluster, access};
+use host::output::{CommandResult, Failure, complain, say};
+use host::process::{open_files, signals};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use super::show_refused;
-use host::operator::query::wait_for;
-use host::operator::{Cluster, access};
-use host::options::command_line::{Memcached, MigrateArgs};
-use host::output::{CommandResult, Failure, complain, say};
-use host::process::{open_files, signals};
+use crate::command_line::{Memcached, MigrateArgs};
 
 /// The pause between two copyings.
 const COPY_EVERY: Duration = Duration::from_millis(200);

@@ -8,12 +8,12 @@ use std::time::Duration;
 use base::input::{text_file, without_passwords};
 use client::transfer::rebalance::{Plan, Prefer, RebalanceError, Report};
 use client::{Access, Cluster, Options, lbs};
-use serde_json::json;
-
 use host::operator::query::wait_for;
-use host::options::command_line::{Preferred, RebalanceArgs};
 use host::output::{CommandResult, Failure, complain, say};
 use ring::Ring;
+use serde_json::json;
+
+use crate::command_line::{Preferred, RebalanceArgs};
 
 /// A failover of a cluster costs time, and nothing else.
 const DEADLINE: Duration = Duration::from_secs(60);

@@ -4,20 +4,21 @@ mod rehearsal;
 mod remains;
 
 use cluster::ids::ClusterId;
+use host::data_dir::command_lock::{CommandLock, Work};
+use host::data_dir::launcher::Launcher;
+use host::data_dir::{DataDir, Node, Settings, owner};
+use host::launch::founder::remember;
+use host::operator::query;
+use host::output::{self, CommandResult, Failure, say, suggestions, time};
+use host::process::logging;
 use storage::identity::Identity;
 use storage::superseded;
 use tools::backup::restore::Survivor;
 
 use self::remains::{Obstacle, Remains};
-use super::restore::{FURTHER_HOSTS, elsewhere, remember};
+use super::restore::{FURTHER_HOSTS, elsewhere};
 use super::server_files::Files;
-use host::data_dir::command_lock::{CommandLock, Work};
-use host::data_dir::launcher::Launcher;
-use host::data_dir::{DataDir, Node, Settings, owner};
-use host::operator::query;
-use host::options::command_line::RecoverArgs;
-use host::output::{self, CommandResult, Failure, say, suggestions, time};
-use host::process::logging;
+use crate::command_line::RecoverArgs;
 
 const WARNING: &str = "This makes a new cluster of what this server holds. Do it only if the majority of the \
     servers is lost for ever:\n\

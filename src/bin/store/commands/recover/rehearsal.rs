@@ -5,13 +5,14 @@
 
 use std::path::Path;
 
+use config::Config;
+use host::data_dir::DataDir;
+use host::launch::founder;
+use host::output::{CommandResult, Failure, say, suggestions, time};
 use tools::backup::restore::{Founder, Survivor};
 use transport::ClusterKey;
 
 use crate::commands::restore::{self, LB_NAME};
-use host::data_dir::DataDir;
-use host::options::command_line::AddressArgs;
-use host::output::{CommandResult, Failure, say, suggestions, time};
 
 const NAME: &str = "srv-1";
 
@@ -28,14 +29,14 @@ pub(super) fn run(survivor: Survivor, into: &Path) -> CommandResult {
     let reach = time::shown(survivor.clock_ms());
     let state = survivor.into_state()?;
     restore::in_new_folder(into, NAME, |data_dir| {
-        let anywhere = AddressArgs { cip: None, cport: None, sip: None, sport: None };
+        let anywhere = Config::default();
         let (client, peer) = restore::addresses(data_dir, &anywhere, NAME)?;
         let founder = Founder { name: NAME.to_owned(), peer, client, keeps_revisions: false };
         let prepare = |cluster| {
             ClusterKey::load_or_create(&data_dir.own_key_file()).map_err(Failure::usage_of)?;
-            restore::remember(data_dir, LB_NAME, cluster)
+            founder::remember(data_dir, LB_NAME, cluster)
         };
-        restore::found(data_dir, &founder, &state, prepare).map(drop)
+        founder::found(data_dir, &founder, &state, prepare).map(drop)
     })?;
     let dir = suggestions::path(into);
     say!(

@@ -13,16 +13,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster::control::{Order, OrderOutcome, Party, Report, ToLb, ToServer};
 use cluster::ids::ClusterId;
+use host::data_dir::{DataDir, Node};
+use host::operator::{hosts, query};
+use host::output::{CommandResult, Failure};
 use model::version::RIVALS;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tools::backup::restore::Survivor;
 use transport::{ClusterKey, Endpoint, Lane, Receive};
-
-use host::data_dir::{DataDir, Node};
-use host::operator::{hosts, query};
-use host::output::{CommandResult, Failure};
 
 /// A distant or busy node may need several handshakes, and a leader must not be missed.
 const LINK_WITHIN: Duration = Duration::from_secs(3);

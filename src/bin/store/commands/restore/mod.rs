@@ -7,25 +7,27 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use base::os::files::{self, Disk, FileSystem as _};
+use base::os::files::{Disk, FileSystem as _};
 use base::os::time::unix_ms;
 use cluster::ids::ClusterId;
+use config::Config;
+use host::data_dir::command_lock::{CommandLock, Work};
+use host::data_dir::launcher::{self, Launcher};
+use host::data_dir::{DataDir, LOST_FOUND, RESTORING, unreadable};
+use host::launch::founder::{found, remember};
+use host::node::sockets::{self, ListenAddresses, Port};
+use host::output::{self, CommandResult, Failure, say, suggestions, time};
+use host::process::logging;
 use indicatif::HumanBytes;
-use lb::cluster::saved_state::{self, SavedState};
+use lb::cluster::saved_state::{self};
 use nix::unistd::Uid;
 use storage::backup_file;
 use storage::keystore_file::KeystoreFileError;
 use storage::replay::ReplayedState;
-use tools::backup::restore::{self, Founder};
+use tools::backup::restore::Founder;
 use transport::ClusterKey;
 
-use host::data_dir::command_lock::{CommandLock, Work};
-use host::data_dir::launcher::{self, Launcher};
-use host::data_dir::{DataDir, LOST_FOUND, RESTORING, ServerSettings, Settings, unreadable};
-use host::node::sockets::{self, ListenAddresses, Port};
-use host::options::command_line::{AddressArgs, RestoreArgs};
-use host::output::{self, CommandResult, Failure, say, suggestions, time};
-use host::process::logging;
+use crate::command_line::RestoreArgs;
 
 /// The default name of a load balancer.
 pub(super) const LB_NAME: &str = "lb-1";
@@ -102,29 +104,6 @@ fn advise(args: &RestoreArgs, data_dir: &DataDir) {
     );
 }
 
-/// Creates the folder of a new cluster's first server. It gets its name in the last step, after
-/// `prepare`, so it is either complete or absent.
-pub(super) fn found(
-    data_dir: &DataDir,
-    founder: &Founder,
-    state: &ReplayedState,
-    prepare: impl FnOnce(ClusterId) -> CommandResult,
-) -> CommandResult<ClusterId> {
-    let node = data_dir.node(&founder.name);
-    let beside = data_dir.node(&format!("{}{RESTORING}", founder.name));
-    // A command that was killed may have left it.
-    let _ = fs::remove_dir_all(&beside.dir);
-    let cluster = restore::found(&beside.dir, founder, state)?;
-    let mut settings = ServerSettings::new(founder.client, founder.peer, Vec::new());
-    settings.registered = true;
-    beside.record(&Settings::Server(settings))?;
-    prepare(cluster)?;
-    Disk::place(&beside.dir, &node.dir).map_err(|error| {
-        Failure::refused(format!("cannot make the folder {}: {error}", node.dir.display()))
-    })?;
-    Ok(cluster)
-}
-
 /// Restores, and tells the result.
 fn make(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult {
     let mut state = state(args, data_dir)?;
@@ -132,7 +111,7 @@ fn make(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult {
     if let Some(revisions) = args.bump_revision {
         state.skip(revisions);
     }
-    let (client, peer) = addresses(data_dir, &args.place, &args.name)?;
+    let (client, peer) = addresses(data_dir, &args.place.options(), &args.name)?;
     ClusterKey::load_or_create(&data_dir.key_file())
         .map_err(|error| Failure::refused(error.to_string()))?;
     let keeps_revisions = args.bump_revision.is_some();
@@ -275,20 +254,12 @@ fn state(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult<ReplayedState>
 /// Chooses the server's addresses. They are recorded in the membership, so they must be free now.
 pub(super) fn addresses(
     data_dir: &DataDir,
-    asked: &AddressArgs,
+    asked: &Config,
     name: &str,
 ) -> CommandResult<(SocketAddr, SocketAddr)> {
     let place = ListenAddresses::choose(asked, None, data_dir, Port::of_server(name));
     let sockets = place.bind(None, sockets::choose_another, &[])?;
     Ok((sockets.client_address, sockets.peer_address))
-}
-
-/// Makes the folder's load balancer `name` remember that it belongs to `cluster`.
-pub(super) fn remember(data_dir: &DataDir, name: &str, cluster: ClusterId) -> CommandResult {
-    let dir = data_dir.node(name).dir;
-    files::make_dirs(&dir)
-        .map_err(|error| Failure::refused(format!("cannot make {}: {error}", dir.display())))?;
-    Ok(saved_state::save(&dir, &SavedState { cluster: Some(cluster), ..SavedState::default() })?)
 }
 
 /// What to do about load balancers that this command cannot see.

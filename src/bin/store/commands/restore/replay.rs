@@ -8,6 +8,7 @@ use std::path::Path;
 
 use cluster::control::MemberInfo;
 use cluster::ids::ClusterId;
+use host::output::{CommandResult, Failure, complain, say, time};
 use storage::identity::Folder;
 use storage::keystore_file::KeystoreFileError;
 use storage::log_file::LogArchive;
@@ -15,9 +16,8 @@ use storage::replay::ReplayedState;
 use tools::backup::repository::{self, KeptLog};
 use tools::backup::restore::{self, Until};
 
+use crate::command_line::RestoreArgs;
 use crate::commands::server_files::Files;
-use host::options::command_line::RestoreArgs;
-use host::output::{CommandResult, Failure, complain, say, time};
 
 /// Advice for a restore that has used only the place of the backups.
 pub(super) const TRY_A_SERVER: &str =

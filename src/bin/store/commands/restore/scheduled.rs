@@ -8,6 +8,7 @@
 
 use std::path::Path;
 
+use host::output::{CommandResult, Failure, complain, say, table, time};
 use storage::backup_file::{Backup, BackupMeta};
 use storage::keystore_file::KeystoreFileError;
 use storage::replay::ReplayedState;
@@ -15,8 +16,7 @@ use tools::backup::repository::{Generation, Kept, Listed, Location, Repository, 
 use tools::backup::restore::Until;
 
 use super::replay::{self, Outcome};
-use host::options::command_line::RestoreArgs;
-use host::output::{CommandResult, Failure, complain, say, table, time};
+use crate::command_line::RestoreArgs;
 
 /// Loads the newest backup that has nothing later than `--until`, and applies the log behind it.
 pub(super) fn state(location: &Location, args: &RestoreArgs) -> CommandResult<ReplayedState> {

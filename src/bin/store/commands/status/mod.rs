@@ -14,14 +14,14 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use cluster::status::Status;
-use serde_json::json;
-
 use host::data_dir::last_exit::{self, LastExit};
 use host::data_dir::{DataDir, Node, Settings, launcher};
 use host::operator::Cluster;
-use host::options::command_line::StatusArgs;
 use host::output::{CommandResult, Failure, emit, say, table};
+use serde_json::json;
 use view::View;
+
+use crate::command_line::StatusArgs;
 
 /// The time between two updates in watch mode.
 const WATCH: Duration = Duration::from_secs(1);

@@ -18,12 +18,12 @@
 use base::os::terminal;
 use cluster::samples::{Sample, Samples};
 use cluster::status::ClusterEvent;
-
-use super::Observation;
-use super::view::{self, Columns, Tone, View};
 use host::data_dir::last_exit;
 use host::output::suggestions;
 use host::output::table::{age, count, micros};
+
+use super::Observation;
+use super::view::{self, Columns, Tone, View};
 
 /// The width of a chart's name and of its newest value.
 const CHART_LABEL: usize = 18;

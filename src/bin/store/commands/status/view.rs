@@ -9,10 +9,9 @@ use cluster::control::Role;
 use cluster::health::{self, Finding};
 use cluster::ids::split_number;
 use cluster::status::{Said, Server, State, Status, Vote};
-use serde_json::json;
-
 use host::output::backup_schedule;
 use host::output::table::{self, age, count, micros, size, uptime};
+use serde_json::json;
 
 /// The status at one moment.
 pub(super) struct View {

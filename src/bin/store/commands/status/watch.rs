@@ -14,14 +14,14 @@ use crossterm::event::{self, Event, KeyCode, KeyEvent, KeyModifiers};
 use crossterm::execute;
 use crossterm::style::Print;
 use crossterm::terminal::{self, Clear, ClearType, EnterAlternateScreen, LeaveAlternateScreen};
+use host::operator::{Cluster, query};
+use host::output::CommandResult;
+use host::process::signals;
 use tokio_util::sync::CancellationToken;
 
 use super::screen::{Screen, Update};
 use super::view::Tone;
 use super::{Observation, WATCH, look};
-use host::operator::{Cluster, query};
-use host::output::CommandResult;
-use host::process::signals;
 
 /// How long a key is waited for before the next look at news and signals.
 const BLINK: Duration = Duration::from_millis(50);

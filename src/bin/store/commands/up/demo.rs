@@ -11,13 +11,12 @@ use std::time::{Duration, Instant};
 use client::transfer::redis::{Queue, SourceError};
 use client::{Cluster, Error, Options};
 use cluster::status::Status;
+use host::data_dir::DataDir;
+use host::operator::{access, query};
+use host::output::{self, CommandResult, Failure, say};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::task::JoinSet;
-
-use ::host::data_dir::DataDir;
-use ::host::operator::{access, query};
-use ::host::output::{self, CommandResult, Failure, say};
 
 /// The data set: `demo:1`, `demo:2` and so on.
 const ITEMS: usize = 1000;

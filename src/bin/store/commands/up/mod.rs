@@ -1,28 +1,24 @@
 //! `store up`: starts a whole cluster on this machine with one command.
 
 mod demo;
-mod foreground;
-mod host;
-mod join;
-mod memory_only;
 mod next_steps;
 mod nodes;
-mod redis;
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use ::host::data_dir::DataDir;
-use ::host::data_dir::launcher::Launcher;
-use ::host::operator::{self, Cluster, access, query};
-use ::host::options::RawOptions;
-use ::host::options::command_line::UpArgs;
-use ::host::output::{CommandResult, Failure, say};
-use ::host::process::lifeline::{self, Greeting};
-use ::host::process::reexec;
-use ::host::supervisor::Background;
-use ::host::supervisor::one_process;
+use config::HostConfig;
+use config::options::MEMORY_ONLY;
+use host::data_dir::DataDir;
+use host::data_dir::launcher::Launcher;
+use host::launch::{self, Launch};
+use host::operator::{Cluster, access, query};
+use host::output::{CommandResult, Failure, say};
+use host::process::lifeline;
+use host::supervisor::{Background, Supervisor};
 use nodes::Nodes;
+
+use crate::command_line::UpArgs;
 
 /// The whole cluster must have a leader within this time.
 const LEADER: Duration = Duration::from_secs(20);
@@ -34,49 +30,17 @@ const LEADER_WITH_USERS: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(10);
 
 /// Runs the command.
-pub(crate) fn run(mut args: UpArgs) -> CommandResult {
+pub(crate) fn run(args: &UpArgs, config: HostConfig) -> CommandResult {
     let began = Instant::now();
-    if memory_only::is_chosen(&args)? {
-        return memory_only::run(args);
+    if args.demo && config.options.get(MEMORY_ONLY) {
+        return Err(Failure::usage(
+            "with --memory-only, one server runs alone: leave out either that or --demo",
+        ));
     }
-    let data_dir = DataDir::create(args.data_dir.dir())?;
-    host::check_standby(&args, &data_dir)?;
-    if args.foreground || reexec::began_empty().is_some() {
-        return foreground::run(args, &data_dir);
-    }
-    redis::prepare(&mut args, &data_dir)?;
-    let nodes = Nodes::lock(&args, &data_dir)?;
-    let is_down = || data_dir.nodes().is_ok_and(|all| all.iter().all(|it| it.running().is_none()));
-    let starts_host = is_down() && lifeline::listener(data_dir.dir()).is_none();
-    let daemonizes = starts_host && redis::is_one_process(&args);
-    if daemonizes {
-        one_process::daemonize(&nodes.supervisor)?;
-    } else if starts_host {
-        Launcher::record(data_dir.dir(), None);
-    }
-    start(&args, &data_dir, nodes, began).inspect_err(|_| {
-        if daemonizes && is_down() {
-            lifeline::tell(data_dir.dir(), &Greeting::Down);
-        }
-    })
-}
-
-/// Starts what does not run, and shows that the cluster serves.
-fn start(args: &UpArgs, data_dir: &DataDir, mut nodes: Nodes<'_>, began: Instant) -> CommandResult {
-    // One host of several has only a part of the cluster. Nodes that it lacks run elsewhere.
-    let is_part = args.servers.is_none() && args.ip.is_none() && operator::is_spread(data_dir)?;
-    let names = nodes.server_names(is_part)?;
-    let files = nodes.first_start()?;
-    let lb = match is_part && data_dir.load_balancers()?.is_empty() {
-        true => None,
-        false => Some(nodes.start_lbs(names.len(), &RawOptions::default())?),
-    };
-    nodes.load(files, &names).inspect_err(|_| drop(::host::supervisor::stop::end_all(data_dir)))?;
-    let mut processes = nodes.start_servers(&names)?;
-    nodes.list(&names);
-    access::warn_of(&access::files(data_dir));
-    nodes.finish()?;
-    let lb = lb.map_or_else(|| load_balancer_elsewhere(args), Ok)?;
+    let Some(mut config) = host::run::run(config)? else { return Ok(()) };
+    let data_dir = &DataDir::at(&config.options.dir())?;
+    launch::prepare(&mut config, data_dir)?;
+    let (lb, mut processes) = start(&config, data_dir)?;
     let has_users = access::files(data_dir).iter().any(|it| it.users.is_some());
     let within = if has_users && !processes.is_empty() { LEADER_WITH_USERS } else { LEADER };
     let (name, leader, dashboard) = wait_for_leader(lb, &mut processes, within)?;
@@ -93,18 +57,38 @@ fn start(args: &UpArgs, data_dir: &DataDir, mut nodes: Nodes<'_>, began: Instant
     }
     if args.demo {
         demo::run(data_dir, lb, |killed| {
-            let mut nodes = Nodes::lock(args, data_dir)?;
-            nodes.start_servers(&[killed.to_owned()])?;
-            nodes.finish()
+            let supervisor = Supervisor::lock(data_dir)?;
+            let started = Launch::plan(&config, &supervisor, true)?
+                .start_servers(&[killed.to_owned()], &[])?;
+            started.into_iter().try_for_each(|it| it.process.map(drop))
         })?;
     }
     next_steps::print(data_dir, lb);
     Ok(())
 }
 
+/// Starts what does not run, and lists all nodes. Returns a load balancer's address for clients, and the
+/// new processes of servers.
+fn start(config: &HostConfig, data_dir: &DataDir) -> CommandResult<(SocketAddr, Vec<Background>)> {
+    let supervisor = Supervisor::lock(data_dir)?;
+    if data_dir.nodes()?.iter().all(|it| it.running().is_none())
+        && lifeline::listener(data_dir.dir()).is_none()
+    {
+        Launcher::record(data_dir.dir(), None);
+    }
+    let mut nodes = Nodes::find(&config.options, data_dir)?;
+    let launch = Launch::plan(config, &supervisor, launch::is_part(&config.options, data_dir)?)?;
+    let processes = nodes.add(launch.start()?);
+    nodes.list(&config.options, &launch.servers);
+    access::warn_of(&access::files(data_dir));
+    let lb = nodes.lb;
+    nodes.finish()?;
+    Ok((lb.map_or_else(|| load_balancer_elsewhere(data_dir), Ok)?, processes))
+}
+
 /// The address for clients of a load balancer that the folder's servers register with.
-fn load_balancer_elsewhere(args: &UpArgs) -> CommandResult<SocketAddr> {
-    let lbs = Cluster::of_folder(&args.data_dir)?.clients().map_err(Failure::unreachable)?;
+fn load_balancer_elsewhere(data_dir: &DataDir) -> CommandResult<SocketAddr> {
+    let lbs = Cluster::of_folder(data_dir)?.clients().map_err(Failure::unreachable)?;
     lbs.first().copied().ok_or_else(|| Failure::unreachable("no load balancer is known"))
 }
 

@@ -6,10 +6,9 @@ use std::path::Path;
 use base::input::{text_file, user_fields};
 use client::lbs;
 use frontend::AccessFiles;
-
-use ::host::data_dir::DataDir;
-use ::host::operator::{access, query};
-use ::host::output::{say, suggestions, table};
+use host::data_dir::DataDir;
+use host::operator::{access, query};
+use host::output::{say, suggestions, table};
 
 /// Prints the next commands to try with the load balancer at `lb`.
 pub(super) fn print(data_dir: &DataDir, lb: SocketAddr) {

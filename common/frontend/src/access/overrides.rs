@@ -1,0 +1,58 @@
+//! Compares what a host was started with and what clients have set since.
+
+use model::commands::acl::{Password, User};
+use model::settings::{ClusterSettings, Conflict, DEFAULT_USER, RedisConf, directives};
+
+use super::Access;
+
+impl Access {
+    /// The passwords of `default` by `requirepass`, or by a file of users.
+    fn own_password_hashes(&self) -> Vec<Password> {
+        match self.directives.own("requirepass") {
+            Some(saved) if saved.is_empty() => Vec::new(),
+            Some(saved) => vec![Password::Sha256(saved)],
+            None => self.own_default_passwords().iter().map(|it| Password::of(it)).collect(),
+        }
+    }
+
+    /// Whether this host's own configuration keeps clients from being `default` without a login.
+    pub(super) fn gives_password(&self) -> bool {
+        !self.own_password_hashes().is_empty()
+            || ClusterSettings::default().needs_login_by(RedisConf(&self.directives.text()))
+    }
+
+    /// The directives of this host that clients have overridden. Passwords and rules are not shown.
+    pub(crate) fn overridden(&self, settings: &ClusterSettings) -> Vec<Conflict> {
+        let text = self.directives.text();
+        let own = RedisConf(&text);
+        let mut all = Vec::from_iter(directives::shared().filter_map(|row| {
+            let (node, cluster) = own.get(row.name).zip(settings.by_client(row))?;
+            let differs = row.stored(node) != row.stored(&cluster);
+            differs.then(|| Conflict {
+                setting: row.name.to_owned(),
+                node: node.to_owned(),
+                cluster,
+            })
+        }));
+        let secret =
+            |setting: String| Conflict { setting, node: String::new(), cluster: String::new() };
+        let rules = |stored: &str| stored.split_once('\t').map(|(_, rules)| rules.to_owned());
+        let changed = settings.users_by_clients();
+        let mut differing = own.users().filter(|(name, given)| {
+            changed.get(name).is_some_and(|now| now.and_then(rules) != rules(given))
+        });
+        all.extend(differing.next().map(|(name, _)| secret(format!("user {name}"))));
+
+        let given = self.own_password_hashes();
+        let is_given = |it: &Password| matches!(it, Password::Salted(_)) || given.contains(it);
+        let default = changed.get(DEFAULT_USER).and_then(|it| User::from_stored((*it)?));
+        if self.directives.path.is_some()
+            && !given.is_empty()
+            && own.users().all(|(name, _)| name != DEFAULT_USER)
+            && default.is_some_and(|it| !it.passwords.iter().any(is_given))
+        {
+            all.push(secret("requirepass".to_owned()));
+        }
+        all
+    }
+}

@@ -1,0 +1,114 @@
+//! One host's part of a save: its redis.conf or its ACL file, and then its directives for nodes.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::{MetadataExt, chown};
+use std::path::Path;
+use std::{fs, io};
+
+use base::input::text_file;
+use base::os::files::{Disk, FileSystem as _};
+use cluster::control::{FileChange, Save};
+use model::commands::acl::{Password, User, defined_users, lines_for_nodes, parse_file};
+use model::settings::{CONFIG_FILE, ClusterSettings, REDIS_CONF, RedisConf, SAVED};
+
+use super::conf_file::ConfFile;
+
+type Users = BTreeMap<String, User>;
+
+/// Makes the change at the host whose directives are at `path`, and that was started with `password`.
+pub(super) fn save(path: &Path, save: &Save, password: Option<&[u8]>) -> Result<(), String> {
+    let text = String::from_utf8_lossy(&read(path)?).into_owned();
+    let own = RedisConf(&text);
+    let is_permission =
+        |line: &&str| line.starts_with("user ") || line.starts_with("rename-command ");
+    let earlier = own.saved().0.lines().filter(|it| !is_permission(it));
+    let mut saved = BTreeMap::from_iter(
+        earlier.filter_map(|it| it.split_once(' ')).map(|(name, value)| (name, value.to_owned())),
+    );
+    let users = match &save.change {
+        FileChange::Conf { parameters, users } => {
+            for (name, value) in parameters {
+                let value = value.as_deref().unwrap_or_default();
+                let is_secret = name == "requirepass" && !value.is_empty();
+                let shown = if is_secret {
+                    Password::of(value.as_bytes()).text()
+                } else {
+                    value.to_owned()
+                };
+                saved.insert(name, shown.replace(char::is_control, " "));
+            }
+            rewrite(own, parameters, users)?
+        }
+        FileChange::Acl { text } => {
+            let file = Path::new(own.get("aclfile").ok_or("it has no aclfile")?);
+            text.iter().try_for_each(|text| replace(file, text.as_bytes()))?;
+            parse_file(&text_file::decode(&read(file)?), own.gives_all_channels())?
+        }
+    };
+    let password = match saved.get("requirepass") {
+        Some(hash) => (!hash.is_empty()).then(|| Password::Sha256(hash.clone())),
+        None => password.map(Password::of),
+    };
+    // Otherwise a host whose last user is gone would leave the users to the cluster's copy.
+    saved.extend(own.has_had_rights().then(|| (REDIS_CONF, "ended".to_owned())));
+    saved.remove(SAVED);
+
+    let mut lines =
+        Vec::from_iter(own.at_start().0.lines().filter(|it| !is_permission(it)).map(str::to_owned));
+    lines.push(format!("{SAVED} {}", save.id));
+    lines.extend(saved.iter().map(|(name, value)| format!("{name} {value}")));
+    lines.extend(lines_for_nodes(users, password));
+    lines.extend(own.all("rename-command").map(|it| format!("rename-command {it}")));
+    replace(path, lines.join("\n").as_bytes())
+}
+
+/// Rewrites the redis.conf. Returns the users that the host's configuration then has.
+fn rewrite(
+    own: RedisConf<'_>,
+    parameters: &[(String, Option<String>)],
+    changed: &[(String, Option<Vec<String>>)],
+) -> Result<Users, String> {
+    let path = Path::new(own.get(CONFIG_FILE).ok_or("it runs without a config file")?);
+    let mut file = ConfFile::parse(&read(path)?);
+    parameters.iter().for_each(|(name, value)| file.set_parameter(name, value.as_deref()));
+    let mut users = defined_users(&ClusterSettings::default(), own);
+    for (name, rules) in changed {
+        let was_in_file = file.set_user(name, rules.as_deref());
+        if users.remove(name).is_some() && !was_in_file || own.get("aclfile").is_some() {
+            return Err(format!(
+                "the user {name} comes from a flag or another file: move it into {}",
+                path.display()
+            ));
+        }
+        if let Some(rules) = rules {
+            let words = std::iter::once(name).chain(rules).map(String::as_bytes);
+            User::declare(words, own.gives_all_channels(), &mut users)?;
+        }
+    }
+    replace(path, &file.into_bytes()).map(|()| users)
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, String> {
+    text_file::read(path).map_err(|error| error.to_string())
+}
+
+/// Replaces a file, or the one behind a link, and keeps its permissions.
+fn replace(path: &Path, bytes: &[u8]) -> Result<(), String> {
+    let write = || -> io::Result<()> {
+        if fs::read(path).is_ok_and(|before| before == bytes) {
+            return Ok(());
+        }
+        // A host without a disk has its directives in memory.
+        if path.starts_with("/proc/self/fd") {
+            return fs::write(path, bytes);
+        }
+        let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+        let before = path.metadata();
+        Disk::replace(&path, bytes)?;
+        let Ok(before) = before else { return Ok(()) };
+        // Only root can give a file away.
+        let _ = chown(&path, Some(before.uid()), Some(before.gid()));
+        fs::set_permissions(&path, before.permissions())
+    };
+    write().map_err(|error| format!("cannot write {}: {error}", path.display()))
+}

@@ -1,0 +1,178 @@
+//! `CONFIG REWRITE` and `ACL SAVE`: the client's node has every host write its file.
+//!
+//! ```text
+//! the client's node   decides what the files must say, and asks each server over an operator's link
+//! each of them        writes its host's file, and notes that among the host's directives
+//! the leader          adopts the new directives with the mark SAVED, and so takes them for no edit
+//! ```
+//!
+//! So the cluster knows what the files say, and a later edit changes only what was edited.
+
+mod conf_file;
+mod host_files;
+
+use std::net::{SocketAddr, UdpSocket};
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use base::os::sync::locked;
+use cluster::control::{FileChange, OrderOutcome, Save};
+use model::commands::acl::{Password, User};
+use model::limits::REQUEST_DEADLINE;
+use model::settings::directives::{self, Syntax};
+use model::settings::{DEFAULT_USER, RedisConf, SAVED};
+
+use super::Access;
+
+/// The pause between two looks at the settings.
+const LOOK_EVERY: Duration = Duration::from_millis(5);
+
+/// The servers of a node's cluster.
+pub trait Servers: Send + Sync {
+    /// The name and the address for nodes of each member.
+    fn members(&self) -> Vec<(String, SocketAddr)>;
+
+    /// Asks one of them to save, and blocks until it answers.
+    ///
+    /// # Errors
+    /// Why there is no answer.
+    fn ask(&self, peer: SocketAddr, save: &Save) -> Result<OrderOutcome, String>;
+}
+
+impl Access {
+    /// Names those who write the files of the other hosts.
+    pub fn set_servers(&self, servers: impl Servers + 'static) {
+        self.servers.get_or_init(|| Box::new(servers));
+    }
+
+    /// Writes the files of this node's host. Blocks on the disk.
+    pub fn save(&self, save: &Save) -> OrderOutcome {
+        // The two nodes of a process share their files.
+        static WRITING: Mutex<()> = Mutex::new(());
+        let _writing = locked(&WRITING);
+        let settings = self.settings();
+        // The adoption of this very save makes a new version, too.
+        if settings.version() > save.settings_version && settings.get(SAVED) != Some(save.id) {
+            return OrderOutcome::Pending("the settings have changed meanwhile".to_owned());
+        }
+        let password = self.own_default_passwords().pop();
+        let written =
+            self.directives.path.as_ref().map(|it| host_files::save(it, save, password.as_deref()));
+        self.reload_directives();
+        match written {
+            Some(Err(why)) => OrderOutcome::Refused(why),
+            Some(Ok(())) | None => OrderOutcome::Done(String::new()),
+        }
+    }
+
+    /// Has all hosts make the `change`, which follows from the settings in force. Blocks.
+    pub(crate) fn save_everywhere(
+        &self,
+        change: impl Fn() -> Result<FileChange, String>,
+    ) -> Result<(), String> {
+        // Two saves at once could leave the hosts with different marks.
+        static SAVING: Mutex<()> = Mutex::new(());
+        let _saving = locked(&SAVING);
+        let until = Instant::now() + REQUEST_DEADLINE;
+        let id = loop {
+            let id = base::os::time::unix_ms().max(self.settings().get(SAVED).unwrap_or(0) + 1);
+
+            let settings_version = self.settings().version();
+            let save = Save { id, settings_version, change: change()? };
+            match self.ask_all(&save) {
+                OrderOutcome::Done(_) => break id,
+                OrderOutcome::Pending(_) if Instant::now() < until => {
+                    std::thread::sleep(LOOK_EVERY);
+                }
+                OrderOutcome::Pending(why) | OrderOutcome::Refused(why) => return Err(why),
+                other => return Err(format!("an odd answer: {other:?}")),
+            }
+        };
+        let until = Instant::now() + REQUEST_DEADLINE;
+        while self.settings().get(SAVED) < Some(id) && Instant::now() < until {
+            std::thread::sleep(LOOK_EVERY);
+        }
+        Ok(())
+    }
+
+    fn ask_all(&self, save: &Save) -> OrderOutcome {
+        let own = self.save(save);
+        let (OrderOutcome::Done(_), Some(servers)) = (&own, self.servers.get()) else { return own };
+        let mut failures = Vec::new();
+        for (name, peer) in servers.members() {
+            match servers.ask(peer, save) {
+                Ok(OrderOutcome::Done(_)) => {}
+                Ok(pending @ OrderOutcome::Pending(_)) => return pending,
+                Err(_) if self.shares_files_with(&name, peer) => {}
+                Ok(OrderOutcome::Refused(why)) | Err(why) => {
+                    failures.push(format!("{name} at {}: {why}", peer.ip()));
+                }
+                Ok(other) => failures.push(format!("{name}: an odd answer: {other:?}")),
+            }
+        }
+        match failures.is_empty() {
+            true => own,
+            false => OrderOutcome::Refused(format!(
+                "not written by {}. Mend that, and try again",
+                failures.join("; ")
+            )),
+        }
+    }
+
+    /// Whether a server is in this node's data directory.
+    fn shares_files_with(&self, name: &str, peer: SocketAddr) -> bool {
+        self.directives.path.as_ref().is_some_and(|it| it.with_file_name(name).is_dir())
+            && UdpSocket::bind((peer.ip(), 0)).is_ok()
+    }
+
+    /// Whether this node's host was started with Redis's directives.
+    pub(crate) fn has_directives(&self) -> bool {
+        self.directives.path.is_some()
+    }
+
+    /// What a redis.conf must say about all that clients have set. This node knows the `passwords`.
+    pub(crate) fn conf_change(&self, passwords: &[Vec<u8>]) -> Result<FileChange, String> {
+        let settings = self.settings();
+        let rows = directives::parameters().filter(|it| it.syntax != Syntax::Password);
+        let mut parameters = Vec::from_iter(
+            rows.filter_map(|row| Some((row.name.to_owned(), Some(settings.by_client(row)?)))),
+        );
+        let has_acl_file = self.directives.own("aclfile").is_some();
+        let mut users = Vec::new();
+        for (name, stored) in settings.users_by_clients() {
+            let mut user = stored.and_then(User::from_stored);
+            if let Some(default) = user.as_mut().filter(|_| name == DEFAULT_USER) {
+                default.unsalt(passwords);
+                let password = requirepass(default, passwords);
+                let is_saved = || {
+                    let text = self.directives.text();
+                    let saved = RedisConf(&text)
+                        .users()
+                        .find(|it| it.0 == name)
+                        .and_then(|it| User::from_stored(it.1));
+                    saved.is_some_and(|it| it.passwords == default.passwords)
+                };
+                if has_acl_file && password.is_none() && !is_saved() {
+                    return Err(
+                        "only the ACL file can hold the password of `default`: run ACL SAVE first"
+                            .to_owned(),
+                    );
+                }
+                parameters.push(("requirepass".to_owned(), password));
+            }
+            users.extend((!has_acl_file).then(|| (name.to_owned(), user.map(|it| it.rules()))));
+        }
+        Ok(FileChange::Conf { parameters, users })
+    }
+}
+
+/// The password of `default`, if it is among the `known` ones, and a start accepts it as `requirepass`.
+fn requirepass(default: &User, known: &[Vec<u8>]) -> Option<String> {
+    if default.is_nopass {
+        return Some(String::new());
+    }
+    let plain = known.iter().find(|it| default.passwords.contains(&Password::of(it)))?;
+    let plain = String::from_utf8(plain.clone()).ok()?;
+    Some(plain)
+        .filter(|it| !it.is_empty() && it.trim_ascii() == it && !it.contains(char::is_control))
+}

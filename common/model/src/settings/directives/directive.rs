@@ -1,0 +1,152 @@
+//! The columns of the [table](super::ALL) of directives.
+
+use super::syntax::{self, Syntax};
+use crate::settings::catalog::{EVICT, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS};
+use crate::settings::values::{EvictionPolicy, KeyspaceEvents};
+
+/// One directive.
+#[derive(Clone, Copy, Debug)]
+pub struct Directive {
+    /// Its name in lower case.
+    pub name: &'static str,
+    alias: Option<&'static str>,
+    /// The type of its value.
+    pub syntax: Syntax,
+    /// The value that `CONFIG GET` shows unless a file or a client gives another.
+    pub default: &'static str,
+    /// Where it can be set.
+    pub scope: Scope,
+    /// What it does.
+    pub effect: Effect,
+    /// Our option with the same meaning. A start passes the value on to it.
+    pub option: Option<&'static str>,
+    /// Whether a start only warns of a wrong value, because some release has started with it.
+    pub is_lenient: bool,
+}
+
+/// Where a directive can be set. Each scope includes the ones before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Scope {
+    /// In a file or as a flag. `CONFIG` does not know it.
+    File,
+    /// At the start of a host. `CONFIG GET` shows it.
+    Start,
+    /// By `CONFIG SET`, for the whole cluster.
+    Cluster,
+    /// The same, for a number that each client port obeys.
+    Port,
+}
+
+/// What a directive does.
+#[derive(Clone, Copy, Debug)]
+pub enum Effect {
+    /// It works as this text of the manual says.
+    Used(&'static str),
+    /// Nothing, for this reason.
+    Ignored(&'static str),
+    /// Ignoring it in silence would open the store, or change results.
+    Refused {
+        /// The values that ask for nothing, and are accepted.
+        harmless: &'static [&'static str],
+        /// What the store has instead.
+        instead: &'static str,
+    },
+}
+
+pub(super) const fn used(
+    name: &'static str,
+    syntax: Syntax,
+    default: &'static str,
+    manual: &'static str,
+) -> Directive {
+    Directive {
+        name,
+        alias: None,
+        syntax,
+        default,
+        scope: Scope::Start,
+        effect: Effect::Used(manual),
+        option: None,
+        is_lenient: false,
+    }
+}
+
+pub(super) const fn ignored(
+    name: &'static str,
+    syntax: Syntax,
+    default: &'static str,
+    why: &'static str,
+) -> Directive {
+    let row = used(name, syntax, default, "").scope(Scope::Cluster).lenient();
+    Directive { effect: Effect::Ignored(why), ..row }
+}
+
+pub(super) const fn refused(
+    name: &'static str,
+    default: &'static str,
+    harmless: &'static [&'static str],
+    instead: &'static str,
+) -> Directive {
+    Directive {
+        effect: Effect::Refused { harmless, instead },
+        ..used(name, Syntax::List, default, "")
+    }
+}
+
+impl Directive {
+    pub(super) const fn alias(self, alias: &'static str) -> Self {
+        Directive { alias: Some(alias), ..self }
+    }
+
+    pub(super) const fn scope(self, scope: Scope) -> Self {
+        Directive { scope, ..self }
+    }
+
+    pub(super) const fn option(self, option: &'static str) -> Self {
+        Directive { option: Some(option), ..self }
+    }
+
+    pub(super) const fn lenient(self) -> Self {
+        Directive { is_lenient: true, ..self }
+    }
+
+    /// Its name, and its alias if it has one.
+    pub fn names(&self) -> impl Iterator<Item = &'static str> + use<> {
+        std::iter::once(self.name).chain(self.alias)
+    }
+
+    /// A checked value in the form in which the cluster stores it.
+    pub fn stored(&self, value: &str) -> String {
+        setting_for(self.name, value)
+            .map_or_else(|| value.to_owned(), |it| it.1.unwrap_or_default())
+    }
+
+    /// Whether it has an effect.
+    pub fn is_used(&self) -> bool {
+        matches!(self.effect, Effect::Used(_))
+    }
+
+    /// Whether `CONFIG SET` changes it.
+    pub fn is_mutable(&self) -> bool {
+        self.scope >= Scope::Cluster
+    }
+}
+
+/// The setting that a parameter stands for, if there is one, with this value in its stored form.
+pub fn setting_for(name: &str, text: &str) -> Option<(&'static str, Result<String, &'static str>)> {
+    Some(match name {
+        "maxmemory" => (
+            MEMORY_LIMIT,
+            syntax::bytes(text).map(|it| it.to_string()).ok_or("argument must be a memory value"),
+        ),
+        "maxmemory-policy" => {
+            let policy =
+                syntax::nearest_policy(&text.to_ascii_lowercase()).parse::<EvictionPolicy>();
+            (EVICT, policy.map(|it| it.to_string()))
+        }
+        NOTIFY_KEYSPACE_EVENTS => {
+            (NOTIFY_KEYSPACE_EVENTS, text.parse::<KeyspaceEvents>().map(|it| it.to_string()))
+        }
+        _ => return None,
+    })
+}

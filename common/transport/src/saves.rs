@@ -1,0 +1,61 @@
+//! Asks a server to write its host's redis.conf or ACL file, over an operator's link.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::auth::cluster_key::ClusterKey;
+use bytes::Bytes;
+use cluster::control::{OrderOutcome, Save, ToLb, ToServer};
+use model::version::SAVED_FILES;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+
+use crate::endpoint::Endpoint;
+use crate::lanes::Lane;
+use crate::read::Receive;
+
+/// The server syncs two files meanwhile.
+const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+
+type Answer = Result<OrderOutcome, String>;
+
+/// Asks the server at `peer`, and blocks until it answers.
+///
+/// # Errors
+/// Why there is no answer.
+pub fn ask_to_save(peer: SocketAddr, key: &ClusterKey, save: &Save) -> Answer {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| error.to_string())?.block_on(async {
+        let endpoint = Endpoint::of_operator(peer, key).map_err(|error| error.to_string())?;
+        let answer = tokio::time::timeout(ANSWER_WITHIN, ask(&endpoint, peer, save)).await;
+        endpoint.close().await;
+        answer.map_err(|_| "it has not answered in time")?
+    })
+}
+
+async fn ask(endpoint: &Endpoint, peer: SocketAddr, save: &Save) -> Answer {
+    let (link, hello) = endpoint.connect(peer).await.map_err(|error| error.to_string())?;
+    if hello.versions.newest < SAVED_FILES {
+        return Err("its release cannot do that: upgrade it".to_owned());
+    }
+    let (sender, mut answers) = unbounded_channel();
+    link.start(Arc::new(Answers(sender)));
+    let json = serde_json::to_vec(&ToLb::Save(Box::new(save.clone()))).expect("it is plain data");
+    link.send(Lane::Control, &json).map_err(|error| error.to_string())?;
+    answers.recv().await.ok_or("the link has ended")?
+}
+
+/// The receiver may have given up, so sending may fail.
+struct Answers(UnboundedSender<Answer>);
+
+impl Receive for Answers {
+    fn frame(&self, _: Lane, frame: Bytes) {
+        if let Ok(ToServer::Operated(outcome)) = serde_json::from_slice(&frame) {
+            let _ = self.0.send(Ok(outcome));
+        }
+    }
+
+    fn closed(&self, reason: String) {
+        let _ = self.0.send(Err(reason));
+    }
+}

@@ -1,0 +1,84 @@
+//! The commands that start nodes, and the options that each one takes.
+
+use std::ffi::OsString;
+
+use clap::{Arg, ArgAction, ValueHint, value_parser};
+
+use crate::key::{Definition, NodeKind, Scope};
+use crate::options::*;
+
+/// A command that starts nodes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Starter {
+    /// `store up` and `store redis-server`.
+    Up,
+    /// `store addlb` and `store addsrv`.
+    Add(NodeKind),
+    /// `store run`.
+    Run,
+    /// `store start` and `store restart`.
+    Start,
+}
+
+impl Starter {
+    /// The command with this name, if it starts nodes.
+    pub fn named(name: &str) -> Option<Starter> {
+        match name {
+            "up" => Some(Starter::Up),
+            "addlb" => Some(Starter::Add(NodeKind::LoadBalancer)),
+            "addsrv" => Some(Starter::Add(NodeKind::Server)),
+            "run" => Some(Starter::Run),
+            "start" | "restart" => Some(Starter::Start),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn takes(self, option: &Definition) -> bool {
+        let is_among = |all: &[&Definition]| all.iter().any(|it| it.name == option.name);
+        let is_of_host =
+            matches!(option.scope, Scope::Node | Scope::Only(_)) && !is_among(&[&EXPECT, &POLICY]);
+        match self {
+            Starter::Up => {
+                is_of_host
+                    || is_among(&[&DIR, &FOREGROUND, &LOG_FORMAT, &SERVERS, &MEMORY_ONLY])
+                    || is_among(&[&IP, &CPORT, &SPORT, &JOIN, &HOST_NAME])
+            }
+            Starter::Add(kind) => {
+                let own = if kind == NodeKind::Server { IDLE_WHEN_REMOVED } else { NEW_KEY };
+                option.is_of(kind)
+                    || option.scope == Scope::Address
+                    || is_among(&[&DIR, &FOREGROUND, &LOG_FORMAT, &NAME, &ANNOUNCE, &own])
+            }
+            Starter::Run => option.is_of(NodeKind::Server) || is_among(&[&LOG_FORMAT]),
+            Starter::Start => is_of_host || is_among(&[&DIR]),
+        }
+    }
+
+    pub(crate) fn options(self) -> impl Iterator<Item = &'static Definition> {
+        ALL.iter().copied().filter(move |it| self.takes(it))
+    }
+
+    /// Its flags.
+    pub fn flags(self) -> Vec<Arg> {
+        let heading = match self {
+            Starter::Up => Some("Servers that are started"),
+            Starter::Start => Some("Options that change; the others stay as they were"),
+            Starter::Add(_) | Starter::Run => None,
+        };
+        let mut flags = Vec::from_iter(self.options().map(|option| match option.scope {
+            Scope::Command | Scope::Address => option.flag(),
+            Scope::Node | Scope::Only(_) => option.flag().help_heading(heading),
+        }));
+        // `store run` has a second meaning for `--config`.
+        if self != Starter::Run {
+            let help = "Read options from this TOML file, also at later starts. Each option is a variable, \
+                        too: STORE_MAX_CONNECTIONS for --max-connections [variable: STORE_CONFIG]";
+            let config = Arg::new("config").long("config").value_name("FILE").help(help);
+            flags
+                .push(config.value_hint(ValueHint::FilePath).value_parser(value_parser!(OsString)));
+            // See `Record::flags`.
+            flags.push(Arg::new("note").long("note").hide(true).action(ArgAction::Append));
+        }
+        flags
+    }
+}

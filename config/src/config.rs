@@ -1,0 +1,295 @@
+//! The typed values of options.
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::fmt::{Debug, Display};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::os::dns::Remote;
+use frontend::{AccessFiles, Entrances, MAX_PAUSE, PortOptions, TlsFiles, UnixSocketFile};
+use model::limits::REQUEST_DEADLINE;
+use model::settings::{self, EvictionPolicy, KeyspaceEvents};
+use tools::backup::repository::Location;
+
+use crate::commands::Starter;
+use crate::config_file::ConfigFile;
+use crate::error::{Error, Result};
+use crate::key::{Definition, Key, NodeKind, Origin, Value};
+use crate::options::*;
+use crate::values::DEFAULT_DIR;
+
+/// The options that a command or a node was given.
+#[derive(Clone, Default, Debug)]
+pub struct Config {
+    pub(crate) values: BTreeMap<&'static str, Value>,
+    /// The absolute path of the TOML file. Empty: a node forgets its earlier one.
+    pub(crate) file_path: Option<String>,
+    /// That file, if this process has read it.
+    pub(crate) file: Option<Arc<ConfigFile>>,
+    /// Whether the [exclusive](Definition::is_exclusive) options at its top belong to another node.
+    pub(crate) shares_file: bool,
+    /// A supervisor gives its variables at each start, so those of earlier starts do not count.
+    pub(crate) has_all_variables: bool,
+    /// The options whose values from earlier starts do not count.
+    pub(crate) resets: Vec<&'static str>,
+    /// The origins of the addresses that earlier starts have asked for.
+    pub(crate) earlier_addresses: BTreeMap<&'static str, Origin>,
+    /// Whether no other host knows these nodes, so that ports which nobody has chosen may move.
+    pub is_alone: bool,
+}
+
+impl Config {
+    /// The value of an option, if any source gives one.
+    pub fn given<T: Any + Clone>(&self, key: Key<T>) -> Option<T> {
+        self.values.get(key.name)?.as_a().cloned()
+    }
+
+    /// The value of an option that has a default.
+    pub fn get<T: Any + Clone>(&self, key: Key<T>) -> T {
+        self.value_or_default(&key).and_then(|it| it.as_a().cloned()).expect("it has a default")
+    }
+
+    fn value_or_default(&self, option: &Definition) -> Option<Value> {
+        let default = || option.parse(option.default?.as_ref(), Origin::Typed).ok();
+        self.values.get(option.name).cloned().or_else(default)
+    }
+
+    /// Where the value of an option comes from, if it has one.
+    pub fn origin<T>(&self, key: Key<T>) -> Option<Origin> {
+        self.values.get(key.name).map(|it| it.origin)
+    }
+
+    /// Whether any source gives this option.
+    pub fn has<T>(&self, key: Key<T>) -> bool {
+        self.values.contains_key(key.name)
+    }
+
+    /// The given options, by their names.
+    pub fn iter(&self) -> impl Iterator<Item = (&'static Definition, &Value)> {
+        self.values.iter().filter_map(|(name, value)| Some((find(name)?, value)))
+    }
+
+    /// The data directory.
+    pub fn dir(&self) -> PathBuf {
+        self.given(DIR).unwrap_or_else(|| DEFAULT_DIR.into())
+    }
+
+    /// The addresses of `--join`.
+    pub fn join(&self) -> Vec<Remote> {
+        self.given(JOIN).unwrap_or_default()
+    }
+
+    /// Sets an option as if it had been typed.
+    pub fn set<T: Any + Debug + Display + PartialEq + Send + Sync>(
+        &mut self,
+        key: Key<T>,
+        value: T,
+    ) {
+        self.put(key, value.to_string(), value);
+    }
+
+    /// The same for a list. An empty one unsets the option.
+    pub fn set_list<T: Any + Debug + Display + PartialEq + Send + Sync>(
+        &mut self,
+        key: Key<Vec<T>>,
+        items: Vec<T>,
+    ) {
+        match items.iter().map(T::to_string).reduce(|list, item| format!("{list},{item}")) {
+            Some(text) => self.put(key, text, items),
+            None => self.unset(key),
+        }
+    }
+
+    /// The same for a file. `None` makes a node forget its earlier one.
+    pub fn set_file(&mut self, key: Key<Option<PathBuf>>, path: Option<&Path>) {
+        let text = path.map(|it| it.display().to_string()).unwrap_or_default();
+        self.put(key, text, path.map(Path::to_owned));
+    }
+
+    fn put<T: Any + Debug + PartialEq + Send + Sync>(
+        &mut self,
+        key: Key<T>,
+        text: String,
+        value: T,
+    ) {
+        self.values.insert(key.name, Value { typed: Arc::new(value), text, origin: Origin::Typed });
+    }
+
+    /// Parses the value of an option, and sets it.
+    ///
+    /// # Errors
+    /// The option cannot have that value.
+    pub fn parse(&mut self, option: &Definition, raw: impl AsRef<OsStr>, origin: Origin) -> Result {
+        self.values.insert(option.name, option.parse(raw.as_ref(), origin).map_err(Error)?);
+        Ok(())
+    }
+
+    /// Leaves an option out.
+    pub fn unset<T>(&mut self, key: Key<T>) {
+        self.values.remove(key.name);
+    }
+
+    /// What a node gets of its host's options. Only one node of a host `is_first`, and gets the ports.
+    #[must_use]
+    pub fn for_node(&self, kind: NodeKind, is_first: bool) -> Config {
+        let mut node = self.clone();
+        node.values.retain(|name, _| {
+            find(name)
+                .is_some_and(|it| Starter::Add(kind).takes(it) && (is_first || !it.is_exclusive))
+        });
+        // Whoever starts the node decides about these.
+        node.values.retain(|name, _| {
+            ![DIR.name, NAME.name, FOREGROUND.name, IDLE_WHEN_REMOVED.name].contains(name)
+        });
+        if let Some(ip) = self.values.get(IP.name) {
+            node.values.extend([CIP, SIP].map(|key| (key.name, ip.clone())));
+        }
+        node.shares_file |= !is_first && self.file_path.is_some();
+        node
+    }
+
+    /// Whether an option has another value here than in `other`.
+    pub fn differs(&self, other: &Config, option: &Definition) -> bool {
+        self.value_or_default(option) != other.value_or_default(option)
+    }
+
+    /// Checks that the options of a server fit together.
+    ///
+    /// # Errors
+    /// They do not.
+    pub fn check_server(&self) -> Result {
+        let evict = self.get(EVICT);
+        if evict.evicts() && self.get(MEMORY_LIMIT) == 0 {
+            return Err(Error(format!(
+                "--evict {evict} needs a memory limit: set one with --memory-limit"
+            )));
+        }
+        let heartbeat = self.get(HEARTBEAT);
+        let (shortest, longest) = self.get(ELECTION_TIMEOUT);
+        if heartbeat < shortest {
+            return Ok(());
+        }
+        Err(Error(format!(
+            "the heartbeat ({heartbeat:?}) must be shorter than the election timeout \
+             ({shortest:?}..{longest:?}): choose a shorter --heartbeat or a longer --election-timeout"
+        )))
+    }
+
+    /// With only one of its files, a port would have no TLS at all.
+    pub(crate) fn check_tls(&self) -> Result {
+        let needs = [(TLS_CERT, TLS_KEY), (TLS_KEY, TLS_CERT), (TLS_CLIENT_CA, TLS_CERT)];
+        match needs.into_iter().find(|(one, other)| self.has(*one) && !self.has(*other)) {
+            Some((one, other)) => Err(Error(format!("--{} needs --{}", one.name, other.name))),
+            None => Ok(()),
+        }
+    }
+
+    /// The files that decide who may use the client port.
+    pub fn access_files(&self) -> AccessFiles {
+        let tls = self.get(TLS_CERT).zip(self.get(TLS_KEY));
+        AccessFiles {
+            users: self.get(AUTH_FILE),
+            tls: tls.map(|(cert, key)| TlsFiles { cert, key, client_ca: self.get(TLS_CLIENT_CA) }),
+        }
+    }
+
+    /// The options of the client port.
+    pub fn client_port(&self) -> PortOptions {
+        let answer_within = self.get(ANSWER_WITHIN).0;
+        PortOptions {
+            threads: self.get(THREADS),
+            max_connections: self.get(MAX_CONNECTIONS),
+            idle_timeout: Some(self.get(IDLE_TIMEOUT)).filter(|idle| !idle.is_zero()),
+            max_buffer_bytes: self.get(CLIENT_BUFFERS),
+            answer_within: answer_within.unwrap_or(REQUEST_DEADLINE),
+            max_pause: answer_within.is_none().then_some(MAX_PAUSE),
+            log_slow: Some(self.get(LOG_SLOW)).filter(|slow| !slow.is_zero()),
+            allow_shutdown: self.get(ENABLE_SHUTDOWN),
+            unix_socket: self.get(UNIX_SOCKET).map(|path| UnixSocketFile {
+                path,
+                mode: self.get(UNIX_MASK),
+                group: self.given(UNIX_GROUP),
+            }),
+            entrances: Entrances {
+                plain_port: self.get(PLAIN_PORT).map(|it| it.place),
+                is_unix_plain: self.get(UNIX_PLAIN),
+                is_unix_only: self.get(UNIX_ONLY),
+                is_internal: false,
+            },
+            proxies: self.get(PROXY_PROTOCOL),
+            directives: self.get(DIRECTIVES_FILE),
+            access: self.access_files(),
+        }
+    }
+
+    /// The settings of the cluster that these options give. A node leaves all others to its cluster.
+    pub fn settings(&self) -> settings::Options {
+        let value = |name: &str| match name {
+            settings::REQUIRE_TLS => {
+                self.has(TLS_CERT).then(|| self.access_files().required_tls().to_string())
+            }
+            // A node adds the users of its file.
+            settings::AUTH_FILE => (self.given(AUTH_FILE) == Some(None)).then(String::new),
+            name => self.values.get(name).map(stored),
+        };
+        settings::ALL.iter().filter_map(|it| Some((it.name.to_owned(), value(it.name)?))).collect()
+    }
+}
+
+/// A value in the form in which the cluster stores it. Equal values have equal texts.
+fn stored(value: &Value) -> String {
+    (value.as_a::<Duration>().map(|time| time.as_millis().to_string()))
+        .or_else(|| value.as_a().map(u64::to_string))
+        .or_else(|| value.as_a().map(usize::to_string))
+        .or_else(|| value.as_a().map(Location::to_string))
+        .or_else(|| value.as_a().map(EvictionPolicy::to_string))
+        .or_else(|| value.as_a().map(KeyspaceEvents::to_string))
+        .unwrap_or_else(|| value.text.to_lowercase())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings_of(name: &str, text: &str) -> settings::Options {
+        let mut config = Config::default();
+        config.parse(find(name).unwrap(), text, Origin::Typed).unwrap();
+        config.settings()
+    }
+
+    #[test]
+    fn the_defaults_of_settings_are_those_of_the_options() {
+        let both = Vec::from_iter(settings::ALL.iter().filter_map(|it| Some((it, find(it.name)?))));
+        assert_eq!(both.len(), 12);
+        for (setting, option) in both {
+            assert_eq!(
+                settings_of(option.name, option.default.unwrap())[setting.name],
+                setting.default
+            );
+        }
+        let tls = settings::REQUIRE_TLS;
+        assert_eq!(settings_of("tls-cert", "")[tls], settings::default_of(tls));
+    }
+
+    #[test]
+    fn only_given_options_count_and_equal_values_are_equal_texts() {
+        assert_eq!(settings_of("heartbeat", "20ms"), settings::Options::new());
+        for (name, text, stored) in [
+            ("dead-after", "1m", "60000"),
+            ("dead-after", "60s", "60000"),
+            ("memory-limit", "2", "2097152"),
+            ("evict", "LRU", "lru"),
+            ("evict", "allkeys-lru", "lru"),
+            ("evict", "noeviction", "none"),
+            ("evict", "volatile-lru", "volatile-lru"),
+            ("keep-log", "yes", "true"),
+            ("reads", "Lease", "lease"),
+            ("backup-to", "/B", "/B"),
+        ] {
+            assert_eq!(settings_of(name, text), [(name.into(), stored.into())].into());
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! The configuration file of nodes.
+//!
+//! ```toml
+//! ip = "192.168.1.10"     # for all nodes that have the option
+//!
+//! [server]                # for servers only
+//! join = ["192.168.1.10", "192.168.1.11"]
+//!
+//! [lb]                    # for load balancers only
+//! unix-socket = "/run/store/store.sock"
+//! ```
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use base::input::text_file;
+use toml::de::{DeTable, DeValue};
+
+use crate::commands::Starter;
+use crate::error::{Error, Result, meant};
+use crate::key::{Definition, Form, NodeKind, Origin, Value};
+use crate::options::{ALL, CIP, IP, SIP, UNIX_MASK};
+
+/// The largest file. All options with their comments take a hundredth of it.
+const MAX_BYTES: usize = 1024 * 1024;
+
+/// A part of the file. `None` is what comes before the first table.
+type Table = Option<NodeKind>;
+
+fn options_of(table: Table) -> impl Iterator<Item = &'static Definition> {
+    let fits = move |it: &Definition| {
+        it.name == IP.name || table.is_none_or(|kind| Starter::Add(kind).takes(it))
+    };
+    ALL.iter().copied().filter(move |it| !it.is_hidden && fits(it))
+}
+
+/// A file whose keys are all known.
+#[derive(Debug)]
+pub(crate) struct ConfigFile {
+    path: PathBuf,
+    /// The values as the command line would have them, with their lines.
+    values: BTreeMap<(Table, &'static str), (String, usize)>,
+}
+
+impl ConfigFile {
+    /// Reads the file at the absolute `path`.
+    pub(crate) fn read(path: &Path) -> Result<ConfigFile> {
+        let bytes = text_file::read(path)
+            .map_err(|error| Error(format!("{error}; --config names the configuration file")))?;
+        let mut file = ConfigFile { path: path.to_owned(), values: BTreeMap::new() };
+        if bytes.len() > MAX_BYTES {
+            return Err(file.error(1, "it has more than 1 MiB, so it is no configuration file"));
+        }
+        // A comment may be in any encoding. A value in another one is refused below.
+        let text = String::from_utf8_lossy(&text_file::decode(&bytes)).into_owned();
+        let top = DeTable::parse(&text).map_err(|error| {
+            let line = line_at(&text, error.span().map_or(0, |span| span.start));
+            let advice = "write each option like heartbeat = \"50ms\", with texts in quotes";
+            file.error(line, &format!("this is not TOML ({}): {advice}", error.message()))
+        })?;
+        file.add(None, top.get_ref(), &text)?;
+        Ok(file)
+    }
+
+    fn add(&mut self, table: Table, entries: &DeTable<'_>, text: &str) -> Result {
+        // In the order of the file, so the first mistake is named.
+        let mut entries: Vec<_> = entries.iter().collect();
+        entries.sort_by_key(|(key, _)| key.span().start);
+        for (key, entry) in entries {
+            let line = line_at(text, key.span().start);
+            let key = key.get_ref().to_ascii_lowercase().replace('_', "-");
+            if let DeValue::Table(inner) = entry.get_ref() {
+                let inner_table = match (table, key.as_str()) {
+                    (None, "server") => Some(NodeKind::Server),
+                    (None, "lb") => Some(NodeKind::LoadBalancer),
+                    _ => {
+                        let why = format!("there is no table `{key}`, only [server] and [lb]");
+                        return Err(self.error(line, &why));
+                    }
+                };
+                self.add(inner_table, inner, text)?;
+                continue;
+            }
+            let option = options_of(table).find(|option| option.name == key);
+            let option = option.ok_or_else(|| self.error(line, &unknown(&key, table)))?;
+            let value =
+                word(entry.get_ref(), option, matches!(option.form, Form::List(_)).then_some(','))
+                    .map_err(|why| self.error(line, &format!("`{key}` {why}")))?;
+            let name = (table, option.name);
+            if let Some((_, first)) = self.values.insert(name, (value, line)) {
+                return Err(self.error(line, &format!("`{key}` is set in line {first} already")));
+            }
+        }
+        Ok(())
+    }
+
+    /// The value of `option` in `table`, or else at the top if the node may `use_top`.
+    ///
+    /// # Errors
+    /// The option cannot have that value.
+    pub(crate) fn value(
+        &self,
+        option: &Definition,
+        table: Table,
+        use_top: bool,
+    ) -> Result<Option<Value>> {
+        let within = |table: Table| {
+            let get = |name| self.values.get(&(table, name));
+            get(option.name)
+                .or_else(|| get(IP.name).filter(|_| [CIP.name, SIP.name].contains(&option.name)))
+        };
+        let found = within(table).or_else(|| within(None).filter(|_| use_top));
+        let Some((text, line)) = found else { return Ok(None) };
+        let parse = |raw: &Path| {
+            option.parse(raw.as_os_str(), Origin::File).map_err(|why| self.error(*line, &why))
+        };
+        let value = parse(text.as_ref())?;
+        if !matches!(option.form, Form::Path(_) | Form::DataDir)
+            || text.is_empty()
+            || text.contains("://")
+        {
+            return Ok(Some(value));
+        }
+        if text.starts_with('~') {
+            return Err(self.error(*line, "only a shell knows `~`: write the whole path"));
+        }
+        // The file means the same, whatever folder a command runs in.
+        parse(&self.path.with_file_name("").join(text)).map(Some)
+    }
+
+    fn error(&self, line: usize, why: &str) -> Error {
+        let why = why.replace(char::is_control, "?");
+        Error(format!("{}, line {line}: {why}", self.path.display()))
+    }
+}
+
+fn line_at(text: &str, offset: usize) -> usize {
+    text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1
+}
+
+/// A value as the command line would have it. Only options with a `delimiter` take lists.
+fn word(
+    value: &DeValue<'_>,
+    option: &Definition,
+    delimiter: Option<char>,
+) -> std::result::Result<String, &'static str> {
+    match (value, delimiter) {
+        (DeValue::String(text), _) if text.contains(char::REPLACEMENT_CHARACTER) => {
+            Err("has bytes that are not UTF-8: save the file as UTF-8")
+        }
+        (DeValue::String(text), _) => Ok(text.to_string()),
+        (DeValue::Integer(number), _) => {
+            match i128::from_str_radix(number.as_str(), number.radix()) {
+                // The command line has permissions in octal.
+                Ok(mode) if option.name == UNIX_MASK.name && number.radix() != 10 => {
+                    Ok(format!("{mode:o}"))
+                }
+                Ok(number) => Ok(number.to_string()),
+                Err(_) => Err("is too large"),
+            }
+        }
+        (DeValue::Float(number), _) => number
+            .as_str()
+            .parse()
+            .map(|number: f64| number.to_string())
+            .map_err(|_| "is no number"),
+        (DeValue::Boolean(is), _) => Ok(is.to_string()),
+        (DeValue::Array(list), Some(delimiter)) => {
+            let words: std::result::Result<Vec<_>, _> =
+                list.iter().map(|it| word(it.get_ref(), option, None)).collect();
+            Ok(words?.join(&delimiter.to_string()))
+        }
+        (DeValue::Array(_), None) => Err("takes one value, and no list"),
+        _ => Err("takes a text in quotes, a number, true or false"),
+    }
+}
+
+/// Why `table` cannot have `key`, and what may be meant.
+fn unknown(key: &str, table: Table) -> String {
+    let known = |table: Table| options_of(table).map(|it| it.name);
+    let has = |table| known(table).any(|known| known == key);
+    if has(None) {
+        let place = match () {
+            () if has(Some(NodeKind::Server)) => "[server]",
+            () if has(Some(NodeKind::LoadBalancer)) => "[lb]",
+            () => "the top of the file",
+        };
+        return format!("`{key}` is not an option of these nodes: move it to {place}");
+    }
+    let has_word = || known(table).find(|known| key.len() > 3 && known.contains(key));
+    let meant = counterpart(key).or_else(|| meant(key, known(table)));
+    match meant.or_else(has_word) {
+        Some(meant) => format!("there is no option `{key}`: did you mean `{meant}`?"),
+        None => format!("there is no option `{key}`: the help of addsrv and addlb lists them all"),
+    }
+}
+
+/// Our name for a long option of memcached.
+fn counterpart(long: &str) -> Option<&'static str> {
+    match long {
+        "port" => Some("cport"),
+        "conn-limit" => Some("max-connections"),
+        "disable-evictions" => Some("evict"),
+        _ => None,
+    }
+}

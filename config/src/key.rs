@@ -1,0 +1,291 @@
+//! The definition of an option, and a value of it.
+
+use std::any::Any;
+use std::ffi::OsStr;
+use std::fmt::Debug;
+use std::marker::PhantomData;
+use std::ops::Deref;
+use std::sync::Arc;
+
+use clap::builder::TypedValueParser;
+use clap::error::ErrorKind;
+use clap::{Arg, ArgAction, Command, ValueHint};
+use serde::{Deserialize, Serialize};
+use tools::backup::repository::Location;
+
+use crate::values::data_folder;
+
+/// The two kinds of nodes.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum NodeKind {
+    /// It routes clients.
+    LoadBalancer,
+    /// It holds the data.
+    Server,
+}
+
+/// Where a value comes from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Origin {
+    /// A command line, of this start or an earlier one.
+    Typed,
+    /// A variable `STORE_*`.
+    Variable,
+    /// The TOML file.
+    File,
+    /// One of Redis's directives, or its default in Redis.
+    Redis,
+}
+
+impl Origin {
+    /// The origin as one word.
+    pub fn name(self) -> &'static str {
+        match self {
+            Origin::Typed => "typed",
+            Origin::Variable => "variable",
+            Origin::File => "file",
+            Origin::Redis => "redis",
+        }
+    }
+
+    pub(crate) fn named(name: &str) -> Origin {
+        let others = [Origin::Variable, Origin::File, Origin::Redis];
+        others.into_iter().find(|it| it.name() == name).unwrap_or(Origin::Typed)
+    }
+}
+
+/// A value of any option's type.
+pub(crate) trait Typed: Any + Debug + Send + Sync {
+    fn equals(&self, other: &dyn Any) -> bool;
+}
+
+impl<T: Any + Debug + PartialEq + Send + Sync> Typed for T {
+    fn equals(&self, other: &dyn Any) -> bool {
+        other.downcast_ref() == Some(self)
+    }
+}
+
+/// The value of an option. Two are equal if they mean the same, such as `1m` and `60s`.
+#[derive(Clone, Debug)]
+pub struct Value {
+    pub(crate) typed: Arc<dyn Typed>,
+    /// The value as it is recorded, shown and passed to other processes.
+    pub text: String,
+    /// Where it comes from.
+    pub origin: Origin,
+}
+
+impl Value {
+    pub(crate) fn as_a<T: Any>(&self) -> Option<&T> {
+        (&*self.typed as &dyn Any).downcast_ref()
+    }
+}
+
+impl PartialEq for Value {
+    fn eq(&self, other: &Self) -> bool {
+        (*self.typed).equals(&*other.typed)
+    }
+}
+
+/// Whose option it is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Scope {
+    /// That of a command. No node remembers it.
+    Command,
+    /// An address. A node remembers the one that it got, not the one that was asked for.
+    Address,
+    Node,
+    Only(NodeKind),
+}
+
+/// How an option is written.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Form {
+    /// With one value, which the help calls by this name.
+    Value(&'static str),
+    /// The same, with commas between its items. The flag may be repeated.
+    List(&'static str),
+    /// A path or a URL. A path is made absolute, as a later command may run in another directory.
+    Path(&'static str),
+    /// The data directory, whose path need not be UTF-8.
+    DataDir,
+    /// `--name` or `--name=false`.
+    Switch,
+    /// `--name`.
+    Flag,
+}
+
+/// One row of [`options`](crate::options).
+#[derive(Clone, Copy, Debug)]
+pub struct Definition {
+    /// Its flag without the leading dashes, which is also its key in the TOML file.
+    pub name: &'static str,
+    pub(crate) help: &'static str,
+    pub(crate) scope: Scope,
+    pub(crate) form: Form,
+    pub(crate) short: Option<char>,
+    pub(crate) default: Option<&'static str>,
+    /// Whether only one node of a host can have a value, such as a port. The load balancer gets it.
+    pub is_exclusive: bool,
+    /// Whether it ends with its directive, as in Redis. A password and TLS do not.
+    pub(crate) follows_redis: bool,
+    /// A hidden option has no help, no variable and no key in the file.
+    pub is_hidden: bool,
+    pub(crate) parser: fn(&str) -> Result<Arc<dyn Typed>, String>,
+}
+
+/// Names an option whose values are of the type `T`.
+pub struct Key<T>(pub(crate) &'static Definition, pub(crate) PhantomData<T>);
+
+impl<T> Clone for Key<T> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<T> Copy for Key<T> {}
+
+impl<T> Deref for Key<T> {
+    type Target = Definition;
+
+    fn deref(&self) -> &Definition {
+        self.0
+    }
+}
+
+pub(crate) const fn row(name: &'static str, scope: Scope, form: Form) -> Definition {
+    let default = match form {
+        Form::Switch | Form::Flag => Some("false"),
+        Form::List(_) | Form::Path(_) => Some(""),
+        Form::Value(_) | Form::DataDir => None,
+    };
+    Definition {
+        name,
+        help: "",
+        scope,
+        form,
+        short: None,
+        default,
+        is_exclusive: false,
+        follows_redis: false,
+        is_hidden: false,
+        parser: |_| Ok(Arc::new(())),
+    }
+}
+
+impl Definition {
+    pub(crate) const fn default(self, text: &'static str) -> Self {
+        Definition { default: Some(text), ..self }
+    }
+
+    pub(crate) const fn short(self, letter: char) -> Self {
+        Definition { short: Some(letter), ..self }
+    }
+
+    pub(crate) const fn exclusive(self) -> Self {
+        Definition { is_exclusive: true, ..self }
+    }
+
+    pub(crate) const fn follows_redis(self) -> Self {
+        Definition { follows_redis: true, ..self }
+    }
+
+    pub(crate) const fn hidden(self) -> Self {
+        Definition { is_hidden: true, ..self }
+    }
+
+    /// Whether nodes of this kind have the option, and remember it.
+    pub fn is_of(&self, kind: NodeKind) -> bool {
+        self.scope == Scope::Node || self.scope == Scope::Only(kind)
+    }
+
+    /// Parses a value from any source.
+    pub(crate) fn parse(&self, raw: &OsStr, origin: Origin) -> Result<Value, String> {
+        let mut text = raw.to_string_lossy().into_owned();
+        let invalid = |why: &str| self.invalid(&raw.to_string_lossy(), why);
+        match self.form {
+            _ if origin != Origin::Typed
+                && self.default != Some("false")
+                && text.contains(char::is_control) =>
+            {
+                return Err(format!(
+                    "the value of --{} has a line end or another control character",
+                    self.name
+                ));
+            }
+            Form::DataDir if raw.is_empty() => return Err(invalid("name a directory")),
+            Form::DataDir => {
+                return Ok(Value { typed: Arc::new(data_folder(raw.into())), text, origin });
+            }
+            _ if raw.to_str().is_none() => return Err(invalid("it is not UTF-8")),
+            Form::Path(_) => {
+                let typed = (self.parser)(&text).map_err(|why| invalid(&why))?;
+                let path = match (&*typed as &dyn Any).downcast_ref() {
+                    Some(Location::Bucket { .. }) => None,
+                    Some(Location::Folder(dir)) => Some(dir.as_os_str()),
+                    None => Some(raw),
+                };
+                if let Some(Ok(path)) = path.map(std::path::absolute) {
+                    text = path.display().to_string();
+                }
+            }
+            _ => {}
+        }
+        let typed = (self.parser)(&text).map_err(|why| invalid(&why))?;
+        let value = Value { typed, text, origin };
+        Ok(match value.as_a::<bool>() {
+            Some(is_on) => Value { text: is_on.to_string(), ..value },
+            None => value,
+        })
+    }
+
+    fn invalid(&self, text: &str, why: &str) -> String {
+        match self.form {
+            Form::Value(shape) | Form::List(shape) => {
+                format!("invalid value '{text}' for '--{} <{shape}>': {why}", self.name)
+            }
+            // A URL may have a password.
+            _ => format!("invalid value for '--{}': {why}", self.name),
+        }
+    }
+
+    /// The option as a flag, which yields a [`Value`].
+    pub(crate) fn flag(&'static self) -> Arg {
+        let flag = Arg::new(self.name).long(self.name).short(self.short).hide(self.is_hidden);
+        let flag = flag.help(self.help.trim()).value_parser(FlagParser(self));
+        let shown_default = self.default.filter(|it| !it.is_empty());
+        match self.form {
+            Form::Value(shape) => flag.value_name(shape).default_value(shown_default),
+            Form::List(shape) => flag.value_name(shape).action(ArgAction::Append),
+            Form::Path(shape) => flag.value_name(shape).value_hint(ValueHint::FilePath),
+            Form::DataDir => flag.value_name("DIR").value_hint(ValueHint::DirPath),
+            Form::Flag => flag.action(ArgAction::SetTrue),
+            Form::Switch => flag
+                .value_name("BOOL")
+                .num_args(0..=1)
+                .require_equals(true)
+                .default_value(shown_default)
+                .default_missing_value("true"),
+        }
+    }
+}
+
+#[derive(Clone)]
+struct FlagParser(&'static Definition);
+
+impl TypedValueParser for FlagParser {
+    type Value = Value;
+
+    fn parse_ref(
+        &self,
+        command: &Command,
+        _: Option<&Arg>,
+        raw: &OsStr,
+    ) -> Result<Value, clap::Error> {
+        self.0.parse(raw, Origin::Typed).map_err(|why| {
+            let message = format!("{why}\n\nFor more information, try '--help'.\n");
+            clap::Error::raw(ErrorKind::ValueValidation, message).with_cmd(command)
+        })
+    }
+}

@@ -1,0 +1,146 @@
+//! Options as text: in a node's `settings.json`, and on their way to another process.
+//!
+//! Names have underscores there. What is known about the options stands among them as *notes*, whose
+//! names have a dot. Each release skips the names that it does not know.
+
+use std::any::Any;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::config::Config;
+use crate::error::Result;
+use crate::key::{Definition, Key, NodeKind, Origin, Scope};
+use crate::options::{ALL, LOG_FORMAT};
+use crate::values::LogFormat;
+
+const FILE_PATH: &str = "config.path";
+const SHARES_FILE: &str = "config.shared";
+const JSON_LOG: &str = "log.json";
+const ALL_VARIABLES: &str = "variables.complete";
+const RESETS: &str = "options.reset";
+
+/// Options as text, by their names.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Record(BTreeMap<String, String>);
+
+fn field(name: &str) -> String {
+    name.replace('-', "_")
+}
+
+fn origin_note(name: &str) -> String {
+    format!("origin.{}", field(name))
+}
+
+impl Record {
+    /// What a node remembers of its options.
+    pub fn of_node(config: &Config, kind: NodeKind) -> Record {
+        let mut record = Record::of(config, |it| it.is_of(kind));
+        let given = config.iter().filter(|(option, _)| option.scope == Scope::Address);
+        let given = given.map(|(option, value)| (option.name, value.origin));
+        // A typed address outlasts a line of the file.
+        if config.file_path.is_some() {
+            for (name, origin) in config.earlier_addresses.clone().into_iter().chain(given) {
+                record.0.insert(origin_note(name), origin.name().to_owned());
+            }
+        }
+        record.note(JSON_LOG, config.get(LOG_FORMAT) == LogFormat::Json);
+        record
+    }
+
+    /// All that another process needs to start a node with these options.
+    pub fn of_start(config: &Config) -> Record {
+        let mut record = Record::of(config, |_| true);
+        record.note(ALL_VARIABLES, config.has_all_variables);
+        if !config.resets.is_empty() {
+            record.0.insert(RESETS.to_owned(), field(&config.resets.join(",")));
+        }
+        record
+    }
+
+    fn of(config: &Config, is_wanted: impl Fn(&Definition) -> bool) -> Record {
+        let mut record = Record::default();
+        for (option, value) in config.iter().filter(|(option, _)| is_wanted(option)) {
+            record.0.insert(field(option.name), value.text.clone());
+            if value.origin != Origin::Typed {
+                record.0.insert(origin_note(option.name), value.origin.name().to_owned());
+            }
+        }
+        record.0.extend(config.file_path.clone().map(|path| (FILE_PATH.to_owned(), path)));
+        record.note(SHARES_FILE, config.shares_file);
+        record
+    }
+
+    fn note(&mut self, name: &str, is_true: bool) {
+        self.0.extend(is_true.then(|| (name.to_owned(), true.to_string())));
+    }
+
+    /// The record as flags. Each is one word, so a value may begin with a dash.
+    pub fn flags(&self) -> impl Iterator<Item = String> {
+        self.0.iter().map(|(name, value)| match name.contains('.') {
+            true => format!("--note={name}={value}"),
+            false => format!("--{}={value}", name.replace('_', "-")),
+        })
+    }
+
+    /// Reads the values of the flags `--note`.
+    pub(crate) fn of_notes<'a>(notes: impl Iterator<Item = &'a String>) -> Record {
+        let pairs = notes.filter_map(|note| note.split_once('='));
+        Record(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+    }
+
+    /// Parses all its options.
+    ///
+    /// # Errors
+    /// A value is not valid any more, such as a group that was deleted.
+    pub fn config(&self) -> Result<Config> {
+        let mut config = Config::default();
+        for option in ALL {
+            self.text(option).map(|it| config.parse(option, it, Origin::Typed)).transpose()?;
+        }
+        self.annotate(&mut config);
+        Ok(config)
+    }
+
+    /// Gives `config` what the notes say.
+    pub(crate) fn annotate(&self, config: &mut Config) {
+        for (name, value) in &mut config.values {
+            value.origin = self.origin(name).unwrap_or(Origin::Typed);
+        }
+        config.file_path = self.file_path().map(str::to_owned);
+        config.shares_file = self.shares_file();
+        config.has_all_variables = self.0.contains_key(ALL_VARIABLES);
+        let resets = self.0.get(RESETS).map_or("", String::as_str);
+        let is_reset = |name: &&str| resets.split(',').any(|it| it == field(name));
+        config.resets = ALL.iter().map(|it| it.name).filter(is_reset).collect();
+    }
+
+    /// The value of one option, if it has a valid one.
+    pub fn given<T: Any + Clone>(&self, key: Key<T>) -> Option<T> {
+        key.parse(self.text(&key)?.as_ref(), Origin::Typed).ok()?.as_a().cloned()
+    }
+
+    /// The format of the node's log at its last start.
+    pub fn log_format(&self) -> LogFormat {
+        if self.0.contains_key(JSON_LOG) { LogFormat::Json } else { LogFormat::Text }
+    }
+
+    pub(crate) fn text(&self, option: &Definition) -> Option<&str> {
+        self.0.get(&field(option.name)).map(String::as_str)
+    }
+
+    /// `None` if the option was not given. Of an address, only the origin is recorded.
+    pub(crate) fn origin(&self, name: &str) -> Option<Origin> {
+        let noted = self.0.get(&origin_note(name)).map(|it| Origin::named(it));
+        noted.or(self.0.contains_key(&field(name)).then_some(Origin::Typed))
+    }
+
+    pub(crate) fn file_path(&self) -> Option<&str> {
+        self.0.get(FILE_PATH).map(String::as_str)
+    }
+
+    pub(crate) fn shares_file(&self) -> bool {
+        self.0.contains_key(SHARES_FILE)
+    }
+}

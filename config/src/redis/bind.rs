@@ -1,0 +1,77 @@
+//! The addresses of the directive `bind`. Nodes know each other by one of them, and the load balancer
+//! serves clients at all.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use crate::values::{self, Wanted};
+
+/// What Redis binds without the directive.
+pub(super) const DEFAULT: [&str; 2] = ["*", "-::*"];
+
+pub(super) struct BindAddresses {
+    /// The one that serves the most clients.
+    pub(super) first: IpAddr,
+    further: Vec<Wanted<IpAddr>>,
+}
+
+impl BindAddresses {
+    pub(super) fn parse<'a>(words: impl IntoIterator<Item = &'a str>) -> Result<Self, String> {
+        let read = |host: &str| match host {
+            "*" => Ok(Ipv4Addr::UNSPECIFIED.into()),
+            "::*" => Ok(Ipv6Addr::UNSPECIFIED.into()),
+            host => values::listen(host).or_else(|_| values::ip(host)),
+        };
+        let all = words.into_iter().map(|word| Wanted::parse(word, read));
+        Ok(Self::of(&all.collect::<Result<Vec<_>, _>>()?))
+    }
+
+    fn of(all: &[Wanted<IpAddr>]) -> Self {
+        let is_covered = |ip: IpAddr| {
+            all.iter().any(|it| {
+                it.place.is_unspecified() && it.place.is_ipv4() == ip.is_ipv4() && it.place != ip
+            })
+        };
+        let all = all.iter().copied().filter(|it| !is_covered(it.place));
+        // As the first, `::` would take IPv4, too.
+        let usable = all.clone().filter(|it| it.place != Ipv6Addr::UNSPECIFIED);
+        let best = usable.min_by_key(|Wanted { place, is_optional }| {
+            (!place.is_unspecified(), *is_optional, place.is_loopback(), place.is_ipv6())
+        });
+        let first = best.map_or(Ipv4Addr::LOCALHOST.into(), |it| it.place);
+        BindAddresses { first, further: all.filter(|it| it.place != first).collect() }
+    }
+
+    /// Whether other hosts can reach any of them.
+    pub(super) fn are_reachable(&self) -> bool {
+        !self.first.is_loopback() || self.further.iter().any(|it| !it.place.is_loopback())
+    }
+
+    /// The loopback addresses among them, each as one that a node may do without.
+    pub(super) fn loopback(&self) -> Vec<Wanted<IpAddr>> {
+        let all = std::iter::once(self.first).chain(self.further.iter().map(|it| it.place));
+        let all = all.map(|ip| match ip {
+            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
+            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
+            ip => ip,
+        });
+        all.filter(IpAddr::is_loopback).map(|place| Wanted { place, is_optional: true }).collect()
+    }
+
+    /// Those that are left in protected mode.
+    pub(super) fn local(mut self) -> Self {
+        if !self.first.is_loopback() {
+            self.first = Ipv4Addr::LOCALHOST.into();
+        }
+        for all in self.further.iter_mut().filter(|it| it.place == Ipv6Addr::UNSPECIFIED) {
+            all.place = Ipv6Addr::LOCALHOST.into();
+        }
+        self.further.retain(|it| it.place.is_loopback() && it.place != self.first);
+        self
+    }
+
+    /// The value of `--also-listen`, if there are further ones.
+    pub(super) fn also_listen(&self) -> Option<String> {
+        let words = self.further.iter().map(Wanted::to_string);
+        words.reduce(|list, word| format!("{list},{word}"))
+    }
+}

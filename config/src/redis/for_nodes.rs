@@ -1,0 +1,111 @@
+//! The directives in the form in which nodes read them: checked, with the users of the ACL file, and
+//! with hashes in place of passwords. See [`RedisConf`](model::settings::RedisConf).
+
+use std::collections::BTreeMap;
+
+use base::input::text_file;
+use model::commands::acl::{Password, Renames, User, is_command, lines_for_nodes, parse_file};
+use model::settings::{CONFIG_FILE, DEFAULT_USER};
+
+use super::Directives;
+use crate::error::Result;
+
+/// What `CONFIG REWRITE` writes for a Redis before 6.2 without users. That had no rules for channels.
+const BEFORE_CHANNELS: &str = "default on nopass ~* +@all";
+
+/// Clients need these before they have a user, whose rights have the new names.
+const FOR_LOGINS: [&str; 2] = ["auth", "hello"];
+
+impl Directives {
+    /// The lines for the nodes. `notes` gets a warning about a password without effect.
+    pub(super) fn for_nodes(&self, notes: &mut Vec<String>) -> Result<Vec<String>> {
+        let mut values = BTreeMap::new();
+        values.extend(self.config_file.as_ref().map(|it| (CONFIG_FILE, it.display().to_string())));
+        for (name, value) in
+            self.lines.iter().filter_map(|it| Some((it.row?.name, it.shown.clone())))
+        {
+            match (name, values.get_mut(name)) {
+                ("user" | "rename-command" | "aclfile" | "requirepass", _) => {}
+                ("save" | "client-output-buffer-limit", Some(old))
+                    if !old.is_empty() && !value.is_empty() =>
+                {
+                    *old = format!("{old} {value}");
+                }
+                _ => drop(values.insert(name, value)),
+            }
+        }
+        let all_channels = values.get("acl-pubsub-default").is_some_and(|it| it == "allchannels");
+        let mut users = self.declared_users(all_channels)?;
+        if let Some(file) = self.get("aclfile").filter(|it| it.values != [""]) {
+            if !users.is_empty() {
+                return Err(file.error("there are also `user` lines: move them into that file"));
+            }
+            let path = std::path::absolute(self.path(file.value()))
+                .map_err(|it| file.error(&it.to_string()))?;
+            let text = text_file::read_decoded(&path).map_err(|it| file.error(&it.to_string()))?;
+            users = parse_file(&text, all_channels)
+                .map_err(|why| file.error(&format!("{}, {why}", path.display())))?;
+            values.insert("aclfile", path.display().to_string());
+        }
+        let password = self.value("requirepass").map(|it| Password::of(it.as_bytes()));
+        if let Some((password, default)) = password.as_ref().zip(users.get(DEFAULT_USER))
+            && !default.is_nopass
+            && !default.passwords.contains(password)
+        {
+            let why =
+                "the line `user default` overrides it, as in Redis: change the password there";
+            notes.push(format!("warning: requirepass has no effect, because {why}"));
+        }
+        let users = lines_for_nodes(users, password);
+        let renames = self.renames()?.into_iter().map(|it| format!("rename-command {it}"));
+        Ok(values
+            .iter()
+            .map(|(name, value)| format!("{name} {value}"))
+            .chain(users)
+            .chain(renames)
+            .collect())
+    }
+
+    fn declared_users(&self, all_channels: bool) -> Result<BTreeMap<String, User>> {
+        let mut users = BTreeMap::new();
+        for line in self
+            .named("user")
+            .filter(|it| !it.values.join(" ").eq_ignore_ascii_case(BEFORE_CHANNELS))
+        {
+            let words: Vec<&str> = match &line.values[..] {
+                [_] => line.words().collect(),
+                values => values.iter().map(String::as_str).collect(),
+            };
+            User::declare(words.into_iter().map(str::as_bytes), all_channels, &mut users)
+                .map_err(|why| line.error(&why))?;
+        }
+        Ok(users)
+    }
+
+    fn renames(&self) -> Result<Vec<String>> {
+        let mut all: Vec<String> = Vec::new();
+        for line in self.named("rename-command").filter(|it| it.values != [""]) {
+            let [old, new] =
+                &Vec::from_iter(line.values.iter().map(|it| it.to_ascii_lowercase()))[..]
+            else {
+                return Err(line.error("give a command and its new name, or \"\" to disable it"));
+            };
+            let so_far = Renames::parse(all.iter().map(String::as_str));
+            let exists = |name: &str| {
+                let own = so_far.resolve(name.as_bytes()).and_then(|it| str::from_utf8(it).ok());
+                own.is_some_and(|it| is_command(it) && !it.contains('|'))
+            };
+            if !exists(old) {
+                return Err(line.error("there is no such command, or it is renamed already"));
+            } else if FOR_LOGINS.contains(&&**old) {
+                return Err(line.error("AUTH and HELLO keep their names here: remove the line"));
+            } else if (exists(new) && new != old) || new.contains(char::is_control) {
+                return Err(
+                    line.error("choose a name that no command has, without control characters")
+                );
+            }
+            all.push(format!("{old} {new}"));
+        }
+        Ok(all)
+    }
+}

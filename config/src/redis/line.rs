@@ -1,0 +1,156 @@
+//! One directive with its values: a line of a file, a flag, or a variable. No message repeats a value,
+//! as that may be a password.
+
+use model::settings::directives::{self, Directive, Effect, Syntax};
+use protocol::resp::split_words;
+
+use crate::error::{Error, Result, meant};
+
+/// An unknown name with one of these beginnings gets a warning, as Redis keeps adding such directives.
+/// Any other one is refused: it may be a misspelt `requirepass`.
+const TUNING: &str = "active aof append array- auto-aof- bgsave bio cluster- commandlog- crash- \
+    dual-channel- hash- hll- io-threads jemalloc- latency- lazyfree- lfu- list- lua- max-new- \
+    min-replicas- min-slaves- oom-score-adj prefetch- rdb rdma- repl- replica- set- shutdown- slave- \
+    slot-migration- slowlog- stream- syslog- tcp- tls-client-key-file tls-session- tracking- vset- zset-";
+
+#[derive(Debug)]
+pub(super) struct Line {
+    /// In lower case.
+    pub(super) name: String,
+    /// `None` if the directive is unknown.
+    pub(super) row: Option<&'static Directive>,
+    pub(super) values: Vec<String>,
+    /// Its file and number, or its variable. `None`: it was typed.
+    pub(super) place: Option<String>,
+    /// The values as `CONFIG GET` shows them, once they are checked.
+    pub(super) shown: String,
+}
+
+impl Line {
+    /// `None` if no directive can have this name.
+    pub(super) fn new(name: &str, values: Vec<String>, place: Option<String>) -> Option<Line> {
+        let name = name.to_ascii_lowercase();
+        let row = directives::find(&name);
+        let is_tuning = name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
+            && TUNING.split(' ').any(|start| name.starts_with(start));
+        (row.is_some() || is_tuning).then(|| Line {
+            name,
+            row,
+            values,
+            place,
+            shown: String::new(),
+        })
+    }
+
+    /// The directive that a word begins: `--port`, `--port=1`, or `--port 1` as one word.
+    pub(super) fn of_flag(word: &str) -> Option<Line> {
+        let word = word.strip_prefix("--")?;
+        let (name, rest) = word.split_at(word.find(['=', ' ']).unwrap_or(word.len()));
+        let values = match rest.strip_prefix('=') {
+            Some(value) => vec![value.to_owned()],
+            None => words_of(rest.as_bytes()).ok()?,
+        };
+        Line::new(name, values, None)
+    }
+
+    /// `None` for an empty line or a comment.
+    pub(super) fn of_file(text: &[u8], place: &str) -> Result<Option<Line>> {
+        if text.trim_ascii().starts_with(b"#") {
+            return Ok(None);
+        }
+        let fail = |why: &str| Error(format!("{place}: {why}"));
+        let mut words = words_of(text).map_err(fail)?.into_iter();
+        let Some(name) = words.next() else { return Ok(None) };
+        let line = Line::new(&name, words.collect(), Some(place.to_owned()));
+        line.map(Some)
+            .ok_or_else(|| fail(&unknown(&name, "remove the line. A TOML file needs --config")))
+    }
+
+    /// Checks the values, also if they have no effect or are overridden. Returns whether the line counts.
+    pub(super) fn check(&mut self, notes: &mut Vec<String>) -> Result<bool> {
+        let syntax = self.row.map(|it| it.syntax);
+        if syntax == Some(Syntax::YesNo)
+            && let Ok(is_yes) = self.is_yes()
+            && let word = if is_yes { "yes" } else { "no" }
+            && !self.values[0].eq_ignore_ascii_case(word)
+        {
+            let why = format!("Redis takes only yes or no. This counts as {word}");
+            notes.push(format!("warning: {}", self.error(&why)));
+            self.values = vec![word.to_owned()];
+        }
+        let checked = self.checked_values();
+        // Otherwise `appendonly yes requirepass secret` would start a store without a password.
+        let is_directive = |word: &str| {
+            Line::of_flag(word).is_some()
+                || word.eq_ignore_ascii_case("requirepass")
+                || checked.is_err() && directives::find(word).is_some_and(Directive::is_used)
+        };
+        let is_password = syntax == Some(Syntax::Password) && checked.is_ok();
+        if !is_password
+            && self
+                .words()
+                .skip(usize::from(self.values.first().is_some_and(|it| !it.is_empty())))
+                .any(is_directive)
+        {
+            return Err(
+                self.error("its value has another directive in it: give each its own word or line")
+            );
+        }
+        match &checked {
+            Ok(shown) => self.shown = shown.replace(char::is_control, " "),
+            Err(why) if self.row.is_some_and(|it| !it.is_lenient) => return Err(self.error(why)),
+            Err(why) => {
+                notes.push(format!("warning: {}", self.error(&format!("it is ignored: {why}"))));
+            }
+        }
+        Ok(checked.is_ok())
+    }
+
+    fn checked_values(&self) -> std::result::Result<String, String> {
+        let row = self.row.ok_or_else(|| unknown(&self.name, "remove it"))?;
+        let values = Vec::from_iter(self.values.iter().map(String::as_str));
+        let Effect::Refused { harmless, instead } = row.effect else {
+            return row.syntax.check(&values);
+        };
+        match harmless.contains(&&*values.join(" ").to_ascii_lowercase()) {
+            true => Ok(values.join(" ")),
+            false => Err(format!("it does not work here, so remove it. Instead, {instead}")),
+        }
+    }
+
+    pub(super) fn error(&self, why: &str) -> Error {
+        Error(match &self.place {
+            Some(place) => format!("{place}: {}: {why}", self.name),
+            None => format!("--{}: {why}", self.name),
+        })
+    }
+
+    /// The value of a checked directive that takes one.
+    pub(super) fn value(&self) -> &str {
+        self.values.first().map_or("", String::as_str)
+    }
+
+    /// The words of a directive that takes a list, which may be one value.
+    pub(super) fn words(&self) -> impl Iterator<Item = &str> {
+        self.values.iter().flat_map(|value| value.split_whitespace())
+    }
+
+    pub(super) fn is_yes(&self) -> Result<bool> {
+        base::input::boolean(&self.values.join(" ")).map_err(|_| self.error("write yes or no"))
+    }
+}
+
+fn words_of(line: &[u8]) -> std::result::Result<Vec<String>, &'static str> {
+    let mut line = line.to_vec();
+    let mut places = Vec::new();
+    split_words(&mut line, &mut places).ok_or("its quotes are unbalanced")?;
+    let words = places.into_iter().map(|place| String::from_utf8(line[place].to_vec()).ok());
+    words.collect::<Option<_>>().ok_or("it is not UTF-8: save the file as UTF-8")
+}
+
+fn unknown(name: &str, advice: &str) -> String {
+    match meant(&name.to_ascii_lowercase(), directives::ALL.iter().map(|it| it.name)) {
+        Some(meant) => format!("this directive is not known: did you mean `{meant}`?"),
+        None => format!("this directive is not known: {advice}"),
+    }
+}

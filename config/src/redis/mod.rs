@@ -1,0 +1,210 @@
+//! redis-server's flags and its `redis.conf`.
+//!
+//! As in Redis, `--maxmemory 1gb` and the line `maxmemory 1gb` are the same *directive*, and the last
+//! one of a name counts. This file collects them, and `line` checks each against its row in
+//! [`model::settings::directives`]. `translation` turns them into our options, and `for_nodes` into
+//! the users and the parameters of nodes.
+
+mod bind;
+mod for_nodes;
+mod line;
+mod translation;
+
+use std::ffi::{OsStr, OsString};
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use base::input::text_file;
+use glob::{MatchOptions, Pattern};
+use line::Line;
+use tools::backup::redis_files::Layout;
+
+use crate::error::{Error, Result};
+use crate::options;
+use crate::values::Wanted;
+
+/// How deep files may include each other.
+const MAX_DEPTH: usize = 8;
+
+/// What Redis's directives ask of a host, beyond our options.
+#[derive(Clone, Default, Debug)]
+pub struct RedisConfig {
+    /// Whether the load balancer and the server share a process. Several servers must fail one by one.
+    pub is_one_process: bool,
+    /// Whether the command was called as `redis-server`.
+    pub is_server: bool,
+    /// The absolute path of the redis.conf.
+    pub config_file: Option<PathBuf>,
+    /// `requirepass`. Empty: the earlier one ends.
+    pub password: Option<String>,
+    /// The files that Redis would have. `None` unless the directives are a whole configuration.
+    pub files: Option<Layout>,
+    /// The directives for the nodes, as a [`RedisConf`](model::settings::RedisConf).
+    pub directives: Option<String>,
+    /// The loopback addresses at which Redis would serve.
+    pub loopback: Vec<Wanted<IpAddr>>,
+    /// `pidfile`.
+    pub pidfile: Option<PathBuf>,
+    /// `logfile`.
+    pub logfile: Option<PathBuf>,
+}
+
+/// The directives of one command.
+#[derive(Default, Debug)]
+pub(crate) struct Directives {
+    /// The flags, until [`Directives::read`] has put them behind the other lines.
+    typed: Vec<Line>,
+    /// The checked lines, in the order of their precedence.
+    lines: Vec<Line>,
+    is_server: bool,
+    config_file: Option<PathBuf>,
+    has_file: bool,
+    warnings: Vec<String>,
+}
+
+/// The arguments, if this is a command line of `redis-server`. That may be the name of the program or
+/// of its command. As with Redis's image, it may be left out before a flag or a file.
+pub(crate) fn arguments(words: &[OsString]) -> Option<&[OsString]> {
+    let is_server = |word: &OsString| {
+        ["redis-server", "valkey-server"].iter().any(|name| Path::new(word).ends_with(name))
+    };
+    if let Some(place) = words.iter().take(2).position(is_server) {
+        return Some(&words[place + 1..]);
+    }
+    let first = words.get(1)?.to_str()?;
+    // These two are more likely ours, and typed before their command by mistake.
+    let is_flag =
+        Line::of_flag(first).is_some_and(|it| !["dir", "log-format"].contains(&&*it.name));
+    (first.ends_with(".conf") || is_flag).then(|| &words[1..])
+}
+
+impl Directives {
+    /// Takes Redis's flags out of a command line. The rest of `redis-server` are flags of `store up`.
+    pub(crate) fn take(words: Vec<OsString>) -> Result<(Vec<OsString>, Directives)> {
+        let mut taken = Directives { is_server: arguments(&words).is_some(), ..Self::default() };
+        let rest = match arguments(&words) {
+            Some(rest) => rest,
+            None if words.get(1).is_some_and(|word| word == "up") => &words[2..],
+            None => return Ok((words, taken)),
+        };
+        let is_ours =
+            |name: &str| options::find(name).is_some() && !(name == "dir" && taken.is_server);
+        let mut left = vec!["store".into(), "up".into()];
+        let mut rest = rest.iter().peekable();
+        while let Some(word) = rest.next() {
+            let Some(mut line) =
+                word.to_str().and_then(Line::of_flag).filter(|it| !is_ours(&it.name))
+            else {
+                left.push(word.clone());
+                continue;
+            };
+            while let Some(value) = rest.next_if(|next| match next.as_encoded_bytes() {
+                [b'-', b'-', ..] => false,
+                _ if line.name == "user" => true,
+                [b'-', letter, ..] if letter.is_ascii_alphabetic() => line.values.is_empty(),
+                // Otherwise a flag without effect could hide the file, and the password in it.
+                word => line.values.is_empty() || !word.ends_with(b".conf"),
+            }) {
+                let value = value.to_str().ok_or_else(|| line.error("it is not UTF-8"))?;
+                line.values.push(value.to_owned());
+            }
+            taken.typed.push(line);
+        }
+        Ok((left, taken))
+    }
+
+    /// Reads the `files` and the variables, which `find_variable` gives with their names.
+    pub(crate) fn read<'a>(
+        &mut self,
+        files: impl Iterator<Item = &'a Path>,
+        find_variable: impl Fn(&str) -> Option<(&'a str, &'a OsStr)>,
+    ) -> Result {
+        let variable = |name: &str| {
+            let (variable, value) = find_variable(name)?;
+            Line::new(name, vec![value.to_string_lossy().into_owned()], Some(variable.to_owned()))
+        };
+        // This one is the image's default, so a file overrides it.
+        variable("protected-mode").into_iter().try_for_each(|line| self.add(line, 0))?;
+        for file in files {
+            self.read_file(file, 0)?;
+            self.config_file = std::path::absolute(file).ok();
+        }
+        let typed = std::mem::take(&mut self.typed);
+        variable("requirepass").into_iter().chain(typed).try_for_each(|line| self.add(line, 0))
+    }
+
+    fn read_file(&mut self, path: &Path, depth: usize) -> Result {
+        self.has_file = true;
+        let text = text_file::read_decoded(path)
+            .map_err(|error| Error(format!("{error}; a redis.conf is expected there")))?;
+        for (number, text) in (1..).zip(text.split(|byte| *byte == b'\n')) {
+            if let Some(line) = Line::of_file(text, &format!("{}, line {number}", path.display()))?
+            {
+                self.add(line, depth)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, mut line: Line, depth: usize) -> Result {
+        if !line.check(&mut self.warnings)? {
+            return Ok(());
+        }
+        if line.name != "include" {
+            self.lines.push(line);
+            return Ok(());
+        }
+        if depth == MAX_DEPTH {
+            return Err(line.error("the files include each other"));
+        }
+        self.has_file = true;
+        self.included(&line)?.iter().try_for_each(|it| self.read_file(it, depth + 1))
+    }
+
+    /// The files of an `include`, in the order of their names. Wildcards may match none.
+    fn included(&self, include: &Line) -> Result<Vec<PathBuf>> {
+        let named = include.value();
+        if !named.contains(['*', '?', '[']) || self.path(named).exists() {
+            return Ok(vec![self.path(named)]);
+        }
+        let pattern =
+            Path::new(&Pattern::escape(self.value("dir").unwrap_or_default())).join(named);
+        // Editors leave hidden copies.
+        let options = MatchOptions { require_literal_leading_dot: true, ..MatchOptions::new() };
+        let found = glob::glob_with(&pattern.to_string_lossy(), options)
+            .map_err(|it| include.error(it.msg))?;
+        // A directory that cannot be read may have the password.
+        let paths = found.map(|path| path.map_err(|it| include.error(&it.to_string())));
+        paths.filter(|path| !path.as_ref().is_ok_and(|it| it.is_dir())).collect()
+    }
+
+    fn named(&self, name: &str) -> impl Iterator<Item = &Line> {
+        self.lines.iter().filter(move |it| it.name == name)
+    }
+
+    /// The line that counts.
+    fn get(&self, name: &str) -> Option<&Line> {
+        self.named(name).last()
+    }
+
+    /// Its value, unless that is empty.
+    fn value(&self, name: &str) -> Option<&str> {
+        self.get(name).map(Line::value).filter(|it| !it.is_empty())
+    }
+
+    fn is_yes(&self, name: &str) -> Option<bool> {
+        self.get(name).map(|it| it.shown == "yes")
+    }
+
+    /// A path as Redis reads it, which changes into `dir`.
+    fn path(&self, path: &str) -> PathBuf {
+        Path::new(self.value("dir").unwrap_or_default()).join(path)
+    }
+}
+
+/// Whether the file of `--config` is Redis's. Ours may have any name.
+pub(crate) fn is_of_redis(path: &Path) -> bool {
+    let is_toml = |bytes: &[u8]| toml::de::DeTable::parse(&String::from_utf8_lossy(bytes)).is_ok();
+    path.extension().is_some_and(|extension| extension == "conf")
+        && text_file::read_decoded(path).is_ok_and(|bytes| !is_toml(&bytes))
+}

@@ -1,0 +1,377 @@
+//! Turns Redis's directives into our options. Where the two differ, the store is never more open than
+//! Redis would be.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+
+use base::os::systemd;
+use model::limits::MAX_LOGIN_BYTES;
+use model::operation::DATABASES;
+use model::settings::directives::syntax::nearest_policy;
+use model::settings::directives::{self, DURABLE, Effect, Syntax};
+use model::settings::{ClusterSettings, PROTECTED_BY_PASSWORD, RedisConf};
+use tools::backup::redis_files::{Layout, SavePoint};
+
+use super::bind::{self, BindAddresses};
+use super::line::Line;
+use super::{Directives, RedisConfig};
+use crate::config::Config;
+use crate::error::{Error, Result};
+use crate::key::{Definition, Origin};
+use crate::options::*;
+use crate::values::{DEFAULT_DIR, has_nodes};
+
+const PROTECTED: &str = "protected mode: without a password, only this host is served. Give \
+                         --requirepass, or --protected-mode no";
+
+struct Translation<'a> {
+    all: &'a Directives,
+    options: &'a mut Config,
+    redis: RedisConfig,
+    /// Whether the directives are a whole configuration, so that Redis's defaults count.
+    is_whole: bool,
+    /// The directives without effect, by the reason.
+    ignored: BTreeMap<&'static str, BTreeSet<&'a str>>,
+    notes: Vec<String>,
+    /// See `for_nodes.rs`.
+    for_nodes: String,
+}
+
+impl Directives {
+    /// Adds to the `options` of our own sources. `notes` gets what works otherwise than in Redis.
+    pub(crate) fn translate(
+        &self,
+        options: &mut Config,
+        is_demo: bool,
+        notes: &mut Vec<String>,
+    ) -> Result<RedisConfig> {
+        notes.extend_from_slice(&self.warnings);
+        let mut it = Translation {
+            all: self,
+            options,
+            redis: RedisConfig {
+                is_server: self.is_server,
+                config_file: self.config_file.clone(),
+                ..RedisConfig::default()
+            },
+            is_whole: self.is_server || self.has_file,
+            ignored: BTreeMap::new(),
+            notes: Vec::new(),
+            for_nodes: self.for_nodes(notes)?.join("\n"),
+        };
+        it.rows()?;
+        it.files()?;
+        it.process(is_demo)?;
+        it.password()?;
+        it.ports()?;
+        it.addresses()?;
+        it.keyspace()?;
+        for (why, names) in it.ignored {
+            notes.push(format!("no effect, as {why}: {}", Vec::from_iter(names).join(", ")));
+        }
+        notes.extend(it.notes);
+        let is_needed = it.is_whole || !RedisConf(&it.for_nodes).rights().is_empty();
+        Ok(RedisConfig { directives: is_needed.then_some(it.for_nodes), ..it.redis })
+    }
+}
+
+impl Translation<'_> {
+    /// Sets an option. Our own sources win, except that a typed directive overrides what is not typed.
+    fn set(&mut self, from: &Line, option: &Definition, value: impl AsRef<OsStr>) -> Result {
+        let value = option.parse(value.as_ref(), Origin::Redis).map_err(|why| from.error(&why))?;
+        match self.options.values.get(option.name) {
+            Some(own) if own.origin == Origin::Typed || from.place.is_some() => {
+                self.notes.push(format!("--{} overrides Redis's {}", option.name, from.name));
+            }
+            _ => drop(self.options.values.insert(option.name, value)),
+        }
+        Ok(())
+    }
+
+    fn set_default(&mut self, option: &Definition, value: impl AsRef<OsStr>) -> Result {
+        match self.options.values.contains_key(option.name) {
+            true => Ok(()),
+            false => self.options.parse(option, value, Origin::Redis),
+        }
+    }
+
+    /// Sets an option to the file of a directive, if that names one.
+    fn set_file(&mut self, directive: &str, option: &Definition) -> Result {
+        match self.all.get(directive).filter(|it| !it.value().is_empty()) {
+            Some(line) => self.set(line, option, self.all.path(line.value())),
+            None => Ok(()),
+        }
+    }
+
+    fn has_login(&self) -> bool {
+        self.all.value("requirepass").is_some()
+            || self.options.get(AUTH_FILE).is_some()
+            || ClusterSettings::default().needs_login_by(RedisConf(&self.for_nodes))
+    }
+
+    /// Whether our own options choose the address. Protected mode does not limit that.
+    fn is_placed(&self) -> bool {
+        self.options.has(IP) || self.options.has(LISTEN) || self.options.has(JOIN)
+    }
+
+    fn ignore(&mut self, name: &str, why: &'static str) {
+        if let Some(line) = self.all.get(name) {
+            self.ignored.entry(why).or_default().insert(&line.name);
+        }
+    }
+
+    /// The directives whose rows say all that there is to do.
+    fn rows(&mut self) -> Result {
+        if self.is_whole {
+            self.options.resets.extend(ALL.iter().filter(|it| it.follows_redis).map(|it| it.name));
+        }
+        for row in directives::ALL {
+            if let Effect::Ignored(why) = row.effect {
+                row.names().for_each(|name| self.ignore(name, why));
+            }
+            let Some((line, option)) = self.all.get(row.name).zip(row.option.and_then(find)) else {
+                continue;
+            };
+            match row.syntax {
+                Syntax::Path => self.set_file(row.name, option)?,
+                Syntax::Bytes => self.set(line, option, format!("{}b", line.shown))?,
+                Syntax::Seconds => self.set(line, option, format!("{}s", line.shown))?,
+                // Such a default stands for no value.
+                Syntax::Text if line.value() == row.default => {}
+                _ => self.set(line, option, line.value())?,
+            }
+        }
+        Ok(())
+    }
+
+    fn files(&mut self) -> Result {
+        let all = self.all;
+        let outer = all.path(".");
+        let inner = all.path(DEFAULT_DIR);
+        // `store restore` and `store up` put the nodes into the directory itself.
+        let is_outer = has_nodes(&outer) && !has_nodes(&inner);
+        if self.is_whole && has_nodes(&outer) && !is_outer {
+            let inner = inner.display();
+            self.notes.push(format!(
+                "warning: {inner} is served, and not the store in the folder around it"
+            ));
+        }
+        match all.get("dir") {
+            Some(dir) => self.set(dir, &DIR, if is_outer { &outer } else { &inner })?,
+            None if is_outer && all.is_server => self.set_default(&DIR, &outer)?,
+            None => {}
+        }
+        if !self.is_whole {
+            let names =
+                "aof-load-truncated appenddirname appendfilename appendonly dbfilename save";
+            names.split(' ').for_each(|name| self.ignore(name, DURABLE));
+            return Ok(());
+        }
+        let dir = std::path::absolute(&outer).unwrap_or(outer);
+        dir.to_str().ok_or_else(|| Error("choose a --dir whose path is UTF-8".to_owned()))?;
+        let name =
+            |directive: &str, default: &str| all.value(directive).unwrap_or(default).to_owned();
+        self.redis.files = Some(Layout {
+            dir,
+            dbfilename: name("dbfilename", "dump.rdb"),
+            appendonly: all.is_yes("appendonly").unwrap_or(false),
+            appenddirname: name("appenddirname", "appendonlydir"),
+            appendfilename: name("appendfilename", "appendonly.aof"),
+            aof_load_truncated: all.is_yes("aof-load-truncated").unwrap_or(true),
+            save: RedisConf(&self.for_nodes).get("save").map(SavePoint::all_of),
+        });
+        Ok(())
+    }
+
+    fn process(&mut self, is_demo: bool) -> Result {
+        let all = self.all;
+        let detaches = all.is_yes("daemonize");
+        if all.is_server {
+            self.set_default(&SERVERS, "1")?;
+            self.redis.is_one_process = self.options.given(SERVERS) == Some(1) && !is_demo;
+            let is_systemd = |it: &Line| ["systemd", "auto"].contains(&&*it.shown);
+            let is_supervised = all.get("supervised").is_some_and(is_systemd) && systemd::listens();
+            // A container ends with its first process.
+            if !is_demo && (detaches != Some(true) || is_supervised || std::process::id() == 1) {
+                self.options.set(FOREGROUND, true);
+            }
+        }
+        match (detaches, self.options.get(FOREGROUND)) {
+            (Some(true), true) => self.ignore("daemonize", "this process stays in the foreground"),
+            (Some(false), false) => self.ignore("daemonize", "--foreground is not given"),
+            _ => {}
+        }
+        let own_files = ["pidfile", "logfile"];
+        if self.redis.is_one_process || self.options.get(FOREGROUND) {
+            [self.redis.pidfile, self.redis.logfile] =
+                own_files.map(|name| all.value(name).map(|it| all.path(it)));
+        } else {
+            own_files.iter().for_each(|name| self.ignore(name, "each node has its own process"));
+        }
+        match all.get("hide-user-data-from-log").filter(|it| it.shown == "yes") {
+            Some(hides) => self.set(hides, &LOG_SLOW, "0"),
+            None => Ok(()),
+        }
+    }
+
+    fn password(&mut self) -> Result {
+        let Some(line) = self.all.get("requirepass") else { return Ok(()) };
+        let password = line.value();
+        if self.options.has(AUTH_FILE) && !password.is_empty() {
+            return Err(line.error("there is --auth-file: add the user `default` to that"));
+        }
+        if password.len() + "default".len() >= MAX_LOGIN_BYTES || password.trim_ascii() != password
+        {
+            return Err(line.error("choose up to 1000 bytes, without blanks at their ends"));
+        }
+        if password.contains(char::is_control) {
+            return Err(line.error("it has a line end or another control character"));
+        }
+        self.redis.password = (!self.options.has(AUTH_FILE)).then(|| password.to_owned());
+        Ok(())
+    }
+
+    fn ports(&mut self) -> Result {
+        let all = self.all;
+        if let Some(bind) = all.get("bind").filter(|it| it.shown.is_empty()) {
+            return self.close_tcp(bind);
+        }
+        if let Some(port) = all.get("tls-port").filter(|it| it.value() != "0") {
+            return self.tls(port).and_then(|()| self.plain());
+        }
+        for name in ["tls-cert-file", "tls-key-file", "tls-ca-cert-file", "tls-auth-clients"] {
+            match all.get(name).filter(|it| it.place.is_none() && all.get("tls-port").is_none()) {
+                Some(typed) => return Err(typed.error("TLS also needs --tls-port")),
+                None => self.ignore(name, "there is no tls-port"),
+            }
+        }
+        // On its own, `--port 0` is memcached's flag, and means any port.
+        let is_of_redis = self.is_whole || all.get("unixsocket").is_some();
+        match all.get("port") {
+            Some(port) if is_of_redis && port.value().parse() == Ok(0_u16) => self.close_tcp(port),
+            Some(port) => self.set(port, &CPORT, port.value()),
+            None if self.is_whole => self.set_default(&CPORT, "6379"),
+            None => Ok(()),
+        }
+    }
+
+    /// Commands of `store` still need a TCP port. It is at 127.0.0.1, and takes only the cluster key.
+    fn close_tcp(&mut self, by: &Line) -> Result {
+        if self.options.get(UNIX_SOCKET).is_none() {
+            return Err(
+                by.error("no client could connect: give a port and an address, or unixsocket")
+            );
+        }
+        self.set_default(&UNIX_ONLY, "true")?;
+        self.set_default(&CPORT, "0")
+    }
+
+    /// As in Redis, only `tls-port` has TLS.
+    fn plain(&mut self) -> Result {
+        if self.all.value("unixsocket").is_some() {
+            self.set_default(&UNIX_PLAIN, "true")?;
+        }
+        let given = self.all.get("port");
+        let port = given.map_or(if self.is_whole { "6379" } else { "0" }, Line::value);
+        if port == "0" || port.parse().ok() == self.options.given(CPORT) {
+            return Ok(());
+        }
+        if self.options.get(TLS_CLIENT_CA).is_some()
+            && !self.has_login()
+            && (given.is_none() || self.is_placed())
+        {
+            self.notes.push(format!(
+                "port {port} is not served, as anybody would get in there: --plain-port {port} opens it"
+            ));
+            return Ok(());
+        }
+        match given {
+            Some(given) => self.set(given, &PLAIN_PORT, port),
+            None => self.set_default(&PLAIN_PORT, format!("-{port}")),
+        }
+    }
+
+    fn tls(&mut self, port: &Line) -> Result {
+        self.set(port, &CPORT, port.value())?;
+        self.set_file("tls-cert-file", &TLS_CERT)?;
+        self.set_file("tls-key-file", &TLS_KEY)?;
+        if self.options.access_files().tls.is_none() {
+            return Err(port.error("it needs tls-cert-file and tls-key-file"));
+        }
+        if let Some(clients) = self.all.get("tls-auth-clients")
+            && (clients.value().eq_ignore_ascii_case("optional") || !clients.is_yes()?)
+        {
+            self.ignore("tls-ca-cert-file", "clients need no certificates");
+            return self.set_default(&TLS_CLIENT_CA, "");
+        }
+        self.set_file("tls-ca-cert-file", &TLS_CLIENT_CA)?;
+        match self.options.get(TLS_CLIENT_CA) {
+            Some(_) => Ok(()),
+            None => Err(port.error("it needs tls-ca-cert-file, or tls-auth-clients no")),
+        }
+    }
+
+    fn addresses(&mut self) -> Result {
+        let bind = self.all.get("bind");
+        let is_protected = self.all.is_yes("protected-mode").unwrap_or(true);
+        if bind.is_none() && !self.is_whole {
+            if is_protected {
+                self.ignore("protected-mode", "--ip and --listen choose who is served");
+            }
+            return Ok(());
+        }
+        if is_protected && self.has_login() {
+            self.for_nodes += &format!("\n{PROTECTED_BY_PASSWORD} yes");
+        }
+        self.options.resets.push(LISTEN.name);
+        let is_placed = self.is_placed();
+        if self.options.get(UNIX_ONLY) {
+            return if is_placed { Ok(()) } else { self.set_default(&IP, "127.0.0.1") };
+        }
+        let mut addresses = match bind {
+            Some(bind) => BindAddresses::parse(bind.words()).map_err(|why| bind.error(&why))?,
+            None => BindAddresses::parse(bind::DEFAULT).map_err(Error)?,
+        };
+        self.redis.loopback = addresses.loopback();
+        if bind.is_none() && is_placed && is_protected {
+            return Ok(());
+        }
+        if is_protected && !self.has_login() && addresses.are_reachable() {
+            if let Some(bind) = bind.filter(|_| is_placed && !addresses.first.is_loopback()) {
+                return Err(bind.error(PROTECTED));
+            }
+            self.notes.push(PROTECTED.to_owned());
+            addresses = addresses.local();
+        }
+        let key = if addresses.first.is_unspecified() { LISTEN } else { IP };
+        match bind {
+            Some(bind) => self.set(bind, &key, addresses.first.to_string())?,
+            None => self.set_default(&key, addresses.first.to_string())?,
+        }
+        match addresses.also_listen().filter(|_| self.options.given(key) == Some(addresses.first)) {
+            Some(further) => self.set_default(&ALSO_LISTEN, further),
+            None => Ok(()),
+        }
+    }
+
+    fn keyspace(&mut self) -> Result {
+        let exceeds = |it: &&Line| it.value().parse().is_ok_and(|it: u32| it > DATABASES.into());
+        if let Some(line) = self.all.get("databases").filter(exceeds) {
+            let why = format!(
+                "there are only {DATABASES}, and SELECT of a further one closes the connection"
+            );
+            self.notes.push(format!("warning: {}", line.error(&why)));
+        }
+        let Some(policy) = self.all.get("maxmemory-policy") else { return Ok(()) };
+        let asked = policy.value().to_ascii_lowercase();
+        let nearest = nearest_policy(&asked);
+        if nearest.ends_with("-lru") && self.options.get(MEMORY_LIMIT) == 0 {
+            self.ignore("maxmemory-policy", "there is no maxmemory");
+            return Ok(());
+        }
+        if nearest != asked {
+            self.notes.push(format!("maxmemory-policy {asked} works as {nearest}"));
+        }
+        self.set(policy, &EVICT, nearest)
+    }
+}

@@ -1,0 +1,170 @@
+//! memcached's flags on the command lines that start nodes. Each works, is said to have no effect, or
+//! is refused with its counterpart. `-m`, `-I`, `-c`, `-t`, `-s`, `-a`, `-A` and `-Y` are ours, too.
+
+use std::ffi::{OsStr, OsString};
+use std::net::{IpAddr, SocketAddr};
+
+use super::line::{Kind, Line, Part};
+use crate::error::{Error, Result};
+
+/// What becomes of a flag.
+#[derive(Clone, Copy)]
+enum Handling {
+    /// It is this option.
+    Is(&'static str),
+    /// It is `--evict none`.
+    NoEviction,
+    /// It is an address, or `--listen`.
+    Address,
+    /// It is the default, unless `--foreground` is given.
+    Background,
+    /// With this value it is the default. Others are refused for this reason.
+    Only(&'static str, &'static str),
+    /// It has no effect, for this reason.
+    Needless(&'static str),
+    /// It is refused, because the node would not do what the flag promises. This is the advice.
+    Refused(&'static str),
+}
+
+use Handling::{Address, Background, Is, Needless, NoEviction, Only, Refused};
+
+const NO_SLABS: Handling = Needless("there are no slabs");
+const BY_USERS: Handling = Refused("give users fewer rights, by their lines in --auth-file");
+
+/// The letter, the long name, whether it takes a value, and what becomes of it.
+const FLAGS: [(char, &str, bool, Handling); 26] = [
+    ('p', "port", true, Is("cport")),
+    ('c', "conn-limit", true, Is("max-connections")),
+    ('l', "listen", true, Address),
+    ('d', "daemon", false, Background),
+    ('M', "disable-evictions", false, NoEviction),
+    ('U', "udp-port", true, Only("0", "clients use TCP or --unix-socket, and no UDP")),
+    ('B', "protocol", true, Only("auto", "every port speaks both protocols")),
+    ('f', "slab-growth-factor", true, NO_SLABS),
+    ('n', "slab-min-size", true, NO_SLABS),
+    ('L', "enable-largepages", false, NO_SLABS),
+    ('R', "max-reqs-per-event", true, Needless("connections take turns anyway")),
+    ('b', "listen-backlog", true, Needless("the backlog is 4096, or the system's limit")),
+    ('C', "disable-cas", false, Needless("every item has a token for cas")),
+    ('W', "disable-watch", false, Needless("there is no command `watch`")),
+    ('D', "", true, Needless("there are no statistics by prefix")),
+    ('r', "enable-coredumps", false, Needless("`ulimit -c` decides about core files")),
+    (
+        'v',
+        "verbose",
+        false,
+        Refused("set STORE_LOG=debug; the log is server.log in a node's folder"),
+    ),
+    ('u', "user", true, Refused("start the command as that user, by sudo -u or systemd's User=")),
+    ('P', "pidfile", true, Refused("the file `lock` in a node's folder has its process id")),
+    ('k', "lock-memory", false, Refused("turn swap off, e.g. by systemd's MemorySwapMax=0")),
+    ('S', "enable-sasl", false, Refused("--auth-file has the users, also for SASL")),
+    ('Z', "enable-ssl", false, Refused("--tls-cert and --tls-key turn TLS on")),
+    ('e', "memory-file", true, Refused("all items outlast a restart anyway, in the folder --dir")),
+    ('F', "disable-flush-all", false, BY_USERS),
+    ('X', "disable-dumping", false, BY_USERS),
+    (
+        'o',
+        "extended",
+        true,
+        Refused(
+            "idle_timeout is --idle-timeout, ssl_chain_cert is --tls-cert, ssl_key is --tls-key, \
+             ssl_ca_cert is --tls-client-ca, and the others have no counterpart",
+        ),
+    ),
+];
+
+fn find(flag: &str) -> Option<(bool, Handling)> {
+    let is_it = |letter: char, long: &str| {
+        flag == format!("-{letter}") || (!long.is_empty() && flag == format!("--{long}"))
+    };
+    let found = FLAGS.iter().find(|(letter, long, ..)| is_it(*letter, long));
+    found.map(|(_, _, takes_value, handling)| (*takes_value, *handling))
+}
+
+/// Whether memcached has this flag, such as `-p` or `--port`, and `store` has not.
+pub(super) fn has(flag: &str) -> bool {
+    find(flag).is_some()
+}
+
+pub(super) fn takes_value(flag: &str) -> bool {
+    find(flag).is_some_and(|(takes_value, _)| takes_value)
+}
+
+/// Refuses `store -p 11211`, where the command is missing.
+pub(super) fn refuse_without_command(words: &[OsString]) -> Result {
+    let first = words.get(1).and_then(|word| word.to_str()).unwrap_or_default();
+    let flag = first.get(..2).unwrap_or_default();
+    match has(flag) || ["-m", "-I", "-s", "-Y"].contains(&flag) {
+        true => Err(Error(format!(
+            "a command must come before {flag}: `store up` starts a cluster, and takes memcached's flags"
+        ))),
+        false => Ok(()),
+    }
+}
+
+/// Replaces memcached's flags by our options. Returns notes about those that have no effect.
+pub(super) fn reword(line: &mut Line<'_>) -> Result<Vec<String>> {
+    let mut notes = Vec::new();
+    let is_in_foreground = line.has("foreground") || line.command().get_name() == "run";
+    for part in std::mem::take(&mut line.parts) {
+        let found = match &part.kind {
+            Kind::Unknown(flag) => find(flag).map(|found| (flag.clone(), found)),
+            Kind::Known(_) | Kind::Operand => None,
+        };
+        let Some((flag, (takes_value, handling))) = found else {
+            line.parts.push(part);
+            continue;
+        };
+        let refuse = |why: &str| Error(format!("memcached's {flag} does not work here: {why}"));
+        if takes_value && part.value.is_none() {
+            return Err(Error(format!("{flag} needs a value")));
+        }
+        let value = part.value.unwrap_or_default().to_string_lossy().into_owned();
+        let options = match handling {
+            Is(name) => vec![(name, value)],
+            // A load balancer has no items.
+            NoEviction if line.option("evict").is_none() => vec![],
+            NoEviction => vec![("evict", "none".to_owned())],
+            Address => address(&value, line.option("ip").is_some()).map_err(refuse)?,
+            Background if is_in_foreground => {
+                return Err(refuse("this node runs in the foreground"));
+            }
+            Background => vec![],
+            Only(default, _) if value == default => vec![],
+            Needless(why) => {
+                notes.push(format!("{flag} has no effect: {why}"));
+                vec![]
+            }
+            Only(_, why) | Refused(why) => return Err(refuse(why)),
+        };
+        for (name, value) in options {
+            if line.option(name).is_none() {
+                return Err(refuse("this command does not choose addresses"));
+            }
+            line.parts.push(Part::new(name, Some(OsStr::new(&value))));
+        }
+    }
+    Ok(notes)
+}
+
+/// The options for memcached's `-l`. One address is also where others reach the node.
+fn address(
+    text: &str,
+    has_ip: bool,
+) -> std::result::Result<Vec<(&'static str, String)>, &'static str> {
+    if text.contains(',') {
+        return Err("a node listens at one address, or with --listen 0.0.0.0 or :: at all");
+    }
+    let (host, port) = match (text.parse::<SocketAddr>(), text.split_once(':')) {
+        (Ok(address), _) => (address.ip().to_string(), Some(address.port().to_string())),
+        (_, Some((host, port))) if !port.contains(':') => (host.into(), Some(port.to_owned())),
+        _ => (text.to_owned(), None),
+    };
+    let name = match host.parse::<IpAddr>() {
+        Ok(ip) if ip.is_unspecified() => "listen",
+        _ if has_ip => "ip",
+        _ => "cip",
+    };
+    Ok([(name, host)].into_iter().chain(port.map(|port| ("cport", port))).collect())
+}

@@ -1,0 +1,238 @@
+//! Reads a command line, with its variables and files. For each option, the first of these counts:
+//!
+//! 1. its flag;
+//! 2. a directive that is typed as a flag;
+//! 3. its variable;
+//! 4. the TOML file;
+//! 5. a directive in redis.conf.
+
+mod line;
+mod memcached_flags;
+mod variables;
+
+use std::ffi::{OsStr, OsString};
+use std::path::Path;
+use std::sync::Arc;
+
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Command};
+use line::Line;
+pub use variables::Variables;
+
+use crate::commands::Starter;
+use crate::config::Config;
+use crate::config_file::ConfigFile;
+use crate::error::{Error, Result};
+use crate::key::{Definition, NodeKind, Origin, Value};
+use crate::options::*;
+use crate::record::Record;
+use crate::redis::{self, Directives, RedisConfig};
+use crate::values::{self, LB_SERVER_PORT};
+
+/// All that a command is given for the nodes that it starts.
+#[derive(Clone, Default, Debug)]
+pub struct HostConfig {
+    /// Our options, also those that Redis's directives stand for.
+    pub options: Config,
+    /// What else the directives ask for.
+    pub redis: RedisConfig,
+}
+
+/// A command line of `store`.
+#[derive(Debug)]
+pub struct Parsed {
+    /// Its command and arguments. The error is a wrong flag, or the help.
+    pub matches: std::result::Result<ArgMatches, clap::Error>,
+    /// Empty unless the command starts nodes.
+    pub host: HostConfig,
+    /// Warnings, and what works otherwise than in Redis or memcached.
+    pub notes: Vec<String>,
+}
+
+/// The arguments, if this is a command line of `redis-server`.
+pub fn of_redis_server(words: &[OsString]) -> Option<&[OsString]> {
+    redis::arguments(words)
+}
+
+/// Whether this is a command line of `store up` or `store redis-server`.
+pub fn is_up(words: &[OsString]) -> bool {
+    words.get(1).is_some_and(|word| word == "up") || of_redis_server(words).is_some()
+}
+
+/// Parses the command line of a program with this `definition`. `redis-server` counts as its command
+/// `up`.
+///
+/// # Errors
+/// A variable, a file or a flag of memcached or Redis cannot be used.
+pub fn parse(definition: Command, words: Vec<OsString>, variables: &Variables) -> Result<Parsed> {
+    let (mut words, directives) = Directives::take(words)?;
+    let name = words.get(1).and_then(|word| word.to_str()).unwrap_or_default();
+    let starter = Starter::named(name);
+    let mut notes = Vec::new();
+    match definition.find_subcommand(name) {
+        None => memcached_flags::refuse_without_command(&words)?,
+        Some(command) if starter.is_some() => {
+            let mut line = Line::read(command, words);
+            notes = memcached_flags::reword(&mut line)?;
+            words = line.into_words();
+        }
+        Some(_) => {}
+    }
+    let matches = definition.try_get_matches_from(words);
+    let host = match starter.zip(matches.as_ref().ok().and_then(ArgMatches::subcommand)) {
+        Some((starter, (_, flags))) => {
+            Sources { starter, flags, variables }.read(directives, &mut notes)?
+        }
+        None => HostConfig::default(),
+    };
+    Ok(Parsed { matches, host, notes })
+}
+
+struct Sources<'a> {
+    starter: Starter,
+    flags: &'a ArgMatches,
+    variables: &'a Variables,
+}
+
+impl Sources<'_> {
+    fn read(&self, mut directives: Directives, notes: &mut Vec<String>) -> Result<HostConfig> {
+        let mut options = self.typed_options()?;
+        if options.get(ANNOUNCE) {
+            // The command that has started this process has read the other sources.
+            Record::of_notes(self.flags.get_many("note").unwrap_or_default())
+                .annotate(&mut options);
+            return Ok(HostConfig { options, ..HostConfig::default() });
+        }
+        notes.extend(self.variables.misspelt());
+        let is_up = self.starter == Starter::Up;
+        let mut named = self.named_file();
+        let redis_conf = named.take_if(|it| is_up && redis::is_of_redis(it));
+        self.add(&mut options, |option| self.variables.value(option))?;
+        if let Some(path) = named.or(self.variables.find("config").map(|(_, it)| Path::new(it))) {
+            self.add_file(&mut options, path)?;
+        }
+        let mut redis = RedisConfig::default();
+        if is_up {
+            let files = redis_conf.into_iter().chain(self.typed("redis_conf").map(Path::new));
+            directives.read(files, |name| self.variables.find(name))?;
+            redis = directives.translate(&mut options, self.typed("demo").is_some(), notes)?;
+        } else if self.starter != Starter::Start && self.variables.find("requirepass").is_some() {
+            let why = "only the command up takes it: use --auth-file instead";
+            return Err(Error(format!("STORE_REQUIREPASS: requirepass: {why}")));
+        }
+        options.has_all_variables = options.get(FOREGROUND);
+        self.check(&mut options)?;
+        Ok(HostConfig { options, redis })
+    }
+
+    /// The value of a flag or an operand that was typed.
+    fn typed(&self, id: &str) -> Option<&OsStr> {
+        let raw = self.flags.try_get_raw(id).ok()??.next_back();
+        raw.filter(|_| self.flags.value_source(id) == Some(ValueSource::CommandLine))
+    }
+
+    fn typed_options(&self) -> Result<Config> {
+        let mut options = Config::default();
+        for option in self.starter.options().filter(|it| self.typed(it.name).is_some()) {
+            match &Vec::from_iter(self.flags.get_many::<Value>(option.name).unwrap_or_default())[..]
+            {
+                &[value] => drop(options.values.insert(option.name, value.clone())),
+                lists => {
+                    let whole = Vec::from_iter(lists.iter().map(|it| &*it.text)).join(",");
+                    options.parse(option, whole, Origin::Typed)?;
+                }
+            }
+        }
+        if self.typed("lbip").or(self.typed("lbport")).is_some() {
+            let host = self.flags.get_one("lbip").map_or("127.0.0.1", String::as_str);
+            let port = self.flags.get_one("lbport").copied().unwrap_or(LB_SERVER_PORT);
+            options.set_list(JOIN, vec![values::load_balancer(host, port).map_err(Error)?]);
+        }
+        Ok(options)
+    }
+
+    /// The file of `--config`. For `store run`, that may instead be the cluster's config.json.
+    fn named_file(&self) -> Option<&Path> {
+        let path = Path::new(self.typed("config")?);
+        let follows_all_paths = || {
+            path.extension().is_some_and(|it| it == "toml")
+                && self.flags.get_raw("paths").is_some_and(|it| it.len() == 3)
+        };
+        (self.starter != Starter::Run || follows_all_paths()).then_some(path)
+    }
+
+    /// Takes the options that have no value yet from `source`.
+    fn add(
+        &self,
+        options: &mut Config,
+        source: impl Fn(&Definition) -> Result<Option<Value>>,
+    ) -> Result {
+        for option in self.starter.options().filter(|it| !self.needs_flag(it)) {
+            if !options.values.contains_key(option.name) {
+                options.values.extend(source(option)?.map(|value| (option.name, value)));
+            }
+        }
+        // A command ignores the other options that it lacks. With this one, it would put secrets on a disk.
+        if !self.starter.takes(&MEMORY_ONLY)
+            && source(&MEMORY_ONLY)?.is_some_and(|it| it.as_a() == Some(&true))
+        {
+            let why = "a variable or the file sets memory-only, but the nodes of this command need a disk: \
+                       unset it, or use the command redis-server";
+            return Err(Error(why.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Whether variables and files cannot give an option to this command.
+    fn needs_flag(&self, option: &Definition) -> bool {
+        option.is_hidden
+            || match self.starter {
+                // It takes several nodes, which have ports of their own.
+                Starter::Start => option.is_exclusive,
+                Starter::Run => option.name == DEAD_AFTER.name,
+                Starter::Up | Starter::Add(_) => {
+                    option.name == FOREGROUND.name
+                        && self.typed("json").or(self.typed("demo")).is_some()
+                }
+            }
+    }
+
+    fn add_file(&self, options: &mut Config, path: &Path) -> Result {
+        let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        let text = path
+            .to_str()
+            .ok_or_else(|| Error(format!("{}: choose a path that is UTF-8", path.display())))?;
+        options.file_path = Some(text.to_owned());
+        if text.is_empty() {
+            return Ok(());
+        }
+        let file = Arc::clone(options.file.insert(Arc::new(ConfigFile::read(&path)?)));
+        self.add(options, |option| {
+            let kind = match self.starter {
+                Starter::Add(kind) => kind,
+                Starter::Up if option.is_exclusive => NodeKind::LoadBalancer,
+                Starter::Up | Starter::Run | Starter::Start => NodeKind::Server,
+            };
+            file.value(option, Some(kind), true)
+        })
+    }
+
+    /// Checks the options that need others, which may come from any source.
+    fn check(&self, options: &mut Config) -> Result {
+        let needs = |one: &str, other: &str| Err(Error(format!("--{one} needs --{other}")));
+        if self.starter == Starter::Up && !options.get(FOREGROUND) {
+            if options.origin(JOIN) == Some(Origin::Typed) {
+                return needs(JOIN.name, FOREGROUND.name);
+            }
+            // The key and the variable are then meant for `addsrv` and `addlb`.
+            options.unset(JOIN);
+        }
+        if options.get(IDLE_WHEN_REMOVED) && !options.get(FOREGROUND) {
+            return needs(IDLE_WHEN_REMOVED.name, FOREGROUND.name);
+        }
+        if self.typed("existing").is_some() && !options.has(NAME) {
+            return needs("existing", NAME.name);
+        }
+        options.check_tls()
+    }
+}

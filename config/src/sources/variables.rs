@@ -1,0 +1,59 @@
+//! The variables that set options: `STORE_MAX_CONNECTIONS` for `--max-connections`.
+
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+
+use crate::error::{Error, Result, meant};
+use crate::key::{Definition, Origin, Value};
+use crate::options::{ALL, CIP, IP, SIP};
+
+const PREFIX: &str = "STORE_";
+
+/// The variables of a process that begin with `STORE_`. An empty one counts as not set.
+#[derive(Default, Debug)]
+pub struct Variables(BTreeMap<String, OsString>);
+
+fn in_capitals(option: &str) -> String {
+    option.to_ascii_uppercase().replace('-', "_")
+}
+
+impl Variables {
+    /// Picks them from `all` variables.
+    pub fn new(all: impl IntoIterator<Item = (OsString, OsString)>) -> Self {
+        let named =
+            all.into_iter().filter_map(|(name, text)| Some((name.into_string().ok()?, text)));
+        Variables(
+            named.filter(|(name, text)| name.starts_with(PREFIX) && !text.is_empty()).collect(),
+        )
+    }
+
+    /// The name and the text of the variable for an option.
+    pub fn find(&self, option: &str) -> Option<(&str, &OsStr)> {
+        let found = self.0.get_key_value(&format!("{PREFIX}{}", in_capitals(option)));
+        found.map(|(name, text)| (name.as_str(), text.as_os_str()))
+    }
+
+    pub(super) fn value(&self, option: &Definition) -> Result<Option<Value>> {
+        let ip = || self.find(IP.name).filter(|_| [CIP.name, SIP.name].contains(&option.name));
+        let Some((variable, text)) = self.find(option.name).or_else(ip) else { return Ok(None) };
+        option
+            .parse(text, Origin::Variable)
+            .map(Some)
+            .map_err(|why| Error(format!("{variable}: {why}")))
+    }
+
+    /// Warnings about variables that almost name an option. Others may be meant for other programs:
+    /// Kubernetes, for one, sets `STORE_PORT` for a service named `store`.
+    pub(super) fn misspelt(&self) -> Vec<String> {
+        let options = ALL.iter().filter(|it| !it.is_hidden).map(|it| it.name).chain(["config"]);
+        let known = Vec::from_iter(options.filter(|name| name.len() > 5).map(in_capitals));
+        let warning = |name: &String| {
+            let own = &name[PREFIX.len()..];
+            let meant = meant(&own.to_ascii_uppercase(), known.iter().map(String::as_str))?;
+            let name = name.escape_debug();
+            (own != meant)
+                .then(|| format!("warning: {name} has no effect: did you mean {PREFIX}{meant}?"))
+        };
+        self.0.keys().filter_map(warning).collect()
+    }
+}

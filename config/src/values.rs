@@ -1,0 +1,573 @@
+//! Parsers for the values of options: durations, sizes, addresses, node names.
+
+use std::ffi::OsStr;
+use std::fmt::{self, Display};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::time::Duration;
+
+use base::input::{Address, duration, size};
+use base::os::dns::Remote;
+use base::os::usage::usable_bytes;
+use clap::builder::{BoolishValueParser, TypedValueParser};
+use clap::error::ErrorKind;
+use clap::{Arg, Command, ValueEnum};
+use frontend::ProxyPlace;
+use model::limits::{
+    DEFAULT_MAX_BUFFER_BYTES, MAX_HISTORY_BYTES, MAX_ITEM_BYTES, MAX_REQUEST_DEADLINE,
+};
+use tools::backup::repository::Location;
+
+/// The default port of a load balancer for servers.
+pub const LB_SERVER_PORT: u16 = 5001;
+
+/// Parses a number of things, at least one.
+pub fn count(text: &str) -> Result<usize, String> {
+    match text.trim().parse() {
+        Ok(0) => Err("it must be at least 1".to_owned()),
+        Ok(count) => Ok(count),
+        Err(_) => Err(format!("`{text}` is not a whole number, e.g. 24")),
+    }
+}
+
+/// Parses the time between two events, which must not be 0.
+pub fn interval(text: &str) -> Result<Duration, String> {
+    match duration(text)? {
+        Duration::ZERO => Err(format!("`{text}` is not a valid interval: it must be more than 0")),
+        interval => Ok(interval),
+    }
+}
+
+/// Parses the time between two backups.
+pub fn period(text: &str) -> Result<Duration, String> {
+    match duration(text)? {
+        period if period < Duration::from_secs(1) => {
+            Err(format!("`{text}` is too short: at least 1s"))
+        }
+        period => Ok(period),
+    }
+}
+
+/// Parses the place of backups. Unlike other errors of values, its errors do not repeat the value, which
+/// may have a password.
+#[derive(Clone)]
+pub struct LocationParser;
+
+impl TypedValueParser for LocationParser {
+    type Value = Location;
+
+    fn parse_ref(
+        &self,
+        command: &Command,
+        option: Option<&Arg>,
+        value: &OsStr,
+    ) -> Result<Location, clap::Error> {
+        parse_secret(command, option, value, str::parse)
+    }
+}
+
+/// Parses a value that may have a password. Unlike clap's own errors, this one does not repeat it.
+pub fn parse_secret<T>(
+    command: &Command,
+    option: Option<&Arg>,
+    value: &OsStr,
+    parse: impl FnOnce(&str) -> Result<T, String>,
+) -> Result<T, clap::Error> {
+    value.to_str().map_or_else(|| Err("it is not UTF-8".to_owned()), parse).map_err(|why| {
+        let option = option.and_then(Arg::get_long).unwrap_or_default();
+        let message = format!("invalid value for '--{option}': {why}\n");
+        clap::Error::raw(ErrorKind::ValueValidation, message).with_cmd(command)
+    })
+}
+
+/// The time limit for answers to clients. `None` leaves it to the protocol.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct AnswerWithin(pub Option<Duration>);
+
+/// Parses that limit, or `auto`.
+pub fn answer_within(text: &str) -> Result<AnswerWithin, String> {
+    if text == "auto" {
+        return Ok(AnswerWithin(None));
+    }
+    match duration(text)? {
+        limit if (MIN_ANSWER_WITHIN..=MAX_REQUEST_DEADLINE).contains(&limit) => {
+            Ok(AnswerWithin(Some(limit)))
+        }
+        _ => Err(format!("`{text}` is out of bounds: from 100ms to 10s, or auto")),
+    }
+}
+
+/// Parses a range such as `200ms..400ms`.
+pub fn range(text: &str) -> Result<(Duration, Duration), String> {
+    let (low, high) = text
+        .split_once("..")
+        .ok_or_else(|| format!("`{text}` is not a range: write it like 200ms..400ms"))?;
+    let (low, high) = (duration(low)?, duration(high)?);
+    if low.is_zero() || high <= low {
+        return Err(format!("`{text}`: the first must be more than 0 and less than the second"));
+    }
+    Ok((low, high))
+}
+
+/// The default data folder.
+pub const DEFAULT_DIR: &str = "store-data";
+
+/// The data folder that `dir` stands for. It may also be Redis's `dir`, with the data folder within.
+pub fn data_folder(dir: PathBuf) -> PathBuf {
+    let inner = dir.join(DEFAULT_DIR);
+    if has_nodes(&inner) && !has_nodes(&dir) { inner } else { dir }
+}
+
+/// Whether a command has made nodes in this folder, or has begun to.
+pub fn has_nodes(dir: &Path) -> bool {
+    let mut folders = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|it| it.path());
+    folders.any(|node| {
+        ["settings.json.copy", "keystore-file", "log-file"]
+            .iter()
+            .any(|file| node.join(file).exists())
+    })
+}
+
+/// Parses the path of a file. An empty one makes a node forget its earlier one.
+pub(crate) fn file(text: &str) -> Result<Option<PathBuf>, String> {
+    Ok((!text.is_empty()).then(|| text.into()))
+}
+
+pub(crate) fn parsed<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
+    text.parse().map_err(|why: T::Err| why.to_string())
+}
+
+pub(crate) fn boolean(text: &str) -> Result<bool, String> {
+    let abbreviated =
+        || BoolishValueParser::new().parse_ref(&Command::new(""), None, text.as_ref());
+    base::input::boolean(text).or_else(|why| abbreviated().map_err(|_| why))
+}
+
+pub(crate) fn port(text: &str) -> Result<u16, String> {
+    text.parse().map_err(|_| "write a port from 0 to 65535".to_owned())
+}
+
+pub(crate) fn servers(text: &str) -> Result<usize, String> {
+    let count = text.parse().ok().filter(|it| (1..=64).contains(it));
+    count.ok_or_else(|| "write a number from 1 to 64".to_owned())
+}
+
+/// Parses one of several words.
+pub(crate) fn word<T: ValueEnum>(text: &str) -> Result<T, String> {
+    T::from_str(text, true).map_err(|_| {
+        let all = T::value_variants().iter().filter_map(T::to_possible_value);
+        format!("write {}", Vec::from_iter(all.map(|it| it.get_name().to_owned())).join(" or "))
+    })
+}
+
+/// Parses items with commas between them. An empty list makes a node forget its earlier one.
+fn list<T>(text: &str, item: impl Fn(&str) -> Result<T, String>) -> Result<Vec<T>, String> {
+    text.split(',').filter(|it| !it.trim().is_empty()).map(item).collect()
+}
+
+pub(crate) fn hosts(text: &str) -> Result<Vec<String>, String> {
+    list(text, host)
+}
+
+pub(crate) fn load_balancers(text: &str) -> Result<Vec<Remote>, String> {
+    text.split(',').map(join).collect()
+}
+
+/// How a leader makes sure that it still leads when it answers reads.
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Reads {
+    /// It asks a majority.
+    Index,
+    /// It relies on clocks.
+    Lease,
+}
+
+/// How log lines are written.
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub enum LogFormat {
+    /// For people.
+    #[default]
+    Text,
+    /// One JSON object for each event.
+    Json,
+}
+
+impl Display for LogFormat {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if *self == LogFormat::Json { "json" } else { "text" })
+    }
+}
+
+/// The smallest limit for the size of an item, as in memcached.
+const MIN_ITEM_BYTES: usize = 1024;
+
+/// The smallest time limit for answers. With less, clients would see an error whenever a disk is slow.
+const MIN_ANSWER_WITHIN: Duration = Duration::from_millis(100);
+
+/// The smallest growth of the log between checkpoints. With less, the disk would do nothing else.
+const MIN_CHECKPOINT_AFTER: u64 = 64 * 1024;
+
+/// The smallest history. With less, a single transaction would often leave all watchers behind.
+const MIN_HISTORY_BYTES: u64 = 16 * 1024;
+
+/// Parses the largest size of an item, like memcached's `-I`: `1m`, `512k`, `2048`.
+pub fn item_size(text: &str) -> Result<usize, String> {
+    match usize::try_from(size(text)?) {
+        Ok(bytes @ MIN_ITEM_BYTES..=MAX_ITEM_BYTES) => Ok(bytes),
+        _ => Err(format!("`{text}` is out of bounds: from 1k to 8m")),
+    }
+}
+
+/// Parses the size of the history for watches; 0 for none.
+pub fn history_size(text: &str) -> Result<u64, String> {
+    match size(text)? {
+        bytes @ (0 | MIN_HISTORY_BYTES..=MAX_HISTORY_BYTES) => Ok(bytes),
+        number if number <= MAX_HISTORY_BYTES >> 20 && !text.contains(char::is_alphabetic) => {
+            Err(format!("a number without a unit counts bytes: for {number} MiB, write {number}m"))
+        }
+        _ => Err(format!("`{text}` is out of bounds: from 16k to 1g, or 0 for no watches")),
+    }
+}
+
+/// Parses the growth of the log after which a checkpoint is due.
+pub fn checkpoint_after(text: &str) -> Result<u64, String> {
+    match size(text)? {
+        bytes @ MIN_CHECKPOINT_AFTER.. => Ok(bytes),
+        _ => Err(format!("`{text}` is too small: at least 64k")),
+    }
+}
+
+/// Parses a host that is given without a port.
+fn without_port(text: &str) -> Option<Address> {
+    Address::parse(text).ok().filter(|address| address.port.is_none())
+}
+
+/// The IP address of a host that needs no look-up.
+fn known_ip(address: &Address) -> Option<IpAddr> {
+    let is_local = address.host.eq_ignore_ascii_case("localhost");
+    if is_local { Some(Ipv4Addr::LOCALHOST.into()) } else { address.ip() }
+}
+
+/// Parses an IP address for listening.
+pub fn listen(text: &str) -> Result<IpAddr, String> {
+    let ip = without_port(text).as_ref().and_then(known_ip);
+    ip.ok_or_else(|| format!("`{text}` is not an IP address without a port, e.g. 127.0.0.1"))
+}
+
+/// Parses an IP address and a port for listening.
+pub fn listen_at(text: &str) -> Result<SocketAddr, String> {
+    if base::input::RedisUrl::parse(text).is_ok_and(|url| url.is_tls) {
+        return Err("a URL does not turn on TLS at this port: write IP:PORT".to_owned());
+    }
+    let place = Address::parse(text).ok().as_ref().and_then(with_port);
+    place.ok_or_else(|| format!("`{text}` is not an IP address with a port, e.g. 10.0.0.9:11211"))
+}
+
+fn with_port(address: &Address) -> Option<SocketAddr> {
+    let port = address.port?;
+    // An IPv6 address may have the number of an interface.
+    known_ip(address).map(|ip| (ip, port).into()).or_else(|| address.to_string().parse().ok())
+}
+
+/// Parses the IP address of a node, or the name of its machine. Others must be able to reach it.
+pub fn ip(text: &str) -> Result<IpAddr, String> {
+    let ip = listen(text).or_else(|_| {
+        let found = without_port(text).and_then(|host| host.resolve(0).ok()).unwrap_or_default();
+        // A node without --listen needs one of the addresses that its machine has.
+        let is_here = |address: &&SocketAddr| UdpSocket::bind(address).is_ok();
+        let chosen = found.iter().find(is_here).or(found.first());
+        chosen.map(SocketAddr::ip).ok_or_else(|| {
+            format!("`{text}` is neither an IP address, e.g. 127.0.0.1, nor a known name")
+        })
+    })?;
+    if ip.is_unspecified() {
+        return Err(format!(
+            "others cannot reach this process at {ip}: give the address that they use, and add \
+             `--listen {ip}` to listen on all addresses"
+        ));
+    }
+    Ok(ip)
+}
+
+/// The place where a node serves HTTP.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum HttpAddress {
+    /// It does not serve HTTP.
+    Off,
+    /// At this port of the node's address for clients.
+    Port(u16),
+    /// At this address.
+    At(SocketAddr),
+}
+
+/// Parses the address for HTTP: `192.168.1.10:7080`, `7080`, or `off`.
+pub fn http(text: &str) -> Result<HttpAddress, String> {
+    let typed = text.trim();
+    if typed.is_empty() || typed.eq_ignore_ascii_case("off") {
+        return Ok(HttpAddress::Off);
+    }
+    let at = || with_port(&Address::with_schemes(typed, &["http"]).ok()?).map(HttpAddress::At);
+    typed.parse().map(HttpAddress::Port).ok().or_else(at).ok_or_else(|| {
+        format!(
+            "`{text}` is not a valid address for HTTP: write it like 192.168.1.10:7080, 7080 \
+            or off"
+        )
+    })
+}
+
+/// Parses the name by which browsers open the HTTP port. Empty for none.
+pub fn host(text: &str) -> Result<String, String> {
+    let typed = text.trim();
+    match typed.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_')) {
+        true => Ok(typed.to_ascii_lowercase()),
+        false => Err(format!(
+            "`{text}` is not the name of a host: write it like store.example.com, without scheme \
+             and port"
+        )),
+    }
+}
+
+/// Parses a load balancer's address for servers: `host:port`, or `host` for the default port. A name
+/// that cannot be looked up now has no address yet.
+pub fn join(text: &str) -> Result<Remote, String> {
+    load_balancer(text, LB_SERVER_PORT)
+}
+
+/// Like [`join`], with another default port.
+pub fn load_balancer(text: &str, default_port: u16) -> Result<Remote, String> {
+    let remote = Address::parse(text).and_then(|address| match address.remote(default_port) {
+        Some(remote) => Ok(remote.looked_up()),
+        // The system knows further forms of IP addresses.
+        None => Ok(address.resolve(default_port)?[0].into()),
+    });
+    remote.map_err(|why| format!("{why}; write it like 192.168.1.10:{default_port}"))
+}
+
+/// Parses the name of a node, which is also the name of its folder.
+pub fn node_name(text: &str) -> Result<String, String> {
+    let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+    if text.is_empty() || text.len() > 64 || !text.chars().all(plain) || text.starts_with('-') {
+        return Err(format!(
+            "`{text}` is not a valid node name: 1 to 64 letters, digits, `-` and `_`, e.g. srv-2"
+        ));
+    }
+    Ok(text.to_owned())
+}
+
+/// Parses what the names of a host's nodes end with. It leaves room for `srv-` and a number.
+pub fn host_name(text: &str) -> Result<String, String> {
+    node_name(text).ok().filter(|name| name.len() <= 56).ok_or_else(|| {
+        format!("`{text}` is not a valid name: 1 to 56 letters, digits, `-` and `_`, e.g. store-0")
+    })
+}
+
+/// Parses a port of the address for clients, or `off`.
+pub(crate) fn optional(text: &str) -> Result<HttpAddress, String> {
+    let place = http(text).ok().filter(|it| !matches!(it, HttpAddress::At(_)));
+    place.ok_or_else(|| format!("`{text}` is not a port: write it like 26379, or off"))
+}
+
+/// An address or a port to listen at.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Wanted<T> {
+    /// The address or the port.
+    pub place: T,
+    /// The node does without it if need be. As in Redis's `bind`, a dash marks that.
+    pub is_optional: bool,
+}
+
+impl<T> Wanted<T> {
+    pub(crate) fn parse(
+        text: &str,
+        read: impl Fn(&str) -> Result<T, String>,
+    ) -> Result<Self, String> {
+        let rest = text.trim().strip_prefix('-');
+        Ok(Wanted { place: read(rest.unwrap_or(text.trim()))?, is_optional: rest.is_some() })
+    }
+}
+
+impl<T: Display> Display for Wanted<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", if self.is_optional { "-" } else { "" }, self.place)
+    }
+}
+
+pub(crate) fn wanted_ips(text: &str) -> Result<Vec<Wanted<IpAddr>>, String> {
+    list(text, |ip| Wanted::parse(ip, listen))
+}
+
+/// `None` for the port 0.
+pub(crate) fn wanted_port(text: &str) -> Result<Option<Wanted<u16>>, String> {
+    Ok(Some(Wanted::parse(text, port)?).filter(|it| it.place != 0))
+}
+
+/// Parses the name or the number of a group.
+pub(crate) fn group(text: &str) -> Result<u32, String> {
+    let named = nix::unistd::Group::from_name(text.trim()).ok().flatten().map(|it| it.gid.as_raw());
+    named.or(text.trim().parse().ok()).ok_or_else(|| format!("this machine has no group `{text}`"))
+}
+
+pub(crate) fn proxies(text: &str) -> Result<Vec<ProxyPlace>, String> {
+    list(text, str::parse)
+}
+
+/// Parses the permissions of a file: `770`, `0770`, or TOML's `0o770`.
+pub(crate) fn mode(text: &str) -> Result<u32, String> {
+    let digits = text.trim().trim_start_matches("0o");
+    match u32::from_str_radix(digits, 8) {
+        Ok(mode @ 0..=0o777) if mode & 0o222 != 0 => Ok(mode),
+        Ok(0..=0o777) => Err(format!(
+            "with `{text}`, no client could connect: give the permissions, such as 770, and not a umask"
+        )),
+        _ => Err(format!("`{text}` is not a mode: write it in octal, like 700 or 770")),
+    }
+}
+
+/// Parses the memory for the buffers of clients: a size, or `auto`.
+pub fn buffers(text: &str) -> Result<u64, String> {
+    if text == "auto" { Ok(buffers_within(usable_bytes())) } else { size(text) }
+}
+
+fn buffers_within(usable_bytes: Option<u64>) -> u64 {
+    (usable_bytes.unwrap_or(u64::MAX) / 4).min(DEFAULT_MAX_BUFFER_BYTES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interval_is_never_zero() {
+        assert_eq!(interval("5ms"), Ok(Duration::from_millis(5)));
+        assert!(interval("0s").unwrap_err().contains("more than 0"));
+    }
+
+    #[test]
+    fn a_node_serves_at_least_one_client() {
+        assert_eq!(count("1"), Ok(1));
+        assert!(count("0").unwrap_err().contains("at least 1"));
+        assert!(count("-1").is_err() && count("many").unwrap_err().contains("whole number"));
+    }
+
+    #[test]
+    fn answers_take_neither_no_time_nor_for_ever() {
+        assert_eq!(answer_within("400ms"), Ok(AnswerWithin(Some(Duration::from_millis(400)))));
+        assert_eq!(answer_within("auto"), Ok(AnswerWithin(None)));
+        for bad in ["", "0", "99ms", "11s"] {
+            assert!(answer_within(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn the_name_of_a_load_balancer_is_kept() {
+        let address = |text: &str| Remote::Address(text.parse().unwrap());
+        assert_eq!(join("10.0.0.1"), Ok(address("10.0.0.1:5001")));
+        assert_eq!(join("[::1]:7"), Ok(address("[::1]:7")));
+        assert_eq!(join(" [::1] "), Ok(address("[::1]:5001")));
+        for (text, name) in [("localhost", "localhost:5001"), ("localhost:7", "localhost:7")] {
+            assert_eq!(join(text).unwrap().to_string(), name);
+        }
+        assert!(!join("no.such.name.invalid").unwrap().is_found());
+        for bad in ["127.0.0.1:x", "300.1.1.1", "a:b"] {
+            assert!(join(bad).unwrap_err().contains("like 192.168.1.10:5001"), "{bad}");
+        }
+    }
+
+    #[test]
+    fn ranges_go_up() {
+        let range_ms = |low, high| (Duration::from_millis(low), Duration::from_millis(high));
+        assert_eq!(range("200ms..400ms"), Ok(range_ms(200, 400)));
+        for bad in ["200ms", "400ms..200ms", "0..1ms", "1ms..1ms", "1..2", ".."] {
+            assert!(range(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn item_sizes_are_those_of_memcached() {
+        assert_eq!(item_size("1m"), Ok(1024 * 1024));
+        assert_eq!(item_size("512k"), Ok(512 * 1024));
+        assert_eq!(item_size("2048"), Ok(2048));
+        assert_eq!(item_size("2MB"), Ok(2 << 20));
+        for bad in ["", "m", "1", "9m", "-1", "99999999999999999999m"] {
+            assert!(item_size(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_history_is_off_or_of_a_useful_size() {
+        for (text, bytes) in [("0", 0), ("16k", 16 << 10), ("65536", 64 << 10), ("1G", 1 << 30)] {
+            assert_eq!(history_size(text), Ok(bytes), "{text}");
+        }
+        assert!(history_size("64").unwrap_err().contains("for 64 MiB, write 64m"));
+        for bad in ["64b", "15k", "2000", "1025m"] {
+            assert!(history_size(bad).unwrap_err().contains("from 16k to 1g"), "{bad}");
+        }
+        assert!(history_size("").is_err() && history_size("-1").is_err());
+    }
+
+    #[test]
+    fn checkpoints_are_not_due_all_the_time() {
+        assert_eq!(checkpoint_after("64m"), Ok(64 << 20));
+        assert_eq!(checkpoint_after("2g"), Ok(2 << 30));
+        for bad in ["", "0", "63k", "64x", "99999999999999999999g"] {
+            assert!(checkpoint_after(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn an_address_must_lead_somewhere() {
+        assert_eq!(ip("localhost"), Ok(IpAddr::V4(Ipv4Addr::LOCALHOST)));
+        assert!(ip("::1").is_ok() && ip(" [::1]") == ip("::1"));
+        for bad in ["", "0.0.0.0", "::", "127.0.0.1:80", "300.1.1.1"] {
+            assert!(ip(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn http_has_an_address_or_a_port_alone() {
+        let at = |text: &str| Ok(HttpAddress::At(text.parse().unwrap()));
+        assert_eq!(http("7080"), Ok(HttpAddress::Port(7080)));
+        assert_eq!(http("0.0.0.0:7080"), at("0.0.0.0:7080"));
+        assert_eq!(http("[::1]:7080"), at("[::1]:7080"));
+        assert_eq!(http("http://LocalHost:7080/"), at("127.0.0.1:7080"));
+        assert_eq!((http("OFF"), http("")), (Ok(HttpAddress::Off), Ok(HttpAddress::Off)));
+        for bad in ["on", "localhost", "1.2.3.4", ":7080", "70000"] {
+            assert!(http(bad).unwrap_err().contains("7080"), "{bad}");
+        }
+    }
+
+    #[test]
+    fn browsers_open_http_by_a_name_alone() {
+        assert_eq!(host("Store.example.com").as_deref(), Ok("store.example.com"));
+        assert_eq!(host("").as_deref(), Ok(""));
+        for bad in ["https://store.example.com", "store.example.com:443", "*.example.com", "a b"] {
+            assert!(host(bad).unwrap_err().contains("like store.example.com"), "{bad}");
+        }
+    }
+
+    #[test]
+    fn node_names_stay_in_their_folder() {
+        assert!(node_name("srv-1").is_ok());
+        for bad in ["", ".", "..", "a/b", "-x", "a b", "srv-1/../x"] {
+            assert!(node_name(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn modes_are_octal() {
+        for text in ["770", "0770", "0o770", " 770"] {
+            assert_eq!(mode(text), Ok(0o770), "{text}");
+        }
+        for bad in ["", "0", "444", "778", "1777", "rwx", "-1"] {
+            assert!(mode(bad).unwrap_err().contains("770"), "{bad}");
+        }
+    }
+
+    #[test]
+    fn buffers_follow_the_memory_unless_they_are_given() {
+        let found = [Some(512 << 20), Some(64 << 30), None].map(buffers_within);
+        assert_eq!(found, [128 << 20, DEFAULT_MAX_BUFFER_BYTES, DEFAULT_MAX_BUFFER_BYTES]);
+        assert_eq!(buffers("900g"), Ok(900 << 30));
+    }
+}

@@ -1,0 +1,180 @@
+//! The hosts of `--join`: their addresses, which of them is this host, and how many there are.
+//!
+//! A name may have no address yet, or an outdated one. So the names are looked up again until this
+//! host is in a cluster.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use base::os::dns::Remote;
+use tracing::warn;
+
+use super::location;
+use crate::data_dir::DataDir;
+use crate::operator::orders;
+use crate::output::CommandResult;
+
+/// The pause before a name without an address is looked up again.
+const LOOK_UP_EVERY: Duration = Duration::from_millis(250);
+
+/// Waits until the hosts have addresses: a container has none before its start. A server that has
+/// run before remembers them. Only a new cluster needs all its hosts, so otherwise those without an
+/// address are left out. They introduce themselves when they start.
+pub(crate) fn wait_for_names(hosts: &mut Vec<Remote>, data_dir: &DataDir) -> CommandResult {
+    let known: Vec<_> = data_dir.servers()?.into_iter().flat_map(|(_, it)| it.lbs).collect();
+    for host in hosts.iter_mut().filter(|host| !host.is_found()) {
+        if let Some(before) = known.iter().find(|it| it.to_string() == host.to_string()) {
+            *host = before.clone();
+        } else {
+            warn!("{host} of --join cannot be looked up yet: a new cluster waits for it");
+        }
+    }
+    while !hosts.iter().all(Remote::is_found) {
+        if can_start_with_found(hosts, data_dir)? {
+            hosts.retain(Remote::is_found);
+            break;
+        }
+        std::thread::sleep(LOOK_UP_EVERY);
+        *hosts = hosts.drain(..).map(Remote::looked_up).collect();
+    }
+    Ok(())
+}
+
+/// Whether the cluster exists, in this folder or at one of the hosts that have an address.
+fn can_start_with_found(hosts: &[Remote], data_dir: &DataDir) -> CommandResult<bool> {
+    if location::brings_cluster(data_dir)? {
+        // Only the first host may do that, so it must be known.
+        return Ok(hosts.first().is_some_and(Remote::is_found));
+    }
+    let is_member = location::cluster_of_folder(data_dir)?.is_some();
+    let mut found = hosts.iter().filter(|host| host.is_found());
+    Ok(found.any(|host| is_member || orders::reaches_leader(data_dir, host.address())))
+}
+
+/// Each host with all the addresses that one lookup has found.
+pub(super) struct JoinList(Vec<(Remote, Vec<SocketAddr>)>);
+
+impl JoinList {
+    /// Looks up all names at the same time. One that gets no answer keeps its last address.
+    pub(super) fn look_up(hosts: &[Remote]) -> Self {
+        std::thread::scope(|scope| {
+            let lookups = Vec::from_iter(hosts.iter().map(|host| scope.spawn(|| host.addresses())));
+            let found = lookups.into_iter().map(|lookup| lookup.join().unwrap_or_default());
+            JoinList(hosts.iter().cloned().zip(found).collect())
+        })
+    }
+
+    pub(super) fn ips(&self) -> impl Iterator<Item = IpAddr> {
+        self.0.iter().flat_map(|(_, addresses)| addresses).map(SocketAddr::ip)
+    }
+
+    /// The address from which this host sends to the others.
+    pub(super) fn source_address(&self) -> Option<IpAddr> {
+        let all = self.0.iter().flat_map(|(_, addresses)| addresses);
+        all.filter(|to| !location::is_local(to.ip())).find_map(|to| {
+            let any: IpAddr = if to.is_ipv4() {
+                Ipv4Addr::UNSPECIFIED.into()
+            } else {
+                Ipv6Addr::UNSPECIFIED.into()
+            };
+            let socket = UdpSocket::bind((any, 0)).ok()?;
+            // This only chooses a route. It sends nothing.
+            socket.connect(to).ok()?;
+            Some(socket.local_addr().ok()?.ip())
+        })
+    }
+
+    /// The hosts, with this one at the address `own`.
+    ///
+    /// A host's own name often leads elsewhere for itself than for others: to 127.0.1.1 on Debian, or
+    /// to all its interfaces. Such a name is replaced by `own`.
+    pub(super) fn with_own(
+        self,
+        own: SocketAddr,
+        is_local: impl Fn(IpAddr) -> bool,
+    ) -> Vec<Remote> {
+        let place = |(mut host, addresses): (Remote, Vec<SocketAddr>)| {
+            let is_own = addresses.contains(&own);
+            let is_local_name = !host.host().is_empty()
+                && !own.ip().is_loopback()
+                && addresses.iter().all(|at| {
+                    at.port() == own.port()
+                        && (at.ip().is_loopback() || is_own && is_local(at.ip()))
+                });
+            if is_local_name && addresses != [own] {
+                return own.into();
+            }
+            let usable = addresses.iter().find(|at| at.is_ipv4() == own.is_ipv4());
+            host.note(if is_own { own } else { usable.copied().unwrap_or(host.address()) });
+            host
+        };
+        self.0.into_iter().map(place).collect()
+    }
+}
+
+/// The number of hosts, with the one at `own`. Two names are two hosts, even while one of them has
+/// the other's address.
+pub(super) fn count(hosts: &[Remote], own: Option<SocketAddr>) -> usize {
+    let named = || hosts.iter().filter(|it| !it.host().is_empty());
+    let addresses = hosts.iter().map(Remote::address).chain(own);
+    let unnamed = addresses.filter(|at| named().all(|it| it.address() != *at));
+    let names = named().map(|it| it.to_string().to_lowercase().replace(".:", ":"));
+    (BTreeSet::from_iter(names).len() + BTreeSet::from_iter(unnamed).len()).max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::data_dir::{ServerSettings, Settings};
+
+    fn at(ip: &str) -> SocketAddr {
+        SocketAddr::new(ip.parse().unwrap(), 5001)
+    }
+
+    fn named(name: &str, ip: &str) -> Remote {
+        Remote::Named { name: format!("{name}:5001"), address: at(ip) }
+    }
+
+    #[test]
+    fn a_host_recognizes_its_own_name() {
+        let own = at("192.168.0.2");
+        let is_local = |ip: IpAddr| ip == own.ip() || ip == at("172.17.0.1").ip();
+        for (addresses, expected) in [
+            ("192.168.0.2", named("b", "192.168.0.2")),
+            ("127.0.1.1", own.into()),
+            ("127.0.1.1 192.168.0.2", own.into()),
+            ("172.17.0.1 192.168.0.2", own.into()),
+            ("192.168.0.1 192.168.0.2", named("b", "192.168.0.2")),
+            ("172.17.0.1", named("b", "172.17.0.1")),
+        ] {
+            let found = addresses.split(' ').map(at).collect();
+            let list = JoinList(vec![(Remote::named("b", 5001), found)]);
+            assert_eq!(list.with_own(own, is_local), [expected], "{addresses}");
+        }
+    }
+
+    #[test]
+    fn names_with_one_address_count_as_several_hosts() {
+        let own = Some(at("10.0.0.1"));
+        assert_eq!(count(&["a", "b", "c"].map(|name| named(name, "10.0.0.1")), own), 3);
+        assert_eq!(count(&["a", "A."].map(|name| named(name, "10.0.0.1")), own), 1);
+        assert_eq!(count(&[named("b", "10.0.0.2"), at("10.0.0.2").into()], own), 2);
+        assert_eq!(count(&[], None), 1);
+    }
+
+    #[test]
+    fn a_host_whose_name_is_gone_is_where_it_was() {
+        let temp = tempfile::tempdir().unwrap();
+        let data_dir = DataDir::at(temp.path()).unwrap();
+        let node = data_dir.node("srv-1");
+        let address = at("127.0.0.1");
+        let known = vec![named("a.test", "127.0.0.1")];
+        std::fs::create_dir(&node.dir).unwrap();
+        node.record(&Settings::Server(ServerSettings::new(address, address, known.clone())))
+            .unwrap();
+        let mut hosts = vec![Remote::named("a.test", 5001)];
+        wait_for_names(&mut hosts, &data_dir).unwrap();
+        assert_eq!(hosts, known);
+    }
+}

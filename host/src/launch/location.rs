@@ -1,0 +1,327 @@
+//! The place of a host among the hosts of its cluster.
+//!
+//! Each host has a load balancer, and its servers register with that and with those of `--join`. So
+//! the rules for several load balancers apply: only one founds the cluster, and only once all have
+//! answered that they know none.
+
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+
+use base::os::dns::Remote;
+use cluster::ids::ClusterId;
+use config::Config;
+use config::options::{ALSO_LISTEN, HOST_NAME, IP, JOIN, LISTEN, SPORT, STANDBY};
+use config::values::LB_SERVER_PORT;
+use config::values::Wanted;
+use nix::ifaddrs::getifaddrs;
+use nix::net::if_::InterfaceFlags;
+use storage::identity::Folder;
+
+use super::join::{self, JoinList};
+use crate::data_dir::{DataDir, Node, Settings};
+use crate::node::sockets::LOOPBACK;
+use crate::operator::hosts;
+use crate::output::{CommandResult, Failure};
+
+/// A server keeps so many addresses of load balancers without a check, which delays a start by a second.
+const MAX_UNCHECKED_ADDRESSES: usize = 8;
+
+/// Whether this host has the address.
+pub(crate) fn has(ip: IpAddr) -> bool {
+    !UdpSocket::bind((ip, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
+}
+
+/// The addresses of this host at which others may reach it, those of IPv4 first.
+fn outer_addresses() -> Vec<IpAddr> {
+    let all = getifaddrs().into_iter().flatten();
+    let all = all.filter(|it| it.flags.contains(InterfaceFlags::IFF_UP)).filter_map(|it| {
+        let address = it.address?;
+        let v4 = address.as_sockaddr_in().map(|it| it.ip()).filter(|ip| !ip.is_link_local());
+        let v6 = address.as_sockaddr_in6().map(|it| it.ip());
+        v4.map(IpAddr::V4).or(v6.filter(|ip| !ip.is_unicast_link_local()).map(IpAddr::V6))
+    });
+    let mut all: Vec<_> = all.filter(|ip| !ip.is_loopback() && has(*ip)).collect();
+    all.sort_by_key(IpAddr::is_ipv6);
+    all
+}
+
+/// Where this host and those of `--join` are now.
+pub(crate) struct Location {
+    /// See [`address`].
+    pub(crate) ip: Option<IpAddr>,
+    pub(crate) join: Vec<Remote>,
+}
+
+impl Location {
+    /// Looks up the hosts of `--join`, and finds this one, unless its address is given.
+    pub(crate) fn find(options: &Config, data_dir: &DataDir) -> CommandResult<Self> {
+        let list = JoinList::look_up(&options.join());
+        let ip = address(options.given(IP), &list, options, data_dir)?;
+        let own =
+            SocketAddr::new(ip.unwrap_or(LOOPBACK), options.given(SPORT).unwrap_or(LB_SERVER_PORT));
+        Ok(Location { ip, join: list.with_own(own, is_local) })
+    }
+
+    /// The `given` options with these addresses. Redis would serve the `loopback` ones, too.
+    pub(crate) fn apply(self, given: &Config, loopback: &[Wanted<IpAddr>]) -> Config {
+        let mut options = given.clone();
+        options.set_list(JOIN, self.join);
+        let Some(ip) = self.ip else { return options };
+        if !given.has(IP) {
+            options.set(IP, ip);
+        }
+        // With Redis's default `bind`, only clients are served at IPv6. A host that the others know by
+        // an IPv6 address needs all its ports there.
+        let serves_ipv6 = given.get(ALSO_LISTEN).iter().any(|it| it.place == Ipv6Addr::UNSPECIFIED);
+        if ip.is_ipv6() && serves_ipv6 && given.given(LISTEN) == Some(Ipv4Addr::UNSPECIFIED.into())
+        {
+            options.set(LISTEN, Ipv6Addr::UNSPECIFIED.into());
+        }
+        // Hosts at 127.0.0.2 and so on share their machine with one at 127.0.0.1.
+        if !ip.is_loopback() && !given.has(LISTEN) && !given.has(ALSO_LISTEN) {
+            options.set_list(ALSO_LISTEN, loopback.to_vec());
+        }
+        options
+    }
+
+    /// Whether nodes that were started with `options` have the wrong address, or the wrong hosts to wait
+    /// for. Servers follow the addresses of the other hosts by themselves.
+    pub(crate) fn contradicts(&self, options: &Config) -> bool {
+        self.ip != options.given(IP)
+            || listed(&self.join) != listed(&options.join())
+            || join::count(&self.join, own(options)) != count(options)
+    }
+}
+
+/// Whether an address leads to this host or stays on its link. Unlike [`has`], this is not misled by
+/// `ip_nonlocal_bind`.
+pub(crate) fn is_local(ip: IpAddr) -> bool {
+    ip.is_loopback()
+        || matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local())
+        || outer_addresses().contains(&ip)
+}
+
+/// The address by which others know this host: the `given` one, its own in `--join`, or the one from
+/// which it reaches those hosts. Nodes that listen at all addresses get one that it has today. `None`:
+/// the nodes keep theirs.
+fn address(
+    given: Option<IpAddr>,
+    hosts: &JoinList,
+    options: &Config,
+    data_dir: &DataDir,
+) -> CommandResult<Option<IpAddr>> {
+    let outer = outer_addresses();
+    let recorded = data_dir.nodes()?.iter().find_map(Node::readable_settings);
+    let recorded = recorded.map(|settings| settings.peer().ip());
+    let everywhere = options.given(LISTEN).filter(IpAddr::is_unspecified);
+    let any = everywhere.map(|listen| {
+        let first = outer.first().copied().filter(|ip| ip.is_ipv4() || listen.is_ipv6());
+        recorded.filter(|ip| outer.contains(ip)).or(first).unwrap_or(LOOPBACK)
+    });
+    let source = hosts.source_address();
+    // A member keeps its address. An earlier start without a cluster may have chosen a wrong one.
+    let is_member = cluster_of_folder(data_dir)?.is_some();
+    let kept = recorded.filter(|ip| is_member && outer.contains(ip));
+    let listed = hosts.ips().filter(|ip| outer.contains(ip));
+    let listed = listed.min_by_key(|ip| (Some(*ip) != kept, Some(*ip) != source));
+    let chosen = given.or(listed).or(source.map(|source| kept.unwrap_or(source))).or(any);
+    if !options.has(JOIN) {
+        return Ok(chosen);
+    }
+    let own = chosen.or(recorded).unwrap_or(LOOPBACK);
+    if own.is_loopback() && hosts.ips().any(|ip| !ip.is_loopback()) {
+        return Err(Failure::usage(format!(
+            "the hosts of --join cannot reach this one at {own}: give its address with --ip"
+        )));
+    }
+    Ok(Some(own))
+}
+
+/// This host as `--join` would name it. `None` without that option.
+pub(crate) fn own(options: &Config) -> Option<SocketAddr> {
+    let ip = options.given(IP).filter(|_| options.has(JOIN))?;
+    Some(SocketAddr::new(ip, options.given(SPORT).unwrap_or(LB_SERVER_PORT)))
+}
+
+/// What the names of new nodes end with, such as `10-0-0-2`. Hosts that start at the same time could
+/// not agree on numbers.
+pub(crate) fn name(options: &Config) -> Option<String> {
+    if options.has(HOST_NAME) {
+        return options.given(HOST_NAME);
+    }
+    let own = own(options)?;
+    let ip = own.ip().to_string().replace(['.', ':'], "-");
+    Some(if own.port() == LB_SERVER_PORT { ip } else { format!("{ip}-{}", own.port()) })
+}
+
+/// The number of hosts, with this one.
+pub(crate) fn count(options: &Config) -> usize {
+    join::count(&options.join(), own(options))
+}
+
+/// A new standby needs a cluster to follow.
+pub(crate) fn check_standby(options: &Config, data_dir: &DataDir) -> CommandResult {
+    match options.get(STANDBY) && !options.has(JOIN) && data_dir.servers()?.is_empty() {
+        true => {
+            Err(Failure::usage("a standby follows a cluster: name the hosts of that with --join"))
+        }
+        false => Ok(()),
+    }
+}
+
+/// Only the first host of `--join` makes a key. Another one would shut itself out.
+pub(crate) fn may_make_key(options: &Config, data_dir: &DataDir) -> CommandResult {
+    match options.join().first().filter(|first| Some(first.address()) != own(options)) {
+        Some(first) => Err(Failure::usage(format!(
+            "this host has no cluster key: copy cluster.key from the data folder of {first} to {}",
+            data_dir.place_for_key().display()
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// The value of `--join` for a server: the given hosts, this one at today's address, and the others
+/// that the server knows. A host without a disk has no record of its `new_lbs`.
+pub(crate) fn load_balancers(
+    options: &Config,
+    data_dir: &DataDir,
+    server: &Node,
+    new_lbs: &[SocketAddr],
+) -> CommandResult<Vec<Remote>> {
+    let is_alone = options.is_alone;
+    let recorded = data_dir.load_balancers()?.into_iter().map(|(_, lb)| lb.server);
+    let own = Vec::from_iter(recorded.chain(new_lbs.iter().copied()));
+    let mut more: Vec<_> = own.iter().copied().map(Remote::from).collect();
+    if let Some(Settings::Server(before)) = server.readable_settings().filter(|_| !is_alone) {
+        let was_own =
+            |at| own.iter().any(|own| at == SocketAddr::new(before.peer.ip(), own.port()));
+        // One that has no cluster yet would wait for ever for a host that was mistyped.
+        let is_member = matches!(Folder::look(&server.dir), Ok(Some(it)) if it.cluster.is_some());
+        let kept = before.lbs.iter().filter(|lb| !was_own(lb.address()));
+        let mut kept = kept.filter(|_| is_member || !options.has(JOIN)).cloned().collect();
+        forget_former(&mut kept, &options.join(), |lbs| hosts::answering(data_dir, lbs));
+        more.extend(kept);
+    }
+    let mut all = options.join();
+    for lb in more {
+        // The server must find this host's load balancer even if its own lookup of the name differs.
+        let is_own = lb.host().is_empty() && own.contains(&lb.address());
+        let is_listed = |it: &Remote| {
+            it.to_string() == lb.to_string() || it.address() == lb.address() && !is_own
+        };
+        if !all.iter().any(is_listed) {
+            all.push(lb);
+        }
+    }
+    Ok(all)
+}
+
+/// A host with a name introduces itself by each new address, and servers would dial all of them for
+/// ever. So once there are many, only those stay that are `answering`. A host that is merely down
+/// introduces itself again at its start.
+fn forget_former(
+    known: &mut Vec<Remote>,
+    join: &[Remote],
+    answering: impl FnOnce(&[SocketAddr]) -> Vec<SocketAddr>,
+) {
+    let has_name = |lb: &Remote| !lb.host().is_empty();
+    let unnamed = Vec::from_iter(known.iter().filter(|lb| !has_name(lb)).map(Remote::address));
+    if join.iter().any(has_name) && unnamed.len() > MAX_UNCHECKED_ADDRESSES {
+        let answering = answering(&unnamed);
+        known.retain(|lb| has_name(lb) || answering.contains(&lb.address()));
+    }
+}
+
+/// The hosts as the value of an option, if there are any.
+pub(crate) fn listed(hosts: &[Remote]) -> Option<String> {
+    hosts.iter().map(Remote::to_string).reduce(|list, host| format!("{list},{host}"))
+}
+
+// The hosts of one `--join` form one cluster, or refuse to start.
+//
+// A host *brings* a cluster if it was restored, or has run alone. Three such hosts would each lead their
+// own, and all grant the same lock. So only the first host of the list may bring one. As the lists may
+// differ, each host with data also asks the others which cluster they have.
+
+const ADVICE: &str = "Keep the data on one host, and name that first in --join everywhere. On the \
+                      others, move the data folder away, and copy only that host's cluster.key into a \
+                      new one: they fetch the data by themselves";
+
+/// The cluster of the folder's servers.
+pub(crate) fn cluster_of_folder(data_dir: &DataDir) -> CommandResult<Option<ClusterId>> {
+    let servers = data_dir.servers()?;
+    let mut members = servers.iter().filter(|(_, settings)| !settings.removed);
+    Ok(members.find_map(|(node, _)| Folder::look(&node.dir).ok()??.cluster))
+}
+
+/// Whether the folder has a cluster that has never known a load balancer of another host.
+pub(crate) fn brings_cluster(data_dir: &DataDir) -> CommandResult<bool> {
+    Ok(cluster_of_folder(data_dir)?.is_some() && hosts::other_lbs(data_dir).is_empty())
+}
+
+/// Refuses a host that brings a cluster, unless it is the first of `--join`.
+pub(crate) fn check_first(options: &Config, data_dir: &DataDir) -> CommandResult {
+    // After a restart at a new address, the host's own name may still have the old one.
+    let known = Vec::from_iter(data_dir.servers()?.into_iter().flat_map(|(_, it)| it.lbs));
+    let was_own = |first: &Remote| {
+        !first.host().is_empty() && known.iter().any(|it| it.to_string() == first.to_string())
+    };
+    match options
+        .join()
+        .first()
+        .filter(|first| Some(first.address()) != own(options) && !was_own(first))
+    {
+        Some(first) if brings_cluster(data_dir)? => Err(Failure::refused(format!(
+            "{} has a cluster of its own, as it was restored or has run alone, but the first host of \
+             --join is {first}. {ADVICE}",
+            data_dir.dir().display()
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Refuses to start beside a host with another cluster. The own load balancer must run already, so that
+/// two hosts which start at the same moment see each other.
+pub(crate) fn check_others(options: &Config, data_dir: &DataDir) -> CommandResult {
+    let Some(own) = cluster_of_folder(data_dir)? else { return Ok(()) };
+    // Between the hosts of one cluster, keys differ during a rotation.
+    let needs_key = brings_cluster(data_dir)?;
+    let difference = |other: SocketAddr| {
+        if needs_key && hosts::has_other_key(data_dir, other) {
+            return Some(format!("{other} of --join has another cluster key than this host"));
+        }
+        // After a recovery, the servers decide by themselves which cluster stays.
+        let is_foreign = |it: &ClusterId| *it != own && !own.is_rival_of(*it);
+        let theirs = hosts::status_at(data_dir, &[other])?.cluster.filter(is_foreign)?;
+        Some(format!("{other} of --join has the cluster {theirs}, and this host has {own}"))
+    };
+    let others = options
+        .join()
+        .into_iter()
+        .map(|it| it.address())
+        .filter(|it| Some(*it) != self::own(options));
+    let found = std::thread::scope(|scope| {
+        let asked = Vec::from_iter(others.map(|other| scope.spawn(move || difference(other))));
+        asked.into_iter().find_map(|answer| answer.join().ok()?)
+    });
+    found.map_or(Ok(()), |what| Err(Failure::refused(format!("{what}. {ADVICE}"))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silent_addresses_are_forgotten_if_they_are_many_and_hosts_have_names() {
+        let at = |port| Remote::from(SocketAddr::new(LOOPBACK, port));
+        let named = || Remote::named("a.test", LB_SERVER_PORT);
+        let left = |addresses, join| {
+            let mut known = (1..=addresses).map(at).chain([named()]).collect();
+            forget_former(&mut known, &[join], |asked| vec![asked[1]]);
+            known
+        };
+        assert_eq!(left(9, named()), [at(2), named()]);
+        assert_eq!(left(8, named()).len(), 9);
+        assert_eq!(left(9, at(1)).len(), 10);
+    }
+}

@@ -1,0 +1,246 @@
+//! Starts the nodes that a host lacks.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `location`, `join` | the host's address, and the other hosts |
+//! | `redis` | the options that depend on both Redis's directives and the data directory |
+//! | `redis_files` | Redis's files, at the first start and at a stop |
+//! | `founder` | the first server of a cluster that begins with data |
+
+pub mod founder;
+pub(crate) mod join;
+pub(crate) mod location;
+mod redis;
+pub mod redis_files;
+
+use std::net::SocketAddr;
+
+use config::options::{EXPECT, FOREGROUND, IP, JOIN, LISTEN, LOG_FORMAT, NEW_KEY, SERVERS};
+use config::values::LogFormat;
+use config::{Config, HostConfig, NodeKind};
+pub use redis::prepare;
+use redis_files::FirstStart;
+use tools::backup::restore::Founder;
+use transport::ClusterKey;
+
+use crate::data_dir::DataDir;
+use crate::node::announce::LbAddresses;
+use crate::node::{server, sockets};
+use crate::operator::{self, hosts};
+use crate::output::{CommandResult, Failure};
+use crate::supervisor::{Background, Reporter, Startup, Supervisor};
+
+/// The default number of servers in a new cluster.
+const DEFAULT_SERVERS: usize = 3;
+
+/// A node that a launch has tried to start.
+pub struct Started {
+    /// Its name.
+    pub name: String,
+    /// Load balancer or server.
+    pub kind: NodeKind,
+    /// Whether it has never run before.
+    pub is_new: bool,
+    /// Its addresses for clients and for nodes, if it has got that far.
+    pub addresses: Option<[SocketAddr; 2]>,
+    /// Its process, or why it was not admitted.
+    pub process: CommandResult<Background>,
+}
+
+/// One start of a host.
+pub struct Launch<'a> {
+    config: &'a HostConfig,
+    supervisor: &'a Supervisor<'a>,
+    /// Whether the nodes that this host lacks run on other hosts.
+    is_part: bool,
+    /// The servers that should run.
+    pub servers: Vec<String>,
+}
+
+/// Whether the data directory has only a part of its cluster, and no option asks for further nodes.
+pub fn is_part(options: &Config, data_dir: &DataDir) -> CommandResult<bool> {
+    Ok(!options.has(SERVERS) && !options.has(IP) && operator::is_spread(data_dir)?)
+}
+
+impl<'a> Launch<'a> {
+    /// Chooses the servers: those in the data directory, and new ones up to the requested number.
+    pub fn plan(
+        config: &'a HostConfig,
+        supervisor: &'a Supervisor<'a>,
+        is_part: bool,
+    ) -> CommandResult<Self> {
+        let options = &config.options;
+        let data_dir = supervisor.data_dir;
+        let mut servers = Vec::new();
+        let mut removed = Vec::new();
+        for (node, settings) in data_dir.servers()? {
+            let runs = node.running().is_some();
+            if settings.removed && !runs {
+                removed.push(node.name);
+            } else if settings.registered || runs {
+                servers.push(node.name);
+            }
+        }
+        // Removed servers are replaced only on request.
+        let wanted = match options.given(SERVERS) {
+            Some(wanted) if !options.get(FOREGROUND) => wanted,
+            None if is_part => 0,
+            // In the foreground, each start has the same command line, so it is no request.
+            wanted => wanted.unwrap_or(DEFAULT_SERVERS).saturating_sub(removed.len()),
+        };
+        // A server with a damaged record counts too.
+        let damaged =
+            data_dir.unreadable()?.iter().filter(|it| it.name.starts_with("srv-")).count();
+        let wanted = wanted.saturating_sub(damaged);
+        if let Some(host) = location::name(options) {
+            let further = (2..).map(|number| format!("srv-{host}_{number}"));
+            let all = std::iter::once(format!("srv-{host}")).chain(further);
+            let free = all.filter(|name| !servers.contains(name) && !removed.contains(name));
+            let new = Vec::from_iter(free.take(wanted.saturating_sub(servers.len())));
+            servers.extend(new);
+        }
+        let taken =
+            if servers.len() < wanted { hosts::names_elsewhere(data_dir)? } else { Vec::new() };
+        while servers.len() < wanted {
+            options.check_server()?;
+            servers.push(data_dir.next_server_name(&[&servers[..], &taken].concat())?);
+        }
+        Ok(Launch { config, supervisor, is_part, servers })
+    }
+
+    /// Starts all that does not run. The load balancers come first, so clients wait there while the data
+    /// are loaded.
+    pub fn start(&self) -> CommandResult<Vec<Started>> {
+        let options = &self.config.options;
+        let data_dir = self.supervisor.data_dir;
+        let memory = self.supervisor.memory();
+        let layout = self.config.redis.files.as_ref();
+        let first_start = match layout.filter(|_| memory.is_none()) {
+            Some(layout) => FirstStart::of(data_dir, layout, location::count(options) > 1)?,
+            None => None,
+        };
+        location::check_first(options, data_dir)?;
+        let mut started = self.start_lbs()?;
+        location::check_others(options, data_dir)?;
+        if let Some(memory) = memory {
+            memory.begin_with(redis_files::in_memory(layout)?);
+        } else if let Some((files, name)) = first_start.zip(self.servers.first())
+            && let Err(failure) = self.load(files, name)
+        {
+            started.into_iter().flat_map(|it| it.process).for_each(Background::terminate);
+            return Err(failure);
+        }
+        let new_lbs = Vec::from_iter(started.iter().filter_map(|it| Some(it.addresses?[1])));
+        started.extend(self.start_servers(&self.servers, &new_lbs)?);
+        Ok(started)
+    }
+
+    fn start_lbs(&self) -> CommandResult<Vec<Started>> {
+        let data_dir = self.supervisor.data_dir;
+        let mut options = self.config.options.clone();
+        if self.supervisor.is_host()
+            && self.supervisor.memory().is_none()
+            && !data_dir.key_file().exists()
+        {
+            location::may_make_key(&options, data_dir)?;
+            ClusterKey::load_or_create(&data_dir.place_for_key()).map_err(Failure::usage_of)?;
+            // The servers of this directory would get the new key, too.
+            options.set(NEW_KEY, data_dir.nodes()?.is_empty());
+        }
+        let mut nodes =
+            Vec::from_iter(data_dir.load_balancers()?.into_iter().map(|(node, _)| node));
+        let is_new = nodes.is_empty();
+        // The list of --join may have been corrected since a start that formed no cluster.
+        if is_new || options.has(JOIN) {
+            options.set(EXPECT, self.servers.len().max(1) * location::count(&options));
+        }
+        if is_new && !self.is_part {
+            let name = format!("lb-{}", location::name(&options).as_deref().unwrap_or("1"));
+            if let Some(cluster) =
+                location::cluster_of_folder(data_dir)?.filter(|_| options.has(JOIN))
+            {
+                // It would adopt the cluster of whichever host reports first.
+                founder::remember(data_dir, &name, cluster)?;
+            }
+            nodes.push(data_dir.node(&name));
+        }
+        let kind = NodeKind::LoadBalancer;
+        let mut started = Vec::new();
+        for (place, node) in nodes.into_iter().enumerate().filter(|(_, it)| it.running().is_none())
+        {
+            let mut process =
+                self.supervisor.start(kind, &node.name, &options.for_node(kind, place == 0))?;
+            let LbAddresses { client, server, .. } = process.wait_for_lb()?;
+            let addresses = Some([client, server]);
+            started.push(Started {
+                name: node.name,
+                kind,
+                is_new,
+                addresses,
+                process: Ok(process),
+            });
+        }
+        Ok(started)
+    }
+
+    /// Makes the server `name` from Redis's files.
+    fn load(&self, files: FirstStart, name: &str) -> CommandResult {
+        let data_dir = self.supervisor.data_dir;
+        let node = data_dir.node(name);
+        if node.running().is_some() {
+            return Err(Failure::refused(format!(
+                "{name} runs without data: `store down` stops it"
+            )));
+        }
+        let plan =
+            server::plan(&self.config.options.for_node(NodeKind::Server, false), data_dir, &node)?;
+        files.load(|state| {
+            // No cluster has had it, so it holds only the log of a start that has failed.
+            let _ = std::fs::remove_dir_all(&node.dir);
+            let sockets =
+                plan.place.bind(plan.options.given(LISTEN), sockets::choose_another, &[])?;
+            let founder = Founder {
+                name: name.to_owned(),
+                peer: sockets.peer_address,
+                client: sockets.client_address,
+                keeps_revisions: false,
+            };
+            founder::found(data_dir, &founder, state, |_| Ok(())).map(drop)
+        })
+    }
+
+    /// Starts those of these servers that do not run, all at once. `new_lbs` have just started.
+    pub fn start_servers(
+        &self,
+        names: &[String],
+        new_lbs: &[SocketAddr],
+    ) -> CommandResult<Vec<Started>> {
+        let host = &self.config.options;
+        let data_dir = self.supervisor.data_dir;
+        let kind = NodeKind::Server;
+        let mut starting = Vec::new();
+        for node in names.iter().map(|it| data_dir.node(it)).filter(|it| it.running().is_none()) {
+            let mut options = host.for_node(kind, false);
+            if self.supervisor.is_host() {
+                options.set_list(JOIN, location::load_balancers(host, data_dir, &node, new_lbs)?);
+            }
+            let plan = server::plan(&options, data_dir, &node)?;
+            starting.push((self.supervisor.start(kind, &node.name, &options)?, node.name, plan));
+        }
+        let is_json = self.supervisor.is_host() && host.get(LOG_FORMAT) == LogFormat::Json;
+        let reporter = if is_json { Reporter::Json } else { Reporter::Text };
+        // All of them read their files at the same time, and then register.
+        let mut serving = Vec::from_iter(starting.into_iter().map(|(process, name, plan)| {
+            (name, !plan.registered, Startup::wait_serving(process, data_dir, &plan, reporter))
+        }));
+        // The first failure decides the exit code, and one that never served may cause the others.
+        serving.sort_by_key(|(_, _, startup)| startup.is_ok());
+        let accepted =
+            if host.has(JOIN) { Startup::wait_accepted_patiently } else { Startup::wait_accepted };
+        let started = serving.into_iter().map(|(name, is_new, startup)| {
+            let addresses = startup.as_ref().ok().map(|it| [it.client, it.peer]);
+            Started { name, kind, is_new, addresses, process: startup.and_then(accepted) }
+        });
+        Ok(started.collect())
+    }
+}

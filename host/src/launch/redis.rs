@@ -1,0 +1,148 @@
+//! The options that depend on both Redis's directives and the data directory.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write};
+use std::net::UdpSocket;
+use std::os::fd::IntoRawFd;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use base::os::files::{Disk, FILE_MODE, FileSystem as _};
+use config::options::*;
+use config::values::LB_SERVER_PORT;
+use config::{Config, HostConfig, Origin};
+use model::settings::{REDIS_CONF, RedisConf};
+use nix::sys::memfd::{MFdFlags, memfd_create};
+
+use super::location;
+use crate::data_dir::DataDir;
+use crate::node::sockets::LOOPBACK;
+use crate::operator::{access, hosts};
+use crate::output::{CommandResult, complain};
+
+/// The file in the data directory from which nodes read the directives.
+pub(super) const DIRECTIVES: &str = "directives";
+
+/// Completes the options of a host that is about to start.
+pub fn prepare(
+    HostConfig { options, redis }: &mut HostConfig,
+    data_dir: &DataDir,
+) -> CommandResult {
+    location::check_standby(options, data_dir)?;
+    set_password(options, redis.password.as_deref(), data_dir)?;
+    check_plain_port(options, data_dir)?;
+    if let Some(directives) = &redis.directives {
+        set_directives(options, directives, data_dir)?;
+    }
+    // Several Redis on one machine differ only in --port and --dir.
+    let lbs = data_dir.load_balancers()?;
+    let knows_others =
+        lbs.len() > 1 || data_dir.servers()?.len() > 1 || !hosts::other_lbs(data_dir).is_empty();
+    let is_down = data_dir.nodes()?.iter().all(|node| node.running().is_none());
+    options.is_alone = redis.is_one_process && !options.has(JOIN) && is_down && !knows_others;
+    let ip = options.given(LISTEN).or(options.given(IP)).unwrap_or(LOOPBACK);
+    let is_new = redis.files.is_some() && lbs.is_empty() && !options.has(JOIN);
+    if is_new
+        && !options.is_alone
+        && !options.has(SPORT)
+        && UdpSocket::bind((ip, LB_SERVER_PORT)).is_err()
+    {
+        options.set(SPORT, 0);
+    }
+    Ok(())
+}
+
+/// Turns `requirepass` into a file of users. So each port asks for the password from its first
+/// connection on, and no node has it on its command line.
+fn set_password(options: &mut Config, password: Option<&str>, data_dir: &DataDir) -> CommandResult {
+    let file = data_dir.dir().join("requirepass");
+    let is_in_use = || access::files(data_dir).iter().any(|it| it.users.as_ref() == Some(&file));
+    match password {
+        None if !options.has(AUTH_FILE) && is_in_use() => {
+            complain!("store: the password of an earlier start stays: --requirepass '' removes it");
+        }
+        Some("") if is_in_use() => options.set_file(AUTH_FILE, None),
+        None | Some("") => {}
+        Some(password) => {
+            let file =
+                write(options, &file, &format!("default:{}\n", password.replace(':', "\\:")))?;
+            options.set_file(AUTH_FILE, Some(&file));
+        }
+    }
+    Ok(())
+}
+
+/// Release 0.5 served only `tls-port`. Where clients need certificates, no upgrade opens a way around them.
+fn check_plain_port(options: &mut Config, data_dir: &DataDir) -> CommandResult {
+    let was_closed = data_dir.load_balancers()?.first().is_some_and(|(_, lb)| {
+        let had_certificates = lb.options.given(TLS_CLIENT_CA).flatten().is_some();
+        // Later releases give each node in Redis's place its directives.
+        let is_old = lb.options.given(DIRECTIVES_FILE).is_none()
+            && lb.options.given(PLAIN_PORT).is_none()
+            && lb.options.given(UNIX_PLAIN).is_none();
+        lb.options.given(KEEP_TLS_ONLY).unwrap_or(had_certificates && is_old)
+    });
+    let is_asked = options.origin(PLAIN_PORT).is_some_and(|it| it != Origin::Redis);
+    let stays_closed = was_closed && !is_asked && options.given(TLS_CLIENT_CA) != Some(None);
+    if was_closed {
+        options.set(KEEP_TLS_ONLY, stays_closed);
+    }
+    if stays_closed && options.origin(UNIX_PLAIN) == Some(Origin::Redis) {
+        options.unset(UNIX_PLAIN);
+        complain!(
+            "store: the Unix socket still needs TLS, as before the upgrade: --unix-plain ends that"
+        );
+    }
+    match options.get(PLAIN_PORT).filter(|_| !is_asked).map(|it| it.place) {
+        Some(port) if stays_closed => {
+            options.unset(PLAIN_PORT);
+            complain!(
+                "store: port {port} stays closed, as clients have needed certificates so far: --plain-port {port} opens it"
+            );
+        }
+        Some(port) => {
+            complain!("store: port {port} is served without TLS, as by Redis: port 0 closes it");
+        }
+        None => {}
+    }
+    Ok(())
+}
+
+fn set_directives(options: &mut Config, directives: &str, data_dir: &DataDir) -> CommandResult {
+    let file = data_dir.dir().join(DIRECTIVES);
+    // Without a disk, `CONFIG GET` must promise no file.
+    let is_true = |line: &&str| {
+        !(options.get(MEMORY_ONLY)
+            && (line.starts_with("appendonly ") || line.starts_with("save ")))
+    };
+    let mut text = Vec::from_iter(directives.lines().filter(is_true)).join("\n");
+    let had_rights = fs::read_to_string(&file).is_ok_and(|it| RedisConf(&it).has_had_rights());
+    if had_rights && !RedisConf(directives).has_had_rights() {
+        text += &format!("\n{REDIS_CONF} ended");
+    }
+    let file = write(options, &file, &text)?;
+    options.set_file(DIRECTIVES_FILE, Some(&file));
+    Ok(())
+}
+
+/// Gives `file` this text, and returns the path at which nodes read it.
+fn write(options: &Config, file: &Path, text: &str) -> anyhow::Result<PathBuf> {
+    if options.get(MEMORY_ONLY) {
+        return file_in_memory(text).context("cannot keep the options in memory");
+    }
+    // A full disk must not keep nodes from starting as before.
+    if !fs::read(file).is_ok_and(|before| before == text.as_bytes()) {
+        Disk::replace(file, text.as_bytes())
+            .with_context(|| format!("cannot write {}", file.display()))?;
+    }
+    Ok(file.to_owned())
+}
+
+/// Makes a file that is on no disk, and lasts as long as this process.
+fn file_in_memory(text: &str) -> io::Result<PathBuf> {
+    let mut file = File::from(memfd_create("options", MFdFlags::MFD_CLOEXEC)?);
+    file.set_permissions(Permissions::from_mode(FILE_MODE))?;
+    file.write_all(text.as_bytes())?;
+    Ok(format!("/proc/self/fd/{}", file.into_raw_fd()).into())
+}

@@ -1,0 +1,133 @@
+//! From a node's options to the configurations that its crates take.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use base::os::sync::locked;
+use config::options::*;
+use config::values::{HttpAddress, Reads};
+use config::{Config, NodeKind, Record};
+use frontend::PortOptions;
+use lb::config::LbConfig;
+use server::config::{BackupPlan, HttpAccess, ServerConfig};
+use tools::backup::repository::Location;
+
+use crate::output::{CommandResult, complain};
+use crate::process::{open_files, reexec};
+
+/// Within the time after which a server counts as silent, several heartbeats must come. A longer
+/// interval is shortened to this.
+pub(super) const MAX_HEARTBEAT: Duration = Duration::from_millis(300);
+
+/// The options that count at a node which is `given` these now. Each warning is printed once.
+pub(super) fn resolve(
+    given: &Config,
+    before: Option<&Record>,
+    kind: NodeKind,
+) -> CommandResult<Config> {
+    static WARNED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let before = &before.cloned().unwrap_or_default();
+    if reexec::has_served() {
+        return Ok(config::resume(given, before, kind)?);
+    }
+    let (options, warnings) = config::resolve(given, before, kind)?;
+    for warning in warnings.iter().filter(|it| locked(&WARNED).insert((*it).clone())) {
+        complain!("store: warning: {warning}");
+    }
+    Ok(options)
+}
+
+/// The server `name`, which has its files in `dir`, and knows no others yet.
+pub(super) fn server(options: &Config, name: &str, dir: &Path, key_file: PathBuf) -> ServerConfig {
+    let backup_to = options.given(BACKUP_TO).filter(|it| *it != Location::Folder(PathBuf::new()));
+    let keep_log = options.get(KEEP_LOG);
+    ServerConfig {
+        heartbeat: options.get(HEARTBEAT).min(MAX_HEARTBEAT),
+        election_timeout: options.get(ELECTION_TIMEOUT),
+        election_timeout_limit: options.get(ELECTION_TIMEOUT_LIMIT),
+        lease_reads: options.get(READS) == Reads::Lease,
+        dead_after: options.get(DEAD_AFTER),
+        standby: options.get(STANDBY),
+        max_value_bytes: options.get(MAX_ITEM_SIZE),
+        checkpoint_after_bytes: options.get(CHECKPOINT_AFTER),
+        keep_log: keep_log && backup_to.is_none(),
+        memory_bytes: options.given(MEMORY_LIMIT).filter(|bytes| *bytes > 0),
+        eviction: options.get(EVICT),
+        history_bytes: options.get(HISTORY_SIZE),
+        backups: backup_to.map(|to| BackupPlan {
+            every: options.get(BACKUP_EVERY),
+            to,
+            keep: options.get(KEEP),
+            keep_log,
+        }),
+        clients: client_port(options, 1),
+        http: http_access(options),
+        options: options.settings(),
+        ..ServerConfig::new(name, dir, key_file)
+    }
+}
+
+/// The load balancer `name`, which has its files in `dir`.
+pub(super) fn load_balancer(
+    options: &Config,
+    name: &str,
+    dir: &Path,
+    key_file: PathBuf,
+) -> LbConfig {
+    let ports = if options.get(SENTINEL_PORT) == HttpAddress::Off { 1 } else { 2 };
+    LbConfig {
+        expect: options.get(EXPECT),
+        policy: options.get(POLICY),
+        max_value_bytes: options.get(MAX_ITEM_SIZE),
+        clients: client_port(options, ports),
+        http: HttpAccess { follows_clients: !options.has(HTTP), ..http_access(options) },
+        options: options.settings(),
+        ..LbConfig::new(name, dir, key_file)
+    }
+}
+
+pub(super) fn http_access(options: &Config) -> HttpAccess {
+    HttpAccess {
+        token_file: options.get(HTTP_TOKEN_FILE),
+        hosts: options.get(HTTP_HOST),
+        follows_clients: false,
+    }
+}
+
+/// With no more connections than the process may open files, if it has so many `ports` with that limit.
+fn client_port(options: &Config, ports: usize) -> PortOptions {
+    let wanted = options.get(MAX_CONNECTIONS).saturating_mul(ports);
+    PortOptions {
+        max_connections: open_files::for_clients(wanted) / ports,
+        ..options.client_port()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use config::Origin;
+
+    use super::*;
+
+    #[test]
+    fn the_defaults_of_options_are_those_of_the_configurations() {
+        let (none, dir, key) = (&Config::default(), Path::new("d"), PathBuf::new);
+        let clients = PortOptions::default;
+        let server = ServerConfig { clients: clients(), ..server(none, "a", dir, key()) };
+        assert_eq!(format!("{server:?}"), format!("{:?}", ServerConfig::new("a", dir, key())));
+        let lb = LbConfig { clients: clients(), ..load_balancer(none, "a", dir, key()) };
+        assert_eq!(format!("{lb:?}"), format!("{:?}", LbConfig::new("a", dir, key())));
+    }
+
+    #[test]
+    fn a_long_heartbeat_is_shortened_and_backups_have_their_defaults() {
+        let mut options = Config::default();
+        options.parse(&HEARTBEAT, "2s", Origin::Typed).unwrap();
+        options.parse(&BACKUP_TO, "/b", Origin::Typed).unwrap();
+        let config = server(&options, "a", Path::new("a"), PathBuf::new());
+        assert_eq!(config.heartbeat, MAX_HEARTBEAT);
+        assert_eq!(config.backups, Some(BackupPlan::to("/b".parse().unwrap())));
+    }
+}

@@ -1,0 +1,79 @@
+//! This process's command line, and the passwords in it.
+
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::FileExt;
+use std::sync::LazyLock;
+
+use model::settings::directives::{self, Syntax};
+
+/// In /proc/self/stat, the address of the arguments follows so many fields after the program's name.
+const FIELDS_BEFORE_ADDRESS: usize = 45;
+
+/// The arguments as they were given.
+pub(crate) static ALL: LazyLock<Vec<OsString>> = LazyLock::new(|| std::env::args_os().collect());
+
+/// For each argument, where the password begins that fills the rest of it.
+pub(crate) fn passwords(arguments: &[OsString]) -> impl Iterator<Item = Option<usize>> {
+    let mut directive = None;
+    arguments.iter().map(move |argument| {
+        let bytes = argument.as_bytes();
+        let mut value_at = 0;
+        if let Some(flag) = bytes.strip_prefix(b"--") {
+            let name = flag.split(|byte| b"= ".contains(byte)).next()?;
+            directive = directives::find(name);
+            value_at = name.len() + "--=".len();
+        }
+        let value = bytes.get(value_at..)?;
+        if directive.take_if(|it| it.syntax == Syntax::Password).is_some() {
+            return (!value.is_empty()).then_some(value_at);
+        }
+        let mark = value.iter().position(|byte| b"><".contains(byte))?;
+        (directive?.name == "user").then_some(value_at + mark + 1)
+    })
+}
+
+/// Overwrites the passwords where `ps` reads them.
+pub(crate) fn hide_passwords() -> io::Result<()> {
+    if passwords(&ALL).all(|it| it.is_none()) {
+        return Ok(());
+    }
+    let mut given = Vec::<u8>::new();
+    let mut hidden = Vec::new();
+    for (argument, password_at) in ALL.iter().zip(passwords(&ALL)) {
+        let bytes = argument.as_bytes();
+        given.extend(bytes.iter().chain(&[0]));
+        hidden.extend(&bytes[..password_at.unwrap_or(bytes.len())]);
+        hidden.resize(given.len() - 1, b'*');
+        hidden.push(0);
+    }
+    let stat = fs::read_to_string("/proc/self/stat")?;
+    let field = stat.rsplit(") ").next().and_then(|it| it.split(' ').nth(FIELDS_BEFORE_ADDRESS));
+    let address = field.and_then(|it| it.parse().ok()).ok_or(io::ErrorKind::Unsupported)?;
+    let memory = File::options().read(true).write(true).open("/proc/self/mem")?;
+    let mut found = vec![0; given.len()];
+    memory.read_exact_at(&mut found, address)?;
+    // An emulator or a loader may have arguments of its own there.
+    if found != given {
+        return Err(io::ErrorKind::Unsupported.into());
+    }
+    memory.write_all_at(&hidden, address)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passwords_are_found_in_each_form_of_a_flag() {
+        let line = "store|--requirepass|pw|a.conf|--Masterauth=pw|--primaryauth pw|--user|u|>pw|+get|--dir|>d";
+        let arguments = Vec::from_iter(line.split('|').map(OsString::from));
+        let shown = line
+            .split('|')
+            .zip(passwords(&arguments))
+            .map(|(it, at)| &it[..at.unwrap_or(it.len())]);
+        assert_eq!(Vec::from_iter(shown).join("|"), line.replace("pw", ""));
+    }
+}

@@ -1,0 +1,72 @@
+//! The process of a host: `store redis-server`, with or without a disk, and `store up --foreground`.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `states` | its life, from loading to stopping |
+//! | `readiness` | whether it serves |
+//! | `memory_only` | whether it has a disk |
+//! | `daemon` | its way into the background |
+
+mod daemon;
+mod memory_only;
+mod readiness;
+mod states;
+
+use config::HostConfig;
+use config::options::{FOREGROUND, MEMORY_ONLY};
+pub use daemon::is_daemon;
+use tracing::warn;
+
+use crate::data_dir::DataDir;
+use crate::data_dir::command_lock::CommandLock;
+use crate::launch::redis_files;
+use crate::output::CommandResult;
+use crate::process::logging::logfile;
+use crate::process::pid_file::PidFile;
+use crate::process::{arguments, lifeline, reexec};
+use crate::supervisor::Foreground;
+
+/// Runs the host until it stops, or with `daemonize yes` until it serves. Returns the configuration
+/// instead if its nodes need no such process, or the data directory has running nodes already.
+pub fn run(mut config: HostConfig) -> CommandResult<Option<HostConfig>> {
+    let data_dir = DataDir::at(&config.options.dir())?;
+    memory_only::choose(&mut config, &data_dir)?;
+    let has_disk = !config.options.get(MEMORY_ONLY);
+    if has_disk {
+        DataDir::create(data_dir.dir())?;
+    }
+    if config.options.get(FOREGROUND) || is_daemon() || reexec::began_empty().is_some() {
+        return serve(config, &data_dir).map(|()| None);
+    }
+    if !config.redis.is_one_process {
+        return Ok(Some(config));
+    }
+    let lock = has_disk.then(|| CommandLock::to_start(&data_dir)).transpose()?;
+    let is_in_use = lifeline::listener(data_dir.dir()).is_some()
+        || data_dir.nodes()?.iter().any(|it| it.running().is_some());
+    match has_disk && is_in_use {
+        true => Ok(Some(config)),
+        false => daemon::daemonize(lock).map(|()| None),
+    }
+}
+
+fn serve(config: HostConfig, data_dir: &DataDir) -> CommandResult {
+    let process = Foreground::begin(data_dir, &config)?;
+    CommandLock::release_share(data_dir);
+    if let Some(path) = &config.redis.logfile
+        && let Err(error) = logfile::start(path)
+    {
+        warn!("cannot write the logfile {}: {error}", path.display());
+    }
+    if let Err(error) = arguments::hide_passwords() {
+        warn!("the list of processes shows a password ({error}): use STORE_REQUIREPASS or a file");
+    }
+    config.redis.config_file.iter().for_each(|path| frontend::set_config_file(path));
+    let _pid_file = config.redis.pidfile.as_deref().map(PidFile::at);
+    process.run(move |process| states::live(config, process))?;
+    // A start that was interrupted still has the lock, and has served nobody.
+    match process.memory().is_none().then(|| CommandLock::try_take(data_dir)).transpose()? {
+        Some(Some(_lock)) => redis_files::save_final(data_dir),
+        _ => Ok(()),
+    }
+}

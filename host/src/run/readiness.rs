@@ -1,0 +1,75 @@
+//! Whether a host serves, and how it says so.
+
+use std::net::SocketAddr;
+
+use base::os::systemd;
+use client::Access;
+use client::status::{self, Peer};
+use cluster::readiness;
+use cluster::status::{State, Status, Vote};
+use config::Config;
+use config::options::{JOIN, LISTEN, LOG_FORMAT, UNIX_ONLY, UNIX_SOCKET};
+use config::values::LogFormat;
+use serde_json::json;
+
+use crate::data_dir::DataDir;
+use crate::operator::{Cluster, query};
+use crate::output::emit;
+use crate::process::logging::logfile;
+use crate::supervisor::Foreground;
+
+/// Scripts and Testcontainers wait for these words of Redis on standard output.
+pub(super) const READY: &str = "Ready to accept connections";
+
+/// The address for clients, once the cluster serves there. `own` is that of the host's load balancer.
+pub(super) fn serves_at(
+    options: &Config,
+    process: &Foreground,
+    own: Option<SocketAddr>,
+) -> Option<SocketAddr> {
+    let status = match process.memory() {
+        Some(memory) => {
+            let access = Access::by_key(&memory.key);
+            let asked = query::wait_for(status::ask(bound(options, own?), query::ANSWER, &access));
+            asked.ok()?.and_then(Peer::load_balancer).ok()?
+        }
+        None => Cluster::of_folder(&process.data_dir).ok()?.status().ok()?,
+    };
+    readiness::balancer(&status).ok()?;
+    let has_roles = !options.has(JOIN) || servers_have_roles(&process.data_dir, &status);
+    status.lb.filter(|_| has_roles).map(|lb| lb.client)
+}
+
+/// Whether this host's running servers vote or are standbys. Operators stop the next host once this
+/// one is ready. If that came before a replacement has its vote, no majority would be left.
+fn servers_have_roles(data_dir: &DataDir, status: &Status) -> bool {
+    let has_role = |peer| {
+        let mut live =
+            status.servers.values().filter(|it| it.peer == peer && it.state == State::Live);
+        live.any(|server| server.vote == Some(Vote::Voter) || server.standby)
+    };
+    let servers = data_dir.servers().unwrap_or_default();
+    servers.iter().all(|(node, own)| own.removed || node.running().is_none() || has_role(own.peer))
+}
+
+fn bound(options: &Config, client: SocketAddr) -> SocketAddr {
+    SocketAddr::new(options.given(LISTEN).unwrap_or(client.ip()), client.port())
+}
+
+/// Says that clients are served at this address.
+pub(super) fn announce(options: &Config, client: SocketAddr) {
+    let socket = options.get(UNIX_SOCKET).filter(|_| options.get(UNIX_ONLY));
+    let at = socket.map_or(bound(options, client).to_string(), |it| it.display().to_string());
+    let message = format!("{READY} at {at}");
+    systemd::started(&message);
+    let line = match options.get(LOG_FORMAT) {
+        LogFormat::Text => message,
+        LogFormat::Json => {
+            let now = jiff::Timestamp::now().to_string();
+            json!({ "timestamp": now, "level": "INFO", "fields": { "message": message } })
+                .to_string()
+        }
+    };
+    logfile::copy(format!("{line}\n").as_bytes());
+    emit!("{line}");
+}

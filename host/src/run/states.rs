@@ -1,0 +1,263 @@
+//! The life of a host.
+//!
+//! ```text
+//! Locating --> Loading --> Joining --> Serving --> Stopping
+//!    ^                        |           |
+//!    +-- a changed address ---+-----------+
+//! ```
+//!
+//! A signal, `SHUTDOWN`, `store down` or a failure leads from any state to `Stopping`.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use base::os::dns::Remote;
+use base::os::local_hosts::{self, LocalHost};
+use config::options::{IP, JOIN, SERVERS};
+use config::{Config, HostConfig, NodeKind};
+use tracing::{debug, error, info, warn};
+
+use super::{daemon, readiness};
+use crate::data_dir::launcher::Launcher;
+use crate::data_dir::{DataDir, Settings};
+use crate::launch::location::{self, Location};
+use crate::launch::{self, Launch, join};
+use crate::node::auto_restart;
+use crate::output::{CommandResult, Failure, emit};
+use crate::process::pid_file::PidFile;
+use crate::process::reexec;
+use crate::supervisor::{Foreground, Supervisor, Watchdog};
+
+/// The time between two looks at the nodes, in the first second and after it.
+const LOOK_AT_FIRST_EVERY: Duration = Duration::from_millis(10);
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// The same while all nodes run in this process, and serve.
+const LOOK_AT_HOSTED_EVERY: Duration = Duration::from_secs(1);
+
+/// The time between two lookups of the names in `--join`, until this host is in a cluster.
+const LOOK_UP_EVERY: Duration = Duration::from_secs(1);
+
+/// The command that has started a daemon waits this long for a leader.
+const LEADER_WITHIN: Duration = Duration::from_secs(120);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum State {
+    /// It finds its own address, and those of the other hosts.
+    Locating,
+    /// It opens its ports, and reads its data. Clients wait.
+    Loading,
+    /// Its nodes run. It waits for a leader, and for its server's vote.
+    Joining,
+    /// It has said that it is ready, and restarts the nodes that die.
+    Serving,
+    /// The load balancer answers its last requests. Then the server stops, and Redis's files are written.
+    Stopping,
+}
+
+struct Host<'a> {
+    process: &'a Foreground,
+    /// The options as they were given.
+    given: Config,
+    /// The same with today's addresses.
+    config: HostConfig,
+    /// See [`launch::is_part`].
+    is_part: bool,
+    /// After an upgrade or a panic, a command or the watchdog starts the nodes as they ran before.
+    is_resumed: bool,
+    /// Where its load balancer serves clients.
+    client: Option<SocketAddr>,
+    /// When the names of `--join` were last looked up. `None` once that is not needed.
+    looked_up_at: Option<Instant>,
+    watchdog: Watchdog<'a>,
+}
+
+/// Returns when the host must stop.
+pub(super) fn live(config: HostConfig, process: &Foreground) -> CommandResult {
+    let mut host = Host::new(config, process)?;
+    let mut state = State::Locating;
+    loop {
+        debug!(?state, "the host changes its state");
+        state = match state {
+            _ if process.is_ending() => return Ok(()),
+            State::Locating => host.locate()?,
+            State::Loading => host.load()?,
+            State::Joining | State::Serving => host.watch(state)?,
+            State::Stopping => return Ok(()),
+        };
+    }
+}
+
+impl<'a> Host<'a> {
+    fn new(mut config: HostConfig, process: &'a Foreground) -> CommandResult<Self> {
+        let data_dir = &process.data_dir;
+        match process.memory() {
+            Some(_) => info!("the data are in memory only, and end with this process"),
+            None => config.redis.pidfile.iter().for_each(|path| PidFile::write(path)),
+        }
+        refuse_superseded(data_dir)?;
+        launch::prepare(&mut config, data_dir)?;
+        let options = &mut config.options;
+        if let Some(mut hosts) = options.given(JOIN) {
+            options.set(SERVERS, options.given(SERVERS).unwrap_or(1));
+            join::wait_for_names(&mut hosts, data_dir)?;
+            options.set_list(JOIN, hosts);
+        }
+        Ok(Host {
+            process,
+            given: options.clone(),
+            is_part: launch::is_part(options, data_dir)?,
+            is_resumed: reexec::began_empty().is_some(),
+            config,
+            client: None,
+            looked_up_at: None,
+            watchdog: Watchdog::new(process, Vec::new()),
+        })
+    }
+
+    fn locate(&mut self) -> CommandResult<State> {
+        let location = Location::find(&self.given, &self.process.data_dir)?;
+        self.config.options = location.apply(&self.given, &self.config.redis.loopback);
+        let hosts = self.config.options.join();
+        if let Some(own) = location::own(&self.config.options)
+            && hosts.iter().all(|host| host.address() != own)
+        {
+            info!("this host is not in --join, so it is a further one, at {}", own.ip());
+        }
+        let has_name = |host: &Remote| !host.host().is_empty();
+        self.looked_up_at = self.given.join().iter().any(has_name).then(Instant::now);
+        self.watchdog = Watchdog::new(self.process, hosts);
+        Ok(State::Loading)
+    }
+
+    fn load(&mut self) -> CommandResult<State> {
+        if !std::mem::take(&mut self.is_resumed) {
+            self.start_nodes()?;
+        }
+        let data_dir = &self.process.data_dir;
+        let redis = &self.config.redis;
+        let has_disk = self.process.memory().is_none();
+        if let Some(client) =
+            self.client.or(data_dir.load_balancers()?.first().map(|(_, lb)| lb.client))
+        {
+            local_hosts::publish(LocalHost {
+                client,
+                dir: has_disk.then(|| data_dir.dir().to_owned()),
+            });
+        }
+        if !has_disk {
+            // Only its port tells that no other instance has this pidfile.
+            redis.pidfile.iter().for_each(|path| PidFile::write(path));
+            return Ok(State::Joining);
+        }
+        let typed = if redis.is_server { Launcher::RedisServer } else { Launcher::UpInForeground };
+        Launcher::record(data_dir.dir(), Some(&Launcher::of_process().unwrap_or(typed)));
+        // Other hosts may join from now on.
+        self.given.is_alone = false;
+        if redis.is_one_process {
+            auto_restart::guard_host();
+        }
+        Ok(State::Joining)
+    }
+
+    fn start_nodes(&mut self) -> CommandResult {
+        let supervisor = Supervisor::of_host(self.process)?;
+        let launch = Launch::plan(&self.config, &supervisor, self.is_part)?;
+        let started = launch.start()?;
+        let lb = started.iter().find(|it| it.kind == NodeKind::LoadBalancer);
+        self.client = lb.and_then(|it| Some(it.addresses?[0]));
+        let failures = Vec::from_iter(started.into_iter().filter_map(|it| it.process.err()));
+        let Some(first) = failures.first() else { return Ok(()) };
+        let failure = Failure { message: Failure::messages(&failures), ..*first };
+        // One damaged server does not keep the others from serving.
+        let servers = || launch.servers.iter().map(|name| supervisor.data_dir.node(name));
+        let are_known = servers().all(
+            |node| matches!(node.readable_settings(), Some(Settings::Server(it)) if it.registered),
+        );
+        if !are_known || servers().all(|node| node.running().is_none()) {
+            return Err(failure);
+        }
+        error!("{failure}");
+        Ok(())
+    }
+
+    /// Keeps the nodes running until the host leaves this `state`.
+    fn watch(&mut self, state: State) -> CommandResult<State> {
+        let began = Instant::now();
+        let mut is_awaited = state == State::Joining && daemon::is_daemon();
+        let mut last = Ok(());
+        while !self.process.is_ending() {
+            if !self.process.hosts_all() {
+                self.check_ended_nodes()?;
+            }
+            if let Some(reason) = self.reason_to_move() {
+                warn!("{reason}");
+                self.process.stop_nodes();
+                return Ok(State::Locating);
+            }
+            let looked = self.watchdog.look();
+            if let Some(failure) = looked.as_ref().err().filter(|_| looked != last) {
+                error!("cannot start dead nodes: {failure}");
+            }
+            last = looked;
+            let asked = Instant::now();
+            if state == State::Joining
+                && let Some(client) =
+                    readiness::serves_at(&self.config.options, self.process, self.client)
+            {
+                readiness::announce(&self.config.options, client);
+                return Ok(State::Serving);
+            }
+            if began.elapsed() > LEADER_WITHIN && std::mem::take(&mut is_awaited) {
+                emit!("{}", daemon::NO_LEADER);
+            }
+            std::thread::sleep(match state {
+                State::Joining if began.elapsed().as_secs() == 0 => LOOK_AT_FIRST_EVERY,
+                State::Serving if self.process.hosts_all() => LOOK_AT_HOSTED_EVERY,
+                // On a slow CPU, these questions must leave the nodes time for their handshakes.
+                _ => (asked.elapsed() * 4).clamp(LOOK_EVERY, LOOK_AT_HOSTED_EVERY),
+            });
+        }
+        Ok(State::Stopping)
+    }
+
+    /// Without a disk, no node starts again: clients must notice that the data are gone.
+    fn check_ended_nodes(&self) -> CommandResult {
+        match self.process.memory() {
+            Some(_) => {
+                Err(Failure::refused("a node has ended, and the data with it: the log says why"))
+            }
+            None => refuse_superseded(&self.process.data_dir),
+        }
+    }
+
+    fn reason_to_move(&mut self) -> Option<&'static str> {
+        let data_dir = &self.process.data_dir;
+        // An address that the host has chosen by itself may go away, as on a laptop.
+        let has_chosen =
+            !self.given.has(IP) && !self.given.has(JOIN) && self.process.memory().is_none();
+        if has_chosen && self.config.options.given(IP).is_some_and(|ip| !location::has(ip)) {
+            return Some("this host has lost its address, so all nodes start again at another one");
+        }
+        self.looked_up_at.take_if(|at| at.elapsed() >= LOOK_UP_EVERY)?;
+        let now = Location::find(&self.given, data_dir);
+        if matches!(location::cluster_of_folder(data_dir), Ok(Some(_))) {
+            return None;
+        }
+        self.looked_up_at = Some(Instant::now());
+        now.is_ok_and(|now| now.contradicts(&self.config.options))
+            .then_some("names in --join have new addresses, so all nodes start again")
+    }
+}
+
+/// Fails once all servers of this host have given way to a rival cluster. Its load balancer would
+/// never serve again, but pass for alive.
+fn refuse_superseded(data_dir: &DataDir) -> CommandResult {
+    let servers = data_dir.servers().unwrap_or_default();
+    let members = servers.iter().filter(|(_, settings)| !settings.removed);
+    let marks = members.map(|(node, _)| {
+        storage::superseded::check(&node.dir).err().filter(|_| node.running().is_none())
+    });
+    let mark = marks.collect::<Option<Vec<_>>>().and_then(|mut all| all.pop());
+    mark.map_or(Ok(()), |mark| Err(Failure::refused(mark.to_string())))
+}

@@ -1,0 +1,104 @@
+//! Starts the dead nodes of a host again, as they ran before.
+//!
+//! A node stays down if an operator has stopped or removed it. Nothing is started while another
+//! command has the folder's lock: `store restart` stops nodes, too.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use base::os::dns::Remote;
+use config::options::{JOIN, LOG_FORMAT};
+use config::{Config, NodeKind};
+use nix::sys::wait::{WaitPidFlag, waitpid};
+use tracing::warn;
+
+use super::Supervisor;
+use super::foreground::{Foreground, is_lb};
+use crate::data_dir::command_lock::CommandLock;
+use crate::data_dir::{Node, Settings};
+use crate::node::auto_restart::{CALM, pause_after};
+use crate::output::{CommandResult, Failure};
+
+/// After so many restarts in a row, a node that gets no process ends the command, unless another node of
+/// its kind runs. Whatever has started the command can then see the failure, and start it anew.
+const MAX_FAILED_STARTS: u32 = 5;
+
+/// Remembers the restarts, so that the pauses between them grow.
+pub(crate) struct Watchdog<'a> {
+    foreground: &'a Foreground,
+    /// The hosts of `--join`. A load balancer introduces itself to them at each start.
+    hosts: Vec<Remote>,
+    /// For each node, its last restart, and how many came shortly before that.
+    restarts: BTreeMap<String, (Instant, u32)>,
+}
+
+impl<'a> Watchdog<'a> {
+    pub(crate) fn new(foreground: &'a Foreground, hosts: Vec<Remote>) -> Self {
+        Watchdog { foreground, hosts, restarts: BTreeMap::new() }
+    }
+
+    /// Starts the nodes that are due. It does not wait for them: their logs tell how they fare.
+    pub(crate) fn look(&mut self) -> CommandResult {
+        // The first process of a container also inherits the children of others.
+        while waitpid(None, Some(WaitPidFlag::WNOHANG)).is_ok_and(|it| it.pid().is_some()) {}
+        let (data_dir, format) = (&self.foreground.data_dir, self.foreground.format);
+        let nodes = data_dir.nodes()?;
+        if nodes.iter().all(|node| self.due(node).is_none()) {
+            return Ok(());
+        }
+        let Some(lock) = CommandLock::try_take(data_dir)? else { return Ok(()) };
+        lock.refuse_unfinished()?;
+        let supervisor = Supervisor { data_dir, lock: Some(lock), host: Some(self.foreground) };
+        for node in &nodes {
+            let Some(settings) = self.due(node) else { continue };
+            let last = self.restarts.get(&node.name).filter(|(at, _)| at.elapsed() < CALM);
+            let failures = last.map_or(0, |(_, failures)| failures + 1);
+            self.restarts.insert(node.name.clone(), (Instant::now(), failures));
+            warn!("{} has ended, and starts again", node.name);
+            let mut options = Config::default();
+            options.set(LOG_FORMAT, format);
+            let kind = settings.kind();
+            if kind == NodeKind::LoadBalancer {
+                options.set_list(JOIN, self.hosts.clone());
+            }
+            let started = match self.foreground.program_of(node) {
+                Some(program) => supervisor.spawn(kind, node.clone(), &options, Some(&program)),
+                None => supervisor.start(kind, &node.name, &options),
+            };
+            if let Err(failure) = started {
+                let stands_in =
+                    |other: &Node| is_lb(other) == is_lb(node) && other.running().is_some();
+                if failures >= MAX_FAILED_STARTS && !nodes.iter().any(stands_in) {
+                    self.foreground.end(Err(Failure::refused(format!(
+                        "{} stays down, so all nodes stop: {failure}. Mend that, and run this command again",
+                        node.name
+                    ))));
+                }
+                return Err(failure);
+            }
+        }
+        Ok(())
+    }
+
+    /// The settings of a node that should be started now.
+    fn due(&self, node: &Node) -> Option<Settings> {
+        let last = self.restarts.get(&node.name);
+        // Orders come before the end of a node, so they are looked at after it.
+        if node.running().is_some()
+            || last.is_some_and(|(at, failures)| at.elapsed() < pause_after(*failures))
+            || self.foreground.is_stopped_by_operator(node)
+            || self.foreground.is_ending()
+        {
+            return None;
+        }
+        node.readable_settings().filter(|settings| match settings {
+            Settings::LoadBalancer(_) => true,
+            Settings::Server(server) => {
+                server.registered
+                    && !server.removed
+                    && storage::superseded::check(&node.dir).is_ok()
+            }
+            Settings::Fixed(_) => false,
+        })
+    }
+}

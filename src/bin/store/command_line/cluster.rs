@@ -1,0 +1,383 @@
+//! The commands for a running cluster, and the options that choose it.
+
+use std::ffi::OsStr;
+use std::io::{IsTerminal, stdin, stdout};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::builder::TypedValueParser;
+use clap::{Arg, Args, Command, ValueEnum, ValueHint};
+use client::AccessArgs;
+use client::lbs::{self};
+use client::transfer::redis;
+use config::values;
+
+use super::ClusterArgs;
+
+/// `store status`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  store status\n  store status --watch\n  \
+    store status --json --lb 192.168.1.10")]
+pub(crate) struct StatusArgs {
+    /// Whom to ask.
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+    /// Show the cluster live, with rates, until q or Ctrl-C
+    #[arg(long)]
+    pub(crate) watch: bool,
+    /// Show all columns, with addresses and log indexes
+    #[arg(long, conflicts_with = "json")]
+    pub(crate) wide: bool,
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+impl StatusArgs {
+    /// Whether the command draws on a terminal, which it has to leave as it was.
+    pub(crate) fn draws(&self) -> bool {
+        let is_plain = std::env::var_os("TERM").is_none_or(|term| term == "dumb");
+        let is_at_terminal = stdin().is_terminal() && stdout().is_terminal();
+        self.watch && !self.json && !is_plain && is_at_terminal
+    }
+}
+
+/// `store doctor`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  store doctor\n  \
+    store doctor --lb 192.168.1.10     before you add a server here\n\n\
+    It changes nothing. For a second, it writes a small file to measure the disk.\n\
+    Exit codes: 0 no problem, 1 a problem. Hints do not count.")]
+pub(crate) struct DoctorArgs {
+    /// Whom to ask.
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+/// `store removesrv`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  \
+    store removesrv srv-3\n  \
+    store removesrv '#3' --force\n\n\
+    The server stops; its data stays. `store addsrv --name srv-3` brings it back.\n\
+    The command refuses if fewer than two voters, or no majority of them, would remain.")]
+pub(crate) struct RemoveArgs {
+    /// Name of the server, or its id, e.g. `#3`
+    pub(crate) server: String,
+    /// Remove it even if fewer than two voters, or no majority of them, would remain
+    #[arg(long)]
+    pub(crate) force: bool,
+    /// The cluster.
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+}
+
+/// `store removelb`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  \
+    store removelb lb-2\n\n\
+    This ends the finding `lb-away`. A load balancer that was stopped needs no removal.")]
+pub(crate) struct RemoveLbArgs {
+    /// Name of the load balancer
+    pub(crate) name: String,
+    /// The cluster.
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+}
+
+/// `store transfer`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  store transfer\n  store transfer srv-2")]
+pub(crate) struct TransferArgs {
+    /// The next leader, by name or id [default: the most up-to-date voter]
+    pub(crate) server: Option<String>,
+    /// The cluster.
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+}
+
+/// `store switchover`.
+#[derive(Args, Debug)]
+#[command(after_help = "Example:\n  store switchover srv-4 srv-5 srv-6\n\n\
+    The named servers become the voters, and all others standbys. Clients go on, and no write is\n\
+    lost. Once it has begun, the leader finishes it. To go back, name the former voters.")]
+pub(crate) struct SwitchoverArgs {
+    /// All servers that shall vote, by name or id
+    pub(crate) servers: Vec<String>,
+    /// Do it even if only one of three or more servers would vote
+    #[arg(long)]
+    pub(crate) force: bool,
+    /// Give up after this time
+    #[arg(long, default_value = "60s", value_parser = values::period, value_name = "TIME")]
+    pub(crate) timeout: Duration,
+    /// The cluster.
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+}
+
+/// `store migrate`.
+#[derive(Args, Debug)]
+#[command(after_help = "Example:\n  \
+    store migrate --from 10.0.0.5\n\n\
+    This copies all items with their flags and remaining times, while clients continue to use the\n\
+    memcached. You can run it again: it replaces items that the cluster has under the same keys,\n\
+    unless --keep is given. Use --keep if clients already store items in the cluster.\n\n\
+    The memcached must be 1.6.9 or later. With --keys-from, any 1.6 will do.\n\n\
+    store migrate --from 10.0.0.5 --serve 10.0.0.9:11211\n\n\
+    This also moves the clients, without losing a write. Give them the address 10.0.0.9:11211.\n\
+    They use the memcached until you press Enter, and the cluster from then on.\n\n\
+    store migrate --from redis://10.0.0.5\n\n\
+    This copies the items of a Redis with their remaining times, and counts what it\n\
+    leaves. The whole form is redis://[[user]:password@]host[:port][/db]. Without /db, it copies all\n\
+    databases. For TLS, write rediss://. --from-tls-ca names a private authority.\n\n\
+    store migrate --from redis://10.0.0.5 --follow\n\n\
+    This copies a Redis that is in use, follows its writes, and says when to switch.\n\n\
+    store migrate --from dump.rdb\n\n\
+    This loads a snapshot of Redis or Valkey. An AOF or an appendonlydir works as well.")]
+pub(crate) struct MigrateArgs {
+    /// The memcached, a Redis as `redis://HOST[:PORT][/DB]`, an RDB file, or an AOF
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = SourceParser)]
+    #[arg(required_unless_present = "repair")]
+    pub(crate) from: Option<Source>,
+    /// Log in at the source as the first user in FILE, a line `name:password`
+    #[arg(long, value_name = "FILE")]
+    pub(crate) from_login: Option<PathBuf>,
+    /// Use TLS with the source. FILE has the authorities that sign its certificate (PEM)
+    #[arg(long, value_name = "FILE")]
+    pub(crate) from_tls_ca: Option<PathBuf>,
+    /// Name in the source's certificate [default: the host of --from]
+    #[arg(long, value_name = "NAME", requires = "from_tls_ca")]
+    pub(crate) from_tls_name: Option<String>,
+    /// FILE has the certificate that the source asks for, and its key (PEM)
+    #[arg(long, value_name = "FILE", requires = "from_tls_ca")]
+    pub(crate) from_tls_identity: Option<PathBuf>,
+    /// Copy only the keys in FILE, one per line, e.g. if the memcached cannot list its keys
+    #[arg(long, value_name = "FILE")]
+    pub(crate) keys_from: Option<PathBuf>,
+    /// Do not replace items that the cluster already has
+    #[arg(long)]
+    pub(crate) keep: bool,
+    /// What to do about keys that the cluster has, and the Redis or the file lacks [default: report]
+    #[arg(long, value_name = "WHAT", conflicts_with_all = ["keep", "shard", "follow"])]
+    pub(crate) extra_keys: Option<redis::ExtraKeys>,
+    /// Follow the writes of the Redis as its replica, until you press Enter to switch
+    #[arg(long, conflicts_with_all = ["keep", "shard"])]
+    pub(crate) follow: bool,
+    /// Compare values for at most this time before the switch [default: compare all]
+    #[arg(long, value_name = "TIME", requires = "follow", value_parser = client::values::duration)]
+    pub(crate) compare_for: Option<Duration>,
+    /// Copy nothing, and say which commands and keys of the Redis would not work
+    #[arg(long)]
+    pub(crate) check: bool,
+    /// Accept a node of a Redis Cluster, which has only a part of the keys
+    #[arg(long)]
+    pub(crate) shard: bool,
+    /// Copy nothing, and let items expire again after --follow was killed
+    #[arg(long, conflicts_with_all = ["from", "keep", "extra_keys", "follow", "check"])]
+    #[arg(conflicts_with_all = ["shard", "serve", "keys_from", "from_login", "from_tls_ca"])]
+    pub(crate) repair: bool,
+    /// Serve the clients of the memcached here, and switch them to the cluster when you press Enter
+    #[arg(long, value_name = "IP:PORT", value_parser = values::listen_at)]
+    #[arg(conflicts_with_all = ["keys_from", "keep"])]
+    pub(crate) serve: Option<SocketAddr>,
+    /// The cluster that gets the items.
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+}
+
+/// Where a memcached listens.
+const MEMCACHED_PORT: u16 = 11211;
+
+/// Where the items come from.
+#[derive(Clone, Debug)]
+pub(crate) enum Source {
+    Memcached(Memcached),
+    Redis(redis::Url),
+    File(PathBuf),
+}
+
+/// A memcached.
+#[derive(Clone, Debug)]
+pub(crate) struct Memcached {
+    pub(crate) addresses: Vec<SocketAddr>,
+    /// `HOST[:PORT]`, as it was typed.
+    pub(crate) typed: String,
+}
+
+/// Parses a [`Source`]. Its errors do not repeat the value, which may have a password.
+#[derive(Clone)]
+struct SourceParser;
+
+impl TypedValueParser for SourceParser {
+    type Value = Source;
+
+    fn parse_ref(
+        &self,
+        command: &Command,
+        option: Option<&Arg>,
+        value: &OsStr,
+    ) -> Result<Source, clap::Error> {
+        values::parse_secret(command, option, value, |text| {
+            if redis::Url::is_meant(text) {
+                return text.parse().map(Source::Redis);
+            }
+            let is_path = text.trim_end_matches('/').contains('/')
+                || [".rdb", ".aof", "appendonlydir"]
+                    .iter()
+                    .any(|end| text.trim_end_matches('/').ends_with(end));
+            if is_path && !text.contains("://") && (!text.contains('@') || Path::new(text).exists())
+            {
+                return Ok(Source::File(text.into()));
+            }
+            match lbs::resolve(text, MEMCACHED_PORT) {
+                Ok(addresses) => Ok(Source::Memcached(Memcached { addresses, typed: text.into() })),
+                Err(_) if Path::new(text).exists() => Ok(Source::File(text.into())),
+                Err(why) => Err(why),
+            }
+        })
+    }
+}
+
+// The commands for the settings and the users of a cluster.
+
+/// `store config`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  \
+    store config                          every setting, and where its value comes from\n  \
+    store config get memory-limit\n  \
+    store config set memory-limit 2g      in force at all nodes at once, and at later ones\n  \
+    store config set backup-to none\n  \
+    store config unset memory-limit       back to the options of the servers, or the default\n\n\
+    Settings are named and written as the options of `store addsrv`. Three have no option:\n  \
+    require-tls   false, true or client-cert. A node without the files for it serves no clients\n  \
+    voters        how many the cluster should have; fewer are reported as a problem\n  \
+    users         see `store user`; `store config unset users` forgets all of them\n\n\
+    A value that is set here comes before the options of nodes. Otherwise, the cluster adopts an\n\
+    option once a majority of its voters run with it.")]
+pub(crate) struct SettingsArgs {
+    /// What to do
+    #[arg(value_enum, default_value = "get", ignore_case = true)]
+    pub(crate) action: ConfigAction,
+    /// The setting [default: all, for get]
+    #[arg(required_if_eq_any = [("action", "set"), ("action", "unset")])]
+    pub(crate) name: Option<String>,
+    /// Its new value
+    #[arg(required_if_eq("action", "set"))]
+    pub(crate) value: Option<String>,
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+    /// Which cluster.
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+}
+
+/// What `store config` does.
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ConfigAction {
+    Get,
+    Set,
+    Unset,
+}
+
+/// `store user`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  \
+    store user add alice                     asks for the password\n  \
+    store user add shop --prefix shop/ --password-file shop.password\n  \
+    store user passwd alice                  its connections stay\n  \
+    store user passwd alice --keep-old       both passwords work, until:\n  \
+    store user passwd alice --drop-old\n  \
+    store user set shop --read-only          also for its open connections\n  \
+    store user remove alice                  its connections close\n  \
+    store user list\n\n\
+    From the first user on, all clients must log in. The cluster stores salted hashes of the\n\
+    passwords. A user of this command takes the place of one with that name in an --auth-file.")]
+pub(crate) struct UserArgs {
+    /// What to do
+    #[arg(value_enum, default_value = "list", ignore_case = true)]
+    pub(crate) action: UserAction,
+    /// The user
+    #[arg(required_if_eq_any = [
+        ("action", "add"), ("action", "set"), ("action", "passwd"), ("action", "remove"),
+    ])]
+    pub(crate) name: Option<String>,
+    /// The user may only use keys that begin with this text, which is no pattern; empty: all keys
+    #[arg(long)]
+    pub(crate) prefix: Option<String>,
+    /// The user may not write
+    #[arg(long)]
+    pub(crate) read_only: bool,
+    /// The user may write, as a new one does by default
+    #[arg(long, conflicts_with = "read_only")]
+    pub(crate) read_write: bool,
+    /// With passwd: the present password works beside the new one
+    #[arg(long)]
+    pub(crate) keep_old: bool,
+    /// With passwd: set no password, and end the one that --keep-old has kept
+    #[arg(long, conflicts_with_all = ["keep_old", "password_file"])]
+    pub(crate) drop_old: bool,
+    /// The password is the first line of FILE [default: ask for it, or read standard input]
+    #[arg(long, value_hint = ValueHint::FilePath, value_name = "FILE")]
+    pub(crate) password_file: Option<PathBuf>,
+    /// Print the list as JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+    /// Which cluster.
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+}
+
+/// What `store user` does.
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum UserAction {
+    List,
+    Add,
+    Set,
+    Passwd,
+    Remove,
+}
+
+// The command for several clusters behind twemproxy.
+
+/// `store rebalance`.
+#[derive(Args, Debug)]
+#[command(after_help = "Example:\n  \
+    store rebalance nutcracker.yml --dry-run\n  \
+    store rebalance nutcracker.yml\n\n\
+    This finds each item that is not in the cluster where twemproxy looks for it, copies it there,\n\
+    and then deletes the original. Stop the proxies first, and start them with FILE afterwards.\n\
+    After an interruption, run it again. Run only one at a time.")]
+pub(crate) struct RebalanceArgs {
+    /// The configuration of twemproxy, with the clusters as they shall be
+    pub(crate) file: PathBuf,
+    /// Use only this pool of FILE [default: all, which must agree on the owners]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) pool: Option<String>,
+    /// Also move all items out of this cluster, which FILE no longer has; may be repeated
+    #[arg(long, value_name = "HOST[:PORT]")]
+    pub(crate) drain: Vec<String>,
+    /// Which item stays if the owner has another one with the same key [default: both, and fail]
+    #[arg(long, value_name = "WHICH")]
+    pub(crate) prefer: Option<Preferred>,
+    /// Count what would be moved, and change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Print the result as JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+    /// The login and the TLS for all clusters.
+    #[command(flatten)]
+    pub(crate) access: AccessArgs,
+}
+
+/// The values of `--prefer`.
+#[derive(ValueEnum, Clone, Copy, Debug)]
+pub(crate) enum Preferred {
+    Owner,
+    Misplaced,
+}

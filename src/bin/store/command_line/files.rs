@@ -1,0 +1,199 @@
+//! The commands for servers' files and for backups.
+
+use std::path::PathBuf;
+
+use clap::{ArgGroup, Args};
+use config::values;
+use host::output::time;
+use model::rdb::Format;
+use tools::backup::repository::Location;
+use tools::backup::restore::Until;
+
+use super::{AddressArgs, ClusterArgs, DataDirArgs};
+
+/// `store log`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  store log srv-1\n  \
+    store log store-data/srv-1 --from 10 --to 20 --all\n  \
+    store log store-data/srv-1 --follow --json")]
+pub(crate) struct LogArgs {
+    /// The server's name, or its folder, e.g. store-data/srv-1 (of `store run`: LOG-FILE.server)
+    pub(crate) server: PathBuf,
+    /// Where a server of that name is.
+    #[command(flatten)]
+    pub(crate) data_dir: DataDirArgs,
+    /// Also print entries without data: no-ops and memberships
+    #[arg(long)]
+    pub(crate) all: bool,
+    /// First index
+    #[arg(long, value_name = "INDEX")]
+    pub(crate) from: Option<u64>,
+    /// Last index
+    #[arg(long, value_name = "INDEX")]
+    pub(crate) to: Option<u64>,
+    /// Keep printing new entries, until Ctrl-C or until the server stops
+    #[arg(long)]
+    pub(crate) follow: bool,
+    /// Print one JSON object for each entry
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+/// `store keystore`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  store keystore srv-1\n  \
+    store keystore store-data/srv-1 --from user: --to user:zzz --json")]
+pub(crate) struct KeystoreArgs {
+    /// The server's name, or its folder, e.g. store-data/srv-1 (of `store run`: LOG-FILE.server)
+    pub(crate) server: PathBuf,
+    /// Where a server of that name is.
+    #[command(flatten)]
+    pub(crate) data_dir: DataDirArgs,
+    /// First key
+    #[arg(long, value_name = "KEY")]
+    pub(crate) from: Option<String>,
+    /// Last key
+    #[arg(long, value_name = "KEY")]
+    pub(crate) to: Option<String>,
+    /// Print one JSON object for each item
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+/// `store verify`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  store verify store-data            every server in it\n  \
+    store verify store-data/srv-1\n  store verify monday.backup\n  \
+    store verify s3://bucket/prefix    every backup there\n\n\
+    Exit codes: 0 all is well, 1 something is damaged, missing or unreadable.\n\
+    It also works while the servers run.")]
+pub(crate) struct VerifyArgs {
+    /// Servers' names or folders, data folders, backups, and places with scheduled ones
+    #[arg(required = true)]
+    pub(crate) paths: Vec<PathBuf>,
+    /// Where servers of these names are.
+    #[command(flatten)]
+    pub(crate) data_dir: DataDirArgs,
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+/// `store backup`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  store backup monday.backup\n  \
+    store backup monday.backup --name srv-2 --lb 192.168.1.10\n  \
+    store backup - | zstd > monday.backup.zst\n  \
+    store backup monday.backup --from store-data/srv-1                     works if it is stopped\n  \
+    store backup monday.backup --from 127.0.0.1:6001 --key cluster.key     without a load balancer\n  \
+    store backup dump.rdb --rdb valkey --from monday.backup                converts a backup\n\n\
+    The backup is a consistent snapshot. It has all writes that were acknowledged before the command\n\
+    started. Check it with `store verify FILE`, use it with `store restore FILE`.")]
+pub(crate) struct BackupArgs {
+    /// The file to write; `-`: standard output
+    pub(crate) file: PathBuf,
+    /// Whom to ask.
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+    /// Server to take the backup from [default: the most up-to-date follower]
+    #[arg(long, value_parser = values::node_name)]
+    pub(crate) name: Option<String>,
+    /// Server to take the backup from, by its name or folder (running or not), or its address for servers.
+    /// With --rdb, also a backup
+    #[arg(long, value_name = "DIR|HOST:PORT", conflicts_with = "name")]
+    pub(crate) from: Option<String>,
+    /// The cluster key [default: cluster.key in the data folder]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) key: Option<PathBuf>,
+    /// Write an RDB file for redis, redis-7.0, redis-8.8 or valkey instead
+    #[arg(long, value_name = "FORMAT")]
+    pub(crate) rdb: Option<Format>,
+    /// Overwrite an existing file
+    #[arg(long)]
+    pub(crate) force: bool,
+}
+
+/// `store restore`.
+#[derive(Args, Debug)]
+#[command(mut_arg("dir", |argument| argument.help(
+    "Data folder to make; it may exist if it is empty or has only a cluster.key [default: store-data]"
+)))]
+#[command(after_help = "Examples:\n  \
+    store restore monday.backup --dir new-data && store up --dir new-data\n  \
+    store restore --from /backups --until 2026-03-01T12:00:00Z --dir new-data\n  \
+    store restore --from s3://bucket/prefix --dir new-data\n  \
+    zstd -dc monday.backup.zst | store restore - --dir new-data\n  \
+    store restore monday.backup --dir new-data --log old-data/srv-1 --until 2026-03-01T12:00:00Z\n  \
+    store restore --log old-data/srv-1 --until 123456 --dir new-data\n\n\
+    This makes a data folder with the first server of a new cluster, which has all data. Start it\n\
+    with `store up --dir DIR`, or with `store addlb --dir DIR` and `store addsrv --dir DIR --name\n\
+    srv-1`. Further servers fetch everything from it.\n\n\
+    --from also applies the log beside the backups, and --log the one in a server's folder, as far as\n\
+    they were kept (see `store addsrv --keep-log`). Both end at --until: an index, a time like\n\
+    2026-03-01T12:00:00Z, or seconds since 1970 like @1772366400.\n\n\
+    Exit code 0 means that the new cluster has the state that was asked for.")]
+#[command(group = ArgGroup::new("entries").args(["log", "from"]).multiple(true))]
+pub(crate) struct RestoreArgs {
+    /// The backup; `-`: standard input. Without one, --log must reach back to the first entry
+    #[arg(required_unless_present_any = ["log", "from"])]
+    pub(crate) file: Option<PathBuf>,
+    /// Use the scheduled backups in this folder, or at s3://BUCKET/PREFIX (--backup-to)
+    #[arg(long, value_name = "PLACE", conflicts_with = "file", value_parser = values::LocationParser)]
+    pub(crate) from: Option<Location>,
+    /// With --from: whose backups to use, if several clusters have some there; the beginning of its
+    /// id is enough
+    #[arg(long, value_name = "ID", requires = "from", conflicts_with = "file")]
+    pub(crate) cluster: Option<String>,
+    /// The folder to make.
+    #[command(flatten)]
+    pub(crate) data_dir: DataDirArgs,
+    /// Give items the time to live that they had left at the backup. Without this, they expire when
+    /// they would have
+    #[arg(long)]
+    pub(crate) keep_ttl: bool,
+    /// Leave out exactly so many revisions, more than the old cluster has used since the backup.
+    /// Without this, the clock chooses revisions that no watcher has seen
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1_000_000_000_000), value_name = "N")]
+    pub(crate) bump_revision: Option<u64>,
+    /// Name of the server and of its folder
+    #[arg(long, default_value = "srv-1", value_parser = values::node_name)]
+    pub(crate) name: String,
+    /// Where the server will listen.
+    #[command(flatten)]
+    pub(crate) place: AddressArgs,
+    /// Also apply the log entries in this server's folder
+    #[arg(long, value_name = "DIR")]
+    pub(crate) log: Option<PathBuf>,
+    /// With --from or --log: the last entry to apply, as an index, a time, or @seconds [default: all]
+    #[arg(long, requires = "entries", value_parser = time::until, value_name = "WHEN")]
+    pub(crate) until: Option<Until>,
+    /// If files are damaged or missing, or end before --until, restore the latest state before that.
+    /// Without this, the restore fails
+    #[arg(long, requires = "entries")]
+    pub(crate) allow_older: bool,
+    /// Apply --log although its server belongs to another cluster than the backup
+    #[arg(long, requires = "log")]
+    pub(crate) allow_other_log: bool,
+}
+
+/// `store recover`.
+#[derive(Args, Debug)]
+#[command(after_help = "Example:\n  store recover store-data/srv-2\n\n\
+    Use this only if a majority of the servers is lost for ever. The surviving server becomes a new\n\
+    cluster with its data. Writes that it had not received are lost, even acknowledged ones. Once\n\
+    it has taken a write, old members stop when they meet it: add new servers with `store addsrv`.\n\n\
+    It refuses a server that has never caught up, and while a leader, a longer log or another\n\
+    recovered server answers. To practise, use --rehearse.")]
+pub(crate) struct RecoverArgs {
+    /// The surviving server's folder, e.g. store-data/srv-2
+    pub(crate) dir: PathBuf,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    pub(crate) i_understand_data_may_be_lost: bool,
+    /// Leave the server as it is, and recover a copy with its own id and key, which affects nobody
+    #[arg(long)]
+    pub(crate) rehearse: bool,
+    /// With --rehearse: the new data folder for the copy
+    #[arg(long, value_name = "DIR", default_value = "rehearsal-data", requires = "rehearse")]
+    pub(crate) into: PathBuf,
+}

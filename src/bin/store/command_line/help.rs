@@ -1,0 +1,106 @@
+//! The two pages of help that do not follow from the definitions alone: the commands in their groups, and
+//! `store redis-server`, which is a form of `store up`.
+
+use clap::{Arg, Command};
+
+const GROUPS: [(&str, &[&str]); 5] = [
+    ("Start and stop", &["redis-server", "up", "start", "restart", "stop", "down"]),
+    ("Look and configure", &["status", "doctor", "config", "user"]),
+    (
+        "Change the cluster",
+        &[
+            "addlb",
+            "addsrv",
+            "run",
+            "removelb",
+            "removesrv",
+            "transfer",
+            "switchover",
+            "reset-time",
+        ],
+    ),
+    (
+        "Copy and recover data",
+        &["backup", "restore", "recover", "clear-rivals", "migrate", "rebalance"],
+    ),
+    ("Read files", &["log", "keystore", "verify"]),
+];
+
+const REDIS_SERVER: &str = "Run in Redis's place, with its redis.conf, its flags and its files";
+
+/// The options of `store up` that its page shows, each with what it means there.
+const OPTIONS_OF_REDIS_SERVER: [(&str, &str); 5] = [
+    ("redis_conf", "A configuration file of Redis or Valkey"),
+    ("memory-only", "Write no file, and lose all data at a stop: for caches, CI and secrets"),
+    ("join", "All hosts of a new cluster, e.g. `a,b,c`, or any of a running one"),
+    ("ip", "Address by which the other hosts know this one"),
+    ("sentinel-port", "Answer Redis Sentinel's clients at this port, usually 26379"),
+];
+
+const DIRECTIVES: &str = "\
+Each directive of redis.conf is a flag, too. The most common ones:
+      --port <PORT>             [default: 6379]
+      --bind <IP>...            [default: all addresses; without a password, only this host's own]
+      --dir <DIR>               The data are in DIR/store-data [default: the current folder]
+      --requirepass <PASSWORD>  [variable: STORE_REQUIREPASS]
+      --maxmemory <SIZE>        [default: no limit]
+      --daemonize <yes|no>      [default: no]
+
+Examples:
+  store redis-server
+  store redis-server /etc/redis/redis.conf --port 6380
+  store redis-server --join a,b,c --requirepass secret   on each of the hosts a, b and c
+
+It also takes the options of `store up --help`. docs/reference/directives.md lists all directives.";
+
+/// The `program`, with these pages.
+pub(crate) fn with_pages(program: Command) -> Command {
+    let page = redis_server(&program);
+    let program = program.subcommand(page);
+    let heading = program.get_styles().get_header();
+    let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
+    for (title, names) in GROUPS {
+        template += &format!("\n{heading}{title}:{heading:#}\n");
+        for command in names.iter().filter_map(|name| program.find_subcommand(name)) {
+            template += &format!(
+                "  {:<13} {}\n",
+                command.get_name(),
+                command.get_about().unwrap_or_default()
+            );
+        }
+    }
+    template += &format!("\n{heading}Options:{heading:#}\n{{options}}{{after-help}}");
+    program.help_template(template)
+}
+
+fn redis_server(program: &Command) -> Command {
+    let of_up = || program.find_subcommand("up").into_iter().flat_map(Command::get_arguments);
+    let shown = OPTIONS_OF_REDIS_SERVER.into_iter().filter_map(|(id, help)| {
+        let option: &Arg = of_up().find(|it| it.get_id() == id)?;
+        Some(
+            option.clone().requires(clap::builder::Resettable::Reset).help(help).help_heading(None),
+        )
+    });
+    Command::new("redis-server").about(REDIS_SERVER).args(shown).after_help(DIRECTIVES)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+
+    #[test]
+    fn each_command_is_in_one_group() {
+        let program = with_pages(super::super::Cli::command());
+        let mut visible = Vec::from_iter(
+            program.get_subcommands().filter(|it| !it.is_hide_set()).map(Command::get_name),
+        );
+        let mut grouped = GROUPS.map(|(_, names)| names).concat();
+        visible.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, visible);
+        assert_eq!(redis_server(&program).get_arguments().count(), OPTIONS_OF_REDIS_SERVER.len());
+        program.debug_assert();
+    }
+}

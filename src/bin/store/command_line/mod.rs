@@ -1,0 +1,210 @@
+//! The command line: commands, their options and their help.
+
+mod cluster;
+mod files;
+mod help;
+mod nodes;
+mod target;
+#[cfg(test)]
+mod tests;
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
+use clap_complete::Shell;
+pub(crate) use cluster::*;
+use config::HostConfig;
+use config::sources::{self, Parsed, Variables};
+use config::values::data_folder;
+pub(crate) use files::*;
+pub(crate) use host::operator::{ClusterArgs, DataDirArgs};
+use host::output::CommandResult;
+pub(crate) use nodes::*;
+
+/// A replicated, durable, linearizable key-value store for memcached and Redis
+/// clients.
+#[derive(Parser, Debug)]
+#[command(
+    name = "store",
+    version,
+    arg_required_else_help = true,
+    max_term_width = 100,
+    after_help = "Examples:\n  \
+        store up                      a load balancer and three servers on this machine\n  \
+        store redis-server            one server in the foreground, with the flags of redis-server\n  \
+        store status --watch          what they do\n  \
+        store doctor                  what is wrong, and what to do about it\n  \
+        store addsrv                  one more server\n  \
+        store stop srv-2              stop one; `store start srv-2` brings it back\n  \
+        store restart --all           one node after the other, while the cluster serves\n  \
+        store down                    stop everything; the data stays\n\n\
+        Which cluster? Commands ask the load balancers of the first source that names any:\n  \
+        1. --lb, with their addresses for clients: HOST:PORT, or HOST if the port is 5002\n  \
+        2. the data folder (--dir): its own load balancers, or those its servers register with\n  \
+        3. the variable STORE_LB, in the form of --lb\n  \
+        4. 127.0.0.1:5002, or the one host that runs on this machine; the command then says so\n\
+        `client` does the same without 2. Only `addsrv --join` takes addresses for servers.\n\n\
+        The cluster key is `cluster.key` in the data folder, or the file that STORE_KEY_FILE names.\n\n\
+        Exit codes: 0 done, 1 refused, 2 wrong command line, 3 cluster unreachable or outcome unknown.\n\
+        A server that an operator has removed ends with 4: do not restart it automatically (systemd:\n\
+        RestartPreventExitStatus=4)."
+)]
+pub(crate) struct Cli {
+    /// The command.
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+/// The commands.
+#[derive(Subcommand, Debug)]
+pub(crate) enum Command {
+    /// Run a whole cluster on this machine: a load balancer and servers
+    Up(UpArgs),
+    /// Add a load balancer as a background process
+    Addlb(AddLbArgs),
+    /// Add a server as a background process and register it
+    Addsrv(AddSrvArgs),
+    /// Run one server of a fixed cluster, without a load balancer, in the foreground
+    Run(RunArgs),
+    /// Show the cluster: its leader, and the state and load of each server
+    Status(StatusArgs),
+    /// Check this machine, the data folder and the cluster, and say what to do
+    Doctor(DoctorArgs),
+    /// Start stopped nodes as they ran before
+    Start(StartArgs),
+    /// Restart nodes one at a time, while the cluster serves
+    Restart(RestartArgs),
+    /// Show or change the cluster's settings
+    Config(SettingsArgs),
+    /// List, add or remove the cluster's users, or change a password
+    User(UserArgs),
+    /// Stop one node gracefully; its data stays
+    Stop(StopArgs),
+    /// Stop every node of a data folder gracefully; the data stays
+    Down(DownArgs),
+    /// Remove a server from the cluster
+    Removesrv(RemoveArgs),
+    /// Have the cluster forget a load balancer that is gone
+    Removelb(RemoveLbArgs),
+    /// Hand leadership to another server
+    Transfer(TransferArgs),
+    /// Move the voters to other servers, such as the standbys of another region
+    Switchover(SwitchoverArgs),
+    /// Set a cluster's time that is ahead back to that of its servers' clocks
+    ResetTime(ClusterArgs),
+    /// Print a server's log-file: `<index> <key> <value>`
+    Log(LogArgs),
+    /// Print a server's keystore: `<key> <value>`
+    Keystore(KeystoreArgs),
+    /// Check every checksum of servers' files and backups
+    Verify(VerifyArgs),
+    /// Write a consistent snapshot of the cluster's data to a file
+    Backup(BackupArgs),
+    /// Make the first server of a new cluster from a backup
+    Restore(RestoreArgs),
+    /// Copy the items of a running memcached or Redis into the cluster
+    Migrate(MigrateArgs),
+    /// Move the items of several clusters behind twemproxy to those that own their keys
+    Rebalance(RebalanceArgs),
+    /// Continue with one surviving server after a permanent loss of the majority
+    Recover(RecoverArgs),
+    /// End the finding about clusters that have given way after a recovery
+    ClearRivals(ClusterArgs),
+    /// Print the completions of `store` or `client` for a shell
+    #[command(hide = true)]
+    Completions(CompletionsArgs),
+    /// Write the manual pages of `store` and `client` to a folder
+    #[command(hide = true)]
+    Man(ManArgs),
+    /// The image's health check: fail if the container's `up --foreground` does not serve
+    #[command(hide = true)]
+    Healthcheck,
+}
+
+/// A command, with all that its flags, variables and files say.
+#[derive(Debug)]
+pub(crate) struct Invocation {
+    pub(crate) command: Command,
+    /// Empty unless the command starts nodes.
+    pub(crate) config: HostConfig,
+    /// Warnings about that configuration.
+    pub(crate) notes: Vec<String>,
+}
+
+/// Parses a command line. The inner error is that of the line itself, or its help.
+///
+/// # Errors
+/// A variable, a file or a flag of memcached or Redis cannot be used.
+pub(crate) fn parse(
+    words: Vec<OsString>,
+    variables: &Variables,
+) -> CommandResult<Result<Invocation, clap::Error>> {
+    let definition = || help::with_pages(Cli::command());
+    let is_redis_server = sources::of_redis_server(&words).is_some();
+    let Parsed { matches, host: config, notes } = sources::parse(definition(), words, variables)?;
+    let matches = match matches {
+        Err(help) if is_redis_server && !help.use_stderr() => {
+            definition().try_get_matches_from(["store", "redis-server", "--help"])
+        }
+        other => other,
+    };
+    Ok(matches.and_then(|it| Cli::from_arg_matches(&it)).map(|Cli { mut command }| {
+        if let Some((args, (_, dir))) = command.data_dir().zip(variables.find("dir")) {
+            args.dir.get_or_insert_with(|| data_folder(dir.into()));
+        }
+        Invocation { command, config, notes }
+    }))
+}
+
+impl Command {
+    /// Whether the command changes nothing, not even the terminal, so that it may end at any time.
+    pub(crate) fn only_looks(&self) -> bool {
+        match self {
+            Command::Status(args) => !args.draws(),
+            Command::Log(_)
+            | Command::Keystore(_)
+            | Command::Verify(_)
+            | Command::Completions(_) => true,
+            _ => false,
+        }
+    }
+}
+
+/// The programs that are installed.
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Program {
+    Store,
+    Client,
+}
+
+impl Program {
+    pub(crate) fn command_line(self) -> clap::Command {
+        match self {
+            Program::Store => help::with_pages(Cli::command()),
+            Program::Client => client::command_line(),
+        }
+    }
+}
+
+/// `store completions`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  \
+    store completions bash > /etc/bash_completion.d/store\n  \
+    store completions zsh client > ~/.zfunc/_client\n  \
+    store completions fish > ~/.config/fish/completions/store.fish")]
+pub(crate) struct CompletionsArgs {
+    /// The shell
+    pub(crate) shell: Shell,
+    /// The program
+    #[arg(default_value = "store")]
+    pub(crate) program: Program,
+}
+
+/// `store man`.
+#[derive(Args, Debug)]
+#[command(after_help = "Example:\n  store man /usr/local/share/man/man1")]
+pub(crate) struct ManArgs {
+    /// Folder for the pages; it is made if it is missing
+    pub(crate) dir: PathBuf,
+}

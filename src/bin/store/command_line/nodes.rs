@@ -1,0 +1,231 @@
+//! The commands that start and stop nodes. The options of the nodes themselves are in [`config::options`].
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{ArgGroup, Args, ValueHint};
+use config::options::{CIP, CPORT, SIP, SPORT};
+use config::{Config, NodeKind, Starter, values};
+
+use super::DataDirArgs;
+
+/// `store up`.
+#[derive(Args, Debug)]
+#[command(
+    args(Starter::Up.flags()),
+    mut_arg("cport", |it| it.help("The load balancer's port for clients (TCP) [default: 5002]")),
+    mut_arg("sport", |it| it.help("The load balancer's port for servers (UDP) [default: 5001]")),
+    mut_arg("foreground", |it| it.help(
+        "Stay in the foreground: show the logs, start dead nodes again, and stop all on SIGTERM"
+    )),
+    mut_arg("join", |it| it.help(
+        "With --foreground: all hosts of a new cluster, e.g. `a,b,c`, or any of a running one"
+    ))
+)]
+#[command(mut_arg("http", |argument| argument.help_heading(None).help(
+    "Address of the dashboard and of the load balancer's metrics: IP:PORT, PORT, or off \
+     [default: 5080, or the next free port]"
+).hide_default_value(true)))]
+#[command(after_help = "Examples:\n  \
+    store up\n  \
+    store up --demo      also kills the leader, and measures the pause\n  \
+    store up --servers 5 --dir /tmp/try --cport 5012 --sport 5011\n  \
+    store up --foreground --join a,b,c   on each of the hosts a, b and c\n\n\
+    It also takes the flags of redis-server, such as --port, --bind and --maxmemory.\n\
+    Run again, it lists the running nodes and restarts those that are down.")]
+pub(crate) struct UpArgs {
+    /// Clients must log in with this password, as the user `default`. Empty: no longer. The variable
+    /// STORE_REQUIREPASS keeps it out of the list of processes
+    #[arg(long, value_name = "PASSWORD")]
+    requirepass: Option<String>,
+    /// A configuration file of Redis or Valkey
+    #[arg(value_hint = ValueHint::FilePath, value_name = "REDIS.CONF")]
+    redis_conf: Option<PathBuf>,
+    /// Then run a client and a job queue, kill and restart the leader, and tell what they saw
+    #[arg(long, conflicts_with = "foreground")]
+    pub(crate) demo: bool,
+}
+
+/// Where a restored server listens.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct AddressArgs {
+    /// Address for clients [default: that of the folder's nodes, or 127.0.0.1]
+    #[arg(long, value_parser = values::ip, value_name = "IP")]
+    pub(crate) cip: Option<IpAddr>,
+    /// Port for clients (TCP) [default: 7000 + N for srv-N, or the next free one]
+    #[arg(long, value_name = "PORT")]
+    pub(crate) cport: Option<u16>,
+    /// Address for servers and load balancers [default: that of the folder's nodes, or 127.0.0.1]
+    #[arg(long, value_parser = values::ip, value_name = "IP")]
+    pub(crate) sip: Option<IpAddr>,
+    /// Port for servers and load balancers (UDP) [default: 6000 + N for srv-N, or the next free one]
+    #[arg(long, value_name = "PORT")]
+    pub(crate) sport: Option<u16>,
+}
+
+impl AddressArgs {
+    pub(crate) fn options(&self) -> Config {
+        let mut options = Config::default();
+        self.cip.inspect(|it| options.set(CIP, *it));
+        self.cport.inspect(|it| options.set(CPORT, *it));
+        self.sip.inspect(|it| options.set(SIP, *it));
+        self.sport.inspect(|it| options.set(SPORT, *it));
+        options
+    }
+}
+
+/// `store addlb`.
+#[derive(Args, Clone, Debug)]
+#[command(
+    args(Starter::Add(NodeKind::LoadBalancer).flags()),
+    mut_arg("name", |it| it.help("Name of the load balancer and of its folder [default: lb-1]")),
+    mut_arg("cport", |it| it.help("Port for clients (TCP) [default: 5002]")),
+    mut_arg("sport", |it| it.help("Port for servers (UDP) [default: 5001]")),
+    mut_arg("join", |it| it.help(
+        "Load balancers of a running cluster, by their addresses for servers, e.g. `a:5001`. Its \
+         servers then register here, too [default: the other ones of the data folder]"
+    )),
+    mut_arg("http", |it| it.hide_default_value(true).help(
+        "Serve the dashboard and metrics over HTTP at IP:PORT, or at PORT of the address for \
+         clients; off: do not serve them [default: 5080, or the next free port]"
+    ))
+)]
+#[command(after_help = "Examples:\n  \
+    store addlb\n  \
+    store addlb --cip 192.168.1.10 --sip 192.168.1.10 --expect 3\n  \
+    store addlb --policy round-robin   all servers answer reads\n  \
+    store addlb --name lb-2 --join 192.168.1.10   another one for a running cluster\n\n\
+    --policy decides which server answers a read, and which one `get-servers` lists first:\n  \
+    leader        the leader\n  \
+    round-robin   each server in turn\n  \
+    least-loaded  the server with the fewest pending reads; `get-servers`: the fewest connections\n\
+    All reads are linearizable, whichever server answers. Writes go to the leader.\n\n\
+    For a stopped load balancer, the command uses its earlier options, except those given now.")]
+pub(crate) struct AddLbArgs {}
+
+/// `store addsrv`.
+#[derive(Args, Clone, Debug)]
+#[command(args(Starter::Add(NodeKind::Server).flags()))]
+#[command(after_help = "Examples:\n  \
+    store addsrv\n  \
+    store addsrv --cport 7010 --sport 6010 --join 192.168.1.10\n  \
+    store addsrv --name srv-2     restart a stopped server from its folder\n\n\
+    Without --name, a new server gets the next free name. If its default ports are taken, it gets\n\
+    the next free ones. With --name, a stopped server starts with its earlier options, except those\n\
+    given now.")]
+pub(crate) struct AddSrvArgs {
+    /// Fail instead of adding a server, if the data folder has none of that name
+    #[arg(long)]
+    pub(crate) existing: bool,
+    /// Longest wait until the server votes; it then continues in the background. 0: do not wait
+    #[arg(long, default_value = "60s", value_parser = base::input::duration, value_name = "TIME")]
+    pub(crate) wait: Duration,
+    /// Report each step as one JSON object per line
+    #[arg(long, conflicts_with = "foreground")]
+    pub(crate) json: bool,
+    /// One load balancer to register with, as earlier systems named it
+    #[arg(long, hide = true, conflicts_with = "join")]
+    lbip: Option<String>,
+    /// Its port for servers
+    #[arg(long, hide = true, conflicts_with = "join")]
+    lbport: Option<u16>,
+}
+
+/// `store run`.
+#[derive(Args, Debug)]
+#[command(
+    args(Starter::Run.flags()),
+    // The configuration determines the members.
+    mut_arg("dead-after", |argument| argument.hide(true)),
+    override_usage = "store run <PID> <CONFIG.JSON> <LOG-FILE> <KEYSTORE-FILE>\n       \
+        store run --config <CONFIG.JSON> <PID> <LOG-FILE> <KEYSTORE-FILE>",
+    after_help = "Example:\n  \
+        store run 1 config.json log-1 keystore-1\n\n\
+        All servers of the cluster need the same configuration and the same key. The first start makes\n\
+        `cluster.key` next to the configuration: copy it to the other hosts. Options override the\n\
+        heartbeat and election timeouts in the configuration."
+)]
+pub(crate) struct RunArgs {
+    /// Number of this server in the configuration
+    pub(crate) pid: u64,
+    /// The configuration (unless --config), the log-file, the keystore-file
+    #[arg(num_args = 2..=3, required = true, value_name = "PATH")]
+    pub(crate) paths: Vec<PathBuf>,
+    /// The cluster's configuration; or, after all three paths, a FILE.toml with options
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// The cluster key [default: cluster.key next to the configuration]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) key: Option<PathBuf>,
+    /// Folder for the server's identity and lock [default: LOG-FILE.server]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) folder: Option<PathBuf>,
+}
+
+/// What `store start` and `store restart` share.
+#[derive(Args, Debug)]
+#[command(args(Starter::Start.flags()))]
+pub(crate) struct StartOrRestartArgs {
+    /// Longest wait until a server has caught up
+    #[arg(long, default_value = "60s", value_parser = client::values::duration, value_name = "TIME")]
+    pub(crate) wait: Duration,
+}
+
+/// `store start`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  \
+    store start srv-2\n  \
+    store start lb-1 srv-1 srv-2\n\n\
+    A node starts at its addresses and with its options, and reads its configuration file again.")]
+pub(crate) struct StartArgs {
+    /// The nodes, e.g. srv-2 or lb-1
+    #[arg(required = true, value_parser = values::node_name, value_name = "NAME")]
+    pub(crate) names: Vec<String>,
+    #[command(flatten)]
+    pub(crate) shared: StartOrRestartArgs,
+}
+
+/// `store restart`.
+#[derive(Args, Debug)]
+#[command(group(ArgGroup::new("nodes").required(true)))]
+#[command(after_help = "Examples:\n  \
+    store restart srv-2\n  \
+    store restart --all                 after an upgrade, or an edit of the configuration file\n  \
+    store restart --all --log-slow 1s   changes an option\n\n\
+    The followers come first, then the leader, which hands over, then the load balancers. A server is\n\
+    stopped only while a majority is ready without it, and the next one only once it has caught up.\n\
+    Clients of a load balancer see no error while servers restart. A load balancer passes its ports\n\
+    and connections on; only subscribers, watchers and clients with TLS must connect again.")]
+pub(crate) struct RestartArgs {
+    /// The nodes, e.g. srv-2 or lb-1
+    #[arg(group = "nodes", value_parser = values::node_name, value_name = "NAME")]
+    pub(crate) names: Vec<String>,
+    /// All nodes of the data folder that run
+    #[arg(long, group = "nodes")]
+    pub(crate) all: bool,
+    /// Restart a server even if the cluster has no majority without it
+    #[arg(long)]
+    pub(crate) force: bool,
+    #[command(flatten)]
+    pub(crate) shared: StartOrRestartArgs,
+}
+
+/// `store stop`.
+#[derive(Args, Debug)]
+pub(crate) struct StopArgs {
+    /// The node, e.g. srv-2 or lb-1
+    #[arg(value_parser = values::node_name)]
+    pub(crate) name: String,
+    /// Where its folder is.
+    #[command(flatten)]
+    pub(crate) data_dir: DataDirArgs,
+}
+
+/// `store down`.
+#[derive(Args, Debug)]
+pub(crate) struct DownArgs {
+    /// Whose nodes.
+    #[command(flatten)]
+    pub(crate) data_dir: DataDirArgs,
+}
