@@ -80,6 +80,8 @@ const BANNED: &[Ban] = &[
     planted("client/"),
     planted("web/"),
     planted("embed/"),
+    planted("config/"),
+    planted("host/"),
     planted("src/"),
     Ban {
         room: "server/",
@@ -87,6 +89,7 @@ const BANNED: &[Ban] = &[
         why: "all file access goes through std::fs, so that every write and sync can be seen",
     },
     through_files("server/src/"),
+    through_files("server/replica/src/"),
     through_files("server/tools/src/"),
     through_files("server/storage/src/"),
 ];
@@ -127,6 +130,7 @@ const ROOMS: &[&str] = &[
     "lb/",
     "client/",
     "embed/",
+    "config/",
     "host/",
     "web/",
     "tests/",
@@ -228,6 +232,17 @@ fn rooms_keep_their_promises() {
         }
     }
     assert_none("calls that are banned there", &found);
+}
+
+/// A rule for a folder that has moved would pass without checking anything.
+#[test]
+fn each_rule_names_a_room_with_sources() {
+    let files = files();
+    let named = BANNED.iter().map(|it| it.room).chain(FREE.iter().map(|it| it.0));
+    let named =
+        named.chain(imports::ORDER.iter().map(|it| it.0)).chain(api::PUBLIC).chain(api::EARLIER);
+    let empty = named.filter(|room| !files.iter().any(|(name, _)| name.starts_with(room)));
+    assert_none("rooms without files", &Vec::from_iter(empty.map(str::to_owned)));
 }
 
 /// Types whose new variants must be handled wherever they matter.

@@ -175,6 +175,12 @@ fn the_pops_of_a_killed_load_balancer_are_kept_shown_and_returned() {
         status.contains("4 blocking pops are in doubt").then_some(()).ok_or(status)
     });
     assert_eq!(client.ask("INDOUBT LIST").matches(", :0, tokens, :").count(), 4);
+    client.expect(&[("ACL SETUSER blind on >pw ~* +@all -@read -@list +indoubt", "+OK")]);
+    Redis::open(home.lb).unwrap().expect(&[
+        ("AUTH blind pw", "+OK"),
+        ("INDOUBT LIST", "[]"),
+        ("INDOUBT DROP *", ":0"),
+    ]);
     client.expect(&[("INDOUBT RETURN *", ":4"), ("SORT tokens", "[1, 3, 5, 7]")]);
     client.expect(&[("INDOUBT COUNT", ":0")]);
 }

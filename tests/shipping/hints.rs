@@ -290,11 +290,10 @@ fn redis_files(shell: &Shell) {
 
 /// The commands in messages of the source code, with `{...}` for inserted values.
 fn advised() -> Vec<String> {
-    let rooms = ["src/bin/store", "server/src", "lb/src", "client/src", "common/src"];
     let mut found = Vec::new();
-    for path in rooms.iter().flat_map(|room| support::tracked_files(&format!("{room}/*.rs"))) {
+    for path in support::tracked_files("*src/*.rs") {
         let name = path.to_string_lossy();
-        if !name.contains("/tests/") && !name.ends_with("tests.rs") {
+        if !["tests/", "tests.rs", "benches/"].iter().any(|it| name.contains(it)) {
             found.extend(advised_in(&std::fs::read_to_string(&path).unwrap()));
         }
     }

@@ -136,14 +136,17 @@ fn a_cluster_on_several_hosts_is_made_as_documented_and_outlives_their_restarts(
     wrong_port.complains(&format!("servers register with it at {a}:5001"));
 }
 
-/// The commands of `docs/high-availability.md`: those for three hosts, and those for growing from one.
-fn page() -> [Vec<String>; 2] {
+/// The commands of `docs/high-availability.md`: those for three hosts, for growing from one, and for
+/// replacing sentinels.
+fn page() -> [Vec<String>; 3] {
     let steps = support::manual::steps("docs/high-availability.md".as_ref());
     let mut lines: Vec<_> = steps.into_iter().map(|step| step.line).collect();
     let growing =
         lines.iter().position(|line| line.starts_with("store redis-server --ip")).unwrap();
+    let replacing = lines.iter().position(|line| line.contains("-p 26379 shutdown")).unwrap();
+    let replacing = lines.split_off(replacing);
     let growing = lines.split_off(growing);
-    [lines, growing]
+    [lines, growing, replacing]
 }
 
 #[test]
@@ -168,7 +171,7 @@ fn three_hosts_take_one_command_each_and_outlive_the_loss_of_one() {
 fn one_host_grows_to_three_without_a_stop() {
     let Some(hosts) = Hosts::with_tools() else { return };
     let mut running = BTreeMap::new();
-    let [_, lines] = page();
+    let [_, lines, _] = page();
     hosts.play(&lines[..1], &mut running);
     let connect =
         |host: usize| Redis::open((hosts.network.places()[host].ip, 6379).into()).unwrap();
@@ -181,6 +184,54 @@ fn one_host_grows_to_three_without_a_stop() {
     client.expect(&[("INCR visits", ":2")]);
     running.remove(&0).unwrap().stop(Signal::SIGTERM);
     connect(2).expect(&[("AUTH secret", "+OK"), ("INCR visits", ":3")]);
+}
+
+#[test]
+fn a_primary_with_replicas_and_sentinels_becomes_three_hosts() {
+    let Some(hosts) = Hosts::with_tools() else { return };
+    if !support::has(&["redis-server"], "replacing sentinels") {
+        return;
+    }
+    let mut old = Vec::new();
+    for host in 0..3 {
+        let follows = if host == 0 { "" } else { "replicaof 10.0.0.1 6379" };
+        for (file, text, flag) in [
+            ("redis.conf", format!("requirepass secret\nmasterauth secret\n{follows}"), ""),
+            (
+                "sentinel.conf",
+                "sentinel monitor mymaster 10.0.0.1 6379 2\nsentinel auth-pass mymaster secret"
+                    .to_owned(),
+                "--sentinel",
+            ),
+        ] {
+            let line = format!("echo '{text}' > {file} && exec redis-server {file} {flag}");
+            old.push(Foreground::start(&mut hosts.shell(host, &line)));
+            old.last().unwrap().says(if flag.is_empty() { "Ready to accept" } else { "+monitor" });
+        }
+    }
+    let connect = |host: usize, port| {
+        let mut client = Redis::open((hosts.network.places()[host].ip, port).into()).unwrap();
+        client.expect(&[("AUTH secret", "+OK")]);
+        client
+    };
+    [2, 4].into_iter().for_each(|replica| old[replica].says("Finished with success"));
+    connect(0, 6379).expect(&[("INCR visits", ":1"), ("WAIT 2 0", ":2")]);
+    hosts.types(0, "store up --servers 1 --dir trial").expect(0);
+    hosts
+        .types(0, "store migrate --from redis://:secret@127.0.0.1 --check --dir trial")
+        .expect(1)
+        .says("2 replicas");
+    hosts.types(0, "store down --dir trial").expect(0);
+
+    let mut running = BTreeMap::new();
+    hosts.play(&page()[2], &mut running);
+    hosts.await_three_voters();
+    running.remove(&0);
+    connect(2, 6379).expect(&[("INCR visits", ":2")]);
+    eventually("another host is the master", PATIENCE, || {
+        let named = connect(1, 26379).ask("SENTINEL get-master-addr-by-name mymaster");
+        (1..3).find(|host| named == format!("[{}, 6379]", hosts.ip(*host))).ok_or(named)
+    });
 }
 
 #[test]
@@ -214,7 +265,7 @@ const NODE_BY_NODE: &str = "\
 fn three_hosts_get_tls_and_passwords_node_by_node() {
     let Some(hosts) = Hosts::with_tools() else { return };
     let types = |host: usize, line: &str| hosts.types(host, line);
-    let [mut lines, _] = page();
+    let [mut lines, ..] = page();
     lines.retain(|line| line.starts_with("openssl req") || line.starts_with("scp -p cert.pem"));
     let with_tls = |line: &str| line.replace("TLS", "--tls-cert cert.pem --tls-key key.pem");
     lines.extend(NODE_BY_NODE.lines().map(with_tls));

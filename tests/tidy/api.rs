@@ -12,10 +12,10 @@
 use super::{assert_none, product, sources};
 
 /// The files whose `pub` types users can name.
-const PUBLIC: [&str; 3] = ["client/src/", "embed/src/", "server/src/embedding/"];
+pub(super) const PUBLIC: [&str; 3] = ["client/src/", "embed/src/", "server/src/embedding/"];
 
 /// The interface of release b67f1a9, which gets nothing new.
-const EARLIER: [&str; 3] =
+pub(super) const EARLIER: [&str; 3] =
     ["client/src/v0.rs", "server/src/embedding/v0.rs", "client/src/bench/v0.rs"];
 
 /// The types that were released without `#[non_exhaustive]`. The programs in `tests/released/` fail

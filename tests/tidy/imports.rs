@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{assert_none, product, sources};
 
 /// The rooms of a crate from top to bottom. Each may only import those below it.
-const ORDER: &[(&str, &[&str])] = &[
+pub(super) const ORDER: &[(&str, &[&str])] = &[
     (
         "common/model/src/",
         &[
@@ -63,9 +63,26 @@ const ORDER: &[(&str, &[&str])] = &[
         "client/src/",
         &["v0", "cli", "bench", "migration", "transfer", "api", "routing", "connection", "error"],
     ),
+    ("src/bin/store/", &["commands", "command_line"]),
     (
-        "src/bin/store/",
-        &["commands", "supervisor", "node", "operator", "data_dir", "options", "output", "process"],
+        "host/src/",
+        &["run", "launch", "supervisor", "node", "operator", "data_dir", "output", "process"],
+    ),
+    (
+        "config/src/",
+        &[
+            "sources",
+            "redis",
+            "precedence",
+            "record",
+            "config",
+            "config_file",
+            "commands",
+            "options",
+            "key",
+            "values",
+            "error",
+        ],
     ),
     ("embed/src/", &[]),
 ];

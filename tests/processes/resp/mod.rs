@@ -5,6 +5,7 @@ mod acl;
 mod blocking;
 mod channels;
 mod collections;
+mod configuration;
 mod functions;
 mod limits;
 mod monitor;

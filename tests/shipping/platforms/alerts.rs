@@ -76,6 +76,8 @@ const FINDINGS: &[(&str, &str)] = &[
     ("CertificateLacksAddress", "certificate-lacks-address"),
     ("StandbyBehind", "standby-behind"),
     ("LbAway", "lb-away"),
+    ("ReplicaRefused", "replica-refused"),
+    ("PlainPortOpen", "plain-port-open"),
     ("NodeClosed", "node-closed"),
     ("MemoryNearLimit", "memory-near-limit"),
     ("DiskNearlyFull", "disk-nearly-full"),

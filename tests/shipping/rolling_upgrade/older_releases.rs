@@ -45,3 +45,8 @@ fn a_node_that_knows_no_acls_admits_no_user_with_rules() {
 fn a_standby_is_admitted_once_all_servers_are_upgraded() {
     standbys::admit_after_upgrade(Release::named("72932c11"));
 }
+
+#[test]
+fn an_upgrade_opens_no_way_around_certificates() {
+    restarts::keep_the_plain_port_closed(Release::named("72932c11"));
+}

@@ -19,6 +19,7 @@ use crate::client_port::ClientPort;
 use crate::clients::Answer;
 use crate::control::micros;
 use crate::event::Event;
+use crate::jobs::Node;
 use crate::plan::Plan;
 use crate::queue::Micros;
 use crate::world::World;
@@ -93,6 +94,7 @@ impl World {
         at.port = Some(ClientPort::new(&self.plan, lb, life));
         at.started_at = self.now;
         self.out.watch.trace.note(|| format!("lb-{} starts", lb + 1));
+        self.open_port(Node::Lb(lb));
         if forgot && let Some(host) = witness {
             self.introduce(host, lb);
         }
@@ -167,6 +169,7 @@ impl World {
         balancer.handle_input(Duration::from_micros(self.now - at.started_at), input);
         let outputs: Vec<_> = std::iter::from_fn(|| balancer.poll_output()).collect();
         let life = at.life;
+        self.check_logins(Node::Lb(lb));
         self.follow_balancer(lb);
         for output in outputs {
             match output {
@@ -239,6 +242,7 @@ impl World {
 
     /// Exchanges messages between a replica and the load balancers.
     pub(crate) fn settle_with_lbs(&mut self, host: usize) {
+        self.settle_in_process(host);
         for (link, frame) in std::mem::take(&mut self.out.routed) {
             self.frame_to_lb(link, frame);
         }

@@ -2,7 +2,7 @@
 //! connections.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,9 +12,10 @@ use bytes::{Bytes, BytesMut};
 use frontend::{Batch, Finish, Finished};
 use lb::cluster::registry::LinkId;
 use lb::routing::{Job, Router, Wire, proceed};
-use model::request::Request;
+use model::request::{Request, WriteIds};
 use transport::SendError;
 
+use crate::one_process::Sending;
 use crate::plan::Plan;
 use crate::queue::Micros;
 
@@ -66,9 +67,31 @@ pub(crate) struct LbEnd {
     pipe: Rc<Pipe>,
     room: usize,
     frames: Rc<RefCell<Sent>>,
+    /// Set if the server is in the same process.
+    handed: Option<Rc<RefCell<Vec<Sending>>>>,
 }
 
 impl Wire for LbEnd {
+    fn send_directly(
+        &self,
+        number: u64,
+        ids: WriteIds,
+        requests: &[Request],
+        bytes: usize,
+    ) -> bool {
+        let Some(handed) = self.handed.as_ref().filter(|_| !self.pipe.closed.get()) else {
+            return false;
+        };
+        handed.borrow_mut().push(Sending {
+            link: self.link,
+            number,
+            ids,
+            requests: requests.to_vec(),
+            bytes,
+        });
+        true
+    }
+
     fn send(&self, encode: impl FnOnce(&mut BytesMut)) -> Result<(), SendError> {
         if self.pipe.closed.get() {
             return Err(SendError::Closed);
@@ -110,6 +133,10 @@ pub(crate) struct ClientPort {
     pub(crate) router: Router<LbEnd>,
     frames: Rc<RefCell<Sent>>,
     answers: Answers,
+    /// What the router has for the server in its process.
+    pub(crate) handed: Rc<RefCell<Vec<Sending>>>,
+    /// The batches whose clients wait.
+    open: RefCell<BTreeSet<u64>>,
     /// Bytes of the batches without an answer.
     held: Arc<AtomicUsize>,
     /// Set while it stops: how long it will be away.
@@ -129,6 +156,8 @@ impl ClientPort {
             router: Router::new(plan.policies[lb], session_seed),
             frames: Rc::default(),
             answers: Arc::default(),
+            handed: Rc::default(),
+            open: RefCell::default(),
             held: Arc::default(),
             stops: None,
             rings_at: None,
@@ -147,6 +176,11 @@ impl ClientPort {
         self.held.load(Ordering::Relaxed)
     }
 
+    /// Whether the server in its process has finished batches.
+    pub(crate) fn has_answers(&self) -> bool {
+        !self.answers.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+    }
+
     /// Whether it serves and no batch waits.
     pub(crate) fn is_idle(&self) -> bool {
         self.stops.is_none() && self.waiting() == (0, 0)
@@ -154,6 +188,7 @@ impl ClientPort {
 
     /// A batch of requests, as read from a client. It is about `bytes` long.
     pub(crate) fn batch(&self, batch: u64, requests: Vec<Request>, bytes: usize) -> Batch {
+        self.open.borrow_mut().insert(batch);
         self.held.fetch_add(bytes, Ordering::Relaxed);
         let (held, answers) = (Arc::clone(&self.held), Arc::clone(&self.answers));
         let slip = Slip { batch, bytes, held, answers };
@@ -161,8 +196,15 @@ impl ClientPort {
     }
 
     /// The load balancer's end of a link with this much room in its queue.
-    pub(crate) fn end_of(&self, link: LinkId, pipe: Rc<Pipe>, room: usize) -> LbEnd {
-        LbEnd { link, pipe, room, frames: Rc::clone(&self.frames) }
+    pub(crate) fn end_of(
+        &self,
+        link: LinkId,
+        pipe: Rc<Pipe>,
+        room: usize,
+        is_direct: bool,
+    ) -> LbEnd {
+        let handed = is_direct.then(|| Rc::clone(&self.handed));
+        LbEnd { link, pipe, room, handed, frames: Rc::clone(&self.frames) }
     }
 
     /// Continues a batch, and all others that are answered. Returns the frames to send and the
@@ -184,8 +226,11 @@ impl ClientPort {
         // could not check them.
         proceed(next, |_| {}, exchange);
         let frames = std::mem::take(&mut *self.frames.borrow_mut());
-        self.sent += frames.len() as u64;
+        self.sent += (frames.len() + self.handed.borrow().len()) as u64;
         let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        for (batch, _) in answers.iter() {
+            self.open.get_mut().remove(batch);
+        }
         (frames, std::mem::take(&mut *answers))
     }
 
@@ -203,9 +248,6 @@ impl ClientPort {
 
     /// Ends the load balancer. Returns the batches whose connections break.
     pub(crate) fn kill(self) -> Vec<u64> {
-        let answers = Arc::clone(&self.answers);
-        drop(self);
-        let mut answers = answers.lock().unwrap_or_else(PoisonError::into_inner);
-        answers.drain(..).map(|(batch, _)| batch).collect()
+        Vec::from_iter(self.open.take())
     }
 }

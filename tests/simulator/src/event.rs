@@ -10,6 +10,7 @@ use crate::clients::Answer;
 use crate::dials::Dial;
 use crate::jobs::Due;
 use crate::network::{Cut, Lane};
+use crate::one_process::Handoff;
 use crate::queue::Micros;
 use crate::routing::Way;
 use crate::slow::{Pauses, Slow};
@@ -168,6 +169,8 @@ pub(crate) enum Event {
     ToHost(LinkId),
     /// Requests through load balancers.
     Routing(Way),
+    /// Passes something between the two nodes of this host.
+    Handoff(usize, Box<Handoff>),
     /// The host of this removed server starts over.
     StartOver(NodeId),
     Heal,

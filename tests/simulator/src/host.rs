@@ -23,6 +23,7 @@ use crate::devices::VirtualDevices;
 use crate::disk::Disk;
 use crate::logs::Log;
 use crate::network::Lane;
+use crate::one_process::Handoff;
 use crate::paths::Paths;
 use crate::process::{Input, Process};
 use crate::queue::Micros;
@@ -97,6 +98,8 @@ pub(crate) struct Outgoing {
     pub(crate) answers: Vec<(u64, Finished)>,
     /// Answers to load balancers, with their links.
     pub(crate) routed: Vec<(LinkId, Bytes)>,
+    /// Answers to the load balancer in the same process.
+    pub(crate) handoffs: Vec<Handoff>,
     /// Messages to load balancers.
     pub(crate) to_lbs: Vec<(usize, ToLb)>,
     /// Whether all load balancers get a report.

@@ -30,6 +30,7 @@
 //! | `jobs` | producers, workers, subscribers and clients with caches, and the sockets of their real connections |
 //! | `balancers`, `control` | the load balancers' disks and clocks, and their links to the hosts |
 //! | `client_port`, `routing` | the connections of their clients, and the way of requests to the servers and back |
+//! | `one_process`, `logins` | the hosts of `store redis-server`: two nodes in one process, with a password |
 //! | `connection` | the socket, client and service around one real connection, apart from the cluster |
 //! | `operator` | operators who remove servers and transfer leadership |
 //! | `versions` | servers that return with an earlier or later release |
@@ -98,6 +99,7 @@
 //!
 //! | one run in | has |
 //! | ---: | --- |
+//! | 5 | hosts whose two nodes share a process |
 //! | 10 | many transactions at once, and little room for sessions. A leader then runs most of them on entries that it has not applied |
 //! | 13 | followers that crash again and again, leaders that fail step by step, or damaged logs after a power cut |
 //! | 16 | standbys in another region |
@@ -135,6 +137,7 @@ mod jobs;
 mod late_minority;
 mod life;
 mod links;
+mod logins;
 mod logs;
 mod lost_writes;
 mod mandates;
@@ -144,6 +147,7 @@ mod nameless;
 mod names;
 mod nemesis;
 mod network;
+mod one_process;
 mod operator;
 mod oracle;
 #[cfg(test)]

@@ -84,7 +84,10 @@ impl World {
                 restored.hard_state, restored.commit, restored.floor
             )
         });
-        self.turn(host);
+        self.open_port(crate::jobs::Node::Host(host));
+        if self.hosts[host].is_awake() {
+            self.turn(host);
+        }
         self.give_dead_after(host);
     }
 
@@ -206,7 +209,7 @@ impl World {
         match *ending {
             Ending::Stopped => {
                 self.write_last_checkpoint(host);
-                self.crash(host, away);
+                self.end_server(host, away);
             }
             Ending::Rejoins(id) => {
                 self.hosts[host].abandon(self.now, &mut self.out);
@@ -216,14 +219,14 @@ impl World {
             }
             Ending::Restart(_) => {
                 self.ending.begin_again();
-                self.crash(host, RETRY);
+                self.end_server(host, RETRY);
             }
             Ending::Removed(_) => {
                 self.hosts[host].disk.incarnations.confirm_last();
-                self.crash(host, RETRY);
+                self.end_server(host, RETRY);
             }
             Ending::Superseded { by, .. } => self.superseded(host, by),
-            Ending::Refused(_) => self.crash(host, RETRY),
+            Ending::Refused(_) => self.end_server(host, RETRY),
         }
     }
 
@@ -241,6 +244,12 @@ impl World {
     /// Kills the process. The disk keeps the synced data, and perhaps more. The server returns
     /// after `down`.
     pub(crate) fn crash(&mut self, host: usize, down: Micros) {
+        self.crash_together(host, down);
+        self.end_server(host, down);
+    }
+
+    /// The same for the server alone.
+    fn end_server(&mut self, host: usize, down: Micros) {
         if self.hosts[host].is_fresh_and_up(self.now) {
             self.out.watch.trace.note(|| format!("h{host} crashes, a fresh one"));
             self.hosts[host].fresh_from = self.now + down.max(1);
@@ -260,6 +269,7 @@ impl World {
         self.tell_watchers(id, host);
         self.out.watch.trace.note(|| format!("h{host} crashes, {id} with it"));
         let broken = process.kill();
+        self.settle_in_process(host);
         let at = &mut self.hosts[host];
         at.life += 1;
         at.paused = false;
@@ -354,6 +364,7 @@ impl World {
                 if self.hosts[host].life != life {
                     // It has ended without reading them.
                     drop(arrived);
+                    self.settle_in_process(host);
                     return self.break_off(process::broken(&answers));
                 }
                 let Some(process) = &mut self.hosts[host].process else { return };

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::BytesMut;
 use cluster::control::{HandOver, Party};
-use cluster::forward::{self, WriteIds};
+use cluster::forward::{self, ForwardReply, WriteIds};
 use cluster::ids::ClusterId;
 use frontend::{Batch, Finish, Finished};
 use lb::cluster::registry::LinkId;
@@ -23,6 +23,7 @@ use crate::devices::VirtualDevices;
 use crate::dials::Watching;
 use crate::host::Outgoing;
 use crate::network::Lane;
+use crate::one_process::{Handoff, Sending};
 use crate::queue::Micros;
 
 /// A running server.
@@ -115,6 +116,8 @@ impl Input {
 pub(crate) enum Origin {
     Client(u64),
     Forwarder(ForwardId),
+    /// The router in this process, with its link and the number of its sending.
+    Router(LinkId, u64),
 }
 
 /// The answers of a process that the world has not delivered yet.
@@ -127,7 +130,7 @@ struct Slip {
 }
 
 /// The receipts that have not left for their forwarders yet.
-type Receipts = Arc<Mutex<Vec<(ForwardId, KeysAnswer)>>>;
+type Receipts = Arc<Mutex<Vec<(Origin, KeysAnswer)>>>;
 
 fn tell(forwarder: Forwarder, out: &mut Outgoing, write: impl FnOnce(&mut BytesMut)) {
     match forwarder {
@@ -142,8 +145,13 @@ fn tell(forwarder: Forwarder, out: &mut Outgoing, write: impl FnOnce(&mut BytesM
 
 impl Finish for Slip {
     fn take_receipt(&self, receipt: &KeysAnswer) -> bool {
-        let Origin::Forwarder(id) = self.origin else { return false };
-        self.receipts.lock().unwrap_or_else(PoisonError::into_inner).push((id, receipt.clone()));
+        if matches!(self.origin, Origin::Client(_)) {
+            return false;
+        }
+        self.receipts
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .push((self.origin, receipt.clone()));
         true
     }
 
@@ -200,18 +208,39 @@ impl Ports {
         Batch::new(requests, BytesMut::new(), bytes, self.slip(Origin::Client(number))).named(ids)
     }
 
+    /// A batch of the router in this process.
+    pub(crate) fn handed_batch(&self, sending: Sending) -> Batch {
+        let origin = self.slip(Origin::Router(sending.link, sending.number));
+        Batch::new(sending.requests, BytesMut::new(), sending.bytes, origin)
+    }
+
     /// Sends the finished answers.
     pub(crate) fn collect_answers(&mut self, out: &mut Outgoing) {
         let mut receipts = self.receipts.lock().unwrap_or_else(PoisonError::into_inner);
-        for (ForwardId { from, number }, receipt) in receipts.drain(..) {
-            tell(from, out, |frame| forward::encode_receipt(number, &receipt, frame));
+        for (origin, receipt) in receipts.drain(..) {
+            match origin {
+                Origin::Forwarder(ForwardId { from, number }) => {
+                    tell(from, out, |frame| forward::encode_receipt(number, &receipt, frame));
+                }
+                Origin::Router(link, number) => {
+                    out.handoffs.push(Handoff::Receipt(
+                        link,
+                        number,
+                        ForwardReply::Receipt(receipt.into()),
+                    ));
+                }
+                Origin::Client(_) => {}
+            }
         }
         let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
         for (origin, finished) in answers.drain(..) {
             match origin {
                 Origin::Client(number) => out.answers.push((number, finished)),
                 // A dropped batch was refused, and the forwarder knows it.
-                Origin::Forwarder(_) if !finished.complete => {}
+                Origin::Forwarder(_) | Origin::Router(..) if !finished.complete => {}
+                Origin::Router(link, number) => {
+                    out.handoffs.push(Handoff::Answer(link, number, finished.into_answer()));
+                }
                 Origin::Forwarder(ForwardId { from, number }) => {
                     tell(from, out, |frame| {
                         finished.into_answer().encode(number, frame);
@@ -259,7 +288,7 @@ pub(crate) fn broken(answers: &Answers) -> Vec<u64> {
     let mut answers = answers.lock().unwrap_or_else(PoisonError::into_inner);
     let broken = answers.drain(..).filter_map(|(origin, _)| match origin {
         Origin::Client(number) => Some(number),
-        Origin::Forwarder(_) => None,
+        Origin::Forwarder(_) | Origin::Router(..) => None,
     });
     broken.collect()
 }

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 
 use model::settings::{DEAD_AFTER, Options};
 use raft::{MAX_DISMISSED, Membership, NodeId};
-use replica::control::Input;
 use replica::control::membership::info_of;
 
 use crate::faults::Fault;
@@ -60,7 +59,7 @@ impl World {
         if self.removes_silent_servers() && Rng::new(self.plan.seed, 317).chance(500) {
             self.out.watch.repairs.is_dead_after_given = true;
             let option = (DEAD_AFTER.to_owned(), self.plan.dead_after.div_ceil(1_000).to_string());
-            self.give(host, Input::Options(Options::from([option])));
+            self.give_options(host, Options::from([option]));
         }
     }
 

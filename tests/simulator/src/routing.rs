@@ -20,6 +20,7 @@ use crate::clients::Answer;
 use crate::control::{AGAIN, micros};
 use crate::event::Event;
 use crate::network::lb_node;
+use crate::one_process::Handoff;
 use crate::plan::Plan;
 use crate::queue::Micros;
 use crate::rng::Rng;
@@ -50,6 +51,8 @@ pub(crate) enum Way {
     ToLb(LinkId),
     /// Tells the balancer that a link is gone.
     LbLost { lb: usize, life: u32, link: LinkId },
+    /// A lone server has finished direct batches of this load balancer.
+    Answered(usize),
     /// Rings the timer of a load balancer's router.
     Timer(usize),
     /// Ends a load balancer that was asked to stop.
@@ -96,6 +99,7 @@ impl World {
         match way {
             Way::Request { lb, batch } => self.request_lb(lb, batch),
             Way::ToHost(link) => self.frame_reaches_host(link),
+            Way::Answered(lb) => self.proceed(lb, None),
             Way::Timer(lb) => self.ring_router(lb),
             Way::ToLb(link) => self.frame_reaches_lb(link),
             Way::LbLost { lb, life, link } if self.lbs[lb].life == life => {
@@ -137,16 +141,18 @@ impl World {
         }
         self.expect_answer(lb, batch);
         self.expect_pause(batch);
-        let now = self.lb_time(lb);
         let Some(port) = &self.lbs[lb].port else { return };
         let bytes = requests.len() * REQUEST_BYTES;
         let batch = port.batch(batch, requests, bytes).named(ids);
-        let deadline = now + batch.time_left();
-        self.proceed(lb, Some(Job::new(batch, deadline)));
+        self.call_lb(lb, batch);
     }
 
     /// Calls the router of a load balancer, and delivers the resulting answers.
-    fn with_router(&mut self, lb: usize, act: impl FnOnce(Duration, &mut Router<LbEnd>)) {
+    pub(crate) fn with_router(
+        &mut self,
+        lb: usize,
+        act: impl FnOnce(Duration, &mut Router<LbEnd>),
+    ) {
         let now = self.lb_time(lb);
         let Some(port) = &mut self.lbs[lb].port else { return };
         act(now, &mut port.router);
@@ -158,6 +164,9 @@ impl World {
         let now = self.lb_time(lb);
         let Some(port) = &mut self.lbs[lb].port else { return };
         let (frames, answers) = port.proceed(now, next);
+        for sending in port.handed.take() {
+            self.queue.push(self.now, Event::Handoff(lb, Handoff::Requests(sending).into()));
+        }
         if let Some(due) = port.router.poll_timeout()
             && let at = self.now + micros(due.saturating_sub(now)).max(TURN)
             && port.rings_at.is_none_or(|set| at < set)
@@ -191,19 +200,18 @@ impl World {
             self.fail("a load balancer answers what it takes", what);
         }
         if finished.rest.requests.is_empty() {
+            self.check_direct(lb, batch, &finished.out.text);
             self.check_pause(lb, batch, &finished.out.text);
             self.check_steady_answer(lb, batch, &finished.out.text);
             return self.take_back(batch, finished);
         }
-        let now = self.lb_time(lb);
         if let Some(ids) = self.ids_of_rest(batch, &finished)
             && let Some(port) = &self.lbs[lb].port
         {
             let bytes = finished.rest.requests.len() * REQUEST_BYTES;
             let mut rest = port.batch(batch, finished.rest.requests, bytes).named(ids);
             rest.out = finished.out;
-            let deadline = now + rest.time_left();
-            self.proceed(lb, Some(Job::new(rest, deadline)));
+            self.call_lb(lb, rest);
         }
     }
 
@@ -217,9 +225,10 @@ impl World {
     pub(crate) fn router_gains(&mut self, lb: usize, link: LinkId) {
         let Some(at) = self.control.link(link).filter(|at| at.lb_end) else { return };
         let pipe = Rc::clone(&at.frames.pipe);
+        let is_direct = at.host == lb && self.shares_process(lb);
         let room = self.plan.link_room;
         let Some(port) = &self.lbs[lb].port else { return };
-        let end = port.end_of(link, pipe, room);
+        let end = port.end_of(link, pipe, room, is_direct);
         self.with_router(lb, |_, router| router.handle_link_opened(link, end));
     }
 
@@ -309,11 +318,16 @@ impl World {
         if self.hosts[host].is_fresh_and_up(self.now)
             && let Some((batch, why)) = pending_member::refusal(&frame)
         {
-            let mut refusal = BytesMut::new();
-            forward::encode_rejection(batch, why, &mut refusal);
-            return self.frame_to_lb(number, refusal.freeze());
+            return self.reject(number, batch, why);
         }
         self.give(host, Input::Routed { link: number.0, newest: model::version::NEWEST, frame });
+    }
+
+    /// Tells a load balancer that its sending `number` was not executed.
+    pub(crate) fn reject(&mut self, link: LinkId, number: u64, why: Rejection) {
+        let mut frame = BytesMut::new();
+        forward::encode_rejection(number, why, &mut frame);
+        self.frame_to_lb(link, frame.freeze());
     }
 
     fn frame_reaches_lb(&mut self, number: LinkId) {

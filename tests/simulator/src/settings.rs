@@ -11,7 +11,6 @@ use model::settings::{
     BACKUP_EVERY, Change, ClusterSettings, HISTORY_SIZE, KEEP, Options, READS, Source, USER,
 };
 use raft::NodeId;
-use replica::control::Input;
 
 use crate::operator::Wish;
 use crate::queue::Micros;
@@ -34,11 +33,12 @@ pub(crate) struct SeenSettings {
 impl World {
     /// Changes a setting or an option, often just before the leader dies.
     pub(crate) fn configure(&mut self, host: usize, length: Micros, rng: &mut Rng) {
+        self.turn_password_off();
         let order = self.settings_seen.orders + 1;
         if rng.chance(250) || order > MOST_ORDERS {
             let options = Options::from([(KEEP.to_owned(), rng.between(1, 2).to_string())]);
             let hosts = if rng.chance(500) { host..host + 1 } else { 0..self.hosts.len() };
-            return hosts.for_each(|host| self.give(host, Input::Options(options.clone())));
+            return hosts.for_each(|host| self.give_options(host, options.clone()));
         }
         self.settings_seen.orders = order;
         let (name, value) = match rng.below(4) {

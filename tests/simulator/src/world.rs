@@ -21,7 +21,9 @@ use crate::event::Event;
 use crate::faults::{Fault, FaultSet};
 use crate::host::{DiskMode, Host, Outgoing};
 use crate::jobs::Jobs;
+use crate::jobs::Node;
 use crate::links::Links;
+use crate::logins::Logins;
 use crate::mandates::Mandates;
 use crate::master::SeenMaster;
 use crate::network::{Lane, Network};
@@ -72,6 +74,7 @@ pub(crate) struct World {
     pub(crate) steady: Steady,
     pub(crate) times: Times,
     pub(crate) settings_seen: SeenSettings,
+    pub(crate) logins: Logins,
     pub(crate) mandates: Mandates,
     /// The write that is the only input of the current turn.
     pub(crate) lone_write: Option<u64>,
@@ -123,19 +126,21 @@ impl World {
             errands: Vec::new(),
             turned_away: Vec::new(),
             answers: Vec::new(),
+            handoffs: Vec::new(),
             routed: Vec::new(),
             to_lbs: Vec::new(),
             reports: false,
             ended: None,
             watch: Watch::new(Trace::new(trace), first.clone()),
             paths: Paths::new(),
-            syncs_on_thread: false,
+            syncs_on_thread: plan.has_one_process(),
             acks_before_sync: bug == Some(Bug::AckBeforeSync),
         };
         let clients = Clients::new(&plan);
         let other_db = clients.transactions.as_ref().map_or(0, Workload::other_db) as u8;
         let mut world = World {
             times: Times::default(),
+            logins: Logins::default(),
             settings_seen: SeenSettings::default(),
             mandates: Mandates::default(),
             lone_write: None,
@@ -325,6 +330,7 @@ impl World {
             Event::Fault => self.fault(),
             Event::Control => self.mind_control(),
             Event::LbStart { lb, life } => self.start_lb(lb, life),
+            Event::Handoff(node, handoff) => self.hand_off(node, *handoff),
             Event::LbLost { lb, length, forgets } => self.lose_lb(lb, length, forgets),
             Event::LbPersisted { lb, life } => self.lb_persisted(lb, life),
             Event::Probed { lb, life, probed } => self.probed(lb, life, *probed),
@@ -356,6 +362,7 @@ impl World {
         self.check_version(host);
         self.check_time(host);
         self.check_settings(host);
+        self.check_logins(Node::Host(host));
         self.settle(host);
     }
 

@@ -51,14 +51,13 @@ use cacher::{Cacher, Increments};
 use client::{Client, Role};
 use finish::{Finish, Phase};
 use multiplexer::{Multiplexer, MutedLeader};
-use nodes::Node;
 use port::Port;
 use producer::Producer;
 use subscriber::Subscriber;
 use swapper::Swapper;
 use worker::Worker;
 
-pub(crate) use nodes::Due;
+pub(crate) use nodes::{Due, Node};
 pub use record::JobCounts;
 pub(crate) use record::{Broken, Fate, Number, Record, Subscription, Target, numbers_in};
 pub(crate) use swapper::{COUNTER, SWAPPED};

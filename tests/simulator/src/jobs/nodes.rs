@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use frontend::Batch;
 use frontend::connection::Ending;
-use lb::routing::Job;
 use raft::NodeId;
 use replica::control::Input;
 
@@ -25,7 +24,7 @@ const MOST_TURNS: usize = 200;
 
 /// A server or a load balancer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Node {
+pub(crate) enum Node {
     Host(usize),
     Lb(usize),
 }
@@ -213,10 +212,7 @@ impl World {
         }
         match node {
             Node::Host(host) => self.give_batch(host, batch),
-            Node::Lb(lb) => {
-                let deadline = self.lb_time(lb) + batch.time_left();
-                self.proceed(lb, Some(Job::new(batch, deadline)));
-            }
+            Node::Lb(lb) => self.call_lb(lb, batch),
         }
     }
 }

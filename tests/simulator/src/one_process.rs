@@ -1,0 +1,130 @@
+//! Hosts as `store redis-server` runs them: the load balancer N shares a process with the server N.
+//!
+//! - Its router hands batches to that server without a frame. A lone server gets them without the router.
+//! - A crash ends both nodes. The load balancer returns first, so clients wait while the server loads.
+//! - A server that stops or fails by itself leaves its load balancer running.
+//!
+//! A direct batch must follow the router's rules: its client hears nothing of the server's end, unless a
+//! write may have been executed.
+
+use cluster::forward::{BatchAnswer, ForwardReply, Rejection, WriteIds};
+use frontend::Batch;
+use lb::cluster::registry::LinkId;
+use lb::routing::{Job, Path};
+use model::request::Request;
+use model::response::Refusal;
+use replica::control::Input;
+
+use crate::answers::is_refusal;
+use crate::event::Event;
+use crate::plan::Plan;
+use crate::queue::Micros;
+use crate::rng::Rng;
+use crate::routing::Way;
+use crate::world::World;
+
+/// Requests from a router to the server in its process.
+pub(crate) struct Sending {
+    pub(crate) link: LinkId,
+    pub(crate) number: u64,
+    pub(crate) ids: WriteIds,
+    pub(crate) requests: Vec<Request>,
+    pub(crate) bytes: usize,
+}
+
+/// What passes between the two nodes of a process.
+pub(crate) enum Handoff {
+    Requests(Sending),
+    Receipt(LinkId, u64, ForwardReply),
+    Answer(LinkId, u64, BatchAnswer),
+}
+
+impl Plan {
+    /// Whether load balancers share the processes of servers in this run.
+    pub(crate) fn has_one_process(&self) -> bool {
+        let permille = if self.servers == 1 { 800 } else { 250 };
+        self.lbs > 0 && self.slow.is_none() && Rng::new(self.seed, 401).chance(permille)
+    }
+}
+
+impl World {
+    /// Whether the server and the load balancer with this number are one process.
+    pub(crate) fn shares_process(&self, node: usize) -> bool {
+        node < self.lbs.len().min(self.hosts.len()) && self.plan.has_one_process()
+    }
+
+    /// Ends the load balancer in the process of a server that crashes, and is away for `down`.
+    pub(crate) fn crash_together(&mut self, host: usize, down: Micros) {
+        if self.shares_process(host) && self.hosts[host].process.is_some() {
+            let length = Rng::new(self.plan.seed, self.now).below(down + 1);
+            self.lose_lb(host, length, false);
+        }
+    }
+
+    /// Gives a batch to the client port of a load balancer.
+    pub(crate) fn call_lb(&mut self, lb: usize, batch: Batch) {
+        let is_alone = self.shares_process(lb)
+            && self.control.is_linked(lb, lb)
+            && self.hosts[lb].process.as_ref().is_some_and(|it| it.replica.is_alone());
+        match Path::of(batch, is_alone.then_some(lb)) {
+            Path::Direct(host, batch) => self.give(host, Input::Client(batch)),
+            Path::Routed(batch) => {
+                let deadline = self.lb_time(lb) + batch.time_left();
+                self.proceed(lb, Some(Job::new(batch, deadline)));
+            }
+            Path::Back => {}
+        }
+    }
+
+    /// Passes on what the server of a process has for its load balancer.
+    pub(crate) fn settle_in_process(&mut self, host: usize) {
+        for handoff in std::mem::take(&mut self.out.handoffs) {
+            self.queue.push(self.now, Event::Handoff(host, handoff.into()));
+        }
+        if self.lbs.get(host).and_then(|it| it.port.as_ref()).is_some_and(|it| it.has_answers()) {
+            self.queue.push(self.now, Event::Routing(Way::Answered(host)));
+        }
+    }
+
+    pub(crate) fn hand_off(&mut self, node: usize, handoff: Handoff) {
+        self.fingerprint(14, node);
+        match handoff {
+            Handoff::Requests(sending) => self.forward_directly(node, sending),
+            Handoff::Receipt(link, number, reply) => {
+                self.with_router(node, |now, router| router.handle_reply(now, link, number, reply));
+            }
+            Handoff::Answer(link, number, answer) => {
+                self.with_router(node, |_, router| {
+                    router.handle_direct_reply(link, number, answer)
+                });
+            }
+        }
+    }
+
+    fn forward_directly(&mut self, host: usize, sending: Sending) {
+        let Sending { link, number, ids, .. } = sending;
+        if !self.control.link(link).is_some_and(|it| it.host_end) {
+            return;
+        }
+        self.out.watch.trace.note(|| format!("h{host} is handed {ids:?}: {:?}", sending.requests));
+        match &self.hosts[host].process {
+            Some(process) => {
+                let batch = process.ports.handed_batch(sending).into();
+                self.give(host, Input::Direct { link: link.0, number, ids, batch });
+            }
+            None => self.reject(link, number, Rejection::NotLeader),
+        }
+    }
+
+    /// Checks the answer of a load balancer.
+    pub(crate) fn check_direct(&mut self, lb: usize, batch: u64, answer: &[u8]) {
+        let mut lines = answer.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end);
+        if self.shares_process(lb)
+            && self.lbs[lb].port.as_ref().is_some_and(|port| port.stops.is_none())
+            && lines.any(|line| is_refusal(line, Refusal::ShuttingDown))
+        {
+            let what = format!("lb-{} passes its server's stop on to batch {batch}", lb + 1);
+            self.fail("a direct batch is repeated like a routed one", what);
+        }
+    }
+}
