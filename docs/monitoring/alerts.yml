@@ -97,6 +97,19 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not ready. Its /ready says why."
 
+      - alert: StoreReplicaRefused
+        expr: max by (job, cluster, node) (store_node_finding{id="replica-refused"})
+        labels: { severity: critical }
+        annotations:
+          summary: "A replica of Redis tries to follow {{ $labels.node }}, and goes stale."
+
+      - alert: StorePlainPortOpen
+        expr: max by (job, cluster, node) (store_node_finding{id="plain-port-open"})
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.node }} asks for client certificates, but has a port that lets anybody in."
+
       - alert: StoreNodeClosed
         expr: max by (job, cluster, node) (store_node_finding{id="node-closed"})
         for: 1m
