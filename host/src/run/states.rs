@@ -192,7 +192,11 @@ impl<'a> Host<'a> {
             }
             if let Some(reason) = self.reason_to_move() {
                 warn!("{reason}");
-                self.process.stop_nodes();
+                // A server that joined a cluster now would pass for ready behind a closed port.
+                self.process.stop_nodes(match self.looked_up_at {
+                    Some(_) => [NodeKind::Server, NodeKind::LoadBalancer],
+                    None => [NodeKind::LoadBalancer, NodeKind::Server],
+                });
                 return Ok(State::Locating);
             }
             let looked = self.watchdog.look();

@@ -116,7 +116,8 @@ impl Foreground {
         self.spawn("watchdog", move |this| this.end(work(this)));
         let outcome = self.outcome.wait().clone();
         systemd::stopping();
-        self.stop_nodes();
+        // Load balancers need the servers to answer their last requests.
+        self.stop_nodes([NodeKind::LoadBalancer, NodeKind::Server]);
         let until = Instant::now() + LAST_LINES;
         while self.has_lifelines() && Instant::now() < until {
             std::thread::sleep(POLL);
@@ -166,12 +167,12 @@ impl Foreground {
         locked(&self.stopped).contains(&node.name)
     }
 
-    /// Stops the load balancers first, as they need the servers to answer their last requests.
-    pub(crate) fn stop_nodes(&self) {
-        let nodes = self.data_dir.nodes().unwrap_or_default().into_iter();
-        let (lbs, servers): (Vec<_>, Vec<_>) = nodes.partition(is_lb);
+    /// Stops all nodes, one kind after the other.
+    pub(crate) fn stop_nodes(&self, order: [NodeKind; 2]) {
         let lifeline = |node: &Node| locked(&self.lifelines).get(&node.name)?.upgrade();
-        for (kind, nodes) in [(NodeKind::LoadBalancer, lbs), (NodeKind::Server, servers)] {
+        for kind in order {
+            let mut nodes = self.data_dir.nodes().unwrap_or_default();
+            nodes.retain(|node| is_lb(node) == (kind == NodeKind::LoadBalancer));
             let hosted = || self.one_process.as_ref()?.node(kind);
             // Again and again, as a node may be starting just now.
             wait_for(

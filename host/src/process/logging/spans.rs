@@ -45,11 +45,11 @@ const FIRST_PAUSE: Duration = Duration::from_millis(500);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
 /// Takes spans out of what is logged.
-pub struct Spans(SyncSender<Value>);
+pub(super) struct Spans(SyncSender<Value>);
 
 /// Starts sending the spans of the node `name`, if the environment names a collector. Returns warnings
 /// about its variables, too.
-pub fn start(name: &str) -> (Option<Spans>, Vec<String>) {
+pub(super) fn start(name: &str) -> (Option<Spans>, Vec<String>) {
     let get = |name: &str| std::env::var_os(name).map(|value| value.to_string_lossy().into_owned());
     let (collector, warnings) = collector_of(&get, name);
     let spans = collector.and_then(|collector| {

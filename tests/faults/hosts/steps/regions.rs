@@ -101,8 +101,10 @@ pub(super) fn rehearse(run: &mut Run) {
     let copied = run.await_copy(host);
     if run.dice.one_in(3) {
         run.stop(host);
-        recover(run, host, " --rehearse").unwrap();
-        run.types(host, "store up --servers 1 --dir rehearsal-data").unwrap();
+        let said = recover(run, host, " --rehearse").unwrap();
+        let (_, options) = said.trim_end().rsplit_once(" up ").expect("it says what to type");
+        let options = options.replacen("FILE", "../cert.pem", 1).replacen("FILE", "../key.pem", 1);
+        run.types(host, &format!("store up {options}")).unwrap();
         run.await_writes(30);
         run.types(host, "store down --dir rehearsal-data").unwrap();
         run.types(host, "rm -r rehearsal-data").unwrap();

@@ -187,9 +187,17 @@ fn to_text(findings: &[Finding]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use host::data_dir::tests::server;
+    use base::os::dns::Remote;
+    use host::data_dir::{ServerSettings, Settings};
 
     use super::*;
+
+    pub(super) fn server(registered: bool) -> Settings {
+        let [client, peer, lb] =
+            ["127.0.0.1:7001", "127.0.0.1:6001", "127.0.0.1:5001"].map(|at| at.parse().unwrap());
+        let settings = ServerSettings::new(client, peer, vec![Remote::Address(lb)]);
+        Settings::Server(ServerSettings { registered, ..settings })
+    }
 
     /// A node with the settings of srv-1, which does not run.
     pub(super) fn stopped(data_dir: &DataDir, name: &str) -> LocalNode {

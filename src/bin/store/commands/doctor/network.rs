@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use base::os::dns::Remote;
 use base::os::time::unix_ms;
 use client::Options;
 use cluster::health::{self, Kind};
@@ -167,7 +168,8 @@ fn targets(nodes: &[LocalNode], status: Option<&Status>) -> BTreeMap<SocketAddr,
                 targets.insert(lb.server, Target { name, is_lb: true, client });
             }
             Some(Settings::Server(server)) => {
-                for lb in &server.lbs {
+                let has_names = server.lbs.iter().any(|lb| !lb.host().is_empty());
+                for lb in server.lbs.iter().filter(|lb| !(has_names && is_former(lb, status))) {
                     let (name, peer) = (lb.to_string(), lb.clone().looked_up().address());
                     targets.entry(peer).or_insert(Target { name, is_lb: true, client: None });
                 }
@@ -185,6 +187,13 @@ fn targets(nodes: &[LocalNode], status: Option<&Status>) -> BTreeMap<SocketAddr,
         targets.insert(server.peer, Target { name, is_lb: false, client });
     }
     targets
+}
+
+/// Hosts with names introduce themselves by each new address. Whether `lb` is one that no member has now.
+fn is_former(lb: &Remote, status: Option<&Status>) -> bool {
+    let is_unused =
+        |status: &Status| status.servers.values().all(|it| it.peer.ip() != lb.address().ip());
+    lb.host().is_empty() && status.is_some_and(is_unused)
 }
 
 async fn reach(peer: SocketAddr, client: Option<SocketAddr>, key: Option<ClusterKey>) -> Reached {

@@ -9,6 +9,7 @@ use config::Config;
 use host::data_dir::DataDir;
 use host::launch::founder;
 use host::output::{CommandResult, Failure, say, suggestions, time};
+use model::settings::{REQUIRE_TLS, RequiredTls};
 use tools::backup::restore::{Founder, Survivor};
 use transport::ClusterKey;
 
@@ -44,7 +45,14 @@ pub(super) fn run(survivor: Survivor, into: &Path) -> CommandResult {
         state.keystore.len()
     );
     say!("Its data reach up to {reach}. {source} is unchanged.");
-    let start = suggestions::line(&format!("store up --servers 1 --dir {dir}"));
+    let tls = match state.keystore.settings().get(REQUIRE_TLS) {
+        Some(RequiredTls::ClientCertificate) => {
+            " --tls-cert FILE --tls-key FILE --tls-client-ca FILE"
+        }
+        Some(RequiredTls::Yes) => " --tls-cert FILE --tls-key FILE",
+        Some(RequiredTls::No) | None => "",
+    };
+    let start = suggestions::line(&format!("store up --servers 1 --dir {dir}{tls}"));
     say!("Type next, to serve the copy on this machine:\n  {start}");
     Ok(())
 }

@@ -231,6 +231,7 @@ pub(super) mod tests {
         unseen.status.lb = Some(cluster::status::Balancer {
             settings_version: 0,
             conflicts: Vec::new(),
+            overridden: Vec::new(),
             closed: None,
             name: "lb-1".to_owned(),
             client: SocketAddr::from(([127, 0, 0, 1], 5002)),

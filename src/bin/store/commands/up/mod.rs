@@ -47,7 +47,9 @@ pub(crate) fn run(args: &UpArgs, config: HostConfig) -> CommandResult {
     let after = began.elapsed().as_secs_f64();
     say!("{name} ({leader}) leads: the cluster serves after {after:.2} s.\n");
     query::wait_for(demonstrate(lb, began))?.map_err(|error| {
-        Failure::unreachable(format!("the cluster has a leader but does not store: {error}"))
+        let closed = query::status(&[lb]).ok().and_then(|status| status.lb?.closed);
+        let why = closed.unwrap_or_else(|| error.to_string());
+        Failure::unreachable(format!("the cluster has a leader but does not store: {why}"))
     })?;
     if let Ok(status) = query::status(&[lb]) {
         super::config::warn_of_conflicts(&status);
