@@ -11,7 +11,7 @@ pub mod embedding;
 mod runtime;
 
 pub use config::ProgressFn;
-pub use replica::control::NeedsRestart;
+pub use replica::control::{DiskSpace, NeedsRestart};
 pub use runtime::{Embedded, Embedding, NO_CLIENTS, Removed, may_heal, run, run_in_memory};
 pub use state::keystore::Program;
 

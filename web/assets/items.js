@@ -56,7 +56,7 @@ export const DATABASES = 256;
 export const BEGINNING = { plain: "", other: "0" };
 
 const [KEYS_ON_PAGE, ELEMENTS_ON_PAGE] = [100, 100];
-const [MAX_KEY_BYTES, MAX_LONG_KEY_BYTES] = [250, 4096];
+const [MAX_KEY_BYTES, MAX_LONG_KEY_BYTES] = [250, 65536];
 /** With its line, such a value fits into a request to /api/write. */
 export const MAX_VALUE_BYTES = 63 * 1024;
 // A larger expiry time is a Unix time, and that has 31 bits.

@@ -139,7 +139,7 @@ pub(crate) struct ValueArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct StoreArgs {
-    /// Key: 1 to 250 bytes without blanks. With --db, any bytes up to 4 KiB
+    /// Key: 1 to 250 bytes without blanks. With --db, any bytes up to 64 KiB
     #[arg(required_unless_present = "key_option", conflicts_with = "key_option")]
     key: Option<OsString>,
     /// Value; `-` reads it from standard input, with the newline that `echo` adds

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use base::os::time::unix_ms;
-use model::limits::MAX_LONG_KEY_BYTES;
+use model::limits::MAX_PREFIX_BYTES;
 use model::operation::ItemType;
 
 use super::element::{self, DumpedElement};
@@ -180,7 +180,7 @@ pub(super) struct Staging {
 impl Staging {
     pub(super) fn new(item: &Extended) -> Self {
         let suffix = format!("{MARK}{:0DIGITS$x}", rand::random::<u64>()).into_bytes();
-        let kept = item.key.len().min(MAX_LONG_KEY_BYTES - suffix.len());
+        let kept = item.key.len().min(MAX_PREFIX_BYTES - suffix.len());
         Staging {
             db: item.db,
             key: [&item.key[..kept], &suffix].concat(),

@@ -554,6 +554,8 @@ pub struct Condition {
     pub unfinished_moves: u16,
     /// Whether Redis's folder has files that the store has neither loaded nor written.
     pub foreign_redis_files: bool,
+    /// Whether the Redis before this store could not load its data.
+    pub no_way_back: bool,
     /// Whether it has no files, and so takes no peer.
     pub memory_only: bool,
 }
@@ -574,6 +576,7 @@ impl Condition {
             data_disagree: driver.data_disagree,
             pops_in_doubt: driver.pops_in_doubt,
             unfinished_moves: driver.unfinished_moves,
+            no_way_back: driver.no_way_back,
             foreign_redis_files: driver.foreign_redis_files,
             memory_only: driver.memory_only,
         }

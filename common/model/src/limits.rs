@@ -9,7 +9,16 @@ use crate::version::LARGE_VALUES;
 pub const MAX_KEY_BYTES: usize = 250;
 
 /// Longest key of a transaction, and so of a Redis client, in bytes.
-pub const MAX_LONG_KEY_BYTES: usize = 4 * 1024;
+pub const MAX_LONG_KEY_BYTES: usize = 64 * 1024;
+
+/// The same in a cluster that writes this version.
+#[inline]
+pub const fn max_key_bytes(version: u32) -> usize {
+    if version >= crate::version::LONG_KEYS { MAX_LONG_KEY_BYTES } else { MAX_PREFIX_BYTES }
+}
+
+/// The longest prefix that a client may watch or track. Longer keys are not counted as hot.
+pub const MAX_PREFIX_BYTES: usize = 4 * 1024;
 
 /// The largest limit for the size of an item. An item must fit into one frame between servers, with
 /// some room.

@@ -127,6 +127,13 @@ pub const STANDBYS: u32 = 6;
 /// The first version in which the log records a switchover, and leaders finish it.
 pub const RECORDED_SWITCHOVERS: u32 = 7;
 
+/// The first format whose servers write their hosts' files for another node, and report that their
+/// start gives a password.
+pub const SAVED_FILES: u32 = 7;
+
+/// The first version with keys above 4 KiB.
+pub const LONG_KEYS: u32 = 7;
+
 /// The versions that a program speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Versions {
@@ -172,10 +179,6 @@ pub fn rehearses() -> bool {
 pub fn rehearses() -> bool {
     false
 }
-
-/// The first format whose servers write their hosts' files for another node, and report that their
-/// start gives a password.
-pub const SAVED_FILES: u32 = 7;
 
 #[cfg(test)]
 mod tests {

@@ -177,7 +177,7 @@ fn runs(mut stored: &[u8], length: usize, mut visit: impl FnMut(Run<'_>)) -> Opt
     (end == length).then_some(())
 }
 
-fn expand(stored: &[u8], length: usize) -> Option<Vec<u8>> {
+pub(crate) fn expand(stored: &[u8], length: usize) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(length);
     runs(stored, length, |run| match run {
         Run::Literal(bytes) => out.extend_from_slice(bytes),

@@ -16,6 +16,7 @@
 mod checksum;
 mod error;
 mod input;
+mod lzf;
 mod packed;
 mod payload;
 mod snapshot;
@@ -30,4 +31,7 @@ pub use payload::Payload;
 pub use snapshot::{Key, Section, Snapshot};
 pub use stream::estimate_entries_read;
 pub use visitor::{Element, ValueType, Visitor};
-pub use write::{Format, Outline, Record, SnapshotWriter, Value, payload_of_libraries};
+pub use write::{
+    Format, Outline, REDIS_5, REDIS_7_0, REDIS_7_4, REDIS_8_8, Record, SnapshotWriter, VALKEY_9,
+    Value, payload_of_libraries,
+};

@@ -18,7 +18,7 @@ pub(crate) const LIBRARY: u8 = 245;
 const MODULE_DATA: u8 = 247;
 const IDLE_TIME: u8 = 248;
 const FREQUENCY: u8 = 249;
-const AUXILIARY: u8 = 250;
+pub(crate) const AUXILIARY: u8 = 250;
 pub(crate) const DATABASE_SIZES: u8 = 251;
 pub(crate) const EXPIRY_MS: u8 = 252;
 const EXPIRY_S: u8 = 253;
@@ -61,6 +61,8 @@ pub struct Snapshot<R> {
     db: u64,
     unread: Option<Layout>,
     is_preamble: bool,
+    /// As with `rdbchecksum no`.
+    pub skips_checksum: bool,
 }
 
 impl<R: BufRead> Snapshot<R> {
@@ -81,12 +83,18 @@ impl<R: BufRead> Snapshot<R> {
             db: 0,
             unread: None,
             is_preamble: false,
+            skips_checksum: false,
         })
     }
 
     /// The same for the start of an append-only file. What follows the snapshot stays unread.
     pub fn open_preamble(bytes: R) -> Result<Self> {
         Ok(Snapshot { is_preamble: true, ..Snapshot::open(bytes)? })
+    }
+
+    /// The version in its header.
+    pub fn version(&self) -> u16 {
+        self.version
     }
 
     /// How many bytes it has read.
@@ -148,8 +156,9 @@ impl<R: BufRead> Snapshot<R> {
         let computed = self.input.checksum;
         // With `rdbchecksum no`, it is 0.
         let stored = if self.version >= 5 { u64::from_le_bytes(self.input.array()?) } else { 0 };
-        require(stored == 0 || stored == computed, "its checksum is wrong")?;
-        if self.is_preamble || self.input.is_at_end()? {
+        require(self.skips_checksum || stored == 0 || stored == computed, "its checksum is wrong")?;
+        // Servers ignore what follows, such as the mark that `redis-cli --rdb -` leaves.
+        if self.is_preamble || self.input.is_at_end()? || !b"*#R".contains(&self.input.byte()?) {
             return Ok(());
         }
         Err(Error::Unsupported("more data behind the snapshot, as in an append-only file".into()))

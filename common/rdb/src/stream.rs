@@ -41,15 +41,16 @@ type Unowned = [(StreamId, Option<(u64, u64)>)];
 
 pub(crate) fn read(value: &mut Reading<'_, impl BufRead>, version: u8) -> Result {
     let mut seen = EntriesSoFar::default();
-    for _ in 0..value.input.number()? {
+    let nodes = value.input.number()?;
+    for _ in 0..nodes {
         let base = value.input.string(16)?.and_then(|bytes| bytes.try_into().ok());
         let base = raw_id(base.ok_or(Error::Damaged(BAD_ENTRIES))?);
         if let Some(bytes) = value.node()? {
             entries(value, Node::new(Packing::Listpack, &bytes)?, base, &mut seen)?;
         }
     }
-    // Redis loads a stream whose length is wrong, so only the entries count.
-    value.input.skip_numbers(1)?;
+    // Redis loads a stream whose length is wrong, unless it has no node at all.
+    require(value.input.number()? == 0 || nodes > 0, BAD_ENTRIES)?;
     let last_id = id(value.input)?;
     let (max_deleted_id, entries_added) = match version {
         1 => (StreamId::MIN, 0),

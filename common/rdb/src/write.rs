@@ -12,14 +12,18 @@ use collections::types::{
 };
 
 use crate::checksum::crc64;
+use crate::lzf::Compressor;
 use crate::packed::Listpack;
-use crate::snapshot::{DATABASE, DATABASE_SIZES, END, EXPIRY_MS, LIBRARY};
-use crate::stream::COMMON_NAMES;
+use crate::snapshot::{AUXILIARY, DATABASE, DATABASE_SIZES, END, EXPIRY_MS, LIBRARY};
+use crate::stream::{COMMON_NAMES, estimate_entries_read};
 
 // Writes a snapshot in two passes over its keys. The first makes an `Outline`, because the
 // version and the sizes of the databases come before the keys.
 
 const BUFFER_BYTES: usize = 64 * 1024;
+
+/// Compressing a string takes up to twice its size in memory, so longer ones stay as they are.
+const MAX_COMPRESSED_BYTES: usize = 64 * 1024 * 1024;
 
 /// The header, the end and the checksum.
 const FRAME_BYTES: u64 = 9 + 1 + 8;
@@ -75,6 +79,8 @@ fn write_sizes(sizes: [u64; 2], out: &mut Output<impl Write>) -> Result<()> {
 #[derive(Debug)]
 pub struct Outline {
     body: Body<Sink>,
+    fields: Vec<(&'static str, String)>,
+    is_compressed: bool,
     sizes: Sizes,
 }
 
@@ -82,7 +88,26 @@ impl Outline {
     /// That of a snapshot without keys.
     pub fn new(format: Format) -> Self {
         let out = Output::new(io::sink(), format);
-        Outline { body: Body { out, selected: None, sizes: Sizes::new() }, sizes: Sizes::new() }
+        Outline {
+            body: Body { out, selected: None, sizes: Sizes::new() },
+            sizes: Sizes::new(),
+            fields: Vec::new(),
+            is_compressed: false,
+        }
+    }
+
+    /// The same for a file. That is compressed, and so may be shorter than [`Outline::bytes`]. The base of an
+    /// AOF can leave the expiry of fields to later commands.
+    pub fn of_file(format: Format, has_field_expiry: bool) -> Self {
+        let mut outline = Outline { is_compressed: true, ..Outline::new(format) };
+        outline.body.out.has_field_expiry = has_field_expiry;
+        outline
+    }
+
+    /// Adds an auxiliary field, which servers skip.
+    pub fn add_field(&mut self, name: &'static str, value: String) {
+        self.body.out.field(name, &value).expect("a sink takes all bytes");
+        self.fields.push((name, value));
     }
 
     /// Adds a key, unless the format cannot hold it.
@@ -139,6 +164,9 @@ impl<W: Write> SnapshotWriter<W> {
             version => format!("REDIS{version:04}"),
         };
         out.raw(header.as_bytes())?;
+        outline.fields.iter().try_for_each(|(name, value)| out.field(name, value))?;
+        out.has_field_expiry = outline.body.out.has_field_expiry;
+        out.compressor = outline.is_compressed.then(Compressor::new);
         Ok(SnapshotWriter(Body { out, selected: None, sizes: outline.sizes.clone() }))
     }
 
@@ -181,13 +209,17 @@ impl<W: Write> Write for Summed<W> {
 
 // The servers for which a snapshot is written.
 
-/// The versions that came with these releases.
-const REDIS_5: u16 = 9;
-const REDIS_7_0: u16 = 10;
+/// The version that came with Redis 5.
+pub const REDIS_5: u16 = 9;
+/// The version that came with Redis 7.0.
+pub const REDIS_7_0: u16 = 10;
 const REDIS_7_2: u16 = 11;
-const REDIS_7_4: u16 = 12;
-const REDIS_8_8: u16 = 14;
-const VALKEY_9: u16 = 80;
+/// The version that came with Redis 7.4.
+pub const REDIS_7_4: u16 = 12;
+/// The version that came with Redis 8.8.
+pub const REDIS_8_8: u16 = 14;
+/// The version that came with Valkey 9.
+pub const VALKEY_9: u16 = 80;
 
 /// Decides about the few values that have no form which all servers read.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -201,12 +233,15 @@ pub enum Format {
     Valkey,
     /// As the default, but the nodes of streams have the form of Redis 8.8.
     Redis88,
+    /// As for Redis 7.0, and streams lose their counters of added, deleted and read entries.
+    Redis6,
 }
 
 impl fmt::Display for Format {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Format::Redis => "redis",
+            Format::Redis6 => "redis-6",
             Format::Redis70 => "redis-7.0",
             Format::Redis88 => "redis-8.8",
             Format::Valkey => "valkey",
@@ -218,9 +253,9 @@ impl FromStr for Format {
     type Err = &'static str;
 
     fn from_str(text: &str) -> std::result::Result<Self, Self::Err> {
-        let all = [Format::Redis, Format::Redis70, Format::Redis88, Format::Valkey];
+        let all = [Format::Redis, Format::Redis6, Format::Redis70, Format::Redis88, Format::Valkey];
         let found = all.into_iter().find(|it| it.to_string().eq_ignore_ascii_case(text.trim()));
-        found.ok_or("write redis, redis-7.0, redis-8.8 or valkey")
+        found.ok_or("write redis, redis-6, redis-7.0, redis-8.8 or valkey")
     }
 }
 
@@ -258,6 +293,13 @@ impl Value<'_> {
     }
 
     fn write(&self, key: Option<&[u8]>, out: &mut Output<impl Write>) -> Result<()> {
+        if let Value::String(string) = self
+            && out.compressor.is_some()
+            && string.len() <= MAX_COMPRESSED_BYTES
+        {
+            out.begin((0, REDIS_5), key)?;
+            return out.text(&string.whole());
+        }
         let mut begin = |code, count| {
             out.begin((code, REDIS_5), key)?;
             out.count(count)
@@ -295,7 +337,8 @@ fn write_hash(
     out: &mut Output<impl Write>,
 ) -> Result<()> {
     let expiry = |name: &[u8]| hash.deadline_ms(name).map(|ms| ms.saturating_sub(ahead_ms));
-    let earliest_ms = hash.fields().filter_map(|(name, _)| expiry(name)).min();
+    let earliest_ms =
+        hash.fields().filter_map(|(name, _)| expiry(name)).min().filter(|_| out.has_field_expiry);
     match (earliest_ms, out.format) {
         (None, _) => out.begin((4, REDIS_5), key)?,
         (Some(_), Format::Valkey) => out.begin((22, VALKEY_9), key)?,
@@ -303,7 +346,7 @@ fn write_hash(
             out.begin((24, REDIS_7_4), key)?;
             out.time(earliest_ms)?;
         }
-        (Some(_), Format::Redis70) => {
+        (Some(_), Format::Redis6 | Format::Redis70) => {
             return Err(Error::other(format!(
                 "the hash `{}` has fields that expire, which Redis 7.0 lacks: choose the format \
                  redis or valkey, or use HPERSIST",
@@ -334,7 +377,7 @@ pub fn payload_of_libraries<'a>(libraries: impl Iterator<Item = &'a [u8]>) -> Ve
     out.into_payload()
 }
 
-// Writes a stream, in version 2 or 3 of the grammar in `stream.rs`.
+// Writes a stream, in one of the versions 1 to 3 of the grammar in `stream.rs`.
 
 /// A node ends with so many entries or bytes, as by Redis's defaults.
 const NODE_ENTRIES: usize = 100;
@@ -342,13 +385,28 @@ const NODE_BYTES: usize = 4096;
 
 const ALL_IDS: RangeInclusive<StreamId> = StreamId::MIN..=StreamId::MAX;
 
-fn write_stream(stream: &Stream, key: Option<&[u8]>, out: &mut Output<impl Write>) -> Result<()> {
+/// The oldest version from which a server derives all that the stream has.
+fn version_for(stream: &Stream, format: Format) -> u8 {
+    let length = stream.len() as u64;
     // Without these times, a consumer counts as active when it was last seen.
-    let has_active_times = out.format != Format::Redis70
-        && stream.groups().any(|(_, group)| {
-            stream.consumers(&group).any(|(_, it)| it.active_ms != Some(it.seen_ms))
-        });
-    out.begin(if has_active_times { (21, REDIS_7_2) } else { (19, REDIS_7_0) }, key)?;
+    let has_active_times =
+        |group: &Group| stream.consumers(group).any(|(_, it)| it.active_ms != Some(it.seen_ms));
+    let has_count = |group: &Group| {
+        group.entries_read
+            != estimate_entries_read(length, stream.first_id(), stream.last_id(), group.last_id)
+    };
+    match format {
+        Format::Redis6 => 1,
+        _ if format != Format::Redis70 && stream.groups().any(|(_, it)| has_active_times(&it)) => 3,
+        _ if stream.entries_added() != length || stream.max_deleted_id() != StreamId::MIN => 2,
+        _ => 1 + u8::from(stream.groups().any(|(_, it)| has_count(&it))),
+    }
+}
+
+fn write_stream(stream: &Stream, key: Option<&[u8]>, out: &mut Output<impl Write>) -> Result<()> {
+    // Programs may compare the payloads of `DUMP`, so those keep their released form.
+    let version = version_for(stream, out.format).max(1 + u8::from(key.is_none()));
+    out.begin([(15, REDIS_5), (19, REDIS_7_0), (21, REDIS_7_2)][usize::from(version) - 1], key)?;
     out.count(nodes(stream).count())?;
     for entries in nodes(stream) {
         let node = node(&entries, out.format);
@@ -362,25 +420,29 @@ fn write_stream(stream: &Stream, key: Option<&[u8]>, out: &mut Output<impl Write
         out.text(&node.finish())?;
     }
     out.count(stream.len())?;
-    for id in [stream.last_id(), stream.first_id(), stream.max_deleted_id()] {
-        write_id(id, out)?;
+    write_id(stream.last_id(), out)?;
+    if version >= 2 {
+        write_id(stream.first_id(), out)?;
+        write_id(stream.max_deleted_id(), out)?;
+        out.number(stream.entries_added())?;
     }
-    out.number(stream.entries_added())?;
     out.count(stream.groups().len())?;
     stream.groups().try_for_each(|(name, group)| {
         out.text(name)?;
-        write_group(stream, &group, has_active_times, out)
+        write_group(stream, &group, version, out)
     })
 }
 
 fn write_group(
     stream: &Stream,
     group: &Group,
-    has_active_times: bool,
+    version: u8,
     out: &mut Output<impl Write>,
 ) -> Result<()> {
     write_id(group.last_id, out)?;
-    out.number(group.entries_read.unwrap_or(u64::MAX))?;
+    if version >= 2 {
+        out.number(group.entries_read.unwrap_or(u64::MAX))?;
+    }
     out.count(stream.pending_count(group, None))?;
     for pending in stream.pending_range(group, None, ALL_IDS) {
         out.raw(&raw_id(pending.id))?;
@@ -391,7 +453,7 @@ fn write_group(
     for (name, consumer) in stream.consumers(group) {
         out.text(name)?;
         out.time(Some(consumer.seen_ms))?;
-        if has_active_times {
+        if version >= 3 {
             out.time(consumer.active_ms)?;
         }
         let mut owned = stream.pending_range(group, Some(&consumer), ALL_IDS);
@@ -429,7 +491,8 @@ fn raw_id(id: StreamId) -> [u8; 16] {
 fn node(entries: &[StreamEntry<'_>], format: Format) -> Listpack {
     let base = entries[0].id;
     let names: Vec<_> = entries[0].fields().map(|(name, _)| name).collect();
-    let mut node = Listpack::new(matches!(format, Format::Redis | Format::Redis70));
+    let mut node =
+        Listpack::new(matches!(format, Format::Redis | Format::Redis6 | Format::Redis70));
     for count in [entries.len(), 0, names.len()] {
         node.integer(count as u64);
     }
@@ -465,11 +528,20 @@ struct Output<W> {
     version: u16,
     /// How many bytes it has written.
     position: u64,
+    has_field_expiry: bool,
+    compressor: Option<Compressor>,
 }
 
 impl<W: Write> Output<W> {
     fn new(out: W, format: Format) -> Self {
-        Output { out, format, version: REDIS_5, position: 0 }
+        Output {
+            out,
+            format,
+            version: REDIS_5,
+            position: 0,
+            has_field_expiry: true,
+            compressor: None,
+        }
     }
 
     /// Begins a value whose code came with `version`. In a payload, it has no key.
@@ -506,8 +578,22 @@ impl<W: Write> Output<W> {
     }
 
     fn text(&mut self, text: &[u8]) -> Result<()> {
+        let mut compressor = self.compressor.take();
+        let stored = compressor.as_mut().and_then(|it| it.compress(text));
+        if let Some(stored) = stored {
+            self.raw(&[0xc3])?;
+            self.count(stored.len())?;
+        }
         self.count(text.len())?;
-        self.raw(text)
+        self.raw(stored.unwrap_or(text))?;
+        self.compressor = compressor;
+        Ok(())
+    }
+
+    fn field(&mut self, name: &str, value: &str) -> Result<()> {
+        self.raw(&[AUXILIARY])?;
+        self.text(name.as_bytes())?;
+        self.text(value.as_bytes())
     }
 
     /// A time in Unix milliseconds, or -1 for none.

@@ -178,6 +178,8 @@ impl Translation<'_> {
             appenddirname: name("appenddirname", "appendonlydir"),
             appendfilename: name("appendfilename", "appendonly.aof"),
             aof_load_truncated: all.is_yes("aof-load-truncated").unwrap_or(true),
+            skips_checksum: all.is_yes("rdbchecksum") == Some(false),
+            databases: all.value("databases").and_then(|it| it.parse().ok()).unwrap_or(16),
             save: RedisConf(&self.for_nodes).get("save").map(SavePoint::all_of),
         });
         Ok(())

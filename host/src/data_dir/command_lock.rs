@@ -20,7 +20,7 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::time::Duration;
 
 use anyhow::Context;
-use base::os::files::FILE_MODE;
+use base::os::files::{Disk, FILE_MODE, FileSystem as _};
 use cluster::ids::{ClusterId, FolderId};
 use serde::{Deserialize, Serialize};
 
@@ -187,7 +187,7 @@ impl CommandLock {
         if note.work != Work::Starts {
             written
                 .and_then(|()| file.sync_all())
-                .and_then(|()| File::open(dir)?.sync_all())
+                .and_then(|()| Disk::sync_dir(dir))
                 .with_context(|| format!("cannot write in {}", dir.display()))?;
         }
         Ok(())

@@ -39,8 +39,9 @@ pub fn become_that_of(folder: &Path) -> CommandResult {
 /// Fails if a node's `folder` is another user's. Its process would run as this user from now on, and
 /// leave files that the owner cannot read.
 pub fn expect_own(folder: &Path) -> CommandResult {
-    match folder.metadata().map(|found| found.uid()) {
-        Ok(uid) if uid != Uid::effective().as_raw() => {
+    // On some shares, all files belong to root, and everybody may use them.
+    match folder.metadata().map(|found| (found.uid(), found.mode() & 0o7)) {
+        Ok((uid, ..0o7)) if uid != Uid::effective().as_raw() => {
             Err(Failure::refused(format!("{} belongs to {}", folder.display(), run_as(uid))))
         }
         _ => Ok(()),

@@ -8,7 +8,7 @@ use lb::cluster::saved_state::{self, SavedState};
 use storage::replay::ReplayedState;
 use tools::backup::restore::{self, Founder};
 
-use crate::data_dir::{DataDir, RESTORING, ServerSettings, Settings};
+use crate::data_dir::{DataDir, Node, RESTORING, ServerSettings, Settings};
 use crate::output::{CommandResult, Failure};
 
 /// Creates the folder of a new cluster's first server. It gets its name in the last step, after
@@ -20,18 +20,29 @@ pub fn found(
     prepare: impl FnOnce(ClusterId) -> CommandResult,
 ) -> CommandResult<ClusterId> {
     let node = data_dir.node(&founder.name);
-    let beside = data_dir.node(&format!("{}{RESTORING}", founder.name));
-    // A command that was killed may have left it.
-    let _ = fs::remove_dir_all(&beside.dir);
-    let cluster = restore::found(&beside.dir, founder, state)?;
-    let mut settings = ServerSettings::new(founder.client, founder.peer, Vec::new());
-    settings.registered = true;
-    beside.record(&Settings::Server(settings))?;
+    let settings = ServerSettings::new(founder.client, founder.peer, Vec::new());
+    let (beside, cluster) = build(data_dir, founder, state, settings)?;
     prepare(cluster)?;
     Disk::place(&beside.dir, &node.dir).map_err(|error| {
         Failure::refused(format!("cannot make the folder {}: {error}", node.dir.display()))
     })?;
     Ok(cluster)
+}
+
+/// Creates that folder under a name that is not yet a node's.
+pub(super) fn build(
+    data_dir: &DataDir,
+    founder: &Founder,
+    state: &ReplayedState,
+    settings: ServerSettings,
+) -> CommandResult<(Node, ClusterId)> {
+    let beside = data_dir.node(&format!("{}{RESTORING}", founder.name));
+    // A command that was killed may have left it.
+    let _ = fs::remove_dir_all(&beside.dir);
+    let cluster = restore::found(&beside.dir, founder, state)
+        .inspect_err(|_| _ = fs::remove_dir_all(&beside.dir))?;
+    beside.record(&Settings::Server(ServerSettings { registered: true, ..settings }))?;
+    Ok((beside, cluster))
 }
 
 /// Makes the folder's load balancer `name` remember that it belongs to `cluster`.

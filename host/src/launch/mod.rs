@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `location`, `join` | the host's address, and the other hosts |
 //! | `redis` | the options that depend on both Redis's directives and the data directory |
-//! | `redis_files` | Redis's files, at the first start and at a stop |
+//! | `redis_files` | Redis's files, at a start and at a stop |
 //! | `founder` | the first server of a cluster that begins with data |
 
 pub mod founder;
@@ -15,11 +15,13 @@ pub mod redis_files;
 
 use std::net::SocketAddr;
 
+use base::os::loading::Loading;
+use base::os::usage::disk_bytes;
 use config::options::{EXPECT, FOREGROUND, IP, JOIN, LISTEN, LOG_FORMAT, NEW_KEY, SERVERS};
 use config::values::LogFormat;
 use config::{Config, HostConfig, NodeKind};
 pub use redis::prepare;
-use redis_files::FirstStart;
+use redis_files::Load;
 use tools::backup::restore::Founder;
 use transport::ClusterKey;
 
@@ -32,6 +34,9 @@ use crate::supervisor::{Background, Reporter, Startup, Supervisor};
 
 /// The default number of servers in a new cluster.
 const DEFAULT_SERVERS: usize = 3;
+
+/// A smaller checkpoint is read so quickly that no client needs to know.
+const LONG_LOAD_BYTES: u64 = 32 << 20;
 
 /// A node that a launch has tried to start.
 pub struct Started {
@@ -71,6 +76,9 @@ impl<'a> Launch<'a> {
     ) -> CommandResult<Self> {
         let options = &config.options;
         let data_dir = supervisor.data_dir;
+        if supervisor.memory().is_none() {
+            redis_files::finish(data_dir)?;
+        }
         let mut servers = Vec::new();
         let mut removed = Vec::new();
         for (node, settings) in data_dir.servers()? {
@@ -115,23 +123,37 @@ impl<'a> Launch<'a> {
         let data_dir = self.supervisor.data_dir;
         let memory = self.supervisor.memory();
         let layout = self.config.redis.files.as_ref();
-        let first_start = match layout.filter(|_| memory.is_none()) {
-            Some(layout) => FirstStart::of(data_dir, layout, location::count(options) > 1)?,
+        let joins = location::count(options) > 1;
+        let is_single =
+            layout.is_some() && !joins && self.servers.len() == 1 && hosts::is_single(data_dir)?;
+        let load = match layout.filter(|_| memory.is_none()) {
+            Some(layout) => redis_files::examine(data_dir, layout, is_single, joins)?,
             None => None,
         };
+        let is_large = |name: &String| {
+            disk_bytes(&data_dir.node(name).dir.join("keystore-file")) > LONG_LOAD_BYTES
+        };
+        let is_loading = match memory {
+            Some(_) => layout.is_some_and(|it| it.source().is_some()),
+            None => load.is_some() || is_single && self.servers.iter().any(is_large),
+        };
+        let _loading = is_loading.then(Loading::begin);
         location::check_first(options, data_dir)?;
         let mut started = self.start_lbs()?;
         location::check_others(options, data_dir)?;
         if let Some(memory) = memory {
             memory.begin_with(redis_files::in_memory(layout)?);
-        } else if let Some((files, name)) = first_start.zip(self.servers.first())
+        } else if let Some((files, name)) = load.zip(self.servers.first())
             && let Err(failure) = self.load(files, name)
         {
             started.into_iter().flat_map(|it| it.process).for_each(Background::terminate);
             return Err(failure);
         }
         let new_lbs = Vec::from_iter(started.iter().filter_map(|it| Some(it.addresses?[1])));
-        started.extend(self.start_servers(&self.servers, &new_lbs)?);
+        let advise =
+            |failure| if is_single { redis_files::with_advice(failure, data_dir) } else { failure };
+        let servers = self.start_servers(&self.servers, &new_lbs)?.into_iter();
+        started.extend(servers.map(|it| Started { process: it.process.map_err(advise), ..it }));
         Ok(started)
     }
 
@@ -184,7 +206,7 @@ impl<'a> Launch<'a> {
     }
 
     /// Makes the server `name` from Redis's files.
-    fn load(&self, files: FirstStart, name: &str) -> CommandResult {
+    fn load(&self, files: Load, name: &str) -> CommandResult {
         let data_dir = self.supervisor.data_dir;
         let node = data_dir.node(name);
         if node.running().is_some() {
@@ -194,7 +216,7 @@ impl<'a> Launch<'a> {
         }
         let plan =
             server::plan(&self.config.options.for_node(NodeKind::Server, false), data_dir, &node)?;
-        files.load(|state| {
+        files.run(|state| {
             // No cluster has had it, so it holds only the log of a start that has failed.
             let _ = std::fs::remove_dir_all(&node.dir);
             let sockets =

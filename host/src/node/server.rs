@@ -157,6 +157,7 @@ pub(super) fn serve(
     let mut config = ServerConfig {
         lbs: plan.lbs.clone(),
         goes_on: reexec::has_served(),
+        is_alone: given.is_alone && crate::operator::hosts::is_single(data_dir)?,
         direct: placement.direct(),
         data_dir: placement.memory().is_none().then(|| data_dir.dir().to_owned()),
         ..configs::server(&plan.options, &node.name, &node.dir, key_file)

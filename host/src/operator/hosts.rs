@@ -24,6 +24,15 @@ pub fn other_lbs(data_dir: &DataDir) -> Vec<SocketAddr> {
     all.into_iter().filter(|peer| own.iter().all(|(_, own)| own.server != *peer)).collect()
 }
 
+/// Whether the folder knows of at most one server, and of no other host.
+pub(crate) fn is_single(data_dir: &DataDir) -> CommandResult<bool> {
+    let lbs = data_dir.load_balancers()?;
+    let mut saved = lbs.iter().filter_map(|(node, _)| lb::cluster::saved_state::peek(&node.dir));
+    Ok(saved.all(|it| it.voters.len() <= 1)
+        && data_dir.servers()?.len() <= 1
+        && other_lbs(data_dir).is_empty())
+}
+
 /// The other load balancers that the folder's running servers use, if none runs in the folder. A new
 /// node finds the cluster through them. Stopped servers may be of a cluster that was given up.
 pub fn lbs_in_use(data_dir: &DataDir) -> CommandResult<Vec<Remote>> {

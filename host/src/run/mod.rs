@@ -66,7 +66,7 @@ fn serve(config: HostConfig, data_dir: &DataDir) -> CommandResult {
     process.run(move |process| states::live(config, process))?;
     // A start that was interrupted still has the lock, and has served nobody.
     match process.memory().is_none().then(|| CommandLock::try_take(data_dir)).transpose()? {
-        Some(Some(_lock)) => redis_files::save_final(data_dir),
+        Some(Some(_lock)) => redis_files::save_final(data_dir, true),
         _ => Ok(()),
     }
 }

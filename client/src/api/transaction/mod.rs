@@ -33,7 +33,7 @@
 //! }
 //! ```
 //!
-//! Keys are any bytes, up to 4 KiB. `docs/reference/limits.md` has the other limits.
+//! Keys are any bytes, up to 64 KiB. `docs/reference/limits.md` has the other limits.
 
 mod builder;
 mod error;

@@ -137,10 +137,10 @@ async fn each_refusal_has_its_error() {
 async fn what_exceeds_a_limit_is_not_sent() {
     clock::start();
     let server = scripted([]);
-    let (new, long) = (Transaction::new, [b'k'; 4097]);
+    let (new, long) = (Transaction::new, [b'k'; 65537]);
     for (transaction, why) in [
-        (new().then([Op::get(long)]), "a key has 4097 bytes"),
-        (new().when([Condition::missing(long)]), "a key has 4097 bytes"),
+        (new().then([Op::get(long)]), "a key has 65537 bytes"),
+        (new().when([Condition::missing(long)]), "a key has 65537 bytes"),
         (new().otherwise([Op::command([""; 0])]), "no words"),
         (new().then(vec![Op::get("k"); MAX_COMMANDS + 1]), "1000000 operations"),
         (new().then([Op::command(vec![""; 8_000_001])]), "8000000 conditions and arguments"),
@@ -151,7 +151,7 @@ async fn what_exceeds_a_limit_is_not_sent() {
     assert!(server.log().is_empty());
     // The real limit would take gigabytes.
     let error = new().then([Op::set("k", long)]).check_within(long.len()).unwrap_err();
-    assert!(error.to_string().contains("4097 bytes; split it"), "{error}");
+    assert!(error.to_string().contains("65537 bytes; split it"), "{error}");
 }
 
 #[tokio::test]

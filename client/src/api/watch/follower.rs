@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::limits::{LIST_DEADLINE, MAX_LONG_KEY_BYTES};
+use model::limits::{LIST_DEADLINE, MAX_PREFIX_BYTES};
 use model::operation::EventFormat;
 use model::request::poll::{EventsAnswer, EventsPoll};
 use model::request::watch::{ListItems, Page};
@@ -185,9 +185,8 @@ pub(super) struct Source {
 
 impl Source {
     pub(super) fn new(cluster: Cluster, db: u8, prefix: &[u8]) -> Result<Self, WatchError> {
-        if prefix.len() > MAX_LONG_KEY_BYTES {
-            let why =
-                format!("the prefix is too long: a key has at most {MAX_LONG_KEY_BYTES} bytes");
+        if prefix.len() > MAX_PREFIX_BYTES {
+            let why = format!("the prefix is too long: it may have {MAX_PREFIX_BYTES} bytes");
             return Err(WatchError::Refused(why));
         }
         Ok(Source { cluster, db, prefixes: vec![Bytes::copy_from_slice(prefix)] })

@@ -142,7 +142,24 @@ impl FileSystem for Disk {
     }
 
     fn sync_dir(dir: &Path) -> io::Result<()> {
-        File::open(dir)?.sync_all()
+        static WARNED: std::sync::Once = std::sync::Once::new();
+        match File::open(dir)?.sync_all() {
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported
+                ) =>
+            {
+                // A command may make its folder before it has a log.
+                if tracing::enabled!(tracing::Level::WARN) {
+                    WARNED.call_once(|| tracing::warn!(
+                        "the file system of {} cannot sync directories, so a power cut may lose new files and \
+                         their writes: a local disk is safer", dir.display()));
+                }
+                Ok(())
+            }
+            synced => synced,
+        }
     }
 
     fn remove_file(path: &Path) -> io::Result<()> {
@@ -189,10 +206,18 @@ pub fn create(path: &Path, bytes: &[u8]) -> io::Result<()> {
         let mut file = Disk::create(&side)?;
         file.write_all(bytes)?;
         Disk::sync(&file)?;
-        fs::hard_link(&side, path)
+        fs::hard_link(&side, path).or_else(|_| {
+            // Shares may have no hard links. Then a lock on the folder lets only the first one rename.
+            let folder = File::open(folder_of(path))?;
+            let _ = folder.lock();
+            match path.symlink_metadata() {
+                Ok(_) => Err(io::ErrorKind::AlreadyExists.into()),
+                Err(_) => fs::rename(&side, path),
+            }
+        })
     })();
     // The link keeps the contents. A remaining second name could expose a secret.
-    let removed = fs::remove_file(&side);
+    let removed = if side.exists() { fs::remove_file(&side) } else { Ok(()) };
     written.and(removed)?;
     Disk::sync_dir(folder_of(path))
 }

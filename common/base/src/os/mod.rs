@@ -6,6 +6,7 @@ pub mod dns;
 pub mod files;
 pub mod folder_lock;
 pub mod handover;
+pub mod loading;
 #[cfg(target_os = "linux")]
 pub mod local_hosts;
 pub mod reload;

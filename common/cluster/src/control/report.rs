@@ -239,6 +239,8 @@ pub struct DriverCounts {
     pub unfinished_moves: u16,
     /// Whether Redis's folder has files that the store has neither loaded nor written.
     pub foreign_redis_files: bool,
+    /// Whether the Redis before this store could not load its data.
+    pub no_way_back: bool,
     /// Whether it has no files, and so takes no peer.
     pub memory_only: bool,
     /// Its watches, and their history.

@@ -93,7 +93,14 @@ pub(super) fn check_moves(status: &Status) -> Vec<Finding> {
                       migrate; then move them away";
         Finding::new(Kind::RedisFilesNotLoaded, cause, advice).at(name)
     });
-    files.chain(unfinished_move(status)).collect()
+    let stuck = status.live().find(|(.., said)| said.condition.no_way_back).map(|(name, ..)| {
+        let cause =
+            "the Redis that this store has replaced could not load the data any more".to_owned();
+        let advice =
+            format!("the log of {name} says what it lacks: remove that before you swap back");
+        Finding::new(Kind::NoWayBack, cause, advice).at(name)
+    });
+    files.chain(stuck).chain(unfinished_move(status)).collect()
 }
 
 fn unfinished_move(status: &Status) -> Vec<Finding> {

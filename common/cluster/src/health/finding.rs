@@ -109,6 +109,7 @@ kinds! {
     OptionOverridden "option-overridden" Hint Some("settings");
     DirectiveOverridden "directive-overridden" Hint Some("settings");
     StandbyOptionDiffers "standby-option-differs" Hint None;
+    NoWayBack "no-way-back" Hint None;
     NoBackups "no-backups" Hint Some("backups");
     OpenToAll "open-to-all" Hint Some("access");
     VersionsDiffer "versions-differ" Hint Some("version");

@@ -360,6 +360,9 @@ impl Dispatcher {
                     "ERR DB index is out of range: this store has 256 databases",
                 ));
             }
+            (Verb::Ping, false) if base::os::loading::is_loading() => {
+                return Err(Reply::fixed_error("LOADING Redis is loading the dataset in memory"));
+            }
             (Verb::Configure, _) => return self.configure(command),
             (Verb::ConfigGet | Verb::Info | Verb::Node | Verb::ResetStats, _) => {
                 return self.ask_node(verb, command);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::commands::{Access, NOT_AN_INTEGER, SYNTAX_ERROR, Spec, Verb, integer};
-use model::limits::MAX_LONG_KEY_BYTES;
+use model::limits::MAX_PREFIX_BYTES;
 use model::request::Request;
 use model::transaction::{Reply, Tracked};
 use protocol::TrackingMode::{Broadcast, OptIn, OptOut, Reads};
@@ -129,10 +129,10 @@ impl TrackingArguments<'_> {
             return Err(switch("OPTIN/OPTOUT mode"));
         }
         if old.prefixes.len() + self.prefixes.len() > MOST_PREFIXES
-            || self.prefixes.iter().any(|prefix| prefix.len() > MAX_LONG_KEY_BYTES)
+            || self.prefixes.iter().any(|prefix| prefix.len() > MAX_PREFIX_BYTES)
         {
             return Err(Reply::error(format!(
-                "STORELIMIT a connection may track {MOST_PREFIXES} prefixes of {MAX_LONG_KEY_BYTES} \
+                "STORELIMIT a connection may track {MOST_PREFIXES} prefixes of {MAX_PREFIX_BYTES} \
                  bytes, not executed: use shorter ones"
             )));
         }

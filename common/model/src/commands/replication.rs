@@ -32,6 +32,8 @@ pub struct Translator {
     pub last_db: u8,
     /// The selected database of the Redis.
     db: i64,
+    /// Whether it passes on scripts, which old servers have logged in place of their writes.
+    pub runs_scripts: bool,
     /// Whether a `MULTI` has had no `EXEC` yet.
     pub is_in_multi: bool,
 }
@@ -44,7 +46,7 @@ pub fn may_be_expiry(words: &Words) -> bool {
 impl Translator {
     /// For all databases, or `only` for one.
     pub fn new(only: Option<u8>) -> Self {
-        Translator { only, last_db: u8::MAX, db: 0, is_in_multi: false }
+        Translator { only, last_db: u8::MAX, db: 0, runs_scripts: false, is_in_multi: false }
     }
 
     /// The commands for one of the Redis, each with its database. An error says why there are none.
@@ -74,7 +76,7 @@ impl Translator {
                 return Ok(vec![(0, join(&[&name, verb, payload, b"replace"], &[]))]);
             }
             (b"function", [verb, ..]) if is_among(verb, "delete flush") => {}
-            (b"eval" | b"evalsha", _) => {
+            (b"eval" | b"evalsha", _) if !self.runs_scripts => {
                 return Err(cannot(
                     "and sent the script, not its writes: set lua-replicate-commands",
                 ));

@@ -158,14 +158,18 @@ pub fn check_packed(mut packed: &[u8]) -> Result<(), OperationError> {
 }
 
 /// Appends a key of any database to packed keys. One that is not [plain](is_plain_key) has the form
-/// `0:u8 slot:number length:u16 bytes`, since format 3.
+/// `0:u8 slot:number length:u16 bytes`, since format 3. From format 7 on, the highest length is
+/// followed by the rest of it, as another `u16`.
 pub fn pack_any_key(db: Db, key: &[u8], out: &mut impl BufMut) {
     if is_plain_key(db, key) {
         return pack_key(key, out);
     }
     out.put_u8(0);
     put_slot(db, out);
-    out.put_u16_le(key.len() as u16);
+    out.put_u16_le(key.len().try_into().unwrap_or(u16::MAX));
+    if let Some(rest) = key.len().checked_sub(u16::MAX.into()) {
+        out.put_u16_le(rest as u16);
+    }
     out.put_slice(key);
 }
 
@@ -193,7 +197,11 @@ fn any_key<'a>(input: &mut &'a [u8]) -> Result<(Db, &'a [u8]), OperationError> {
         return Ok((0, key(input)?));
     };
     *input = rest;
-    let length = usize::from(u16::from_le_bytes([low, high]));
+    let mut length = usize::from(u16::from_le_bytes([low, high]));
+    if length == usize::from(u16::MAX) {
+        let more = input.take_slice(2).ok_or(OperationError::Short)?;
+        length += usize::from(u16::from_le_bytes([more[0], more[1]]));
+    }
     Ok((db, input.take_slice(length).ok_or(OperationError::Short)?))
 }
 

@@ -8,6 +8,7 @@
 //! ```
 //!
 //! Integers are little-endian. The highest bit of `type` is [`Event::omits_value`], from format 5 on.
+//! That of `kind` is the 17th bit of `key_bytes`, from format 7 on.
 
 use std::fmt;
 
@@ -196,7 +197,11 @@ impl<'a> Event<'a> {
     pub fn encode(&self, out: &mut Vec<u8>) {
         let mut header = [0; Event::HEADER_BYTES];
         let code = self.item_type.code() | if self.omits_value { OMITS_VALUE } else { 0 };
-        header[..3].copy_from_slice(&[self.kind as u8, self.db, code]);
+        header[..3].copy_from_slice(&[
+            self.kind as u8 | ((self.key.len() >> 16) as u8) << 7,
+            self.db,
+            code,
+        ]);
         header[3..5].copy_from_slice(&(self.key.len() as u16).to_le_bytes());
         header[5..9].copy_from_slice(&(self.value.len() as u32).to_le_bytes());
         header[9..17].copy_from_slice(&self.id.revision.to_le_bytes());
@@ -234,11 +239,13 @@ impl<'a> Iterator for Events<'a> {
 
         let (header, mut rest) = self.0.split_first_chunk()?;
         let event = Event {
-            kind: *EventKind::ALL.get(usize::from(header[0]))?,
+            kind: *EventKind::ALL.get(usize::from(header[0] & 0x7f))?,
             db: header[1],
             item_type: ItemType::of_code(header[2] & !OMITS_VALUE)?,
             omits_value: header[2] & OMITS_VALUE != 0,
-            key: rest.split_off(..usize::from(u16::from_le_bytes(field(header, 3))))?,
+            key: rest.split_off(
+                ..u32::from_le_bytes([header[3], header[4], header[0] >> 7, 0]) as usize,
+            )?,
             value: rest.split_off(..u32::from_le_bytes(field(header, 5)) as usize)?,
             id: EventId {
                 revision: u64::from_le_bytes(field(header, 9)),

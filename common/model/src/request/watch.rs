@@ -15,7 +15,7 @@
 use bytes::{Bytes, BytesMut};
 
 use crate::commands::NO_PERMISSION;
-use crate::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_LONG_KEY_BYTES};
+use crate::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_PREFIX_BYTES};
 use crate::operation::{EventFormat, Events};
 use crate::transaction::{Reply, ReplyForm, Scope, Transaction, put_single};
 
@@ -75,9 +75,9 @@ impl Page {
 /// # Errors
 /// The reply if there is none.
 pub fn narrow(prefix: &[u8], scope: &Scope) -> Result<Bytes, Reply> {
-    if prefix.len() > MAX_LONG_KEY_BYTES {
+    if prefix.len() > MAX_PREFIX_BYTES {
         return Err(Reply::error(format!(
-            "ERR the prefix is too long: a key has at most {MAX_LONG_KEY_BYTES} bytes"
+            "ERR the prefix is too long: it may have {MAX_PREFIX_BYTES} bytes"
         )));
     }
     scope.narrow(prefix).map(Bytes::copy_from_slice).ok_or(NO_PERMISSION)

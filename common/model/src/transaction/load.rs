@@ -22,6 +22,8 @@ pub struct SnapshotPart {
     pub others: Vec<Section>,
     /// Whether the snapshot ends with them, and is sound.
     pub is_last: bool,
+    /// How many keys it stores.
+    pub keys: u64,
     changes: Vec<u8>,
 }
 
@@ -43,11 +45,12 @@ impl SnapshotPart {
         for _ in 0..SECTIONS {
             match snapshot.section().map_err(|error| error.to_string())? {
                 Some(Section::Key(key)) => {
-                    load_key(&mut draft, snapshot, &key, holds).map_err(|why| {
+                    let is_stored = load_key(&mut draft, snapshot, &key, holds).map_err(|why| {
                         let name = key.name.as_deref().unwrap_or_default();
                         let name = name[..name.len().min(SHOWN_BYTES)].escape_ascii();
                         format!("the key `{name}` in database {}: {why}", key.db)
                     })?;
+                    part.keys += u64::from(is_stored);
                 }
                 Some(other) => part.others.push(other),
                 None => part.is_last = true,

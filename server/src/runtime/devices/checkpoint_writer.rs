@@ -75,7 +75,7 @@ impl CheckpointWriter {
         let gauge = Arc::clone(&self.gauge);
         let write = move || {
             let _paused = gauge.measure_and_pause();
-            dump.iter().for_each(|it| it.write(&state, gauge.last(), &stops));
+            dump.iter().for_each(|it| it.write(&state, &stops));
             let mut at_rate = keystore_file::at_rate(CHECKPOINT_BYTES_PER_SECOND);
             let mut pace = |progress: Progress| match () {
                 () if stops.load(Ordering::Relaxed) => Err(io::ErrorKind::Interrupted.into()),

@@ -4,7 +4,7 @@
 //! seem smaller. So the gauge measures only between checkpoints.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use base::os::files::folder_of;
@@ -13,7 +13,6 @@ use base::os::usage::{disk_bytes, free_bytes};
 use replica::control::DiskSpace;
 use storage::files;
 
-use super::dump_file::DumpFile;
 use super::{reserve, snapshot_files};
 use crate::config::ServerConfig;
 
@@ -26,7 +25,6 @@ pub(crate) struct DiskGauge {
     log_file: PathBuf,
     keystore_file: PathBuf,
     reserve: PathBuf,
-    dump: Weak<DumpFile>,
     /// Held during a measurement or a checkpoint.
     busy: Mutex<()>,
     last: Mutex<Option<DiskSpace>>,
@@ -34,12 +32,12 @@ pub(crate) struct DiskGauge {
 
 impl DiskGauge {
     /// Measures now, and then regularly until it is dropped.
-    pub(super) fn start(config: &ServerConfig, dump: Option<&Arc<DumpFile>>) -> Arc<Self> {
+    pub(super) fn start(config: &ServerConfig) -> Arc<Self> {
         let gauge = Arc::new(DiskGauge {
             log_file: config.log_file.clone(),
             keystore_file: config.keystore_file.clone(),
             reserve: config.dir.join(reserve::FILE_NAME),
-            dump: dump.map(Arc::downgrade).unwrap_or_default(),
+
             ..DiskGauge::default()
         });
         drop(gauge.measure_and_pause());
@@ -71,11 +69,8 @@ impl DiskGauge {
 
     fn measure(&self) -> Option<DiskSpace> {
         let folder = folder_of(&self.keystore_file);
-        let mut paths = self.dump.upgrade().map(|dump| dump.paths()).unwrap_or_default();
-        paths.retain(|path| files::is_same_disk(folder_of(path), folder));
-        let has_dump = !paths.is_empty();
         let incoming = snapshot_files::side_path(&self.keystore_file);
-        paths.extend([self.keystore_file.clone(), incoming, self.reserve.clone()]);
+        let paths = [&self.keystore_file, &incoming, &self.reserve];
         let own_bytes = || {
             files::bytes_of_files_in(&self.log_file)
                 + paths.iter().map(|path| disk_bytes(path)).sum::<u64>()
@@ -86,7 +81,6 @@ impl DiskGauge {
         Some(DiskSpace {
             free_bytes,
             total_bytes: free_bytes.saturating_add(own_before.max(own_bytes())),
-            has_dump,
             is_one_disk: files::is_same_disk(&self.log_file, folder),
         })
     }

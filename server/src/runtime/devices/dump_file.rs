@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use base::os::sync::locked;
 use base::os::time::unix_ms;
+use cluster::ids::ClusterId;
 use model::commands::draft::{DumpStatus, Saves};
 use replica::control::DiskSpace;
 use state::keystore::Frozen;
-use storage::files;
-use tools::backup::redis_files::{Ledger, SavePoint};
+use tools::backup::redis_files::{Ledger, Saver, guard_aof, outdate};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
@@ -22,8 +22,7 @@ pub(crate) struct DumpFile {
     saves: Saves,
     /// Held while the files are looked at or changed.
     last: Mutex<LastSave>,
-    /// See [`Ledger::snapshot_paths`].
-    paths: Mutex<Vec<PathBuf>>,
+    cluster: ClusterId,
 }
 
 /// The moment from which save points count.
@@ -33,6 +32,8 @@ struct LastSave {
     writes: u64,
     /// Whether this process has written the file. Until then it may lack any number of writes.
     is_written: bool,
+    /// Whether the start has found no snapshot, so that a Redis would begin empty.
+    is_missing: bool,
 }
 
 impl DumpFile {
@@ -40,15 +41,15 @@ impl DumpFile {
     pub(crate) fn open(
         data_dir: &Path,
         server: &str,
+        cluster: ClusterId,
         saves: &Saves,
     ) -> anyhow::Result<Option<Arc<DumpFile>>> {
         let Some(mut ledger) = Ledger::read(data_dir)? else { return Ok(None) };
-        if ledger.is_final
-            && let Err(error) = ledger.outdate(server)
-        {
-            tracing::warn!("the files for Redis from the last stop become stale: {error:#}");
+        let recorded = if std::mem::take(&mut ledger.is_final) { ledger.record() } else { Ok(()) };
+        if let Err(error) = recorded.and(guard(&mut ledger, cluster, None)) {
+            tracing::warn!("a Redis would find stale files after a kill: {error:#}");
         }
-        let paths = Mutex::new(ledger.snapshot_paths());
+        let is_missing = ledger.is_single && ledger.is_in_use() && ledger.layout.source().is_none();
         let now_s = unix_ms() / 1000;
         *saves.dump() = Some(DumpStatus {
             dir: ledger.layout.dir.display().to_string(),
@@ -60,8 +61,13 @@ impl DumpFile {
             data_dir: data_dir.to_owned(),
             server: server.to_owned(),
             saves: saves.clone(),
-            paths,
-            last: Mutex::new(LastSave { tried_at_s: now_s, writes: 0, is_written: false }),
+            cluster,
+            last: Mutex::new(LastSave {
+                tried_at_s: now_s,
+                writes: 0,
+                is_written: false,
+                is_missing,
+            }),
         });
         let watched = Arc::downgrade(&this);
         std::thread::Builder::new().name("dump-file".to_owned()).spawn(move || watch(&watched))?;
@@ -73,24 +79,21 @@ impl DumpFile {
         self.saves.is_pending()
     }
 
-    /// The names under which it needs room.
-    pub(super) fn paths(&self) -> Vec<PathBuf> {
-        locked(&self.paths).clone()
-    }
-
-    /// Writes it, unless it would take the `space` that checkpoints need.
-    pub(super) fn write(&self, state: &Frozen, space: Option<DiskSpace>, stops: &AtomicBool) {
+    /// Writes it, unless it would take the space that checkpoints need.
+    pub(super) fn write(&self, state: &Frozen, stops: &AtomicBool) {
         let mut last = locked(&self.last);
         let writes = self.status(|it| it.writes);
         let result = self.ledger().and_then(|mut ledger| {
-            let fits = space.is_none_or(|it| it.fits_dump(state.position().sum.memory_bytes));
-            anyhow::ensure!(
-                fits || !files::is_same_disk(&ledger.layout.dir, &self.data_dir),
-                "it would leave no room for checkpoints: enlarge the disk, or delete keys"
-            );
-            ledger.save(&self.server, state, stops)?;
-            *locked(&self.paths) = ledger.snapshot_paths();
-            Ok(())
+            let needed_bytes = DiskSpace::needed_for(state.position().sum.memory_bytes);
+            Saver {
+                ledger: &mut ledger,
+                server: &self.server,
+                cluster: self.cluster,
+                state,
+                needed_bytes,
+                stops,
+            }
+            .snapshot()
         });
         let error = result.err().map(|it| format!("{it:#}").replace(char::is_control, " "));
         last.tried_at_s = unix_ms() / 1000;
@@ -107,15 +110,21 @@ impl DumpFile {
     fn look(&self) -> anyhow::Result<()> {
         let mut last = locked(&self.last);
         let mut ledger = self.ledger()?;
-        let foreign = ledger.foreign();
+        let foreign = ledger.foreign(Some(self.cluster));
         let had_foreign =
             self.status(|it| std::mem::replace(&mut it.has_foreign_files, !foreign.is_empty()));
         if !had_foreign && !foreign.is_empty() {
             tracing::warn!(files = ?foreign, "the store has neither loaded nor written these files of Redis");
         }
+        let obstacle = ledger.obstacle(self.status(|it| it.features));
+        let was_known =
+            self.status(|it| std::mem::replace(&mut it.has_no_way_back, obstacle.is_some()));
+        if let Some(why) = obstacle.filter(|_| !was_known) {
+            tracing::warn!("the Redis before this store could not load the data any more: {why}");
+        }
         if self.status(|it| it.follows) {
             last.is_written = false;
-            return ledger.outdate(&self.server);
+            return outdate(&ledger, &self.server);
         }
         let seconds = (unix_ms() / 1000).saturating_sub(last.tried_at_s);
         let writes = if last.is_written {
@@ -123,13 +132,17 @@ impl DumpFile {
         } else {
             u64::MAX
         };
-        let points = self.status(|it| it.save.as_deref().map(SavePoint::all_of));
-        let points = points.as_deref().unwrap_or(ledger.save_points());
+        let DumpStatus { save, appendonly, .. } = self.status(|it| it.clone());
+        let points = ledger.save_points(save.as_deref());
         let is_due = points.iter().any(|it| seconds >= it.seconds && writes >= it.writes);
-        if is_due && !self.saves.is_pending() && !foreign.contains(&ledger.layout.snapshot()) {
+        if (is_due || std::mem::take(&mut last.is_missing)) && !self.saves.is_pending() {
             self.saves.request();
         }
-        Ok(())
+        // An AOF that somebody puts there meanwhile is left for the next start.
+        match ledger.layout.aof().is_none_or(|it| ledger.knows(&it)) {
+            true => guard(&mut ledger, self.cluster, appendonly),
+            false => Ok(()),
+        }
     }
 
     /// Read anew each time, as the servers of one folder share it.
@@ -140,6 +153,15 @@ impl DumpFile {
 
     fn status<T>(&self, with: impl FnOnce(&mut DumpStatus) -> T) -> T {
         with(self.saves.dump().get_or_insert_default())
+    }
+}
+
+/// Keeps a Redis with `appendonly` from starting without the data. A client may have set that.
+fn guard(ledger: &mut Ledger, cluster: ClusterId, by_client: Option<bool>) -> anyhow::Result<()> {
+    let has_aof = ledger.layout.appendonly || by_client == Some(true);
+    match has_aof && (ledger.is_single || ledger.layout.aof().is_some()) {
+        true => guard_aof(ledger, cluster),
+        false => Ok(()),
     }
 }
 

@@ -82,11 +82,11 @@ impl Files {
         saves: &Saves,
     ) -> anyhow::Result<Self> {
         let dump = match &resources.config.data_dir {
-            Some(dir) => dump_file::DumpFile::open(dir, &resources.config.name, saves)?,
+            Some(dir) => dump_file::DumpFile::open(dir, &resources.config.name, cluster, saves)?,
             None => None,
         };
         let keystore_file = resources.config.keystore_file.clone();
-        let gauge = DiskGauge::start(&resources.config, dump.as_ref());
+        let gauge = DiskGauge::start(&resources.config);
         Ok(Files {
             gauge: Arc::clone(&gauge),
             refetch: FileJob::default(),

@@ -20,6 +20,7 @@ use crate::config::ServerConfig;
 /// those of the file system.
 pub(super) fn move_files(config: &ServerConfig, why: &str) -> anyhow::Result<PathBuf> {
     anyhow::ensure!(config.fixed.is_none() && !config.lbs.is_empty(), "{why}. {FIXED_WAY_ON}");
+    anyhow::ensure!(!config.is_alone, "{why}, and there is no other server that has its data");
     let aside = config.dir.join("damaged-1");
     files::create_dir_all(&aside)?;
     let keystore = &config.keystore_file;

@@ -242,7 +242,7 @@ pub fn remove_all(path: &Path) -> io::Result<()> {
 /// Makes the names in `dir` durable.
 #[inline]
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
-    Watch::sync_dir(dir, || fs::File::open(dir)?.sync_all())
+    Watch::sync_dir(dir, || base::os::files::Disk::sync_dir(dir))
 }
 
 /// See the top of this file.
@@ -285,4 +285,18 @@ pub fn bytes_of_files_in(dir: &Path) -> u64 {
     let entries = dir.read_dir().into_iter().flatten().flatten();
     // These blocks have 512 bytes, whatever the block size of the disk is.
     entries.flat_map(|entry| entry.metadata()).map(|about| about.blocks() * 512).sum()
+}
+
+/// Durably gives a file a second name, or makes a copy where there are no hard links.
+pub fn link_or_copy(from: &Path, to: &Path) -> io::Result<()> {
+    let mut file = File::open(from)?;
+    match fs::hard_link(from, to) {
+        Ok(()) => file.sync_all().and_then(|()| sync_dir(base::os::files::folder_of(to))),
+        Err(_) => Disk::replace_with(to, |copy| io::copy(&mut file, copy).map(drop)),
+    }
+}
+
+/// The space that the removal of a file would free.
+pub fn unshared_bytes(path: &Path) -> u64 {
+    path.metadata().ok().filter(|it| it.nlink() == 1).map_or(0, |it| it.blocks() * 512)
 }

@@ -3,9 +3,12 @@
 use std::io::{self, Write};
 use std::path::Path;
 
+use bytes::BytesMut;
+use cluster::ids::ClusterId;
 use model::commands::{libraries_in, rdb_value};
 use model::operation::ItemType;
 use model::rdb::{Format, Outline, Record, SnapshotWriter, Value};
+use protocol::resp::encode::put_command;
 use state::keystore::Frozen;
 use storage::backup_file::Opened;
 use transport::backups::link::AboutRdb;
@@ -36,7 +39,11 @@ impl Items<'_> {
     /// # Errors
     /// The format cannot hold an item, or the backup cannot be read.
     pub fn outline(self, format: Format) -> io::Result<Outline> {
-        let mut outline = Outline::new(format);
+        self.complete(Outline::new(format))
+    }
+
+    /// Adds all items to an empty outline.
+    pub(super) fn complete(self, mut outline: Outline) -> io::Result<Outline> {
         self.each(&mut |part| match part {
             Part::Key(record) => outline.add(record),
             Part::Library(code) => outline.add_library(code),
@@ -99,4 +106,56 @@ fn each_of(frozen: &Frozen, visit: Visit<'_>) -> io::Result<()> {
         visit(Part::Key(&Record { db, key: item.key, expires_ms, value }))?;
     }
     Ok(())
+}
+
+/// Writes a command for each field that expires.
+pub(super) fn write_field_expiries(frozen: &Frozen, out: &mut dyn Write) -> io::Result<()> {
+    let mut text = BytesMut::new();
+    let mut selected = None;
+    each_of(frozen, &mut |part| {
+        let Part::Key(Record { db, key, value: Value::Hash { hash, ahead_ms }, .. }) = part else {
+            return Ok(());
+        };
+        for (name, deadline_ms) in
+            hash.fields().filter_map(|(name, _)| Some((name, hash.deadline_ms(name)?)))
+        {
+            if selected.replace(*db) != Some(*db) {
+                put_command([&b"SELECT"[..], db.to_string().as_bytes()].into_iter(), &mut text);
+            }
+            let at = deadline_ms.saturating_sub(*ahead_ms).to_string();
+            put_command(
+                [&b"HPEXPIREAT"[..], key, at.as_bytes(), b"FIELDS", b"1", name].into_iter(),
+                &mut text,
+            );
+            out.write_all(&text.split())?;
+        }
+        Ok(())
+    })
+}
+
+/// The state that a file has. By this, a store tells its own backups from foreign files.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Origin {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// Its last entry that counts.
+    pub index: u64,
+}
+
+impl Origin {
+    const FIELD: &str = "store-origin";
+
+    /// Names it in a file.
+    pub fn add_to(self, outline: &mut Outline) {
+        outline.add_field(Origin::FIELD, format!("{:032x} {}", self.cluster.0, self.index));
+    }
+
+    pub(super) fn among(fields: &[[String; 2]]) -> Option<Origin> {
+        let [_, value] = fields.iter().find(|[name, _]| name == Origin::FIELD)?;
+        let (cluster, index) = value.split_once(' ')?;
+        Some(Origin {
+            cluster: ClusterId(u128::from_str_radix(cluster, 16).ok()?),
+            index: index.parse().ok()?,
+        })
+    }
 }

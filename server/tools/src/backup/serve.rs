@@ -18,7 +18,7 @@ use transport::backups::link::{
 };
 use transport::{Lane, Link, Receive};
 
-use super::rdb::{self, Items};
+use super::rdb::{self, Items, Origin};
 
 /// After this time without requests for more data, the backup ends, because the frozen keystore
 /// takes memory.
@@ -144,7 +144,12 @@ impl BackupRequest {
         let (frozen, outline) = match wanted {
             Wanted::Backup => (frozen, None),
             Wanted::Rdb(_) | Wanted::Functions => match self.measure(frozen).await {
-                Ok((frozen, outline)) => (frozen, Some(outline)),
+                Ok((frozen, mut outline)) => {
+                    about.cluster.inspect(|&cluster| {
+                        Origin { cluster, index: about.index }.add_to(&mut outline);
+                    });
+                    (frozen, Some(outline))
+                }
                 Err(error) => return self.refuse(&error.to_string(), false),
             },
         };

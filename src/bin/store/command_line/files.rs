@@ -105,7 +105,7 @@ pub(crate) struct BackupArgs {
     /// The cluster key [default: cluster.key in the data folder]
     #[arg(long, value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
-    /// Write an RDB file for redis, redis-7.0, redis-8.8 or valkey instead
+    /// Write an RDB file for redis, redis-6, redis-7.0, redis-8.8 or valkey instead
     #[arg(long, value_name = "FORMAT")]
     pub(crate) rdb: Option<Format>,
     /// Overwrite an existing file
@@ -147,6 +147,10 @@ pub(crate) struct RestoreArgs {
     /// The folder to make.
     #[command(flatten)]
     pub(crate) data_dir: DataDirArgs,
+    /// FILE is Redis's snapshot or AOF. It replaces the data of the stopped `store redis-server` in
+    /// --dir, which are set aside
+    #[arg(long, requires = "file", conflicts_with_all = ["entries", "keep_ttl", "bump_revision", "name"])]
+    pub(crate) replace: bool,
     /// Give items the time to live that they had left at the backup. Without this, they expire when
     /// they would have
     #[arg(long)]

@@ -170,7 +170,8 @@ fn write<W: Write>(
         Source::Stopped(files) => of_files(files, format, out)?,
         Source::Backup(path, format) => {
             let about = backup_file::about(path).map_err(|it| Failure::refused(it.to_string()))?;
-            (about, Some(write_rdb(Items::Backup(path), *format, out)?))
+            let rdb = write_rdb(Items::Backup(path), &about, *format, out)?;
+            (about, Some(rdb))
         }
         Source::Running { peers, key } => {
             let key = ClusterKey::load(key).map_err(|error| Failure::usage(error.to_string()))?;
@@ -228,7 +229,8 @@ fn of_files(files: &Files, format: Option<Format>, out: &mut dyn Write) -> Comma
         (about.cluster, about.id) = (identity.cluster, identity.server);
         about.server = identity.name;
     }
-    let rdb = format.map(|format| write_rdb(Items::Frozen(&frozen), format, out)).transpose()?;
+    let rdb =
+        format.map(|format| write_rdb(Items::Frozen(&frozen), &about, format, out)).transpose()?;
     if rdb.is_none() {
         backup_file::write_to(out, &frozen, &state.meta, &about)
             .map_err(|error| Failure::usage(format!("cannot write the backup: {error}")))?;
@@ -241,8 +243,16 @@ fn of_files(files: &Files, format: Option<Format>, out: &mut dyn Write) -> Comma
     Ok((about, rdb))
 }
 
-fn write_rdb(items: Items<'_>, format: Format, out: &mut dyn Write) -> CommandResult<AboutRdb> {
-    let outline = items.outline(format).map_err(|error| Failure::refused(error.to_string()))?;
+fn write_rdb(
+    items: Items<'_>,
+    about: &BackupMeta,
+    format: Format,
+    out: &mut dyn Write,
+) -> CommandResult<AboutRdb> {
+    let mut outline = items.outline(format).map_err(|error| Failure::refused(error.to_string()))?;
+    if let Some(cluster) = about.cluster {
+        rdb::Origin { cluster, index: about.index }.add_to(&mut outline);
+    }
     items
         .write(&outline, out)
         .map_err(|error| Failure::usage(format!("cannot write the RDB file: {error}")))?;

@@ -49,5 +49,5 @@ pub(crate) fn run(args: &DownArgs) -> CommandResult {
         false if had_orphans => {}
         false => say!("Nothing runs on {}.", data_dir.dir().display()),
     }
-    host::launch::redis_files::save_final(&data_dir)
+    host::launch::redis_files::save_final(&data_dir, ended)
 }

@@ -108,7 +108,10 @@ fn replace(path: &Path, bytes: &[u8]) -> Result<(), String> {
         let Ok(before) = before else { return Ok(()) };
         // Only root can give a file away.
         let _ = chown(&path, Some(before.uid()), Some(before.gid()));
-        fs::set_permissions(&path, before.permissions())
+        match path.metadata()?.permissions() == before.permissions() {
+            true => Ok(()),
+            false => fs::set_permissions(&path, before.permissions()),
+        }
     };
     write().map_err(|error| format!("cannot write {}: {error}", path.display()))
 }

@@ -15,7 +15,7 @@ use super::reply::{REPLY_TOO_LARGE, Reply};
 use super::scope::Scope;
 use super::script_calls::ScriptCalls;
 use super::source::{HistorySummary, Learned, Source, Stored};
-use crate::limits::{MAX_ELEMENT_BYTES, MAX_LONG_KEY_BYTES, MAX_STRING_BYTES, Sizes};
+use crate::limits::{MAX_ELEMENT_BYTES, MAX_STRING_BYTES, Sizes, max_key_bytes};
 use crate::operation::{Db, ItemType, ItemView, Stamp};
 use crate::settings::{Class, ClusterSettings, KeyspaceEvents};
 use crate::version::{COLLECTIONS, NEWEST};
@@ -498,10 +498,9 @@ impl Draft<'_> {
     /// The reply that says why not.
     #[inline]
     pub fn check(&self, key: &[u8], value_bytes: usize) -> Result<(), Reply> {
-        if key.len() > MAX_LONG_KEY_BYTES {
-            Err(Reply::error(format!(
-                "STORELIMIT the key is longer than {MAX_LONG_KEY_BYTES} bytes"
-            )))
+        let max_bytes = max_key_bytes(self.version());
+        if key.len() > max_bytes {
+            Err(Reply::error(format!("STORELIMIT the key is longer than {max_bytes} bytes")))
         } else if value_bytes > self.max_string_bytes() {
             Err(if value_bytes > MAX_STRING_BYTES {
                 TOO_LONG_FOR_REDIS

@@ -53,6 +53,6 @@ pub use scope::Scope;
 pub use script_calls::ScriptCalls;
 pub use sightings::Sightings;
 pub use source::{
-    Backlog, Baseline, DumpStatus, Facts, HistorySummary, HotKey, HotKeys, Measured, Saves, Size,
-    Source, Stored, Upkeep,
+    Backlog, Baseline, DumpStatus, Facts, Features, HistorySummary, HotKey, HotKeys, Measured,
+    Saves, Size, Source, Stored, Upkeep,
 };

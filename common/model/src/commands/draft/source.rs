@@ -14,7 +14,7 @@ use collections::types::{FieldDeadlines, StringView};
 
 use super::interpreter::KillSwitch;
 use super::sightings::Sightings;
-use crate::limits::MAX_LONG_KEY_BYTES;
+use crate::limits::MAX_PREFIX_BYTES;
 use crate::operation::{DATABASES, Db, EventId, FIRST_HIGH_DB, ItemType, Stamp};
 use crate::settings::{ClusterSettings, EvictionPolicy, KeyspaceEvents};
 
@@ -323,6 +323,7 @@ pub struct Saves(Arc<Numbers>);
 #[derive(Default, Debug)]
 struct Numbers {
     wanted: AtomicU64,
+    awaited: AtomicU64,
     rewrite: AtomicU64,
     begun: AtomicU64,
     ended: AtomicU64,
@@ -355,6 +356,23 @@ pub struct DumpStatus {
     pub follows: bool,
     /// The value of `save`, if a client has set one.
     pub save: Option<String>,
+    /// The same for `appendonly`.
+    pub appendonly: Option<bool>,
+    /// What the data need of a Redis.
+    pub features: Features,
+    /// Whether the Redis before this store could not load them.
+    pub has_no_way_back: bool,
+}
+
+/// What not every Redis can load.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Features {
+    /// The highest database with a key.
+    pub last_database: Db,
+    /// Whether a field of a hash expires.
+    pub has_field_expiry: bool,
+    /// Whether there is a library of functions.
+    pub has_functions: bool,
 }
 
 impl Saves {
@@ -375,6 +393,18 @@ impl Saves {
         number
     }
 
+    /// The same for a client that waits for it.
+    pub fn request_now(&self) -> u64 {
+        let number = self.request();
+        self.0.awaited.fetch_max(number, Relaxed);
+        number
+    }
+
+    /// Whether a client waits for a checkpoint.
+    pub fn is_awaited(&self) -> bool {
+        self.outcome(self.0.awaited.load(Relaxed)).is_none()
+    }
+
     /// Asks for a checkpoint after which the files are as small as they can be.
     pub fn request_rewrite(&self) {
         self.0.rewrite.fetch_max(self.request(), Relaxed);
@@ -388,6 +418,11 @@ impl Saves {
     /// The state of the RDB file, if there is one.
     pub fn dump(&self) -> MutexGuard<'_, Option<DumpStatus>> {
         self.0.dump.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether there is such a file, and `holds` is true of it.
+    pub fn is_dump(&self, holds: fn(&DumpStatus) -> bool) -> bool {
+        self.dump().as_ref().is_some_and(holds)
     }
 
     /// Why the last save has not written that file.
@@ -506,7 +541,7 @@ impl HotKeys {
         let bucket = &mut slots[bucket_of(db, key) * KEYS_PER_BUCKET..][..KEYS_PER_BUCKET];
         if let Some(slot) = bucket.iter_mut().find(|slot| slot.db == db && slot.key == key) {
             slot.uses += uses;
-        } else if key.len() <= MAX_LONG_KEY_BYTES
+        } else if key.len() <= MAX_PREFIX_BYTES
             && let Some(coldest) = bucket.iter_mut().min_by(|a, b| a.uses.total_cmp(&b.uses))
         {
             // One sample may be chance, so it counts only for itself.

@@ -14,7 +14,7 @@ use crate::commands::glob;
 use crate::commands::spec::{
     ALL_KEYS, FAST, FULL_RIGHTS, INTERNAL, NO_KEY, ONE_KEY, PUBLISHES, STANDALONE, Spec, Verb,
 };
-use crate::limits::MAX_CHANNEL_BYTES;
+use crate::limits::{MAX_CHANNEL_BYTES, MAX_LONG_KEY_BYTES};
 use crate::operation::TopicKind::{self, Channel, Pattern, Shard};
 use crate::operation::{Audience, CHANNELS_DB};
 
@@ -81,6 +81,8 @@ fn send(
     kind: TopicKind,
 ) -> Result<i64, Reply> {
     check_channel(&words[1])?;
+    // During an upgrade, some servers could not read a longer name.
+    draft.check(words[1].get(MAX_CHANNEL_BYTES - MAX_LONG_KEY_BYTES..).unwrap_or_default(), 0)?;
     draft.check_elements(&words[2..])?;
     let tables = tables(draft, kind)?;
     draft.publish_to(audience, &words[1], &words[2]);

@@ -281,7 +281,8 @@ fn map(fields: impl IntoIterator<Item = (&'static str, Reply)>) -> Reply {
 //                                             flags:number [description:bytes]
 // ```
 
-static LIBRARIES: Bytes = Bytes::from_static(b"function-libraries");
+/// The key of the hash with the libraries.
+pub static LIBRARIES: Bytes = Bytes::from_static(b"function-libraries");
 static FUNCTIONS_KEY: Bytes = Bytes::from_static(b"function-names");
 
 /// The code of all libraries, if this is the item that has them.

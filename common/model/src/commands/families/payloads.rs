@@ -173,11 +173,11 @@ pub(crate) fn load_key(
     snapshot: &mut Snapshot<impl BufRead>,
     key: &Key,
     holds: bool,
-) -> Result<(), String> {
+) -> Result<bool, String> {
     let hold = |ms: u64| if holds { held_ms(ms) } else { ms };
     let expires_ms = key.expires_ms.map(|ms| hold(ms).cast_signed());
     if expires_ms.is_some_and(|ms| ms < draft.now_ms()) {
-        return Ok(());
+        return Ok(false);
     }
     let db = Db::try_from(key.db).ok().filter(|db| *db < DATABASES);
     draft.select(db.ok_or_else(|| format!("this store has {DATABASES} databases"))?);
@@ -193,10 +193,10 @@ pub(crate) fn load_key(
     if !snapshot.value(limit, &mut add).map_err(|error| error.to_string())? {
         return Err(format!("an element has more than {limit} bytes"));
     }
-    let Some(item) = value.into_item() else { return Ok(()) };
+    let Some(item) = value.into_item() else { return Ok(false) };
     match draft.put(&name, Item { expires_ms, ..item }) {
         Err(Reply::Error(why)) => Err(why.escape_ascii().to_string()),
-        other => other.map_err(|reply| format!("{reply:?}")),
+        other => other.map(|()| true).map_err(|reply| format!("{reply:?}")),
     }
 }
 

@@ -1,6 +1,6 @@
 use super::*;
 use crate::commands::NO_PERMISSION;
-use crate::limits::{MAX_LONG_KEY_BYTES, MAX_POLL_WAIT, MAX_WATCHED_PREFIXES};
+use crate::limits::{MAX_POLL_WAIT, MAX_PREFIX_BYTES, MAX_WATCHED_PREFIXES};
 use crate::operation::EventKind;
 use crate::request::waiter::Blocking;
 use crate::request::watch::{ListItems, MALFORMED, Page, transaction};
@@ -151,7 +151,7 @@ fn a_poll_has_limits() {
     assert_eq!(of(&[b"changes.poll", b"0", b"0", b"4000000000"]).unwrap().wait, MAX_POLL_WAIT);
     assert_eq!(of(&[b"changes.poll", b"0", b"-1", b"0"]), Err(MALFORMED));
     assert_eq!(of(&[b"changes.poll", b"$"]), Err(MALFORMED));
-    assert!(of(&[b"changes.poll", b"0", b"0", b"0", &[0; MAX_LONG_KEY_BYTES + 1]]).is_err());
+    assert!(of(&[b"changes.poll", b"0", b"0", b"0", &[0; MAX_PREFIX_BYTES + 1]]).is_err());
     let many = poll(&[""; MAX_WATCHED_PREFIXES + 1]).transaction().unwrap();
     assert!(parse(&many).unwrap().is_err());
 }

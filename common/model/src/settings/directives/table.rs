@@ -60,6 +60,7 @@ pub static ALL: &[Directive] = &[
     used("protected-mode", YesNo, "yes",
         "without a password, it listens only at 127.0.0.1 and `::1`. The image turns this off by \
          `STORE_PROTECTED_MODE=no`"),
+    used("rdbchecksum", YesNo, "yes", "with `no`, a load skips the checksum").scope(Cluster).lenient(),
     used("rename-command", List, "", ACLS).scope(File),
     used("requirepass", Password, "", "the password of the user `default`").scope(Cluster),
     used("save", Numbers(2), "", FILES).scope(Cluster).lenient(),
@@ -110,7 +111,6 @@ pub static ALL: &[Directive] = &[
     ignored("rdb-del-sync-files", YesNo, "no", DURABLE),
     ignored("rdb-save-incremental-fsync", YesNo, "yes", DURABLE),
     ignored("rdb-version-check", Text, "strict", DURABLE),
-    ignored("rdbchecksum", YesNo, "yes", DURABLE),
     ignored("rdbcompression", YesNo, "yes", DURABLE),
     ignored("shutdown-on-sigint", ListOf("default save nosave now force safe failover"), "default", DURABLE),
     ignored("shutdown-on-sigterm", ListOf("default save nosave now force safe failover"), "default", DURABLE),

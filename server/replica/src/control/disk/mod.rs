@@ -109,7 +109,7 @@ impl Files {
         }
         self.checkpoints.consider(now, driver, &mut self.log, devices);
         let lags = self.checkpoints.lags_behind(&self.log, driver);
-        if lags || driver.node().is_installing() {
+        if lags || driver.saves().is_awaited() || driver.node().is_installing() {
             devices.hurry_checkpoint();
         }
     }

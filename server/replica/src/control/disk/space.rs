@@ -24,10 +24,8 @@ const LITTLE_BYTES: u64 = 4 << 30;
 pub struct DiskSpace {
     /// The free space.
     pub free_bytes: u64,
-    /// The free space, plus that of the server's log, checkpoint, reserve and `dump.rdb`.
+    /// The free space, plus that of the server's log, checkpoint and reserve.
     pub total_bytes: u64,
-    /// Whether the disk must also hold a `dump.rdb`.
-    pub has_dump: bool,
     /// False if the log and the checkpoints are on two disks. The fuller one is measured then.
     pub is_one_disk: bool,
 }
@@ -38,16 +36,14 @@ impl DiskSpace {
         self.free_bytes < LITTLE_BYTES
     }
 
-    /// The most data that leave room for two checkpoints, the dump, and a log of half their size. A new
-    /// dump is written before the new checkpoint, and so borrows its room.
+    /// The most data that leave room for two checkpoints, and a log of half their size.
     pub(super) fn data_limit(self) -> Option<u64> {
-        let halves = if self.has_dump { 7 } else { 5 };
-        self.is_one_disk.then(|| self.usable_bytes() / halves * 2)
+        self.is_one_disk.then(|| self.usable_bytes() / 5 * 2)
     }
 
-    /// Whether checkpoints of so many data still fit beside a dump of them.
-    pub fn fits_dump(self, data_bytes: u64) -> bool {
-        !self.is_one_disk || 3 * data_bytes + data_bytes / 4 <= self.usable_bytes()
+    /// The total space in which so many data can still grow by a tenth.
+    pub fn needed_for(data_bytes: u64) -> u64 {
+        (data_bytes + data_bytes / 10) / 2 * 5 + 2 * RESERVE_BYTES
     }
 
     /// The total without the reserve, and as much again for the smallest segments, tail and history.
@@ -67,8 +63,7 @@ impl Space {
     /// The newest checkpoint has `old_bytes` of data. A disk that is not measured counts as endless.
     pub(super) fn new(disk: Option<DiskSpace>, data_bytes: u64, old_bytes: u64) -> Self {
         let spare_bytes = disk.map_or(u64::MAX, |disk| {
-            let old_copies = (1 + u64::from(disk.has_dump)) * old_bytes.max(data_bytes);
-            disk.total_bytes.saturating_sub(RESERVE_BYTES + old_copies + data_bytes)
+            disk.total_bytes.saturating_sub(RESERVE_BYTES + old_bytes.max(data_bytes) + data_bytes)
         });
         Space { spare_bytes, data_bytes }
     }
@@ -103,17 +98,18 @@ mod tests {
     #[test]
     fn up_to_the_data_limit_all_files_fit_at_their_largest() {
         for total_bytes in [48, 96, 1000, 100_000].map(|mebibytes| mebibytes << 20) {
-            for has_dump in [false, true] {
-                let disk = DiskSpace { free_bytes: 0, total_bytes, has_dump, is_one_disk: true };
-                let limit = disk.data_limit().unwrap();
-                assert_eq!(disk.fits_dump(limit), has_dump);
-                for (data, old) in [(0, 0), (limit, 0), (limit, limit), (limit / 2, limit)] {
-                    let space = Space::new(Some(disk), data, old);
-                    let copies = data + old + u64::from(has_dump) * data.max(old);
-                    let log = space.between_checkpoints() + space.during_checkpoint();
-                    let rest = 3 * space.for_tail_or_history() + 3 * space.for_segment();
-                    assert!(RESERVE_BYTES + copies + log + rest <= total_bytes, "{disk:?}, {data}");
-                }
+            let disk = DiskSpace { free_bytes: 0, total_bytes, is_one_disk: true };
+            let limit = disk.data_limit().unwrap();
+            assert!(
+                (DiskSpace::needed_for(limit / 10 * 9)..DiskSpace::needed_for(limit))
+                    .contains(&total_bytes)
+            );
+            for (data, old) in [(0, 0), (limit, 0), (limit, limit), (limit / 2, limit)] {
+                let space = Space::new(Some(disk), data, old);
+                let copies = data + old;
+                let log = space.between_checkpoints() + space.during_checkpoint();
+                let rest = 3 * space.for_tail_or_history() + 3 * space.for_segment();
+                assert!(RESERVE_BYTES + copies + log + rest <= total_bytes, "{disk:?}, {data}");
             }
         }
     }

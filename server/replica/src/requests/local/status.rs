@@ -96,12 +96,8 @@ pub(crate) fn make_report(local: &LocalState, backlog: Backlog, uptime_secs: u64
             data_disagree: local.integrity.is_disputed(),
             pops_in_doubt: local.telemetry.pops_in_doubt,
             memory_only: local.telemetry.saves.is_memory_only(),
-            foreign_redis_files: local
-                .telemetry
-                .saves
-                .dump()
-                .as_ref()
-                .is_some_and(|it| it.has_foreign_files),
+            foreign_redis_files: local.telemetry.saves.is_dump(|it| it.has_foreign_files),
+            no_way_back: local.telemetry.saves.is_dump(|it| it.has_no_way_back),
             unfinished_moves: local.keystore.get_in(CHANNELS_DB, &HOLDS).map_or(0, |holds| {
                 abandoned_holds(
                     &Hash::of(holds.collection()),

@@ -31,7 +31,7 @@ const SLOTS_PER_ADDED: usize = 2;
 const SLOTS_PER_SORTED: usize = 1;
 const SLOTS_PER_FREED_LEAF: usize = 8;
 
-const _: () = assert!(MAX_LONG_KEY_BYTES < u16::MAX as usize, "a leaf has two bytes for a length");
+const _: () = assert!(MAX_LONG_KEY_BYTES < 1 << 24, "a leaf has three bytes for a length");
 
 #[derive(Default)]
 pub(crate) struct KeyIndex {
@@ -215,18 +215,18 @@ struct Leaf {
 
 impl Leaf {
     fn of_sorted(keys: &[&[u8]]) -> Self {
-        let bytes = Vec::with_capacity(keys.iter().map(|key| 2 + key.len()).sum());
+        let bytes = Vec::with_capacity(keys.iter().map(|key| 3 + key.len()).sum());
         let mut leaf = Leaf { bytes, ..Leaf::default() };
         keys.iter().for_each(|key| leaf.push(key));
         Leaf { is_sorted: true, ..leaf }
     }
 
     fn push(&mut self, key: &[u8]) {
-        if self.bytes.capacity() - self.bytes.len() < 2 + key.len() {
+        if self.bytes.capacity() - self.bytes.len() < 3 + key.len() {
             // Doubling would leave a third of the index's memory unused.
-            self.bytes.reserve_exact(2 + key.len() + self.bytes.len() / 4);
+            self.bytes.reserve_exact(3 + key.len() + self.bytes.len() / 4);
         }
-        self.bytes.extend_from_slice(&(key.len() as u16).to_le_bytes());
+        self.bytes.extend_from_slice(&(key.len() as u32).to_le_bytes()[..3]);
         self.bytes.extend_from_slice(key);
         self.keys += 1;
         self.is_sorted = false;
@@ -235,8 +235,8 @@ impl Leaf {
     fn iter(&self) -> impl Iterator<Item = &[u8]> {
         let mut rest = &self.bytes[..];
         std::iter::from_fn(move || {
-            let length = rest.split_off(..2)?;
-            rest.split_off(..usize::from(u16::from_le_bytes([length[0], length[1]])))
+            let length = rest.split_off(..3)?;
+            rest.split_off(..u32::from_le_bytes([length[0], length[1], length[2], 0]) as usize)
         })
     }
 

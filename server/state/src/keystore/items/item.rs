@@ -13,7 +13,7 @@
 //! - The first `klen` is 0 if the item has a tree or is not [plain](ItemView::is_plain), from format 3
 //!   on. Then the header has the database, the type, and the length of the key. For both, the
 //!   [id](DatabaseId) of the database stands in for its number. From format 6 on, bit 6 of `type` is
-//!   the ninth bit of that id.
+//!   the ninth bit of that id. From format 7 on, bit 5 is the 17th bit of the length.
 //! - The highest bit of `type` says that the item has a [`Tree`], which only format 4 has. Its value is
 //!   then the [`Totals`] of that tree, so the hash of these bytes covers all entries. From format 5 on, a
 //!   string may have one: with its chunks, or [detached].
@@ -137,7 +137,7 @@ impl Item {
         let (layout, key) = (Layout(*bytes.first()?, deadline), usize::from(*bytes.get(1)?));
         let whole = match (key, bytes.get(layout.extension_at()..)?) {
             (0, [db, code, low, high, rest @ ..]) => {
-                let key = usize::from(u16::from_le_bytes([*low, *high]));
+                let key = long_key_bytes(&[*db, *code, *low, *high]);
                 let is_known = id_of(*db, *code).0 < ALL_DATABASES
                     && ItemType::of_code(code & TYPE_BITS).is_some();
                 let has_totals = rest.len() == key + Totals::BYTES;
@@ -445,7 +445,8 @@ impl Item {
 /// The length of the key in the last part of a header.
 #[cold]
 fn long_key_bytes(extension: &[u8]) -> usize {
-    u16::from_le_bytes([extension[2], extension[3]]).into()
+    u32::from_le_bytes([extension[2], extension[3], (extension[1] & TOP_LENGTH_BIT != 0).into(), 0])
+        as usize
 }
 
 /// The number in `length` bytes, at most 8.
@@ -504,7 +505,8 @@ pub(super) const TREE: u8 = 0x80;
 
 /// The bit of `type` that belongs to the id of the database.
 const NINTH_ID_BIT: u8 = 0x40;
-const TYPE_BITS: u8 = NINTH_ID_BIT - 1;
+const TOP_LENGTH_BIT: u8 = 0x20;
+const TYPE_BITS: u8 = TOP_LENGTH_BIT - 1;
 
 #[inline(always)]
 fn id_of(db: u8, code: u8) -> DatabaseId {
@@ -619,7 +621,8 @@ impl Header {
         } else {
             let [db, ninth] = database.0.to_le_bytes();
             let tree = if item.tree.is_some() { TREE } else { 0 };
-            header.put(&[db, item.item_type.code() | tree | (ninth * NINTH_ID_BIT)]);
+            let top = (item.key.len() >> 16) as u8 * TOP_LENGTH_BIT;
+            header.put(&[db, item.item_type.code() | tree | top | (ninth * NINTH_ID_BIT)]);
             header.put(&(item.key.len() as u16).to_le_bytes());
         }
         header

@@ -43,6 +43,11 @@ pub struct Keystore {
 const DRAWS_PER_FORK: u64 = 1 << 32;
 
 impl Keystore {
+    /// Takes the settings of a cluster that this one replaces, before it becomes a first checkpoint.
+    pub fn inherit(&mut self, settings: Arc<model::settings::ClusterSettings>) {
+        self.data.settings = settings;
+    }
+
     /// An empty keystore, before the first entry.
     pub fn new(limits: KeystoreLimits) -> Self {
         Keystore::empty(KeyHasher::random(), limits)

@@ -5,6 +5,9 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use collections::Tree;
+use model::commands::LIBRARIES;
+use model::commands::draft::Features;
+use model::operation::{CHANNELS_DB, DATABASES};
 use model::operation::{Db, EXPIRY_STEP_MS, Event, EventFormat, EventId, ItemView, Stamp};
 use model::request::poll::{EventsPoll, TooOld};
 use model::response::{Found, Items, Missing};
@@ -71,6 +74,20 @@ impl Keystore {
     /// The last cas token; 0 if there was none.
     pub fn cas_counter(&self) -> u64 {
         self.data.keyspace.position.cas_counter
+    }
+
+    /// What the data need of a Redis.
+    pub fn features(&self) -> Features {
+        let keyspace = &self.data.keyspace;
+        let in_use = keyspace.sums.in_use().map(|id| keyspace.table.databases.number(id));
+        Features {
+            last_database: in_use
+                .filter(|db| *db < DATABASES && self.size(*db).items > 0)
+                .max()
+                .unwrap_or(0),
+            has_field_expiry: self.first_field_deadline_ms().is_some(),
+            has_functions: self.get_in(CHANNELS_DB, &LIBRARIES).is_some(),
+        }
     }
 
     /// Whether there may be a stale item.

@@ -17,6 +17,8 @@ use model::commands::replication::Words;
 use model::limits::MAX_STRING_BYTES;
 use protocol::resp::split_words;
 
+const REMEDY: &str = "the-data-are-in-store-data--run-store-down-to-write-this-AOF";
+
 /// No count or annotation has a longer line.
 const MAX_LINE_BYTES: u64 = 1024;
 
@@ -28,6 +30,8 @@ pub(super) fn files_of(manifest: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let text = text_file::read_decoded(manifest).map_err(|error| anyhow::anyhow!("{error}"))?;
     let mut base = None;
     let mut increments = Vec::new();
+    let mut last_number = 0;
+    ensure!(!text.trim_ascii().is_empty(), "{} is empty", manifest.display());
     for (number, line) in (1_u32..).zip(text.split(|byte| *byte == b'\n')) {
         let mut line = line.trim_ascii().to_vec();
         if line.is_empty() || line.starts_with(b"#") {
@@ -37,26 +41,62 @@ pub(super) fn files_of(manifest: &Path) -> anyhow::Result<Vec<PathBuf>> {
         let mut places = Vec::new();
         split_words(&mut line, &mut places).with_context(malformed)?;
         let words = Vec::from_iter(places.into_iter().map(|place| &line[place]));
-        let value =
-            |name: &[u8]| words.as_chunks::<2>().0.iter().find(|it| it[0] == name).map(|it| it[1]);
+        let value = |name: &[u8]| {
+            words
+                .as_chunks::<2>()
+                .0
+                .iter()
+                .rfind(|it| it[0].eq_ignore_ascii_case(name))
+                .map(|it| it[1])
+        };
         let name = value(b"file").filter(|name| !name.contains(&b'/')).with_context(malformed)?;
         let path = folder_of(manifest).join(OsStr::from_bytes(name));
-        match value(b"type") {
-            Some(b"b") if base.is_none() => base = Some(path),
-            Some(b"i") if !increments.contains(&path) => increments.push(path),
-            Some(b"h") => {}
+        let number = value(b"seq").and_then(|it| str::from_utf8(it).ok()?.parse::<u64>().ok());
+        match (value(b"type"), number.filter(|it| *it > 0 && words.len().is_multiple_of(2))) {
+            (Some([b'b', ..]), Some(_)) if base.is_none() => base = Some(path),
+            (Some([b'i', ..]), Some(number)) if number > last_number => {
+                last_number = number;
+                increments.push(path);
+            }
+            (Some([b'h', ..]), Some(_)) => {}
             _ => bail!(malformed()),
         }
     }
-    ensure!(base.is_some() || !increments.is_empty(), "{} names no file", manifest.display());
     Ok(base.into_iter().chain(increments).collect())
 }
 
-/// The manifest of an AOF that has only this base.
-pub(super) fn manifest_of(base: &str) -> String {
-    let is_plain = base.bytes().all(|it| it.is_ascii_graphic() && !b"\"'\\".contains(&it));
+/// A manifest for the AOF `name`, with its base and its increment. Redis would append to a file that
+/// is left in `folder`, so they get unused names.
+pub(super) fn new_manifest(folder: &Path, name: &str) -> (String, [PathBuf; 2]) {
+    let names =
+        |number: u64| ["base.rdb", "incr.aof"].map(|kind| format!("{name}.{number}.{kind}"));
+    let is_free = |number: &u64| names(*number).iter().all(|it| !folder.join(it).exists());
+    let number = (1..).find(is_free).expect("numbers do not end");
+    let is_plain = name.bytes().all(|it| it.is_ascii_graphic() && !b"\"'\\".contains(&it));
     let quote = if is_plain { "" } else { "\"" };
-    format!("file {quote}{}{quote} seq 1 type b\n", base.as_bytes().escape_ascii())
+    let line = |(file, kind): (String, char)| {
+        format!("file {quote}{}{quote} seq {number} type {kind}\n", file.as_bytes().escape_ascii())
+    };
+    (
+        names(number).into_iter().zip(['b', 'i']).map(line).collect(),
+        names(number).map(|it| folder.join(it)),
+    )
+}
+
+/// A manifest with a missing file, or an AOF with an unknown command. Redis's error shows its name.
+pub(super) fn guard(is_manifest: bool) -> String {
+    match is_manifest {
+        true => format!("file {REMEDY} seq 1 type b\n"),
+        false => format!("*1\r\n${}\r\n{REMEDY}\r\n", REMEDY.len()),
+    }
+}
+
+/// Whether this part of an AOF belongs to a [`guard`].
+pub(super) fn is_guard(part: &Path) -> bool {
+    let text = guard(false);
+    let has_length = part.metadata().is_ok_and(|it| it.len() == text.len() as u64);
+    part.ends_with(REMEDY)
+        || has_length && storage::files::read(part).is_ok_and(|it| it == text.as_bytes())
 }
 
 /// The next command, which has at least one word. `None` at the end of the file.
@@ -78,9 +118,6 @@ pub(super) fn next_command(input: &mut impl BufRead) -> io::Result<Option<Words>
         let mut word = Vec::with_capacity(length.min(RESERVED_BYTES) + 2);
         if input.by_ref().take(length as u64 + 2).read_to_end(&mut word)? < length + 2 {
             return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        if !word.ends_with(b"\r\n") {
-            return Err(damage());
         }
         word.truncate(length);
         words.push(word);

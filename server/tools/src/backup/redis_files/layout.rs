@@ -1,15 +1,14 @@
 //! Where Redis's directives put its files, and which of them a start loads.
 
-use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail, ensure};
-use base::os::files::folder_of;
 use serde::{Deserialize, Serialize};
-use storage::files::{self, File};
+use storage::files;
+
+use super::Source;
 
 /// Redis's directives about its files, under their own names.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Layout {
     /// The folder of all files.
     pub dir: PathBuf,
@@ -23,6 +22,12 @@ pub struct Layout {
     pub appendfilename: String,
     /// Whether an AOF may end in the middle of a command.
     pub aof_load_truncated: bool,
+    /// `rdbchecksum no`.
+    #[serde(default)]
+    pub skips_checksum: bool,
+    /// How many databases Redis would have.
+    #[serde(default = "usual_databases")]
+    pub databases: u32,
     /// `None` without that directive.
     pub save: Option<Vec<SavePoint>>,
 }
@@ -49,105 +54,70 @@ impl SavePoint {
     }
 }
 
-/// The data of a Redis.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Source {
-    /// An RDB file.
-    Snapshot(PathBuf),
-    /// An AOF in one file, as up to Redis 6.
-    Aof(PathBuf),
-    /// The manifest of an AOF in several files.
-    Manifest(PathBuf),
-}
-
 impl Layout {
     /// The path of the snapshot.
     pub fn snapshot(&self) -> PathBuf {
         self.dir.join(&self.dbfilename)
     }
 
-    pub(super) fn aof(&self) -> PathBuf {
-        self.dir.join(&self.appendfilename)
+    /// Where Redis looks: for a manifest, for an AOF in one file, and for a snapshot.
+    pub(super) fn places(&self) -> [Source; 3] {
+        let manifest =
+            self.dir.join(&self.appenddirname).join(format!("{}.manifest", self.appendfilename));
+        [
+            Source::Manifest(manifest),
+            Source::Aof(self.dir.join(&self.appendfilename)),
+            Source::Snapshot(self.snapshot()),
+        ]
     }
 
-    pub(super) fn aof_folder(&self) -> PathBuf {
-        self.dir.join(&self.appenddirname)
+    pub(super) fn name_of<'a>(&self, source: &'a Source) -> &'a Path {
+        source.path().strip_prefix(&self.dir).unwrap_or(source.path())
     }
 
-    pub(super) fn manifest_name(&self) -> String {
-        format!("{}.manifest", self.appendfilename)
+    /// The AOF that Redis would load with `appendonly yes`. It may be a guard.
+    pub fn aof(&self) -> Option<Source> {
+        let [manifest, single, _] = self.places();
+        let moved = self.dir.join(&self.appenddirname).join(&self.appendfilename);
+        // Redis 7 writes the manifest before it moves the single file.
+        let is_unused = |parts: Vec<PathBuf>| {
+            parts.is_empty() || exists(&single) && !moved.exists() && parts == [moved]
+        };
+        Some(manifest)
+            .filter(|it| exists(it) && !it.parts().is_ok_and(is_unused))
+            .or(Some(single).filter(exists))
     }
 
-    /// The files and folders that may have data.
-    pub fn present(&self) -> Vec<PathBuf> {
-        [self.aof_folder(), self.aof(), self.snapshot()]
-            .into_iter()
-            .filter(|it| may_have_data(it))
-            .collect()
+    /// The files that may have data.
+    pub fn present(&self) -> Vec<Source> {
+        let snapshot = Some(Source::Snapshot(self.snapshot())).filter(exists);
+        self.aof().filter(|it| !it.is_guard()).into_iter().chain(snapshot).collect()
     }
 
     /// What a start loads. With `appendonly` and no AOF, that is the snapshot, which Redis would ignore.
     pub fn source(&self) -> Option<Source> {
-        if self.appendonly && may_have_data(&self.aof_folder()) {
-            Some(Source::Manifest(self.aof_folder().join(self.manifest_name())))
-        } else if self.appendonly && self.aof().exists() {
-            Some(Source::Aof(self.aof()))
-        } else {
-            may_have_data(&self.snapshot()).then(|| Source::Snapshot(self.snapshot()))
-        }
+        self.aof()
+            .filter(|_| self.appendonly)
+            .or(Some(Source::Snapshot(self.snapshot())).filter(exists))
+    }
+
+    /// A part of this Redis's AOF whose manifest is lost.
+    pub fn orphan(&self) -> Option<PathBuf> {
+        let parts = files::list(&self.dir.join(&self.appenddirname))
+            .ok()
+            .filter(|_| self.appendonly && self.aof().is_none())?;
+        let start = format!("{}.", self.appendfilename);
+        parts
+            .into_iter()
+            .find(|it| it.file_name().is_some_and(|it| it.to_string_lossy().starts_with(&start)))
     }
 }
 
 /// What cannot be read may have data, and so stops a load.
-fn may_have_data(path: &Path) -> bool {
-    match path.metadata() {
-        Ok(found) if found.is_dir() => !files::list(path).is_ok_and(|it| it.is_empty()),
-        Ok(found) => found.len() > 0,
-        Err(error) => error.kind() != io::ErrorKind::NotFound,
-    }
+fn exists(source: &Source) -> bool {
+    !matches!(source.path().try_exists(), Ok(false))
 }
 
-impl Source {
-    /// What a user means by this file or folder.
-    ///
-    /// # Errors
-    /// It cannot be read, or is only a part of an AOF.
-    pub fn at(path: &Path) -> anyhow::Result<Source> {
-        let name = path.display();
-        let has_extension = |wanted: &str| path.extension().is_some_and(|it| it == wanted);
-        let found = path.metadata().with_context(|| format!("cannot read {name}"))?;
-        if !found.is_file() {
-            let [manifest] = &manifests_in(path)[..] else {
-                bail!("{name} is no regular file: name an RDB file, an AOF, or the folder of one");
-            };
-            return Ok(Source::Manifest(manifest.clone()));
-        }
-        if has_extension("manifest") {
-            return Ok(Source::Manifest(path.to_owned()));
-        }
-        let mut first = [0];
-        let read = File::open(path).and_then(|mut file| file.read(&mut first));
-        read.with_context(|| format!("cannot read {name}"))?;
-        if !has_extension("aof") && first != *b"*" {
-            return Ok(Source::Snapshot(path.to_owned()));
-        }
-        ensure!(
-            manifests_in(folder_of(path)).is_empty(),
-            "{name} is a part of an AOF: name its folder"
-        );
-        Ok(Source::Aof(path.to_owned()))
-    }
-
-    /// Its file or folder.
-    pub fn path(&self) -> &Path {
-        match self {
-            Source::Snapshot(path) | Source::Aof(path) => path,
-            Source::Manifest(path) => folder_of(path),
-        }
-    }
-}
-
-fn manifests_in(folder: &Path) -> Vec<PathBuf> {
-    let paths = files::list(folder).into_iter().flatten();
-    paths.filter(|path| path.extension().is_some_and(|it| it == "manifest")).collect()
+fn usual_databases() -> u32 {
+    16
 }

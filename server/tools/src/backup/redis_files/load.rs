@@ -14,7 +14,7 @@ use model::commands::RELEASE_EXPIRIES;
 use model::commands::replication::Translator;
 use model::limits::MAX_STRING_BYTES;
 use model::operation::{DATABASES, ItemType, Stamp};
-use model::rdb::{Format, Section, Snapshot};
+use model::rdb::{Section, Snapshot};
 use model::transaction::{
     Budget, Effects, Facts, Reply, ReplyForm, SnapshotPart, Transaction, put_single,
 };
@@ -39,13 +39,27 @@ const WAITING_PARTS: usize = 16;
 /// After so many entries, garbage is freed.
 const STEP: u64 = 1024;
 
+/// How the errors begin that Redis would have for the same data.
+const MISFITS: &[&str] = &[
+    "WRONGTYPE",
+    "NOGROUP",
+    "BUSYGROUP",
+    "ERR no such key",
+    "ERR index out",
+    "ERR value is not",
+    "ERR hash value is not",
+    "ERR increment",
+    "ERR The ID specified",
+    "ERR The XGROUP subcommand",
+];
+
 /// The data of a Redis.
 #[derive(Debug)]
 pub struct Loaded {
     /// Its items and functions.
     pub state: ReplayedState,
-    /// The format that this Redis reads.
-    pub format: Format,
+    /// What Redis would leave out, too.
+    pub warning: Option<String>,
     /// Whether its AOF ended within a command or a transaction, which is left out.
     pub is_truncated: bool,
 }
@@ -54,15 +68,21 @@ pub struct Loaded {
 ///
 /// # Errors
 /// A file is missing or damaged, or has something that this store cannot hold.
-pub fn load(source: &Source, progress: &mut dyn FnMut(u64, u64)) -> anyhow::Result<Loaded> {
-    let paths = match source {
-        Source::Snapshot(path) | Source::Aof(path) => vec![path.clone()],
-        Source::Manifest(path) => aof::files_of(path)?,
-    };
+pub fn load(
+    source: &Source,
+    skips_checksum: bool,
+    progress: &mut dyn FnMut(u64, u64),
+) -> anyhow::Result<Loaded> {
+    ensure!(
+        !source.is_guard(),
+        "{} has no data: a store was running there, and kept them in its own folder",
+        source.path().display()
+    );
+    let paths = source.parts()?;
     let sizes =
         paths.iter().map(|path| size_of_file(path)).collect::<anyhow::Result<Vec<u64>>>()?;
     let total = sizes.iter().sum();
-    let mut loader = Loader::new(!matches!(source, Source::Snapshot(_)));
+    let mut loader = Loader::new(!matches!(source, Source::Snapshot(_)), skips_checksum);
     let mut before = 0;
     for (path, size) in paths.iter().zip(sizes) {
         ensure!(!loader.loaded.is_truncated, "the file before {} ends too early", path.display());
@@ -77,10 +97,6 @@ pub fn load(source: &Source, progress: &mut dyn FnMut(u64, u64)) -> anyhow::Resu
     loader.apply(Action::Clock);
     loader.loaded.state.keystore.settle();
     Ok(loader.loaded)
-}
-
-fn numbers_of(version: &[u8]) -> Vec<u32> {
-    String::from_utf8_lossy(version).split('.').flat_map(str::parse).collect()
 }
 
 fn size_of_file(path: &Path) -> anyhow::Result<u64> {
@@ -133,31 +149,36 @@ struct Loader {
     loaded: Loaded,
     now: Stamp,
     is_aof: bool,
+    skips_checksum: bool,
     scripts: Scripts,
 }
 
 impl Loader {
-    fn new(is_aof: bool) -> Self {
+    fn new(is_aof: bool, skips_checksum: bool) -> Self {
         let mut state = ReplayedState::empty();
         state.keystore.limit_history(0);
         state.meta.term = 1;
         Loader {
-            loaded: Loaded { state, format: Format::default(), is_truncated: false },
+            loaded: Loaded { state, warning: None, is_truncated: false },
             now: Stamp { clock_ms: unix_ms(), offset_ms: 0, version: NEWEST },
             is_aof,
+            skips_checksum,
             scripts: Scripts::new(Limits::whole(Duration::from_secs(60))),
         }
     }
 
     fn read_file(&mut self, path: &Path, progress: &mut dyn FnMut(u64)) -> anyhow::Result<()> {
         let mut input = BufReader::with_capacity(BUFFER_BYTES, File::open(path)?);
-        if !self.is_aof {
-            return self.read_snapshot(Snapshot::open(&mut input)?, progress);
-        }
-        if matches!(input.fill_buf()?, [b'R' | b'V', ..]) {
+        if !self.is_aof || matches!(input.fill_buf()?, [b'R' | b'V', ..]) {
             self.read_snapshot(Snapshot::open_preamble(&mut input)?, progress)?;
         }
-        self.read_commands(&mut input, progress)
+        if self.is_aof {
+            return self.read_commands(&mut input, progress);
+        }
+        if matches!(input.fill_buf()?, [b'*' | b'#', ..]) {
+            self.loaded.warning = Some("commands follow the snapshot, as in an AOF".to_owned());
+        }
+        Ok(())
     }
 
     fn read_snapshot(
@@ -165,6 +186,8 @@ impl Loader {
         mut snapshot: Snapshot<&mut BufReader<File>>,
         progress: &mut dyn FnMut(u64),
     ) -> anyhow::Result<()> {
+        snapshot.skips_checksum = self.skips_checksum;
+        let mut keys = self.keys();
         let Loader { now, is_aof, .. } = *self;
         let keystore = ReplayedState::empty().keystore;
         let read = move || {
@@ -174,9 +197,16 @@ impl Loader {
             Ok(Part { end: snapshot.position(), is_last: content.is_last, content })
         };
         read_ahead(read, progress, |part| {
+            keys += part.keys;
             self.store(part.effects());
             part.others.iter().try_for_each(|section| self.take_section(section))
-        })
+        })?;
+        ensure!(self.keys() == keys, "it is damaged: a key comes twice");
+        Ok(())
+    }
+
+    fn keys(&self) -> u64 {
+        (0..DATABASES).map(|db| self.loaded.state.keystore.size(db).items).sum()
     }
 
     fn take_section(&mut self, section: &Section) -> anyhow::Result<()> {
@@ -186,18 +216,10 @@ impl Loader {
                 self.run(0, &[&b"function"[..], b"load", b"replace", code])?;
             }
             Section::Auxiliary(name, code) if name == b"lua" => {
-                self.run(0, &[&b"script"[..], b"load", code])?;
+                // Newer servers skip these, as clients load their scripts again.
+                let _ = self.run(0, &[&b"script"[..], b"load", code]);
             }
-            Section::Auxiliary(name, version) => match (&name[..], &version[..]) {
-                (b"valkey-ver", [b'7' | b'8', b'.', ..]) => {}
-                (b"valkey-ver", _) => self.loaded.format = Format::Valkey,
-                (b"redis-ver", [b'7', b'.', b'0', ..]) => self.loaded.format = Format::Redis70,
-                (b"redis-ver", _) if numbers_of(version)[..] >= [8, 8][..] => {
-                    self.loaded.format = Format::Redis88;
-                }
-                _ => {}
-            },
-            Section::Key(_) => {}
+            Section::Auxiliary(..) | Section::Key(_) => {}
         }
         Ok(())
     }
@@ -208,6 +230,7 @@ impl Loader {
         progress: &mut dyn FnMut(u64),
     ) -> anyhow::Result<()> {
         let mut translator = Translator::new(None);
+        translator.runs_scripts = true;
         let clock_ms = self.now.clock_ms;
         let mut is_truncated = false;
         let read = || {
@@ -260,7 +283,7 @@ impl Loader {
         self.execute(&transaction_of(db, words)?)
     }
 
-    /// Redis logs only commands that have succeeded. So an error means that the data would differ.
+    /// Redis passes over a command that does not fit its data. After any other error, the data would differ.
     fn execute(&mut self, transaction: &Transaction) -> anyhow::Result<()> {
         let keystore = &self.loaded.state.keystore;
         let view = View { keystore, lookahead: None, now: self.now, facts: &Facts::default };
@@ -268,7 +291,10 @@ impl Loader {
         self.scripts.take_time();
         if let Reply::Error(why) = &done.reply {
             let name = transaction.parts().commands().flatten().next().unwrap_or_default();
-            bail!("its command {} fails: {}", name.escape_ascii(), why.escape_ascii());
+            let failure =
+                format!("its command {} fails: {}", name.escape_ascii(), why.escape_ascii());
+            ensure!(MISFITS.iter().any(|it| why.starts_with(it.as_bytes())), failure);
+            self.loaded.warning.get_or_insert(failure);
         }
         self.store(done.effects(None, Reply::ENCODED_OK));
         Ok(())

@@ -2,16 +2,26 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `layout` | where Redis's directives put the files, and which of them a start loads |
-//! | `aof` | the manifest and the commands of an append-only file |
+//! | `choice` | whether a start serves the file or the store |
+//! | `save` | writes the snapshot and the AOF, and keeps what gives way |
 //! | `load` | makes a state of such files |
-//! | `ledger` | which files the store has loaded or written; writes them, and sets them aside |
+//! | `ledger` | what the store remembers of them |
+//! | `predecessor` | what the Redis before this store can read |
+//! | `layout`, `source` | where Redis's directives put the files, and what is there |
+//! | `aof` | the manifest and the commands of an append-only file |
 
 mod aof;
+mod choice;
 mod layout;
 mod ledger;
 mod load;
+mod predecessor;
+mod save;
+mod source;
 
-pub use layout::{Layout, SavePoint, Source};
-pub use ledger::Ledger;
+pub use choice::{Choice, choose};
+pub use layout::{Layout, SavePoint};
+pub use ledger::{Ledger, Progress};
 pub use load::{Loaded, load};
+pub use save::{Saver, guard_aof, outdate};
+pub use source::{KEPT, LOADED, Source};

@@ -87,7 +87,7 @@ fn flags_become_options() {
 
 #[test]
 fn a_file_is_read_as_people_save_it_and_needless_lines_are_named_once() {
-    let text = "# Größe isn't set\n  PORT 1\nport\t2 \n\nrdbchecksum no\nrdbchecksum yes\ndir '/a b'\nunixsocket s\n\
+    let text = "# Größe isn't set\n  PORT 1\nport\t2 \n\nrdbcompression no\nrdbcompression yes\ndir '/a b'\nunixsocket s\n\
                 requirepass \"\\x41 #\\\"\"\nbind ::1\nnotify-keyspace-events \"\"";
     let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
     let utf16 = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -98,7 +98,7 @@ fn a_file_is_read_as_people_save_it_and_needless_lines_are_named_once() {
             options,
             "cport=2 dir=/a b/store-data ip=::1 requirepass=A #\" unix-socket=/a b/s"
         );
-        assert_eq!(notes, "no effect, as a store with files syncs every write: rdbchecksum");
+        assert_eq!(notes, "no effect, as a store with files syncs every write: rdbcompression");
     }
 }
 

@@ -45,7 +45,7 @@ pub(super) fn run(args: &MigrateArgs, path: &Path) -> CommandResult {
 
 /// Runs the commands of an AOF in memory, and writes the result to a file without a name.
 fn snapshot_of(source: &Source) -> CommandResult<File> {
-    let state = host::launch::redis_files::read(source, true)?.state.keystore.freeze();
+    let state = host::launch::redis_files::read(source, None)?.keystore.freeze();
     let path = std::env::temp_dir().join(format!("store-{:016x}.rdb", rand::random::<u64>()));
     let write = || -> io::Result<File> {
         let mut out = BufWriter::new(Disk::create(&path)?);

@@ -38,6 +38,11 @@ pub(super) const FURTHER_HOSTS: &str = "With several hosts, name this one first 
 
 /// Runs `store restore`.
 pub(crate) fn run(args: &RestoreArgs) -> CommandResult {
+    if let Some(file) = args.file.as_ref().filter(|_| args.replace) {
+        host::launch::redis_files::restore(file, &DataDir::at(args.data_dir.dir())?)?;
+        say!("The next start serves the data of {}.", file.display());
+        return Ok(());
+    }
     let data_dir = in_new_folder(args.data_dir.dir(), &args.name, |it| make(args, it))?;
     advise(args, &data_dir);
     Ok(())

@@ -1,0 +1,126 @@
+//! Compresses strings by LZF, as Redis does. `input.rs` expands them.
+//!
+//! ```text
+//! 000lllll                     l + 1 bytes follow
+//! lllddddd dddddddd            repeats l + 2 bytes from d + 1 bytes back
+//! 111ddddd llllllll dddddddd   the same for l + 9 bytes
+//! ```
+
+const TABLE_BITS: u32 = 14;
+const MAX_LITERAL: usize = 32;
+const MAX_DISTANCE: usize = 8192;
+const MAX_MATCH: usize = 264;
+
+/// As in Redis, shorter strings stay as they are.
+const MIN_BYTES: usize = 21;
+
+/// After so many bytes without a match, the search takes longer steps.
+const MISSES_PER_STEP: usize = 128;
+
+/// Keeps its buffers from one string to the next.
+#[derive(Debug)]
+pub(crate) struct Compressor {
+    /// By the hash of three bytes, the low bits of their last offset. Entries of earlier strings are
+    /// harmless, as each candidate is compared.
+    offsets: Box<[u16; 1 << TABLE_BITS]>,
+    out: Vec<u8>,
+}
+
+impl Compressor {
+    pub(crate) fn new() -> Self {
+        Compressor { offsets: Box::new([0; _]), out: Vec::new() }
+    }
+
+    /// `None` unless the result saves more than its header takes.
+    pub(crate) fn compress(&mut self, text: &[u8]) -> Option<&[u8]> {
+        if text.len() < MIN_BYTES {
+            return None;
+        }
+        self.out.clear();
+        let (mut at, mut literal) = (0, 0);
+        while let Some(head) = head_at(text, at) {
+            let distance = self.note(head, at);
+            if !(1..=MAX_DISTANCE.min(at)).contains(&distance)
+                || head_at(text, at - distance) != Some(head)
+            {
+                at += 1 + (at - literal) / MISSES_PER_STEP;
+                continue;
+            }
+            let length =
+                common_prefix(&text[at - distance..], &text[at..text.len().min(at + MAX_MATCH)]);
+            self.put_literal(&text[literal..at]);
+            let [high, low] = (distance as u16 - 1).to_be_bytes();
+            match length - 2 {
+                short @ ..7 => self.out.extend([(short as u8) << 5 | high, low]),
+                long => self.out.extend([7 << 5 | high, (long - 7) as u8, low]),
+            }
+            at += length;
+            literal = at;
+            for near in at - 2..at {
+                head_at(text, near).inspect(|head| _ = self.note(*head, near));
+            }
+        }
+        self.put_literal(&text[literal..]);
+        (self.out.len() + 4 < text.len()).then_some(&self.out)
+    }
+
+    /// Remembers where these three bytes are, and returns the distance to their last place.
+    #[inline]
+    fn note(&mut self, head: u32, at: usize) -> usize {
+        let slot =
+            &mut self.offsets[(head.wrapping_mul(0x9e37_79b1) >> (32 - TABLE_BITS)) as usize];
+        (at as u16).wrapping_sub(std::mem::replace(slot, at as u16)).into()
+    }
+
+    #[inline]
+    fn put_literal(&mut self, bytes: &[u8]) {
+        for run in bytes.chunks(MAX_LITERAL) {
+            self.out.push(run.len() as u8 - 1);
+            self.out.extend_from_slice(run);
+        }
+    }
+}
+
+#[inline]
+fn head_at(text: &[u8], at: usize) -> Option<u32> {
+    Some(u32::from_le_bytes(*text.get(at..)?.first_chunk()?) << 8)
+}
+
+#[inline]
+fn common_prefix(earlier: &[u8], later: &[u8]) -> usize {
+    let mut length = 0;
+    for (one, other) in earlier.as_chunks().0.iter().zip(later.as_chunks().0) {
+        match u64::from_le_bytes(*one) ^ u64::from_le_bytes(*other) {
+            0 => length += 8,
+            difference => return length + difference.trailing_zeros() as usize / 8,
+        }
+    }
+    length + earlier[length..].iter().zip(&later[length..]).take_while(|(a, b)| a == b).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::input::expand;
+
+    #[test]
+    fn repeats_of_any_length_and_distance_come_back() {
+        let seeds = std::iter::successors(Some(1u32), |it| {
+            Some(it.wrapping_mul(1_664_525).wrapping_add(1))
+        });
+        let noise = Vec::from_iter(seeds.map(|it| (it >> 24) as u8).take(70_000));
+        let mut compressor = Compressor::new();
+        assert_eq!(compressor.compress(&noise), None);
+        for distance in [1, 2, 3, 31, 32, 33, 255, 256, 257, 8191, 8192, 8193, 65_536, 65_537] {
+            for length in [3, 8, 9, 10, 263, 264, 265, 1000] {
+                let repeated = noise[..distance].iter().cycle().take(distance + length);
+                let text = Vec::from_iter(repeated.chain(&[0; 9000]).copied());
+                let stored = compressor.compress(&text).unwrap();
+                assert!(
+                    expand(stored, text.len()) == Some(text),
+                    "{length} bytes from {distance} back"
+                );
+            }
+        }
+    }
+}

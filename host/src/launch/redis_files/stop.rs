@@ -1,0 +1,111 @@
+//! Writes the data of a stopped store for Redis.
+
+use std::sync::atomic::AtomicBool;
+
+use base::os::shutdown::{self, FinalSave};
+use model::settings::RedisConf;
+use server::DiskSpace;
+use tools::backup::redis_files::{Ledger, Saver};
+
+use super::{finish, state_of};
+use crate::data_dir::{DataDir, Node};
+use crate::launch::location::cluster_of_folder;
+use crate::launch::redis::DIRECTIVES;
+use crate::operator::hosts::is_single;
+use crate::output::{CommandResult, complain};
+
+const SEVERAL: &str = "no files are written for Redis, as this cluster has several servers";
+
+/// Writes the files that Redis would leave. Unless the store `has_run` until now, a foreign file may be
+/// newer, and stays. The caller holds the folder's lock.
+pub fn save_final(data_dir: &DataDir, has_run: bool) -> CommandResult {
+    finish(data_dir)?;
+    let Some(mut ledger) = Ledger::read(data_dir.dir())? else { return Ok(()) };
+    let cluster = cluster_of_folder(data_dir)?;
+    let server =
+        data_dir.servers()?.pop().filter(|(node, _)| cluster.is_some() && node.running().is_none());
+    let source = ledger.layout.source();
+    let is_done = ledger.is_final && source.as_ref().is_some_and(|it| !it.is_guard());
+    let Some((server, _)) = server.filter(|_| !is_done) else { return Ok(()) };
+    let is_expected = ledger.is_in_use() || shutdown::final_save() == FinalSave::Always;
+    if !is_single(data_dir)? {
+        if is_expected {
+            complain!("store: {SEVERAL}");
+        }
+        return Ok(());
+    }
+    if let Some(source) = source.filter(|it| !has_run && ledger.foreign(cluster).contains(it)) {
+        complain!(
+            "store: {} stays as it is, as somebody else has written it. It may lack writes of the store",
+            source.path().display()
+        );
+        return Ok(());
+    }
+    // Redis will look for the files that its redis.conf names after a `CONFIG REWRITE`.
+    let directives = std::fs::read_to_string(data_dir.dir().join(DIRECTIVES)).unwrap_or_default();
+    if let Some(appendonly) = RedisConf(&directives).saved().get("appendonly") {
+        ledger.layout.appendonly = appendonly == "yes";
+    }
+    match write(&mut ledger, &server) {
+        Err(error) if !is_expected => {
+            complain!("store: warning: no files are written for Redis: {error:#}");
+        }
+        result => result?,
+    }
+    Ok(())
+}
+
+fn write(ledger: &mut Ledger, server: &Node) -> anyhow::Result<()> {
+    let loads_aof = ledger.layout.appendonly;
+    let has_guard = ledger.layout.aof().is_some_and(|it| it.is_guard());
+    let save = shutdown::final_save();
+    if save == FinalSave::Never && !loads_aof && !has_guard {
+        return Ok(());
+    }
+    let (cluster, state) = state_of(server)?;
+    // Only the log of a lone server is certain to have all writes, and no others.
+    if state.meta.membership.voters().count() > 1 {
+        complain!("store: {SEVERAL}");
+        return Ok(());
+    }
+    let settings = state.keystore.settings();
+    let wants_aof = loads_aof || has_guard || settings.parameter("appendonly") == Some("yes");
+    let wants_snapshot = match save {
+        FinalSave::Usual => {
+            !ledger.save_points(settings.parameter("save")).is_empty()
+                || ledger.is_in_use() && !loads_aof
+        }
+        save => save == FinalSave::Always,
+    };
+    if let Some(why) = ledger.obstacle(state.keystore.features()) {
+        complain!("store: warning: the Redis before this store cannot load the data: {why}");
+    }
+    let mut saver = Saver {
+        ledger,
+        server: &server.name,
+        cluster,
+        state: &state.keystore.freeze(),
+        needed_bytes: DiskSpace::needed_for(state.keystore.memory_bytes()),
+        stops: &AtomicBool::new(false),
+    };
+    let tell = |path: std::path::PathBuf| {
+        complain!("store: wrote {} keys for Redis to {}", state.keystore.len(), path.display());
+    };
+    if wants_aof {
+        tell(saver.aof()?);
+    }
+    if loads_aof {
+        // A kill during the snapshot leaves this a clean stop.
+        saver.note_stop()?;
+    }
+    if wants_snapshot {
+        match saver.snapshot() {
+            Err(error) if loads_aof && save == FinalSave::Usual => {
+                complain!("store: warning: {error:#}");
+            }
+            written => tell(written?),
+        }
+        saver.note_stop()?;
+    }
+    Ok(())
+}

@@ -1,0 +1,59 @@
+//! Whether a single host serves its own data, or the file that Redis would load.
+//!
+//! Invariant: the file is chosen only if the store has no write that its last clean stop has not saved.
+//! Times and inodes of files decide nothing, as volumes are copied.
+
+use super::ledger::Progress;
+use super::{Ledger, Source};
+
+/// What a start does.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Choice {
+    /// It serves the store, which has the same data.
+    Same,
+    /// It serves the store. The file has an earlier state of that.
+    Older,
+    /// It serves the store beside a foreign file.
+    Beside,
+    /// It serves the file: this is a restore, or a Redis has run.
+    File,
+    /// Each has data that the other lacks, so a person must choose.
+    Conflict,
+}
+
+/// Compares `source` with a store. Reading its `progress` takes long, so a usual start does without.
+///
+/// # Errors
+/// Those of `progress`.
+pub fn choose<E>(
+    ledger: &Ledger,
+    source: &Source,
+    progress: impl FnOnce() -> Result<Progress, E>,
+) -> Result<Choice, E> {
+    let fingerprint = source.fingerprint();
+    let is_among = |all: &[u64]| fingerprint.is_some_and(|it| all.contains(&it));
+    if is_among(&ledger.written) {
+        // A stop may write only one of the two files.
+        let is_last = source
+            .origin()
+            .zip(ledger.stop.as_ref())
+            .is_none_or(|(it, stop)| it.index == stop.progress.index);
+        return Ok(if ledger.is_final && is_last { Choice::Same } else { Choice::Older });
+    }
+    let store = progress()?;
+    let is_restore = ledger.stop.as_ref().map_or(ledger.is_final, |stop| {
+        let at_stop = stop.files.get(ledger.layout.name_of(source));
+        store.has_same_data(stop.progress) && at_stop.is_some_and(|it| *it != fingerprint)
+    });
+    let is_loaded = is_among(&ledger.loaded);
+    let is_own =
+        source.origin().is_some_and(|it| it.cluster == store.cluster && it.index <= store.index);
+    // Redis would start empty beside it.
+    let is_ignored = ledger.layout.appendonly && matches!(source, Source::Snapshot(_));
+    Ok(match () {
+        () if is_restore || store.cas == 0 && !is_loaded => Choice::File,
+        () if is_loaded || is_own => Choice::Older,
+        () if is_ignored || ledger.tolerated.as_deref().is_some_and(is_among) => Choice::Beside,
+        () => Choice::Conflict,
+    })
+}

@@ -1,0 +1,89 @@
+//! The Redis before this store, which must be able to read its files again.
+
+use model::commands::draft::Features;
+use model::rdb::{Format, REDIS_5, REDIS_7_0, REDIS_7_4, REDIS_8_8, VALKEY_9};
+use serde::{Deserialize, Serialize};
+use storage::files::Ownership;
+
+use super::{Layout, Source};
+
+/// The auxiliary field in which the store's files pass the predecessor's version on.
+pub(super) const FIELD: &str = "store-predecessor";
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Predecessor {
+    format: String,
+    /// The newest version of RDB that it reads, if any file has told that.
+    #[serde(default)]
+    pub(super) version: Option<u16>,
+    pub(super) has_single_aof: bool,
+    mode: u32,
+    uid: u32,
+    gid: u32,
+}
+
+impl Predecessor {
+    /// The server that has written `source`. An AOF of commands does not name it, but a snapshot beside
+    /// that may, or the one `before`.
+    pub(super) fn of(
+        source: &Source,
+        layout: &Layout,
+        before: Option<&Predecessor>,
+    ) -> std::io::Result<Self> {
+        let Ownership { mode, uid, gid } = Ownership::of(source.path())?;
+        let version =
+            version_of(source).or_else(|| version_of(&Source::Snapshot(layout.snapshot())));
+        // An old backup does not make the server an older one.
+        let version = match before.and_then(|it| it.version) {
+            Some(known) if version.is_none_or(|it| it < known.min(REDIS_7_4)) => Some(known),
+            _ => version,
+        };
+        let format = match (version, source) {
+            (Some(VALKEY_9..), _) => Format::Valkey,
+            (Some(REDIS_8_8..), _) => Format::Redis88,
+            (Some(REDIS_7_0), _) => Format::Redis70,
+            (Some(..REDIS_7_0), _) | (None, Source::Aof(_)) => Format::Redis6,
+            (Some(_), _) => Format::Redis,
+            (None, _) if source.header().is_none() => Format::Redis70,
+            (None, _) => before.map(Predecessor::format).unwrap_or_default(),
+        };
+        let has_single_aof = matches!(source, Source::Aof(_)) || format == Format::Redis6;
+        let mode = mode | base::os::files::FILE_MODE;
+        Ok(Predecessor { format: format.to_string(), version, has_single_aof, mode, uid, gid })
+    }
+
+    pub(super) fn format(&self) -> Format {
+        self.format.parse().unwrap_or_default()
+    }
+
+    pub(super) fn ownership(&self) -> Ownership {
+        Ownership { mode: self.mode, uid: self.uid, gid: self.gid }
+    }
+
+    /// Why it could not load data with these features.
+    pub(super) fn obstacle(&self, features: Features, layout: &Layout) -> Option<String> {
+        let lacks = |version: u16| self.version.is_some_and(|it| it < version);
+        let db = features.last_database;
+        Some(match () {
+            () if u32::from(db) >= layout.databases => {
+                format!("database {db} has keys, but `databases` is {}", layout.databases)
+            }
+            () if features.has_field_expiry && lacks(REDIS_7_4) => {
+                "fields of hashes expire".to_owned()
+            }
+            () if features.has_functions && lacks(REDIS_7_0) => "there are functions".to_owned(),
+            () if lacks(REDIS_5) => "the store's files need at least Redis 5".to_owned(),
+            () => return None,
+        })
+    }
+}
+
+/// A server writes the newest version that it reads. A store writes the oldest that it can.
+fn version_of(source: &Source) -> Option<u16> {
+    let (version, fields) = source.header()?;
+    fields.iter().find_map(|[name, value]| match &**name {
+        "redis-ver" | "valkey-ver" => Some(version),
+        FIELD => value.parse().ok(),
+        _ => None,
+    })
+}

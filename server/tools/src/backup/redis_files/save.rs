@@ -1,0 +1,274 @@
+//! Writes Redis's files. At each moment, Redis would find the old data, the new data, or a guard that
+//! stops it.
+
+use std::io::{self, BufWriter, Write as _};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use anyhow::Context as _;
+use base::os::files::{FileSystem as _, beside, folder_of};
+use base::os::usage::{disk_bytes, free_bytes};
+use cluster::ids::ClusterId;
+use model::rdb::{Format, Outline};
+use model::settings::RDB_FORMAT;
+use state::keystore::Frozen;
+use storage::files::{self, Disk, File};
+
+use super::ledger::{Progress, Stop};
+use super::predecessor::{self, Predecessor};
+use super::source::{FOREIGN, KEPT};
+use super::{Ledger, Source, aof};
+use crate::backup::rdb::{Items, Origin, write_field_expiries};
+
+/// Ends the name of the snapshot at a server that no longer leads.
+const OUTDATED: &str = ".outdated";
+
+const BUFFER_BYTES: usize = 256 * 1024;
+
+/// Writes one state of a server.
+pub struct Saver<'a> {
+    /// That of its data folder.
+    pub ledger: &'a mut Ledger,
+    /// Its name.
+    pub server: &'a str,
+    /// Its cluster.
+    pub cluster: ClusterId,
+    /// Its data.
+    pub state: &'a Frozen,
+    /// The space that it needs for its own files, to go on taking writes.
+    pub needed_bytes: u64,
+    /// Ends the work early.
+    pub stops: &'a AtomicBool,
+}
+
+impl Saver<'_> {
+    /// Writes the snapshot, and returns its path.
+    ///
+    /// # Errors
+    /// It does not fit, or the disk fails. The old one stays then.
+    pub fn snapshot(&mut self) -> anyhow::Result<PathBuf> {
+        let path = self.ledger.layout.snapshot();
+        let room = self.room_for(&path);
+        self.replace(Source::Snapshot, &path, |this, side| {
+            this.write(side, room, |out| Items::Frozen(this.state).write(&this.outline(true)?, out))
+        })?;
+        let _ = files::remove_file(&beside(&path, OUTDATED));
+        Ok(path)
+    }
+
+    /// Writes the AOF of a server that has stopped, and returns its path.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn aof(&mut self) -> anyhow::Result<PathBuf> {
+        // Redis and Valkey have two forms for these in a snapshot, but the same command.
+        let base = self.outline(false)?;
+        let write_base = |out: &mut dyn io::Write| Items::Frozen(self.state).write(&base, out);
+        let write_rest = |out: &mut dyn io::Write| write_field_expiries(self.state, out);
+        let place = aof_place(self.ledger);
+        let path = place.path();
+        if let Source::Aof(_) = place {
+            self.replace(Source::Aof, path, |this, side| {
+                this.write(side, u64::MAX, |out| write_base(out).and_then(|()| write_rest(out)))
+            })?;
+            return Ok(path.to_owned());
+        }
+        let folder = folder_of(path);
+        let (manifest, [base, increment]) =
+            aof::new_manifest(folder, &self.ledger.layout.appendfilename);
+        self.replace(Source::Manifest, path, |this, side| {
+            make_folder(this.ledger, folder)?;
+            // What a killed stop has left is overwritten by the next one.
+            this.write(side, u64::MAX, write_base)?;
+            Disk::place(side, &base)?;
+            this.write(side, u64::MAX, write_rest)?;
+            Disk::place(side, &increment)?;
+            this.write(side, u64::MAX, |out| out.write_all(manifest.as_bytes()))
+        })?;
+        Ok(path.to_owned())
+    }
+
+    /// Notes that the server has stopped, and that the file which Redis would load has all its data.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn note_stop(&mut self) -> anyhow::Result<()> {
+        let layout = &self.ledger.layout;
+        let files =
+            layout.places().map(|it| (layout.name_of(&it).to_owned(), it.fingerprint())).into();
+        self.ledger.stop = Some(Stop { progress: Progress::of(self.cluster, self.state), files });
+        self.ledger.is_final = true;
+        self.ledger.record()
+    }
+
+    /// The size of the largest snapshot that stops no write, neither while it is written nor afterwards.
+    fn room_for(&self, path: &Path) -> u64 {
+        let own = self.ledger.data_dir.join(self.server);
+        let Some(free) = free_bytes(&own).filter(|_| files::is_same_disk(folder_of(path), &own))
+        else {
+            return u64::MAX;
+        };
+        let lasting = free
+            .saturating_add(disk_bytes(&own) + files::unshared_bytes(path))
+            .saturating_sub(self.needed_bytes);
+        lasting.min(free - free / 4)
+    }
+
+    fn outline(&self, has_field_expiry: bool) -> io::Result<Outline> {
+        let predecessor = self.ledger.predecessor.as_ref();
+        let of_format = |format: Format| {
+            let mut outline = Outline::of_file(format, has_field_expiry);
+            Origin { cluster: self.cluster, index: self.state.position().applied }
+                .add_to(&mut outline);
+            if let Some(version) = predecessor.and_then(|it| it.version) {
+                outline.add_field(predecessor::FIELD, version.to_string());
+            }
+            Items::Frozen(self.state).complete(outline)
+        };
+        match self.state.settings().get(RDB_FORMAT) {
+            Some(chosen) => of_format(chosen),
+            // Clients may have stored more than that Redis could.
+            None => of_format(predecessor.map(Predecessor::format).unwrap_or_default())
+                .or_else(|_| of_format(Format::default())),
+        }
+    }
+
+    /// Lets `fill` make a file beside `path`, and gives it that name. What somebody else has put there is kept.
+    fn replace(
+        &mut self,
+        kind: fn(PathBuf) -> Source,
+        path: &Path,
+        fill: impl FnOnce(&Self, &Path) -> io::Result<()>,
+    ) -> anyhow::Result<()> {
+        let old = kind(path.to_owned());
+        let new = kind(beside(path, &format!(".{}.tmp", self.server)));
+        let replace = || -> anyhow::Result<()> {
+            fill(self, new.path())?;
+            if path.exists() && !old.is_guard() && !self.ledger.knows(&old) {
+                let is_own = old.origin().is_some_and(|it| it.cluster == self.cluster);
+                let copy = old.keep(if is_own { KEPT } else { FOREIGN })?;
+                tracing::warn!(
+                    "a file that the store has not written is kept as {}",
+                    copy.path().display()
+                );
+            }
+            self.ledger.written.extend(new.fingerprint());
+            self.ledger.writer = Some(self.server.to_owned());
+            self.ledger.record()?;
+            take_place(self.ledger, &old, new.path())
+        };
+        replace()
+            .inspect_err(|_| _ = files::remove_file(new.path()))
+            .with_context(|| format!("cannot write {}", path.display()))
+    }
+
+    fn write(
+        &self,
+        path: &Path,
+        room: u64,
+        fill: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let mut out = BufWriter::with_capacity(
+            BUFFER_BYTES,
+            Limited { file: Disk::create(path)?, room, stops: self.stops },
+        );
+        fill(&mut out)?;
+        out.flush()?;
+        hand_over(self.ledger, path);
+        Disk::sync(&out.get_ref().file)
+    }
+}
+
+/// Puts a guard in the place of the AOF, which would go stale while the store runs. A foreign AOF stays.
+///
+/// # Errors
+/// Those of the disk.
+pub fn guard_aof(ledger: &mut Ledger, cluster: ClusterId) -> anyhow::Result<()> {
+    let place = aof_place(ledger);
+    if place.is_guard() || ledger.foreign(Some(cluster)).contains(&place) {
+        return Ok(());
+    }
+    let side = beside(place.path(), ".tmp");
+    make_folder(ledger, folder_of(&side))?;
+    let mut file = Disk::create(&side)?;
+    file.write_all(aof::guard(matches!(place, Source::Manifest(_))).as_bytes())?;
+    hand_over(ledger, &side);
+    Disk::sync(&file)?;
+    take_place(ledger, &place, &side)
+}
+
+/// Renames the snapshot that `server` has written, because another server gets the saves from now on.
+///
+/// # Errors
+/// Those of the disk.
+pub fn outdate(ledger: &Ledger, server: &str) -> anyhow::Result<()> {
+    let path = ledger.layout.snapshot();
+    if ledger.writer.as_deref().is_none_or(|it| it == server)
+        && ledger.knows(&Source::Snapshot(path.clone()))
+    {
+        Disk::place(&path, &beside(&path, OUTDATED))
+            .with_context(|| format!("cannot rename {}", path.display()))?;
+    }
+    Ok(())
+}
+
+fn aof_place(ledger: &Ledger) -> Source {
+    let [manifest, single, _] = ledger.layout.places();
+    let is_single = ledger.predecessor.as_ref().is_some_and(|it| it.has_single_aof);
+    ledger.layout.aof().unwrap_or(if is_single { single } else { manifest })
+}
+
+/// Renames `new` to the path of `old`, and removes the other files of that.
+fn take_place(ledger: &mut Ledger, old: &Source, new: &Path) -> anyhow::Result<()> {
+    let before = old.files();
+    Disk::place(new, old.path())?;
+    let after = old.files();
+    before.iter().filter(|it| !after.contains(it)).for_each(|it| _ = files::remove_file(it));
+    // If an earlier one comes back, somebody has restored it.
+    let present = ledger.fingerprints();
+    ledger.written.retain(|it| present.contains(it));
+    ledger.written.dedup();
+    ledger.tolerated.get_or_insert_default().retain(|it| present.contains(it));
+    ledger.record()
+}
+
+fn make_folder(ledger: &Ledger, folder: &Path) -> io::Result<()> {
+    if !folder.exists() {
+        files::create_dir_all(folder)?;
+        hand_over(ledger, folder);
+    }
+    Ok(())
+}
+
+/// Gives a new file or folder the owner and the permissions that Redis's had. Shares may refuse that.
+fn hand_over(ledger: &Ledger, path: &Path) {
+    if let Some(Err(error)) = ledger.predecessor.as_ref().map(|it| it.ownership().give_to(path)) {
+        tracing::debug!(%error, path = %path.display(), "it keeps its permissions");
+    }
+}
+
+struct Limited<'a> {
+    file: File,
+    room: u64,
+    stops: &'a AtomicBool,
+}
+
+impl io::Write for Limited<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let why = match self.room.checked_sub(bytes.len() as u64) {
+            _ if self.stops.load(Ordering::Relaxed) => "the server stops",
+            None => {
+                "it would leave no room for checkpoints: enlarge the disk, or fetch it by redis-cli --rdb"
+            }
+            Some(room) => {
+                self.room = room;
+                return self.file.write(bytes);
+            }
+        };
+        Err(io::Error::other(why))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,167 @@
+//! A snapshot or an AOF on the disk.
+
+use std::io::{self, BufReader, Read as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail, ensure};
+use base::os::files::{beside, folder_of};
+use model::rdb::{Section, Snapshot};
+use storage::files::{self, File};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::aof;
+use crate::backup::rdb::Origin;
+
+/// Ends the name of the copy of the files that were loaded first.
+pub const LOADED: &str = ".loaded-1";
+
+/// The same for the last file of the store's own that may have been put back as a backup.
+pub const KEPT: &str = ".kept";
+
+/// The same for the last foreign file that the store has replaced.
+pub(super) const FOREIGN: &str = ".foreign";
+
+/// A fingerprint covers so many bytes at each end of a file. A snapshot ends with its checksum.
+const END_BYTES: u64 = 4096;
+
+/// The data of a Redis.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Source {
+    /// An RDB file.
+    Snapshot(PathBuf),
+    /// An AOF in one file, as up to Redis 6.
+    Aof(PathBuf),
+    /// The manifest of an AOF in several files.
+    Manifest(PathBuf),
+}
+
+impl Source {
+    /// What a user means by this file or folder.
+    ///
+    /// # Errors
+    /// It cannot be read, or is only a part of an AOF.
+    pub fn at(path: &Path) -> anyhow::Result<Source> {
+        let name = path.display();
+        let has_extension = |wanted: &str| path.extension().is_some_and(|it| it == wanted);
+        let found = path.metadata().with_context(|| format!("cannot read {name}"))?;
+        if !found.is_file() {
+            let [manifest] = &manifests_in(path)[..] else {
+                bail!("{name} is no regular file: name an RDB file, an AOF, or the folder of one");
+            };
+            return Ok(Source::Manifest(manifest.clone()));
+        }
+        if has_extension("manifest") {
+            return Ok(Source::Manifest(path.to_owned()));
+        }
+        let mut first = [0];
+        let read = File::open(path).and_then(|mut file| file.read(&mut first));
+        read.with_context(|| format!("cannot read {name}"))?;
+        let is_aof = !has_extension("rdb")
+            && path.file_name().is_some_and(|it| it.to_string_lossy().contains(".aof"));
+        if !is_aof && first != *b"*" {
+            return Ok(Source::Snapshot(path.to_owned()));
+        }
+        ensure!(
+            manifests_in(folder_of(path)).is_empty(),
+            "{name} is a part of an AOF: name its folder"
+        );
+        Ok(Source::Aof(path.to_owned()))
+    }
+
+    /// The file that Redis opens first.
+    pub fn path(&self) -> &Path {
+        let (Source::Snapshot(path) | Source::Aof(path) | Source::Manifest(path)) = self;
+        path
+    }
+
+    /// The files with its data, in their order.
+    pub(super) fn parts(&self) -> anyhow::Result<Vec<PathBuf>> {
+        match self {
+            Source::Snapshot(path) | Source::Aof(path) => Ok(vec![path.clone()]),
+            Source::Manifest(path) => aof::files_of(path),
+        }
+    }
+
+    /// Those that exist, and last its manifest.
+    pub(super) fn files(&self) -> Vec<PathBuf> {
+        let mut files = self.parts().unwrap_or_default();
+        files.retain(|it| it.exists() && it != self.path());
+        files.push(self.path().to_owned());
+        files
+    }
+
+    /// Whether it has no data, and only keeps Redis from starting.
+    pub fn is_guard(&self) -> bool {
+        !matches!(self, Source::Snapshot(_))
+            && self.parts().is_ok_and(|it| it.iter().any(|it| aof::is_guard(it)))
+    }
+
+    /// A hash of the length and both ends of each file. It stays the same in a copy of the volume.
+    pub(super) fn fingerprint(&self) -> Option<u64> {
+        let of_file = |path: &Path| {
+            let bytes = path.metadata().ok().filter(|it| it.is_file())?.len();
+            let file = File::open(path).ok()?;
+            let mut end = vec![0; bytes.min(END_BYTES) as usize];
+            [0, bytes - end.len() as u64].into_iter().try_fold(bytes, |hash, offset| {
+                file.read_exact_at(&mut end, offset).ok().map(|()| xxh3_64_with_seed(&end, hash))
+            })
+        };
+        let start = u64::from(matches!(self, Source::Manifest(_)));
+        self.files().iter().try_fold(start, |sum, it| Some(sum.wrapping_add(of_file(it)?)))
+    }
+
+    /// The auxiliary fields at the start of its snapshot, with the version of that.
+    pub(super) fn header(&self) -> Option<(u16, Vec<[String; 2]>)> {
+        let path = self.parts().ok()?.into_iter().next().filter(|it| it.is_file())?;
+        let mut snapshot =
+            Snapshot::open(BufReader::new(File::open(&path).ok()?.take(END_BYTES))).ok()?;
+        let mut fields = Vec::new();
+        while let Ok(Some(Section::Auxiliary(name, value))) = snapshot.section() {
+            fields.push([name, value].map(|it| String::from_utf8_lossy(&it).into_owned()));
+        }
+        Some((snapshot.version(), fields))
+    }
+
+    /// The store that has written it, unless a Redis may have appended to it.
+    pub(super) fn origin(&self) -> Option<Origin> {
+        let is_empty = |path: &PathBuf| path.metadata().is_ok_and(|it| it.len() == 0);
+        let is_whole =
+            !matches!(self, Source::Aof(_)) && self.parts().ok()?.iter().skip(1).all(is_empty);
+        Origin::among(&self.header().filter(|_| is_whole)?.1)
+    }
+
+    /// Where its copy with this suffix is.
+    pub fn copy(&self, suffix: &str) -> Source {
+        match self {
+            Source::Snapshot(path) => Source::Snapshot(beside(path, suffix)),
+            Source::Aof(path) => Source::Aof(beside(path, suffix)),
+            Source::Manifest(path) => Source::Manifest(
+                beside(folder_of(path), suffix).join(path.file_name().unwrap_or_default()),
+            ),
+        }
+    }
+
+    /// Durably makes that copy, in place of an earlier one. Hard links stand in for it where they work.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn keep(&self, suffix: &str) -> anyhow::Result<Source> {
+        let copy = self.copy(suffix);
+        let folder = folder_of(copy.path());
+        let make = || -> io::Result<()> {
+            copy.files().iter().rev().try_for_each(|it| files::remove_all(it))?;
+            files::create_dir_all(folder)?;
+            for part in self.files().iter().filter(|it| *it != self.path()) {
+                files::link_or_copy(part, &folder.join(part.file_name().unwrap_or_default()))?;
+            }
+            files::link_or_copy(self.path(), copy.path())
+        };
+        make().with_context(|| format!("cannot keep a copy as {}", copy.path().display()))?;
+        Ok(copy)
+    }
+}
+
+fn manifests_in(folder: &Path) -> Vec<PathBuf> {
+    let paths = files::list(folder).into_iter().flatten();
+    paths.filter(|path| path.extension().is_some_and(|it| it == "manifest")).collect()
+}
