@@ -35,6 +35,7 @@ mod large_values;
 mod leader_loss;
 mod links;
 mod listing;
+mod lives;
 mod local_hosts;
 mod locked_commands;
 mod locks;

@@ -31,6 +31,9 @@ const CUTS: usize = 20;
 const BACKUP: &str = "tests/golden_folders/v1/backup";
 const RESTORED: (&str, &str) = ("count", "13");
 
+/// One of Redis, in which `bob` is 30.
+const SNAPSHOT: &[u8] = b"REDIS0009\xfe\0\0\x03bob\x0230\xff\0\0\0\0\0\0\0\0";
+
 /// The operations, with the promises made on the way.
 struct Story {
     home: Background,
@@ -115,14 +118,18 @@ struct Cut {
     ledger: Ledger,
 }
 
-/// A sample of the moments at which the durable state changes: before a sync, and after a rename.
+/// Whether the durable state changes behind this operation: before a sync, and after a rename.
+fn is_moment(journal: &[Op], at: usize) -> bool {
+    matches!(journal[at], Op::Rename(..))
+        || matches!(journal.get(at + 1), None | Some(Op::Sync(_) | Op::SyncDir(_)))
+}
+
+/// A sample of those moments.
 /// Small writes have most of them, so the commands and the series get shares of their own.
 fn moments(recording: &Recording, wanted: usize, random: &mut SmallRng) -> BTreeSet<usize> {
     let [mut in_commands, mut in_series, mut in_writes] = [const { Vec::new() }; 3];
-    for (at, (op, ledger)) in recording.replay().enumerate().skip(recording.given) {
-        let next = recording.journal.get(at + 1);
-        if matches!(op, Op::Rename(..)) || matches!(next, None | Some(Op::Sync(_) | Op::SyncDir(_)))
-        {
+    for (at, (_, ledger)) in recording.replay().enumerate().skip(recording.given) {
+        if is_moment(&recording.journal, at) {
             match ledger.is_writing() {
                 true if ledger.is_writing_series() => in_series.push(at),
                 true => in_writes.push(at),
@@ -243,7 +250,7 @@ fn a_restore_that_a_power_cut_ends_is_done_again() {
 #[test]
 fn in_the_place_of_redis_neither_its_data_nor_later_ones_are_lost() {
     let snapshot = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&snapshot, b"REDIS0009\xfe\0\0\x03bob\x0230\xff\0\0\0\0\0\0\0\0").unwrap();
+    std::fs::write(&snapshot, SNAPSHOT).unwrap();
     let mut story = Story::begin();
     story.run("dd", &format!("if={} of=dump.rdb conv=fsync", snapshot.path().display()));
     story.run("sync", ".");
@@ -265,4 +272,41 @@ fn in_the_place_of_redis_neither_its_data_nor_later_ones_are_lost() {
             other => Err(format!("bob is {other} and was in the snapshot")),
         }
     });
+}
+
+#[test]
+fn a_restore_in_the_place_of_redis_loses_neither_side_at_any_step() {
+    let home = Background::new();
+    let start = format!("redis-server --daemonize yes --bind {} --port 5002", home.lb.ip());
+    home.store(&start).expect(0);
+    Redis::open(home.lb).unwrap().expect(&[("SET ann 1", "+OK"), ("SET eve 1", "+OK")]);
+    home.store("down").expect(0);
+    std::fs::write(home.cwd().join("dump.rdb"), SNAPSHOT).unwrap();
+    let story = Story {
+        journal: Journal::of_existing(home.cwd()),
+        writer: Writer::new(home.lb),
+        ledgers: Vec::new(),
+        home,
+    };
+    let given = story.journal.read().len();
+    story.store(&start);
+    let Recording { journal, lb, .. } = story.end();
+    let mut random = SmallRng::seed_from_u64(variable("STORE_POWER_CUT_SEED", 1));
+    let (mut disk, mut cuts) = (Disk::default(), 0);
+    for (at, op) in journal.iter().enumerate() {
+        disk.apply(op);
+        if at < given || !is_moment(&journal, at) {
+            continue;
+        }
+        let choices = disk.choices();
+        let choice = choices[random.random_range(0..choices.len())];
+        println!("power cut behind operation {at}, {choice:?}");
+        let home = Background::new();
+        disk.image(choice).write(home.cwd());
+        home.store(&start).expect(0);
+        Redis::open(lb).unwrap().expect(&[("MGET ann bob", "[nil, 30]")]);
+        home.store("backup old --from store-data/replaced-1/srv-1").expect(0).says("of 2 items");
+        cuts += 1;
+    }
+    assert!(cuts > 20, "the journal has only {cuts} steps");
 }

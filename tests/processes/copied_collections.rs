@@ -127,7 +127,7 @@ fn a_collection_is_loaded_whole_or_not_at_all() {
     }
 
     // As a person writes them, for a user with a prefix, and under the longest key.
-    let key = "k".repeat(4096);
+    let key = "k".repeat(65536);
     let lines = [
         part(&key, 1, 2, r#""hash":{"a":"1"},"field_expires_ms":{"a":1}"#),
         part(&key, 2, 2, r#""hash":{"b":"2"}"#),

@@ -40,7 +40,7 @@ fn a_snapshot_is_loaded_saved_and_written_at_the_end() {
     write(&home, "d/my.rdb", SNAPSHOT);
     let flags = "--dir d --dbfilename my.rdb";
     let (mut up, mut client) = start(&home, flags);
-    assert!(has(&home, "d/my.rdb.loaded-1", "bob") && !has(&home, "d/my.rdb", ""));
+    assert!(has(&home, "d/my.rdb.loaded-1", "bob") && has(&home, "d/my.rdb", "bob"));
     let dir = home.cwd().join("d").canonicalize().unwrap();
     client.expect(&[
         ("GET bob", "30"),
@@ -62,7 +62,7 @@ fn a_snapshot_is_loaded_saved_and_written_at_the_end() {
 
     let (up, mut client) = start(&home, flags);
     client.expect(&[("SET fourth 1", "+OK")]);
-    assert!(!has(&home, "d/my.rdb", ""), "it would look current");
+    assert!(has(&home, "d/my.rdb", "third"));
     drop(up);
     home.store("down --dir d").expect(0);
     home.store("verify d").expect(0).says("d/store-data/srv-1");
@@ -70,14 +70,19 @@ fn a_snapshot_is_loaded_saved_and_written_at_the_end() {
     assert!(has(&home, "d/my.rdb", "fourth"));
 
     write(&home, "d/my.rdb", backup);
-    home.store(&line(&home, flags)).expect(1).complains("was written by a Redis, or restored");
-    fs::rename(dir.join("store-data"), home.cwd().join("old")).unwrap();
     let (mut up, mut client) = start(&home, &format!("{flags} --save 1 1"));
     client.expect(&[("MGET second third", "[1, nil]"), ("SET fifth 1", "+OK")]);
     eventually("a save point", PATIENCE, || {
         has(&home, "d/my.rdb", "fifth").then_some(()).ok_or_else(String::new)
     });
-    up.stop(SIGTERM);
+    home.store("restore d/my.rdb --replace --dir d").expect(1).complains("is in use");
+    drop(up);
+
+    write(&home, "d/my.rdb", [SNAPSHOT, b"another"].concat());
+    home.store("down --dir d").expect(0).complains("stays as it is");
+    home.store(&line(&home, flags)).expect(1).complains("was written by a Redis, or restored");
+    home.store("restore d/my.rdb --replace --dir d").expect(0).complains("replaced-2");
+    start(&home, flags).1.expect(&[("MGET bob fifth", "[30, nil]")]);
 }
 
 #[test]
@@ -105,7 +110,6 @@ fn an_aof_is_loaded_whole_or_not_at_all() {
     for (two, why) in [
         (b"*1\r\n$4\r\nPINGxx".to_vec(), "it is damaged"),
         (pipeline("JSON.SET doc . 1"), "JSON.SET"),
-        (pipeline("LPUSH bob x"), "WRONGTYPE"),
         (pipeline("INCR bob; MULTI; INCR bob"), "ends within a command or a transaction"),
     ] {
         write(&home, "appendonlydir/two", two);
@@ -124,17 +128,16 @@ fn an_aof_is_loaded_whole_or_not_at_all() {
 }
 
 #[test]
-fn files_beside_a_store_are_reported_left_alone_and_migrated() {
+fn files_beside_a_store_are_reported_kept_and_migrated() {
     let home = Background::new();
-    start(&home, "").0.stop(SIGTERM);
+    start(&home, "").1.expect(&[("SET ann 1", "+OK")]);
+    // Format 5 has none.
+    fs::remove_file(home.home().join("redis-files.json")).unwrap();
     write(&home, "dump.rdb", SNAPSHOT);
     write(&home, "appendonly.aof", [SNAPSHOT, &pipeline("INCR bob")].concat());
     let (mut up, mut client) = start(&home, "");
     up.says("dump.rdb is not loaded");
-    let saved = client.ask("LASTSAVE");
-    assert!(client.ask("SAVE").ends_with("move it away"));
-    client.expect(&[("GET bob", "nil"), ("LASTSAVE", &saved)]);
-    assert!(client.ask("INFO").contains("rdb_last_bgsave_status:err"));
+    client.expect(&[("SAVE", "+OK"), ("GET bob", "nil")]);
     eventually("it is a finding", PATIENCE, || {
         home.store("status --json").out.find("redis-files-not-loaded").ok_or_else(String::new)
     });
@@ -142,7 +145,7 @@ fn files_beside_a_store_are_reported_left_alone_and_migrated() {
     client.expect(&[("GET bob", "31")]);
     home.store("backup a.backup").expect(0);
     up.stop(SIGTERM);
-    assert_eq!(fs::read(home.cwd().join("dump.rdb")).unwrap(), SNAPSHOT);
+    assert_eq!(fs::read(home.cwd().join("dump.rdb.foreign")).unwrap(), SNAPSHOT);
 
     home.store("restore a.backup --dir d").expect(0);
     let (_up, mut client) = start(&home, "--dir d");

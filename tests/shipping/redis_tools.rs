@@ -51,7 +51,7 @@ fn assert_same(found: &str, wanted: &str, slack_ms: u64) {
 
 /// One item of each kind, and more hashes than a page of `SCAN` has.
 fn items() -> String {
-    let (odd, long) = ("o ".repeat(100), "l".repeat(4096));
+    let (odd, long) = ("o ".repeat(100), "l".repeat(65536));
     let hash = |n| format!("{{\"db\":2,\"key\":\"{n}\",\"hash\":{{\"n\":\"{n}\"}}}}\n");
     (0..2500).map(hash).collect::<String>()
         + &format!(
@@ -82,7 +82,7 @@ fn a_dump_has_all_types_and_databases() {
         "#
     );
     let after = "{\"db\":2,\"key\":\"2499\",\"hash\":{\"n\":\"2499\"}}";
-    let long = format!("{{\"db\":2,\"key\":\"{}\",\"value\":\"\"}}\n", "l".repeat(4097));
+    let long = format!("{{\"db\":2,\"key\":\"{}\",\"value\":\"\"}}\n", "l".repeat(65537));
     fs::write(here.join("items"), before + &items + &long + after).unwrap();
     let loaded = client(&cluster, "load items").expect(1).complains("line 3: `large`");
     assert_eq!(loaded.out, "2512 items stored, 1 had expired, 2 were refused\n");
@@ -156,7 +156,7 @@ fn hashes_that_the_cluster_evicts_do_not_count_as_loaded() {
 
 /// Stores items of each kind. Returns the lines of those that can be copied.
 fn fill(original: &Stock) -> String {
-    let (large, long) = ("x".repeat(70_000), "k".repeat(4097));
+    let (large, long) = ("x".repeat(70_000), "k".repeat(65537));
     let mut commands = vec![
         "AUTH s3/cret".to_owned(),
         "ACL SETUSER reader on >w0rd ~* +@read +@connection".to_owned(),
@@ -220,7 +220,7 @@ fn a_redis_comes_over_and_what_is_left_is_counted() {
     all.says("1202 items stored, 1 were there already.\n")
         .says("Left: 1 of type hash: larger than")
         .says("Left: 1 of type string: larger than")
-        .says("Left: 1 of type string: the key has more than 4096 bytes")
+        .says("Left: 1 of type string: the key has more than 65536 bytes")
         .says("Left: 1 in databases that the cluster does not have");
     assert_same(&client(&cluster, "dump").expect(0).out, &items, 60_000);
 

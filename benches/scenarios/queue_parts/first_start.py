@@ -1,4 +1,5 @@
 """Measures the time from the start of Valkey, and of the store, until each serves Valkey's files.
+Then both SAVE 400 MB of compressible values.
 
   cargo build --release && tests/clients/install valkey && benches/run first_start
 
@@ -12,7 +13,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from . import systems
@@ -47,18 +48,18 @@ def serving(program: list[str], folder: Path, flags: list[str], keys: int) -> It
             server.terminate()
 
 
-def fill() -> None:
+def fill(values: Iterable[str]) -> None:
     command = ["redis-cli", "--pipe"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL) as pipe:
         assert pipe.stdin
-        for number in range(KEYS):
-            pipe.stdin.write(encode("SET", f"key:{number}", os.urandom(VALUE_BYTES // 2).hex()))
+        for number, value in enumerate(values):
+            pipe.stdin.write(encode("SET", f"key:{number}", value))
     check(pipe.returncode, 0)
 
 
 def measure(name: str, flags: list[str], folder: Path) -> None:
     with serving([VALKEY], folder, [*flags, "--rdbcompression", "no"], 0):
-        fill()
+        fill(os.urandom(VALUE_BYTES // 2).hex() for _ in range(KEYS))
         if "yes" not in flags:
             Connection(SINGLE_VALKEY).ask("SAVE")
     with serving([VALKEY], folder, flags, KEYS) as theirs:
@@ -70,6 +71,19 @@ def measure(name: str, flags: list[str], folder: Path) -> None:
     print(f"| {name} | {KEYS:,} | {figures} |", flush=True)
 
 
+def measure_save(program: list[str]) -> str:
+    with (
+        tempfile.TemporaryDirectory(prefix="bench.") as folder,
+        serving(program, Path(folder), [], 0),
+    ):
+        fill((os.urandom(80).hex() * 7)[:1000] for _ in range(400_000))
+        os.sync()
+        began = time.monotonic()
+        Connection(SINGLE_VALKEY).ask("SAVE")
+        seconds = time.monotonic() - began
+        return f"{seconds:.1f} s, {Path(folder, 'dump.rdb').stat().st_size / 1e6:.0f} MB"
+
+
 def main() -> None:
     if sys.argv[1:]:
         sys.exit(__doc__)
@@ -79,6 +93,7 @@ def main() -> None:
     for name, flags in FORMS.items():
         with tempfile.TemporaryDirectory(prefix="bench.") as folder:
             measure(name, flags, Path(folder))
+    print(f"\nSAVE: Valkey {measure_save([VALKEY])}; store {measure_save([STORE, 'redis-server'])}")
 
 
 if __name__ == "__main__":

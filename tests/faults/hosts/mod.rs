@@ -36,7 +36,6 @@ mod site;
 mod steps;
 mod volume;
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
@@ -45,7 +44,7 @@ use support::network::Network;
 use support::places::undisturbed;
 use support::releases::{self, Programs};
 
-use crate::options::variable;
+use crate::options::{failing_seeds, variable};
 use plan::Plan;
 use run::Run;
 
@@ -75,16 +74,7 @@ fn hosts_survive_their_faults_and_their_operator() {
     let Some(last_release) = releases::LAST.programs() else { return };
     let _machine = undisturbed();
     let first = variable("STORE_HOSTS_SEED", 1);
-    let seeds = Mutex::new(first..first + variable("STORE_HOSTS_RUNS", 4));
-    let fails = |seed: &u64| {
-        // A run moves its thread into namespaces of its own.
-        let own = thread::Builder::new().name(format!("seed {seed}"));
-        thread::scope(|scope| {
-            own.spawn_scoped(scope, || play(*seed, &last_release)).unwrap().join().is_err()
-        })
-    };
-    let play_some =
-        || Vec::from_iter(std::iter::from_fn(|| seeds.lock().unwrap().next()).filter(fails));
+    let seeds = first..first + variable("STORE_HOSTS_RUNS", 4);
     let stop = AtomicBool::new(false);
     let failed: Vec<u64> = thread::scope(|scope| {
         let _stop = Stop(&stop);
@@ -95,8 +85,7 @@ fn hosts_survive_their_faults_and_their_operator() {
                 }
             });
         }
-        let players = (0..variable("STORE_HOSTS_PARALLEL", 4)).map(|_| scope.spawn(play_some));
-        Vec::from_iter(players).into_iter().flat_map(|player| player.join().unwrap()).collect()
+        failing_seeds(seeds, variable("STORE_HOSTS_PARALLEL", 4), |seed| play(seed, &last_release))
     });
     assert!(
         failed.is_empty(),

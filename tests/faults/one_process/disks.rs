@@ -163,17 +163,16 @@ fn drain(client: &mut Redis, jobs: usize) {
 #[test]
 fn a_queue_that_has_filled_its_disk_drains() {
     let home = Background::new();
-    for (size, has_dump, expected) in [(96, false, 290..300), (48, true, 80..86)] {
+    for (size, expected) in [(96, 290..300), (48, 105..125)] {
         let mut hosts = [Host::new(&home, Vec::new())];
         let Some(_disks) = mount(&mut hosts, &[size]) else { return };
         let [host] = &mut hosts;
-        host.flags = if has_dump { "--save 3600 1" } else { "" }.to_owned();
         host.start().wait_until_ready();
         let mut client = host.connect();
         let jobs = fill(&mut client);
         assert!(expected.contains(&jobs), "{jobs}");
         for _ in 0..2 {
-            assert_eq!(client.ask("SAVE") == "+OK", has_dump);
+            client.expect(&[("SAVE", "+OK")]);
             overwrite(&mut client, jobs);
         }
         assert!(host.status().to_string().contains("disk-nearly-full"));
@@ -181,6 +180,22 @@ fn a_queue_that_has_filled_its_disk_drains() {
         host.store("restart --all --force");
         drain(&mut client, jobs);
     }
+}
+
+#[test]
+fn a_snapshot_that_does_not_fit_stops_no_write() {
+    let home = Background::new();
+    let mut hosts = [Host::new(&home, Vec::new())];
+    let Some(_disks) = mount(&mut hosts, &[96]) else { return };
+    hosts[0].start().wait_until_ready();
+    let mut client = hosts[0].connect();
+    let mut dice = support::dice::Dice::new(1);
+    let noise = Vec::from_iter((0..100_000).map(|_| dice.below(256) as u8));
+    for _ in 0..280 {
+        assert!(client.call(&[&b"RPUSH"[..], b"jobs", &noise]).starts_with(':'));
+    }
+    assert!(client.ask("SAVE").contains("no room for checkpoints"));
+    overwrite(&mut client, 600);
 }
 
 #[test]

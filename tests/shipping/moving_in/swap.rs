@@ -8,7 +8,7 @@ use support::background::Background;
 use support::foreground::Foreground;
 use support::process::{command, finish, store_program};
 use support::resp::Redis;
-use support::stock::{REDIS_8, VALKEY};
+use support::stock::{OLDER_REDIS, REDIS_8, VALKEY};
 
 use super::{assert_has, describe, fill, play};
 
@@ -34,8 +34,7 @@ fn with<T>(home: &Background, program: &str, form: &str, work: impl FnOnce(&mut 
 
 #[test]
 fn all_types_go_there_and_back() {
-    for (program, format) in [("redis-server", "redis"), (VALKEY, "valkey"), (REDIS_8, "redis-8.8")]
-    {
+    for program in ["redis-server", VALKEY, REDIS_8] {
         if !support::has(&[program], "a swap") {
             continue;
         }
@@ -65,16 +64,32 @@ fn all_types_go_there_and_back() {
             let after = with(&home, store_program(), form, |redis| {
                 assert_has(redis, &loaded);
                 play(redis, "FCALL one 0; RPUSH later a b; DEL some");
-                if form == FORMS[2] {
-                    // As the manual says: this AOF does not name its writer.
-                    home.store(&format!("config set rdb-format {format}")).expect(0);
-                }
                 describe(redis)
             });
             with(&home, program, form, |redis| {
                 assert_has(redis, &after);
                 play(redis, "FCALL one 0");
             });
+        }
+    }
+}
+
+#[test]
+fn older_servers_get_their_streams_back() {
+    for program in OLDER_REDIS.into_iter().filter(|it| support::has(&[it], "a swap")) {
+        for form in FORMS {
+            let home = Background::new();
+            with(&home, program, form, |redis| play(redis, "XADD s 1 a b; XGROUP CREATE s g 0"));
+            let groups =
+                |redis: &mut Redis| ["XRANGE s - +", "XPENDING s g"].map(|it| redis.ask(it));
+            let after = with(&home, store_program(), form, |redis| {
+                play(
+                    redis,
+                    "XADD s 2 c d; XREADGROUP GROUP g ann STREAMS s >; SADD set a; ZADD z 1 a; RPUSH l a; HSET h a b",
+                );
+                groups(redis)
+            });
+            assert_eq!(with(&home, program, form, groups), after, "{program} {form}");
         }
     }
 }
@@ -109,7 +124,7 @@ fn a_load_that_is_killed_at_any_step_begins_again() {
         let snapshot = b"REDIS0009\xfe\0\0\x03bob\x0230\xff\0\0\0\0\0\0\0\0";
         std::fs::write(home.cwd().join("dump.rdb"), snapshot).unwrap();
         let ended = home.killed_at(step, &flags(&home, "--daemonize yes"));
-        let is_over = ended.is_some() || !home.cwd().join("dump.rdb").exists();
+        let is_over = ended.is_some() || home.home().join("srv-1").exists();
         home.store("down");
         with(&home, store_program(), FORMS[0], |redis| redis.expect(&[("GET bob", "30")]));
         if is_over {

@@ -25,7 +25,7 @@ fn objects(home: &Background, command: &str) -> Vec<Value> {
 fn restores_keep_databases_hashes_odd_keys_and_scripts() {
     let home = Background::new();
     home.up(1);
-    let (mut client, long) = (Redis::open(home.lb).unwrap(), "k".repeat(4096));
+    let (mut client, long) = (Redis::open(home.lb).unwrap(), "k".repeat(65536));
     let sha = client.call(&["SCRIPT", "LOAD", SCRIPT]);
     let library =
         format!("#!lua name=l\nredis.register_function('f', function(KEYS) {SCRIPT} end)");

@@ -95,7 +95,7 @@ impl World {
             }
             Handoff::Answer(link, number, answer) => {
                 self.with_router(node, |_, router| {
-                    router.handle_direct_reply(link, number, answer)
+                    router.handle_direct_reply(link, number, answer);
                 });
             }
         }

@@ -15,6 +15,10 @@ use super::{Running, eventually, has};
 pub const VALKEY: &str = "./target/valkey/bin/valkey-server";
 pub const REDIS_8: &str = "./target/redis-8/bin/redis-server";
 
+/// Servers with older formats, likewise.
+pub const OLDER_REDIS: [&str; 2] =
+    ["./target/redis-6.2/bin/redis-server", "./target/redis-7.0/bin/redis-server"];
+
 /// Killed when dropped.
 #[derive(Debug)]
 pub struct Stock {

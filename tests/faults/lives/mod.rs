@@ -1,0 +1,39 @@
+//! One host beside Valkey. A seed draws a redis.conf and an operator's steps, and both sides play them.
+//!
+//! - A Valkey on our side's files finds data at least as fresh as on its own, or refuses to start.
+//! - The store serves those data. Or it serves its own, and says so.
+//! - It gives up its own data only after a clean stop or by a command, and says where they are.
+//! - Logins and settings are Valkey's, or the store says that clients have overridden them.
+//! - The command that a message names does what the message says.
+//! - The files of another Redis in the same folder do not change.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `life` | the steps, and the comparison at each start |
+//! | `side` | a volume with its server |
+//! | `inputs` | single cases that no seed draws |
+//!
+//! `STORE_LIVES_SEED` and `STORE_LIVES_RUNS` choose the seeds.
+
+mod inputs;
+mod life;
+mod side;
+
+use support::stock::VALKEY;
+
+use crate::options::{failing_seeds, variable};
+
+#[test]
+fn a_host_is_operated_as_valkey_is() {
+    if !support::has(&[VALKEY], "lives beside Valkey") {
+        return;
+    }
+    let _places = support::places::beside_another();
+    let first = variable("STORE_LIVES_SEED", 1);
+    let seeds = first..first + variable("STORE_LIVES_RUNS", 8);
+    let failed = failing_seeds(seeds, variable("STORE_LIVES_PARALLEL", 4), life::play);
+    assert!(
+        failed.is_empty(),
+        "play {failed:?} again with STORE_LIVES_SEED and STORE_LIVES_RUNS=1"
+    );
+}
