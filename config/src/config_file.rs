@@ -187,7 +187,7 @@ fn unknown(key: &str, table: Table) -> String {
         };
         return format!("`{key}` is not an option of these nodes: move it to {place}");
     }
-    let has_word = || known(table).find(|known| key.len() > 3 && known.contains(key));
+    let has_word = || known(table).filter(|known| key.len() > 3 && known.contains(key)).min();
     let meant = counterpart(key).or_else(|| meant(key, known(table)));
     match meant.or_else(has_word) {
         Some(meant) => format!("there is no option `{key}`: did you mean `{meant}`?"),

@@ -135,8 +135,9 @@ impl Directives {
 
     fn read_file(&mut self, path: &Path, depth: usize) -> Result {
         self.has_file = true;
-        let text = text_file::read_decoded(path)
-            .map_err(|error| Error(format!("{error}; a redis.conf is expected there")))?;
+        let text = text_file::read_decoded(path).map_err(|error| {
+            Error(format!("{}: {error}; a redis.conf is expected there", path.display()))
+        })?;
         for (number, text) in (1..).zip(text.split(|byte| *byte == b'\n')) {
             if let Some(line) = Line::of_file(text, &format!("{}, line {number}", path.display()))?
             {

@@ -351,7 +351,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    pub fn server(registered: bool) -> Settings {
+    pub(crate) fn server(registered: bool) -> Settings {
         let [client, peer, lb] =
             ["127.0.0.1:7001", "127.0.0.1:6001", "127.0.0.1:5001"].map(|at| at.parse().unwrap());
         let options = serde_json::from_str(r#"{"dead_after":"1s"}"#).unwrap();

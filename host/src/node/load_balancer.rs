@@ -166,6 +166,28 @@ pub fn others(
     Ok(others)
 }
 
+/// A server may have another list, as on the first host of a cluster that has grown. It learns of the rest
+/// from the load balancers that it knows, so each of them must know all.
+fn introduce_to_each(
+    mut others: Vec<SocketAddr>,
+    node: &Node,
+    data_dir: &DataDir,
+    own: SocketAddr,
+) {
+    let has_moved =
+        || matches!(node.readable_settings(), Some(Settings::LoadBalancer(it)) if it.server != own);
+    let mut pause = INTRODUCE_EVERY / 8;
+    while !others.is_empty() && !has_moved() {
+        others.retain(|&other| {
+            orders::introduce(data_dir, own, &[other])
+                .and_then(|_| orders::introduce(data_dir, other, &[own]))
+                .is_err()
+        });
+        std::thread::sleep(pause);
+        pause = (pause * 2).min(INTRODUCE_EVERY * 3);
+    }
+}
+
 /// Has this load balancer introduced to the servers of a running cluster. The others may be away for
 /// now, and their names with them.
 fn introduce(join: &[Remote], node: &Node, data_dir: &DataDir, server: SocketAddr, own: IpAddr) {
@@ -177,19 +199,17 @@ fn introduce(join: &[Remote], node: &Node, data_dir: &DataDir, server: SocketAdd
                 return Ok(None);
             }
             let servers = orders::introduce(data_dir, server, &others)?;
-            // A later server may have another list, as after a switchover. It learns of the rest from
-            // those that it knows, so each of them must know all.
-            if join.len() > 1 {
-                for other in others {
-                    let _ = orders::introduce(data_dir, server, &[other])
-                        .and_then(|_| orders::introduce(data_dir, other, &[server]));
-                }
-            }
-            Ok(Some(servers))
+            Ok(Some((servers, others)))
         });
         match told {
             Ok(None) => return,
-            Ok(Some(servers)) => return info!(servers, "introduced to the servers"),
+            Ok(Some((servers, others))) => {
+                info!(servers, "introduced to the servers");
+                if join.len() > 1 {
+                    introduce_to_each(others, node, data_dir, server);
+                }
+                return;
+            }
             Err(failure) => warn!("no server was told of this load balancer: {failure}"),
         }
         std::thread::sleep(INTRODUCE_EVERY);

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use base::os::dns::Remote;
 use base::os::time::unix_ms;
 use client::Options;
 use cluster::health::{self, Kind};
-use cluster::status::Status;
+use cluster::status::{Status, Vote};
+use host::data_dir::launcher;
 use host::data_dir::{DataDir, Settings};
 use host::operator::{access, diagnosis, query};
 use host::output::CommandResult;
@@ -135,6 +135,10 @@ pub(super) fn check(
         let reached = reached.map_err(anyhow::Error::from)?;
         let timeout = if leads_to_standby(nodes, status, *peer) { Duration::MAX } else { timeout };
         findings.push(match reached.silence().filter(|_| target.is_lb) {
+            Some(_) if is_former(*peer, data_dir, status) => Finding::ok(
+                &target.name,
+                "nothing answers, but no member has this address any more",
+            ),
             Some(error) => Finding::failed(&target.name, diagnosis::why(data_dir, *peer, error)),
             None if !target.is_lb && !is_here(&target.name) && reached.is_udp_only() => {
                 udp_only(&target.name)
@@ -168,8 +172,7 @@ fn targets(nodes: &[LocalNode], status: Option<&Status>) -> BTreeMap<SocketAddr,
                 targets.insert(lb.server, Target { name, is_lb: true, client });
             }
             Some(Settings::Server(server)) => {
-                let has_names = server.lbs.iter().any(|lb| !lb.host().is_empty());
-                for lb in server.lbs.iter().filter(|lb| !(has_names && is_former(lb, status))) {
+                for lb in &server.lbs {
                     let (name, peer) = (lb.to_string(), lb.clone().looked_up().address());
                     targets.entry(peer).or_insert(Target { name, is_lb: true, client: None });
                 }
@@ -189,11 +192,13 @@ fn targets(nodes: &[LocalNode], status: Option<&Status>) -> BTreeMap<SocketAddr,
     targets
 }
 
-/// Hosts with names introduce themselves by each new address. Whether `lb` is one that no member has now.
-fn is_former(lb: &Remote, status: Option<&Status>) -> bool {
-    let is_unused =
-        |status: &Status| status.servers.values().all(|it| it.peer.ip() != lb.address().ip());
-    lb.host().is_empty() && status.is_some_and(is_unused)
+/// Whether a host has left this address. Servers remember it, but each host has a member.
+fn is_former(lb: SocketAddr, data_dir: &DataDir, status: Option<&Status>) -> bool {
+    let is_unused = |status: &Status| {
+        status.servers.values().all(|it| it.peer.ip() != lb.ip() || it.vote == Some(Vote::Removed))
+    };
+    data_dir.dir().join(launcher::FILE).exists()
+        && status.is_some_and(|it| it.lb.is_some() && is_unused(it))
 }
 
 async fn reach(peer: SocketAddr, client: Option<SocketAddr>, key: Option<ClusterKey>) -> Reached {
