@@ -129,7 +129,8 @@ impl Life {
                 self.last_job += 1;
                 self.steps.push(format!("write {}", self.last_job));
                 self.jobs.push(self.last_job);
-                [&self.ours, &self.valkey].map(|side| side.write(self.last_job));
+                self.ours.write(self.last_job);
+                self.valkey.write(self.last_job);
             }
             4 => {
                 self.both_play("SAVE");

@@ -57,7 +57,8 @@ impl Side {
     }
 
     pub(super) fn launch(&mut self, program: &str) -> &mut Foreground {
-        let line = format!("exec {program} ./redis.conf --dir volume --bind {}", self.address.ip());
+        let line =
+            format!("exec {program} ./redis.conf --dir $PWD/volume --bind {}", self.address.ip());
         self.server.insert(Foreground::start(&mut command("sh", self.home.path(), &["-c", &line])))
     }
 

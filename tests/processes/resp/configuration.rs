@@ -97,9 +97,9 @@ fn the_password_of_a_start_outlasts_a_client_and_a_backup_and_is_hidden() {
         start_with(&home, "--dir staging --requirepass staging --maxclients 80");
     play(
         &mut client,
-        "AUTH production -> -WRONGPASS
-         AUTH first -> -WRONGPASS
-         AUTH staging; GET a; CONFIG GET maxclients -> +OK; 1; [maxclients, 80]",
+        "AUTH staging; GET a; CONFIG GET maxclients -> +OK; 1; [maxclients, 80]
+         AUTH production -> -WRONGPASS
+         AUTH first -> -WRONGPASS",
     );
 }
 

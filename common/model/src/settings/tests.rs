@@ -92,5 +92,5 @@ fn a_restored_cluster_keeps_its_users_but_not_its_place_for_backups() {
         set(&mut settings, Source::Options, name, value);
     }
     let kept = settings.for_restore();
-    assert_eq!(kept.entries.keys().collect::<Vec<_>>(), [AUTH_FILE]);
+    assert_eq!(kept.entries.keys().collect::<Vec<_>>(), [AUTH_FILE, RESTORED]);
 }

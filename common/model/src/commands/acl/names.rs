@@ -22,7 +22,7 @@ const ELSEWHERE: &str = "\
     module|loadex module|unload pfdebug pfselftest psync replicaof restore-asking script|debug \
     slaveof trimslots xcfgset xidmprecord xnack";
 
-/// The permission for the history of changes. Like `MONITOR`, that shows values which are gone.
+/// The permission for the history of changes. That shows values which are gone, so only `@all` has it.
 pub(super) const CHANGES: &str = "changes";
 
 const UNKNOWN: &str = "Unknown command or category name in ACL";
@@ -52,7 +52,7 @@ pub(super) fn traits(name: &str) -> Option<Traits> {
                 all.insert(spec.name, Traits { categories, keys: flags.map(key_use), varies });
             }
         }
-        all.insert(CHANGES, Traits { categories: all["monitor"].categories, ..all["get"] });
+        all.insert(CHANGES, Traits { categories: 0, ..all["get"] });
         all
     });
     ALL.get(name).copied()
