@@ -70,7 +70,7 @@ fn a_snapshot_is_loaded_saved_and_written_at_the_end() {
     assert!(has(&home, "d/my.rdb", "fourth"));
 
     write(&home, "d/my.rdb", backup);
-    let (mut up, mut client) = start(&home, &format!("{flags} --save 1 1"));
+    let (up, mut client) = start(&home, &format!("{flags} --save 1 1"));
     client.expect(&[("MGET second third", "[1, nil]"), ("SET fifth 1", "+OK")]);
     eventually("a save point", PATIENCE, || {
         has(&home, "d/my.rdb", "fifth").then_some(()).ok_or_else(String::new)

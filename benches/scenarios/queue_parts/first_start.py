@@ -77,6 +77,8 @@ def measure_save(program: list[str]) -> str:
         serving(program, Path(folder), [], 0),
     ):
         fill((os.urandom(80).hex() * 7)[:1000] for _ in range(400_000))
+        while "_in_progress:1" in str(Connection(SINGLE_VALKEY).ask("INFO")):
+            time.sleep(0.2)
         os.sync()
         began = time.monotonic()
         Connection(SINGLE_VALKEY).ask("SAVE")

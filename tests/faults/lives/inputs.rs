@@ -91,7 +91,7 @@ fn what_the_predecessor_could_not_load_is_a_finding() {
 
 #[test]
 fn a_copy_whose_files_do_not_fit_names_the_command_for_its_snapshot() {
-    for lost in ["keystore-file*", "log-file"] {
+    for lost in ["*-file", "log-file"] {
         after_a_write(STORE, "appendonly yes", |side| {
             side.play("SAVE; BGREWRITEAOF");
             side.end(End::Kill);

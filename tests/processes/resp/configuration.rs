@@ -129,7 +129,7 @@ fn a_save_reaches_the_file_of_each_host_or_names_the_one_that_is_down() {
     let home = Background::new();
     let ips = [own_ip(), own_ip(), own_ip()];
     let write = |ip, name: &str, text: &str| {
-        fs::write(home.cwd().join(format!("{ip}/{name}")), text).unwrap()
+        fs::write(home.cwd().join(format!("{ip}/{name}")), text).unwrap();
     };
     let start_all = || {
         let join = ips.map(|it| it.to_string()).join(",");

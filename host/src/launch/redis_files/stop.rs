@@ -25,8 +25,8 @@ pub fn save_final(data_dir: &DataDir, has_run: bool) -> CommandResult {
     let server =
         data_dir.servers()?.pop().filter(|(node, _)| cluster.is_some() && node.running().is_none());
     let source = ledger.layout.source();
-    let is_done = ledger.is_final && source.as_ref().is_some_and(|it| !it.is_guard());
-    let Some((server, _)) = server.filter(|_| !is_done) else { return Ok(()) };
+    let mut stays = ledger.is_final && source.as_ref().is_some_and(|it| !it.is_guard());
+    let Some((server, _)) = server else { return Ok(()) };
     let is_expected = ledger.is_in_use() || shutdown::final_save() == FinalSave::Always;
     if !is_single(data_dir)? {
         if is_expected {
@@ -34,11 +34,16 @@ pub fn save_final(data_dir: &DataDir, has_run: bool) -> CommandResult {
         }
         return Ok(());
     }
-    if let Some(source) = source.filter(|it| !has_run && ledger.foreign(cluster).contains(it)) {
+    if let Some(source) =
+        source.filter(|it| !has_run && !stays && ledger.foreign(cluster).contains(it))
+    {
         complain!(
             "store: {} stays as it is, as somebody else has written it. It may lack writes of the store",
             source.path().display()
         );
+        stays = true;
+    }
+    if stays && !has_guard(&ledger) {
         return Ok(());
     }
     // Redis will look for the files that its redis.conf names after a `CONFIG REWRITE`.
@@ -46,7 +51,8 @@ pub fn save_final(data_dir: &DataDir, has_run: bool) -> CommandResult {
     if let Some(appendonly) = RedisConf(&directives).saved().get("appendonly") {
         ledger.layout.appendonly = appendonly == "yes";
     }
-    match write(&mut ledger, &server) {
+    match write(&mut ledger, &server, if stays { FinalSave::Never } else { shutdown::final_save() })
+    {
         Err(error) if !is_expected => {
             complain!("store: warning: no files are written for Redis: {error:#}");
         }
@@ -55,10 +61,13 @@ pub fn save_final(data_dir: &DataDir, has_run: bool) -> CommandResult {
     Ok(())
 }
 
-fn write(ledger: &mut Ledger, server: &Node) -> anyhow::Result<()> {
+fn has_guard(ledger: &Ledger) -> bool {
+    ledger.layout.aof().is_some_and(|it| it.is_guard())
+}
+
+fn write(ledger: &mut Ledger, server: &Node, save: FinalSave) -> anyhow::Result<()> {
     let loads_aof = ledger.layout.appendonly;
-    let has_guard = ledger.layout.aof().is_some_and(|it| it.is_guard());
-    let save = shutdown::final_save();
+    let has_guard = has_guard(ledger);
     if save == FinalSave::Never && !loads_aof && !has_guard {
         return Ok(());
     }

@@ -84,6 +84,7 @@ impl DumpFile {
         let mut last = locked(&self.last);
         let writes = self.status(|it| it.writes);
         let result = self.ledger().and_then(|mut ledger| {
+            self.keep_guard(&mut ledger)?;
             let needed_bytes = DiskSpace::needed_for(state.position().sum.memory_bytes);
             Saver {
                 ledger: &mut ledger,
@@ -97,14 +98,15 @@ impl DumpFile {
         });
         let error = result.err().map(|it| format!("{it:#}").replace(char::is_control, " "));
         last.tried_at_s = unix_ms() / 1000;
+        self.status(|it| it.error.clone_from(&error));
         if let Some(error) = &error {
             tracing::error!(error, "the snapshot for Redis was not written");
         } else {
             last.writes = writes;
             last.is_written = true;
             self.status(|it| it.saved_at_s = last.tried_at_s);
+            self.saves.end_dump();
         }
-        self.status(|it| it.error = error);
     }
 
     fn look(&self) -> anyhow::Result<()> {
@@ -132,15 +134,19 @@ impl DumpFile {
         } else {
             u64::MAX
         };
-        let DumpStatus { save, appendonly, .. } = self.status(|it| it.clone());
+        let save = self.status(|it| it.save.clone());
         let points = ledger.save_points(save.as_deref());
         let is_due = points.iter().any(|it| seconds >= it.seconds && writes >= it.writes);
         if (is_due || std::mem::take(&mut last.is_missing)) && !self.saves.is_pending() {
             self.saves.request();
         }
-        // An AOF that somebody puts there meanwhile is left for the next start.
-        match ledger.layout.aof().is_none_or(|it| ledger.knows(&it)) {
-            true => guard(&mut ledger, self.cluster, appendonly),
+        self.keep_guard(&mut ledger)
+    }
+
+    /// An AOF that somebody puts there while the store runs is left for the next start.
+    fn keep_guard(&self, ledger: &mut Ledger) -> anyhow::Result<()> {
+        match !ledger.layout.appendonly || ledger.layout.aof().is_none_or(|it| ledger.knows(&it)) {
+            true => guard(ledger, self.cluster, self.status(|it| it.appendonly)),
             false => Ok(()),
         }
     }

@@ -324,6 +324,8 @@ pub struct Saves(Arc<Numbers>);
 struct Numbers {
     wanted: AtomicU64,
     awaited: AtomicU64,
+    /// The last one whose state is in the RDB file.
+    dumped: AtomicU64,
     rewrite: AtomicU64,
     begun: AtomicU64,
     ended: AtomicU64,
@@ -410,6 +412,13 @@ impl Saves {
         self.0.rewrite.fetch_max(self.request(), Relaxed);
     }
 
+    /// As in Redis, clients see a rewrite until the files are as `appendonly yes` needs them.
+    pub fn turn_aof_on(&self) {
+        if self.dump().as_mut().is_some_and(|it| it.appendonly.replace(true) != Some(true)) {
+            self.request();
+        }
+    }
+
     /// Whether such a one has not ended yet.
     pub fn is_rewriting(&self) -> bool {
         self.outcome(self.0.rewrite.load(Relaxed)).is_none()
@@ -466,12 +475,32 @@ impl Saves {
         let number = self.0.begun.load(Relaxed);
         if is_written {
             self.0.written.store(number, Relaxed);
-            if self.dump().as_ref().is_none_or(|dump| self.is_pending() && dump.error.is_none()) {
-                self.0.saves.fetch_add(1, Relaxed);
-                self.0.saved_changes.store(self.0.begun_changes.load(Relaxed), Relaxed);
+            if self.dump().is_none() {
+                self.count_save();
             }
         }
         self.0.ended.store(number, Relaxed);
+    }
+
+    /// The RDB file has the state of the checkpoint that began last. That completes a save.
+    pub fn end_dump(&self) {
+        self.count_save();
+        self.0.dumped.store(self.0.begun.load(Relaxed), Relaxed);
+    }
+
+    /// Whether the save with this number has succeeded. `None` until it has ended.
+    pub fn outcome_of_save(&self, number: u64) -> Option<bool> {
+        (self.0.dumped.load(Relaxed) >= number).then_some(true).or_else(|| self.outcome(number))
+    }
+
+    /// Whether a save has yet to end.
+    pub fn is_saving(&self) -> bool {
+        self.outcome_of_save(self.0.wanted.load(Relaxed)).is_none()
+    }
+
+    fn count_save(&self) {
+        self.0.saves.fetch_add(1, Relaxed);
+        self.0.saved_changes.store(self.0.begun_changes.load(Relaxed), Relaxed);
     }
 }
 

@@ -170,6 +170,9 @@ fn change(
         if asks_for_file && draft.facts().saves.is_memory_only() {
             return Err("this store writes no file: start it without --memory-only".to_owned());
         }
+        if asks_for_file && name == "appendonly" {
+            draft.facts().saves.turn_aof_on();
+        }
         let value = row.syntax.check(&[new])?;
         let is_new = draft.settings().parameter(name) != Some(&value);
         return Ok(is_new.then(|| (format!("{BY_CLIENT}{name}"), value)));

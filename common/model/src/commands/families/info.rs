@@ -182,11 +182,11 @@ fn persistence(_: &mut Draft<'_>, facts: &Facts) -> String {
         ("loading", &0),
         ("async_loading", &0),
         ("rdb_changes_since_last_save", &upkeep.changes.saturating_sub(saves.saved_changes())),
-        ("rdb_bgsave_in_progress", &u8::from(facts.saves.is_pending())),
+        ("rdb_bgsave_in_progress", &u8::from(facts.saves.is_saving())),
         ("rdb_last_bgsave_time_sec", &last_s),
         (
             "rdb_current_bgsave_time_sec",
-            &seconds(upkeep.checkpointing_ms.filter(|_| saves.is_pending())),
+            &seconds(upkeep.checkpointing_ms.filter(|_| saves.is_saving())),
         ),
         ("rdb_saves", &saves.count()),
         ("rdb_last_load_keys_loaded", &upkeep.loaded_items),

@@ -110,7 +110,11 @@ impl Driver {
         telemetry.peak_memory_bytes = telemetry.peak_memory_bytes.max(keystore.memory_bytes());
         if let Some(dump) = &mut *telemetry.saves.dump() {
             dump.save = keystore.settings().parameter("save").map(str::to_owned);
-            dump.appendonly = keystore.settings().parameter("appendonly").map(|it| it == "yes");
+            dump.appendonly = keystore
+                .settings()
+                .parameter("appendonly")
+                .map(|it| it == "yes")
+                .or(dump.appendonly);
             dump.features = keystore.features();
             dump.writes = telemetry.counts.writes();
             dump.follows = node.leader().is_some_and(|leader| leader != node.id());

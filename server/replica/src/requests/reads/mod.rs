@@ -314,7 +314,7 @@ pub(crate) fn await_checkpoint(now: Now, local: &mut LocalState, mut job: Box<Jo
         job.finish_with(&MEMORY_ONLY);
         return Step::Done;
     }
-    match saves.outcome(*job.checkpoint.get_or_insert_with(|| saves.request_now())) {
+    match saves.outcome_of_save(*job.checkpoint.get_or_insert_with(|| saves.request_now())) {
         Some(is_written) => {
             job.finish_with(&match saves.dump_error() {
                 Some(why) => Reply::error(format!("ERR {why}")),

@@ -179,14 +179,19 @@ impl Saver<'_> {
     }
 }
 
-/// Puts a guard in the place of the AOF, which would go stale while the store runs. A foreign AOF stays.
+/// Puts a guard in the place of the AOF, which would go stale while the store runs. A foreign AOF stays,
+/// unless only a client has turned `appendonly` on: then Redis would replace it, too.
 ///
 /// # Errors
 /// Those of the disk.
 pub fn guard_aof(ledger: &mut Ledger, cluster: ClusterId) -> anyhow::Result<()> {
     let place = aof_place(ledger);
-    if place.is_guard() || ledger.foreign(Some(cluster)).contains(&place) {
+    let is_foreign = ledger.foreign(Some(cluster)).contains(&place);
+    if place.is_guard() || is_foreign && ledger.layout.appendonly {
         return Ok(());
+    }
+    if is_foreign {
+        place.keep(FOREIGN)?;
     }
     let side = beside(place.path(), ".tmp");
     make_folder(ledger, folder_of(&side))?;

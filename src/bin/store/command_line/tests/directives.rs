@@ -46,7 +46,7 @@ fn the_reference_has_todays_directives() {
         match row.effect {
             Effect::Used(text) => used += &format!("| {names} | {is_mutable} | {text} |\n"),
             Effect::Refused { instead, .. } => {
-                refused += &format!("| {names} | {start} | {instead} |\n")
+                refused += &format!("| {names} | {start} | {instead} |\n");
             }
             Effect::Ignored(why) => by_reason.entry(why).or_default().push(names),
         }
