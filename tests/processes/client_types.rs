@@ -116,9 +116,11 @@ fn strings_behave_alike_under_any_key_and_in_any_database() {
     };
     let plain = play("--db=0", "plain");
     assert_eq!(plain[18].2, "{\"key\":\"K\",\"value\":\"2\",\"flags\":7}\n");
-    for (db, key) in [("--db=0", "a b"), ("--db=0", &"z".repeat(65536)), ("--db=255", "plain")] {
+    for (db, key) in [("--db=0", "a b"), ("--db=0", &"z".repeat(4096)), ("--db=255", "plain")] {
         assert_eq!(play(db, key), plain, "{db} {key}");
     }
+    // The longest key is too long for a prefix, so the comparison ends before `list`.
+    assert_eq!(play("--db=0", &"z".repeat(65536))[..21], plain[..21]);
     store.client("set|a b|1").expect(2).complains("--db 0");
     store.client(&format!("get|{}", "z".repeat(65537))).expect(2);
     store.out("set|a b|1|--db=0|--exptime=1000");

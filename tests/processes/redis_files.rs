@@ -108,7 +108,7 @@ fn an_aof_is_loaded_whole_or_not_at_all() {
     };
     refused("cannot read");
     for (two, why) in [
-        (b"*1\r\n$4\r\nPINGxx".to_vec(), "it is damaged"),
+        (b"*1\r\n?4\r\nPING\r\n".to_vec(), "it is damaged"),
         (pipeline("JSON.SET doc . 1"), "JSON.SET"),
         (pipeline("INCR bob; MULTI; INCR bob"), "ends within a command or a transaction"),
     ] {

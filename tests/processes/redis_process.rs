@@ -138,18 +138,17 @@ fn under_systemd_it_stays_in_the_foreground() {
 fn shutdown_closes_its_connection_once_the_files_are_written() {
     let home = Background::new();
     for (count, (options, saves)) in
-        (1..).zip([("", false), (" SAVE NOW", true), (" nosave force", false), ("", true)])
+        (1..).zip([("", true), (" SAVE NOW", true), (" nosave force", false), ("", true)])
     {
         let mut up = start(&home, "--bind IP --pidfile pid");
         let mut client = at_port(&home, 6379);
+        let snapshot = || fs::read(home.cwd().join("dump.rdb")).ok();
+        let before = snapshot();
         client.send(pipeline(&format!("INCR starts; SHUTDOWN{options}; INCR starts"))).unwrap();
         assert_eq!(client.reply(), format!(":{count}"));
         assert!(client.is_closed());
-        assert_eq!(
-            ["dump.rdb", "pid"].map(|it| home.cwd().join(it).exists()),
-            [saves, false],
-            "{count}"
-        );
+        assert_eq!(snapshot() != before, saves, "{count}");
+        assert!(!home.cwd().join("pid").exists());
         assert!(up.process.end().success());
     }
 }

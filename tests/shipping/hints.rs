@@ -31,7 +31,9 @@ const MENTIONS: &[&str] = &[
     "store clear-rivals",
     "store log FOLDER",
     "store recover FOLDER --rehearse",
-    "store up --servers 1 --dir {dir}",
+    "store up --servers 1 --dir {dir}{tls}",
+    // `lives` follows this.
+    "store recover {}",
     // `health.rs` and `settings.rs` play these.
     "store config",
     "store config set memory-limit {mebibytes}",
@@ -51,7 +53,8 @@ const MENTIONS: &[&str] = &[
     // `moving_in` plays the first, and the manual the second.
     "store migrate --repair",
     "store config set {NOTIFY_KEYSPACE_EVENTS} '{events}'",
-    // `moving_in/files.rs` plays this.
+    // `moving_in/files.rs` plays these.
+    "store migrate --from FILE",
     "store migrate --from {snapshot}",
     // These need the user's own arguments. `advice.rs` plays them.
     "store redis-server",

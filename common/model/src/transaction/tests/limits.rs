@@ -11,7 +11,7 @@ fn nothing_grows_beyond_the_largest_value_or_key() {
     // In this format, a whole hash is one value.
     let mut store =
         Store { version: crate::version::TRANSACTIONS, max_value_bytes: 8, ..Store::new() };
-    let long = "k".repeat(MAX_LONG_KEY_BYTES + 1);
+    let long = "k".repeat(4097);
     store.play(&format!(
         "set a 1234567; append a 8; hset h f 12345 -> [OK, 8, 1]
          append a 9 -> STORELIMIT string exceeds maximum allowed size (max-item-size, 8)
@@ -21,7 +21,7 @@ fn nothing_grows_beyond_the_largest_value_or_key() {
          incrbyfloat a 0.5 -> STORELIMIT string exceeds...
          hset h g 1 -> STORELIMIT string exceeds...
          hincrby h f 99999 -> STORELIMIT string exceeds...
-         mset b 1 {long} 2 -> STORELIMIT the key is longer than 65536 bytes
+         mset b 1 {long} 2 -> STORELIMIT the key is longer than 4096 bytes
          rename a {long} -> STORELIMIT the key is longer...
          get {long}; del {long}; hdel {long} f -> [nil, 0, 0]
          mget a b; hgetall h -> [[12345678, nil], [f=12345]]
@@ -119,7 +119,7 @@ fn a_scan_ends_with_enough_keys_or_enough_work() {
 
 #[test]
 fn no_pattern_takes_long() {
-    let (text, mut work_bytes) = ("a".repeat(MAX_LONG_KEY_BYTES), 0);
+    let (text, mut work_bytes) = ("a".repeat(4096), 0);
     let stars = "*a".repeat(500) + "b";
     assert!(!glob::matches_counting(stars.as_bytes(), text.as_bytes(), &mut work_bytes));
     assert!(work_bytes < BUDGET.work_bytes / 1000, "{work_bytes}");
