@@ -234,7 +234,7 @@ fn wrong_words_end_with_2_and_say_what_is_right() {
         ("addsrv -I 1g", "1g"),
         ("addlb --expect 0", "expect"),
         ("addlb --policy any", "leader, round-robin and least-loaded"),
-        ("up --servers 0", "1..=64"),
+        ("up --servers 0", "from 1 to 64"),
         ("stop srv-1", "there is no node srv-1"),
         ("log srv-1", "is not a folder"),
         ("removesrv srv-1", "no cluster key"),
@@ -424,7 +424,7 @@ fn another_user_is_told_whose_the_folder_is() {
         for (line, text) in [
             ("stop srv-1", ends),
             ("down", ""),
-            ("up", "cannot lock"),
+            ("up", if folders == 0o755 { "cannot lock" } else { "cannot read" }),
             ("addsrv", "cannot lock"),
             ("addlb --name lb-2", "cannot lock"),
         ] {

@@ -305,7 +305,9 @@ fn a_restore_in_the_place_of_redis_loses_neither_side_at_any_step() {
         disk.image(choice).write(home.cwd());
         home.store(&start).expect(0);
         Redis::open(lb).unwrap().expect(&[("MGET ann bob", "[nil, 30]")]);
-        home.store("backup old --from store-data/replaced-1/srv-1").expect(0).says("of 2 items");
+        home.store("backup old --from store-data/replaced-1/srv-1")
+            .expect(0)
+            .complains("of 2 items");
         cuts += 1;
     }
     assert!(cuts > 20, "the journal has only {cuts} steps");

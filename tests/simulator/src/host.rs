@@ -40,6 +40,8 @@ pub(crate) struct Host {
     /// Counts starts and crashes. Events from before the last one are dropped.
     pub(crate) life: u32,
     pub(crate) paused: bool,
+    /// When its process last ended as the only member.
+    pub(crate) ended_alone_at: Option<Micros>,
     pub(crate) disk_mode: DiskMode,
     pub(crate) log: Log,
     /// The addresses of this folder, also in the encoding of the membership.
@@ -167,6 +169,7 @@ impl Host {
             process: None,
             life: 0,
             paused: false,
+            ended_alone_at: None,
             disk_mode: DiskMode::Fine,
             log: Log::new(),
             pending: PendingMember::new(Report::fresh(info.0.clone(), 0)),

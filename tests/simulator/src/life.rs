@@ -268,6 +268,9 @@ impl World {
         let id = process.id;
         self.tell_watchers(id, host);
         self.out.watch.trace.note(|| format!("h{host} crashes, {id} with it"));
+        if process.replica.driver().node().membership().members.len() == 1 {
+            self.hosts[host].ended_alone_at = Some(self.now);
+        }
         let broken = process.kill();
         self.settle_in_process(host);
         let at = &mut self.hosts[host];

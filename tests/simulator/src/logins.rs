@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BufMut;
-use frontend::connection::Step;
+use frontend::connection::{Ending, Step};
 use frontend::session::Session;
 use frontend::{Access, ClientAddress, PortConfig, return_channel};
 use model::commands::acl::User;
@@ -64,9 +64,14 @@ impl Port {
     /// Lets the waiting clients go on. Returns the rule that breaks.
     fn serve(&mut self, may_be_open: bool) -> Option<&'static str> {
         for (mut session, logs_in) in std::mem::take(&mut self.clients) {
-            if !matches!(session.poll(Duration::ZERO), Step::Call(_)) {
-                self.clients.push((session, logs_in));
-                continue;
+            match session.poll(Duration::ZERO) {
+                Step::Call(_) => {}
+                // It has connected while the password was off, and has none.
+                Step::Close(Ending::Revoked) if !logs_in && !may_be_open => continue,
+                _ => {
+                    self.clients.push((session, logs_in));
+                    continue;
+                }
             }
             match &session.take_batch(Duration::ZERO, return_channel().0).requests[0] {
                 Request::Replied(reply) if logs_in && reply.starts_with(b"+OK") => {}

@@ -17,6 +17,7 @@ use replica::control::Input;
 
 use crate::answers::is_refusal;
 use crate::event::Event;
+use crate::jobs::Node;
 use crate::plan::Plan;
 use crate::queue::Micros;
 use crate::rng::Rng;
@@ -74,6 +75,12 @@ impl World {
             }
             Path::Back => {}
         }
+    }
+
+    /// Whether the lone server behind this port has ended since then. Its direct writes have no ids, so the
+    /// outcome of one that it had logged is unknown.
+    pub(crate) fn has_lost_lone_server(&self, node: Node, since: Micros) -> bool {
+        matches!(node, Node::Lb(lb) if self.shares_process(lb) && self.hosts[lb].ended_alone_at >= Some(since))
     }
 
     /// Passes on what the server of a process has for its load balancer.

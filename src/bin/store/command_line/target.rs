@@ -104,7 +104,8 @@ impl Invocation {
         let needs_nodes = matches!(
             self.command,
             Command::Start(_) | Command::Restart(_) | Command::Stop(_) | Command::Down(_)
-        );
+        ) || (self.command.cluster().is_some()
+            && lbs::typed_names(&self.lbs()).is_empty());
         let has_none = needs_nodes && self.dir().is_none() && !has_nodes(Path::new(DEFAULT_DIR));
         has_none
             .then(local_hosts::running)

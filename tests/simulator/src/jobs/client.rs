@@ -352,6 +352,7 @@ impl World {
             Role::Producer(_) | Role::Cacher(_) | Role::Swapper(_) | Role::Multiplexer(_) => false,
         };
         !listens
+            || client.node.is_some_and(|node| self.has_lost_lone_server(node, client.asked_at))
             || self.plan.sessions.spare.is_some()
             || self.now >= client.asked_at + micros(MAX_PAUSE)
     }
