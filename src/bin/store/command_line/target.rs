@@ -81,7 +81,9 @@ impl Invocation {
     pub(crate) fn find_host(&mut self) -> CommandResult {
         let is_named =
             self.command.cluster().is_some() && !lbs::typed_names(&self.lbs()).is_empty();
-        if is_named || self.dir().is_some() || has_nodes(Path::new(DEFAULT_DIR)) {
+        let is_closed = std::fs::read_dir(DEFAULT_DIR)
+            .is_err_and(|it| it.kind() == std::io::ErrorKind::PermissionDenied);
+        if is_named || is_closed || self.dir().is_some() || has_nodes(Path::new(DEFAULT_DIR)) {
             return Ok(());
         }
         let may_guess = self.command.may_guess();
