@@ -85,6 +85,11 @@ fn is_chosen(
     let shown = suggestions::path(source.path());
     match choose(ledger, source, progress).map_err(|error| with_advice(error.into(), data_dir))? {
         Choice::File => return Ok(true),
+        Choice::Same if ledger.layout.appendonly && matches!(source, Source::Snapshot(_)) => {
+            complain!(
+                "store: serving its own data, although Redis would find no AOF, and begin empty"
+            );
+        }
         Choice::Same | Choice::Beside => {}
         Choice::Older => {
             // A full disk must not keep nodes from starting.
