@@ -1,13 +1,14 @@
 //! Cases that no seed draws, and the usual ones with their exact results.
 
-use std::fs;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fs, thread};
 
 use support::cluster::PATIENCE;
 use support::errors::{Call, Errors, Fault};
-use support::eventually;
 use support::places::beside_another;
 use support::resp::{Redis, pipeline};
 use support::stock::VALKEY;
+use support::{Stop, eventually};
 
 use super::side::{End, STORE, Side, advice, stock};
 
@@ -103,6 +104,36 @@ fn a_copy_whose_files_do_not_fit_names_the_command_for_its_snapshot() {
             serves(side, &[1]);
         });
     }
+}
+
+#[test]
+fn a_tar_of_a_busy_volume_starts_or_names_the_command_for_its_snapshot() {
+    after_a_write(STORE, "", |side| {
+        let value = "v".repeat(500_000);
+        let mut writer = side.connect();
+        writer.expect(&[("SAVE", "+OK"), ("SELECT 1", "+OK")]);
+        for _ in 0..5 {
+            let mut copy = Side::new("");
+            let stop = AtomicBool::new(false);
+            thread::scope(|scope| {
+                let _stop = Stop(&stop);
+                scope.spawn(|| {
+                    for key in (0..20).cycle().take_while(|_| !stop.load(Ordering::Relaxed)) {
+                        assert_eq!(writer.call(&["SET", &key.to_string(), &value]), "+OK");
+                        writer.ask("BGREWRITEAOF");
+                    }
+                });
+                // The pause lets checkpoints replace files that tar has listed.
+                let home = side.path("").display().to_string();
+                copy.types(&format!("tar -C {home} -c volume | (sleep 0.5; tar -x)"));
+            });
+            if let Err(said) = copy.start(STORE) {
+                copy.types(advice(&said).last().expect(&said));
+                copy.start(STORE).unwrap();
+            }
+            assert_eq!(copy.jobs(), [1]);
+        }
+    });
 }
 
 #[test]
