@@ -18,6 +18,7 @@ const TLS: &str = "as in Redis, with `tls-port`";
 
 /// Why the directives about durability have no effect.
 pub const DURABLE: &str = "a store with files syncs every write";
+const FORM: &str = "the store chooses the form of Redis's files";
 const RAFT: &str = "servers replicate by Raft";
 const LOGGING: &str = "STORE_LOG and --log-slow choose what is logged";
 const BUFFERS: &str = "--client-buffers and --max-item-size limit clients";
@@ -103,7 +104,7 @@ pub static ALL: &[Directive] = &[
     ignored("aof-rewrite-cpulist", Text, "", DURABLE).alias("aof_rewrite_cpulist"),
     ignored("aof-rewrite-incremental-fsync", YesNo, "yes", DURABLE),
     ignored("aof-timestamp-enabled", YesNo, "no", DURABLE),
-    ignored("aof-use-rdb-preamble", YesNo, "yes", DURABLE),
+    ignored("aof-use-rdb-preamble", YesNo, "yes", FORM),
     ignored("appendfsync", OneOf("always everysec no"), "always", DURABLE),
     ignored("auto-aof-rewrite-min-size", Number, "67108864", DURABLE),
     ignored("auto-aof-rewrite-percentage", Number, "100", DURABLE),
@@ -111,7 +112,7 @@ pub static ALL: &[Directive] = &[
     ignored("rdb-del-sync-files", YesNo, "no", DURABLE),
     ignored("rdb-save-incremental-fsync", YesNo, "yes", DURABLE),
     ignored("rdb-version-check", Text, "strict", DURABLE),
-    ignored("rdbcompression", YesNo, "yes", DURABLE),
+    ignored("rdbcompression", YesNo, "yes", FORM),
     ignored("shutdown-on-sigint", ListOf("default save nosave now force safe failover"), "default", DURABLE),
     ignored("shutdown-on-sigterm", ListOf("default save nosave now force safe failover"), "default", DURABLE),
     ignored("shutdown-timeout", Number, "10", DURABLE),

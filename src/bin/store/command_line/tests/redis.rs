@@ -98,7 +98,10 @@ fn a_file_is_read_as_people_save_it_and_needless_lines_are_named_once() {
             options,
             "cport=2 dir=/a b/store-data ip=::1 requirepass=A #\" unix-socket=/a b/s"
         );
-        assert_eq!(notes, "no effect, as a store with files syncs every write: rdbcompression");
+        assert_eq!(
+            notes,
+            "no effect, as the store chooses the form of Redis's files: rdbcompression"
+        );
     }
 }
 
