@@ -58,7 +58,7 @@ impl Starter {
         ALL.iter().copied().filter(move |it| self.takes(it))
     }
 
-    /// Its flags.
+    /// The flags that this command takes.
     pub fn flags(self) -> Vec<Arg> {
         let heading = match self {
             Starter::Up => Some("Servers that are started"),

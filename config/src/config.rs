@@ -27,7 +27,7 @@ pub struct Config {
     pub(crate) values: BTreeMap<&'static str, Value>,
     /// The absolute path of the TOML file. Empty: a node forgets its earlier one.
     pub(crate) file_path: Option<String>,
-    /// That file, if this process has read it.
+    /// The TOML file's contents, if this process has read it.
     pub(crate) file: Option<Arc<ConfigFile>>,
     /// Whether the [exclusive](Definition::is_exclusive) options at its top belong to another node.
     pub(crate) shares_file: bool,
@@ -91,7 +91,7 @@ impl Config {
         self.put(key, value.to_string(), value);
     }
 
-    /// The same for a list. An empty one unsets the option.
+    /// Sets an option that is a list. An empty list unsets the option.
     pub fn set_list<T: Any + Debug + Display + PartialEq + Send + Sync>(
         &mut self,
         key: Key<Vec<T>>,
@@ -103,7 +103,7 @@ impl Config {
         }
     }
 
-    /// The same for a file. `None` makes a node forget its earlier one.
+    /// Sets an option that names a file. `None` makes a node forget its earlier file.
     pub fn set_file(&mut self, key: Key<Option<PathBuf>>, path: Option<&Path>) {
         let text = path.map(|it| it.display().to_string()).unwrap_or_default();
         self.put(key, text, path.map(Path::to_owned));

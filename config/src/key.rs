@@ -19,9 +19,9 @@ use crate::values::data_folder;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum NodeKind {
-    /// It routes clients.
+    /// A node that routes clients.
     LoadBalancer,
-    /// It holds the data.
+    /// A node that holds the data.
     Server,
 }
 
@@ -91,7 +91,7 @@ impl PartialEq for Value {
 /// Whose option it is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Scope {
-    /// That of a command. No node remembers it.
+    /// An option of a command, which no node remembers.
     Command,
     /// An address. A node remembers the one that it got, not the one that was asked for.
     Address,
@@ -104,7 +104,7 @@ pub(crate) enum Scope {
 pub(crate) enum Form {
     /// With one value, which the help calls by this name.
     Value(&'static str),
-    /// The same, with commas between its items. The flag may be repeated.
+    /// A value with commas between its items. The flag may be repeated.
     List(&'static str),
     /// A path or a URL. A path is made absolute, as a later command may run in another directory.
     Path(&'static str),
@@ -119,7 +119,7 @@ pub(crate) enum Form {
 /// One row of [`options`](crate::options).
 #[derive(Clone, Copy, Debug)]
 pub struct Definition {
-    /// Its flag without the leading dashes, which is also its key in the TOML file.
+    /// The option's flag without the leading dashes, which is also its key in the TOML file.
     pub name: &'static str,
     pub(crate) help: &'static str,
     pub(crate) scope: Scope,
@@ -128,7 +128,7 @@ pub struct Definition {
     pub(crate) default: Option<&'static str>,
     /// Whether only one node of a host can have a value, such as a port. The load balancer gets it.
     pub is_exclusive: bool,
-    /// Whether it ends with its directive, as in Redis. A password and TLS do not.
+    /// Whether removing its directive resets the option, as in Redis. A password and TLS stay.
     pub(crate) follows_redis: bool,
     /// A hidden option has no help, no variable and no key in the file.
     pub is_hidden: bool,

@@ -177,9 +177,9 @@ pub(crate) fn load_balancers(text: &str) -> Result<Vec<Remote>, String> {
 /// How a leader makes sure that it still leads when it answers reads.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reads {
-    /// It asks a majority.
+    /// Each read is confirmed by a majority.
     Index,
-    /// It relies on clocks.
+    /// Reads rely on the leader's lease, and so on clocks.
     Lease,
 }
 

@@ -74,7 +74,7 @@ pub struct ServerConfig {
     /// The program has restarted itself, and goes on with its incarnation. So if an operator has
     /// removed the server meanwhile, it does not come back: nobody has started it since.
     pub goes_on: bool,
-    /// Whether its cluster is known to have no other server, from which it could fetch its data.
+    /// Whether the cluster is known to have no other server from which this one could fetch data.
     pub is_alone: bool,
     /// Set if it shares its process and its thread with a load balancer.
     pub direct: Option<Arc<Direct>>,

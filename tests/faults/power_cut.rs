@@ -31,7 +31,7 @@ const CUTS: usize = 20;
 const BACKUP: &str = "tests/golden_folders/v1/backup";
 const RESTORED: (&str, &str) = ("count", "13");
 
-/// One of Redis, in which `bob` is 30.
+/// An RDB file in which `bob` is 30.
 const SNAPSHOT: &[u8] = b"REDIS0009\xfe\0\0\x03bob\x0230\xff\0\0\0\0\0\0\0\0";
 
 /// The operations, with the promises made on the way.

@@ -213,7 +213,7 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    /// Whether it may take the only host of this machine, if none is named. It must destroy nothing.
+    /// Whether the command destroys nothing, and so may use this machine's only host if none is named.
     pub(super) fn may_guess(&self) -> bool {
         match self {
             Command::Request(request) => !matches!(request, Request::Delete(_) | Request::Flush(_)),

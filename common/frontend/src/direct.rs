@@ -67,7 +67,7 @@ impl Direct {
         self.has_internal_port.store(is_internal, Relaxed);
     }
 
-    /// Whether it is. The load balancer then names itself to clients that ask for servers.
+    /// Whether the server's port is internal. The load balancer then gives its own port to discovery.
     pub fn has_internal_port(&self) -> bool {
         self.has_internal_port.load(Relaxed)
     }

@@ -11,10 +11,10 @@ pub const MAX_KEY_BYTES: usize = 250;
 /// Longest key of a transaction, and so of a Redis client, in bytes.
 pub const MAX_LONG_KEY_BYTES: usize = 64 * 1024;
 
-/// The same in a cluster that writes this version.
+/// The longest key in a cluster that writes this format version.
 #[inline]
 pub const fn max_key_bytes(version: u32) -> usize {
-    if version >= crate::version::LONG_KEYS { MAX_LONG_KEY_BYTES } else { MAX_PREFIX_BYTES }
+    if version >= crate::version::LONG_KEYS { MAX_LONG_KEY_BYTES } else { 4 * 1024 }
 }
 
 /// The longest prefix that a client may watch or track. Longer keys are not counted as hot.

@@ -11,7 +11,7 @@ const MAX_LITERAL: usize = 32;
 const MAX_DISTANCE: usize = 8192;
 const MAX_MATCH: usize = 264;
 
-/// As in Redis, shorter strings stay as they are.
+/// The shortest string that is compressed, as in Redis.
 const MIN_BYTES: usize = 21;
 
 /// After so many bytes without a match, the search takes longer steps.
@@ -31,7 +31,7 @@ impl Compressor {
         Compressor { offsets: Box::new([0; _]), out: Vec::new() }
     }
 
-    /// `None` unless the result saves more than its header takes.
+    /// The compressed form of `text`, unless that saves no more than its header takes.
     pub(crate) fn compress(&mut self, text: &[u8]) -> Option<&[u8]> {
         if text.len() < MIN_BYTES {
             return None;

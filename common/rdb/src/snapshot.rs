@@ -61,7 +61,7 @@ pub struct Snapshot<R> {
     db: u64,
     unread: Option<Layout>,
     is_preamble: bool,
-    /// As with `rdbchecksum no`.
+    /// Whether a wrong checksum is accepted, as with `rdbchecksum no`.
     pub skips_checksum: bool,
 }
 

@@ -96,7 +96,7 @@ impl Outline {
         }
     }
 
-    /// The same for a file. That is compressed, and so may be shorter than [`Outline::bytes`]. The base of an
+    /// An empty outline of a compressed file, which may be shorter than [`Outline::bytes`]. The base of an
     /// AOF can leave the expiry of fields to later commands.
     pub fn of_file(format: Format, has_field_expiry: bool) -> Self {
         let mut outline = Outline { is_compressed: true, ..Outline::new(format) };

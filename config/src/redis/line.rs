@@ -20,7 +20,7 @@ pub(super) struct Line {
     /// `None` if the directive is unknown.
     pub(super) row: Option<&'static Directive>,
     pub(super) values: Vec<String>,
-    /// Its file and number, or its variable. `None`: it was typed.
+    /// The file and line number, or the variable, that gave the directive. `None` for a flag.
     pub(super) place: Option<String>,
     /// The values as `CONFIG GET` shows them, once they are checked.
     pub(super) shown: String,

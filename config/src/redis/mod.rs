@@ -183,12 +183,12 @@ impl Directives {
         self.lines.iter().filter(move |it| it.name == name)
     }
 
-    /// The line that counts.
+    /// The last line with this directive, which is the one that counts.
     fn get(&self, name: &str) -> Option<&Line> {
         self.named(name).last()
     }
 
-    /// Its value, unless that is empty.
+    /// A directive's value, unless that is empty.
     fn value(&self, name: &str) -> Option<&str> {
         self.get(name).map(Line::value).filter(|it| !it.is_empty())
     }

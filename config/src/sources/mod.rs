@@ -41,7 +41,7 @@ pub struct HostConfig {
 /// A command line of `store`.
 #[derive(Debug)]
 pub struct Parsed {
-    /// Its command and arguments. The error is a wrong flag, or the help.
+    /// The parsed command and its arguments. The error is a wrong flag, or the help.
     pub matches: std::result::Result<ArgMatches, clap::Error>,
     /// Empty unless the command starts nodes.
     pub host: HostConfig,

@@ -32,9 +32,9 @@ pub const UNIT_DIR: &str = "/var/lib/store";
 pub enum Launcher {
     /// A unit of systemd.
     Unit {
-        /// Its name.
+        /// The unit's name.
         name: String,
-        /// Whether it needs `systemctl --user`.
+        /// Whether the unit needs `systemctl --user`.
         is_of_user: bool,
     },
     /// Our image.

@@ -40,15 +40,15 @@ const LONG_LOAD_BYTES: u64 = 32 << 20;
 
 /// A node that a launch has tried to start.
 pub struct Started {
-    /// Its name.
+    /// The node's name.
     pub name: String,
     /// Load balancer or server.
     pub kind: NodeKind,
-    /// Whether it has never run before.
+    /// Whether the node has never run before.
     pub is_new: bool,
-    /// Its addresses for clients and for nodes, if it has got that far.
+    /// The node's addresses for clients and for nodes, once it has bound them.
     pub addresses: Option<[SocketAddr; 2]>,
-    /// Its process, or why it was not admitted.
+    /// The node's process, or why the node was not admitted.
     pub process: CommandResult<Background>,
 }
 
@@ -181,7 +181,7 @@ impl<'a> Launch<'a> {
             if let Some(cluster) =
                 location::cluster_of_folder(data_dir)?.filter(|_| options.has(JOIN))
             {
-                // It would adopt the cluster of whichever host reports first.
+                // A new load balancer would adopt the cluster of whichever host reports first.
                 founder::remember(data_dir, &name, cluster)?;
             }
             nodes.push(data_dir.node(&name));

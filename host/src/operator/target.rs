@@ -33,7 +33,7 @@ impl DataDirArgs {
     "Load balancers to ask, e.g. `a:5002,b` [default: see `store --help`]"
 )))]
 pub struct ClusterArgs {
-    /// Its load balancers.
+    /// The cluster's load balancers.
     #[command(flatten)]
     pub lbs: LbNames,
     /// A folder that knows it.

@@ -32,7 +32,7 @@ use crate::supervisor::{Foreground, Supervisor, Watchdog};
 const LOOK_AT_FIRST_EVERY: Duration = Duration::from_millis(10);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// The same while all nodes run in this process, and serve.
+/// The time between two looks while all nodes run in this process, and serve.
 const LOOK_AT_HOSTED_EVERY: Duration = Duration::from_secs(1);
 
 /// The time between two lookups of the names in `--join`, until this host is in a cluster.
@@ -43,13 +43,13 @@ const LEADER_WITHIN: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
-    /// It finds its own address, and those of the other hosts.
+    /// The host finds its own address, and those of the other hosts.
     Locating,
-    /// It opens its ports, and reads its data. Clients wait.
+    /// The host opens its ports, and reads its data. Clients wait.
     Loading,
-    /// Its nodes run. It waits for a leader, and for its server's vote.
+    /// The nodes run. The host waits for a leader, and for its server's vote.
     Joining,
-    /// It has said that it is ready, and restarts the nodes that die.
+    /// The host has reported that it is ready, and restarts the nodes that die.
     Serving,
     /// The load balancer answers its last requests. Then the server stops, and Redis's files are written.
     Stopping,
@@ -59,7 +59,7 @@ struct Host<'a> {
     process: &'a Foreground,
     /// The options as they were given.
     given: Config,
-    /// The same with today's addresses.
+    /// The configuration with the current addresses of all names.
     config: HostConfig,
     /// See [`launch::is_part`].
     is_part: bool,

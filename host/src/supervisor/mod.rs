@@ -47,9 +47,9 @@ use crate::process::program::{self, Program};
 
 /// Starts the nodes of a data folder. No other command changes the folder until this is dropped.
 pub struct Supervisor<'a> {
-    /// That folder.
+    /// The data directory whose nodes are started.
     pub data_dir: &'a DataDir,
-    /// A host without a disk has none.
+    /// The directory's lock. A host without a disk has none.
     lock: Option<CommandLock>,
     /// Set if this process is the folder's host.
     host: Option<&'a Foreground>,
@@ -61,7 +61,7 @@ impl<'a> Supervisor<'a> {
         Ok(Supervisor { data_dir, lock: Some(CommandLock::to_start(data_dir)?), host: None })
     }
 
-    /// The same in the process of the folder's host.
+    /// The supervisor within a host's own process. It waits for the lock, too.
     pub(crate) fn of_host(host: &'a Foreground) -> CommandResult<Self> {
         let data_dir = &host.data_dir;
         let lock = host.memory().is_none().then(|| CommandLock::to_start(data_dir)).transpose()?;

@@ -38,7 +38,7 @@ const NEIGHBOUR: &str = "cd volume && cksum other.rdb appendonlydir/other.aof.*"
 struct Own {
     /// None without a folder. After one volume was unpacked over another, any of theirs.
     states: Vec<Jobs>,
-    /// Whether they may give way to a file without a command.
+    /// Whether a clean stop has saved the data, so that a new file may replace them without a command.
     is_saved: bool,
 }
 
@@ -51,7 +51,7 @@ struct Life {
     jobs: Jobs,
     last_job: u32,
     own: Own,
-    /// The same for the copy of the volume, once there is one.
+    /// What the store's folder has in the copy of the volume, once there is one.
     copied: Option<Own>,
     steps: Vec<String>,
 }

@@ -16,7 +16,7 @@ pub(super) fn restart_all(from: Release) {
     home.client("get kept").expect(0).says("kept 1");
 }
 
-/// That release served only `tls-port`.
+/// Upgrades from a release that served only `tls-port`.
 pub(super) fn keep_the_plain_port_closed(from: Release) {
     let Some(old) = from.programs() else { return };
     let home = Background::new();

@@ -248,7 +248,7 @@ impl World {
         self.end_server(host, down);
     }
 
-    /// The same for the server alone.
+    /// Ends the server, and leaves the load balancer in its process running.
     fn end_server(&mut self, host: usize, down: Micros) {
         if self.hosts[host].is_fresh_and_up(self.now) {
             self.out.watch.trace.note(|| format!("h{host} crashes, a fresh one"));

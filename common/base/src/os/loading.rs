@@ -23,7 +23,7 @@ impl Drop for Loading {
     }
 }
 
-/// Whether it loads now.
+/// Whether this process is loading data.
 #[must_use]
 pub fn is_loading() -> bool {
     IS_LOADING.load(Ordering::Relaxed)

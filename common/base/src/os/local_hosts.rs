@@ -29,9 +29,9 @@ static OWN: Mutex<Option<LocalHost>> = Mutex::new(None);
 /// A running `store redis-server` or `store up --foreground`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LocalHost {
-    /// Where it serves clients.
+    /// The host's address for clients.
     pub client: SocketAddr,
-    /// Its data directory, unless it runs in memory.
+    /// The host's data directory. `None` with `--memory-only`.
     pub dir: Option<PathBuf>,
 }
 
@@ -65,7 +65,7 @@ fn listen() -> io::Result<()> {
     std::thread::Builder::new().name("discovery".to_owned()).spawn(answer).map(drop)
 }
 
-/// All of them, by their process ids.
+/// The hosts that run on this machine, ordered by process id.
 #[must_use]
 pub fn running() -> Vec<LocalHost> {
     let Ok(prefix) = prefix() else { return Vec::new() };

@@ -164,7 +164,7 @@ impl Accounts {
         })
     }
 
-    /// Those lines as a file. Redis can read the passwords of `default` that are `known`.
+    /// The text of an ACL file. The `known` passwords of `default` are hashed so that Redis reads them.
     pub(crate) fn file(&self, known: &[Vec<u8>]) -> String {
         let lines = self.with_rules.iter().map(|(name, account)| {
             let mut user = account.user.clone();

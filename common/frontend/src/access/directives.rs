@@ -16,7 +16,7 @@ use model::settings::{
 pub(crate) struct Parameter(usize);
 
 impl Parameter {
-    /// In a constant, a wrong name does not compile.
+    /// The parameter with this name. In a constant, an unknown name is a compile error.
     pub(crate) const fn named(name: &str) -> Parameter {
         let mut row = 0;
         while !ALL[row].name.eq_ignore_ascii_case(name) {
@@ -72,12 +72,12 @@ impl Directives {
         saved.map(|text| *locked(&self.text) = text).is_some()
     }
 
-    /// All of them, as a [`RedisConf`].
+    /// The host's directives, as the text of a [`RedisConf`].
     pub(crate) fn text(&self) -> Arc<str> {
         locked(&self.text).clone()
     }
 
-    /// The value of one, if the host has it.
+    /// The value of a directive, if the host's configuration gives it.
     pub(crate) fn own(&self, name: &str) -> Option<String> {
         RedisConf(&self.text()).get(name).map(str::to_owned)
     }

@@ -32,7 +32,7 @@ pub struct Translator {
     pub last_db: u8,
     /// The selected database of the Redis.
     db: i64,
-    /// Whether it passes on scripts, which old servers have logged in place of their writes.
+    /// Whether `EVAL` is passed on. Old versions of Redis log scripts in place of their writes.
     pub runs_scripts: bool,
     /// Whether a `MULTI` has had no `EXEC` yet.
     pub is_in_multi: bool,

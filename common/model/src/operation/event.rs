@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Integers are little-endian. The highest bit of `type` is [`Event::omits_value`], from format 5 on.
-//! That of `kind` is the 17th bit of `key_bytes`, from format 7 on.
+//! The highest bit of `kind` is the 17th bit of `key_bytes`, from format 7 on.
 
 use std::fmt;
 

@@ -246,7 +246,7 @@ impl ClusterSettings {
         kept
     }
 
-    /// Whether they come from a backup, and the first start has not brought its options yet.
+    /// Whether the settings come from a backup, and the first start's options are not adopted yet.
     pub fn is_restored(&self) -> bool {
         self.entries.contains_key(RESTORED)
     }

@@ -54,14 +54,14 @@ impl<'a> RedisConf<'a> {
         RedisConf(&self.0[self.at_start().0.len()..])
     }
 
-    /// The lines before those.
+    /// The lines before [`SAVED`]: the directives that the host was started with.
     #[must_use]
     pub fn at_start(self) -> Self {
         let lines = self.0.split_inclusive('\n').take_while(|line| !line.starts_with(SAVED));
         RedisConf(&self.0[..lines.map(str::len).sum()])
     }
 
-    /// Whether its users begin with all channels.
+    /// Whether `acl-pubsub-default` gives new users all channels.
     pub fn gives_all_channels(self) -> bool {
         self.get("acl-pubsub-default") == Some("allchannels")
     }
@@ -99,7 +99,7 @@ impl ClusterSettings {
         self.entry(&format!("{BY_CLIENT}{name}")).map(|entry| &*entry.value)
     }
 
-    /// The same for any directive, also one that is a setting.
+    /// The value that a client has given a directive, also one that is stored as a setting.
     pub fn by_client(&self, row: &Directive) -> Option<String> {
         let Some((setting, _)) = setting_for(row.name, "") else {
             return self.parameter(row.name).map(str::to_owned);

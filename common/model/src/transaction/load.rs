@@ -22,7 +22,7 @@ pub struct SnapshotPart {
     pub others: Vec<Section>,
     /// Whether the snapshot ends with them, and is sound.
     pub is_last: bool,
-    /// How many keys it stores.
+    /// The number of keys that this part stores.
     pub keys: u64,
     changes: Vec<u8>,
 }

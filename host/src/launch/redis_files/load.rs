@@ -26,12 +26,12 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    /// In a folder without a store.
+    /// A load into a data directory that has no store yet.
     pub(super) fn first(ledger: Ledger, source: Source) -> Self {
         Load { ledger, source, replacement: None }
     }
 
-    /// In place of the data of a single server, while no node runs.
+    /// A load that replaces the data of a single server. No node may run meanwhile.
     pub(super) fn instead_of(
         server: (Node, ServerSettings),
         ledger: Ledger,

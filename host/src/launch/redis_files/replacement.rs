@@ -20,7 +20,7 @@ use crate::data_dir::{DataDir, Node, RESTORING, ServerSettings};
 use crate::launch::founder;
 use crate::output::{CommandResult, Failure, complain};
 
-/// Begins the names of the folders with servers that were set aside.
+/// The prefix of the directories that keep replaced servers.
 const REPLACED: &str = "replaced";
 
 pub(super) struct Replacement {

@@ -37,7 +37,6 @@ impl DiskGauge {
             log_file: config.log_file.clone(),
             keystore_file: config.keystore_file.clone(),
             reserve: config.dir.join(reserve::FILE_NAME),
-
             ..DiskGauge::default()
         });
         drop(gauge.measure_and_pause());

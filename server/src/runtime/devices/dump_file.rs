@@ -27,7 +27,7 @@ pub(crate) struct DumpFile {
 
 /// The moment from which save points count.
 struct LastSave {
-    /// That of a failed attempt, too, so that a full disk is not tried each second.
+    /// The time of the last attempt. A failed one counts, so a full disk is not tried each second.
     tried_at_s: u64,
     writes: u64,
     /// Whether this process has written the file. Until then it may lack any number of writes.
@@ -74,12 +74,12 @@ impl DumpFile {
         Ok(Some(this))
     }
 
-    /// Whether the checkpoint that begins now is one of those.
+    /// Whether the checkpoint that begins now must also write `dump.rdb`.
     pub(super) fn is_wanted(&self) -> bool {
         self.saves.is_pending()
     }
 
-    /// Writes it, unless it would take the space that checkpoints need.
+    /// Writes `dump.rdb`, unless it would take the space that checkpoints need.
     pub(super) fn write(&self, state: &Frozen, stops: &AtomicBool) {
         let mut last = locked(&self.last);
         let writes = self.status(|it| it.writes);

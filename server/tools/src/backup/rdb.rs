@@ -138,7 +138,7 @@ pub(super) fn write_field_expiries(frozen: &Frozen, out: &mut dyn Write) -> io::
 pub struct Origin {
     /// The cluster.
     pub cluster: ClusterId,
-    /// Its last entry that counts.
+    /// The index of the last entry whose effects are in the file.
     pub index: u64,
 }
 

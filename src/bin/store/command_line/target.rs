@@ -23,7 +23,6 @@ impl Command {
             Command::User(args) => Some(&mut args.cluster),
             Command::Removelb(args) => Some(&mut args.cluster),
             Command::Migrate(args) => Some(&mut args.cluster),
-
             Command::ResetTime(args) | Command::ClearRivals(args) => Some(args),
             _ => None,
         }
@@ -38,12 +37,11 @@ impl Command {
             Command::Log(args) => Some(&mut args.data_dir),
             Command::Keystore(args) => Some(&mut args.data_dir),
             Command::Verify(args) => Some(&mut args.data_dir),
-
             other => Some(&mut other.cluster()?.data_dir),
         }
     }
 
-    /// Whether it only reads the cluster, so that the wrong one would take no harm.
+    /// Whether the command only reads, so that guessing the wrong cluster does no harm.
     fn may_guess(&self) -> bool {
         match self {
             Command::Status(_) | Command::Doctor(_) | Command::Backup(_) => true,
@@ -92,7 +90,7 @@ impl Invocation {
             local_hosts::choose(lbs::DEFAULT, true).map_err(Failure::usage)?
         {
             complain!("store: asking {client}, the store that runs on this machine");
-            // It may be another user's.
+            // The directory may be another user's, and so unreadable.
             args.data_dir.dir = dir.filter(|it| has_nodes(it));
             if !args.data_dir.is_given() {
                 args.lbs = client.into();

@@ -324,7 +324,7 @@ pub struct Saves(Arc<Numbers>);
 struct Numbers {
     wanted: AtomicU64,
     awaited: AtomicU64,
-    /// The last one whose state is in the RDB file.
+    /// The number of the last checkpoint whose state is in the RDB file.
     dumped: AtomicU64,
     rewrite: AtomicU64,
     begun: AtomicU64,
@@ -358,11 +358,11 @@ pub struct DumpStatus {
     pub follows: bool,
     /// The value of `save`, if a client has set one.
     pub save: Option<String>,
-    /// The same for `appendonly`.
+    /// The value of `appendonly`, if a client has set one.
     pub appendonly: Option<bool>,
     /// What the data need of a Redis.
     pub features: Features,
-    /// Whether the Redis before this store could not load them.
+    /// Whether the Redis that this store replaced could not load the data.
     pub has_no_way_back: bool,
 }
 
@@ -395,7 +395,7 @@ impl Saves {
         number
     }
 
-    /// The same for a client that waits for it.
+    /// Requests a checkpoint for which a client waits, so it is written at full speed.
     pub fn request_now(&self) -> u64 {
         let number = self.request();
         self.0.awaited.fetch_max(number, Relaxed);
@@ -412,7 +412,7 @@ impl Saves {
         self.0.rewrite.fetch_max(self.request(), Relaxed);
     }
 
-    /// As in Redis, clients see a rewrite until the files are as `appendonly yes` needs them.
+    /// Handles `CONFIG SET appendonly yes`. As in Redis, INFO shows a rewrite until the files are ready.
     pub fn turn_aof_on(&self) {
         if self.dump().as_mut().is_some_and(|it| it.appendonly.replace(true) != Some(true)) {
             self.request();
@@ -429,7 +429,7 @@ impl Saves {
         self.0.dump.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether there is such a file, and `holds` is true of it.
+    /// Whether the server keeps an RDB file whose status satisfies `holds`.
     pub fn is_dump(&self, holds: fn(&DumpStatus) -> bool) -> bool {
         self.dump().as_ref().is_some_and(holds)
     }

@@ -7,7 +7,7 @@ use crate::settings::values::{EvictionPolicy, KeyspaceEvents};
 /// One directive.
 #[derive(Clone, Copy, Debug)]
 pub struct Directive {
-    /// Its name in lower case.
+    /// The directive's name, in lower case.
     pub name: &'static str,
     alias: Option<&'static str>,
     /// The type of its value.
@@ -33,14 +33,14 @@ pub enum Scope {
     Start,
     /// By `CONFIG SET`, for the whole cluster.
     Cluster,
-    /// The same, for a number that each client port obeys.
+    /// By `CONFIG SET`, and the value is a number that each client port obeys.
     Port,
 }
 
 /// What a directive does.
 #[derive(Clone, Copy, Debug)]
 pub enum Effect {
-    /// It works as this text of the manual says.
+    /// The directive works as this text of the manual says.
     Used(&'static str),
     /// Nothing, for this reason.
     Ignored(&'static str),
@@ -110,7 +110,7 @@ impl Directive {
         Directive { is_lenient: true, ..self }
     }
 
-    /// Its name, and its alias if it has one.
+    /// The directive's name, and its alias if it has one.
     pub fn names(&self) -> impl Iterator<Item = &'static str> + use<> {
         std::iter::once(self.name).chain(self.alias)
     }
@@ -121,12 +121,12 @@ impl Directive {
             .map_or_else(|| value.to_owned(), |it| it.1.unwrap_or_default())
     }
 
-    /// Whether it has an effect.
+    /// Whether the directive has an effect.
     pub fn is_used(&self) -> bool {
         matches!(self.effect, Effect::Used(_))
     }
 
-    /// Whether `CONFIG SET` changes it.
+    /// Whether `CONFIG SET` can change the directive.
     pub fn is_mutable(&self) -> bool {
         self.scope >= Scope::Cluster
     }

@@ -22,7 +22,7 @@ pub fn parameters() -> impl Iterator<Item = &'static Directive> {
     ALL.iter().filter(|it| it.scope != Scope::File)
 }
 
-/// The one of them with this name or alias.
+/// The directive that `CONFIG` knows by this name or alias.
 pub fn parameter(name: &[u8]) -> Option<&'static Directive> {
     find(name).filter(|it| it.scope != Scope::File)
 }

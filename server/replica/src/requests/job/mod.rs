@@ -41,7 +41,7 @@ pub(crate) struct Job {
     pub(super) lapses_at: Duration,
     /// The sender and its number, if the batch was forwarded to this server.
     pub(super) forwarded: Option<ForwardId>,
-    /// Whether it has come past the router in this process, which can send it elsewhere or later.
+    /// Whether the batch bypassed the router in this process, which can still retry it.
     pub(super) is_direct: bool,
     /// Set if its sender confirms the leader. It then drops the replies unless this mandate holds.
     pub(super) mandate: Option<Mandate>,

@@ -6,25 +6,25 @@
 use super::ledger::Progress;
 use super::{Ledger, Source};
 
-/// What a start does.
+/// Which data a start serves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Choice {
-    /// It serves the store, which has the same data.
+    /// The store's. The file has the same data.
     Same,
-    /// It serves the store. The file has an earlier state of that.
+    /// The store's. The file has an earlier state of them.
     Older,
-    /// It serves the store beside a foreign file.
+    /// The store's, beside a foreign file that is tolerated.
     Beside,
-    /// It serves the file: this is a restore, or a Redis has run.
+    /// The file's: an operator has restored it, or a Redis has run.
     File,
-    /// Each has data that the other lacks, so a person must choose.
+    /// None. The file and the store each have data that the other lacks, so the operator must choose.
     Conflict,
 }
 
 /// Compares `source` with a store. Reading its `progress` takes long, so a usual start does without.
 ///
 /// # Errors
-/// Those of `progress`.
+/// `progress` fails.
 pub fn choose<E>(
     ledger: &Ledger,
     source: &Source,

@@ -28,16 +28,16 @@ pub struct Layout {
     /// How many databases Redis would have.
     #[serde(default = "usual_databases")]
     pub databases: u32,
-    /// `None` without that directive.
+    /// The save points. `None` without the directive `save`.
     pub save: Option<Vec<SavePoint>>,
 }
 
 /// A snapshot is due after both so many seconds and so many writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SavePoint {
-    /// Since the last snapshot.
+    /// The least time since the last snapshot.
     pub seconds: u64,
-    /// Since then, too.
+    /// The least number of writes since the last snapshot.
     pub writes: u64,
 }
 

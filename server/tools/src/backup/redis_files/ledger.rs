@@ -17,21 +17,21 @@ use storage::files::{self, Disk};
 use super::predecessor::Predecessor;
 use super::{Layout, SavePoint, Source};
 
-/// Its name in the data folder.
+/// The ledger's file in the data directory.
 const FILE_NAME: &str = "redis-files.json";
 
-/// Those of a Redis without the directive `save`.
+/// The save points of a Redis without the directive `save`.
 const SAVE_POINTS: &str = "3600 1 300 100 60 10000";
 
-/// See the top of this file.
+/// The store's durable record of Redis's files, and of its own last clean stop.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Ledger {
     #[serde(skip)]
     pub(super) data_dir: PathBuf,
-    /// That of the last start. On disk, its `dir` is relative if the data folder is in there.
+    /// The layout of the last start. On disk, its `dir` is relative if the data folder is in there.
     pub layout: Layout,
-    /// Whether that start had one server, and no other host.
+    /// Whether the last start had one server, and no other host.
     pub is_single: bool,
     /// Set if the store began with Redis's files.
     pub(super) predecessor: Option<Predecessor>,
@@ -68,7 +68,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// That of this state.
+    /// The progress of this state.
     pub fn of(cluster: ClusterId, state: &Frozen) -> Self {
         let at = state.position();
         Progress { cluster, index: at.applied, writes: at.writes, cas: at.cas_counter }
@@ -80,10 +80,10 @@ impl Progress {
 }
 
 impl Ledger {
-    /// That of a data folder. `None` if the store has never run in Redis's place.
+    /// Reads the ledger of a data directory. `None` if the store has never run in Redis's place.
     ///
     /// # Errors
-    /// It cannot be read.
+    /// The ledger cannot be read.
     pub fn read(data_dir: &Path) -> anyhow::Result<Option<Ledger>> {
         let path = data_dir.join(FILE_NAME);
         let text = match files::read(&path) {
@@ -98,10 +98,10 @@ impl Ledger {
         Ok(Some(ledger))
     }
 
-    /// The same for a start with these directives.
+    /// Reads or creates the ledger for a start with this layout.
     ///
     /// # Errors
-    /// It cannot be read.
+    /// The ledger cannot be read.
     pub fn open(
         data_dir: &Path,
         mut layout: Layout,
@@ -132,10 +132,10 @@ impl Ledger {
         Ok(ledger)
     }
 
-    /// Writes it durably.
+    /// Writes the ledger durably.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// The ledger cannot be written.
     pub fn record(&self) -> anyhow::Result<()> {
         let mut stored = self.clone();
         let leads_there =
@@ -182,7 +182,7 @@ impl Ledger {
     /// Notes that the store goes on with the data of `source`. A snapshot beside the AOF has older ones.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// The ledger cannot be written.
     pub fn note_load(&mut self, source: &Source) -> anyhow::Result<()> {
         self.predecessor = Some(Predecessor::of(source, &self.layout, self.predecessor.as_ref())?);
         self.loaded = Vec::from_iter(source.fingerprint());

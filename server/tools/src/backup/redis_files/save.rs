@@ -20,24 +20,24 @@ use super::source::{FOREIGN, KEPT};
 use super::{Ledger, Source, aof};
 use crate::backup::rdb::{Items, Origin, write_field_expiries};
 
-/// Ends the name of the snapshot at a server that no longer leads.
+/// The suffix of the snapshot at a server that no longer leads.
 const OUTDATED: &str = ".outdated";
 
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// Writes one state of a server.
+/// Writes one state of a server as Redis's files.
 pub struct Saver<'a> {
-    /// That of its data folder.
+    /// The ledger of the server's data directory.
     pub ledger: &'a mut Ledger,
-    /// Its name.
+    /// The server's name.
     pub server: &'a str,
-    /// Its cluster.
+    /// The server's cluster.
     pub cluster: ClusterId,
-    /// Its data.
+    /// The data to write.
     pub state: &'a Frozen,
-    /// The space that it needs for its own files, to go on taking writes.
+    /// The space that the server needs for its own files, to go on taking writes.
     pub needed_bytes: u64,
-    /// Ends the work early.
+    /// Set when the server stops, which aborts the write.
     pub stops: &'a AtomicBool,
 }
 
@@ -45,7 +45,7 @@ impl Saver<'_> {
     /// Writes the snapshot, and returns its path.
     ///
     /// # Errors
-    /// It does not fit, or the disk fails. The old one stays then.
+    /// The snapshot does not fit, or the disk fails. The old snapshot stays then.
     pub fn snapshot(&mut self) -> anyhow::Result<PathBuf> {
         let path = self.ledger.layout.snapshot();
         let room = self.room_for(&path);
@@ -59,7 +59,7 @@ impl Saver<'_> {
     /// Writes the AOF of a server that has stopped, and returns its path.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// A file cannot be written or renamed.
     pub fn aof(&mut self) -> anyhow::Result<PathBuf> {
         // Redis and Valkey have two forms for these in a snapshot, but the same command.
         let base = self.outline(false)?;
@@ -91,7 +91,7 @@ impl Saver<'_> {
     /// Notes that the server has stopped, and that the file which Redis would load has all its data.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// A file cannot be written or renamed.
     pub fn note_stop(&mut self) -> anyhow::Result<()> {
         let layout = &self.ledger.layout;
         let files =
@@ -183,7 +183,7 @@ impl Saver<'_> {
 /// unless only a client has turned `appendonly` on: then Redis would replace it, too.
 ///
 /// # Errors
-/// Those of the disk.
+/// A file cannot be written or renamed.
 pub fn guard_aof(ledger: &mut Ledger, cluster: ClusterId) -> anyhow::Result<()> {
     let place = aof_place(ledger);
     let is_foreign = ledger.foreign(Some(cluster)).contains(&place);
@@ -205,7 +205,7 @@ pub fn guard_aof(ledger: &mut Ledger, cluster: ClusterId) -> anyhow::Result<()> 
 /// Renames the snapshot that `server` has written, because another server gets the saves from now on.
 ///
 /// # Errors
-/// Those of the disk.
+/// A file cannot be written or renamed.
 pub fn outdate(ledger: &Ledger, server: &str) -> anyhow::Result<()> {
     let path = ledger.layout.snapshot();
     if ledger.writer.as_deref().is_none_or(|it| it == server)

@@ -12,13 +12,13 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::aof;
 use crate::backup::rdb::Origin;
 
-/// Ends the name of the copy of the files that were loaded first.
+/// The suffix of the copy of the files that the store first loaded.
 pub const LOADED: &str = ".loaded-1";
 
-/// The same for the last file of the store's own that may have been put back as a backup.
+/// The suffix of the copy of the store's own file that may have been put back as a backup.
 pub const KEPT: &str = ".kept";
 
-/// The same for the last foreign file that the store has replaced.
+/// The suffix of the copy of the last foreign file that the store has replaced.
 pub(super) const FOREIGN: &str = ".foreign";
 
 /// A fingerprint covers so many bytes at each end of a file. A snapshot ends with its checksum.
@@ -39,7 +39,7 @@ impl Source {
     /// What a user means by this file or folder.
     ///
     /// # Errors
-    /// It cannot be read, or is only a part of an AOF.
+    /// The path cannot be read, or names only a part of an AOF.
     pub fn at(path: &Path) -> anyhow::Result<Source> {
         let name = path.display();
         let has_extension = |wanted: &str| path.extension().is_some_and(|it| it == wanted);
@@ -82,7 +82,7 @@ impl Source {
         }
     }
 
-    /// Those that exist, and last its manifest.
+    /// The data files that exist, followed by the file that Redis opens first.
     pub(super) fn files(&self) -> Vec<PathBuf> {
         let mut files = self.parts().unwrap_or_default();
         files.retain(|it| it.exists() && it != self.path());
@@ -90,7 +90,7 @@ impl Source {
         files
     }
 
-    /// Whether it has no data, and only keeps Redis from starting.
+    /// Whether this AOF is a guard: it has no data, and only keeps Redis from starting.
     pub fn is_guard(&self) -> bool {
         !matches!(self, Source::Snapshot(_))
             && self.parts().is_ok_and(|it| it.iter().any(|it| aof::is_guard(it)))
@@ -141,10 +141,10 @@ impl Source {
         }
     }
 
-    /// Durably makes that copy, in place of an earlier one. Hard links stand in for it where they work.
+    /// Durably copies the files to [`Source::copy`], in place of an earlier copy. Uses hard links if it can.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// The copy cannot be written.
     pub fn keep(&self, suffix: &str) -> anyhow::Result<Source> {
         let copy = self.copy(suffix);
         let folder = folder_of(copy.path());
