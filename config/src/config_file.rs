@@ -47,6 +47,13 @@ impl ConfigFile {
     pub(crate) fn read(path: &Path) -> Result<ConfigFile> {
         let bytes = text_file::read(path)
             .map_err(|error| Error(format!("{error}; --config names the configuration file")))?;
+        // An earlier process has drained it, and its options may be those that close the store.
+        if bytes.is_empty() && path != "/dev/null" && crate::piped::is_piped(path) {
+            let path = path.display();
+            return Err(Error(format!(
+                "{path}: each node reads --config, but a pipe can be read only once: name a regular file"
+            )));
+        }
         let mut file = ConfigFile { path: path.to_owned(), values: BTreeMap::new() };
         if bytes.len() > MAX_BYTES {
             return Err(file.error(1, "it has more than 1 MiB, so it is no configuration file"));

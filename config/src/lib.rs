@@ -15,6 +15,7 @@
 //! | `record` | options as text, for a node's directory and for other processes |
 //! | `config` | the typed values |
 //! | `config_file` | the TOML file |
+//! | `piped` | files that can be read only once |
 //! | `commands` | which command takes which options |
 //! | `options`, `key` | one row for each option, and the columns of a row |
 //! | `values`, `error` | the parsers of values, and their error |
@@ -25,6 +26,7 @@ mod config_file;
 mod error;
 mod key;
 pub mod options;
+mod piped;
 mod precedence;
 mod record;
 mod redis;
@@ -35,6 +37,7 @@ pub use commands::Starter;
 pub use config::Config;
 pub use error::Error;
 pub use key::{Definition, Key, NodeKind, Origin, Value};
+pub use piped::PIPED_CONFIG;
 pub use precedence::{resolve, resume};
 pub use record::Record;
 pub use redis::RedisConfig;

@@ -77,6 +77,7 @@ pub(super) const ORDER: &[(&str, &[&str])] = &[
             "record",
             "config",
             "config_file",
+            "piped",
             "commands",
             "options",
             "key",

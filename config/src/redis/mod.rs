@@ -20,8 +20,8 @@ use line::Line;
 use tools::backup::redis_files::Layout;
 
 use crate::error::{Error, Result};
-use crate::options;
 use crate::values::Wanted;
+use crate::{options, piped};
 
 /// How deep files may include each other.
 const MAX_DEPTH: usize = 8;
@@ -35,6 +35,8 @@ pub struct RedisConfig {
     pub is_server: bool,
     /// The absolute path of the redis.conf.
     pub config_file: Option<PathBuf>,
+    /// The text of a redis.conf that came from a pipe, for [`PIPED_CONFIG`](crate::PIPED_CONFIG).
+    pub piped: Option<OsString>,
     /// `requirepass`. Empty: the earlier one ends.
     pub password: Option<String>,
     /// The files that Redis would have. `None` unless the directives are a whole configuration.
@@ -58,6 +60,7 @@ pub(crate) struct Directives {
     lines: Vec<Line>,
     is_server: bool,
     config_file: Option<PathBuf>,
+    piped: Option<OsString>,
     has_file: bool,
     warnings: Vec<String>,
 }
@@ -103,7 +106,7 @@ impl Directives {
                 _ if line.name == "user" => true,
                 [b'-', letter, ..] if letter.is_ascii_alphabetic() => line.values.is_empty(),
                 // Otherwise a flag without effect could hide the file, and the password in it.
-                word => line.values.is_empty() || !word.ends_with(b".conf"),
+                word => line.values.is_empty() || word != b"-" && !word.ends_with(b".conf"),
             }) {
                 let value = value.to_str().ok_or_else(|| line.error("it is not UTF-8"))?;
                 line.values.push(value.to_owned());
@@ -126,18 +129,27 @@ impl Directives {
         // This one is the image's default, so a file overrides it.
         variable("protected-mode").into_iter().try_for_each(|line| self.add(line, 0))?;
         for file in files {
-            self.read_file(file, 0)?;
-            self.config_file = std::path::absolute(file).ok();
+            if piped::is_piped(file) {
+                let inherited = find_variable(piped::OPTION).map(|(_, text)| text);
+                let text = piped::read(file, inherited).map_err(|it| unreadable(file, &it))?;
+                self.add_text(file, text.as_encoded_bytes(), 0)?;
+                self.piped = Some(text);
+            } else {
+                self.read_file(file, 0)?;
+                self.config_file = std::path::absolute(file).ok();
+            }
         }
         let typed = std::mem::take(&mut self.typed);
         variable("requirepass").into_iter().chain(typed).try_for_each(|line| self.add(line, 0))
     }
 
     fn read_file(&mut self, path: &Path, depth: usize) -> Result {
+        let text = text_file::read_decoded(path).map_err(|it| unreadable(path, &it))?;
+        self.add_text(path, &text, depth)
+    }
+
+    fn add_text(&mut self, path: &Path, text: &[u8], depth: usize) -> Result {
         self.has_file = true;
-        let text = text_file::read_decoded(path).map_err(|error| {
-            Error(format!("{}: {error}; a redis.conf is expected there", path.display()))
-        })?;
         for (number, text) in (1..).zip(text.split(|byte| *byte == b'\n')) {
             if let Some(line) = Line::of_file(text, &format!("{}, line {number}", path.display()))?
             {
@@ -201,6 +213,10 @@ impl Directives {
     fn path(&self, path: &str) -> PathBuf {
         Path::new(self.value("dir").unwrap_or_default()).join(path)
     }
+}
+
+fn unreadable(path: &Path, error: &std::io::Error) -> Error {
+    Error(format!("{}: {error}; a redis.conf is expected there", path.display()))
 }
 
 /// Whether the file of `--config` is Redis's. Ours may have any name.

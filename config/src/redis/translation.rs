@@ -52,6 +52,7 @@ impl Directives {
             redis: RedisConfig {
                 is_server: self.is_server,
                 config_file: self.config_file.clone(),
+                piped: self.piped.clone(),
                 ..RedisConfig::default()
             },
             is_whole: self.is_server || self.has_file,

@@ -2,6 +2,7 @@
 //! `node/auto_restart.rs` decides when.
 
 use std::cell::Cell;
+use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
@@ -18,6 +19,9 @@ const RESTARTED: &str = "STORE_BEGAN_AGAIN";
 
 /// Set for a program that was restarted after a panic: the panic's message.
 const PANICKED: &str = "STORE_PANICKED";
+
+/// The redis.conf that this process has read from a pipe, which a later start cannot read again.
+pub(crate) static PIPED: OnceLock<OsString> = OnceLock::new();
 
 /// When the node of this process began to serve.
 pub(crate) static SERVES_SINCE: OnceLock<Instant> = OnceLock::new();
@@ -53,6 +57,7 @@ pub(crate) fn same_line(program: &Path) -> Command {
     let mut line = super::arguments::ALL.iter().cloned();
     let mut command = Command::new(program);
     command.arg0(line.next().unwrap_or_else(|| program.into())).args(line);
+    command.envs(PIPED.get().map(|text| (config::PIPED_CONFIG, text)));
     if systemd::listens() && !systemd::waits() {
         command.env(systemd::STARTED, "1");
     }

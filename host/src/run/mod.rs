@@ -30,6 +30,9 @@ use crate::supervisor::Foreground;
 /// instead if its nodes need no such process, or the data directory has running nodes already.
 pub fn run(mut config: HostConfig) -> CommandResult<Option<HostConfig>> {
     let data_dir = DataDir::at(&config.options.dir())?;
+    if let Some(text) = config.redis.piped.take() {
+        reexec::PIPED.get_or_init(|| text);
+    }
     memory_only::choose(&mut config, &data_dir)?;
     let has_disk = !config.options.get(MEMORY_ONLY);
     if has_disk {

@@ -9,7 +9,7 @@ use support::cluster::PATIENCE;
 use support::eventually;
 use support::foreground::Foreground;
 use support::memcached::Connection;
-use support::process::{command, store_program};
+use support::process::{command, run, store_program};
 use support::resp::Redis;
 
 use super::acl::{play, start};
@@ -55,6 +55,31 @@ fn a_rewrite_keeps_the_comments_and_holds_without_the_stores_files() {
         fs::remove_file(home.cwd().join("redis.conf")).unwrap();
         play(&mut client, "CONFIG REWRITE -> redis.conf: No such file");
     }
+}
+
+#[test]
+fn a_configuration_from_a_pipe_holds_in_the_background_and_after_a_restart() {
+    for source in ["-", "/dev/stdin", "/dev/fd/3 3<&0"] {
+        let home = Background::new();
+        let (ip, port) = (home.lb.ip(), home.lb.port());
+        let conf = "# Ours\ndaemonize yes\nuser default on >pw ~* +@all";
+        let line = format!("echo '{conf}' | store redis-server {source} --bind {ip} --port {port}");
+        run("sh", home.cwd(), &["-c", &line]).expect(0);
+        for _ in 0..2 {
+            play(
+                &mut Redis::open(home.lb).unwrap(),
+                "GET a -> -NOAUTH
+                 AUTH pw; CONFIG REWRITE -> +OK; -ERR The server is running without",
+            );
+            home.store("restart --all --force").expect(0);
+        }
+    }
+    let home = Background::new();
+    let line = format!(
+        "echo 'max-connections = 9' | store up --servers 1 --ip {} --config /dev/fd/3 3<&0",
+        home.lb.ip()
+    );
+    assert_ne!(run("sh", home.cwd(), &["-c", &line]).complains("name a regular file").code, 0);
 }
 
 #[test]

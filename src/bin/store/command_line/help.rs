@@ -30,7 +30,7 @@ const REDIS_SERVER: &str = "Run in Redis's place, with its redis.conf, its flags
 
 /// The options of `store up` that its page shows, each with what it means there.
 const OPTIONS_OF_REDIS_SERVER: [(&str, &str); 5] = [
-    ("redis_conf", "A configuration file of Redis or Valkey"),
+    ("redis_conf", "A configuration file of Redis or Valkey, or - for standard input"),
     ("memory-only", "Write no file, and lose all data at a stop: for caches, CI and secrets"),
     ("join", "All hosts of a new cluster, e.g. `a,b,c`, or any of a running one"),
     ("ip", "Address by which the other hosts know this one"),

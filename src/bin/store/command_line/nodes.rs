@@ -39,7 +39,7 @@ pub(crate) struct UpArgs {
     /// STORE_REQUIREPASS keeps it out of the list of processes
     #[arg(long, value_name = "PASSWORD")]
     requirepass: Option<String>,
-    /// A configuration file of Redis or Valkey
+    /// A configuration file of Redis or Valkey, or - for standard input
     #[arg(value_hint = ValueHint::FilePath, value_name = "REDIS.CONF")]
     redis_conf: Option<PathBuf>,
     /// Then run a client and a job queue, kill and restart the leader, and tell what they saw
