@@ -37,7 +37,13 @@ fn commands_find_the_only_host_but_never_guess_what_to_destroy() {
     for line in ["store status", "store doctor", "client get color"] {
         types(line).expect(2).complains("127.0.0.1:6379 in ").complains("127.0.0.1:6380 in ");
     }
+    types("store backup other --from a/store-data/srv-1").expect(0);
     types("store down --dir a && store down --dir b").expect(0);
+
+    types("store redis-server --memory-only --daemonize yes --pidfile pid").expect(0);
+    let refused = types("store backup none");
+    types("kill $(cat pid)").expect(0);
+    refused.expect(1).complains("--memory-only");
 }
 
 #[test]

@@ -75,6 +75,7 @@ fn a_snapshot_is_loaded_saved_and_written_at_the_end() {
     eventually("a save point", PATIENCE, || {
         has(&home, "d/my.rdb", "fifth").then_some(()).ok_or_else(String::new)
     });
+    home.store("restore d/my.rdb --dir d").expect(1).complains("add --replace");
     home.store("restore d/my.rdb --replace --dir d").expect(1).complains("is in use");
     drop(up);
 

@@ -48,8 +48,14 @@ impl Load {
     ) -> CommandResult {
         let began = Instant::now();
         let mut state = read(&self.source, Some(&self.ledger.layout)).map_err(|failure| {
-            let advice = "Nothing was loaded, and Redis's files are unchanged. To start without their \
-                          data, move them away";
+            let is_redis_file = self.ledger.layout.source().as_ref() == Some(&self.source);
+            let advice = match is_redis_file {
+                true => {
+                    "Nothing was loaded, and Redis's files are unchanged. To start without their data, \
+                     move them away"
+                }
+                false => "Nothing was loaded, and the store keeps its data",
+            };
             Failure { message: format!("{}. {advice}", failure.message), ..failure }
         })?;
         self.keep_first();

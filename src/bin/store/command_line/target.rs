@@ -44,7 +44,8 @@ impl Command {
     /// Whether the command only reads, so that guessing the wrong cluster does no harm.
     fn may_guess(&self) -> bool {
         match self {
-            Command::Status(_) | Command::Doctor(_) | Command::Backup(_) => true,
+            Command::Status(_) | Command::Doctor(_) => true,
+            Command::Backup(args) => args.from.is_none(),
             Command::Config(args) => matches!(args.action, ConfigAction::Get),
             Command::User(args) => matches!(args.action, UserAction::List),
             _ => false,
@@ -85,10 +86,16 @@ impl Invocation {
             return Ok(());
         }
         let may_guess = self.command.may_guess();
+        let is_backup = matches!(self.command, Command::Backup(_));
         let Some(args) = self.command.cluster().filter(|_| may_guess) else { return Ok(()) };
         if let Some(LocalHost { client, dir }) =
             local_hosts::choose(lbs::DEFAULT, true).map_err(Failure::usage)?
         {
+            if is_backup && dir.is_none() {
+                return Err(Failure::refused(format!(
+                    "the store at {client} runs with --memory-only: redis-cli --rdb fetches a copy"
+                )));
+            }
             complain!("store: asking {client}, the store that runs on this machine");
             // The directory may be another user's, and so unreadable.
             args.data_dir.dir = dir.filter(|it| has_nodes(it));

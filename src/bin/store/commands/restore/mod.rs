@@ -20,6 +20,7 @@ use host::output::{self, CommandResult, Failure, say, suggestions, time};
 use host::process::logging;
 use indicatif::HumanBytes;
 use lb::cluster::saved_state::{self};
+use model::rdb::Snapshot;
 use nix::unistd::Uid;
 use storage::backup_file;
 use storage::keystore_file::KeystoreFileError;
@@ -43,9 +44,22 @@ pub(crate) fn run(args: &RestoreArgs) -> CommandResult {
         say!("The next start serves the data of {}.", file.display());
         return Ok(());
     }
+    if let Some(file) = args.file.as_ref().filter(|it| is_rdb(it)) {
+        return Err(Failure::refused(format!(
+            "{} is a snapshot of Redis, not a backup of a store: add --replace to give its data to a \
+             stopped `store redis-server`. `store migrate --from FILE` copies it into any running cluster",
+            file.display()
+        )));
+    }
     let data_dir = in_new_folder(args.data_dir.dir(), &args.name, |it| make(args, it))?;
     advise(args, &data_dir);
     Ok(())
+}
+
+/// Whether a regular file begins like a snapshot of Redis or Valkey.
+fn is_rdb(path: &Path) -> bool {
+    path.is_file()
+        && fs::File::open(path).is_ok_and(|it| Snapshot::open(io::BufReader::new(it)).is_ok())
 }
 
 /// Lets `make` create the server `name` in the unused data folder `dir`, and cleans up if that fails.
