@@ -123,7 +123,7 @@ function failure(Redis $c): void
 /** Each way to write must raise at a limit. The value makes a pipeline take several batches. */
 function limits(): void
 {
-    $key = str_repeat('k', 5000);
+    $key = str_repeat('k', 70000);
     $script = "redis.call('incr', 'torn') redis.pcall('rpush', KEYS[1], ARGV[1])";
     foreach (['v', str_repeat('v', 500000)] as $value) {
         foreach ([
