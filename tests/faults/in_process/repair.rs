@@ -38,7 +38,13 @@ fn is_whole(trio: &Trio, id: u64, values: usize) {
     for number in 0..values {
         assert!(client.get(&format!("key-{number}")) == value(number), "key-{number}");
     }
-    assert_eq!(trio.stat(id, "trouble"), "-");
+    // The work of a repair can make a debug build report a slow CPU for a while.
+    let mut trouble = String::new();
+    eventually("its CPU keeps up", || {
+        trouble = trio.stat(id, "trouble");
+        trouble != "slow-cpu"
+    });
+    assert_eq!(trouble, "-");
     assert_eq!(trio.stat(id, "curr_items"), values.to_string());
 }
 
