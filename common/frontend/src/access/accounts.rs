@@ -53,6 +53,11 @@ impl Accounts {
         let mut users = BTreeMap::from_iter(
             settings.acl_users(conf).map(|(name, text)| (name.as_bytes(), text)),
         );
+        // A stricter port stays closed if a client removes the password, so that of its file must work.
+        if is_stricter && !settings.needs_login_by(conf) {
+            let in_file = own.users().map(|(name, text)| (name.as_bytes(), text));
+            users.extend(in_file.filter(|(name, _)| is_default(name)));
+        }
         if !needs_login {
             if users.is_empty() && renames.is_empty() {
                 return None;
@@ -240,6 +245,16 @@ mod tests {
         // After a change by files alone, each node's own file counts again.
         adopt(&mut settings, b"third");
         assert!(port(&settings, b"app:fourth").log_in(b"app", b"fourth").is_some());
+    }
+
+    #[test]
+    fn the_password_of_a_file_that_the_cluster_lacks_works_after_a_client_has_removed_it() {
+        let own = format!("{CLOSED}\t#{}", Password::of(b"secret").text());
+        let mut settings = ClusterSettings::default();
+        settings.set_by_client(1, b"user.default", b"acl\t0\ton\tnopass\t+get");
+        let all = Accounts::in_force((None, RedisConf(&own)), &settings, None).unwrap();
+        assert!(all.anonymous().is_none() && all.log_in(b"default", b"other").is_none());
+        assert!(all.log_in(b"default", b"secret").is_some());
     }
 
     #[test]
