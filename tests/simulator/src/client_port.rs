@@ -113,16 +113,24 @@ type Sent = Vec<(LinkId, Bytes)>;
 type Answers = Arc<Mutex<Vec<(u64, Finished)>>>;
 
 /// A client's connection.
-struct Slip {
+pub(crate) struct Slip {
     batch: u64,
-    bytes: usize,
+    /// The part of `held` that is this batch's.
+    bytes: AtomicUsize,
     held: Arc<AtomicUsize>,
     answers: Answers,
 }
 
+impl Slip {
+    /// Stops counting the batch among those that the load balancer holds.
+    pub(crate) fn release(&self) {
+        self.held.fetch_sub(self.bytes.swap(0, Ordering::Relaxed), Ordering::Relaxed);
+    }
+}
+
 impl Finish for Slip {
     fn finish(&self, finished: Finished) {
-        self.held.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.release();
         let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
         answers.push((self.batch, finished));
     }
@@ -171,7 +179,7 @@ impl ClientPort {
         self.router.waiting()
     }
 
-    /// The size of all batches without an answer.
+    /// The size of all batches that went to the router, and have no answer.
     pub(crate) fn held_bytes(&self) -> usize {
         self.held.load(Ordering::Relaxed)
     }
@@ -187,12 +195,17 @@ impl ClientPort {
     }
 
     /// A batch of requests, as read from a client. It is about `bytes` long.
-    pub(crate) fn batch(&self, batch: u64, requests: Vec<Request>, bytes: usize) -> Batch {
+    pub(crate) fn batch(
+        &self,
+        batch: u64,
+        requests: Vec<Request>,
+        bytes: usize,
+    ) -> (Batch, Arc<Slip>) {
         self.open.borrow_mut().insert(batch);
         self.held.fetch_add(bytes, Ordering::Relaxed);
         let (held, answers) = (Arc::clone(&self.held), Arc::clone(&self.answers));
-        let slip = Slip { batch, bytes, held, answers };
-        Batch::new(requests, BytesMut::new(), bytes, Arc::new(slip))
+        let slip = Arc::new(Slip { batch, bytes: bytes.into(), held, answers });
+        (Batch::new(requests, BytesMut::new(), bytes, slip.clone()), slip)
     }
 
     /// The load balancer's end of a link with this much room in its queue.

@@ -57,7 +57,7 @@ impl World {
                 let now = Duration::from_micros(self.now - self.lbs[lb].started_at);
                 let port = self.lbs[lb].port.as_ref().filter(|port| port.stops.is_none());
                 let Some(port) = port else { continue };
-                let batch = port.batch(NOBODY, requests(), BATCH_BYTES);
+                let (batch, _) = port.batch(NOBODY, requests(), BATCH_BYTES);
                 self.proceed(lb, Some(Job::new(batch, now + REQUEST_DEADLINE)));
             }
         }

@@ -16,6 +16,7 @@ use model::response::Refusal;
 use replica::control::Input;
 
 use crate::answers::is_refusal;
+use crate::client_port::Slip;
 use crate::event::Event;
 use crate::jobs::Node;
 use crate::plan::Plan;
@@ -63,12 +64,16 @@ impl World {
     }
 
     /// Gives a batch to the client port of a load balancer.
-    pub(crate) fn call_lb(&mut self, lb: usize, batch: Batch) {
+    pub(crate) fn call_lb(&mut self, lb: usize, batch: Batch, slip: Option<&Slip>) {
         let is_alone = self.shares_process(lb)
             && self.control.is_linked(lb, lb)
             && self.hosts[lb].process.as_ref().is_some_and(|it| it.replica.is_alone());
         match Path::of(batch, is_alone.then_some(lb)) {
-            Path::Direct(host, batch) => self.give(host, Input::Client(batch)),
+            Path::Direct(host, batch) => {
+                // The server's bounds apply to it, and not the router's.
+                slip.into_iter().for_each(Slip::release);
+                self.give(host, Input::Client(batch));
+            }
             Path::Routed(batch) => {
                 let deadline = self.lb_time(lb) + batch.time_left();
                 self.proceed(lb, Some(Job::new(batch, deadline)));

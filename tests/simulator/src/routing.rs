@@ -143,8 +143,8 @@ impl World {
         self.expect_pause(batch);
         let Some(port) = &self.lbs[lb].port else { return };
         let bytes = requests.len() * REQUEST_BYTES;
-        let batch = port.batch(batch, requests, bytes).named(ids);
-        self.call_lb(lb, batch);
+        let (batch, slip) = port.batch(batch, requests, bytes);
+        self.call_lb(lb, batch.named(ids), Some(&slip));
     }
 
     /// Calls the router of a load balancer, and delivers the resulting answers.
@@ -209,9 +209,9 @@ impl World {
             && let Some(port) = &self.lbs[lb].port
         {
             let bytes = finished.rest.requests.len() * REQUEST_BYTES;
-            let mut rest = port.batch(batch, finished.rest.requests, bytes).named(ids);
+            let (mut rest, slip) = port.batch(batch, finished.rest.requests, bytes);
             rest.out = finished.out;
-            self.call_lb(lb, rest);
+            self.call_lb(lb, rest.named(ids), Some(&slip));
         }
     }
 

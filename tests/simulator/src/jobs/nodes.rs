@@ -212,7 +212,7 @@ impl World {
         }
         match node {
             Node::Host(host) => self.give_batch(host, batch),
-            Node::Lb(lb) => self.call_lb(lb, batch),
+            Node::Lb(lb) => self.call_lb(lb, batch, None),
         }
     }
 }
