@@ -134,7 +134,7 @@ impl Life {
             }
             4 => {
                 self.both_play("SAVE");
-                self.note_own(false);
+                self.note_own(self.is_as_at_last_stop());
                 self.copy();
             }
             kind => {
@@ -146,6 +146,11 @@ impl Life {
                 self.both_play(lines.unwrap());
             }
         }
+    }
+
+    /// Whether the store has had no write since a clean stop saved its data.
+    fn is_as_at_last_stop(&self) -> bool {
+        self.own.is_saved && self.own.states.contains(&self.jobs)
     }
 
     fn note_own(&mut self, is_saved: bool) {
@@ -166,9 +171,8 @@ impl Life {
         self.ours.end(end);
         self.valkey.end(end);
         if self.runs_store {
-            let is_unchanged = self.own.is_saved && self.own.states.contains(&self.jobs);
             self.note_own(
-                is_unchanged
+                self.is_as_at_last_stop()
                     || end != End::Kill && self.ours.as_read_by(VALKEY).as_ref() == Ok(&self.jobs),
             );
         }
