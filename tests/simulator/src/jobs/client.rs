@@ -16,6 +16,7 @@ use super::{
 use crate::answers::{is_refusal, take_line};
 use crate::control::micros;
 use crate::event::Event;
+use crate::faults::Fault;
 use crate::history::key_name;
 use crate::oracle::Violation;
 use crate::queue::Micros;
@@ -351,7 +352,12 @@ impl World {
             Role::Subscriber(_) => true,
             Role::Producer(_) | Role::Cacher(_) | Role::Swapper(_) | Role::Multiplexer(_) => false,
         };
+        // Sessions end when the cluster's time jumps by more than their lifetime.
+        let has_lost_session = self.plan.faults.has(Fault::WallJump)
+            && matches!(client.node, Some(Node::Lb(lb))
+                if self.steady.pauses.session_ended_at[lb] >= client.asked_at);
         !listens
+            || has_lost_session
             || client.node.is_some_and(|node| self.has_lost_lone_server(node, client.asked_at))
             || self.plan.sessions.spare.is_some()
             || self.now >= client.asked_at + micros(MAX_PAUSE)
