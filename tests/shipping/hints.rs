@@ -56,6 +56,8 @@ const MENTIONS: &[&str] = &[
     // `moving_in/files.rs` plays these.
     "store migrate --from FILE",
     "store migrate --from {snapshot}",
+    // This names a kind of lock, and advises nothing.
+    "client lock",
     // These need the user's own arguments. `advice.rs` plays them.
     "store redis-server",
     "store redis-server --dir {dir}",
