@@ -34,6 +34,8 @@ const PROGRAMS: &[(&str, &str, Versions)] = &[
     ("python3", "--version", Since("3.11")),
     ("redis-cli", "--version", Since("7")),
     ("redis-server", "--version", Only("7.4")),
+    (crate::stock::OLDER_REDIS[0], "--version", Only("6.2")),
+    (crate::stock::OLDER_REDIS[1], "--version", Only("7.0")),
     ("systemd-analyze", "--version", Since("252")),
     ("./target/redis-8/bin/redis-server", "--version", Only("8.8")),
     ("./target/valkey/bin/valkey-server", "--version", Only("9.1")),
