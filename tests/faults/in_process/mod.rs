@@ -76,7 +76,7 @@ impl Trio {
     /// Three servers with a leader; `prepare` sees each folder before anything
     /// in it is opened.
     fn start(prepare: impl FnMut(u64, &std::path::Path)) -> Trio {
-        let mut trio = Trio::stopped(prepare);
+        let mut trio = Trio::stopped(beside_another(), prepare);
         for id in 1..=3 {
             trio.run(id);
         }
@@ -84,8 +84,7 @@ impl Trio {
         trio
     }
 
-    fn stopped(mut prepare: impl FnMut(u64, &std::path::Path)) -> Trio {
-        let place = beside_another();
+    fn stopped(place: Places, mut prepare: impl FnMut(u64, &std::path::Path)) -> Trio {
         let dir = tempfile::tempdir().unwrap();
         let (mut free, mut members) = (free_addresses(), Vec::new());
         for id in 1..=3 {

@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use support::places::undisturbed;
+
 use super::{Trio, eventually};
 
 const SMALL: u64 = 256 * 1024;
@@ -11,9 +13,10 @@ fn value(number: usize) -> String {
     format!("{number:06}").repeat(1024)
 }
 
-/// Three servers with some values, and one of them that follows.
+/// Three servers with some values, and one of them that follows. They have the machine to themselves:
+/// beside other clusters they would rightly report `slow-cpu`, and the tests expect no trouble.
 fn filled(checkpoint_after_bytes: u64, values: usize) -> (Trio, u64) {
-    let mut trio = Trio::stopped(|_, _| {});
+    let mut trio = Trio::stopped(undisturbed(), |_, _| {});
     trio.checkpoint_after_bytes = checkpoint_after_bytes;
     for id in 1..=3 {
         trio.run(id);
@@ -38,13 +41,7 @@ fn is_whole(trio: &Trio, id: u64, values: usize) {
     for number in 0..values {
         assert!(client.get(&format!("key-{number}")) == value(number), "key-{number}");
     }
-    // The work of a repair can make a debug build report a slow CPU for a while.
-    let mut trouble = String::new();
-    eventually("its CPU keeps up", || {
-        trouble = trio.stat(id, "trouble");
-        trouble != "slow-cpu"
-    });
-    assert_eq!(trouble, "-");
+    assert_eq!(trio.stat(id, "trouble"), "-");
     assert_eq!(trio.stat(id, "curr_items"), values.to_string());
 }
 

@@ -28,10 +28,11 @@ fn a_host_is_operated_as_valkey_is() {
     if !support::has(&[VALKEY], "lives beside Valkey") {
         return;
     }
-    let _places = support::places::beside_another();
+    let parallel = variable("STORE_LIVES_PARALLEL", 4);
+    let _places = support::places::several(parallel as usize);
     let first = variable("STORE_LIVES_SEED", 1);
     let seeds = first..first + variable("STORE_LIVES_RUNS", 8);
-    let failed = failing_seeds(seeds, variable("STORE_LIVES_PARALLEL", 4), life::play);
+    let failed = failing_seeds(seeds, parallel, life::play);
     assert!(
         failed.is_empty(),
         "play {failed:?} again with STORE_LIVES_SEED and STORE_LIVES_RUNS=1"
