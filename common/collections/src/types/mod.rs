@@ -4,6 +4,7 @@
 mod element;
 mod hash;
 mod hashed;
+mod integers;
 mod list;
 mod set;
 mod sorted_set;

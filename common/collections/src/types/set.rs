@@ -3,15 +3,20 @@
 //! | form | key | value | order |
 //! | --- | --- | --- | --- |
 //! | packed | the member | empty | integers rise until another member comes; then as added |
+//! | integers, from format 7 on | one entry with an empty key | all members, as in `integers` | rising |
 //! | tree | `M`, then the member as in `hashed` | empty | by key |
 //!
 //! Redis promises no order. But its small sets have this one, and programs have come to expect it.
 
 use std::ops::Range;
+use std::sync::OnceLock;
 
+use bytes::Bytes;
+
+use super::integers::{Integers, integer};
 use super::{Type, hashed};
-use crate::collection::Collection;
-use crate::entry::Entry;
+use crate::collection::{Collection, Contents};
+use crate::entry::{Entries, Entry};
 use crate::tree::LEAF_BYTES;
 
 const MEMBERS: u8 = b'M';
@@ -25,13 +30,15 @@ const SHORT_BYTES: usize = 64;
 #[derive(Clone, Default, Debug)]
 pub struct Set {
     entries: Collection,
+    /// Set if the entries are integers: the same members as text, once they are needed.
+    texts: Option<OnceLock<Box<Collection>>>,
 }
 
 impl Type for Set {
     const CODE: u8 = 3;
 
     fn of(entries: Collection) -> Self {
-        Set { entries }
+        Set { texts: Set::has_integers(entries.packed().0).then(OnceLock::new), entries }
     }
 
     fn into_collection(self) -> Collection {
@@ -49,7 +56,63 @@ impl Set {
         } else {
             entries.unpack_sorted(members.into_iter().map(tree_entry).collect());
         }
-        Set { entries }
+        Set::of(entries)
+    }
+
+    /// Whether the packed entries of a set have the form of integers.
+    #[inline]
+    pub fn has_integers(packed: &[u8]) -> bool {
+        matches!(packed, [0, 1..=u8::MAX, ..])
+    }
+
+    /// The packed entries of a set in the form of integers, if they have another one and can take that.
+    pub fn as_integers(packed: &[u8]) -> Option<Bytes> {
+        let integers: Vec<i64> =
+            Entries(packed).map(|it| integer(it.key)).collect::<Option<_>>()?;
+        (!integers.is_empty() && integers.is_sorted()).then(|| {
+            let mut packed = Vec::new();
+            Entry::new(b"", &Integers::encode(&integers)).pack(&mut packed);
+            packed.into()
+        })
+    }
+
+    /// Takes the form of integers, if its members allow that. This does not count as a change.
+    pub fn use_integers(&mut self) {
+        if self.entries.is_empty() && self.entries.is_packed() {
+            self.texts = Some(OnceLock::new());
+        } else if let Some(packed) = Set::as_integers(self.entries.packed().0) {
+            let texts = std::mem::replace(&mut self.entries, Contents::Packed(packed).into());
+            self.texts = Some(Box::new(texts).into());
+        }
+    }
+
+    /// Its members, if it has the form of integers.
+    #[inline]
+    fn integers(&self) -> Option<Integers<'_>> {
+        self.texts
+            .as_ref()
+            .map(|_| Integers::of(self.entries.packed().next().unwrap_or_default().value))
+    }
+
+    fn store_integers(&mut self, encoded: &[u8]) {
+        let entry = (Integers::of(encoded).len() > 0).then(|| Entry::new(b"", encoded));
+        self.entries.splice(0..1, entry);
+        self.texts = Some(OnceLock::new());
+    }
+
+    /// The entries with one for each member.
+    #[inline]
+    fn each(&self) -> &Collection {
+        let Some((texts, integers)) = self.texts.as_ref().zip(self.integers()) else {
+            return &self.entries;
+        };
+        texts.get_or_init(|| {
+            let (mut packed, mut digits) = (Vec::new(), itoa::Buffer::new());
+            integers
+                .iter()
+                .for_each(|it| Entry::new(digits.format(it).as_bytes(), b"").pack(&mut packed));
+            Box::new(Contents::Packed(packed.into()).into())
+        })
     }
 
     /// Gives a few distinct members the order of a packed set to which they were added in turn.
@@ -67,7 +130,7 @@ impl Set {
 
     /// The number of members.
     pub fn len(&self) -> usize {
-        self.entries.len()
+        self.integers().map_or(self.entries.len(), Integers::len)
     }
 
     /// Whether it has no member.
@@ -77,7 +140,7 @@ impl Set {
 
     /// A lookup takes about as long as copying so many bytes.
     pub fn lookup_bytes(&self) -> usize {
-        if self.entries.is_packed() { 16 * (1 + self.len()) } else { LEAF_BYTES }
+        if self.entries.is_packed() { 16 * (1 + self.entries.len()) } else { LEAF_BYTES }
     }
 
     /// All members.
@@ -91,7 +154,7 @@ impl Set {
         ranks: Range<usize>,
     ) -> impl DoubleEndedIterator<Item = &[u8]> + ExactSizeIterator + Clone {
         let is_packed = self.entries.is_packed();
-        let entries = self.entries.range(ranks);
+        let entries = self.each().range(ranks);
         entries.map(move |entry| if is_packed { entry.key } else { hashed::member(entry.key) })
     }
 
@@ -145,6 +208,16 @@ impl Set {
 
     /// Adds a member. Returns whether it is new.
     pub fn insert(&mut self, member: &[u8]) -> bool {
+        if let Some(integers) = self.integers() {
+            match integer(member).map(|new| (new, integers.search(new))) {
+                Some((_, Ok(_))) => return false,
+                Some((new, Err(rank))) if integers.len() < MOST_PACKED_INTEGERS => {
+                    self.store_integers(&integers.with(rank, new));
+                    return true;
+                }
+                _ => *self = Set::of(self.each().clone()),
+            }
+        }
         if !self.entries.is_packed() {
             let key = hashed::key(MEMBERS, member);
             let Err(at) = self.entries.search(&key) else { return false };
@@ -168,12 +241,21 @@ impl Set {
 
     /// Removes the members of these ranks.
     pub fn remove_range(&mut self, ranks: Range<usize>) {
-        self.entries.remove_range(ranks);
+        match self.integers() {
+            Some(all) if ranks.start < ranks.end.min(all.len()) => {
+                self.store_integers(&all.without(ranks.start..ranks.end.min(all.len())));
+            }
+            Some(_) => {}
+            None => self.entries.remove_range(ranks),
+        }
     }
 
     fn rank(&self, member: &[u8]) -> Option<usize> {
+        if let Some(integers) = self.integers() {
+            return integers.search(integer(member)?).ok();
+        }
         match self.entries.is_packed() {
-            true => self.members().position(|other| other == member),
+            true => self.entries.packed().find_key(member).map(|(rank, _)| rank),
             false => self.entries.search(&hashed::key(MEMBERS, member)).ok().map(|(at, _)| at),
         }
     }
@@ -202,9 +284,51 @@ fn tree_entry(member: &[u8]) -> (Vec<u8>, Vec<u8>) {
     (hashed::key(MEMBERS, member), Vec::new())
 }
 
-/// The number that is written in exactly this way: no `+`, no leading zero, no `-0`.
-fn integer(member: &[u8]) -> Option<i64> {
-    let is_plain = matches!(member, b"0" | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
-    let is_short = member.len() <= "-9223372036854775808".len();
-    (is_plain && is_short).then(|| str::from_utf8(member).ok()?.parse().ok())?
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn member() -> impl Strategy<Value = String> {
+        let edge = (0..64_u32, -1..=1_i64, any::<bool>()).prop_map(|(bits, more, is_negative)| {
+            let power = 1_i64 << bits;
+            if is_negative { power.wrapping_neg() } else { power }.wrapping_add(more).to_string()
+        });
+        prop_oneof![30 => edge, 30 => (-9..9_i64).prop_map(|it| it.to_string()), 1 => "[0-]1|x|"]
+    }
+
+    proptest! {
+        #[test]
+        fn integers_behave_as_their_text(changes in vec((member(), 0..5_u8), 0..80)) {
+            let (mut set, mut twin) = (Set::default(), Set::default());
+            set.use_integers();
+            for (member, how) in changes {
+                let [changed, expected] = [&mut set, &mut twin].map(|it| match how {
+                    0 => it.remove(member.as_bytes()),
+                    1 => {
+                        it.remove_range(2..4);
+                        it.contains(member.as_bytes())
+                    }
+                    _ => it.insert(member.as_bytes()),
+                });
+                prop_assert_eq!((changed, set.len()), (expected, twin.len()));
+                set = Set::of(set.into_collection());
+                prop_assert!(set.members().eq(twin.members()));
+                prop_assert_eq!(set.entries.is_empty(), twin.is_empty());
+            }
+        }
+    }
+
+    #[test]
+    fn an_integer_takes_its_width_until_the_set_becomes_a_tree() {
+        let mut set = Set::default();
+        set.use_integers();
+        let members = Vec::from_iter((0..=MOST_PACKED_INTEGERS).map(|it| (it << 20).to_string()));
+        members[1..].iter().for_each(|member| assert!(set.insert(member.as_bytes())));
+        assert_eq!(set.entries.bytes(), 4 + 4 * MOST_PACKED_INTEGERS);
+        assert!(set.insert(b"0") && !set.entries.is_packed());
+        assert!(members.iter().all(|member| set.contains(member.as_bytes())));
+    }
 }

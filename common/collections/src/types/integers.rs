@@ -1,0 +1,83 @@
+//! Rising integers of one width: the members of a small set.
+//!
+//! ```text
+//! integers  width:u8 integer*      each in so many bytes, 1 to 8: little-endian, two's complement
+//! ```
+
+/// See the top of this file.
+#[derive(Clone, Copy)]
+pub(super) struct Integers<'a> {
+    width: usize,
+    bytes: &'a [u8],
+}
+
+impl<'a> Integers<'a> {
+    /// Reads the binary form. No bytes stand for no integers.
+    pub(super) fn of(encoded: &'a [u8]) -> Self {
+        let (width, bytes) = encoded.split_first().unwrap_or((&1, &[]));
+        Integers { width: usize::from(*width).clamp(1, 8), bytes }
+    }
+
+    /// The binary form of rising integers, in the least width that holds them all.
+    pub(super) fn encode(integers: &[i64]) -> Vec<u8> {
+        let ends = [integers.first(), integers.last()].into_iter().flatten();
+        let width = ends.map(|end| width_of(*end)).max().unwrap_or(1);
+        let mut encoded = Vec::with_capacity(1 + width * integers.len());
+        encoded.push(width as u8);
+        integers.iter().for_each(|it| encoded.extend_from_slice(&it.to_le_bytes()[..width]));
+        encoded
+    }
+
+    pub(super) fn len(self) -> usize {
+        self.bytes.len() / self.width
+    }
+
+    fn at(self, rank: usize) -> i64 {
+        let bytes = self.bytes[rank * self.width..][..self.width].iter();
+        let top = bytes.fold(0, |top: u64, byte| top >> 8 | u64::from(*byte) << 56);
+        top.cast_signed() >> (64 - 8 * self.width)
+    }
+
+    pub(super) fn iter(self) -> impl Iterator<Item = i64> {
+        (0..self.len()).map(move |rank| self.at(rank))
+    }
+
+    /// The rank of an integer, or else the rank that it would get.
+    pub(super) fn search(self, wanted: i64) -> Result<usize, usize> {
+        let (mut low, mut high) = (0, self.len());
+        while low < high {
+            let middle = low.midpoint(high);
+            (low, high) = if self.at(middle) < wanted { (middle + 1, high) } else { (low, middle) };
+        }
+        if low < self.len() && self.at(low) == wanted { Ok(low) } else { Err(low) }
+    }
+
+    /// The binary form with one more integer at this rank.
+    pub(super) fn with(self, rank: usize, new: i64) -> Vec<u8> {
+        if width_of(new) > self.width {
+            let mut all: Vec<i64> = self.iter().collect();
+            all.insert(rank, new);
+            return Integers::encode(&all);
+        }
+        let (front, back) = self.bytes.split_at(rank * self.width);
+        [&[self.width as u8], front, &new.to_le_bytes()[..self.width], back].concat()
+    }
+
+    /// The binary form without these ranks, which it must have.
+    pub(super) fn without(self, ranks: std::ops::Range<usize>) -> Vec<u8> {
+        let (front, back) = (ranks.start * self.width, ranks.end * self.width);
+        [&[self.width as u8], &self.bytes[..front], &self.bytes[back..]].concat()
+    }
+}
+
+/// The bytes that an integer needs, with its sign.
+fn width_of(integer: i64) -> usize {
+    (1 + i64::BITS - (integer ^ integer >> 63).leading_zeros()).div_ceil(8) as usize
+}
+
+/// The number that is written in exactly this way: no `+`, no leading zero, no `-0`.
+pub(super) fn integer(member: &[u8]) -> Option<i64> {
+    let is_plain = matches!(member, b"0" | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
+    let is_short = member.len() <= "-9223372036854775808".len();
+    (is_plain && is_short).then(|| str::from_utf8(member).ok()?.parse().ok())?
+}
