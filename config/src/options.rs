@@ -105,14 +105,15 @@ options! {
     /// Memory limit for items, e.g. 512m or 2g; a number alone counts MiB. 0: no limit
     MEMORY_LIMIT: u64 = memory_limit,
         row("memory-limit", SERVER, Value("SIZE")).short('m').default("0").follows_redis();
-    /// At the memory limit: `none` refuses writes, `lru` evicts the least recently used items,
-    /// `volatile-lru` only those that expire
+    /// At the memory limit: `none` refuses writes. `lru`, `lfu`, `lrm` and `random` evict as Redis's
+    /// policies do, and only keys with a TTL after `volatile-`. `volatile-ttl` evicts those that expire first
     EVICT: EvictionPolicy = parsed,
         row("evict", SERVER, Value("POLICY")).default("none").follows_redis();
     /// Keyspace notifications to publish, in Redis's letters, e.g. Ex. Empty: none
     NOTIFY_KEYSPACE_EVENTS: KeyspaceEvents = parsed,
         row("notify-keyspace-events", SERVER, Value("CLASSES")).default("").follows_redis();
-    /// Memory for the newest changes, within which watches can resume; 16k to 1g. 0: no watches
+    /// Memory for the newest changes, within which watches can resume; 16k to 1g. 0: no watches. Unless it is
+    /// given, `store redis-server` keeps 1m until the first watch
     HISTORY_SIZE: u64 = values::history_size,
         row("history-size", SERVER, Value("SIZE")).default("32m");
     /// Write a checkpoint after the log has grown by this, or by the size of the data if that is more

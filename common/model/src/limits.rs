@@ -67,10 +67,26 @@ impl Sizes {
     }
 }
 
-/// The memory of an item besides its key and value: its header, the counters of its shared
-/// allocation, the allocator's rounding, and its slot in the table. It is a constant, so that it is
-/// equal on all replicas.
+/// The most memory that an item counts for besides its key and value. That is also the overhead of an item
+/// with an allocation of its own.
 pub const ITEM_OVERHEAD_BYTES: u64 = 64;
+
+/// The least memory that an item counts for besides its key and value: its header, its usage, and its slot
+/// in the table.
+pub const LEAST_OVERHEAD_BYTES: u64 = 28;
+
+/// The memory that an item counts for, if its key and its value together have so many bytes. It depends on
+/// nothing else, so it is equal on all replicas. It never exceeds what earlier releases have counted, so an
+/// upgrade makes no store full.
+#[inline]
+pub const fn item_bytes(key_and_value: usize, expires: bool) -> u64 {
+    /// The deadline in the header, and its place in the index of deadlines.
+    const DEADLINE_BYTES: u64 = 20;
+    let bytes = key_and_value as u64;
+    // A sixteenth is for the rounding of slots and pages.
+    let overhead = LEAST_OVERHEAD_BYTES + bytes / 16 + if expires { DEADLINE_BYTES } else { 0 };
+    bytes + if overhead < ITEM_OVERHEAD_BYTES { overhead } else { ITEM_OVERHEAD_BYTES }
+}
 
 /// Most commands in one transaction.
 pub const MAX_COMMANDS: usize = 1_000_000;
@@ -189,7 +205,7 @@ pub const MAX_AWAITED_BYTES: usize = 1024 * 1024;
 /// Longest name of a channel, in bytes. A keyspace notification about the longest key fits.
 pub const MAX_CHANNEL_BYTES: usize = MAX_LONG_KEY_BYTES + 32;
 
-/// Each server keeps so many bytes of the newest messages, for ports that are behind.
+/// Each server keeps up to so many bytes of the newest messages, for ports that are behind.
 pub const MESSAGE_RING_BYTES: usize = MAX_ENTRY_MESSAGE_BYTES + 8 * 1024 * 1024;
 
 /// The ring, and each subscriber, has so much more room for messages above [`MAX_ITEM_BYTES`].

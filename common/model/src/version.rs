@@ -134,6 +134,21 @@ pub const SAVED_FILES: u32 = 7;
 /// The first version with keys above 4 KiB.
 pub const LONG_KEYS: u32 = 7;
 
+/// The first version in which the state records the first watch, and a port that has gone silent.
+pub const UNWATCHED_FEEDS: u32 = 7;
+
+/// The first version with eviction policies other than LRU.
+pub const ALL_POLICIES: u32 = 7;
+
+/// The first version in which a small set of integers is stored as binary numbers.
+pub const INTEGER_SETS: u32 = 7;
+
+/// The first version in which an effect can change several parts of a value.
+pub const HUNKS: u32 = 7;
+
+/// The first version in which the logged reply of a `GET` can refer to its item.
+pub const READ_REFERENCES: u32 = 7;
+
 /// The versions that a program speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Versions {

@@ -7,7 +7,7 @@ use std::ffi::OsStr;
 use base::os::systemd;
 use model::limits::MAX_LOGIN_BYTES;
 use model::operation::DATABASES;
-use model::settings::directives::syntax::nearest_policy;
+use model::settings::EvictionPolicy;
 use model::settings::directives::{self, DURABLE, Effect, Syntax};
 use model::settings::{ClusterSettings, PROTECTED_BY_PASSWORD, RedisConf};
 use tools::backup::redis_files::{Layout, SavePoint};
@@ -366,15 +366,11 @@ impl Translation<'_> {
             self.notes.push(format!("warning: {}", line.error(&why)));
         }
         let Some(policy) = self.all.get("maxmemory-policy") else { return Ok(()) };
-        let asked = policy.value().to_ascii_lowercase();
-        let nearest = nearest_policy(&asked);
-        if nearest.ends_with("-lru") && self.options.get(MEMORY_LIMIT) == 0 {
+        let evicts = policy.value().parse().is_ok_and(EvictionPolicy::evicts);
+        if evicts && self.options.get(MEMORY_LIMIT) == 0 {
             self.ignore("maxmemory-policy", "there is no maxmemory");
             return Ok(());
         }
-        if nearest != asked {
-            self.notes.push(format!("maxmemory-policy {asked} works as {nearest}"));
-        }
-        self.set(policy, &EVICT, nearest)
+        self.set(policy, &EVICT, policy.value().to_ascii_lowercase())
     }
 }

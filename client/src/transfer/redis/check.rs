@@ -3,7 +3,7 @@
 use base::input::size_text;
 use model::commands::Spec;
 use model::commands::draft::CHANGES_PREFIX;
-use model::limits::ITEM_OVERHEAD_BYTES;
+use model::limits::item_bytes;
 use model::operation::ItemType;
 use model::settings::NOTIFY_KEYSPACE_EVENTS;
 
@@ -65,8 +65,8 @@ impl Survey {
         let is_of = |wanted| item.contents.item_type() == wanted;
         self.items += 1;
         // A large sorted set has each member in two indexes.
-        self.bytes += (*bytes as u64) << u8::from(is_of(ItemType::SortedSet));
-        self.bytes += ITEM_OVERHEAD_BYTES + item.key.len() as u64;
+        let stored_bytes = *bytes << u8::from(is_of(ItemType::SortedSet));
+        self.bytes += item_bytes(item.key.len() + stored_bytes, true);
         // A spool has more than the bytes of the elements.
         if item.part.is_some() && *bytes >= MEMORY_BYTES / 2 {
             self.spooled_bytes = self.spooled_bytes.max(*bytes);
@@ -178,7 +178,7 @@ pub(super) async fn compare_settings(
         (theirs, "noeviction") => {
             notes.push(format!("it evicts by {theirs}; the cluster does so only with --evict"));
         }
-        (theirs, ours) if theirs.starts_with("allkeys") => {
+        (theirs, ours) if theirs.starts_with("allkeys") || ours.starts_with("volatile") => {
             notes.push(format!("it evicts by {theirs}, and the cluster by {ours}"));
         }
         _ => problems.push(

@@ -15,6 +15,7 @@
 
 mod catalog;
 pub mod directives;
+mod eviction;
 mod redis_conf;
 mod report;
 #[cfg(test)]
@@ -35,6 +36,7 @@ pub use catalog::{
     default as default_of,
 };
 pub use directives::setting_for;
+pub use eviction::{EvictionOrder, EvictionPolicy};
 pub use redis_conf::{
     BY_CLIENT, CONFIG_FILE, GIVES_PASSWORD, IN_FILE, PROTECTED_BY_PASSWORD, REDIS_CONF, RedisConf,
     SAVED,
@@ -42,7 +44,7 @@ pub use redis_conf::{
 pub use report::{Conflict, SettingsReport, Shown};
 pub use user::{MAX_USERS, PasswordHash, StoredUser, TOO_MANY_USERS, UNHASHED_USERS};
 pub use users::{ACL_USER, DEFAULT_USER, DELETED_USER, OLD_PASSWORD, USER};
-pub use values::{Class, EvictionPolicy, KeyspaceEvents, Prefixes};
+pub use values::{Class, KeyspaceEvents, Prefixes};
 
 /// The first format that has settings.
 pub const SINCE_VERSION: u32 = 2;
@@ -55,6 +57,9 @@ pub const FORKS: &str = "forks";
 
 /// The hidden setting that lists the rival clusters that have given way to this one, as JSON.
 pub const STOPPED_RIVALS: &str = "stopped-rivals";
+
+/// The hidden setting of a cluster that has had a watch or a tracking client. Its history has the whole size.
+pub const WATCHED: &str = "watched";
 
 /// The hidden setting of a cluster that was made from a backup, until its first start. The options of
 /// that start win over all that the backup has.
@@ -135,6 +140,12 @@ impl Change {
     pub fn least_version(&self) -> u32 {
         if self.values.contains_key(SWITCHOVER) {
             return crate::version::RECORDED_SWITCHOVERS;
+        }
+        // A server that cannot read an adopted policy keeps to its own option.
+        let policy = self.values.get(EVICT).and_then(|it| it.as_ref()?.parse().ok());
+        let is_new = |it: EvictionPolicy| it.in_format(SINCE_VERSION) != it;
+        if self.source != Source::Options && policy.is_some_and(is_new) {
+            return crate::version::ALL_POLICIES;
         }
         match self.values.keys().any(|name| name.ends_with(OLD_PASSWORD)) {
             true => crate::version::TWO_PASSWORDS,

@@ -40,9 +40,9 @@ use body::SHAPE_BITS;
 
 pub use crate::commands::draft::{
     Aborted, BYTES_PER_ITEM, Backlog, Base, Budget, Call, Draft, Edit, Effect, Effects, Facts,
-    Flushes, Footprint, HistorySummary, Interpreter, Item, KillSwitch, Measured, OUT_OF_MEMORY,
-    OwnedFlushes, OwnedSwap, Purpose, Put, REPLY_TOO_LARGE, Reply, Scope, Script, ScriptCalls,
-    Size, Source, Spliced, Stored, Swap,
+    Flushes, Footprint, HistorySummary, Hunk, Hunks, Interpreter, Item, KillSwitch, Measured,
+    OUT_OF_MEMORY, OwnedFlushes, OwnedSwap, Purpose, Put, REPLY_TOO_LARGE, Reply, Scope, Script,
+    ScriptCalls, Size, Source, Spliced, Stored, Swap,
 };
 pub use body::{Builder, Commands, Condition, Parts, Shape, Test, Tracked, Words, put_single};
 pub use load::SnapshotPart;

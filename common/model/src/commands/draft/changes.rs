@@ -6,6 +6,7 @@ use collections::{Collection, Contents, Entries, Journaled, Splice, Splices};
 
 use super::effects::{Base, Edit, Effect, Put, Spliced};
 use super::flushes::Flushes;
+use super::hunks::{self, Hunk, Hunks, equal_ends};
 use super::small_map::SmallMap;
 use crate::operation::{DATABASES, Db, ItemType};
 
@@ -108,6 +109,8 @@ pub(super) struct Encoder<'a, F> {
     pub(super) most_bytes: usize,
     /// A longer string of a client is stored in chunks.
     pub(super) most_flat_bytes: usize,
+    /// Whether the cluster's format has changes with several hunks.
+    pub(super) has_hunks: bool,
     /// The value that a key will have when the effects are applied, if that is known.
     pub(super) old_value: F,
 }
@@ -141,20 +144,40 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
                     self.encode_in_chunks(place, changed, out);
                     continue;
                 }
-                Some(Changed { item, token }) => {
-                    let old =
-                        (item.value.len() >= SPLICED_FROM).then(|| (self.old_value)(*db, key));
-                    let (front, back) =
-                        old.flatten().map_or((0, 0), |old| equal_ends(&old, &item.value));
-                    let middle = &item.value[front..item.value.len() - back];
-                    out.reserve(PUT_FIELDS_BYTES + key.len() + middle.len());
-                    let (deadline_ms, token) = (self.deadline_of(item), *token);
-                    let Item { item_type, flags, .. } = *item;
-                    Edit::Put(Put { deadline_ms, item_type, flags, token, front, back, middle })
+                Some(changed) => {
+                    self.encode_put(place, changed, out);
+                    continue;
                 }
             };
             Effect { db: *db, key, edit }.encode(out);
         }
+    }
+
+    /// Writes a value that is in one piece, without the parts that the old one has.
+    #[inline]
+    fn encode_put(
+        &self,
+        (db, key): &(Db, Bytes),
+        Changed { item, token }: &Changed,
+        out: &mut Vec<u8>,
+    ) {
+        let Item { item_type, flags, ref value, .. } = *item;
+        let old = (value.len() >= SPLICED_FROM).then(|| (self.old_value)(*db, key)).flatten();
+        let (front, back) = old.as_ref().map_or((0, 0), |old| equal_ends(old, value));
+        let mut first = Hunk { front, back, middle: &value[front..value.len() - back] };
+        let mut further = Vec::new();
+        // A string is mostly replaced as a whole, so searching it would be in vain.
+        if let Some(old) = old.filter(|_| self.has_hunks && item_type != ItemType::String)
+            && let Some(all) = hunks::split(first, &old)
+        {
+            first = all[0];
+            all[1..].iter().for_each(|hunk| hunk.encode(&mut further));
+        }
+        let Hunk { front, back, middle } = first;
+        out.reserve(PUT_FIELDS_BYTES + key.len() + middle.len());
+        let (deadline_ms, token, further) = (self.deadline_of(item), *token, Hunks(&further));
+        let put = Put { deadline_ms, item_type, flags, token, front, back, middle, further };
+        Effect { db: *db, key, edit: Edit::Put(put) }.encode(out);
     }
 
     /// Whether a tree needs a hold to get from its origin to this place.
@@ -285,15 +308,4 @@ fn shortened(splice: Splice<'_>) -> impl Iterator<Item = Splice<'_>> {
         }
         Some(Splice { inserted, ..splice })
     })
-}
-
-/// How many bytes both values have in common at their fronts, and then at their ends.
-pub fn equal_ends(old: &[u8], new: &[u8]) -> (usize, usize) {
-    /// Whole pieces are compared much faster than single bytes.
-    const PIECE: usize = 64;
-    let equal = |(old, new): &(&[u8], &[u8])| old == new;
-    let front =
-        PIECE * old.chunks_exact(PIECE).zip(new.chunks_exact(PIECE)).take_while(equal).count();
-    let (old, new) = (old[front..].rchunks_exact(PIECE), new[front..].rchunks_exact(PIECE));
-    (front, PIECE * old.zip(new).take_while(equal).count())
 }

@@ -12,6 +12,8 @@
 //!          5 17 channel:bytes audience:u8 payload:bytes               a message is published
 //!          6 17 name:bytes value:bytes                                a setting changes
 //!          7 17 0 origins:bytes                                       databases are swapped
+//!          8 as 2, then further:bytes                                 several parts of its value change
+//! further  (front:number back:number middle:bytes)*: see `hunks.rs`
 //! base     0 the empty tree; 1 the item's own; 2 + n the tree that was held n-th
 //! ```
 //!
@@ -31,12 +33,13 @@
 //! number of database n. So the flushes have the old numbers, and all other changes the new ones.
 //!
 //! A [slot](crate::operation::slot_of) is a number that names a database. Format 6 adds those from 18 on,
-//! and swaps with up to 256 origins.
+//! and swaps with up to 256 origins. Format 7 adds the change 8.
 
 use bytes::BufMut;
 use collections::Splices;
 
 use super::flushes::Flushes;
+use super::hunks::{Hunk, Hunks};
 use super::numbering::Swap;
 use crate::limits::{MAX_CHANNEL_BYTES, MAX_LONG_KEY_BYTES};
 use crate::operation::{Audience, Db, ItemType, put_fields, put_slot, take_slot};
@@ -143,18 +146,27 @@ pub struct Put<'a> {
     pub back: usize,
     /// The bytes between the two.
     pub middle: &'a [u8],
+    /// The changes of later parts of the value.
+    pub further: Hunks<'a>,
 }
 
 impl<'a> Put<'a> {
-    /// The length of the new value.
-    pub fn value_bytes(&self) -> usize {
-        self.front.saturating_add(self.middle.len()).saturating_add(self.back)
+    /// Its changes of the value, in their order.
+    #[inline]
+    pub fn hunks(&self) -> impl Iterator<Item = Hunk<'a>> + use<'a> {
+        let Put { front, back, middle, .. } = *self;
+        [Hunk { front, back, middle }].into_iter().chain(self.further)
     }
 
-    /// The three parts of the new value.
-    pub fn parts(&self, old: &'a [u8]) -> [&'a [u8]; 3] {
-        let front = &old[..self.front.min(old.len())];
-        [front, self.middle, &old[old.len().saturating_sub(self.back)..]]
+    /// The length of the new value.
+    #[inline]
+    pub fn value_bytes(&self) -> usize {
+        self.hunks().last().map_or(0, |last| last.result_bytes())
+    }
+
+    /// The new value.
+    pub fn value(&self, old: &[u8]) -> Vec<u8> {
+        super::hunks::apply(self.hunks(), old)
     }
 }
 
@@ -247,7 +259,8 @@ impl<'a> Effect<'a> {
         out.put_u8(match self.edit {
             Edit::Remove => 0,
             Edit::Deadline(_) => 1,
-            Edit::Put(_) => 2,
+            Edit::Put(put) if put.further.0.is_empty() => 2,
+            Edit::Put(_) => 8,
             Edit::Hold => 3,
             Edit::Splice(_) => 4,
             Edit::Publish(..) => 5,
@@ -266,13 +279,25 @@ impl<'a> Effect<'a> {
                 put_bytes(payload, out);
             }
             Edit::Deadline(deadline_ms) => put_number(deadline_ms, out),
-            Edit::Put(Put { deadline_ms, item_type, flags, token, front, back, middle }) => {
+            Edit::Put(Put {
+                deadline_ms,
+                item_type,
+                flags,
+                token,
+                front,
+                back,
+                middle,
+                further,
+            }) => {
                 put_number(deadline_ms, out);
                 out.put_u8(item_type.code());
                 for number in [flags.into(), token.into(), front as u64, back as u64] {
                     put_number(number, out);
                 }
                 put_bytes(middle, out);
+                if !further.0.is_empty() {
+                    put_bytes(further.0, out);
+                }
             }
         }
     }
@@ -287,7 +312,7 @@ impl<'a> Effect<'a> {
         let edit = match code {
             0 => Edit::Remove,
             1 => Edit::Deadline(take_number(input)?),
-            2 => Edit::Put(Put {
+            2 | 8 => Edit::Put(Put {
                 deadline_ms: take_number(input)?,
                 item_type: ItemType::of_code(take_u8(input)?)?,
                 flags: take_number(input)?.try_into().ok()?,
@@ -295,6 +320,7 @@ impl<'a> Effect<'a> {
                 front: take_length(input)?,
                 back: take_length(input)?,
                 middle: take_bytes(input)?,
+                further: if code == 2 { Hunks::NONE } else { Hunks::decode(take_bytes(input)?)? },
             }),
             3 => Edit::Hold,
             4 => Edit::Splice(Spliced::take(input)?),

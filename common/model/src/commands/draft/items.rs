@@ -1,7 +1,7 @@
 //! The state as the commands of one transaction see it: the source, with their changes so far.
 
 use bytes::Bytes;
-use collections::types::{FieldDeadlines, StringView};
+use collections::types::{FieldDeadlines, Set, StringView};
 use collections::{Journaled, LEAF_BYTES};
 
 use super::budget::{BYTES_PER_ITEM, Budget};
@@ -18,7 +18,7 @@ use super::source::{HistorySummary, Learned, Source, Stored};
 use crate::limits::{MAX_ELEMENT_BYTES, MAX_STRING_BYTES, Sizes, max_key_bytes};
 use crate::operation::{Db, ItemType, ItemView, Stamp};
 use crate::settings::{Class, ClusterSettings, KeyspaceEvents};
-use crate::version::{COLLECTIONS, NEWEST};
+use crate::version::{COLLECTIONS, HUNKS, INTEGER_SETS, NEWEST};
 
 /// The memory of a change besides its key and its value.
 const CHANGE_BYTES: usize = 192;
@@ -242,9 +242,16 @@ impl<'a> Draft<'a> {
     ///
     /// # Errors
     /// As [`Draft::check`] and [`check_stream_name`]. Nothing has changed then.
-    pub fn put(&mut self, key: &Bytes, item: Item) -> Result<(), Reply> {
+    pub fn put(&mut self, key: &Bytes, mut item: Item) -> Result<(), Reply> {
         if item.item_type == ItemType::Stream {
             check_stream_name(key)?;
+        }
+        if item.item_type == ItemType::Set
+            && item.tree.is_none()
+            && self.version() >= INTEGER_SETS
+            && let Some(integers) = Set::as_integers(&item.value)
+        {
+            item.value = integers;
         }
         let is_one_value = item.item_type == ItemType::String || self.version() < COLLECTIONS;
         self.check(key, if is_one_value { item.value.len() } else { 0 })?;
@@ -389,6 +396,7 @@ impl<'a> Draft<'a> {
             offset_ms: self.now.offset_ms,
             most_bytes: self.budget.effects_bytes,
             most_flat_bytes: self.most_flat_bytes(),
+            has_hunks: self.version() >= HUNKS,
             old_value,
         };
         let renumbered = self.numbering.0.is_some().then(|| self.encode_swap(out));

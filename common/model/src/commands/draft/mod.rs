@@ -13,6 +13,7 @@
 //! | `strings` | reads and changes of strings, in one piece or in chunks |
 //! | `numbering` | the exchange of two databases |
 //! | `changes`, `small_map` | how the changes are kept, and become effects |
+//! | `hunks` | the parts in which a new value differs from the old one |
 //! | `effects`, `flushes`, `reply`, `footprint`, `script_calls` | the results, in the forms that the log holds |
 
 mod budget;
@@ -23,6 +24,7 @@ mod databases;
 mod effects;
 mod flushes;
 mod footprint;
+mod hunks;
 mod interpreter;
 mod items;
 mod messages;
@@ -38,10 +40,11 @@ mod source;
 mod strings;
 
 pub use budget::{BYTES_PER_ITEM, Budget};
-pub use changes::{Item, equal_ends};
+pub use changes::Item;
 pub use effects::{Base, Edit, Effect, Effects, Put, Spliced};
 pub use flushes::{Flushes, OwnedFlushes};
 pub use footprint::Footprint;
+pub use hunks::{Hunk, Hunks, equal_ends};
 pub use interpreter::{Aborted, Call, Interpreter, KillSwitch, Purpose, RunningFunction, Script};
 pub use items::{Draft, longer_than};
 pub use messages::{may_hear, may_subscribe, subject};

@@ -8,7 +8,7 @@ use collections::packing::take_bytes;
 use collections::types::Hash;
 
 use crate::commands::arguments::{integer, is, number};
-use crate::commands::draft::{Answer, Draft, Open, Reply, may_hear, may_subscribe};
+use crate::commands::draft::{Answer, Draft, Item, Open, Reply, may_hear, may_subscribe};
 use crate::commands::errors::{NOT_IN_A_TRANSACTION, SYNTAX_ERROR, quoting};
 use crate::commands::glob;
 use crate::commands::spec::{
@@ -16,7 +16,7 @@ use crate::commands::spec::{
 };
 use crate::limits::{MAX_CHANNEL_BYTES, MAX_LONG_KEY_BYTES};
 use crate::operation::TopicKind::{self, Channel, Pattern, Shard};
-use crate::operation::{Audience, CHANNELS_DB};
+use crate::operation::{Audience, CHANNELS_DB, ItemType};
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("publish", 3, NO_KEY, publish).with(PUBLISHES | FAST),
@@ -189,9 +189,16 @@ fn help(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
 // | --- | --- | --- |
 // | `ports` | a port | the number of its last registration, a blank, the index before that |
 // | `PORT:channels`, `PORT:patterns`, `PORT:shards` | see `TopicKind::field` | the subscribers |
+//
+// For an hour after a port with subscribers was dropped, the string `silent` has its name.
 
 /// The key of the list of ports.
 pub static PORTS: Bytes = Bytes::from_static(b"ports");
+
+/// While this key exists, servers keep all messages that fit, because a dropped port may return for them.
+pub static SILENT_PORT: Bytes = Bytes::from_static(b"silent");
+
+const SILENT_PORT_MS: i64 = 3_600_000;
 
 const MAX_PORT_BYTES: usize = 64;
 
@@ -219,7 +226,7 @@ fn register(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         let mut ports = draft.open::<Hash>(&PORTS)?;
         match ports.get(port).and_then(last_registration) {
             Some((last, index)) if last >= sequence => return Ok(Reply::Integer(index)),
-            _ if is(&words[3], "all") => clear(draft, port),
+            _ if is(&words[3], "all") => _ = clear(draft, port),
             Some(_) => {}
             None => return Ok(Reply::Nil),
         }
@@ -250,7 +257,13 @@ fn drop_port(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         if ports.get(port) == Some(&words[2]) {
             ports.remove(port);
             draft.save(ports)?;
-            clear(draft, port);
+            if clear(draft, port) {
+                let expires_ms = Some(draft.now_ms() + SILENT_PORT_MS);
+                draft.put(
+                    &SILENT_PORT,
+                    Item { expires_ms, ..Item::new(ItemType::String, port.clone()) },
+                )?;
+            }
             draft.publish_to(Audience::Port, port, b"");
         }
         Ok(Reply::OK)
@@ -262,10 +275,9 @@ fn last_registration(value: &[u8]) -> Option<(i64, i64)> {
     numbers.next()?.zip(numbers.next()?)
 }
 
-fn clear(draft: &mut Draft<'_>, port: &[u8]) {
-    for kind in TopicKind::ALL {
-        draft.remove(&subscriptions_key(port, kind));
-    }
+/// Removes the subscriptions of a port. Returns whether it had any.
+fn clear(draft: &mut Draft<'_>, port: &[u8]) -> bool {
+    TopicKind::ALL.map(|kind| draft.remove(&subscriptions_key(port, kind))).contains(&true)
 }
 
 /// The key of a port's subscriptions of one kind.

@@ -17,8 +17,8 @@ use crate::limits::MAX_SLOW_REQUESTS;
 use crate::operation::{DATABASES, FIRST_HIGH_DB};
 use crate::settings::directives::{self, Directive, REDACTED};
 use crate::settings::{
-    BY_CLIENT, DEFAULT_USER, EVICT, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS, Source, default_of,
-    setting_for,
+    BY_CLIENT, DEFAULT_USER, EVICT, EvictionPolicy, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS, Source,
+    default_of, setting_for,
 };
 use crate::version::ACLS;
 
@@ -177,7 +177,10 @@ fn change(
         let is_new = draft.settings().parameter(name) != Some(&value);
         return Ok(is_new.then(|| (format!("{BY_CLIENT}{name}"), value)));
     };
-    let (value, old) = (value?, old.unwrap_or_default());
+    let (mut value, old) = (value?, old.unwrap_or_default());
+    if let Some(policy) = value.parse::<EvictionPolicy>().ok().filter(|_| setting == EVICT) {
+        value = policy.in_format(draft.version()).to_string();
+    }
     let was = |value: &str| matches!(setting_for(name, old), Some((_, Ok(old))) if old == value);
     let is_free = match draft.setting(setting) {
         // Without an entry, any value but the default is an option of this server.

@@ -10,7 +10,7 @@ use crate::commands::arguments::{is, number};
 use crate::commands::draft::{Answer, Draft, Facts, Reply};
 use crate::commands::errors::{NO_PERMISSION, SYNTAX_ERROR};
 use crate::commands::spec::{ANY_KEY, BLIND, FULL_RIGHTS, Keys, NO_KEY, Spec, since};
-use crate::limits::ITEM_OVERHEAD_BYTES;
+use crate::limits::{ITEM_OVERHEAD_BYTES, LEAST_OVERHEAD_BYTES, item_bytes};
 use crate::operation::{ItemType, SCRIPTS_DB};
 
 pub(crate) const COMMANDS: &[Spec] = &[Spec::family("memory", MEMORY)];
@@ -52,7 +52,7 @@ impl Breakdown {
         let keys: u64 = sizes.iter().map(|size| size.items).sum();
         let bytes: u64 = sizes.iter().map(|size| size.bytes).sum();
         let dataset_bytes =
-            bytes.saturating_sub(keys * ITEM_OVERHEAD_BYTES).min(facts.memory_bytes);
+            bytes.saturating_sub(keys * LEAST_OVERHEAD_BYTES).min(facts.memory_bytes);
         Breakdown {
             keys,
             script_bytes: draft.size(SCRIPTS_DB).bytes,
@@ -103,7 +103,7 @@ fn stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     ];
     for db in draft.databases_in_use() {
         if let items @ 1.. = draft.size(db).items {
-            let main = count("overhead.hashtable.main", items * ITEM_OVERHEAD_BYTES);
+            let main = count("overhead.hashtable.main", items * LEAST_OVERHEAD_BYTES);
             let tables = Reply::named([main, count("overhead.hashtable.expires", 0)]);
             fields.push((format!("db.{db}"), tables));
         }
@@ -202,10 +202,13 @@ fn usage(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         }
     }
     let Some(item) = draft.peek(&words[2]) else { return Ok(Reply::Nil) };
-    let value_bytes = match &item.tree {
-        None => item.value.len() as u64,
-        Some(_) if item.item_type == ItemType::String => item.string().len() as u64,
-        Some(it) => Totals::BYTES as u64 + it.tree().totals().memory_bytes(),
-    };
-    Ok(Reply::count(ITEM_OVERHEAD_BYTES + words[2].len() as u64 + value_bytes))
+    let key_bytes = words[2].len();
+    Ok(Reply::count(match item.tree.as_ref().filter(|_| item.item_type != ItemType::String) {
+        None => item_bytes(key_bytes + item.string().len(), item.expires_ms.is_some()),
+        Some(it) => {
+            ITEM_OVERHEAD_BYTES
+                + (key_bytes + Totals::BYTES) as u64
+                + it.tree().totals().memory_bytes()
+        }
+    }))
 }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use collections::Entries;
+use collections::types::Set;
 
 use crate::commands::arguments::integer;
 use crate::commands::draft::{Answer, Draft, Item, Reply};
@@ -36,7 +37,8 @@ fn encoding(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 
 /// Redis's name for the form that is most like that of the item.
 fn encoding_of(Item { item_type, value, tree, .. }: &Item) -> &'static str {
-    let has_only_integers = || Entries(value).all(|member| integer(member.key).is_some());
+    let has_only_integers =
+        || Set::has_integers(value) || Entries(value).all(|member| integer(member.key).is_some());
     match item_type {
         ItemType::String if tree.is_some() => "raw",
         ItemType::String if integer(value).is_some() => "int",

@@ -11,6 +11,7 @@ use crate::commands::draft::{Answer, BYTES_PER_ITEM, Draft, Open, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::random;
 use crate::commands::spec::{ALL_KEYS, DENY_OOM, FAST, Keys, ONE_KEY, Spec, TWO_KEYS};
+use crate::version::INTEGER_SETS;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("sadd", -3, ONE_KEY, sadd).with(DENY_OOM | FAST),
@@ -49,7 +50,10 @@ fn parts<'a>(
 }
 
 fn sadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let set = draft.open(&words[1])?;
+    let mut set = draft.open::<Set>(&words[1])?;
+    if set.is_empty() && draft.version() >= INTEGER_SETS {
+        set.use_integers();
+    }
     draft.check_elements(&words[2..])?;
     change_each(draft, set, &words[2..], Set::insert, "sadd")
 }
@@ -173,8 +177,10 @@ fn open_all(draft: &mut Draft<'_>, keys: &[Bytes]) -> Result<Vec<Open<Set>>, Rep
     let mut seen = BTreeSet::new();
     let mut sets = Vec::new();
     for key in keys.iter().filter(|key| seen.insert(*key)) {
-        let set = draft.open_to_read::<Set>(key)?;
+        let mut set = draft.open_to_read::<Set>(key)?;
         draft.spend(set.lookup_bytes())?;
+        // Earlier releases have stored integers as text, which is slow to search.
+        set.use_integers();
         sets.push(set);
     }
     Ok(sets)

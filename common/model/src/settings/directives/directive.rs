@@ -2,7 +2,8 @@
 
 use super::syntax::{self, Syntax};
 use crate::settings::catalog::{EVICT, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS};
-use crate::settings::values::{EvictionPolicy, KeyspaceEvents};
+use crate::settings::eviction::EvictionPolicy;
+use crate::settings::values::KeyspaceEvents;
 
 /// One directive.
 #[derive(Clone, Copy, Debug)]
@@ -139,11 +140,7 @@ pub fn setting_for(name: &str, text: &str) -> Option<(&'static str, Result<Strin
             MEMORY_LIMIT,
             syntax::bytes(text).map(|it| it.to_string()).ok_or("argument must be a memory value"),
         ),
-        "maxmemory-policy" => {
-            let policy =
-                syntax::nearest_policy(&text.to_ascii_lowercase()).parse::<EvictionPolicy>();
-            (EVICT, policy.map(|it| it.to_string()))
-        }
+        "maxmemory-policy" => (EVICT, text.parse::<EvictionPolicy>().map(|it| it.to_string())),
         NOTIFY_KEYSPACE_EVENTS => {
             (NOTIFY_KEYSPACE_EVENTS, text.parse::<KeyspaceEvents>().map(|it| it.to_string()))
         }

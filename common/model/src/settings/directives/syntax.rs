@@ -102,15 +102,6 @@ pub fn bytes(text: &str) -> Option<u64> {
     digits.parse::<i64>().ok()?.checked_mul(unit_bytes).map(i64::unsigned_abs)
 }
 
-/// The `maxmemory-policy` of this store that is nearest to one in lower case.
-pub fn nearest_policy(policy: &str) -> &str {
-    match policy {
-        "allkeys-lfu" | "allkeys-lrm" | "allkeys-random" => "allkeys-lru",
-        "volatile-lfu" | "volatile-lrm" | "volatile-random" | "volatile-ttl" => "volatile-lru",
-        same => same,
-    }
-}
-
 fn is_number(word: &str) -> bool {
     let digits = word.trim_end_matches(|it: char| "kmgb%".contains(it.to_ascii_lowercase()));
     digits.parse::<f64>().is_ok_and(f64::is_finite)

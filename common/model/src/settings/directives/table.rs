@@ -52,7 +52,7 @@ pub static ALL: &[Directive] = &[
         "the log also goes to standard error. A file that cannot be written is a warning").lenient(),
     used("maxclients", Between(1, u32::MAX as i64), "10000", SAME).scope(Port).option("max-connections"),
     used("maxmemory", Bytes, "0", SAME).scope(Cluster).option("memory-limit"),
-    used("maxmemory-policy", Text, "noeviction", "`lfu`, `random` and `ttl` work as `lru`").scope(Cluster),
+    used("maxmemory-policy", Text, "noeviction", SAME).scope(Cluster),
     used("notify-keyspace-events", Text, "", SAME).scope(Cluster).option("notify-keyspace-events"),
     used("pidfile", Path, "", "a file that cannot be written is a warning").lenient(),
     used("port", Text, "6379",

@@ -51,7 +51,7 @@ proptest! {
         (deadline_ms, flags, token, front, back) in (any::<u64>(), any::<u32>(), 1_u32.., 0_usize.., 0_usize..),
     ) {
         let (item_type, middle) = (ItemType::Hash, &middle[..]);
-        let put = Put { deadline_ms, item_type, flags, token, front, back, middle };
+        let put = Put { deadline_ms, item_type, flags, token, front, back, middle, further: crate::transaction::Hunks::NONE };
         let edits = [Edit::Remove, Edit::Deadline(deadline_ms), Edit::Put(put)];
         let all = edits.map(|edit| Effect { db: 255, key: &key, edit });
         let (mut changes, mut encoded) = (Vec::new(), Vec::new());

@@ -123,7 +123,7 @@ impl Store {
                 Edit::Put(put) => Stored {
                     tree: None,
                     item_type: put.item_type,
-                    value: put.parts(&old.map(|old| old.value).unwrap_or_default()).concat().into(),
+                    value: put.value(&old.map(|old| old.value).unwrap_or_default()).into(),
                     flags: put.flags,
                     deadline_ms: put.deadline_ms,
                     cas: last_token + u64::from(put.token),

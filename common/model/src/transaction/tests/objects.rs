@@ -74,7 +74,7 @@ fn object_and_memory_describe_the_form_of_an_item() {
         "hset small f v; object encoding small; object encoding a -> [1, listpack, hashtable]
          set s 12; object encoding s; append s x; object encoding s -> [OK, int, 3, embstr]
          object refcount s; object idletime s; object freq none -> [1, 0, nil]
-         memory usage s samples 0; memory usage none -> [68, nil]
+         memory usage s samples 0; memory usage none -> [32, nil]
          memory usage a -> 8627",
     );
 }

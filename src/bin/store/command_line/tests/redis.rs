@@ -46,7 +46,7 @@ fn flags_become_options() {
         ("--maxmemory 2000000", "memory-limit=2000000b"),
         (
             "--maxmemory 1G --maxmemory-policy allkeys-lfu",
-            "evict=allkeys-lru memory-limit=1000000000b",
+            "evict=allkeys-lfu memory-limit=1000000000b",
         ),
         ("--maxmemory 0 --maxmemory-policy allkeys-lru", "memory-limit=0b"),
         ("--timeout 5 --maxclients 9", "idle-timeout=5s max-connections=9"),

@@ -1,0 +1,177 @@
+//! The differences between two versions of a value, so that the log gets only what has changed.
+//!
+//! ```text
+//! old      a=1 b=2 ... y=3 z=4
+//! hunks    front 0, "a=7", back 16     front 16, "z=8", back 0
+//! ```
+//!
+//! Each hunk applies to the result of the one before it, and lies behind that one.
+
+use collections::packing::{put_bytes, put_number, take_bytes, take_length};
+
+/// A shorter difference is not searched for unchanged parts.
+const SEARCHED_FROM: usize = 256;
+
+/// An unchanged part is found by up to so many of its bytes. They reach beyond the longest value of a
+/// packed hash, which many fields may have in common.
+const ANCHOR_BYTES: usize = 128;
+
+/// A difference is split so often at most, into up to 64 hunks.
+const MOST_SPLITS: u32 = 6;
+
+/// One change of a value.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Hunk<'a> {
+    /// So many bytes at the front stay.
+    pub front: usize,
+    /// So many bytes at the end stay.
+    pub back: usize,
+    /// The bytes between the two.
+    pub middle: &'a [u8],
+}
+
+impl Hunk<'_> {
+    /// The length of the value after it.
+    #[inline]
+    pub(super) fn result_bytes(&self) -> usize {
+        self.front.saturating_add(self.middle.len()).saturating_add(self.back)
+    }
+
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        put_number(self.front as u64, out);
+        put_number(self.back as u64, out);
+        put_bytes(self.middle, out);
+    }
+}
+
+/// Encoded hunks. The iteration ends early at bytes that are no hunk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Hunks<'a>(pub &'a [u8]);
+
+impl<'a> Hunks<'a> {
+    /// No hunk.
+    pub const NONE: Hunks<'static> = Hunks(&[]);
+
+    /// `None` unless the bytes are one or more whole hunks.
+    #[cold]
+    pub(super) fn decode(bytes: &'a [u8]) -> Option<Self> {
+        let mut rest = Hunks(bytes);
+        (rest.by_ref().count() > 0 && rest.0.is_empty()).then_some(Hunks(bytes))
+    }
+}
+
+impl<'a> Iterator for Hunks<'a> {
+    type Item = Hunk<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Hunk<'a>> {
+        let mut rest = self.0;
+        let (front, back) = (take_length(&mut rest)?, take_length(&mut rest)?);
+        let middle = take_bytes(&mut rest)?;
+        self.0 = rest;
+        Some(Hunk { front, back, middle })
+    }
+}
+
+/// The value that the hunks make of `old`.
+pub(super) fn apply<'a>(hunks: impl Iterator<Item = Hunk<'a>>, old: &[u8]) -> Vec<u8> {
+    let (mut new, mut rest) = (Vec::with_capacity(old.len() + SEARCHED_FROM), old);
+    for Hunk { front, back, middle } in hunks {
+        new.extend_from_slice(&rest[..front.saturating_sub(new.len()).min(rest.len())]);
+        new.extend_from_slice(middle);
+        rest = &old[old.len().saturating_sub(back)..];
+    }
+    new.extend_from_slice(rest);
+    new
+}
+
+/// Splits the only hunk of a change of `old` around the parts that stay. `None` if it is short.
+pub(super) fn split<'a>(only: Hunk<'a>, old: &[u8]) -> Option<Vec<Hunk<'a>>> {
+    (only.middle.len() >= SEARCHED_FROM).then(|| {
+        let mut hunks = Vec::new();
+        split_into(only, &old[only.front..old.len() - only.back], MOST_SPLITS, &mut hunks);
+        hunks
+    })
+}
+
+/// `replaced` has the old bytes in the place of the hunk's middle.
+fn split_into<'a>(hunk: Hunk<'a>, replaced: &[u8], splits: u32, hunks: &mut Vec<Hunk<'a>>) {
+    let Hunk { front, back, middle } = hunk;
+    let length = ANCHOR_BYTES.min(middle.len() / 4);
+    let find = |at: usize| Some((memchr::memmem::find(replaced, &middle[at..at + length])?, at));
+    let mut anchors = [2, 1, 3].into_iter().map(|quarters| middle.len() / 4 * quarters);
+    let may_split = splits > 0 && middle.len() >= SEARCHED_FROM;
+    let Some((old_at, new_at)) = may_split.then(|| anchors.find_map(find)).flatten() else {
+        return hunks.push(hunk);
+    };
+    let before = equal_back(&replaced[..old_at], &middle[..new_at]);
+    let after = equal_front(&replaced[old_at..], &middle[new_at..]);
+    let (old_start, new_end) = (old_at - before, new_at + after);
+    let first =
+        Hunk { front, back: back + replaced.len() - old_start, middle: &middle[..new_at - before] };
+    split_into(first, &replaced[..old_start], splits - 1, hunks);
+    let second = Hunk { front: front + new_end, back, middle: &middle[new_end..] };
+    split_into(second, &replaced[old_at + after..], splits - 1, hunks);
+}
+
+/// Whole pieces are compared much faster than single bytes.
+const PIECE: usize = 64;
+
+/// How many bytes both values have in common at their fronts, and then at their ends, in whole pieces.
+pub fn equal_ends(old: &[u8], new: &[u8]) -> (usize, usize) {
+    let front = equal_front_pieces(old, new);
+    (front, equal_back_pieces(&old[front..], &new[front..]))
+}
+
+fn equal_front_pieces(old: &[u8], new: &[u8]) -> usize {
+    PIECE * old.chunks_exact(PIECE).zip(new.chunks_exact(PIECE)).take_while(|(a, b)| a == b).count()
+}
+
+fn equal_back_pieces(old: &[u8], new: &[u8]) -> usize {
+    PIECE
+        * old.rchunks_exact(PIECE).zip(new.rchunks_exact(PIECE)).take_while(|(a, b)| a == b).count()
+}
+
+fn equal_front(old: &[u8], new: &[u8]) -> usize {
+    let pieces = equal_front_pieces(old, new);
+    pieces + old[pieces..].iter().zip(&new[pieces..]).take_while(|(a, b)| a == b).count()
+}
+
+fn equal_back(old: &[u8], new: &[u8]) -> usize {
+    let pieces = equal_back_pieces(old, new);
+    pieces + old.iter().rev().zip(new.iter().rev()).skip(pieces).take_while(|(a, b)| a == b).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn hunks_lead_to_the_new_value_and_have_little_more_than_the_edits(
+            is_repetitive: bool,
+            edits in vec((0..8000_usize, 0..40_usize, vec(any::<u8>(), 0..40)), 0..5),
+        ) {
+            let numbers = (0..2000_u32).map(|number| if is_repetitive { number % 3 } else { number });
+            let old: Vec<u8> = numbers.flat_map(u32::to_le_bytes).collect();
+            let mut new = old.clone();
+            for (at, removed, inserted) in &edits {
+                let at = at % new.len();
+                new.splice(at..new.len().min(at + removed), inserted.iter().copied());
+            }
+            let (front, back) = equal_ends(&old, &new);
+            let only = Hunk { front, back, middle: &new[front..new.len() - back] };
+            let mut encoded = Vec::new();
+            split(only, &old).unwrap_or(vec![only]).iter().for_each(|hunk| hunk.encode(&mut encoded));
+            let hunks = Hunks::decode(&encoded).unwrap();
+            prop_assert_eq!(&apply(hunks, &old), &new);
+            let one_by_one = hunks.fold(old, |value, hunk| apply([hunk].into_iter(), &value));
+            prop_assert_eq!(&one_by_one, &new);
+            prop_assert_eq!(hunks.last().unwrap().result_bytes(), new.len());
+            prop_assert!(is_repetitive || encoded.len() <= 8 + SEARCHED_FROM * edits.len());
+        }
+    }
+}
