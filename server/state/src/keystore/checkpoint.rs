@@ -13,8 +13,8 @@ use crate::keystore::feeds::{History, Ring};
 use crate::keystore::indexes::removals::Removals;
 use crate::keystore::indexes::{Indexes, Replaced};
 use crate::keystore::items::{
-    Alive, Databases, GROUPS, Group, Hidden, Item, KeyHasher, Keyspace, Position, SHARDS_PER_GROUP,
-    Shard, Sum, Sums, Table, Tombstones, group_of, in_db, shard_of,
+    Alive, Databases, Due, GROUPS, Group, Hidden, Item, ItemRef, KeyHasher, Keyspace, NewItem,
+    Position, SHARDS_PER_GROUP, Sum, Sums, Table, Tombstones, UsageCell, group_of, in_db, shard_of,
 };
 use crate::keystore::sessions::Sessions;
 
@@ -83,10 +83,10 @@ impl Frozen {
     pub fn settled(mut self) -> Self {
         if !self.is_settled {
             self.is_settled = true;
-            let (alive, tombstones, hasher) = (&self.position.alive, &self.tombstones, self.hasher);
-            let items = self.groups.iter().flat_map(|(_, group)| group.items(hasher));
+            let (alive, tombstones) = (&self.position.alive, &self.tombstones);
+            let items = self.groups.iter().flat_map(|(_, group)| group.items());
             items
-                .filter(|item| alive.holds(item) && tombstones.hide(item))
+                .filter(|item| alive.holds(*item) && tombstones.hide(*item))
                 .for_each(|item| self.position.sum.subtract(Sum::of(item)));
         }
         self
@@ -115,8 +115,8 @@ impl Frozen {
     /// The items of all databases, also the scripts, in no particular order, with their deadlines as Unix times.
     pub fn items(&self) -> impl Iterator<Item = ItemView<'_>> {
         let stamp = self.position.stamp();
-        let items = self.groups.iter().flat_map(|(_, group)| group.items(self.hasher));
-        let shown = items.filter(|item| self.position.alive.shows(item, &self.tombstones));
+        let items = self.groups.iter().flat_map(|(_, group)| group.items());
+        let shown = items.filter(|item| self.position.alive.shows(*item, &self.tombstones));
         let views = shown.map(|item| item.view_in(self.db_of(item)));
         views.map(move |item| ItemView {
             deadline_ms: stamp.deadline_in_unix_ms(item.deadline_ms),
@@ -125,7 +125,7 @@ impl Frozen {
     }
 
     /// The number of an item's database.
-    pub(crate) fn db_of(&self, item: &Item) -> Db {
+    pub(crate) fn db_of(&self, item: ItemRef<'_>) -> Db {
         self.sections.databases.number(item.database())
     }
 
@@ -135,7 +135,7 @@ impl Frozen {
     }
 
     /// The item of any type under `key`.
-    pub(crate) fn get(&self, hash: u64, key: &[u8]) -> Option<&Item> {
+    pub(crate) fn get(&self, hash: u64, key: &[u8]) -> Option<ItemRef<'_>> {
         let item = self.group(group_of(hash))?.get(hash, key)?;
         self.position.alive.shows(item, &self.tombstones).then_some(item)
     }
@@ -147,28 +147,22 @@ impl Frozen {
     }
 
     /// The items of one of the table's shards.
-    pub(crate) fn shard(&self, at: usize) -> impl Iterator<Item = &Item> {
+    pub(crate) fn shard(&self, at: usize) -> impl Iterator<Item = ItemRef<'_>> {
         let (alive, tombstones) = (&self.position.alive, &self.tombstones);
         let group = self.group(at / SHARDS_PER_GROUP);
-        let (at, hasher) = (at % SHARDS_PER_GROUP, self.hasher);
-        let items = group.into_iter().flat_map(move |group| group.shard(at, hasher));
-        items.filter(move |item| alive.shows(item, tombstones))
+        let items = group.into_iter().flat_map(move |group| group.shard(at % SHARDS_PER_GROUP));
+        items.filter(move |item| alive.shows(*item, tombstones))
     }
 
     /// The non-empty groups with their numbers. Dropping a group frees the memory that only it kept
     /// alive.
     pub fn into_groups(self) -> impl Iterator<Item = (usize, LivingGroup)> {
-        let (alive, tombstones, hasher) = (self.position.alive, self.tombstones, self.hasher);
+        let (alive, tombstones) = (self.position.alive, self.tombstones);
         let groups = self.groups.into_iter().filter(|(_, group)| !group.is_empty());
         groups.map(move |(number, group)| {
             (
                 number,
-                LivingGroup {
-                    group,
-                    hasher,
-                    alive: alive.clone(),
-                    tombstones: Arc::clone(&tombstones),
-                },
+                LivingGroup { group, alive: alive.clone(), tombstones: Arc::clone(&tombstones) },
             )
         })
     }
@@ -219,14 +213,13 @@ impl std::fmt::Debug for Frozen {
 /// The live items of one group of the table.
 pub struct LivingGroup {
     group: Group,
-    hasher: KeyHasher,
     alive: Alive,
     tombstones: Arc<Tombstones>,
 }
 
 impl LivingGroup {
-    pub fn items(&self) -> impl Iterator<Item = &Item> {
-        self.group.items(self.hasher).filter(|item| self.alive.keeps(item, &self.tombstones))
+    pub fn items(&self) -> impl Iterator<Item = ItemRef<'_>> {
+        self.group.items().filter(|item| self.alive.keeps(*item, &self.tombstones))
     }
 }
 
@@ -244,11 +237,13 @@ impl Kept {
     }
 }
 
+/// A group as [`Table::put_group`] takes it.
+type RestoredGroup = (Group, [u64; SHARDS_PER_GROUP]);
+
 /// Collects the items of some groups. Several restorers can work in parallel, each on its own
 /// groups.
 pub struct Restorer {
-    /// As [`Table::put_group`] takes them.
-    groups: Vec<Option<Vec<(Shard, u64)>>>,
+    groups: Vec<Option<Box<RestoredGroup>>>,
     hasher: KeyHasher,
     expected: u64,
     sum: Sum,
@@ -273,44 +268,52 @@ impl Restorer {
     /// The bytes are invalid, the key exists already, or it does not belong to `group`.
     pub fn put(&mut self, group: Option<usize>, bytes: &[u8]) -> Result<(), &'static str> {
         let (item, tree) = match self.growing.take() {
-            None => (Item::decode(bytes).ok_or("these bytes are no item")?, Tree::default()),
+            None => {
+                let usage = UsageCell::default();
+                let item = ItemRef::decode(bytes, &usage).ok_or("these bytes are no item")?;
+                if item.totals().is_none() {
+                    return self.insert(group, NewItem::of(item));
+                }
+                (item.to_item(), Tree::default())
+            }
             Some(_) if !Entries(bytes).are_whole() => return Err("these bytes are no entries"),
             Some((item, mut tree)) => {
                 tree.append(bytes);
                 (item, tree)
             }
         };
-        match item.totals() {
-            None => self.insert(group, item),
-            Some(totals) if totals == tree.totals() => self.insert(group, item.with_tree(&tree)),
+        match item.borrowed().totals() {
+            Some(totals) if totals == tree.totals() => {
+                self.insert(group, NewItem::Boxed(Item::copy_of(item.borrowed(), Some(&tree))))
+            }
             Some(totals) if totals.bytes > tree.totals().bytes => {
                 self.growing = Some((item, tree));
                 Ok(())
             }
-            Some(_) => Err("the entries of a collection are not those that were written"),
+            _ => Err("the entries of a collection are not those that were written"),
         }
     }
 
-    fn insert(&mut self, group: Option<usize>, item: Item) -> Result<(), &'static str> {
+    fn insert(&mut self, group: Option<usize>, new: NewItem<'_>) -> Result<(), &'static str> {
+        let item = new.borrowed();
         let hash = in_db(self.hasher.hash(item.key()), item.database());
         let number = group_of(hash);
         if group.is_some_and(|group| group != number) {
             return Err("an item in the wrong group");
         }
-        let expected = self.expected;
-        let empty = || Shard::group(expected).into_iter().map(|shard| (shard, 0)).collect();
-        let (shard, ids) = &mut self.groups[number].get_or_insert_with(empty)[shard_of(hash)];
-        *ids |= item.database().bit();
-        if shard.get(hash, item.key()).is_some() {
+        let empty = || (Group::with_capacity(self.expected as usize / GROUPS), Default::default());
+        let (group, ids) = &mut **self.groups[number].get_or_insert_with(|| empty().into());
+        ids[shard_of(hash)] |= item.database().bit();
+        if group.get(hash, item.key()).is_some() {
             return Err("the same key twice");
         }
-        let sum = Sum::of(&item);
+        let sum = Sum::of(item);
         // The indexes tell only internal databases by their numbers, and those never change.
         let head = item.view_in(item.database().first_number());
-        self.indexes.stored(hash, &item, &head, Replaced::default());
+        self.indexes.stored(hash, item, &head, Replaced::default());
         self.sum.add(sum);
-        self.sums.add(item.database(), item.step_ms(), sum);
-        shard.insert(hash, item, self.hasher);
+        self.sums.add(item.database(), Due { ms: head.deadline_ms, hash }, sum);
+        group.insert(hash, new, self.hasher);
         Ok(())
     }
 
@@ -325,8 +328,8 @@ impl Restorer {
             keyspace.sums.merge(&part.sums);
             indexes.merge(part.indexes);
             let groups = part.groups.into_iter().enumerate();
-            for (number, shards) in groups.filter_map(|(number, group)| Some((number, group?))) {
-                keyspace.table.put_group(number, shards);
+            for (number, (group, ids)) in groups.filter_map(|(number, it)| Some((number, *it?))) {
+                keyspace.table.put_group(number, group, &ids);
             }
         }
         indexes.deadlines.pass(keyspace.clock_ms());
@@ -357,9 +360,8 @@ mod tests {
                 value: b"",
                 ..ItemView::default()
             };
-            let (head, mut bytes) =
-                (Head { item, database: DatabaseId(0), index: 1, now_ms: 0 }, Vec::new());
-            Item::build(&mut Vec::new(), &head, b"").encode(&mut bytes);
+            let (head, mut bytes) = (Head { item, database: DatabaseId(0), index: 1 }, Vec::new());
+            Item::build(&mut Default::default(), &head).borrowed().encode(&mut bytes);
             let mut part = Restorer::new(hasher, 1);
             part.put(None, &bytes).unwrap();
             part

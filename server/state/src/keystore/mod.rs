@@ -4,8 +4,8 @@
 //! the local clock, on limits of this process, or on the order of a hash table. So all replicas
 //! stay equal.
 //!
-//! - **Items** are one allocation each (see `item`).
-//! - **The table** is copy-on-write in small parts (see `table`). [`Keystore::freeze`] takes
+//! - **Items** lie side by side in slabs, unless they are large (see `slabs`).
+//! - **The table** is copy-on-write in small parts (see `group`). [`Keystore::freeze`] takes
 //!   references to the parts, and thereby a snapshot of everything. A later write copies little
 //!   more than the item that it changes.
 //! - **Large collections** are copy-on-write trees beside their items (see [`collections`]).
@@ -48,7 +48,7 @@ pub use feeds::{Excerpt, Gap, History, Ring};
 pub use indexes::{common_prefix, index_key};
 pub use items::{Alive, Databases, GROUPS, KeyHasher, Position, Share, Sum, Work};
 pub use machine::{Applied, AsWritten, Keystore};
-pub use model::limits::ITEM_OVERHEAD_BYTES;
+pub use model::limits::{ITEM_OVERHEAD_BYTES, item_bytes};
 pub use model::operation::ItemView;
 pub use model::response::PREFETCH_KEYS;
 pub use read::{ItemListing, Listing, Lookahead, Page, View};

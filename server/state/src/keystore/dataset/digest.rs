@@ -12,7 +12,7 @@ use std::sync::Arc;
 use model::settings::ClusterSettings;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::keystore::items::{Item, Keyspace, Position, SHARDS, Sum, Tombstones, hash};
+use crate::keystore::items::{ItemRef, Keyspace, Position, SHARDS, Sum, Tombstones, hash};
 use crate::keystore::sessions::Sessions;
 
 /// A digest that is not complete yet.
@@ -44,7 +44,7 @@ impl Digest {
     }
 
     /// Subtracts an item that has left the table or was changed.
-    pub(crate) fn leaves(&mut self, item: &Item, sum: Sum) {
+    pub(crate) fn leaves(&mut self, item: ItemRef<'_>, sum: Sum) {
         if self.position.alive.holds(item) && self.tombstones.hide(item) {
             self.position.sum.subtract(sum);
         }

@@ -1,16 +1,16 @@
-//! Eviction: when memory is full, the least recently used items are removed.
+//! Eviction: when memory is full, the items that the policy ranks lowest are removed.
 //!
 //! For example, a leader has no room for `set new`. It chooses the items `a`, `b` and `c`, and logs
 //! `evict a b c`. So all replicas remove the same items at the same entry, although each has seen
 //! other reads. An item stays if it was stored again after the choice.
 //!
-//! **The choice** needs no list in the order of use. Each item has the second of its last use on
-//! this server (see `item`), which a `get` records anyway. The leader examines the next part of the
-//! table, which has [`CHOICE`] times the memory that it needs, and takes the oldest items there. It
-//! frees some memory in advance, so that not every store needs an eviction.
+//! **The choice** needs no list in the order of use. Each item has its usage on this server (see
+//! `items/usage.rs`), which a `get` records anyway. The leader examines the next part of the table, which
+//! has [`CHOICE`] times the memory that it needs, and takes the lowest ranks there. It frees some memory
+//! in advance, so that not every store needs an eviction.
 //!
-//! With `volatile-lru`, only items with a deadline are candidates. If they are rare, the leader finds
-//! them by their deadlines instead.
+//! With a `volatile` policy, only items with a deadline are candidates. If they are rare, the leader finds
+//! them by their deadlines instead. With `volatile-ttl`, it takes exactly the first ones there.
 //!
 //! **Chosen items** count as removed at once, so that the next store does not choose the same
 //! memory. If the entry is lost with its leader, [`Eviction::forget_victims`] undoes that.
@@ -21,11 +21,11 @@ use std::collections::BTreeMap;
 
 use model::operation::{CHANNELS_DB, EventKind, SCRIPTS_DB, any_packed_keys, pack_any_key};
 use model::response::Prefetcher;
-use model::settings::{Class, EvictionPolicy};
+use model::settings::{Class, EvictionOrder, EvictionPolicy};
 
 use super::Dataset;
-use crate::keystore::indexes::deadlines::Due;
-use crate::keystore::items::{BYTES_PER_SLOT, Item, Keyspace, SHARDS, Share};
+use super::saved_usages::SavedUsages;
+use crate::keystore::items::{BYTES_PER_SLOT, Due, ItemRef, Keyspace, SHARDS, Share, hash};
 
 /// The choice examines this many times the memory that it frees.
 const CHOICE: u64 = 8;
@@ -67,6 +67,7 @@ pub(crate) struct Eviction {
     fruitless_ends: u32,
     /// The last applied entry when a whole round has found no candidate.
     exhausted_at: Option<u64>,
+    pub(crate) saved_usages: SavedUsages,
 }
 
 /// Where the next choice begins, in the table and among the deadlines.
@@ -104,12 +105,29 @@ pub struct Evicted {
 
 /// An item that may be evicted.
 struct Candidate<'a> {
-    /// The sort key: the second of the last use, then the entry that stored the item. Within an entry,
-    /// cas tokens have the order of the writes.
-    age: (u32, u64, u64),
+    /// The sort key: the rank, then the entry that stored the item. Within an entry, cas tokens have
+    /// the order of the writes.
+    age: (u64, u64, u64),
     hash: u64,
     bytes: u64,
-    item: &'a Item,
+    item: ItemRef<'a>,
+}
+
+/// Items with lower ranks are evicted first.
+fn rank(order: EvictionOrder, item: ItemRef<'_>, keyspace: &Keyspace) -> u64 {
+    let (usage, now_ms) = (item.usage.get(), keyspace.now_ms());
+    // Within a second, items that were read since they were stored rank higher.
+    let recency = |idle_s: u32| u64::from(u32::MAX - idle_s) << 1 | u64::from(usage.was_read());
+    let recency = || usage.idle_s(now_ms).map_or(0, recency);
+    match order {
+        EvictionOrder::LeastRecent => recency(),
+        EvictionOrder::LeastFrequent => {
+            u64::from(usage.uses(now_ms)) << (u32::BITS + 1) | recency()
+        }
+        EvictionOrder::LeastRecentlyModified => 0,
+        EvictionOrder::Random => hash::chained(item.key(), keyspace.position.applied),
+        EvictionOrder::FirstToExpire => item.deadline_ms(),
+    }
 }
 
 /// The candidates of one choice.
@@ -157,6 +175,9 @@ impl<'a> Sample<'a> {
         let earlier = deadlines.starting_at(first).take_while(|due| *due < start);
         for due in deadlines.starting_at(start).chain(earlier) {
             self.has_wrapped |= due < start;
+            if self.eviction.chosen.contains_key(&due.hash) {
+                continue;
+            }
             if self.is_complete() {
                 self.cursor.due = due;
                 return false;
@@ -166,17 +187,18 @@ impl<'a> Sample<'a> {
         true
     }
 
-    fn examine(&mut self, item: &'a Item) {
+    fn examine(&mut self, item: ItemRef<'a>) {
         let Sample { data: Dataset { keyspace, .. }, eviction, .. } = *self;
         self.examined += 1;
         let (hash, db) = (keyspace.table.hash_of(item), keyspace.table.db_of(item));
         let is_free = keyspace.shows(item)
-            && (eviction.limits.policy == EvictionPolicy::Lru || item.deadline_ms() != 0)
+            && (!eviction.limits.policy.is_volatile() || item.deadline_ms() != 0)
             && (db, item.key()) != (0, self.stored)
             && item.view_in(db).is_evictable()
             && !eviction.chosen.contains_key(&hash);
         if is_free {
-            let age = (item.last_use(), item.index(), item.view().cas);
+            let rank = eviction.limits.policy.order().map_or(0, |it| rank(it, item, keyspace));
+            let age = (rank, item.index(), item.view().cas);
             let bytes = item.memory_bytes();
             self.candidates.push(Candidate { age, hash, bytes, item });
             self.bytes += bytes;
@@ -201,13 +223,18 @@ impl Eviction {
     ) -> Option<Victims> {
         let may_choose = self.limits.policy.evicts() && data.budget.left(Share::Choosing) > 0;
         let limit = self.limits.memory_bytes.filter(|_| may_choose)?;
+        if self.saved_usages.is_due(&data.keyspace) {
+            data.budget.spend(self.saved_usages.restore_some(&data.keyspace));
+            return None;
+        }
+        let is_exact = self.limits.policy.order() == Some(EvictionOrder::FirstToExpire);
         let in_advance = (limit / 64).min(MOST_IN_ADVANCE);
         let needed = missing_bytes.min(MOST_AT_A_TIME);
         let mut sample = Sample {
             data,
             eviction: self,
             stored,
-            wanted_bytes: (needed + in_advance) * CHOICE,
+            wanted_bytes: (needed + in_advance) * if is_exact { 1 } else { CHOICE },
             cursor: self.cursor,
             candidates: Vec::new(),
             bytes: 0,
@@ -215,10 +242,12 @@ impl Eviction {
             has_wrapped: false,
         };
         let are_rare = self.evictable_items(data).saturating_mul(RARE) < data.keyspace.len();
-        let has_all = if are_rare { sample.search_deadlines() } else { sample.search_table() };
+        let has_all =
+            if are_rare || is_exact { sample.search_deadlines() } else { sample.search_table() };
         let Sample { mut candidates, cursor, examined, has_wrapped, .. } = sample;
         // Most of a sample that was cut short may be in use.
-        let old_bytes = if has_all { u64::MAX } else { sample.bytes.div_ceil(CHOICE / 2) };
+        let old_bytes =
+            if has_all || is_exact { u64::MAX } else { sample.bytes.div_ceil(CHOICE / 2) };
         let at_most = old_bytes.min(needed + in_advance);
         candidates.sort_unstable_by_key(|candidate| candidate.age);
         let (mut keys, mut chosen, mut bytes) = (Vec::new(), Vec::new(), 0);
@@ -247,18 +276,20 @@ impl Eviction {
             return None;
         }
         (self.fruitless_ends, self.exhausted_at) = (0, None);
+        if is_exact {
+            // New items may expire before the cursor.
+            self.cursor.due = Due::default();
+        }
         Some(Victims { up_to, keys, bytes })
     }
 
     /// The number of items that the policy covers, including locks.
     fn evictable_items(&self, data: &Dataset) -> u64 {
+        let sums = &data.keyspace.sums;
         match self.limits.policy {
             EvictionPolicy::None => 0,
-            EvictionPolicy::Lru => data.keyspace.len(),
-            EvictionPolicy::VolatileLru => {
-                let sums = &data.keyspace.sums;
-                sums.in_use().map(|db| sums.size(db).expiring).sum()
-            }
+            policy if policy.is_volatile() => sums.in_use().map(|db| sums.size(db).expiring).sum(),
+            _ => data.keyspace.len(),
         }
     }
 
@@ -286,7 +317,7 @@ impl Eviction {
             let cost = SLOTS_PER_EVICTED + item.encoded_bytes() / BYTES_PER_SLOT;
             evicted.scripts += u64::from(db == SCRIPTS_DB);
             if db != SCRIPTS_DB {
-                let (was_read, idle_s) = item.use_at(data.keyspace.now_ms(), false);
+                let (was_read, idle_s) = item.usage.use_at(data.keyspace.now_ms(), false);
                 evicted.items += 1;
                 evicted.unread += u64::from(!was_read);
                 evicted.mortal += u64::from(item.deadline_ms() != 0);
@@ -300,6 +331,7 @@ impl Eviction {
     }
 
     pub(crate) fn forget_victims(&mut self) {
-        *self = Eviction { limits: self.limits, cursor: self.cursor, ..Eviction::default() };
+        self.chosen.clear();
+        (self.chosen_bytes, self.fruitless_ends, self.exhausted_at) = (0, 0, None);
     }
 }

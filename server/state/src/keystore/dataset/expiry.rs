@@ -6,7 +6,8 @@
 //!
 //! - For each step of half a second, the keystore knows the sums of the items that expire in it
 //!   (number, memory, hash of the contents). So any number of items can expire at once. Sums for
-//!   each millisecond would take more memory than small items do.
+//!   each millisecond would take more memory than small items do. Distant steps get theirs later
+//!   (see `items/sums.rs`).
 //! - Clients stop seeing an item at its deadline. It counts in the sums, and is in checkpoints, until
 //!   the end of its step.
 //! - Each item has the index of the entry that stored it. If that is lower than the index of the
@@ -23,31 +24,65 @@ use std::sync::Arc;
 
 use model::operation::{Db, EXPIRY_STEP_MS, EventKind, ItemView, NewValue, SCRIPTS_DB, Stamp};
 use model::response::Missing;
-use model::version::COLLECTIONS;
 
 use super::Dataset;
 use super::rules::WriteTarget;
 use crate::keystore::feeds::expiries::ExpirySource;
-use crate::keystore::items::{BYTES_PER_SLOT, HashedKey, Item, Keyspace, SHARDS, Sum, Swept};
+use crate::keystore::items::{BYTES_PER_SLOT, Due, HashedKey, Item, ItemRef, SHARDS, Sum};
 
 /// Storing a lock again takes about as long as examining this many slots.
 const SLOTS_PER_LOCK: usize = 8;
+
+/// The frontier of the sums passes so many items at a time, each at this cost.
+const SUMMED_AT_A_TIME: usize = if cfg!(test) { 2 } else { 32 };
+const SLOTS_PER_SUMMED: usize = 4;
 
 impl Dataset {
     /// Takes the time and the format of an entry.
     #[inline]
     pub(crate) fn take_stamp(&mut self, stamp: Stamp) {
-        let position = &mut self.keyspace.position;
-        position.version = position.version.max(stamp.version);
-        position.offset_ms = stamp.offset_ms;
-        self.feeds.history.defers_hashes = position.version >= COLLECTIONS;
+        if stamp.version > self.keyspace.position.version {
+            self.raise_version(stamp.version);
+        }
+        self.keyspace.position.offset_ms = stamp.offset_ms;
         self.advance_clock(stamp.clock_ms);
+    }
+
+    #[cold]
+    fn raise_version(&mut self, version: u32) {
+        self.feeds.history.note_version(self.keyspace.position.version);
+        self.keyspace.position.version = version;
+        self.feeds.history.configure(
+            &self.settings,
+            &self.keyspace.position,
+            &mut self.sweeper.garbage,
+        );
+    }
+
+    /// Adds the next items from the frontier on to the sums of their steps. Returns the cost in slots.
+    #[cold]
+    pub(crate) fn advance_frontier(&mut self, frontier: Due) -> usize {
+        let (keyspace, mut cost) = (&mut self.keyspace, 1);
+        let mut dues = self.indexes.deadlines.starting_at(frontier);
+        for due in dues.by_ref().take(SUMMED_AT_A_TIME) {
+            let item = due.item_in(&keyspace.table);
+            cost += SLOTS_PER_SUMMED + item.map_or(0, ItemRef::encoded_bytes) / BYTES_PER_SLOT;
+            if let Some(item) = item.filter(|item| keyspace.position.alive.holds(*item)) {
+                keyspace.sums.add_to_step(item.database(), due, Sum::of(item));
+            }
+        }
+        keyspace.sums.advance_frontier(dues.next());
+        cost
     }
 
     /// Advances the clock. Items whose deadline has come expire.
     pub(crate) fn advance_clock(&mut self, clock_ms: u64) {
         if clock_ms <= self.keyspace.position.alive.clock_ms {
             return;
+        }
+        while let Some(frontier) = self.keyspace.sums.frontier_before(clock_ms) {
+            let cost = self.advance_frontier(frontier);
+            self.budget.extend(cost);
         }
         if self.indexes.deadlines.next_ms().is_some_and(|next_ms| next_ms <= clock_ms) {
             let deadlines = &mut self.indexes.deadlines;
@@ -84,13 +119,11 @@ impl Dataset {
         }
         Arc::make_mut(&mut self.keyspace.tombstones).clear(database);
         *self.keyspace.position.alive.flushed.entry(database) = self.keyspace.position.applied;
-        let sum = self.keyspace.sums.clear(database, &mut self.sweeper.garbage);
+        let sum = self.keyspace.sums.clear(database);
         self.keyspace.position.sum.subtract(sum);
         let gone = sum.items.saturating_sub(locks.len() as u64);
         self.sweeper.dead = self.sweeper.dead.saturating_add(gone);
-        locks
-            .into_iter()
-            .for_each(|(deadline_ms, sum)| self.add_to_sums(database, deadline_ms, sum));
+        locks.into_iter().for_each(|(due, sum)| self.add_to_sums(database, due, sum));
     }
 
     /// Deletes all items of database 0 whose keys begin with `prefix`, but no locks.
@@ -107,17 +140,18 @@ impl Dataset {
 
     /// Stores the locks with this prefix again, by the current entry. Returns their deadlines, and
     /// their parts in the sums.
-    fn keep_locks(&mut self, prefix: &[u8]) -> Vec<(u64, Sum)> {
+    fn keep_locks(&mut self, prefix: &[u8]) -> Vec<(Due, Sum)> {
         let mut kept = Vec::new();
         if !self.keyspace.position.keeps_locks() {
             return kept;
         }
         for lock in self.locks_with_prefix(prefix) {
-            let (hash, key) = (self.keyspace.table.hash_of(&lock), lock.key());
+            let lock = lock.borrowed();
+            let (hash, key) = (self.keyspace.table.hash_of(lock), lock.key());
             let lock = ItemView { key, ..lock.view().without_bytes() };
             self.store(Some(EventKind::Set), hash, lock, NewValue::Appended(b""));
             let stored = self.keyspace.find_item(hash, key);
-            kept.extend(stored.map(|item| (lock.deadline_ms, Sum::of(item))));
+            kept.extend(stored.map(|item| (Due { ms: lock.deadline_ms, hash }, Sum::of(item))));
         }
         kept
     }
@@ -127,15 +161,13 @@ impl Dataset {
         let keys = self.indexes.locks.with_prefix(self.keyspace.table.databases.id(0), prefix);
         let keys = keys.inspect(|_| self.budget.extend(SLOTS_PER_LOCK));
         let items = keys.filter_map(|key| self.keyspace.get(0, key));
-        items.filter(|item| item.view().is_lock()).cloned().collect()
+        items.filter(|item| item.view().is_lock()).map(ItemRef::to_item).collect()
     }
 
     pub(crate) fn postpone(&mut self, by_ms: u64) {
         // Format 1 has only whole steps.
         let by_ms = by_ms.next_multiple_of(EXPIRY_STEP_MS);
-        let hasher = self.keyspace.table.hasher();
-        let groups =
-            self.keyspace.table.occupied_groups().flat_map(|(_, group)| group.items(hasher));
+        let groups = self.keyspace.table.occupied_groups().flat_map(|(_, group)| group.items());
         let mortal =
             groups.filter(|item| item.deadline_ms() != 0 || item.field_deadlines().is_some());
         let keys: Vec<(Db, Box<[u8]>)> =
@@ -144,7 +176,9 @@ impl Dataset {
             let hash = self.keyspace.table.hash_in(db, &key);
             let at = HashedKey { db, key: &key, hash };
             self.postpone_fields(at, by_ms);
-            if let Some(old_ms @ 1..) = self.keyspace.find_item(hash, &key).map(Item::deadline_ms) {
+            if let Some(old_ms @ 1..) =
+                self.keyspace.find_item(hash, &key).map(ItemRef::deadline_ms)
+            {
                 self.mark(at, old_ms.saturating_add(by_ms), None);
             }
         }
@@ -155,7 +189,8 @@ impl Dataset {
 
     /// Moves the deadlines of the fields of a living hash, if it has any.
     fn postpone_fields(&mut self, HashedKey { db, key, hash }: HashedKey<'_>, by_ms: u64) {
-        let Some(old) = self.keyspace.find_item(hash, key).cloned() else { return };
+        let Some(old) = self.keyspace.find_item(hash, key).map(ItemRef::to_item) else { return };
+        let old = old.borrowed();
         let Some(tree) = old.field_deadlines().map(|it| it.postponed(by_ms)) else { return };
         let head = ItemView { tree: Some(&tree), ..old.view_in(db) };
         self.store(None, hash, head, NewValue::Whole(&tree.totals().encode()));
@@ -163,20 +198,23 @@ impl Dataset {
 
     /// Sweeps the next shard. Returns the cost in slots.
     pub(crate) fn sweep_shard(&mut self) -> usize {
-        let Keyspace { table, position, tombstones, .. } = &mut self.keyspace;
-        let is_gone = |item: &Item| !position.alive.keeps(item, tombstones);
-        let Swept { shards, looked, gone } = table.sweep(self.sweeper.swept, is_gone);
-        let mut cost = looked.max(1);
-        for item in gone {
+        let swept =
+            self.keyspace.table.sweep(self.sweeper.swept, |item| !self.keyspace.keeps(item));
+        let mut cost = swept.looked.max(1);
+        for &hash in &swept.gone {
+            let keyspace = &self.keyspace;
+            let is_it =
+                |item: ItemRef<'_>| !keyspace.keeps(item) && keyspace.table.hash_of(item) == hash;
+            let Some((place, item)) = keyspace.table.find(hash, is_it) else { continue };
             cost += 1 + item.encoded_bytes() / BYTES_PER_SLOT;
-            let why = self.keyspace.position.alive.why_gone(&item);
-            let was_read = item.use_at(self.keyspace.now_ms(), false).0;
-            self.sweeper.reclaimed.unread += u64::from(why != Missing::Absent && !was_read);
-            let hash = self.keyspace.table.hash_of(&item);
+            let why = keyspace.position.alive.why_gone(item);
+            let is_unread = why != Missing::Absent && !item.usage.get().was_read();
+            self.sweeper.reclaimed.unread += u64::from(is_unread);
             self.indexes.miss_reasons.note(hash, why);
-            self.on_removed(hash, &item);
+            self.remove_at(place);
         }
-        self.sweeper.swept += shards;
+        self.keyspace.table.swept(&swept);
+        self.sweeper.swept += swept.shards;
         if self.sweeper.swept.is_multiple_of(SHARDS) && !self.keyspace.tombstones.is_empty() {
             Arc::make_mut(&mut self.keyspace.tombstones).forget(self.sweeper.swept, SHARDS);
         }

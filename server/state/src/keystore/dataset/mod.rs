@@ -5,6 +5,7 @@ pub(super) mod eviction;
 mod expiry;
 pub mod format0;
 pub(super) mod rules;
+pub(super) mod saved_usages;
 pub(super) mod series;
 mod write;
 
@@ -19,7 +20,7 @@ use model::settings::ClusterSettings;
 use crate::command::change_of;
 use crate::keystore::feeds::Feeds;
 use crate::keystore::indexes::Indexes;
-use crate::keystore::items::{Budget, Garbage, Item, Keyspace};
+use crate::keystore::items::{Budget, Garbage, ItemRef, Keyspace, Scratch};
 use digest::Digest;
 
 pub use digest::encode_settings;
@@ -33,7 +34,7 @@ pub(crate) struct Dataset {
     pub(crate) budget: Budget,
     /// They are replicated, but never decide what an entry does to the items.
     pub(crate) settings: Arc<ClusterSettings>,
-    scratch: Vec<u8>,
+    scratch: Scratch,
 }
 
 impl Dataset {
@@ -45,7 +46,7 @@ impl Dataset {
             sweeper: Sweeper::default(),
             budget: Budget::default(),
             settings: Arc::default(),
-            scratch: Vec::new(),
+            scratch: Scratch::default(),
         }
     }
 
@@ -86,7 +87,11 @@ impl Dataset {
 impl Dataset {
     /// The item under `key`, if memcached's clients can see it, or if `also` says so.
     #[inline]
-    pub(crate) fn seen(&self, key: &[u8], also: impl Fn(&Item) -> bool) -> Result<&Item, Missing> {
+    pub(crate) fn seen(
+        &self,
+        key: &[u8],
+        also: impl Fn(ItemRef<'_>) -> bool,
+    ) -> Result<ItemRef<'_>, Missing> {
         let hash = self.keyspace.table.hash(key);
         let Some(item) = self.keyspace.table.get(hash, key).filter(|item| item.is_plain()) else {
             return Err(self.indexes.miss_reasons.why(hash));
@@ -102,7 +107,7 @@ impl Items for Dataset {
     }
 
     fn share(&self, key: &[u8]) -> Bytes {
-        self.seen(key, |_| false).map_or(Bytes::new(), Item::share_value)
+        self.seen(key, |_| false).map_or(Bytes::new(), ItemRef::share_value)
     }
 
     fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
@@ -116,8 +121,8 @@ impl Items for Dataset {
 /// The answer's data for an item at the time `present`, with its deadline as Unix time. `reads` says
 /// whether a client reads it.
 #[inline]
-pub(crate) fn found(item: &Item, present: Stamp, reads: bool) -> Found<'_> {
-    let (was_read, idle_s) = item.use_at(present.clock_ms, reads);
+pub(crate) fn found(item: ItemRef<'_>, present: Stamp, reads: bool) -> Found<'_> {
+    let (was_read, idle_s) = item.usage.use_at(present.clock_ms, reads);
     let (mut item, mut ttl_s) = (item.view(), None);
     if item.deadline_ms != 0 {
         // A second that has begun counts, but not what `deadline_ms` has added for rounding.
@@ -152,6 +157,8 @@ pub(crate) struct Sweeper {
     pub(crate) moves: [u64; 2],
     pub(crate) reclaimed: Reclaimed,
     pub(crate) garbage: Garbage,
+    /// Whether the table may have groups to merge.
+    pub(crate) is_merging: bool,
     /// Bytes of items that were still shared when the table dropped them.
     pub(crate) kept: Arc<AtomicU64>,
     /// A requested digest, which may have to wait for the sweep.
@@ -159,13 +166,10 @@ pub(crate) struct Sweeper {
 }
 
 impl Sweeper {
-    /// Accounts for the memory of an item that the table is about to drop.
-    #[inline(always)]
-    pub(crate) fn retire(&mut self, item: &Item) {
-        if item.is_shared() {
-            let bytes = item.encoded_bytes() + item.detached_value().map_or(0, <[u8]>::len);
-            self.kept.fetch_add(bytes as u64, Ordering::Relaxed);
-        }
-        self.garbage.add_tree_of(item);
+    /// Accounts for the memory of an item that the table drops while something else shares it.
+    #[inline]
+    pub(crate) fn keep(&mut self, item: ItemRef<'_>) {
+        let bytes = item.encoded_bytes() + item.detached_value().map_or(0, <[u8]>::len);
+        self.kept.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 }

@@ -13,7 +13,7 @@ use model::transaction::{Base, Edit, Effect, Put, Spliced, Swap};
 use model::version::{COLLECTIONS, LARGE_VALUES};
 
 use super::Dataset;
-use crate::keystore::items::{HashedKey, Item, item};
+use crate::keystore::items::{HashedKey, ItemRef, detached};
 
 /// What the changes of one transaction share.
 pub(crate) struct EditContext {
@@ -41,10 +41,10 @@ pub(crate) trait WriteTarget {
     fn last_token(&mut self) -> &mut u64;
 
     /// The living item under a key.
-    fn item(&self, at: HashedKey<'_>) -> Option<&Item>;
+    fn item(&self, at: HashedKey<'_>) -> Option<ItemRef<'_>>;
 
     /// The item that was last stored under a key, even if the current entry has flushed it.
-    fn last_stored(&self, at: HashedKey<'_>) -> Option<&Item>;
+    fn last_stored(&self, at: HashedKey<'_>) -> Option<ItemRef<'_>>;
 
     /// Stores an item like `head` with this value.
     fn store(
@@ -119,7 +119,7 @@ pub(crate) trait WriteTarget {
         // A `set` skips the lookup.
         let old = if operation.is_unconditional() { None } else { self.item(at) };
         let (change, outcome) =
-            operation.apply(old.filter(|it| it.is_plain()).map(Item::view), stamp);
+            operation.apply(old.filter(|it| it.is_plain()).map(ItemRef::view), stamp);
         let has_collection = old.is_some_and(|it| !it.is_plain());
         match change {
             Change::Keep => {}
@@ -152,7 +152,7 @@ pub(crate) trait WriteTarget {
     fn append(&mut self, at: HashedKey<'_>, head: ItemView<'_>, more: &[u8]) {
         let event = Some(EventKind::Set);
         let has_chosen_token = head.cas != *self.last_token();
-        let old = self.item(at).map(Item::view).unwrap_or_default();
+        let old = self.item(at).map(ItemRef::view).unwrap_or_default();
         let length = old.string().len();
         // The history finds versions of chunks by their tokens, and a chosen one may not be unique.
         if has_chosen_token && length <= MAX_ITEM_BYTES {
@@ -175,7 +175,7 @@ pub(crate) trait WriteTarget {
     fn mark(&mut self, at: HashedKey<'_>, deadline_ms: u64, marks: Option<Marks>) {
         let Some(item) = self.item(at) else { return };
         let old = item.view_in(at.db);
-        let is_long = old.value.len() >= item::DETACHED_FROM_BYTES
+        let is_long = old.value.len() >= detached::DETACHED_FROM_BYTES
             && old.item_type == ItemType::String
             && item.tree().is_none();
         let old = old.without_bytes();
@@ -183,7 +183,7 @@ pub(crate) trait WriteTarget {
         let head = ItemView { key: at.key, deadline_ms, marks: marks.unwrap_or(old.marks), ..old };
         let may_detach = self.dataset().keyspace.position.version >= LARGE_VALUES;
         if is_long && may_detach {
-            let tree = item::detach(self.item(at).map_or(b"", |old| old.view().value));
+            let tree = detached::detach(self.item(at).map_or(b"", |old| old.view().value));
             self.note_copy(tree.totals().bytes);
             return self.store_tree(event, at.hash, head, &tree);
         }
@@ -205,7 +205,7 @@ pub(crate) trait WriteTarget {
                     let value = NewValue::Whole(put.middle);
                     return self.store(Some(EventKind::Set), hash, head, value);
                 }
-                let value = put.parts(self.item(at).map_or(b"", |old| old.view().value)).concat();
+                let value = put.value(self.item(at).map_or(b"", |old| old.view().value));
                 self.store(Some(EventKind::Set), hash, head, NewValue::Whole(&value));
             }
             Edit::Hold => of.held.push(self.shared_tree(at)),
@@ -251,7 +251,7 @@ pub(crate) trait WriteTarget {
     /// A clone of an item's tree. For a string in one piece, the tree of its chunks.
     #[inline(never)]
     fn shared_tree(&mut self, at: HashedKey<'_>) -> Tree {
-        let old = self.last_stored(at).map(Item::view).unwrap_or_default();
+        let old = self.last_stored(at).map(ItemRef::view).unwrap_or_default();
         if old.tree.is_some() || old.item_type != ItemType::String {
             return old.tree.cloned().unwrap_or_default();
         }

@@ -16,7 +16,10 @@ use super::Dataset;
 use super::rules::{EditContext, WriteTarget, splice_work_bytes};
 use crate::keystore::feeds::notifications::{event_of, notify_change};
 use crate::keystore::indexes::Replaced;
-use crate::keystore::items::{BYTES_PER_SLOT, DatabaseId, HashedKey, Head, Item, Sum, whole};
+use crate::keystore::items::{
+    BYTES_PER_SLOT, DatabaseId, Due, HashedKey, Head, Item, ItemRef, NewItem, Place, Sum, Usage,
+    whole,
+};
 
 /// What a change costs a turn's budget.
 const SLOTS_PER_CHANGE: usize = 2;
@@ -33,7 +36,7 @@ impl WriteTarget for Dataset {
     }
 
     #[inline(always)]
-    fn item(&self, at: HashedKey<'_>) -> Option<&Item> {
+    fn item(&self, at: HashedKey<'_>) -> Option<ItemRef<'_>> {
         self.keyspace.find_item(at.hash, at.key)
     }
 
@@ -61,17 +64,19 @@ impl WriteTarget for Dataset {
         self.feeds.ring.add(entry, audience, channel, payload);
     }
 
-    fn last_stored(&self, at: HashedKey<'_>) -> Option<&Item> {
+    fn last_stored(&self, at: HashedKey<'_>) -> Option<ItemRef<'_>> {
         self.keyspace.table.get(at.hash, at.key)
     }
 
     fn take_tree(&mut self, at: HashedKey<'_>, splices: Splices<'_>) -> Option<Tree> {
-        let item = self.keyspace.table.get_mut(at.hash, at.key)?;
-        if self.feeds.history.needs(item) {
+        let table = &mut self.keyspace.table;
+        let place = table.place_of(at.hash, at.key)?;
+        if self.feeds.history.needs(table.at(place)) {
             self.feeds.history.versions.expect(splices);
-            return item.tree().cloned();
+        } else if let Some(item) = table.boxed_mut(place) {
+            return item.take_tree();
         }
-        item.take_tree()
+        table.at(place).tree().cloned()
     }
 
     #[cold]
@@ -98,62 +103,92 @@ impl WriteTarget for Dataset {
         item: ItemView<'_>,
         value: NewValue<'_>,
     ) {
-        let stamp = self.keyspace.position.stamp();
-        let ItemView { db, deadline_ms, .. } = item;
-        let (database, index) =
-            (self.keyspace.table.databases.id(db), self.keyspace.position.applied);
-        let head = Head { item, database, index, now_ms: self.keyspace.now_ms() };
-        let mut digits = itoa::Buffer::new();
-        let hasher = self.keyspace.table.hasher();
-        let shard = self.keyspace.table.shard_for(database, hash);
-        let Some(item) = shard.get_mut(hash, head.item.key, hasher) else {
-            let value = whole(value, &mut digits);
-            let item = Item::build(&mut self.scratch, &head.with(value), b"");
-            let sum = Sum::of(&item);
-            self.indexes.stored(hash, &item, &head.item, Replaced::default());
-            if let Some(kind) = event {
-                self.feeds.history.stored((kind, head.with(value).item), stamp, false);
+        let ItemView { db, key, deadline_ms, .. } = item;
+        let database = self.keyspace.table.databases.id(db);
+        let head = Head { item, database, index: self.keyspace.position.applied };
+        let place = self.keyspace.table.place_of(hash, key);
+        let old = place.map(|place| self.before_replacing(place, deadline_ms)).unwrap_or_default();
+        let (stamp, usage) =
+            (self.keyspace.position.stamp(), old.usage.after_use(self.keyspace.now_ms(), false));
+        let Dataset { keyspace, indexes, feeds, sweeper, scratch, budget, .. } = self;
+        let table = &mut keyspace.table;
+        let is_whole = matches!(value, NewValue::Whole(_) | NewValue::Number(_));
+        let overwritten = place.filter(|place| {
+            let overwrite = |item: &mut Item| {
+                item.overwrite(&head.with(whole(value, &mut itoa::Buffer::new())), usage)
+            };
+            is_whole && !old.is_needed && table.boxed_mut(*place).is_some_and(overwrite)
+        });
+        let previous = place.map(|place| table.at(place));
+        let new = overwritten.is_none().then(|| scratch.following(previous, (&head, usage), value));
+        let item = new.as_ref().map(NewItem::borrowed).or(previous).expect("one of them is there");
+        if let Some((place, previous)) = place.zip(previous).filter(|_| new.is_some()) {
+            if old.is_needed {
+                let next = Some(item).filter(|_| event.is_some());
+                budget.extend(
+                    feeds.history.keep_version(previous, next, head.item.cas) / BYTES_PER_SLOT,
+                );
             }
-            shard.insert(hash, item, hasher);
-            self.indexes.keys.add(db, head.item.key);
-            return self.add_to_sums(database, deadline_ms, sum);
-        };
-        let alive = &self.keyspace.position.alive;
-        let was_alive = alive.holds(item);
-        let before = Sum::of(item);
-        let old = Replaced { deadline_ms: item.deadline_ms(), had_tree: item.totals().is_some() };
-        // This matters only if the new item has expired already.
-        let was_shown = deadline_ms != 0 && alive.shows(item, &self.keyspace.tombstones);
-        if let Some(digest) = &mut self.sweeper.digest {
-            digest.leaves(item, before);
-        }
-        let is_needed = self.feeds.history.needs(item);
-        let is_overwritten = !is_needed
-            && matches!(value, NewValue::Whole(_) | NewValue::Number(_))
-            && item.overwrite(&head.with(whole(value, &mut digits)));
-        if !is_overwritten {
-            let new = Item::following(Some(item), &mut self.scratch, &head, value);
-            if is_needed {
-                let next = Some(&new).filter(|_| event.is_some());
-                let bytes = self.feeds.history.keep_version(item, next, head.item.cas);
-                self.budget.extend(bytes / BYTES_PER_SLOT);
+            if table.is_shared(place) {
+                sweeper.keep(previous);
             }
-            self.sweeper.retire(item);
-            *item = new;
         }
-        self.indexes.stored(hash, item, &head.item, old);
+        indexes.stored(hash, item, &head.item, old.indexed);
         if let Some(kind) = event {
             let new =
                 if let NewValue::Whole(it) = value { head.with(it).item } else { item.view_in(db) };
-            self.feeds.history.stored((kind, new), stamp, was_shown);
+            feeds.history.stored((kind, new), stamp, old.was_shown);
         }
-        let after = Sum::of(item);
-        self.subtract_from_sums(was_alive, database, old.deadline_ms, before);
-        self.add_to_sums(database, deadline_ms, after);
+        let sum = Sum::of(item);
+        if let Some(new) = new {
+            table.put((hash, place), new, &mut sweeper.garbage);
+        }
+        match place {
+            Some(_) => self.subtract_from_sums(
+                database,
+                Due { ms: old.indexed.deadline_ms, hash },
+                old.sum,
+            ),
+            None => _ = self.indexes.keys.add(db, key),
+        }
+        self.add_to_sums(database, Due { ms: deadline_ms, hash }, sum);
     }
 }
 
+/// What a write must know of the item that it replaces. The default stands for no item.
+#[derive(Default)]
+struct Previous {
+    indexed: Replaced,
+    /// Its part in the sums, if it was alive.
+    sum: Option<Sum>,
+    usage: Usage,
+    /// Whether clients saw it. This matters only if the new item has expired already.
+    was_shown: bool,
+    /// Whether the history must keep its version.
+    is_needed: bool,
+}
+
 impl Dataset {
+    /// Examines an item that is about to be replaced by one with this deadline.
+    #[inline(always)]
+    fn before_replacing(&mut self, place: Place, deadline_ms: u64) -> Previous {
+        let (item, alive) = (self.keyspace.table.at(place), &self.keyspace.position.alive);
+        let (sum, was_alive) = (Sum::of(item), alive.holds(item));
+        if let Some(digest) = &mut self.sweeper.digest {
+            digest.leaves(item, sum);
+        }
+        Previous {
+            indexed: Replaced {
+                deadline_ms: item.deadline_ms(),
+                had_tree: item.totals().is_some(),
+            },
+            sum: was_alive.then_some(sum),
+            usage: if was_alive { item.usage.get() } else { Usage::UNKNOWN },
+            was_shown: deadline_ms != 0 && self.keyspace.shows(item),
+            is_needed: self.feeds.history.needs(item),
+        }
+    }
+
     #[inline(always)]
     pub(crate) fn apply_effect(&mut self, effect: Effect<'_>, hash: u64, of: &mut EditContext) {
         self.budget.extend(SLOTS_PER_CHANGE);
@@ -172,7 +207,7 @@ impl Dataset {
         stamp: Stamp,
         hash: u64,
     ) -> Outcome {
-        let deadline_of = |data: &Dataset, key| data.keyspace.get(0, key).map(Item::deadline_ms);
+        let deadline_of = |data: &Dataset, key| data.keyspace.get(0, key).map(ItemRef::deadline_ms);
         let keys = match operation.target() {
             Target::Item(key) => vec![key],
             Target::Items(keys) => packed_keys(keys).collect(),
@@ -194,51 +229,57 @@ impl Dataset {
     /// Removes an item. `why` is its event, if clients saw it.
     pub(crate) fn remove(&mut self, why: EventKind, hash: u64, key: &[u8]) {
         self.indexes.miss_reasons.note(hash, Missing::Absent);
-        if let Some(item) = self.keyspace.table.remove(hash, key) {
-            if self.keyspace.shows(&item) {
-                self.feeds.history.removed(why, self.keyspace.table.db_of(&item), key);
+        if let Some((place, item)) = self.keyspace.table.find(hash, |item| item.key() == key) {
+            if self.keyspace.shows(item) {
+                self.feeds.history.removed(why, self.keyspace.table.db_of(item), key);
             }
-            self.on_removed(hash, &item);
+            self.remove_at(place);
         }
     }
 
-    /// Updates the sums and indexes for an item that was removed from the table.
-    pub(crate) fn on_removed(&mut self, hash: u64, item: &Item) {
-        self.indexes.removed(hash, item);
-        self.sweeper.retire(item);
+    /// Removes an item from the table, the sums and the indexes.
+    pub(crate) fn remove_at(&mut self, place: Place) {
+        let item = self.keyspace.table.at(place);
+        self.indexes.removed(place.hash, item);
+        if self.keyspace.table.is_shared(place) {
+            self.sweeper.keep(item);
+        }
         if self.feeds.history.needs(item) {
             self.budget.extend(self.feeds.history.keep_version(item, None, 0) / BYTES_PER_SLOT);
         }
         if let Some(digest) = &mut self.sweeper.digest {
             digest.leaves(item, Sum::of(item));
         }
-        let was_alive = self.keyspace.position.alive.holds(item);
-        let sum = if was_alive { Sum::of(item) } else { Sum::default() };
-        self.subtract_from_sums(was_alive, item.database(), item.deadline_ms(), sum);
+        let sum = self.keyspace.position.alive.holds(item).then(|| Sum::of(item));
+        self.subtract_from_sums(
+            item.database(),
+            Due { ms: item.deadline_ms(), hash: place.hash },
+            sum,
+        );
+        self.keyspace.table.remove(place, &mut self.sweeper.garbage);
     }
 
     /// Adds an item to the sums. It may already have expired.
     #[inline(always)]
-    pub(crate) fn add_to_sums(&mut self, db: DatabaseId, deadline_ms: u64, sum: Sum) {
-        let step_ms = step_of(deadline_ms);
-        if (1..=self.keyspace.clock_ms()).contains(&step_ms) {
+    pub(crate) fn add_to_sums(&mut self, db: DatabaseId, due: Due, sum: Sum) {
+        if (1..=self.keyspace.clock_ms()).contains(&step_of(due.ms)) {
             self.sweeper.dead += 1;
             return;
         }
         self.keyspace.position.sum.add(sum);
-        self.keyspace.sums.add(db, step_ms, sum);
+        self.keyspace.sums.add(db, due, sum);
     }
 
-    /// Subtracts an item that has left the table or was changed.
+    /// Subtracts an item that leaves the table or changes. One that was dead has no sum.
     #[inline(always)]
-    fn subtract_from_sums(&mut self, was_alive: bool, db: DatabaseId, deadline_ms: u64, sum: Sum) {
-        if !was_alive {
+    fn subtract_from_sums(&mut self, db: DatabaseId, due: Due, sum: Option<Sum>) {
+        let Some(sum) = sum else {
             self.sweeper.dead = self.sweeper.dead.saturating_sub(1);
             self.sweeper.reclaimed.items += 1;
             return;
-        }
+        };
         self.keyspace.position.sum.subtract(sum);
-        self.keyspace.sums.subtract(db, step_of(deadline_ms), sum);
+        self.keyspace.sums.subtract(db, due, sum);
     }
 }
 
@@ -249,12 +290,12 @@ impl Dataset {
     #[cold]
     fn swap_databases(&mut self, swap: Swap<'_>) {
         let locks = if swap.origin(0) == 0 { Vec::new() } else { self.locks_with_prefix(b"") };
-        for lock in &locks {
+        for lock in locks.iter().map(Item::borrowed) {
             self.remove(EventKind::Delete, self.keyspace.table.hash_of(lock), lock.key());
         }
         self.keyspace.table.databases.swap(swap, self.keyspace.position.applied);
         for lock in &locks {
-            let lock = lock.view();
+            let lock = lock.borrowed().view();
             self.store(None, self.keyspace.table.hash(lock.key), lock, NewValue::Whole(lock.value));
         }
         // No watch passes these gaps, so none sees the locks go.

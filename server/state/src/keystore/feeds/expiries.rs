@@ -17,8 +17,8 @@ use model::settings::KeyspaceEvents;
 use super::history::History;
 use super::notifications::notify_expired;
 use super::ring::Ring;
-use crate::keystore::indexes::deadlines::{Deadlines, Due};
-use crate::keystore::items::{Budget, ByKey, Keyspace, Position};
+use crate::keystore::indexes::deadlines::Deadlines;
+use crate::keystore::items::{Budget, Due, Keyspace, Position};
 
 /// Each expiry takes two steps of this cost: one finds its item, and one records its event.
 pub(super) const SLOTS_PER_STEP: usize = 4;
@@ -38,6 +38,9 @@ pub(crate) struct Prepared {
     pub(super) expiries: Expiries,
 }
 
+/// An item in the order of events: by the entry that has stored it, its database and its key.
+type Expired = (u64, Db, Box<[u8]>);
+
 /// The expiries of an entry that are not recorded yet.
 pub(super) struct Expiries {
     /// The index of the entry, and the notifications that it publishes.
@@ -47,8 +50,8 @@ pub(super) struct Expiries {
     pub(super) clock_ms: u64,
     /// The first deadline whose item is not found yet.
     next: Due,
-    /// Items with one deadline, by the entry that has stored them, their database and their key.
-    found: BinaryHeap<Reverse<(u64, Db, ByKey)>>,
+    /// Items with one deadline.
+    found: BinaryHeap<Reverse<Expired>>,
     found_ms: u64,
 }
 
@@ -79,17 +82,17 @@ impl Expiries {
         for _ in 0..steps {
             if let Some(due) = left.next_if(|due| self.found.is_empty() || due.ms == self.found_ms)
             {
-                let item = due.item_in(&keyspace.table).filter(|item| keyspace.keeps(item));
+                let item = due.item_in(&keyspace.table).filter(|item| keyspace.keeps(*item));
                 self.found.extend(
-                    item.map(|it| {
-                        Reverse((it.index(), keyspace.table.db_of(it), ByKey(it.clone())))
-                    }),
+                    item.map(|it| Reverse((it.index(), keyspace.table.db_of(it), it.key().into()))),
                 );
                 self.found_ms = due.ms;
-            } else if let Some(Reverse((_, db, ByKey(item)))) = self.found.pop() {
-                history.removed(EventKind::Expire, db, item.key());
-                if self.events.is_on() {
-                    notify_expired(self.events, &item, (keyspace, self.index), ring);
+            } else if let Some(Reverse((_, db, key))) = self.found.pop() {
+                history.removed(EventKind::Expire, db, &key);
+                if self.events.is_on()
+                    && let Some(item) = keyspace.table.get_in(db, &key)
+                {
+                    notify_expired(self.events, item, (keyspace, self.index), ring);
                 }
             } else {
                 break;

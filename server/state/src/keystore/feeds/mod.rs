@@ -14,6 +14,9 @@ use expiries::{Expiries, ExpirySource, Prepared, SLOTS_PER_STEP};
 pub use history::{Excerpt, Gap, History};
 pub use ring::Ring;
 
+/// While nobody watches, an entry with more expiries than these records none of them.
+const MOST_UNWATCHED_EXPIRIES: usize = 1024;
+
 pub(crate) struct Feeds {
     pub(crate) history: History,
     pub(crate) ring: Ring,
@@ -48,6 +51,17 @@ impl Feeds {
         self.history.limit_bytes() > 0 || self.keyspace_events.is_on()
     }
 
+    /// Whether the expiries up to `clock_ms` become events. Sorting many would delay writes.
+    fn records_expiries(&self, source: &ExpirySource<'_>, clock_ms: u64) -> bool {
+        let dues = source.deadlines.after(source.keyspace.clock_ms());
+        match self.history.is_unwatched() && !self.keyspace_events.is_on() {
+            true => {
+                dues.take_while(|due| due.ms <= clock_ms).nth(MOST_UNWATCHED_EXPIRIES).is_none()
+            }
+            false => self.has_expiry_events(),
+        }
+    }
+
     /// Records the next entry's expiries in copies of the feeds, as far as the budget allows.
     #[cold]
     pub(crate) fn prepare_expiries(&mut self, source: ExpirySource<'_>, index: u64, stamp: Stamp) {
@@ -60,7 +74,7 @@ impl Feeds {
                 .nth(steps.saturating_sub(1) / 2)
                 .is_none()
         };
-        if prepared.is_none() && (!self.has_expiry_events() || are_few()) {
+        if prepared.is_none() && (!self.records_expiries(&source, stamp.clock_ms) || are_few()) {
             return;
         }
         let mut prepared = prepared.unwrap_or_else(|| {
@@ -96,7 +110,7 @@ impl Feeds {
             }
             self.history.replace_by(history, garbage);
             expiries.record(source, &mut self.history, &mut self.ring, usize::MAX);
-        } else if self.has_expiry_events() {
+        } else if self.records_expiries(&source, clock_ms) {
             let stamp = Stamp { clock_ms, ..position.stamp() };
             let mut expiries =
                 Expiries::new(position, self.keyspace_events, position.applied, stamp);

@@ -8,7 +8,7 @@ use model::operation::{Audience, Meta, Operation, Plain, StoreVerb};
 use model::settings::{Class, KeyspaceEvents};
 
 use super::ring::Ring;
-use crate::keystore::items::{Item, Keyspace};
+use crate::keystore::items::{ItemRef, Keyspace};
 
 /// Passes the notifications for one changed key to `notify`. `deadlines` are those of the old and
 /// the new item, where there is one.
@@ -60,7 +60,7 @@ pub(crate) fn event_of(operation: &Operation<&[u8]>) -> &'static str {
 /// Publishes that the entry with this index has passed the deadline of an item.
 pub(crate) fn notify_expired(
     events: KeyspaceEvents,
-    item: &Item,
+    item: ItemRef<'_>,
     entry: (&Keyspace, u64),
     ring: &mut Ring,
 ) {

@@ -3,6 +3,14 @@
 //! **Invariant.** It has every message after `oldest`, under the same id on all servers, or an omission
 //! in its place. Checkpoints include it. So a port can go on at any new leader, also at
 //! one that has just started.
+//!
+//! Beyond [`IDLE_BYTES`], it keeps only what a port may still fetch:
+//!
+//! | the registry has | the ring keeps |
+//! | --- | --- |
+//! | no port | nothing more |
+//! | ports, which all poll | the messages of the last minute with a leader |
+//! | the note that a port with subscribers went silent | all that fits |
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,12 +18,12 @@ use bytes::Bytes;
 use collections::packing::take_bytes;
 use collections::types::{Hash, Type};
 use model::commands::draft::may_hear;
-use model::commands::{PORTS, glob, subscriptions_key};
+use model::commands::{PORTS, SILENT_PORT, glob, subscriptions_key};
 use model::limits::{
     LARGE_MESSAGES_BYTES, MAX_ENTRY_MESSAGE_BYTES, MAX_ITEM_BYTES, MESSAGE_RING_BYTES,
 };
 use model::operation::{Audience, CHANNELS_DB, EventId, Message, Messages, Omission, TopicKind};
-use model::version::OMISSIONS;
+use model::version::{OMISSIONS, UNWATCHED_FEEDS};
 
 use crate::keystore::items::Keyspace;
 
@@ -25,12 +33,28 @@ const CHUNK_BYTES: usize = 8 * 1024;
 /// The ring keeps its room for large messages until none has come for so long.
 const LARGE_ROOM_MS: u64 = 60_000;
 
+/// The ring keeps so many bytes, however old they are.
+const IDLE_BYTES: usize = 1024 * 1024;
+
+/// A port that polls has so long to fetch a message. Redis drops a subscriber that is behind for as long.
+const FETCHED_WITHIN_MS: u64 = 60_000;
+
+/// Encoded messages.
+#[derive(Clone, Debug)]
+struct Chunk {
+    messages: Bytes,
+    last: EventId,
+    /// The [age](Ring::age) of the ring when the chunk was complete.
+    ended_ms: u64,
+}
+
 /// See the top of this file. A clone shares the complete chunks.
 #[derive(Clone, Default, Debug)]
 pub struct Ring {
-    /// Encoded messages, with the id of the last one.
-    chunks: VecDeque<(EventId, Bytes)>,
+    chunks: VecDeque<Chunk>,
     chunk_bytes: usize,
+    /// For how long its server has had a leader.
+    age_ms: u64,
     /// The messages behind the chunks.
     tail: Vec<u8>,
     oldest: EventId,
@@ -85,7 +109,7 @@ impl Ring {
         if after < self.oldest {
             return None;
         }
-        let first = self.chunks.partition_point(|(last, _)| *last <= after);
+        let first = self.chunks.partition_point(|chunk| chunk.last <= after);
         let mut encoded = Vec::new();
         for piece in self.pieces_from(first) {
             let mut messages = Messages(piece);
@@ -93,7 +117,7 @@ impl Ring {
             // A long chunk is shared, and so comes alone.
             if piece.len() > enough_bytes.max(CHUNK_BYTES) {
                 if encoded.is_empty() {
-                    return Some(self.chunks[first].1.slice_ref(messages.0));
+                    return Some(self.chunks[first].messages.slice_ref(messages.0));
                 }
                 break;
             }
@@ -106,7 +130,7 @@ impl Ring {
     }
 
     fn pieces_from(&self, first: usize) -> impl Iterator<Item = &[u8]> {
-        let chunks = self.chunks.range(first..).map(|(_, chunk)| &chunk[..]);
+        let chunks = self.chunks.range(first..).map(|chunk| &chunk.messages[..]);
         chunks.chain(Some(&self.tail[..]).filter(|tail| !tail.is_empty()))
     }
 
@@ -201,16 +225,38 @@ impl Ring {
             self.large_at_ms = None;
         }
         self.chunk_bytes += chunk.len();
-        self.chunks.push_back((self.newest, chunk));
+        self.chunks.push_back(Chunk { messages: chunk, last: self.newest, ended_ms: self.age_ms });
         self.trim();
     }
 
     fn trim(&mut self) {
-        while self.chunk_bytes > MESSAGE_RING_BYTES + self.large_bytes
-            && let Some((last, chunk)) = self.chunks.pop_front()
+        self.drop_oldest(MESSAGE_RING_BYTES + self.large_bytes, u64::MAX);
+    }
+
+    /// Drops chunks that have ended by `ended_ms`, while there are more than `most_bytes`.
+    fn drop_oldest(&mut self, most_bytes: usize, ended_ms: u64) {
+        while self.chunk_bytes > most_bytes
+            && self.chunks.front().is_some_and(|chunk| chunk.ended_ms <= ended_ms)
+            && let Some(chunk) = self.chunks.pop_front()
         {
-            self.chunk_bytes -= chunk.len();
-            self.oldest = last;
+            self.chunk_bytes -= chunk.messages.len();
+            self.oldest = chunk.last;
+        }
+    }
+
+    /// Counts time in which ports could fetch messages, and drops those that no port needs.
+    pub(crate) fn age(&mut self, keyspace: &Keyspace, elapsed_ms: u64) {
+        self.age_ms += elapsed_ms;
+        let has = |key: &[u8]| keyspace.get(CHANNELS_DB, key).is_some();
+        if self.chunk_bytes > IDLE_BYTES
+            && keyspace.position.version >= UNWATCHED_FEEDS
+            && !has(&SILENT_PORT)
+        {
+            let kept_ms = if has(&PORTS) { FETCHED_WITHIN_MS } else { 0 };
+            self.age_ms
+                .checked_sub(kept_ms)
+                .into_iter()
+                .for_each(|at| self.drop_oldest(IDLE_BYTES, at));
         }
     }
 }

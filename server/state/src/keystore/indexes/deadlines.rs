@@ -1,69 +1,48 @@
-//! Items and hashes' fields in the order of their deadlines, so that each expiry becomes an event in time.
+//! Items in the order of their deadlines, so that each expiry becomes an event in time.
 //!
 //! **Invariant.** It has exactly the items of the table that have a deadline, dead ones included.
 //!
-//! An item takes one number here, and about 15 bytes of memory:
-//!
-//! ```text
-//! deadline  = bucket * 512 + ms
-//! number    = ms:9 bits, then the hash of the key without 9 bits that the table does not use
-//! ```
+//! The deadlines are packed into sorted leaves, so each takes about 14 bytes, whatever their spread.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use bytes::Bytes;
-use collections::types::FieldDeadlines;
-use model::operation::Db;
+use crate::keystore::items::Due;
 
-use crate::keystore::items::{DatabaseId, Item, Keyspace, Table};
+/// A full leaf has 1.5 KiB.
+const LEAF_LEN: usize = if cfg!(test) { 8 } else { 128 };
 
-const MS_BITS: u32 = 9;
-const HASH_BITS: u32 = u64::BITS - MS_BITS;
+/// A leaf grows by so many deadlines at a time.
+const GROWTH: usize = if cfg!(test) { 2 } else { LEAF_LEN / 8 };
 
-/// This turns bits 32 to 40 of a hash to the top.
-const ROTATION: u32 = 23;
+/// A [`Due`] without the upper half of its time. It sorts like that.
+type Packed = [u32; 3];
+
+fn pack(Due { ms, hash }: Due) -> Packed {
+    [ms as u32, (hash >> 32) as u32, hash as u32]
+}
+
+/// `bound` is that of its leaf.
+fn unpack(bound: Due, [ms, high, low]: Packed) -> Due {
+    Due { ms: era_of(bound).ms | u64::from(ms), hash: u64::from(high) << 32 | u64::from(low) }
+}
+
+/// The first place with the same upper half of the time. An era lasts 49 days.
+fn era_of(due: Due) -> Due {
+    Due { ms: due.ms >> 32 << 32, hash: 0 }
+}
 
 pub(crate) struct Deadlines {
-    buckets: BTreeMap<u64, BTreeSet<u64>>,
+    /// Each leaf has the deadlines from its bound up to the next bound, within one era. None is empty.
+    leaves: BTreeMap<Due, Vec<Packed>>,
     /// The clock has passed the deadlines up to this one.
     passed_ms: u64,
     /// The first deadline after it; `u64::MAX` for none.
     next_ms: u64,
 }
 
-/// The deadline of one item.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(crate) struct Due {
-    pub(crate) ms: u64,
-    short_hash: u64,
-}
-
-impl Due {
-    /// The place before all deadlines after `ms`.
-    pub(crate) fn first_after(ms: u64) -> Due {
-        Due { ms: ms.saturating_add(1), short_hash: 0 }
-    }
-
-    pub(crate) fn item_in(self, table: &Table) -> Option<&Item> {
-        let hash = self.short_hash.rotate_right(ROTATION);
-        table.shard_at(hash).find(hash, |item| {
-            item.deadline_ms() == self.ms && shorten(table.hash_of(item)) == self.short_hash
-        })
-    }
-}
-
-fn shorten(hash: u64) -> u64 {
-    hash.rotate_left(ROTATION) & (u64::MAX >> MS_BITS)
-}
-
-/// The bucket and the number.
-fn locate(hash: u64, deadline_ms: u64) -> (u64, u64) {
-    (deadline_ms >> MS_BITS, deadline_ms << HASH_BITS | shorten(hash))
-}
-
 impl Default for Deadlines {
     fn default() -> Self {
-        Deadlines { buckets: BTreeMap::new(), passed_ms: 0, next_ms: u64::MAX }
+        Deadlines { leaves: BTreeMap::new(), passed_ms: 0, next_ms: u64::MAX }
     }
 }
 
@@ -81,12 +60,11 @@ impl Deadlines {
 
     /// The deadlines from this one on, which need not be there any more.
     pub(crate) fn starting_at(&self, due: Due) -> impl Iterator<Item = Due> {
-        let (first, least) = locate(due.short_hash.rotate_right(ROTATION), due.ms);
-        self.buckets.range(first..).flat_map(move |(&bucket, numbers)| {
-            numbers.range(if bucket == first { least } else { 0 }..).map(move |number| Due {
-                ms: bucket << MS_BITS | number >> HASH_BITS,
-                short_hash: number & (u64::MAX >> MS_BITS),
-            })
+        let first = self.leaves.range(..=due).next_back().map_or(due, |(bound, _)| *bound);
+        self.leaves.range(first..).flat_map(move |(&bound, leaf)| {
+            let start =
+                if bound < due { leaf.partition_point(|it| unpack(bound, *it) < due) } else { 0 };
+            leaf[start..].iter().map(move |packed| unpack(bound, *packed))
         })
     }
 
@@ -105,128 +83,110 @@ impl Deadlines {
     /// The item with this hash has another deadline. 0 stands for none, and for no item.
     #[inline]
     pub(crate) fn change(&mut self, hash: u64, old_ms: u64, new_ms: u64) {
-        if old_ms != new_ms {
-            self.remove(hash, old_ms);
-            self.insert(hash, new_ms);
+        if old_ms != new_ms && old_ms != 0 {
+            self.remove(Due { ms: old_ms, hash });
+        }
+        if old_ms != new_ms && new_ms != 0 {
+            self.insert(Due { ms: new_ms, hash });
         }
     }
 
-    fn insert(&mut self, hash: u64, deadline_ms: u64) {
-        if deadline_ms != 0 {
-            let (bucket, number) = locate(hash, deadline_ms);
-            self.buckets.entry(bucket).or_default().insert(number);
-        }
-        if deadline_ms > self.passed_ms {
-            self.next_ms = self.next_ms.min(deadline_ms);
-        }
+    /// The leaf where a deadline belongs, with its bound.
+    fn leaf_of(&mut self, due: Due) -> Option<(Due, &mut Vec<Packed>)> {
+        let (bound, leaf) = self.leaves.range_mut(..=due).next_back()?;
+        (era_of(*bound) == era_of(due)).then_some((*bound, leaf))
     }
 
-    fn remove(&mut self, hash: u64, deadline_ms: u64) {
-        let (bucket, number) = locate(hash, deadline_ms);
-        let Some(numbers) = self.buckets.get_mut(&bucket).filter(|_| deadline_ms != 0) else {
+    fn insert(&mut self, due: Due) {
+        if due.ms > self.passed_ms {
+            self.next_ms = self.next_ms.min(due.ms);
+        }
+        let Some((bound, leaf)) = self.leaf_of(due) else {
+            self.leaves.insert(era_of(due), vec![pack(due)]);
             return;
         };
-        numbers.remove(&number);
-        if numbers.is_empty() {
-            self.buckets.remove(&bucket);
+        if leaf.len() == leaf.capacity() {
+            leaf.reserve_exact(GROWTH - leaf.len() % GROWTH);
         }
-        if deadline_ms == self.next_ms {
+        leaf.insert(leaf.partition_point(|it| *it < pack(due)), pack(due));
+        if leaf.len() >= LEAF_LEN {
+            let (lower, upper) = leaf.split_at(LEAF_LEN / 2);
+            let upper = upper.to_vec();
+            *leaf = lower.to_vec();
+            self.leaves.insert(unpack(bound, upper[0]), upper);
+        }
+    }
+
+    fn remove(&mut self, due: Due) {
+        let Some((bound, leaf)) = self.leaf_of(due) else { return };
+        let Ok(at) = leaf.binary_search(&pack(due)) else { return };
+        leaf.remove(at);
+        if leaf.capacity() - leaf.len() > GROWTH + GROWTH / 2 {
+            *leaf = leaf.as_slice().to_vec();
+        }
+        if leaf.len() <= LEAF_LEN / 4 {
+            self.join_earlier(bound);
+        }
+        if due.ms == self.next_ms {
             self.pass(self.passed_ms);
+        }
+    }
+
+    /// Moves a short leaf into the one before it, if that has room. An empty leaf goes in any case.
+    fn join_earlier(&mut self, bound: Due) {
+        let mut leaves = self.leaves.range_mut(era_of(bound)..=bound).rev().map(|(_, leaf)| leaf);
+        let Some(leaf) = leaves.next() else { return };
+        if let Some(earlier) = leaves.next().filter(|it| it.len() + leaf.len() <= LEAF_LEN / 4 * 3)
+        {
+            earlier.reserve_exact(leaf.len());
+            earlier.append(leaf);
+        }
+        if leaf.is_empty() {
+            self.leaves.remove(&bound);
         }
     }
 
     /// Adds the deadlines of other items. Call [`Deadlines::pass`] afterwards.
     pub(crate) fn merge(&mut self, other: Deadlines) {
-        for (bucket, mut numbers) in other.buckets {
-            self.buckets.entry(bucket).or_default().append(&mut numbers);
-        }
-    }
-}
-
-// The hashes that have fields with deadlines, in the order of their first deadline.
-//
-// Commands hide a field once the replicated clock has reached its deadline. The keystore only
-// tells which reads must wait for that clock, and which hashes the leader has to prune.
-//
-// **Invariant.** The index has all such hashes that are alive. It may have dead ones, too, so it
-// is not part of the replicated state.
-
-/// Items are named by the hashes of their keys.
-#[derive(Default)]
-pub(crate) struct ExpiringFields {
-    by_deadline: BTreeSet<(u64, u64)>,
-    /// An item gives up its tree before a change, so it cannot tell its old deadline.
-    by_item: BTreeMap<u64, (u64, DatabaseId)>,
-    /// The number of those in each database.
-    counts: BTreeMap<DatabaseId, u64>,
-}
-
-impl ExpiringFields {
-    /// Notes an item that has a tree, or takes the place of one with a tree.
-    pub(crate) fn stored(&mut self, hash: u64, item: &Item) {
-        let first_ms = item.field_deadlines().and_then(FieldDeadlines::first_ms);
-        self.set(hash, first_ms.map(|first_ms| (first_ms, item.database())));
-    }
-
-    #[inline]
-    pub(crate) fn removed(&mut self, hash: u64, item: &Item) {
-        if item.totals().is_some() {
-            self.set(hash, None);
-        }
-    }
-
-    pub(crate) fn merge(&mut self, mut other: ExpiringFields) {
-        self.by_deadline.append(&mut other.by_deadline);
-        self.by_item.append(&mut other.by_item);
-        for (database, count) in other.counts {
-            *self.counts.entry(database).or_default() += count;
-        }
-    }
-
-    fn set(&mut self, hash: u64, new: Option<(u64, DatabaseId)>) {
-        let old = match new {
-            Some(new) => self.by_item.insert(hash, new),
-            None => self.by_item.remove(&hash),
-        };
-        if old == new {
+        if self.leaves.is_empty() {
+            self.leaves = other.leaves;
             return;
         }
-        if let Some((first_ms, database)) = old {
-            self.by_deadline.remove(&(first_ms, hash));
-            self.counts.entry(database).and_modify(|count| *count -= 1);
-        }
-        if let Some((first_ms, database)) = new {
-            self.by_deadline.insert((first_ms, hash));
-            *self.counts.entry(database).or_default() += 1;
+        for (bound, leaf) in other.leaves {
+            leaf.into_iter().for_each(|packed| self.insert(unpack(bound, packed)));
         }
     }
+}
 
-    pub(crate) fn count(&self, database: DatabaseId) -> u64 {
-        self.counts.get(&database).copied().unwrap_or(0)
-    }
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
 
-    #[inline]
-    pub(crate) fn first_ms(&self) -> Option<u64> {
-        self.by_deadline.first().map(|(first_ms, _)| *first_ms)
-    }
+    use proptest::collection::vec;
+    use proptest::prelude::*;
 
-    pub(crate) fn due(
-        &mut self,
-        keyspace: &Keyspace,
-        until_ms: u64,
-        most: usize,
-    ) -> Vec<(Db, Bytes)> {
-        let due = self.by_deadline.range(..=(until_ms, u64::MAX));
-        let due: Vec<u64> = due.take(most).map(|(_, hash)| *hash).collect();
-        let mut keys = Vec::new();
-        for hash in due {
-            match keyspace.table.get_by_hash(hash).filter(|item| keyspace.is_alive(item)) {
-                Some(item) => {
-                    keys.push((keyspace.table.db_of(item), Bytes::copy_from_slice(item.key())));
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn it_equals_an_ordered_set(changes in vec((0..3_u64, 0..12_u64, 0..6_u64), 0..400)) {
+            let (mut halves, mut twin) = (<[Deadlines; 2]>::default(), BTreeSet::new());
+            for (era, ms, key) in changes {
+                // The times lie on both sides of the ends of eras.
+                let due = Due { ms: ((era + 1) << 32) + ms - 6, hash: key << 61 | key };
+                let half = &mut halves[key as usize % 2];
+                match twin.insert(due) {
+                    true => half.change(due.hash, 0, due.ms),
+                    false => half.change(twin.take(&due).unwrap().hash, due.ms, 0),
                 }
-                None => self.set(hash, None),
+                let own = twin.iter().copied().filter(|it| it.hash % 2 == key % 2);
+                prop_assert_eq!(half.next_ms(), own.clone().next().map(|it| it.ms));
+                prop_assert!(half.starting_at(due).eq(own.filter(|it| *it >= due)));
+                prop_assert!(half.leaves.values().all(|leaf| (1..LEAF_LEN).contains(&leaf.len())));
             }
+            let [mut all, other] = halves;
+            all.merge(other);
+            prop_assert!(all.after(0).eq(twin));
         }
-        keys
     }
 }

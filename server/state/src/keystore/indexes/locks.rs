@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use model::operation::LOCK_SUFFIX;
 
-use crate::keystore::items::{DatabaseId, Item};
+use crate::keystore::items::{DatabaseId, ItemRef};
 
 /// The keys of all locks in the table. A key stays until its item leaves the table, even if that has
 /// expired or is no lock any more. So replicas may differ in this set, but not in its living locks.
@@ -30,7 +30,7 @@ fn with_id(database: DatabaseId, key: &[u8]) -> Vec<u8> {
 impl Locks {
     /// Notes an item that was put into the table.
     #[inline(always)]
-    pub(crate) fn stored(&mut self, item: &Item) {
+    pub(crate) fn stored(&mut self, item: ItemRef<'_>) {
         if has_key_of_lock(item) && item.view().is_lock() {
             self.set(item, true);
         }
@@ -38,14 +38,14 @@ impl Locks {
 
     /// Notes an item that has left the table.
     #[inline]
-    pub(crate) fn removed(&mut self, item: &Item) {
+    pub(crate) fn removed(&mut self, item: ItemRef<'_>) {
         if !self.0.is_empty() && has_key_of_lock(item) {
             self.set(item, false);
         }
     }
 
     #[inline(never)]
-    fn set(&mut self, item: &Item, is_lock: bool) {
+    fn set(&mut self, item: ItemRef<'_>, is_lock: bool) {
         let key = with_id(item.database(), item.key());
         match (self.0.contains(&key), is_lock) {
             (false, true) => Arc::make_mut(&mut self.0).insert(key),
@@ -76,6 +76,6 @@ impl Locks {
 }
 
 #[inline(always)]
-fn has_key_of_lock(item: &Item) -> bool {
+fn has_key_of_lock(item: ItemRef<'_>) -> bool {
     item.key().ends_with(LOCK_SUFFIX.as_bytes())
 }

@@ -20,7 +20,7 @@ use model::operation::{Db, ItemType};
 use model::transaction::{Backlog, Measured};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::keystore::items::{Item, Keyspace, SHARDS};
+use crate::keystore::items::{ItemRef, Keyspace, SHARDS};
 
 const TYPES: [ItemType; 3] = [ItemType::List, ItemType::Stream, ItemType::SortedSet];
 
@@ -80,14 +80,14 @@ impl Weight {
 impl Longest {
     /// Notes an item of any type.
     #[inline(always)]
-    pub(crate) fn stored(&mut self, item_type: ItemType, hash: u64, item: &Item) {
+    pub(crate) fn stored(&mut self, item_type: ItemType, hash: u64, item: ItemRef<'_>) {
         if matches!(item_type, ItemType::List | ItemType::Stream | ItemType::SortedSet) {
             self.stored_queue(hash, item);
         }
     }
 
     #[inline(never)]
-    fn stored_queue(&mut self, hash: u64, item: &Item) {
+    fn stored_queue(&mut self, hash: u64, item: ItemRef<'_>) {
         let Some(place) = self.place(hash, item) else { return };
         let per_element = if item.item_type() == ItemType::SortedSet { 2 } else { 1 };
         let of_tree = item.tree().map(|tree| tree.len() / per_element);
@@ -116,7 +116,7 @@ impl Longest {
     }
 
     /// The number of a queue's bucket. Public ones are in the upper half.
-    fn place(&self, hash: u64, item: &Item) -> Option<usize> {
+    fn place(&self, hash: u64, item: ItemRef<'_>) -> Option<usize> {
         let of_type = TYPES.iter().position(|it| *it == item.item_type())?;
         let table = usize::from(self.is_public(item.key())) * TYPES.len() + of_type;
         // These bits of a hash tell the databases apart, too.
@@ -214,7 +214,7 @@ impl Longest {
         let mut work = 0;
         self.buckets[place].retain_mut(|candidate| {
             let item = keyspace.table.get_by_hash(candidate.hash);
-            let item = item.filter(|it| it.item_type() == item_type && keyspace.shows(it));
+            let item = item.filter(|it| it.item_type() == item_type && keyspace.shows(*it));
             let Some(item) = item else { return false };
             let queue = measure(
                 keyspace.table.db_of(item),
@@ -281,7 +281,7 @@ struct Mark {
 }
 
 /// Measures a queue. `marks` are those of its last measurement, and are replaced.
-fn measure(db: Db, item: &Item, marks: &mut Vec<Mark>, now_ms: u64) -> Measured {
+fn measure(db: Db, item: ItemRef<'_>, marks: &mut Vec<Mark>, now_ms: u64) -> Measured {
     let old = std::mem::take(marks);
     let mut undrained_secs = |new: Mark| {
         let has_stood = |old: &&Mark| {

@@ -1,6 +1,7 @@
 //! Secondary indexes, which find items without a pass over the table. None is replicated.
 
 pub(super) mod deadlines;
+mod expiring_fields;
 mod keys;
 mod locks;
 mod longest;
@@ -11,8 +12,9 @@ mod script_cache;
 use model::commands::draft::Sightings;
 use model::operation::{ItemView, SCRIPTS_DB};
 
-use crate::keystore::items::{DatabaseId, Item};
-use deadlines::{Deadlines, ExpiringFields};
+use crate::keystore::items::{DatabaseId, ItemRef};
+use deadlines::Deadlines;
+use expiring_fields::ExpiringFields;
 use keys::KeyIndex;
 use locks::Locks;
 use longest::Longest;
@@ -48,7 +50,13 @@ pub(crate) struct Replaced {
 impl Indexes {
     /// Notes an item that was put into the table. `head` has its fields, already decoded.
     #[inline(always)]
-    pub(crate) fn stored(&mut self, hash: u64, item: &Item, head: &ItemView<'_>, old: Replaced) {
+    pub(crate) fn stored(
+        &mut self,
+        hash: u64,
+        item: ItemRef<'_>,
+        head: &ItemView<'_>,
+        old: Replaced,
+    ) {
         self.may_be_stale |= head.marks.stale;
         self.locks.stored(item);
         self.longest.stored(head.item_type, hash, item);
@@ -63,7 +71,7 @@ impl Indexes {
 
     /// Notes an item that was removed from the table.
     #[inline]
-    pub(crate) fn removed(&mut self, hash: u64, item: &Item) {
+    pub(crate) fn removed(&mut self, hash: u64, item: ItemRef<'_>) {
         self.removals.note(hash, item.index());
         self.locks.removed(item);
         self.deadlines.change(hash, item.deadline_ms(), 0);

@@ -6,21 +6,25 @@
 //! count as stored although it was not, if more than about 250,000 other keys were made *and* removed
 //! in the same time, or if this server has started from a checkpoint since.
 //!
-//! It takes 7 MiB at most. It is not part of the replicated state: only a leader's answer enters the
-//! log.
+//! It takes 7 MiB at most. Under a memory limit below 384 MiB, it takes less, and remembers fewer keys. It
+//! is not part of the replicated state: only a leader's answer enters the log.
 
 use triomphe::Arc;
 
 const BUCKETS: usize = 1 << 13;
 const KEYS_PER_BUCKET: usize = 64;
 
+/// A bucket has room for one key per so many bytes of the memory limit, and for at least four.
+const LIMIT_BYTES_PER_KEY: u64 = 6 << 20;
+
 /// The buckets are in so many parts, which clones share. A part has no memory before it has a key.
 const PARTS: usize = 1 << 8;
 
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(crate) struct Removals {
     /// Nothing is known about the entries up to this index.
     unknown_until: u64,
+    keys_per_bucket: usize,
     parts: Vec<Option<Arc<[Bucket; BUCKETS / PARTS]>>>,
 }
 
@@ -40,10 +44,10 @@ impl Bucket {
         self.keys.contains(&key).then(|| self.keys.iter().position(|known| *known == key))?
     }
 
-    fn note(&mut self, key: u32, index: u64) {
+    fn note(&mut self, key: u32, index: u64, most_keys: usize) {
         if let Some(at) = self.find(key) {
             self.indexes[at] = self.indexes[at].max(index);
-        } else if self.keys.len() < KEYS_PER_BUCKET {
+        } else if self.keys.len() < most_keys {
             self.keys.push(key);
             self.indexes.push(index);
         } else if let Some((at, &oldest)) = self.indexes.iter().enumerate().min_by_key(|it| *it.1) {
@@ -55,10 +59,22 @@ impl Bucket {
     }
 }
 
+impl Default for Removals {
+    fn default() -> Self {
+        Removals::after(0)
+    }
+}
+
 impl Removals {
     /// Those of a keystore that begins at the checkpoint with this index.
     pub(crate) fn after(index: u64) -> Self {
-        Removals { unknown_until: index, parts: Vec::new() }
+        Removals { unknown_until: index, keys_per_bucket: KEYS_PER_BUCKET, parts: Vec::new() }
+    }
+
+    /// Limits its further growth by the server's memory limit.
+    pub(crate) fn fit(&mut self, limit_bytes: Option<u64>) {
+        let keys = limit_bytes.unwrap_or(u64::MAX) / LIMIT_BYTES_PER_KEY;
+        self.keys_per_bucket = 1 << keys.clamp(4, KEYS_PER_BUCKET as u64).ilog2();
     }
 
     /// Notes that an item has left which the entry at `index` had stored.
@@ -67,7 +83,7 @@ impl Removals {
         self.parts.resize(PARTS, None);
         let bucket = &mut Arc::make_mut(self.parts[part].get_or_insert_default())[at];
         if index > bucket.others.max(self.unknown_until) {
-            bucket.note(hash as u32, index);
+            bucket.note(hash as u32, index, self.keys_per_bucket);
         }
     }
 

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use model::operation::{CACHED_SCRIPT, SCRIPTS_DB, pack_any_key};
 
-use crate::keystore::items::{Garbage, Item};
+use crate::keystore::items::{Garbage, ItemRef};
 
 /// The size of the cache. Valkey keeps as many scripts. The newest one stays, however large it is.
 const MOST_SCRIPTS: usize = 500;
@@ -54,7 +54,7 @@ impl ScriptCache {
 
     /// Notes a script that was put into the table.
     #[cold]
-    pub(crate) fn stored(&mut self, script: &Item) {
+    pub(crate) fn stored(&mut self, script: ItemRef<'_>) {
         self.removed(script);
         if script.view().flags == CACHED_SCRIPT {
             self.order().insert(script.key().into(), script.index(), script.memory_bytes());
@@ -65,7 +65,7 @@ impl ScriptCache {
 
     /// Notes a script that has left the table.
     #[cold]
-    pub(crate) fn removed(&mut self, script: &Item) {
+    pub(crate) fn removed(&mut self, script: ItemRef<'_>) {
         let Some((_, bytes)) = self.order().remove(script.key()) else { return };
         self.scripts -= 1;
         self.bytes -= bytes;

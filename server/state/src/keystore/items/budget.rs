@@ -75,6 +75,9 @@ impl Budget {
 /// A tree of so many leaves is freed at once instead.
 const FEW_LEAVES: usize = 4;
 
+/// So many nodes of a larger one are, too.
+const FEW_NODES: usize = 128;
+
 /// So many parts are freed at once instead.
 const FEW_PARTS: usize = 256;
 
@@ -93,17 +96,19 @@ impl Garbage {
         }
     }
 
-    pub(crate) fn add_remains(&mut self, remains: Remains) {
+    pub(crate) fn add_remains(&mut self, mut remains: Remains) {
+        // An earlier version of a tree has only a path of its own. Writes would outrun the sweep with those.
+        remains.nth(FEW_NODES);
         if remains.bytes() > FEW_LEAVES * LEAF_BYTES {
             self.0.push(Box::new(remains.map(|bytes| 1 + bytes / (8 * LEAF_BYTES))));
         }
     }
 
-    /// Takes over the tree of an item that is about to be dropped, if it has one.
+    /// Takes over the tree of an item that has left the table, if it has one.
     #[inline]
-    pub(crate) fn add_tree_of(&mut self, item: &Item) {
-        if let Some(tree) = item.tree() {
-            self.add_remains(tree.clone().into_remains());
+    pub(crate) fn add_item(&mut self, item: Option<Item>) {
+        if let Some(tree) = item.and_then(|mut item| item.take_tree()) {
+            self.add_remains(tree.into_remains());
         }
     }
 

@@ -32,7 +32,7 @@ impl KeyHasher {
 }
 
 /// The part of one item in the hash of the contents: XXH3-64 of its bytes in the format of
-/// [`item`](super::item), hashed again with its deadline. The hash of the contents is the wrapping
+/// [`header`](super::header), hashed again with its deadline. The hash of the contents is the wrapping
 /// sum of these, so the order does not matter.
 #[inline]
 pub(crate) fn contents_of(deadline: u32, item: &[u8]) -> u64 {

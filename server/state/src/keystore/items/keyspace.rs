@@ -5,7 +5,7 @@ use std::sync::Arc;
 use model::operation::{CHANNELS_DB, Db, SCRIPTS_DB, Stamp};
 use model::transaction::Size;
 
-use super::item::Item;
+use super::item_ref::ItemRef;
 use super::position::{Position, Tombstones};
 use super::sums::Sums;
 use super::table::Table;
@@ -27,28 +27,28 @@ impl Keyspace {
     }
 
     #[inline]
-    pub(crate) fn keeps(&self, item: &Item) -> bool {
+    pub(crate) fn keeps(&self, item: ItemRef<'_>) -> bool {
         self.position.alive.keeps(item, &self.tombstones)
     }
 
     #[inline]
-    pub(crate) fn shows(&self, item: &Item) -> bool {
+    pub(crate) fn shows(&self, item: ItemRef<'_>) -> bool {
         self.position.alive.shows(item, &self.tombstones)
     }
 
     /// Whether an item is alive by the replicated clock, even if reads no longer see it.
-    pub(crate) fn is_alive(&self, item: &Item) -> bool {
+    pub(crate) fn is_alive(&self, item: ItemRef<'_>) -> bool {
         self.keeps(item) && !(1..=self.clock_ms()).contains(&item.deadline_ms())
     }
 
     /// The item under `key`, if clients can see it.
     #[inline]
-    pub(crate) fn find_item(&self, hash: u64, key: &[u8]) -> Option<&Item> {
-        self.table.get(hash, key).filter(|item| self.shows(item))
+    pub(crate) fn find_item(&self, hash: u64, key: &[u8]) -> Option<ItemRef<'_>> {
+        self.table.get(hash, key).filter(|item| self.shows(*item))
     }
 
     #[inline]
-    pub(crate) fn get(&self, db: Db, key: &[u8]) -> Option<&Item> {
+    pub(crate) fn get(&self, db: Db, key: &[u8]) -> Option<ItemRef<'_>> {
         self.find_item(self.table.hash_in(db, key), key)
     }
 

@@ -2,25 +2,36 @@
 
 mod budget;
 mod databases;
+pub(super) mod detached;
+mod due;
+mod group;
 pub(super) mod hash;
-pub(super) mod item;
+mod header;
+mod item;
+mod item_ref;
 mod keyspace;
 mod position;
+mod shard_set;
+mod slabs;
 mod sums;
-pub(super) mod table;
+mod table;
+mod usage;
 
 pub(super) use budget::{BYTES_PER_SLOT, Budget, Garbage};
 pub use budget::{Share, Work};
 pub use databases::Databases;
 pub(super) use databases::{DatabaseId, PerDatabase};
+pub(super) use due::Due;
+pub(super) use group::{Group, SHARDS_PER_GROUP, shard_of};
 pub use hash::KeyHasher;
-pub(super) use item::{ByKey, Head, Item, whole};
+pub(super) use header::Head;
+pub(super) use item::{Item, NewItem, Scratch, whole};
+pub(super) use item_ref::ItemRef;
 pub(super) use keyspace::Keyspace;
 pub use position::{Alive, Position};
 pub(super) use position::{Hidden, Tombstones};
 pub use sums::Sum;
 pub(super) use sums::Sums;
 pub use table::GROUPS;
-pub(super) use table::{
-    Group, HashedKey, SHARDS, SHARDS_PER_GROUP, Shard, Swept, Table, group_of, in_db, shard_of,
-};
+pub(super) use table::{HashedKey, Place, SHARDS, Table, group_of, in_db};
+pub(super) use usage::{Usage, UsageCell};

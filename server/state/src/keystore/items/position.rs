@@ -11,7 +11,7 @@ use model::response::Missing;
 use model::version::{OLDEST, RIVALS};
 
 use super::databases::{DatabaseId, PerDatabase};
-use super::item::Item;
+use super::item_ref::ItemRef;
 use super::sums::Sum;
 
 /// The replicated state besides the items and the sessions.
@@ -114,30 +114,30 @@ pub struct Hidden {
 impl Alive {
     /// Whether the item counts in the sums.
     #[inline(always)]
-    pub(crate) fn holds(&self, item: &Item) -> bool {
+    pub(crate) fn holds(&self, item: ItemRef<'_>) -> bool {
         let step_ms = item.step_ms();
         !self.is_flushed(item) && (step_ms == 0 || step_ms > self.clock_ms)
     }
 
     #[inline(always)]
-    fn is_flushed(&self, item: &Item) -> bool {
+    fn is_flushed(&self, item: ItemRef<'_>) -> bool {
         self.flushed.get(item.database()).is_some_and(|index| item.index() < *index)
     }
 
     /// Whether the item must stay in the table, and belongs in a checkpoint.
     #[inline]
-    pub(crate) fn keeps(&self, item: &Item, tombstones: &Tombstones) -> bool {
+    pub(crate) fn keeps(&self, item: ItemRef<'_>, tombstones: &Tombstones) -> bool {
         self.holds(item) && !tombstones.hide(item)
     }
 
     /// Whether clients can see the item.
     #[inline]
-    pub(crate) fn shows(&self, item: &Item, tombstones: &Tombstones) -> bool {
+    pub(crate) fn shows(&self, item: ItemRef<'_>, tombstones: &Tombstones) -> bool {
         self.keeps(item, tombstones) && !self.has_expired(item)
     }
 
     #[inline]
-    fn has_expired(&self, item: &Item) -> bool {
+    fn has_expired(&self, item: ItemRef<'_>) -> bool {
         let Hidden { flushed, keeps_locks, .. } = self.hidden;
         (flushed.is_some_and(|id| id == item.database()) && !(keeps_locks && item.view().is_lock()))
             || (1..=self.passed_ms()).contains(&item.deadline_ms())
@@ -150,7 +150,7 @@ impl Alive {
     }
 
     /// Why clients cannot see an item that is still in the table.
-    pub(crate) fn why_gone(&self, item: &Item) -> Missing {
+    pub(crate) fn why_gone(&self, item: ItemRef<'_>) -> Missing {
         if self.is_flushed(item) {
             Missing::Flushed
         } else if self.has_expired(item) {
@@ -219,7 +219,7 @@ impl Tombstones {
 
     /// Whether the item is deleted, although it is still in the table.
     #[inline]
-    pub(crate) fn hide(&self, item: &Item) -> bool {
+    pub(crate) fn hide(&self, item: ItemRef<'_>) -> bool {
         !self.0.is_empty() && self.search(item.database(), item.key(), item.index())
     }
 

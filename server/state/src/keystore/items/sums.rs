@@ -1,13 +1,23 @@
 //! The sums over live items: of each database, and of those that expire in each step. With them, any
 //! number of items expires or is flushed at once (see `expiry`).
+//!
+//! Deadlines that are spread over weeks have a step each, whose sums would take more memory than the
+//! item. So only the first steps have sums: those of the items before the *frontier*. As these steps pass,
+//! the frontier moves on through the index of deadlines.
+//!
+//! **Invariant.** The steps have exactly the live items whose [`Due`] is before the frontier.
 
 use std::collections::BTreeMap;
 
+use model::operation::{EXPIRY_STEP_MS, step_of};
 use model::transaction::Size;
 
-use super::budget::Garbage;
 use super::databases::{DatabaseId, PerDatabase};
-use super::item::Item;
+use super::due::Due;
+use super::item_ref::ItemRef;
+
+/// So many steps take about a megabyte, and cover more than two hours.
+const MOST_STEPS: usize = 16 * 1024;
 
 /// The sums over some items.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -22,7 +32,7 @@ pub struct Sum {
 
 impl Sum {
     #[inline(always)]
-    pub(crate) fn of(item: &Item) -> Self {
+    pub(crate) fn of(item: ItemRef<'_>) -> Self {
         Sum { items: 1, memory_bytes: item.memory_bytes(), contents: item.contents() }
     }
 
@@ -43,105 +53,180 @@ impl Sum {
     }
 }
 
-/// See the top of this file. Step 0 stands for items that never expire.
-#[derive(Clone, Default, Debug)]
+/// See the top of this file. The deadline 0 stands for items that never expire.
+#[derive(Clone, Debug)]
 pub(crate) struct Sums {
     databases: PerDatabase<DatabaseSums>,
-    /// The first of all steps, and its database.
-    first: Option<(u64, DatabaseId)>,
+    steps: BTreeMap<(u64, DatabaseId), Sum>,
+    pub(crate) most_steps: usize,
+    /// `None` if the steps have all items that expire.
+    frontier: Option<Due>,
+    /// The first step that has sums, or else that of the frontier.
+    first_ms: Option<u64>,
 }
 
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, Copy, Default, Debug)]
 struct DatabaseSums {
     all: Sum,
     /// The number of the items that expire.
     expiring: u64,
-    /// Those items by their step.
-    steps: BTreeMap<u64, Sum>,
     /// The sum of their steps, in milliseconds.
     step_total: u128,
 }
 
+impl DatabaseSums {
+    #[inline]
+    fn subtract(&mut self, step_ms: u64, sum: Sum) {
+        self.all.subtract(sum);
+        if step_ms != 0 {
+            self.expiring = self.expiring.saturating_sub(sum.items);
+            let total = u128::from(step_ms) * u128::from(sum.items);
+            self.step_total = self.step_total.saturating_sub(total);
+        }
+    }
+}
+
+impl Default for Sums {
+    fn default() -> Self {
+        let (databases, steps, frontier, first_ms) = Default::default();
+        Sums { databases, steps, most_steps: MOST_STEPS, frontier, first_ms }
+    }
+}
+
 impl Sums {
     #[inline]
-    pub(crate) fn add(&mut self, db: DatabaseId, step_ms: u64, sum: Sum) {
-        let DatabaseSums { all, expiring, steps, step_total } = self.databases.entry(db);
+    pub(crate) fn add(&mut self, db: DatabaseId, due: Due, sum: Sum) {
+        let DatabaseSums { all, expiring, step_total } = self.databases.entry(db);
         all.add(sum);
-        if step_ms != 0 {
+        if due.ms != 0 {
             *expiring += sum.items;
-            *step_total += u128::from(step_ms) * u128::from(sum.items);
-            steps.entry(step_ms).or_default().add(sum);
-            if self.first.is_none_or(|(first_ms, _)| step_ms < first_ms) {
-                self.first = Some((step_ms, db));
+            *step_total += u128::from(step_of(due.ms)) * u128::from(sum.items);
+            if self.is_before_frontier(due) {
+                self.add_to_step(db, due, sum);
+                self.trim();
             }
         }
     }
 
     #[inline]
-    pub(crate) fn subtract(&mut self, db: DatabaseId, step_ms: u64, sum: Sum) {
-        let DatabaseSums { all, expiring, steps, step_total } = self.databases.entry(db);
-        all.subtract(sum);
+    pub(crate) fn subtract(&mut self, db: DatabaseId, due: Due, sum: Sum) {
+        let step_ms = step_of(due.ms);
+        self.databases.entry(db).subtract(step_ms, sum);
         if step_ms != 0
-            && let Some(step) = steps.get_mut(&step_ms)
+            && self.is_before_frontier(due)
+            && let Some(step) = self.steps.get_mut(&(step_ms, db))
         {
-            *expiring = expiring.saturating_sub(sum.items);
-            *step_total = step_total.saturating_sub(u128::from(step_ms) * u128::from(sum.items));
             step.subtract(sum);
             if step.items == 0 {
-                steps.remove(&step_ms);
-                if self.first == Some((step_ms, db)) {
-                    self.find_first();
-                }
+                self.steps.remove(&(step_ms, db));
+                self.find_first();
             }
         }
+    }
+
+    #[inline]
+    fn is_before_frontier(&self, due: Due) -> bool {
+        self.frontier.is_none_or(|frontier| due < frontier)
+    }
+
+    /// Adds an item to its step alone, because the frontier is about to pass it.
+    #[inline]
+    pub(crate) fn add_to_step(&mut self, db: DatabaseId, due: Due, sum: Sum) {
+        let step_ms = step_of(due.ms);
+        self.steps.entry((step_ms, db)).or_default().add(sum);
+        self.first_ms = Some(self.first_ms.map_or(step_ms, |first_ms| first_ms.min(step_ms)));
+    }
+
+    /// The frontier, if it must move on before the clock can show this time.
+    #[inline]
+    pub(crate) fn frontier_before(&self, clock_ms: u64) -> Option<Due> {
+        self.frontier.filter(|frontier| step_of(frontier.ms) <= clock_ms)
+    }
+
+    /// The frontier, if there is room for further steps.
+    #[inline]
+    pub(crate) fn frontier_with_room(&self) -> Option<Due> {
+        self.frontier.filter(|_| self.steps.len() < self.most_steps.div_ceil(2))
+    }
+
+    /// Notes that the items before this place were [added](Sums::add_to_step). `None`: all were.
+    pub(crate) fn advance_frontier(&mut self, frontier: Option<Due>) {
+        self.frontier = frontier;
+        self.find_first();
+    }
+
+    /// Drops the last steps if there are too many.
+    #[inline]
+    fn trim(&mut self) {
+        while self.steps.len() > self.most_steps
+            && let Some((&(step_ms, _), _)) = self.steps.last_key_value()
+        {
+            self.retreat_to(step_ms);
+        }
+    }
+
+    /// Moves the frontier back to the beginning of a step.
+    #[cold]
+    fn retreat_to(&mut self, step_ms: u64) {
+        while let Some(last) = self.steps.last_entry().filter(|last| last.key().0 >= step_ms) {
+            last.remove();
+        }
+        self.advance_frontier(Some(Due::first_after(
+            (step_ms - 1) / EXPIRY_STEP_MS * EXPIRY_STEP_MS,
+        )));
     }
 
     /// A copy that knows only the [sizes](Sums::size).
     pub(crate) fn sizes_only(&self) -> Sums {
-        let mut copy = Sums::default();
-        for (db, &DatabaseSums { all, expiring, .. }) in self.databases.iter() {
-            *copy.databases.entry(db) = DatabaseSums { all, expiring, ..DatabaseSums::default() };
-        }
-        copy
+        Sums { databases: self.databases.clone(), ..Sums::default() }
     }
 
     /// Adds the sums of other items.
     pub(crate) fn merge(&mut self, other: &Sums) {
         for (db, more) in other.databases.iter() {
-            let DatabaseSums { all, expiring, steps, step_total } = self.databases.entry(db);
+            let DatabaseSums { all, expiring, step_total } = self.databases.entry(db);
             all.add(more.all);
             *expiring += more.expiring;
             *step_total += more.step_total;
-            more.steps.iter().for_each(|(at, sum)| steps.entry(*at).or_default().add(*sum));
         }
+        other.steps.iter().for_each(|(step, sum)| self.steps.entry(*step).or_default().add(*sum));
+        if let Some(frontier) = self.frontier.into_iter().chain(other.frontier).min() {
+            self.retreat_to(step_of(frontier.ms));
+        }
+        self.trim();
         self.find_first();
     }
 
     fn find_first(&mut self) {
-        let databases = self.databases.iter();
-        self.first = databases.filter_map(|(db, it)| Some((*it.steps.keys().next()?, db))).min();
+        let first_ms = self.steps.first_key_value().map(|((step_ms, _), _)| *step_ms);
+        self.first_ms = first_ms.or(self.frontier.map(|frontier| step_of(frontier.ms)));
     }
 
-    /// Takes out the items of the next step, if that has ended by `clock_ms`.
+    /// Takes out the items of the next step, if that has ended by `clock_ms`. The frontier must be
+    /// [beyond](Sums::frontier_before) that time.
     #[inline]
     pub(crate) fn expire(&mut self, clock_ms: u64) -> Option<Sum> {
-        let (step_ms, db) = self.first.filter(|(step_ms, _)| *step_ms <= clock_ms)?;
-        let sum = *self.databases.get(db)?.steps.get(&step_ms)?;
-        self.subtract(db, step_ms, sum);
+        self.first_ms.filter(|step_ms| *step_ms <= clock_ms)?;
+        let ((step_ms, db), sum) = self.steps.pop_first()?;
+        self.databases.entry(db).subtract(step_ms, sum);
+        self.find_first();
         Some(sum)
     }
 
     /// Takes out all items of a database.
-    pub(crate) fn clear(&mut self, db: DatabaseId, garbage: &mut Garbage) -> Sum {
-        let DatabaseSums { all, steps, .. } = std::mem::take(self.databases.entry(db));
-        garbage.add(steps.into_iter(), 1);
-        self.find_first();
+    pub(crate) fn clear(&mut self, db: DatabaseId) -> Sum {
+        let DatabaseSums { all, expiring, .. } = std::mem::take(self.databases.entry(db));
+        if expiring > 0 {
+            self.steps.retain(|(_, of), _| *of != db);
+            self.find_first();
+        }
         all
     }
 
+    /// The sums stay as they are until this time, at least.
     #[inline]
     pub(crate) fn first_step_ms(&self) -> Option<u64> {
-        self.first.map(|(step_ms, _)| step_ms)
+        self.first_ms
     }
 
     /// `None` if no item of the database expires.

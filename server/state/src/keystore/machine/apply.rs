@@ -87,6 +87,12 @@ impl Keystore {
     /// it does a part of that work: ask again in the next turn.
     #[inline]
     pub fn prepare(&mut self, index: u64, command: &Command<'_>) -> bool {
+        while self.data.budget.left(Share::Applying) > 0
+            && let Some(frontier) = self.data.keyspace.sums.frontier_before(command.clock_ms)
+        {
+            let cost = self.data.advance_frontier(frontier);
+            self.data.budget.spend(cost);
+        }
         let Dataset { keyspace, indexes, feeds, budget, .. } = &mut self.data;
         if indexes.deadlines.next_ms().is_some_and(|next_ms| next_ms <= command.clock_ms) {
             let source = ExpirySource { keyspace, deadlines: &indexes.deadlines, budget };
@@ -280,7 +286,11 @@ impl Keystore {
     /// Takes the item that the reply refers to, before the effects change it.
     #[cold]
     fn resolve_reference(&mut self, effects: &Effects<'_>, hash: u64) {
-        let item = effects.first_key().and_then(|(_, key)| self.data.keyspace.find_item(hash, key));
+        let keyspace = &self.data.keyspace;
+        let item = match ReferringReply::key_in(effects.reply) {
+            Some((db, key)) => keyspace.get(db, key),
+            None => effects.first_key().and_then(|(_, key)| keyspace.find_item(hash, key)),
+        };
         // The leader may copy the string for its answer.
         let bytes = item.map_or(0, |item| item.view().string().len());
         self.last_referring =

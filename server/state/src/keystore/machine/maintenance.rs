@@ -1,12 +1,20 @@
 //! What each server does between entries: limits, eviction, the sweep, and the index of keys.
 
+use std::io;
+
 use bytes::Bytes;
 use model::operation::Db;
 
 use super::Keystore;
+use crate::keystore::dataset::saved_usages::{self, SavedUsages};
 use crate::keystore::dataset::{KeystoreLimits, Reclaimed, Sweeper, Victims};
-use crate::keystore::items::table::SHARDS;
-use crate::keystore::items::{Budget, Share, Work};
+use crate::keystore::items::{Budget, SHARDS, Share, Work};
+
+/// Moving an item takes about as long as examining this many slots.
+const SLOTS_PER_MOVE: usize = 2;
+
+/// A step merges at most so many slots of a group that was written while it was frozen.
+const MERGED_AT_A_TIME: usize = 64;
 
 impl Keystore {
     /// The limits of this server.
@@ -17,6 +25,46 @@ impl Keystore {
     /// Sets the limits of this server.
     pub fn set_limits(&mut self, limits: KeystoreLimits) {
         self.eviction.limits = limits;
+        self.data.indexes.removals.fit(limits.memory_bytes);
+    }
+
+    /// Whether it evicts by the usage of its items, which a restart would lose.
+    pub fn evicts_by_usage(&self) -> bool {
+        self.limits().memory_bytes.is_some() && self.limits().policy.needs_usage()
+    }
+
+    /// Writes when and how often the items were used, for [`Keystore::restore_usages`].
+    ///
+    /// # Errors
+    /// Those of `out`.
+    pub fn save_usages(&self, out: &mut impl io::Write) -> io::Result<()> {
+        saved_usages::save(&self.data.keyspace, out)
+    }
+
+    /// Takes the usages that this server has saved at its stop. The sweep gives them to the items. Returns
+    /// false if they are not those of this keystore.
+    pub fn restore_usages(&mut self, saved: Bytes) -> bool {
+        let decoded = SavedUsages::decode(saved, &self.data.keyspace);
+        decoded.map(|usages| self.eviction.saved_usages = usages).is_some()
+    }
+
+    /// Keeps the history small until the cluster's first watch, unless the cluster has set its size.
+    pub fn shrink_unwatched_history(&mut self) {
+        self.data.feeds.history.starts_small = true;
+        self.data.apply_settings();
+    }
+
+    /// Drops old messages that no port needs. Ports could fetch them for `elapsed_ms` since the last call.
+    pub fn age_messages(&mut self, elapsed_ms: u64) {
+        if !self.is_half_applied() && !self.is_preparing() {
+            self.data.feeds.ring.age(&self.data.keyspace, elapsed_ms);
+        }
+    }
+
+    /// Lets the sweep free what writes have left beside frozen keystores that are gone now. Call it several
+    /// times a second.
+    pub fn look_for_thawed(&mut self) {
+        self.data.sweeper.is_merging = self.data.keyspace.table.mergeable().is_some();
     }
 
     /// Sets the size of the history for the case that the cluster has no such setting.
@@ -142,14 +190,31 @@ impl Keystore {
             && !self.is_half_applied()
         {
             self.data.budget.spend(1);
-            let cost = self.data.sweeper.garbage.free().unwrap_or_else(|| self.sweep_and_move());
+            let cost = self.tidy().unwrap_or_else(|| self.sweep_and_move());
             self.data.budget.extend(cost.saturating_sub(1));
         }
     }
 
+    /// Takes a step of the work that needs no pass over the table. Returns its cost, if there is such work.
+    fn tidy(&mut self) -> Option<usize> {
+        let data = &mut self.data;
+        if let Some(cost) = data.sweeper.garbage.free() {
+            return Some(cost);
+        }
+        if self.eviction.saved_usages.is_due(&data.keyspace) {
+            return Some(self.eviction.saved_usages.restore_some(&data.keyspace));
+        }
+        if let Some(frontier) = data.keyspace.sums.frontier_with_room() {
+            return Some(data.advance_frontier(frontier));
+        }
+        data.sweeper.is_merging.then(|| {
+            let merged = data.keyspace.table.merge(MERGED_AT_A_TIME, &mut data.sweeper.garbage);
+            data.sweeper.is_merging = merged.is_some();
+            SLOTS_PER_MOVE * merged.unwrap_or(0)
+        })
+    }
+
     fn sweep_and_move(&mut self) -> usize {
-        /// Moving an item takes about as long as examining this many slots.
-        const SLOTS_PER_MOVE: usize = 2;
         let (moves, first) = (self.is_defragmenting(), self.data.sweeper.swept);
         let cost = self.data.sweep_shard();
         let passed = (first..self.data.sweeper.swept).take_while(|_| moves);
@@ -188,12 +253,15 @@ impl Keystore {
         }
     }
 
-    /// Whether removed items may still be in the table.
+    /// Whether the sweep has work, such as removed items that may still be in the table.
     pub fn is_to_be_swept(&self) -> bool {
         self.data.sweeper.dead > 0
             || !self.data.sweeper.garbage.is_empty()
             || self.is_sweep_awaited()
             || self.is_defragmenting()
+            || self.data.sweeper.is_merging
+            || self.data.keyspace.sums.frontier_with_room().is_some()
+            || self.eviction.saved_usages.is_due(&self.data.keyspace)
     }
 
     /// Whether more than memory depends on the sweep: the sums, or a digest.

@@ -68,6 +68,7 @@ impl Keystore {
         data.feeds.ring = ring.unwrap_or(data.feeds.ring);
         data.keyspace.table.databases = databases.clone();
         data.settings = settings;
+        data.feeds.history.note_version(data.keyspace.position.version);
         data.apply_settings();
         data.feeds.history.restore_swaps(&databases);
         let mut keystore = Keystore::with(data, KeystoreLimits::default());
@@ -80,7 +81,8 @@ impl Keystore {
         Keystore::with(Dataset::new(keyspace, Indexes::default()), limits)
     }
 
-    fn with(data: Dataset, limits: KeystoreLimits) -> Self {
+    fn with(mut data: Dataset, limits: KeystoreLimits) -> Self {
+        data.indexes.removals.fit(limits.memory_bytes);
         let mut eviction = Eviction::default();
         eviction.limits = limits;
         let (sessions, series, program, last_skipped, last_referring, is_begun, draws) =
@@ -153,6 +155,7 @@ impl Keystore {
     /// # Errors
     /// As [`Keystore::run`].
     pub fn succeed(&mut self, old: &mut Keystore) -> Result<(), String> {
+        self.data.feeds.history.starts_small = old.history().starts_small;
         self.limit_history(old.history().own_limit_bytes);
         self.data.budget = old.data.budget;
         match std::mem::take(&mut old.program) {
@@ -202,12 +205,23 @@ impl Keystore {
     #[cfg(any(test, feature = "simulation"))]
     pub fn rot(&mut self, key: &[u8]) -> bool {
         let hash = self.hash(key);
-        let Some(item) = self.data.keyspace.table.get_mut(hash, key) else {
-            return false;
-        };
-        let old_ms = std::mem::replace(item, item.rotten()).deadline_ms();
-        self.data.indexes.deadlines.change(hash, old_ms, item.deadline_ms());
+        let Dataset { keyspace: Keyspace { table, .. }, indexes, sweeper, .. } = &mut self.data;
+        let Some((place, old)) = table.find(hash, |item| item.key() == key) else { return false };
+        // Clients do not see this bit. It moves the deadline, if there is one, by millions of years.
+        let item =
+            model::operation::ItemView { deadline_ms: old.deadline_ms() ^ 1 << 62, ..old.view() };
+        indexes.deadlines.change(hash, old.deadline_ms(), item.deadline_ms);
+        let head = super::items::Head { item, database: old.database(), index: old.index() };
+        let mut scratch = super::items::Scratch::default();
+        let rotten = scratch.write(&head, b"", old.usage.get());
+        table.put((hash, Some(place)), rotten, &mut sweeper.garbage);
         true
+    }
+
+    /// Reduces the number of steps that have sums, for tests.
+    #[cfg(any(test, feature = "simulation"))]
+    pub fn limit_steps(&mut self, steps: usize) {
+        self.data.keyspace.sums.most_steps = steps;
     }
 }
 

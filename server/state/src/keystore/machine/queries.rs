@@ -18,7 +18,7 @@ use super::Keystore;
 use crate::command::{Action, Command};
 use crate::keystore::dataset::found;
 use crate::keystore::feeds::{Excerpt, History, Ring};
-use crate::keystore::items::{Item, Position};
+use crate::keystore::items::{ItemRef, Position};
 use crate::keystore::sessions::Sessions;
 
 impl Keystore {
@@ -50,7 +50,7 @@ impl Keystore {
         self.data.keyspace.size(db)
     }
 
-    /// The memory of all items: keys, values and a fixed overhead each. It is equal on all
+    /// The memory of all items: keys, values and an overhead each. It is equal on all
     /// replicas that are [settled](Keystore::is_settled).
     pub fn memory_bytes(&self) -> u64 {
         self.data.keyspace.position.sum.memory_bytes
@@ -290,7 +290,7 @@ impl Items for Keystore {
 pub struct AsWritten<'a>(pub &'a Keystore);
 
 impl AsWritten<'_> {
-    fn seen(&self, key: &[u8]) -> Result<&Item, Missing> {
+    fn seen(&self, key: &[u8]) -> Result<ItemRef<'_>, Missing> {
         self.0.data.seen(key, |item| item.index() == self.0.applied())
     }
 }
@@ -301,6 +301,6 @@ impl Items for AsWritten<'_> {
     }
 
     fn share(&self, key: &[u8]) -> Bytes {
-        self.seen(key).map_or(Bytes::new(), Item::share_value)
+        self.seen(key).map_or(Bytes::new(), ItemRef::share_value)
     }
 }

@@ -20,7 +20,7 @@ use crate::keystore::checkpoint::Frozen;
 use crate::keystore::dataset::{Dataset, found};
 use crate::keystore::feeds::history::event_value;
 use crate::keystore::indexes::index_key;
-use crate::keystore::items::{ByKey, Item, SHARDS};
+use crate::keystore::items::{ItemRef, SHARDS, in_db};
 use crate::keystore::machine::Keystore;
 
 /// Freezing the keystore for a page takes about as long as examining this many slots.
@@ -90,7 +90,7 @@ impl Listing {
 }
 
 impl Query {
-    fn send(&self, item: &Item, out: &mut impl Page) {
+    fn send(&self, item: ItemRef<'_>, out: &mut impl Page) {
         let found = &found(item, self.present, false);
         out.send(Response::Listed { found, now_ms: self.present.unix_ms() });
     }
@@ -182,7 +182,7 @@ impl Cursor {
         data: &mut Dataset,
         frozen: &Frozen,
         slots: usize,
-        mut visit: impl FnMut(&[u8], Option<&Item>, &mut usize) -> bool,
+        mut visit: impl FnMut(&[u8], Option<ItemRef<'_>>, &mut usize) -> bool,
     ) -> (usize, Option<bool>) {
         let table = &data.keyspace.table;
         let mut cost = 0;
@@ -220,12 +220,12 @@ const SLOTS_PER_KEPT: usize = 4;
 struct Scan {
     /// Number of examined shards.
     looked: usize,
-    page: BTreeSet<ByKey>,
+    page: BTreeSet<Box<[u8]>>,
     bytes: usize,
     /// The first key after the page.
-    end: Option<ByKey>,
+    end: Option<Box<[u8]>>,
     /// The last key that was written.
-    last: Option<ByKey>,
+    last: Option<Box<[u8]>>,
 }
 
 impl Scan {
@@ -236,12 +236,14 @@ impl Scan {
             if self.looked < SHARDS {
                 cost += self.look(query, out);
             } else if let Some(listed) = self.page.pop_first() {
-                query.send(&listed.0, out);
+                let Query { frozen, .. } = query;
+                let hash = in_db(frozen.hasher().hash(&listed), frozen.sections.databases.id(0));
+                frozen.get(hash, &listed).into_iter().for_each(|item| query.send(item, out));
                 self.last = Some(listed);
                 cost += SLOTS_PER_KEPT;
             } else {
                 let last = self.last.as_ref().filter(|_| self.end.is_some());
-                out.send(Response::PageEnd(last.map(|last| last.0.key())));
+                out.send(Response::PageEnd(last.map(|last| &last[..])));
                 return (true, cost);
             }
         }
@@ -255,10 +257,10 @@ impl Scan {
         for item in query.frozen.shard(self.looked) {
             cost += 1;
             let key = item.key();
-            let is_behind = self.end.as_ref().is_some_and(|end| key >= end.0.key());
+            let is_behind = self.end.as_ref().is_some_and(|end| key >= &end[..]);
             let is_plain = || item.is_plain() && query.frozen.db_of(item) == 0;
             if key.starts_with(prefix) && key > &after[..] && !is_behind && is_plain() {
-                fitting.push(ByKey(item.clone()));
+                fitting.push(key.into());
             }
         }
         cost += fitting.len() * SLOTS_PER_KEPT;
@@ -269,16 +271,16 @@ impl Scan {
         cost
     }
 
-    /// Keeps an item, and drops the last ones if they exceed the page.
-    fn keep(&mut self, query: &Query, listed: ByKey, out: &impl Page) {
+    /// Keeps a key, and drops the last ones if they exceed the page.
+    fn keep(&mut self, query: &Query, listed: Box<[u8]>, out: &impl Page) {
         if self.end.as_ref().is_some_and(|end| listed >= *end) {
             return;
         }
-        self.bytes += out.bytes_for(listed.0.key());
+        self.bytes += out.bytes_for(&listed);
         self.page.insert(listed);
         while self.page.len() > query.list.count as usize || self.bytes > MAX_PAGE_BYTES {
             self.end = self.page.pop_last();
-            self.bytes -= self.end.as_ref().map_or(0, |end| out.bytes_for(end.0.key()));
+            self.bytes -= self.end.as_ref().map_or(0, |end| out.bytes_for(end));
         }
     }
 }

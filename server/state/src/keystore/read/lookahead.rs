@@ -31,7 +31,9 @@ use model::transaction::Swap;
 use crate::command::{Action, Command, RequestId, change_of};
 use crate::keystore::dataset::Dataset;
 use crate::keystore::dataset::rules::{EditContext, WriteTarget, splice_work_bytes};
-use crate::keystore::items::{DatabaseId, HashedKey, Head, Item, KeyHasher, PerDatabase, Table};
+use crate::keystore::items::{
+    DatabaseId, HashedKey, Head, Item, ItemRef, KeyHasher, PerDatabase, Scratch, Table, Usage,
+};
 use crate::keystore::machine::Keystore;
 use crate::keystore::machine::apply::skips_with;
 use crate::keystore::sessions::Known;
@@ -66,7 +68,7 @@ pub struct Lookahead {
     first_copied_bytes: Option<u64>,
     /// The last applied entry that it has seen.
     followed: u64,
-    scratch: Vec<u8>,
+    scratch: Scratch,
 }
 
 /// A flush, or the delete of a prefix.
@@ -209,11 +211,11 @@ impl Lookahead {
         keystore: &'a Keystore,
         (db, key): (Db, &[u8]),
         clock_ms: u64,
-    ) -> Option<&'a Item> {
+    ) -> Option<ItemRef<'a>> {
         let keyspace = &keystore.data.keyspace;
         let item = match self.change_of(db, key) {
             Some(changed) => changed.value.item(&keyspace.table)?,
-            None => keyspace.table.get_in(db, key).filter(|item| keyspace.keeps(item))?,
+            None => keyspace.table.get_in(db, key).filter(|item| keyspace.keeps(*item))?,
         };
         let wipes = |wipe: &Wipe| {
             let is_meant =
@@ -233,7 +235,7 @@ impl Lookahead {
         (db == 0 && self.is_flush_due(clock_ms)) || self.wipes.iter().any(flushes)
     }
 
-    fn current<'a>(&'a self, keystore: &'a Keystore, db: Db, key: &[u8]) -> Option<&'a Item> {
+    fn current<'a>(&'a self, keystore: &'a Keystore, db: Db, key: &[u8]) -> Option<ItemRef<'a>> {
         self.get(keystore, (db, key), self.clock_ms)
     }
 
@@ -241,7 +243,7 @@ impl Lookahead {
     #[inline(always)]
     fn head<'a>(&self, keystore: &Keystore, item: ItemView<'a>) -> Head<'a> {
         let database = keystore.data.keyspace.table.databases.id(item.db);
-        Head { item, database, index: self.through, now_ms: self.clock_ms }
+        Head { item, database, index: self.through }
     }
 
     fn is_flush_due(&self, clock_ms: u64) -> bool {
@@ -301,11 +303,11 @@ impl WriteTarget for Ahead<'_> {
         &mut self.lookahead.cas_counter
     }
 
-    fn item(&self, at: HashedKey<'_>) -> Option<&Item> {
+    fn item(&self, at: HashedKey<'_>) -> Option<ItemRef<'_>> {
         self.lookahead.current(self.keystore, at.db, at.key)
     }
 
-    fn last_stored(&self, HashedKey { db, key, .. }: HashedKey<'_>) -> Option<&Item> {
+    fn last_stored(&self, HashedKey { db, key, .. }: HashedKey<'_>) -> Option<ItemRef<'_>> {
         let changed = self.lookahead.change_of(db, key);
         let table = &self.dataset().keyspace.table;
         changed.map_or_else(|| table.get_in(db, key), |it| it.value.item(table))
@@ -314,9 +316,13 @@ impl WriteTarget for Ahead<'_> {
     fn store(&mut self, _: Option<EventKind>, hash: u64, item: ItemView<'_>, value: NewValue<'_>) {
         let ItemView { db, key, .. } = item;
         let needs_old = matches!(value, NewValue::Appended(_) | NewValue::Prepended(_));
-        let old = needs_old.then(|| self.item(HashedKey { db, key, hash }).cloned()).flatten();
+        let old = needs_old
+            .then(|| self.item(HashedKey { db, key, hash }).map(ItemRef::to_item))
+            .flatten();
         let head = self.lookahead.head(self.keystore, item);
-        let new = Item::following(old.as_ref(), &mut self.lookahead.scratch, &head, value);
+        let usage = Usage::UNKNOWN.after_use(self.lookahead.clock_ms, false);
+        let old = old.as_ref().map(Item::borrowed);
+        let new = self.lookahead.scratch.following(old, (&head, usage), value).into_item();
         self.lookahead.set(self.keystore, db, Changed::Stored(new));
     }
 
@@ -460,9 +466,9 @@ impl<T: Keyed> Unapplied<T> {
 impl Changed {
     /// The item after it. `table` is that of the keystore.
     #[inline]
-    pub(super) fn item<'a>(&'a self, table: &'a Table) -> Option<&'a Item> {
+    pub(super) fn item<'a>(&'a self, table: &'a Table) -> Option<ItemRef<'a>> {
         match self {
-            Changed::Stored(item) => Some(item),
+            Changed::Stored(item) => Some(item.borrowed()),
             Changed::Deferred(deferred) => deferred.item(table),
             Changed::Removed(_) => None,
         }
@@ -470,7 +476,7 @@ impl Changed {
 
     pub(super) fn bytes(&self) -> u64 {
         match self {
-            Changed::Stored(item) => item.head_bytes(),
+            Changed::Stored(item) => item.borrowed().head_bytes(),
             Changed::Deferred(deferred) => deferred.bytes(),
             Changed::Removed(_) => ITEM_OVERHEAD_BYTES,
         }
@@ -481,7 +487,7 @@ impl Keyed for Changed {
     #[inline]
     fn key(&self) -> &[u8] {
         match self {
-            Changed::Stored(item) => item.key(),
+            Changed::Stored(item) => item.borrowed().key(),
             Changed::Deferred(deferred) => deferred.key(),
             Changed::Removed(key) => key,
         }
@@ -514,7 +520,6 @@ impl Keyed for WriteId {
 pub(crate) struct Deferred {
     /// The fields of the new item, with the splices in the place of its value.
     change: Item,
-    now_ms: u64,
     /// The cas token of the item that the splices are for.
     base_token: u64,
     /// About the memory that the result takes for itself.
@@ -527,14 +532,13 @@ impl Deferred {
     pub(super) const MOST_BYTES: usize = 8 * 1024;
 
     pub(super) fn new(
-        scratch: &mut Vec<u8>,
+        scratch: &mut Scratch,
         head: &Head<'_>,
         base_token: u64,
         splices: Splices<'_>,
     ) -> Self {
         Deferred {
-            change: Item::build(scratch, &head.with(splices.0), b""),
-            now_ms: head.now_ms,
+            change: Item::build(scratch, &head.with(splices.0)),
             base_token,
             result_bytes: splice_work_bytes(splices) as u64,
             result: OnceLock::new(),
@@ -543,23 +547,23 @@ impl Deferred {
 
     #[inline(never)]
     pub(super) fn key(&self) -> &[u8] {
-        self.change.key()
+        self.change.borrowed().key()
     }
 
     /// Its memory, also after a read.
     #[inline(never)]
     pub(super) fn bytes(&self) -> u64 {
-        self.change.head_bytes() + self.result_bytes
+        self.change.borrowed().head_bytes() + self.result_bytes
     }
 
     /// The item after the change. `table` is that of the keystore.
     #[inline(never)]
-    pub(super) fn item<'a>(&'a self, table: &'a Table) -> Option<&'a Item> {
-        let stored = table.get(table.hash_of(&self.change), self.key())?;
+    pub(super) fn item<'a>(&'a self, table: &'a Table) -> Option<ItemRef<'a>> {
+        let stored = table.get(table.hash_of(self.change.borrowed()), self.key())?;
         if stored.view().cas != self.base_token {
             return Some(stored);
         }
-        Some(self.result.get_or_init(|| self.applied_to(stored)))
+        Some(self.result.get_or_init(|| self.applied_to(stored)).borrowed())
     }
 
     /// Gives up the tree of that item, so that it can change in place.
@@ -569,17 +573,12 @@ impl Deferred {
         tree
     }
 
-    fn applied_to(&self, base: &Item) -> Item {
-        let change = self.change.view();
+    fn applied_to(&self, base: ItemRef<'_>) -> Item {
+        let change = self.change.borrowed().view();
         let mut tree = base.tree().cloned().unwrap_or_default();
         Splices(change.value).for_each(|splice| tree.apply(splice, &mut Remains::default()));
         let item = ItemView { value: &tree.totals().encode(), tree: Some(&tree), ..change };
-        let head = Head {
-            item,
-            database: base.database(),
-            index: self.change.index(),
-            now_ms: self.now_ms,
-        };
-        Item::build(&mut Vec::new(), &head, b"")
+        let head = Head { item, database: base.database(), index: self.change.borrowed().index() };
+        Item::build(&mut Scratch::default(), &head)
     }
 }

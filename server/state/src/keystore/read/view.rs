@@ -7,19 +7,19 @@ use bytes::Bytes;
 use collections::Totals;
 use collections::types::Chunks;
 use model::commands::draft::Sightings;
-use model::limits::ITEM_OVERHEAD_BYTES;
+use model::limits::{ITEM_OVERHEAD_BYTES, item_bytes};
 use model::operation::{DATABASES, Db, FIRST_HIGH_DB, ItemType, ItemView, SCRIPTS_DB, Stamp};
 use model::settings::{ClusterSettings, KeyspaceEvents};
 use model::transaction::{
-    BYTES_PER_ITEM, Done, Edit, Effect, Effects, Facts, HistorySummary, Measured, Size, Source,
-    Spliced, Stored, Swap,
+    BYTES_PER_ITEM, Done, Edit, Effect, Effects, Facts, HistorySummary, Measured, Reply, Size,
+    Source, Spliced, Stored, Swap,
 };
 use model::version::LARGE_VALUES;
 
 use super::lookahead::{Keyed, Lookahead, Unapplied};
 use crate::command::{Fragment, Piece};
 use crate::keystore::dataset::rules::splice_work_bytes;
-use crate::keystore::items::{Item, Keyspace, SHARDS, hash};
+use crate::keystore::items::{ItemRef, Keyspace, SHARDS, hash};
 use crate::keystore::machine::Keystore;
 use crate::keystore::sessions::ReferringReply;
 
@@ -56,9 +56,18 @@ impl View<'_> {
             && let Some((db @ ..DATABASES, key)) = effects.first_key()
             && let Some(item) = self.item(db, key).filter(|it| it.item_type() == ItemType::String)
         {
-            return ReferringReply::encode(&done.reply, item, out);
+            return ReferringReply::encode(&done.reply, item, None, out);
         }
         done.reply.encode(out);
+    }
+
+    /// Appends the reply of a `GET` on this view as a reference to its item, for an entry with a guard.
+    #[inline(never)]
+    pub fn encode_read(&self, reply: &Reply, (db, key): (u8, &[u8]), out: &mut Vec<u8>) {
+        match self.item(db.into(), key) {
+            Some(item) => ReferringReply::encode(reply, item, Some(db), out),
+            None => reply.encode(out),
+        }
     }
 
     /// By how many bytes these effects make its items grow, or shrink. Only those of clients count.
@@ -67,32 +76,32 @@ impl View<'_> {
         let mut old: u64 = flushed.map(|db| self.size(db).bytes).sum();
         let (mut new, swap) = (0, effects.swap().unwrap_or(Swap::NONE));
         for Effect { db, key, edit } in effects.iter().filter(|effect| effect.db < DATABASES) {
-            match edit {
-                Edit::Deadline(_)
-                | Edit::Hold
+            let origin = swap.origin(db);
+            let item = || self.item(origin, key).filter(|_| !effects.flushes.contains(origin));
+            new += match edit {
+                Edit::Hold
                 | Edit::Publish(..)
                 | Edit::Configure(_)
                 | Edit::Swap(_)
-                | Edit::Splice(Spliced { is_last: false, .. }) => {
-                    continue;
+                | Edit::Splice(Spliced { is_last: false, .. }) => continue,
+                Edit::Deadline(ms) => {
+                    let Some(item) = item().filter(|it| it.tree().is_none()) else { continue };
+                    item_bytes(key.len() + item.view().value.len(), ms != 0)
                 }
-                Edit::Splice(Spliced { item_type: ItemType::String, tree_bytes, .. }) => {
-                    new +=
-                        ITEM_OVERHEAD_BYTES + (key.len() + Chunks::string_bytes(tree_bytes)) as u64;
-                }
+                Edit::Splice(Spliced {
+                    item_type: ItemType::String,
+                    tree_bytes,
+                    deadline_ms,
+                    ..
+                }) => item_bytes(key.len() + Chunks::string_bytes(tree_bytes), deadline_ms != 0),
                 Edit::Splice(Spliced { tree_bytes: bytes, .. }) => {
-                    new += ITEM_OVERHEAD_BYTES + (key.len() + Totals::BYTES) as u64;
-                    new += Totals { bytes, ..Totals::default() }.memory_bytes();
+                    let of_tree = Totals { bytes, ..Totals::default() }.memory_bytes();
+                    ITEM_OVERHEAD_BYTES + (key.len() + Totals::BYTES) as u64 + of_tree
                 }
-                Edit::Remove => {}
-                Edit::Put(put) => {
-                    new += ITEM_OVERHEAD_BYTES + (key.len() + put.value_bytes()) as u64;
-                }
-            }
-            let db = swap.origin(db);
-            if !effects.flushes.contains(db) {
-                old += self.item(db, key).map_or(0, Item::memory_bytes);
-            }
+                Edit::Remove => 0,
+                Edit::Put(put) => item_bytes(key.len() + put.value_bytes(), put.deadline_ms != 0),
+            };
+            old += item().map_or(0, ItemRef::memory_bytes);
         }
         new.cast_signed() - old.cast_signed()
     }
@@ -149,7 +158,7 @@ impl View<'_> {
     }
 
     #[inline]
-    fn item(&self, db: Db, key: &[u8]) -> Option<&Item> {
+    fn item(&self, db: Db, key: &[u8]) -> Option<ItemRef<'_>> {
         match self.lookahead {
             Some(lookahead) => lookahead.get(self.keystore, (db, key), self.now.clock_ms),
             None => self.keyspace().get(db, key),
@@ -157,7 +166,7 @@ impl View<'_> {
     }
 
     /// The item that the table has under `key`, alive or not.
-    fn in_table(&self, db: Db, key: &[u8]) -> Option<&Item> {
+    fn in_table(&self, db: Db, key: &[u8]) -> Option<ItemRef<'_>> {
         self.keyspace().table.get_in(db, key)
     }
 
@@ -175,7 +184,7 @@ impl View<'_> {
     }
 
     #[inline(always)]
-    fn stored(&self, db: Db, item: &Item) -> Stored {
+    fn stored(&self, db: Db, item: ItemRef<'_>) -> Stored {
         let ItemView { item_type, flags, deadline_ms, cas, tree, .. } = item.view();
         let tree = tree.map(|tree| Box::new(tree.clone()));
         let (value, revision) = (item.share_value(), self.keyspace().table.changed_at(db, item));
@@ -223,7 +232,7 @@ impl Source for View<'_> {
 
     fn read(&self, db: Db, key: &[u8]) -> Option<Stored> {
         let item = self.item(db, key)?;
-        item.use_at(self.now.clock_ms, true);
+        item.usage.use_at(self.now.clock_ms, true);
         if db == SCRIPTS_DB {
             self.keystore.data.indexes.script_cache.touch(key, self.revision() + 1);
         }
@@ -254,8 +263,9 @@ impl Source for View<'_> {
         let mut spared = if is_flushed && db == 0 { self.locks() } else { BTreeSet::new() };
         spared.retain(|key| lookahead.is_some_and(|it| it.change_of(0, key).is_none()));
         for key in self.changed(db).chain(spared.iter().map(|key| &key[..])) {
-            let counts =
-                |item: &&Item| !is_flushed && keystore.data.keyspace.position.alive.holds(item);
+            let counts = |item: &ItemRef<'_>| {
+                !is_flushed && keystore.data.keyspace.position.alive.holds(*item)
+            };
             for (item, sign) in
                 [(self.item(db, key), 1), (self.in_table(db, key).filter(counts), -1)]
             {
@@ -291,7 +301,7 @@ impl Source for View<'_> {
         for item in items.inspect(|_| examined += 1).filter(|item| item.database() == database) {
             let item = match self.lookahead {
                 Some(_) => self.item(db, item.key()),
-                None => Some(item).filter(|item| self.keyspace().shows(item)),
+                None => Some(item).filter(|item| self.keyspace().shows(*item)),
             };
             item.into_iter().for_each(|item| visit(item.key(), item.item_type()));
         }
@@ -309,7 +319,7 @@ impl Source for View<'_> {
     }
 
     fn idle_s(&self, db: Db, key: &[u8]) -> u64 {
-        self.item(db, key).map_or(0, |item| item.use_at(self.now.clock_ms, false).1)
+        self.item(db, key).map_or(0, |item| item.usage.use_at(self.now.clock_ms, false).1)
     }
 
     fn sightings(&self) -> Option<&Sightings> {

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
+use collections::packing::{put_bytes, take_bytes, take_u8};
+use model::operation::Db;
 use model::transaction::Reply;
 
-use crate::keystore::items::Item;
+use crate::keystore::items::{Item, ItemRef};
 
 /// The longest reply that needs no allocation. Most replies are numbers.
 const SHORT_BYTES: usize = 22;
@@ -84,16 +86,19 @@ impl Eq for Body {}
 //
 // ```text
 // reply  255 offset:u32 rest      the binary form, without the string's bytes at that offset
+//        254 db:u8 key:bytes offset:u32 rest
 // ```
+//
+// The second form, from format 7 on, names its key. It is for a `GET` before a write of its pipeline.
 //
 // A session shares the item. Checkpoints and digests have the whole reply.
 //
 // **Invariant.** Such effects have a guard and no flush. So before their changes, the key has the very
 // string that the leader has left out.
 
-/// No reply has this code.
+/// No reply has these codes.
 const CODE: u8 = 255;
-const HEAD_BYTES: usize = 5;
+const CODE_WITH_KEY: u8 = 254;
 
 /// A reply with a reference, and the item that it refers to.
 pub(crate) struct ReferringReply {
@@ -106,8 +111,9 @@ impl ReferringReply {
     /// A shorter string is logged.
     pub(crate) const LEAST_BYTES: usize = 512;
 
-    /// Appends the binary form of a reply, with a reference if it has the string of `item`.
-    pub(crate) fn encode(reply: &Reply, item: &Item, out: &mut Vec<u8>) {
+    /// Appends the binary form of a reply, with a reference if it has the string of `item`. The
+    /// reference names the item's key if it gets the item's database.
+    pub(crate) fn encode(reply: &Reply, item: ItemRef<'_>, db: Option<u8>, out: &mut Vec<u8>) {
         let (start, string, mut offset) = (out.len(), item.view().string(), None);
         reply.encode_with(out, &mut |value, out| match offset.is_none()
             && value.len() >= Self::LEAST_BYTES
@@ -117,35 +123,46 @@ impl ReferringReply {
             false => out.extend_from_slice(value),
         });
         if let Some(offset) = offset {
-            out.splice(start..start, [CODE].into_iter().chain(offset.to_le_bytes()));
+            let mut head = db.map_or(vec![CODE], |db| vec![CODE_WITH_KEY, db]);
+            db.into_iter().for_each(|_| put_bytes(item.key(), &mut head));
+            out.splice(start..start, head.into_iter().chain(offset.to_le_bytes()));
         }
     }
 
     /// Whether the reply of an entry has a reference.
     #[inline]
     pub(crate) fn is(logged: &[u8]) -> bool {
-        logged.first() == Some(&CODE)
+        logged.first().is_some_and(|code| *code >= CODE_WITH_KEY)
+    }
+
+    /// The database and the key that a reference names, if it does.
+    pub(crate) fn key_in(logged: &[u8]) -> Option<(Db, &[u8])> {
+        let [CODE_WITH_KEY, db, rest @ ..] = logged else { return None };
+        Some(((*db).into(), take_bytes(&mut { rest })?))
     }
 
     /// `None` if the bytes are invalid.
-    pub(crate) fn decode(logged: &[u8], item: &Item) -> Option<Self> {
-        let (&[_, offset @ ..], rest) = logged.split_first_chunk::<HEAD_BYTES>()?;
+    pub(crate) fn decode(mut logged: &[u8], item: ItemRef<'_>) -> Option<Self> {
+        if take_u8(&mut logged)? == CODE_WITH_KEY {
+            take_u8(&mut logged).and_then(|_| take_bytes(&mut logged))?;
+        }
+        let (&offset, rest) = logged.split_first_chunk()?;
         let (before, after) = rest.split_at_checked(u32::from_le_bytes(offset) as usize)?;
         let [before, after] = [before, after].map(Bytes::copy_from_slice);
-        Some(ReferringReply { before, item: item.clone(), after })
+        Some(ReferringReply { before, item: item.to_item(), after })
     }
 
     /// The length of its whole binary form.
     pub(super) fn len(&self) -> usize {
-        self.before.len() + self.item.view().string().len() + self.after.len()
+        self.before.len() + self.item.borrowed().view().string().len() + self.after.len()
     }
 
     /// Its whole binary form. A string in one piece is shared.
     pub(crate) fn whole(&self) -> impl Buf + use<> {
-        let view = self.item.view();
+        let view = self.item.borrowed().view();
         let string = match view.tree {
             Some(_) => view.string().whole().into_owned().into(),
-            None => self.item.share_value(),
+            None => self.item.borrowed().share_value(),
         };
         self.before.clone().chain(string).chain(self.after.clone())
     }

@@ -17,7 +17,16 @@ pub(super) const NOW: Stamp = Stamp { clock_ms: 1_800_000_000_000, offset_ms: 0,
 
 pub(super) fn put(middle: &[u8]) -> Put<'_> {
     let item_type = ItemType::String;
-    Put { deadline_ms: 0, item_type, flags: 0, token: 1, front: 0, back: 0, middle }
+    Put {
+        deadline_ms: 0,
+        item_type,
+        flags: 0,
+        token: 1,
+        front: 0,
+        back: 0,
+        middle,
+        further: model::transaction::Hunks::NONE,
+    }
 }
 
 fn keystore() -> Keystore {

@@ -72,9 +72,95 @@ fn a_chosen_item_is_not_chosen_again_and_stays_if_it_is_stored_again() {
     assert_eq!((keystore.len(), keystore.get(b"4").unwrap().value), (1, &b"new"[..]));
 }
 
+/// Stores an item, and evicts what is too much.
+fn store(keystore: &mut Keystore, key: &str, exptime: i64) {
+    let store = Store {
+        verb: StoreVerb::Set,
+        key: key.as_bytes(),
+        flags: 0,
+        exptime,
+        value: &[0; 100][..],
+    };
+    let clock_ms = keystore.now_ms();
+    keystore
+        .apply(keystore.applied() + 1, &Command::write(clock_ms, None, Operation::Store(store)));
+    while let missing @ 1.. = keystore.excess_after(0) {
+        let victims = keystore.choose_victims(missing, b"");
+        victims.into_iter().for_each(|victims| _ = evict(keystore, &victims));
+    }
+}
+
+/// A keystore with room for about 10,000 items. It has 300 old ones that were read often and live long, and 300
+/// without a deadline.
+fn cache(policy: EvictionPolicy) -> Keystore {
+    let mut keystore = Keystore::new(KeystoreLimits { memory_bytes: Some(1_600_000), policy });
+    keystore.see_time(1_700_000_000_000);
+    for number in 0..300 {
+        store(&mut keystore, &format!("lasting{number}"), 0);
+        store(&mut keystore, &format!("hot{number}"), 100_000);
+    }
+    (0..5).for_each(|_| read_hot(&keystore));
+    keystore
+}
+
+fn read_hot(keystore: &Keystore) {
+    (0..300)
+        .for_each(|number| assert!(keystore.look(format!("hot{number}").as_bytes(), true).is_ok()));
+}
+
+fn flood(keystore: &mut Keystore, numbers: std::ops::Range<u64>) {
+    for number in numbers {
+        keystore.see_time(keystore.now_ms() + 1);
+        store(keystore, &format!("flood{number}"), 1000);
+    }
+}
+
+fn left(keystore: &Keystore, prefix: &str) -> usize {
+    (0..300).filter(|number| keystore.get(format!("{prefix}{number}").as_bytes()).is_some()).count()
+}
+
+#[test]
+fn each_policy_keeps_what_its_name_says() {
+    for policy in EvictionPolicy::ALL.into_iter().filter(|policy| policy.evicts()) {
+        let mut keystore = cache(policy);
+        flood(&mut keystore, 0..20_000);
+        let name = policy.redis_name();
+        let (hot, lasting) = match name.split_once('-').unwrap() {
+            ("allkeys", "lfu") => (300..301, 0..30),
+            ("allkeys", "random") => (60..160, 60..160),
+            ("allkeys", _) => (0..30, 0..30),
+            (_, "lfu" | "ttl") => (300..301, 300..301),
+            (_, "random") => (60..160, 300..301),
+            _ => (0..30, 300..301),
+        };
+        let found = (left(&keystore, "hot"), left(&keystore, "lasting"));
+        assert!(hot.contains(&found.0) && lasting.contains(&found.1), "{name}: {found:?}");
+    }
+}
+
+#[test]
+fn recent_uses_count_after_a_restart() {
+    let mut before = cache(EvictionPolicy::Lru);
+    flood(&mut before, 0..9000);
+    before.see_time(before.now_ms() + 5000);
+    read_hot(&before);
+    let mut saved = Vec::new();
+    before.save_usages(&mut saved).unwrap();
+    assert!(!cache(EvictionPolicy::Lru).restore_usages(saved[1..].to_vec().into()));
+    for restores in [true, false] {
+        let mut after = there_and_back(&before.freeze());
+        after.set_limits(before.limits());
+        after.see_time(before.now_ms() + 5000);
+        assert!(!restores || after.restore_usages(saved.clone().into()));
+        flood(&mut after, 9000..13_000);
+        let hot = left(&after, "hot");
+        assert!(if restores { hot == 300 } else { hot < 100 }, "{hot}");
+    }
+}
+
 #[test]
 fn room_is_counted_for_what_a_set_would_add() {
-    let cost = |value: u64| ITEM_OVERHEAD_BYTES + 1 + value;
+    let cost = |value: usize| item_bytes(1 + value, false);
     let memory_bytes = Some(cost(10) + cost(20));
     let mut keystore = Keystore::new(KeystoreLimits { memory_bytes, ..KeystoreLimits::default() });
     set(&mut keystore, b"a", &[0; 10]);

@@ -1,6 +1,7 @@
 //! The form of items in memory and in checkpoints.
 
 use super::*;
+use crate::keystore::items::{ItemRef, Usage, UsageCell};
 
 /// Numbers at which the length of their encoding changes.
 fn numbers() -> impl Iterator<Item = u64> {
@@ -24,7 +25,7 @@ const DEADLINES: [u64; 11] = [
 
 #[test]
 fn every_field_is_kept() {
-    let (mut scratch, mut other) = (Vec::new(), None::<(Item, u64)>);
+    let (mut scratch, mut other) = (Scratch::default(), None::<(Item, u64)>);
     let long = [b'k'; 250];
     for (at, index) in numbers().enumerate() {
         for (cas, deadline_ms) in numbers().flat_map(|cas| DEADLINES.map(|time| (cas, time))) {
@@ -40,37 +41,41 @@ fn every_field_is_kept() {
                 value: b"va",
                 ..ItemView::default()
             };
-            let head = Head { item, database: DatabaseId(0), index, now_ms: 1_800_000_000_000 };
+            let head = Head { item, database: DatabaseId(0), index };
             let whole = ItemView { value: b"value", ..item };
 
-            let mut built = Item::build(&mut scratch, &head, b"lue");
+            let mut owned = scratch.write(&head, b"lue", Usage::UNKNOWN).into_item();
+            let built = owned.borrowed();
             assert_eq!((built.view(), built.index(), built.key()), (whole, index, key));
             assert_eq!(built.deadline_ms(), deadline_ms);
 
-            let mut encoded = Vec::new();
+            let (mut encoded, usage) = (Vec::new(), UsageCell::default());
             built.encode(&mut encoded);
             assert_eq!(encoded.len(), built.encoded_bytes());
-            let decoded = Item::decode(&encoded).unwrap();
+            let decoded = ItemRef::decode(&encoded, &usage).unwrap();
             assert_eq!((decoded.view(), decoded.index()), (whole, index));
             assert_eq!(decoded.contents(), built.contents());
             for length in 0..encoded.len() - whole.value.len() {
-                assert!(Item::decode(&encoded[..length]).is_none(), "{length} of {encoded:?}");
+                assert!(
+                    ItemRef::decode(&encoded[..length], &usage).is_none(),
+                    "{length} of {encoded:?}"
+                );
             }
 
             // The previous item becomes this one in place, or not at all.
             if let Some((mut old, contents)) = other.take() {
-                let is_written = old.overwrite(&head.with(b"value"));
-                let expected = if is_written { built.contents() } else { contents };
-                assert_eq!(old.contents(), expected);
+                let is_written = old.overwrite(&head.with(b"value"), Usage::UNKNOWN);
+                let old = old.borrowed();
+                assert_eq!(old.contents(), if is_written { built.contents() } else { contents });
                 assert!(!is_written || (old.view(), old.index()) == (whole, index));
             }
-            let clone = built.clone();
-            assert!(!built.overwrite(&head.with(b"other")), "it is shared");
+            let clone = owned.clone();
+            assert!(!owned.overwrite(&head.with(b"other"), Usage::UNKNOWN), "it is shared");
             drop(clone);
-            assert!(built.overwrite(&head.with(b"other")));
-            assert_ne!(built.contents(), decoded.contents());
-            let contents = built.contents();
-            other = Some((built, contents));
+            assert!(owned.overwrite(&head.with(b"other"), Usage::UNKNOWN));
+            let contents = owned.borrowed().contents();
+            assert_ne!(contents, decoded.contents());
+            other = Some((owned, contents));
         }
     }
 }
@@ -86,6 +91,9 @@ fn a_small_item_has_a_short_header() {
         value: &[b'v'; 100],
         ..ItemView::default()
     };
-    let head = Head { item, database: DatabaseId(0), index: (1 << 40) - 1, now_ms: 0 };
-    assert_eq!(Item::build(&mut Vec::new(), &head, b"").encoded_bytes(), 4 + 12 + 116);
+    let head = Head { item, database: DatabaseId(0), index: (1 << 40) - 1 };
+    assert_eq!(
+        Item::build(&mut Scratch::default(), &head).borrowed().encoded_bytes(),
+        4 + 12 + 116
+    );
 }

@@ -15,6 +15,7 @@ mod lookahead;
 mod marks;
 mod prefixes;
 mod restart;
+mod spread;
 mod strings;
 mod table;
 mod trees;
@@ -32,7 +33,7 @@ use super::items::Item;
 use super::sessions::Sessions;
 use super::*;
 use crate::command::{Action, Command, RequestId};
-use crate::keystore::items::{DatabaseId, Head};
+use crate::keystore::items::{DatabaseId, Head, Scratch};
 use restart::there_and_back;
 
 type Twin = BTreeMap<Vec<u8>, (u32, u64, u64, Vec<u8>)>;
@@ -156,17 +157,14 @@ impl Model {
             let marks = Marks::default();
             let item =
                 ItemView { key, flags, cas, deadline_ms, marks, value, ..ItemView::default() };
-            let head =
-                Head { item, database: DatabaseId(0), index: self.stored_at[key], now_ms: 0 };
-            Item::build(&mut Vec::new(), &head, b"").contents()
+            let head = Head { item, database: DatabaseId(0), index: self.stored_at[key] };
+            Item::build(&mut Scratch::default(), &head).borrowed().contents()
         };
         self.items.iter().map(hash).fold(0, u64::wrapping_add)
     }
 
     fn memory_bytes(&self) -> u64 {
-        let size = |(key, item): (&Vec<u8>, &(u32, u64, u64, Vec<u8>))| key.len() + item.3.len();
-        self.items.len() as u64 * ITEM_OVERHEAD_BYTES
-            + self.items.iter().map(size).sum::<usize>() as u64
+        self.items.iter().map(|(key, item)| item_bytes(key.len() + item.3.len(), item.2 != 0)).sum()
     }
 }
 
@@ -380,7 +378,7 @@ fn a_frozen_keystore_stays_while_another_thread_reads_it() {
 fn defragmenting_moves_items_but_changes_none() {
     let mut keystore = Keystore::new(KeystoreLimits::default());
     (0..500).for_each(|key| _ = set(&mut keystore, format!("{key}").as_bytes(), b"value"));
-    let place = |it: &Keystore| it.data.keyspace.get(0, b"7").unwrap().bytes().as_ptr();
+    let place = |it: &Keystore| it.data.keyspace.get(0, b"7").unwrap().key().as_ptr();
     let (digest, before, items) =
         (keystore.digest(), place(&keystore), contents(&keystore.freeze()));
     for frozen in [Some(keystore.freeze()), None] {

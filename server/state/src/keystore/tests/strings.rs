@@ -1,6 +1,5 @@
 //! Strings in all their forms, through the commands of both protocols, against a plain vector.
 
-use model::limits::ITEM_OVERHEAD_BYTES;
 use model::operation::{Event, EventFormat, EventKind, Events, Plain, Terms, lock_value};
 use model::request::poll::EventsPoll;
 use model::transaction::Source;
@@ -82,7 +81,8 @@ fn replicas_the_lookahead_and_watchers_see_the_same_bytes() {
             restarted.apply(step + 2, &entry);
             assert!(foreseen == view(leader, None).get(0, b"s"), "{seed} {step}");
             assert!(restarted.get(b"s").unwrap().string().equals(&twin), "{seed} {step}");
-            assert_eq!(leader.memory_bytes(), ITEM_OVERHEAD_BYTES + 1 + twin.len() as u64);
+            let expires = leader.get(b"s").is_some_and(|item| item.deadline_ms != 0);
+            assert_eq!(leader.memory_bytes(), item_bytes(1 + twin.len(), expires));
             let item = leader.data.keyspace.get(0, b"s").unwrap();
             if item.detached_value().is_some() || step % 30 == 0 {
                 detached += usize::from(item.detached_value().is_some());

@@ -1,100 +1,130 @@
-//! Compares a shard with a plain map, while copies of it stay as they are in frozen keystores.
+//! Compares the table with a plain map, while frozen copies of it stay as they are.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
-use model::operation::{ItemView, Marks};
+use model::operation::ItemView;
 use proptest::prelude::*;
 
-use crate::keystore::items::hash::KeyHasher;
-use crate::keystore::items::table::Shard;
-use crate::keystore::items::{DatabaseId, Head, Item};
+use crate::keystore::items::{
+    DatabaseId, Garbage, Head, KeyHasher, Scratch, Table, Usage, group_of,
+};
 
 const HASHER: KeyHasher = KeyHasher::with_seed(5);
 
+/// Keys of one group, so that they meet in its slabs.
+static KEYS: LazyLock<Vec<[u8; 4]>> = LazyLock::new(|| {
+    let all = (0..).map(u32::to_le_bytes);
+    all.filter(|key| group_of(HASHER.hash(key)) == 0).take(40).collect()
+});
+
+/// The values by their keys. The usage of an item is the first byte of its value.
+type Twin = BTreeMap<Vec<u8>, Vec<u8>>;
+
 #[derive(Clone, Debug)]
 enum Step {
-    Put(u8, u8),
-    Remove(u8),
+    Put(usize, Vec<u8>),
+    Remove(usize),
     Freeze,
-    Thaw,
+    Thaw(usize),
+    Merge(usize),
+    Defragment(usize),
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let key = || 0..20u8;
+    let key = || 0..KEYS.len();
+    // A page has eight items of 3,500 bytes. Those of 5,000 are boxed.
+    let length =
+        prop_oneof![3 => 1..10_usize, 3 => Just(3500), 1 => Just(5000), 1 => 4070..4100_usize];
     prop_oneof![
-        6 => (key(), any::<u8>()).prop_map(|(key, value)| Step::Put(key, value)),
-        1 => key().prop_map(Step::Remove),
+        12 => (key(), any::<u8>(), length).prop_map(|(key, byte, length)| Step::Put(key, vec![byte; length])),
+        4 => key().prop_map(Step::Remove),
         1 => Just(Step::Freeze),
-        1 => Just(Step::Thaw),
+        2 => (0..3_usize).prop_map(Step::Thaw),
+        1 => (1..9_usize).prop_map(Step::Merge),
+        1 => (0..32_usize).prop_map(Step::Defragment),
     ]
 }
 
-fn item(key: u8, value: u8) -> Item {
-    let (key, value) = (&[key], &[value]);
-    let marks = Marks { stale: false, claimed: false };
-    let item =
-        ItemView { key, flags: 0, cas: 1, deadline_ms: 0, marks, value, ..ItemView::default() };
-    Item::build(&mut Vec::new(), &Head { item, database: DatabaseId(0), index: 1, now_ms: 0 }, b"")
+fn put(table: &mut Table, key: &[u8], value: &[u8]) {
+    let item = ItemView { key, value, ..ItemView::default() };
+    let (head, hash) = (Head { item, database: DatabaseId(0), index: 1 }, table.hash(key));
+    let mut scratch = Scratch::default();
+    let new = scratch.write(&head, b"", Usage(value[0].into()));
+    table.put((hash, table.place_of(hash, key)), new, &mut Garbage::default());
 }
 
-fn put(shard: &mut Shard, key: u8, value: u8) {
-    let hash = HASHER.hash(&[key]);
-    match shard.get_mut(hash, &[key], HASHER) {
-        Some(old) => *old = item(key, value),
-        None => shard.insert(hash, item(key, value), HASHER),
-    }
+fn is_like(table: &Table, twin: &Twin) -> bool {
+    let has = |key: &[u8; 4]| match (table.get_in(0, key), twin.get(&key[..])) {
+        (Some(item), Some(value)) => {
+            item.view().value == value && item.usage.get() == Usage(value[0].into())
+        }
+        (item, value) => item.is_none() && value.is_none(),
+    };
+    let mut keys: Vec<_> =
+        table.occupied_groups().flat_map(|it| it.1.items()).map(|it| it.key()).collect();
+    keys.sort_unstable();
+    KEYS.iter().all(has) && twin.keys().eq(keys)
 }
 
-/// The items of a shard. Each must be there once.
-fn contents(shard: &Shard) -> BTreeMap<u8, u8> {
-    let mut items = BTreeMap::new();
-    for item in shard.items(HASHER) {
-        let item = item.view();
-        assert_eq!(items.insert(item.key[0], item.value[0]), None, "{:?} is there twice", item.key);
-    }
-    items
+fn slots(table: &Table) -> usize {
+    table.occupied_groups().map(|(_, group)| group.slots()).sum()
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(128))]
     #[test]
-    fn a_shard_and_its_frozen_copies_are_plain_maps(steps in prop::collection::vec(step(), 0..200)) {
-        let (mut shard, mut model) = (Shard::default(), BTreeMap::new());
+    fn a_table_and_its_frozen_copies_are_plain_maps(steps in prop::collection::vec(step(), 0..300)) {
+        let (mut table, mut twin, mut garbage) = (Table::new(HASHER), Twin::new(), Garbage::default());
         let mut frozen = Vec::new();
         for step in steps {
             match step {
                 Step::Put(key, value) => {
-                    put(&mut shard, key, value);
-                    model.insert(key, value);
+                    put(&mut table, &KEYS[key], &value);
+                    twin.insert(KEYS[key].to_vec(), value);
                 }
                 Step::Remove(key) => {
-                    let removed = shard.remove(HASHER.hash(&[key]), &[key], HASHER);
-                    prop_assert_eq!(removed.map(|item| item.view().value[0]), model.remove(&key));
+                    let place = table.place_of(table.hash(&KEYS[key]), &KEYS[key]);
+                    place.into_iter().for_each(|place| table.remove(place, &mut garbage));
+                    twin.remove(&KEYS[key][..]);
                 }
-                Step::Freeze => frozen.push((shard.clone(), model.clone())),
-                Step::Thaw => drop(frozen.pop()),
+                Step::Freeze => frozen.push((table.clone(), twin.clone())),
+                Step::Thaw(at) if at < frozen.len() => {
+                    let (table, twin) = frozen.remove(at);
+                    prop_assert!(is_like(&table, &twin));
+                }
+                Step::Thaw(_) => {}
+                Step::Merge(most) => _ = table.merge(most, &mut garbage),
+                Step::Defragment(shard) => _ = table.defragment(shard, &mut [0; 2]),
             }
-            prop_assert_eq!(&contents(&shard), &model);
-            for key in 0..20 {
-                let found = shard.get(HASHER.hash(&[key]), &[key]);
-                prop_assert_eq!(found.map(|item| item.view().value[0]), model.get(&key).copied());
-            }
+            prop_assert!(is_like(&table, &twin));
         }
-        for (shard, model) in &frozen {
-            prop_assert_eq!(&contents(shard), model);
-        }
+        prop_assert!(frozen.into_iter().all(|(table, twin)| is_like(&table, &twin)));
+        while table.merge(3, &mut garbage).is_some() {}
+        prop_assert!(is_like(&table, &twin));
+        prop_assert_eq!(slots(&table), twin.len());
     }
 }
 
 #[test]
-fn a_write_to_a_frozen_shard_leaves_its_other_items_alone() {
-    let mut shard = Shard::default();
-    (0..3).for_each(|key| put(&mut shard, key, 0));
-    let frozen = shard.clone();
-    put(&mut shard, 1, 1);
-    let other = shard.get(HASHER.hash(&[2]), &[2]).unwrap();
-    assert!(!other.is_shared(), "nobody has counted a reference to it");
+fn a_flushed_item_that_is_overwritten_in_its_place_is_scanned_again() {
+    let (mut table, key) = (Table::new(HASHER), &KEYS[0]);
+    put(&mut table, key, &[1; 5000]);
+    table.skip_in_scans(DatabaseId(0));
+    assert!(!table.is_scanned(0, key));
+    assert!(table.boxed_mut(table.place_of(table.hash(key), key).unwrap()).is_some());
+    assert!(table.is_scanned(0, key));
+}
+
+#[test]
+fn a_write_to_a_frozen_table_copies_no_other_item() {
+    let mut table = Table::new(HASHER);
+    KEYS.iter().for_each(|key| put(&mut table, key, b"old"));
+    let frozen = table.clone();
+    put(&mut table, &KEYS[0], b"new");
+    let place = |table: &Table| table.get_in(0, &KEYS[1]).unwrap().key().as_ptr();
+    assert_eq!((place(&table), slots(&table)), (place(&frozen), KEYS.len() + 1));
     drop(frozen);
-    put(&mut shard, 1, 2);
-    assert_eq!(contents(&shard), BTreeMap::from([(0, 0), (1, 2), (2, 0)]));
-    assert_eq!(shard.len(), 3, "there is one layer again");
+    put(&mut table, &KEYS[0], b"newer");
+    assert_eq!(slots(&table), KEYS.len());
 }

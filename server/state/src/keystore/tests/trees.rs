@@ -176,6 +176,14 @@ fn changes_of_a_long_hash_cost_the_history_little() {
 }
 
 #[test]
+fn small_changes_of_a_long_hash_leave_nothing_for_the_sweep() {
+    let mut keystore = keystore();
+    apply(&mut keystore, &repeated("hset h", 700, |n| format!("f{n} {n:0>100}")));
+    (0..100).for_each(|_| _ = apply(&mut keystore, "hincrby h count 1"));
+    assert!(!keystore.is_to_be_swept());
+}
+
+#[test]
 fn a_long_hash_moves_without_a_copy_and_watchers_get_each_version() {
     let mut keystore = keystore();
     apply(&mut keystore, &repeated("hset h0", 500, |n| format!("f{n} {n:0>1000}")));

@@ -8,6 +8,9 @@
 //! knows the [oldest](History::oldest) position after which it has all events or their [`Gap`]s, and
 //! refuses to read from before it. It is in checkpoints and snapshots, and not in backups.
 //!
+//! **A history that nobody has watched may be small.** The first watch sets [`WATCHED`] in the cluster's
+//! settings, so from then on every server keeps the whole size.
+//!
 //! Events are copied into segments, which a frozen keystore shares. If they shared the items instead,
 //! no write could change an item in place.
 
@@ -23,9 +26,9 @@ use model::operation::{
     Db, Event, EventId, EventKind, Events, ItemType, ItemView, REVISION_OFFSET, Stamp,
 };
 use model::request::poll::{EventsPoll, TooOld};
-use model::settings::{ClusterSettings, HISTORY_SIZE, MAX_ITEM_SIZE};
+use model::settings::{ClusterSettings, HISTORY_SIZE, MAX_ITEM_SIZE, WATCHED};
 use model::transaction::HistorySummary;
-use model::version::COLLECTIONS;
+use model::version::{COLLECTIONS, UNWATCHED_FEEDS};
 
 use crate::keystore::items::{Garbage, Position, Table};
 use versions::Versions;
@@ -39,6 +42,9 @@ const SEGMENT_BYTES: usize = 32 * 1024;
 
 /// A small history has at least so many segments, because it loses a whole one at a time.
 const LEAST_SEGMENTS: u64 = 16;
+
+/// An unwatched history has this share of its size.
+const UNWATCHED_SHARE: u64 = 32;
 
 /// Freeing a segment takes about as long as examining this many slots.
 const SLOTS_PER_SEGMENT: usize = 8;
@@ -63,6 +69,11 @@ pub struct History {
     limit_bytes: u64,
     /// The limit while the cluster has none.
     pub(crate) own_limit_bytes: u64,
+    /// Whether that limit applies only from the cluster's first watch on.
+    pub(crate) starts_small: bool,
+    /// Whether it has had events of a release that recorded no watches. Their watchers may still return.
+    has_older_events: bool,
+    awaits_watch: bool,
     pub(crate) versions: Versions,
     /// Whether the cluster's format has deferred events.
     pub(crate) defers_hashes: bool,
@@ -114,6 +125,18 @@ impl History {
     #[inline]
     pub fn limit_bytes(&self) -> u64 {
         self.limit_bytes
+    }
+
+    /// Whether the next watch must set [`WATCHED`].
+    #[inline]
+    pub fn awaits_watch(&self) -> bool {
+        self.awaits_watch
+    }
+
+    /// Whether it is small, because the cluster has had no watch.
+    #[inline]
+    pub(crate) fn is_unwatched(&self) -> bool {
+        self.awaits_watch && !self.has_older_events
     }
 
     /// Positions before this one have at least three quarters of a full history after them.
@@ -241,13 +264,21 @@ impl History {
     pub(crate) fn replace_by(&mut self, mut copy: History, garbage: &mut Garbage) {
         // The sweep may have added versions since the copy was made.
         copy.versions = std::mem::take(&mut self.versions);
+        // The entry may have raised the format.
         copy.defers_hashes = self.defers_hashes;
+        copy.has_older_events = self.has_older_events;
+        (copy.awaits_watch, copy.limit_bytes) = (self.awaits_watch, self.limit_bytes);
         std::mem::replace(self, copy).discard(garbage);
     }
 
     /// Later events of the current entry belong to another burst.
     pub(crate) fn end_burst(&mut self) {
         self.burst_from = self.next;
+    }
+
+    /// Notes the format in which its events so far were written.
+    pub(crate) fn note_version(&mut self, version: u32) {
+        self.has_older_events |= version < UNWATCHED_FEEDS && self.bytes() > 0;
     }
 
     /// Applies the cluster's settings.
@@ -260,14 +291,19 @@ impl History {
         self.offset = settings.get(REVISION_OFFSET).unwrap_or(0);
         if self.oldest.revision < self.offset {
             // Its positions are those of an earlier cluster, which may have had further events.
-            let History { offset, own_limit_bytes, .. } = *self;
+            let History { offset, own_limit_bytes, starts_small, .. } = *self;
             let oldest = EventId::end_of(self.revision_of(at.applied));
-            let new = History { offset, own_limit_bytes, ..History::after(oldest) };
+            let new = History { offset, own_limit_bytes, starts_small, ..History::after(oldest) };
             std::mem::replace(self, new).discard(garbage);
         }
         self.defers_hashes = at.version >= COLLECTIONS;
         self.most_value_bytes = settings.get(MAX_ITEM_SIZE).unwrap_or(DEFAULT_MAX_VALUE_BYTES);
-        self.limit_bytes = settings.get(HISTORY_SIZE).unwrap_or(self.own_limit_bytes);
+        self.awaits_watch = self.starts_small
+            && at.version >= UNWATCHED_FEEDS
+            && [HISTORY_SIZE, WATCHED].iter().all(|name| settings.entry(name).is_none());
+        let own_bytes =
+            self.own_limit_bytes / if self.is_unwatched() { UNWATCHED_SHARE } else { 1 };
+        self.limit_bytes = settings.get(HISTORY_SIZE).unwrap_or(own_bytes);
         garbage.add_remains(self.versions.trim(self.limit_bytes.try_into().unwrap_or(usize::MAX)));
         if self.bytes() > self.limit_bytes {
             self.clone().discard(garbage);

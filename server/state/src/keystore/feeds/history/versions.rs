@@ -14,7 +14,7 @@ use model::commands::draft::equal_ends;
 use model::operation::{Event, EventFormat, ItemType, ItemView};
 
 use super::History;
-use crate::keystore::items::{Item, Table, hash};
+use crate::keystore::items::{ItemRef, Table, hash};
 
 /// The first byte of a version. An undo goes on with the token of the next version.
 const PACKED: u8 = 0;
@@ -224,12 +224,12 @@ impl History {
     /// Whether it may have a deferred event of this item. Then it must [keep](History::keep_version)
     /// the item's version.
     #[inline(always)]
-    pub(crate) fn needs(&self, item: &Item) -> bool {
+    pub(crate) fn needs(&self, item: ItemRef<'_>) -> bool {
         !item.has_short_header() && self.needs_other(item)
     }
 
     #[inline(never)]
-    fn needs_other(&self, item: &Item) -> bool {
+    fn needs_other(&self, item: ItemRef<'_>) -> bool {
         (item.item_type() == ItemType::Hash
             || (item.item_type() == ItemType::String && item.tree().is_some()))
             && !item.database().is_internal()
@@ -241,7 +241,12 @@ impl History {
     /// Keeps the version of an item that leaves the table. `token` is that of the item in its place, and
     /// `next` is that item if it is complete. Returns the work, as bytes.
     #[cold]
-    pub(crate) fn keep_version(&mut self, old: &Item, next: Option<&Item>, token: u64) -> usize {
+    pub(crate) fn keep_version(
+        &mut self,
+        old: ItemRef<'_>,
+        next: Option<ItemRef<'_>>,
+        token: u64,
+    ) -> usize {
         let (old, splices) = (old.view(), std::mem::take(&mut self.versions.expected));
         let most_bytes = usize::try_from(self.limit_bytes).unwrap_or(usize::MAX);
         // A client of memcached may choose the old token for a new value, which is in one piece.
@@ -255,7 +260,7 @@ impl History {
         let chain = (bytes / WHOLE_BYTES_PER_CHANGE) as u64;
         let ends_chain = hash::chained(&old.cas.to_le_bytes(), 0).is_multiple_of(chain);
         let next = next
-            .map(Item::view)
+            .map(ItemRef::view)
             .filter(|next| !ends_chain && next.item_type == old.item_type && self.defers(*next));
         let undone = next.and_then(|next| undo(old, next, Splices(&splices)));
         let copied_bytes = match (undone, old.tree) {
@@ -301,7 +306,7 @@ impl History {
     fn value_of(&self, table: &Table, event: Event<'_>) -> Option<(Vec<u8>, usize)> {
         let Event { db, key, item_type, cas: mut token, .. } = event;
         // It may be flushed or expired, but it has left no version before it is swept.
-        let stored = table.get_in(db.into(), key).map(Item::view).filter(|it| {
+        let stored = table.get_in(db.into(), key).map(ItemRef::view).filter(|it| {
             it.item_type == item_type && (item_type == ItemType::Hash || it.tree.is_some())
         });
         let mut undos = Vec::new();

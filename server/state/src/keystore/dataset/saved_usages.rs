@@ -1,0 +1,79 @@
+//! Carries the usage of items over a clean restart, so that eviction still knows which keys are hot.
+//!
+//! ```text
+//! usages  seed:u64 applied:u64 (hash:u64 usage:u32)*        little-endian
+//! ```
+//!
+//! The usages are given back in small steps, once the server has applied as much as before its stop.
+//! They only rank items, so wrong ones lose no data.
+
+use std::io::{self, Write};
+
+use bytes::{Buf, Bytes};
+
+use crate::keystore::items::{Keyspace, Usage};
+
+const RECORD_BYTES: usize = 12;
+
+/// A step restores so many usages, each at this cost.
+const RESTORED_AT_A_TIME: usize = 256;
+const SLOTS_PER_RESTORED: usize = 1;
+
+/// Writes the usage of all live items that have one.
+pub(crate) fn save(keyspace: &Keyspace, out: &mut impl Write) -> io::Result<()> {
+    let Keyspace { table, position, .. } = keyspace;
+    out.write_all([table.hasher().seed(), position.applied].map(u64::to_le_bytes).as_flattened())?;
+    for item in table.occupied_groups().flat_map(|(_, group)| group.items()) {
+        if let Usage(usage @ 1..) = item.usage.get()
+            && keyspace.keeps(item)
+        {
+            out.write_all(&table.hash_of(item).to_le_bytes())?;
+            out.write_all(&usage.to_le_bytes())?;
+        }
+    }
+    Ok(())
+}
+
+/// The saved usages that the items do not have yet.
+#[derive(Default)]
+pub(crate) struct SavedUsages {
+    /// The last applied entry when they were saved.
+    applied: u64,
+    records: Bytes,
+}
+
+impl SavedUsages {
+    /// `None` if the bytes are invalid, or belong to a table with another seed.
+    pub(crate) fn decode(mut bytes: Bytes, keyspace: &Keyspace) -> Option<Self> {
+        let (seed, applied) = (bytes.try_get_u64_le().ok()?, bytes.try_get_u64_le().ok()?);
+        let fits =
+            seed == keyspace.table.hasher().seed() && bytes.len().is_multiple_of(RECORD_BYTES);
+        fits.then_some(SavedUsages { applied, records: bytes })
+    }
+
+    #[inline]
+    pub(crate) fn is_due(&self, keyspace: &Keyspace) -> bool {
+        !self.records.is_empty() && keyspace.position.applied >= self.applied
+    }
+
+    /// Restores the next usages, except for items that were stored since the start. Returns the cost in slots.
+    pub(crate) fn restore_some(&mut self, keyspace: &Keyspace) -> usize {
+        for _ in 0..RESTORED_AT_A_TIME.min(self.records.len() / RECORD_BYTES) {
+            let (hash, usage) = (self.records.get_u64_le(), Usage(self.records.get_u32_le()));
+            if let Some(item) = keyspace.table.get_by_hash(hash)
+                && item.index() <= self.applied
+            {
+                let was_read = item.usage.get().was_read();
+                item.usage.set(if was_read {
+                    usage.after_use(keyspace.now_ms(), true)
+                } else {
+                    usage
+                });
+            }
+        }
+        if self.records.is_empty() {
+            self.records = Bytes::new();
+        }
+        RESTORED_AT_A_TIME * SLOTS_PER_RESTORED
+    }
+}

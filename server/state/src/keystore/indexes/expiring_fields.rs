@@ -1,0 +1,95 @@
+//! The hashes that have fields with deadlines, in the order of their first deadline.
+//!
+//! Commands hide a field once the replicated clock has reached its deadline. The keystore only
+//! tells which reads must wait for that clock, and which hashes the leader has to prune.
+//!
+//! **Invariant.** The index has all such hashes that are alive. It may have dead ones, too, so it
+//! is not part of the replicated state.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use collections::types::FieldDeadlines;
+use model::operation::Db;
+
+use crate::keystore::items::{DatabaseId, ItemRef, Keyspace};
+
+/// Items are named by the hashes of their keys.
+#[derive(Default)]
+pub(crate) struct ExpiringFields {
+    by_deadline: BTreeSet<(u64, u64)>,
+    /// An item gives up its tree before a change, so it cannot tell its old deadline.
+    by_item: BTreeMap<u64, (u64, DatabaseId)>,
+    /// The number of those in each database.
+    counts: BTreeMap<DatabaseId, u64>,
+}
+
+impl ExpiringFields {
+    /// Notes an item that has a tree, or takes the place of one with a tree.
+    pub(crate) fn stored(&mut self, hash: u64, item: ItemRef<'_>) {
+        let first_ms = item.field_deadlines().and_then(FieldDeadlines::first_ms);
+        self.set(hash, first_ms.map(|first_ms| (first_ms, item.database())));
+    }
+
+    #[inline]
+    pub(crate) fn removed(&mut self, hash: u64, item: ItemRef<'_>) {
+        if item.totals().is_some() {
+            self.set(hash, None);
+        }
+    }
+
+    pub(crate) fn merge(&mut self, mut other: ExpiringFields) {
+        self.by_deadline.append(&mut other.by_deadline);
+        self.by_item.append(&mut other.by_item);
+        for (database, count) in other.counts {
+            *self.counts.entry(database).or_default() += count;
+        }
+    }
+
+    fn set(&mut self, hash: u64, new: Option<(u64, DatabaseId)>) {
+        let old = match new {
+            Some(new) => self.by_item.insert(hash, new),
+            None => self.by_item.remove(&hash),
+        };
+        if old == new {
+            return;
+        }
+        if let Some((first_ms, database)) = old {
+            self.by_deadline.remove(&(first_ms, hash));
+            self.counts.entry(database).and_modify(|count| *count -= 1);
+        }
+        if let Some((first_ms, database)) = new {
+            self.by_deadline.insert((first_ms, hash));
+            *self.counts.entry(database).or_default() += 1;
+        }
+    }
+
+    pub(crate) fn count(&self, database: DatabaseId) -> u64 {
+        self.counts.get(&database).copied().unwrap_or(0)
+    }
+
+    #[inline]
+    pub(crate) fn first_ms(&self) -> Option<u64> {
+        self.by_deadline.first().map(|(first_ms, _)| *first_ms)
+    }
+
+    pub(crate) fn due(
+        &mut self,
+        keyspace: &Keyspace,
+        until_ms: u64,
+        most: usize,
+    ) -> Vec<(Db, Bytes)> {
+        let due = self.by_deadline.range(..=(until_ms, u64::MAX));
+        let due: Vec<u64> = due.take(most).map(|(_, hash)| *hash).collect();
+        let mut keys = Vec::new();
+        for hash in due {
+            match keyspace.table.get_by_hash(hash).filter(|item| keyspace.is_alive(*item)) {
+                Some(item) => {
+                    keys.push((keyspace.table.db_of(item), Bytes::copy_from_slice(item.key())));
+                }
+                None => self.set(hash, None),
+            }
+        }
+        keys
+    }
+}

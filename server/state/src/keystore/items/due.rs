@@ -1,0 +1,24 @@
+//! The place of an item in the order of deadlines.
+
+use super::item_ref::ItemRef;
+use super::table::Table;
+
+/// The deadline of one item, with the hash of its key.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+pub(crate) struct Due {
+    pub(crate) ms: u64,
+    pub(crate) hash: u64,
+}
+
+impl Due {
+    /// The place before all deadlines after `ms`.
+    pub(crate) fn first_after(ms: u64) -> Due {
+        Due { ms: ms.saturating_add(1), hash: 0 }
+    }
+
+    pub(crate) fn item_in(self, table: &Table) -> Option<ItemRef<'_>> {
+        let is_it =
+            |item: ItemRef<'_>| item.deadline_ms() == self.ms && table.hash_of(item) == self.hash;
+        table.find(self.hash, is_it).map(|(_, item)| item)
+    }
+}

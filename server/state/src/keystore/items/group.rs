@@ -1,0 +1,341 @@
+//! One of the table's groups: [slabs](super::slabs) of items, and 32 *shards* that find their slots.
+//!
+//! A frozen keystore shares the group. Writes then leave its *base* slabs alone: a new item goes into the
+//! *fresh* slabs, and the slot of the old one is only noted as *dead*. Once the frozen keystore is gone,
+//! the two are *merged*, a few slots at a time.
+//!
+//! ```text
+//! frozen keystore ----> base: a=1 b=2 c=3 <---- table      set b 7, while the base is shared
+//!                      fresh: b=7         <---- table      dead: the slot of b=2
+//!                       base: a=1 c=3 b=7 <---- table      merged
+//! ```
+//!
+//! So a checkpoint costs the memory of the overwritten items, and a copy of each shard that changes.
+
+use std::hint::black_box;
+
+use hashbrown::HashTable;
+use triomphe::Arc;
+
+use super::budget::{BYTES_PER_SLOT, Garbage};
+use super::hash::KeyHasher;
+use super::item::{Item, NewItem};
+use super::item_ref::ItemRef;
+use super::slabs::{Handle, Slabs};
+
+pub(super) const GROUP_BITS: u32 = 10;
+const SHARD_BITS: u32 = 5;
+pub(crate) const SHARDS_PER_GROUP: usize = 1 << SHARD_BITS;
+
+/// A shard uses the lowest bits of a hash, and the highest seven. So the numbers of group and shard come
+/// from the bits in between.
+pub(super) const GROUP_SHIFT: u32 = 57 - GROUP_BITS;
+
+#[inline]
+pub(crate) fn shard_of(hash: u64) -> usize {
+    (hash >> (GROUP_SHIFT - SHARD_BITS)) as usize & (SHARDS_PER_GROUP - 1)
+}
+
+/// A clone shares everything, and sees no later write.
+#[derive(Clone, Default)]
+pub(crate) struct Group(Arc<Parts>);
+
+#[derive(Clone)]
+struct Parts {
+    shards: [Arc<HashTable<Handle>>; SHARDS_PER_GROUP],
+    base: Arc<Slabs>,
+    /// It has every slot of the base that no shard names. Slots move and go, so it may have others, too.
+    dead: Vec<Handle>,
+    fresh: Slabs,
+}
+
+impl Default for Parts {
+    fn default() -> Self {
+        let (empty, base, dead, fresh) = Default::default();
+        Parts { shards: std::array::from_fn(|_| Arc::clone(&empty)), base, dead, fresh }
+    }
+}
+
+impl Group {
+    /// An empty group with room for so many items.
+    pub(crate) fn with_capacity(items: usize) -> Self {
+        let shard = |_| Arc::new(HashTable::with_capacity(items / SHARDS_PER_GROUP));
+        Group(Arc::new(Parts { shards: std::array::from_fn(shard), ..Parts::default() }))
+    }
+
+    pub(crate) fn items(&self) -> impl Iterator<Item = ItemRef<'_>> {
+        let filled = (0..SHARDS_PER_GROUP).filter(|shard| self.shard_len(*shard) > 0);
+        filled.flat_map(|shard| self.shard(shard))
+    }
+
+    /// The items of a shard. They are read into the processor's cache together, because the caller
+    /// would otherwise wait for the memory of one after the other.
+    pub(crate) fn shard(&self, shard: usize) -> impl Iterator<Item = ItemRef<'_>> {
+        let handles = || self.0.shards[shard].iter().copied();
+        black_box(handles().fold(0, |all, handle| all ^ self.touch(handle)));
+        handles().map(|handle| self.at(handle))
+    }
+
+    #[inline]
+    pub(super) fn shard_len(&self, shard: usize) -> usize {
+        self.0.shards[shard].len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.shards.iter().all(|shard| shard.is_empty())
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, hash: u64, key: &[u8]) -> Option<ItemRef<'_>> {
+        self.find(hash, |item| item.key() == key).map(|(_, item)| item)
+    }
+
+    /// An item that `matches`, among those whose keys may have this hash.
+    #[inline(always)]
+    pub(super) fn find(
+        &self,
+        hash: u64,
+        matches: impl Fn(ItemRef<'_>) -> bool,
+    ) -> Option<(Handle, ItemRef<'_>)> {
+        let handles = self.0.shards[shard_of(hash)].iter_hash(hash);
+        handles.map(|handle| (*handle, self.at(*handle))).find(|(_, item)| matches(*item))
+    }
+
+    /// The slot that probably has a key with this hash.
+    #[inline]
+    pub(super) fn guess(&self, hash: u64) -> Option<Handle> {
+        self.0.shards[shard_of(hash)].find(hash, |_| true).copied()
+    }
+
+    #[inline(always)]
+    pub(super) fn at(&self, handle: Handle) -> ItemRef<'_> {
+        self.0.slabs(handle).get(handle)
+    }
+
+    /// Reads the beginnings of a shard and of the base into the processor's cache.
+    #[inline]
+    pub(super) fn touch_heads(&self, hash: u64) -> usize {
+        self.shard_len(shard_of(hash)) ^ self.0.base.len()
+    }
+
+    /// See [`Slabs::touch_slab`].
+    #[inline]
+    pub(super) fn touch_slab(&self, handle: Handle) -> usize {
+        self.0.slabs(handle).touch_slab(handle)
+    }
+
+    /// See [`Slabs::touch`].
+    #[inline]
+    pub(super) fn touch(&self, handle: Handle) -> u8 {
+        self.0.slabs(handle).touch(handle)
+    }
+
+    /// Whether a frozen keystore shares the base.
+    #[inline]
+    pub(super) fn is_frozen(&self) -> bool {
+        !self.0.is_unique() || !self.0.base.is_unique()
+    }
+
+    /// Whether a frozen keystore or a reply shares the memory of this item.
+    #[inline]
+    pub(super) fn is_shared(&self, handle: Handle) -> bool {
+        !self.0.is_unique()
+            || (!handle.is_fresh() && !self.0.base.is_unique())
+            || (handle.is_boxed() && self.at(handle).owner.is_some_and(Item::is_shared))
+    }
+
+    #[inline]
+    pub(super) fn boxed_mut(&mut self, handle: Handle) -> Option<&mut Item> {
+        handle.is_boxed().then(|| self.open().slabs_mut(handle)?.boxed_mut(handle))?
+    }
+
+    /// Inserts an item. The key must not exist yet.
+    #[inline]
+    pub(crate) fn insert(&mut self, hash: u64, new: NewItem<'_>, hasher: KeyHasher) {
+        let parts = self.open();
+        let handle = parts.add(new);
+        let Parts { shards, base, fresh, .. } = parts;
+        let rehash = |it: &Handle| hash_at(*it, base, fresh, hasher);
+        Arc::make_mut(&mut shards[shard_of(hash)]).insert_unique(hash, handle, rehash);
+    }
+
+    /// Replaces an item by one with the same key.
+    #[inline]
+    pub(super) fn replace(
+        &mut self,
+        (hash, old): (u64, Handle),
+        new: NewItem<'_>,
+        hasher: KeyHasher,
+        garbage: &mut Garbage,
+    ) {
+        let parts = self.open();
+        let in_place = match parts.slabs_mut(old) {
+            Some(slabs) => slabs.replace(old, new),
+            None => Err(new),
+        };
+        match in_place {
+            Ok(boxed) => garbage.add_item(boxed),
+            Err(new) => {
+                let handle = parts.add(new);
+                parts.rename(hash, old, handle);
+                parts.release(old, hasher, garbage);
+            }
+        }
+    }
+
+    pub(super) fn remove(
+        &mut self,
+        (hash, old): (u64, Handle),
+        hasher: KeyHasher,
+        garbage: &mut Garbage,
+    ) {
+        let parts = self.open();
+        let Parts { shards, base, fresh, .. } = parts;
+        let shard = Arc::make_mut(&mut shards[shard_of(hash)]);
+        shard.find_entry(hash, |it| *it == old).expect("its shard names it").remove();
+        if shard.len() <= shard.capacity() / 5 {
+            shard.shrink_to(shard.len() * 3 / 2, |it| hash_at(*it, base, fresh, hasher));
+        }
+        parts.release(old, hasher, garbage);
+    }
+
+    /// Whether it has fresh or dead slots.
+    #[inline]
+    pub(super) fn has_unmerged(&self) -> bool {
+        self.0.unmerged() > 0
+    }
+
+    /// Frees dead slots, and moves fresh items into the base, unless that is frozen. Returns how many.
+    #[inline(never)]
+    pub(super) fn merge(&mut self, most: usize, hasher: KeyHasher, garbage: &mut Garbage) -> usize {
+        let Some(parts) = Arc::get_mut(&mut self.0).filter(|it| it.base.is_unique()) else {
+            return 0;
+        };
+        (0..most).take_while(|_| parts.merge_one(hasher, garbage)).count()
+    }
+
+    /// Moves a shard, its boxed items and its share of the pages into new memory, unless they are shared.
+    /// Counts the items that have moved and stayed. Returns the work, in items of up to a slot's bytes.
+    pub(super) fn defragment(&mut self, shard: usize, moves: &mut [u64; 2]) -> usize {
+        let Some(parts) = Arc::get_mut(&mut self.0) else { return 0 };
+        let Some(base) = Arc::get_mut(&mut parts.base) else { return 0 };
+        let handles = HashTable::clone(&parts.shards[shard]);
+        let mut work =
+            1 + base.move_pages(|page| page % SHARDS_PER_GROUP == shard) / BYTES_PER_SLOT;
+        for handle in handles.iter().filter(|handle| !handle.is_fresh()) {
+            let stays = base.boxed_mut(*handle).is_some_and(|item| {
+                work += 1 + item.borrowed().encoded_bytes() / BYTES_PER_SLOT;
+                item.moved().map(|moved| *item = moved).is_none()
+            });
+            moves[usize::from(stays)] += 1;
+        }
+        if !handles.is_empty() {
+            parts.shards[shard] = Arc::new(handles);
+        }
+        work
+    }
+
+    /// The parts for a write. They are copied first if a frozen keystore shares them.
+    #[inline(always)]
+    fn open(&mut self) -> &mut Parts {
+        if !self.0.is_unique() {
+            self.copy();
+        }
+        Arc::make_mut(&mut self.0)
+    }
+
+    #[cold]
+    fn copy(&mut self) {
+        let parts = Arc::make_mut(&mut self.0);
+        // If one frozen keystore follows another without a pause, the base would never be merged.
+        if parts.unmerged() >= parts.base.len().div_ceil(2) {
+            Arc::make_mut(&mut parts.base);
+        }
+    }
+}
+
+impl Parts {
+    #[inline(always)]
+    fn slabs(&self, handle: Handle) -> &Slabs {
+        if handle.is_fresh() { &self.fresh } else { &self.base }
+    }
+
+    /// The slabs with this slot, unless they are shared.
+    #[inline(always)]
+    fn slabs_mut(&mut self, handle: Handle) -> Option<&mut Slabs> {
+        if handle.is_fresh() { Some(&mut self.fresh) } else { Arc::get_mut(&mut self.base) }
+    }
+
+    #[inline]
+    fn unmerged(&self) -> usize {
+        self.dead.len() + self.fresh.len()
+    }
+
+    #[inline]
+    fn add(&mut self, new: NewItem<'_>) -> Handle {
+        match Arc::get_mut(&mut self.base) {
+            Some(base) => base.push(new),
+            None => self.fresh.push(new).fresh(),
+        }
+    }
+
+    /// Gives the item with this hash another slot. Returns false if no shard names the old one.
+    #[inline]
+    fn rename(&mut self, hash: u64, old: Handle, new: Handle) -> bool {
+        let shard = Arc::make_mut(&mut self.shards[shard_of(hash)]);
+        shard.find_mut(hash, |it| *it == old).map(|it| *it = new).is_some()
+    }
+
+    /// Frees a slot that no shard names any more, or notes it as dead.
+    fn release(&mut self, slot: Handle, hasher: KeyHasher, garbage: &mut Garbage) {
+        let Some(last) = self.slabs_mut(slot).and_then(|slabs| slabs.last_beside(slot)) else {
+            return self.dead.push(slot);
+        };
+        let mut freed = slot;
+        if last != slot && !self.rename(hash_at(last, &self.base, &self.fresh, hasher), last, slot)
+        {
+            // The last slot is dead, too. It goes first.
+            self.dead.push(slot);
+            freed = last;
+        }
+        garbage.add_item(self.slabs_mut(freed).and_then(|slabs| slabs.swap_remove(freed)));
+    }
+
+    /// Merges one slot. Returns false if there is none. The base must not be shared.
+    fn merge_one(&mut self, hasher: KeyHasher, garbage: &mut Garbage) -> bool {
+        if let Some(slot) = self.dead.pop() {
+            let is_named = || {
+                let hash = hash_at(slot, &self.base, &self.fresh, hasher);
+                self.shards[shard_of(hash)].find(hash, |it| *it == slot).is_some()
+            };
+            if self.base.last_beside(slot).is_some() && !is_named() {
+                self.release(slot, hasher, garbage);
+            }
+            if self.dead.is_empty() {
+                self.dead = Vec::new();
+            }
+            return true;
+        }
+        let Some(last) = self.fresh.any_last().map(Handle::fresh) else { return false };
+        let item = self.fresh.get(last);
+        let hash = hasher.hash(item.key());
+        let moved = Arc::make_mut(&mut self.base).push(NewItem::of(item));
+        self.rename(hash, last, moved);
+        self.fresh.swap_remove(last);
+        true
+    }
+}
+
+/// The hash by which a shard finds this slot.
+#[inline]
+fn hash_at(handle: Handle, base: &Slabs, fresh: &Slabs, hasher: KeyHasher) -> u64 {
+    hasher.hash(if handle.is_fresh() { fresh } else { base }.get(handle).key())
+}
+
+#[cfg(test)]
+impl Group {
+    /// The number of its slots, dead ones included.
+    pub(crate) fn slots(&self) -> usize {
+        self.0.base.len() + self.0.fresh.len()
+    }
+}

@@ -1,0 +1,203 @@
+//! The bytes of an item, and how its header is written.
+//!
+//! ```text
+//! deadline:u32
+//! layout:u8 klen:u8 index cas [flags:u32 marks:u8] [early_ms:u16 | deadline_ms:u64]
+//! [db:u8 type:u8 klen:u16] key value
+//! ```
+//! Integers are little-endian. The keystore-file has items in the same format.
+//!
+//! - `layout` says how the header continues, so that most items need 12 bytes for it: bits 0 to 2
+//!   are the length of `index` minus one, bits 3 to 5 that of `cas`. Bit 6 is set if there are flags
+//!   or marks, bit 7 if there is an `early_ms` or, where `deadline` is 0, a `deadline_ms`.
+//! - The first `klen` is 0 if the item has a tree or is not [plain](ItemView::is_plain), from format 3
+//!   on. Then the header has the database, the type, and the length of the key. For both, the
+//!   [id](DatabaseId) of the database stands in for its number. From format 6 on, bit 6 of `type` is
+//!   the ninth bit of that id. From format 7 on, bit 5 is the 17th bit of the length.
+//! - The highest bit of `type` says that the item has a [tree](collections::Tree), which only format 4 has. Its value is
+//!   then the [totals](collections::Totals) of that tree, so the hash of these bytes covers all entries. From format 5 on, a
+//!   string may have one: with its chunks, or [detached](super::detached).
+//! - `index` is that of the entry that stored the item; a flush removes items with a lower index
+//!   (see `expiry`).
+//! - Bit 0 of the marks is stale, bit 1 claimed.
+//! - `deadline` counts steps of half a second since 2020; 0 is never. The item expires `early_ms`
+//!   before that step, which only format 2 has. `deadline_ms` holds the deadlines that steps cannot
+//!   express, such as those after 2088.
+
+use model::operation::{EXPIRY_STEP_MS, ItemView, Marks};
+
+use super::databases::DatabaseId;
+
+/// The beginning of 2020 as Unix time.
+pub(super) const ORIGIN_S: u64 = 1_577_836_800;
+
+pub(super) const STALE: u8 = 1;
+pub(super) const CLAIMED: u8 = 2;
+
+/// The bit in the type of an item that has a tree.
+pub(super) const TREE: u8 = 0x80;
+
+/// The bit of `type` that belongs to the id of the database.
+const NINTH_ID_BIT: u8 = 0x40;
+const TOP_LENGTH_BIT: u8 = 0x20;
+pub(super) const TYPE_BITS: u8 = TOP_LENGTH_BIT - 1;
+
+#[inline(always)]
+pub(super) fn id_of(db: u8, code: u8) -> DatabaseId {
+    DatabaseId(u16::from_le_bytes([db, u8::from(code & NINTH_ID_BIT != 0)]))
+}
+
+/// The first byte of an item, and its `deadline`: where its parts begin.
+#[derive(Clone, Copy)]
+pub(super) struct Layout(pub(super) u8, pub(super) u32);
+
+impl Layout {
+    pub(super) const FLAGS: u8 = 1 << 6;
+    pub(super) const DEADLINE: u8 = 1 << 7;
+
+    pub(super) const INDEX_AT: usize = 2;
+    /// The longest header, and what [`Header::number`] writes behind it.
+    const MAX_HEADER_BYTES: usize = 36;
+    /// The length of the last part of the header, which most plain items lack.
+    pub(super) const EXTENSION_BYTES: usize = 4;
+
+    #[inline]
+    pub(super) fn index_bytes(self) -> usize {
+        usize::from(self.0 & 7) + 1
+    }
+
+    #[inline]
+    pub(super) fn cas_bytes(self) -> usize {
+        usize::from(self.0 >> 3 & 7) + 1
+    }
+
+    #[inline]
+    pub(super) fn cas_at(self) -> usize {
+        Layout::INDEX_AT + self.index_bytes()
+    }
+
+    #[inline]
+    pub(super) fn flags_at(self) -> usize {
+        self.cas_at() + self.cas_bytes()
+    }
+
+    #[inline]
+    pub(super) fn deadline_at(self) -> usize {
+        self.flags_at() + if self.0 & Layout::FLAGS == 0 { 0 } else { 5 }
+    }
+
+    #[inline]
+    pub(super) fn extension_at(self) -> usize {
+        match (self.0 & Layout::DEADLINE, self.1) {
+            (0, _) => self.deadline_at(),
+            (_, 0) => self.deadline_at() + 8,
+            _ => self.deadline_at() + 2,
+        }
+    }
+}
+
+/// The fields of a new item, with the first part of its value.
+pub(crate) struct Head<'a> {
+    pub(crate) item: ItemView<'a>,
+    pub(crate) database: DatabaseId,
+    /// Index of the entry that stores it.
+    pub(crate) index: u64,
+}
+
+impl<'a> Head<'a> {
+    /// The same fields with another first part of the value.
+    #[inline(always)]
+    pub(crate) fn with<'b>(&self, value: &'b [u8]) -> Head<'b>
+    where
+        'a: 'b,
+    {
+        Head { item: ItemView { value, ..self.item }, ..*self }
+    }
+}
+
+/// The header of a new item, up to its key.
+pub(super) struct Header {
+    pub(super) deadline: u32,
+    bytes: [u8; Layout::MAX_HEADER_BYTES],
+    pub(super) length: usize,
+}
+
+impl Header {
+    pub(super) fn of(Head { item, database, index, .. }: &Head<'_>) -> Self {
+        let (bytes, length) = ([0; Layout::MAX_HEADER_BYTES], Layout::INDEX_AT);
+        let mut header = Header { deadline: 0, bytes, length };
+        let index_bytes = header.number(*index);
+        let cas_bytes = header.number(item.cas);
+        let mut layout = (index_bytes - 1) | (cas_bytes - 1) << 3;
+        let marks = bits(item.marks);
+        if item.flags != 0 || marks != 0 {
+            layout |= Layout::FLAGS;
+            header.put(&item.flags.to_le_bytes());
+            header.put(&[marks]);
+        }
+        match steps(item.deadline_ms) {
+            Some((deadline, 0)) => header.deadline = deadline,
+            Some((deadline, early_ms)) => {
+                header.deadline = deadline;
+                layout |= Layout::DEADLINE;
+                header.put(&early_ms.to_le_bytes());
+            }
+            None => {
+                layout |= Layout::DEADLINE;
+                header.put(&item.deadline_ms.to_le_bytes());
+            }
+        }
+        header.bytes[0] = layout;
+        if (ItemView { db: database.0, ..*item }).is_plain() && item.tree.is_none() {
+            header.bytes[1] = item.key.len() as u8;
+        } else {
+            let [db, ninth] = database.0.to_le_bytes();
+            let tree = if item.tree.is_some() { TREE } else { 0 };
+            let top = (item.key.len() >> 16) as u8 * TOP_LENGTH_BIT;
+            header.put(&[db, item.item_type.code() | tree | top | (ninth * NINTH_ID_BIT)]);
+            header.put(&(item.key.len() as u16).to_le_bytes());
+        }
+        header
+    }
+
+    fn put(&mut self, bytes: &[u8]) {
+        self.bytes[self.length..][..bytes.len()].copy_from_slice(bytes);
+        self.length += bytes.len();
+    }
+
+    /// Adds the bytes that the number needs, at least one, and returns how many.
+    fn number(&mut self, number: u64) -> u8 {
+        let needed = (u64::BITS - (number | 1).leading_zeros()).div_ceil(8) as u8;
+        // Eight bytes are copied faster than some; the next part overwrites the rest.
+        self.bytes[self.length..][..8].copy_from_slice(&number.to_le_bytes());
+        self.length += usize::from(needed);
+        needed
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.bytes[..self.length]
+    }
+}
+
+/// The first step since the beginning of 2020 that is not before a deadline, and the milliseconds
+/// between the two. Step 0 is never. `None` if the deadline cannot be expressed.
+fn steps(deadline_ms: u64) -> Option<(u32, u16)> {
+    if deadline_ms == 0 {
+        return Some((0, 0));
+    }
+    let since_ms = deadline_ms.checked_sub(ORIGIN_S * 1000)?;
+    let steps =
+        u32::try_from(since_ms.div_ceil(EXPIRY_STEP_MS)).ok().filter(|steps| *steps != 0)?;
+    Some((steps, (u64::from(steps) * EXPIRY_STEP_MS - since_ms) as u16))
+}
+
+fn bits(marks: Marks) -> u8 {
+    (if marks.stale { STALE } else { 0 }) | (if marks.claimed { CLAIMED } else { 0 })
+}
+
+/// The length of the key in the last part of a header.
+#[inline]
+pub(super) fn long_key_bytes(extension: &[u8]) -> usize {
+    u32::from_le_bytes([extension[2], extension[3], (extension[1] & TOP_LENGTH_BIT != 0).into(), 0])
+        as usize
+}

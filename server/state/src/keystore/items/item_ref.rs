@@ -1,0 +1,281 @@
+//! Reads an item wherever it lies: in a slab, in an allocation of its own, or in a checkpoint.
+//! `header` has the format.
+
+use bytes::{BufMut, Bytes};
+use collections::types::FieldDeadlines;
+use collections::{Totals, Tree};
+use model::limits::{ITEM_OVERHEAD_BYTES, MAX_KEY_BYTES, MAX_LONG_KEY_BYTES, item_bytes};
+use model::operation::{
+    ALL_DATABASES, Db, EXPIRY_STEP_MS, ItemType, ItemView, Marks, is_plain_key, step_of,
+};
+
+use super::databases::DatabaseId;
+use super::detached::{detached_bytes, detached_value};
+use super::hash::contents_of;
+use super::header::{CLAIMED, Layout, ORIGIN_S, STALE, TREE, TYPE_BITS, id_of, long_key_bytes};
+use super::item::Item;
+use super::usage::UsageCell;
+
+/// A borrowed item.
+#[derive(Clone, Copy)]
+pub struct ItemRef<'a> {
+    pub(super) deadline: u32,
+    /// The bytes from `layout` on.
+    pub(super) bytes: &'a [u8],
+    pub(crate) usage: &'a UsageCell,
+    /// Set if the item has an allocation of its own. Only such an item can have a tree.
+    pub(super) owner: Option<&'a Item>,
+}
+
+impl<'a> ItemRef<'a> {
+    /// Reads what [`encode`](Self::encode) wrote, without its tree. `None` if that is invalid.
+    pub(crate) fn decode(bytes: &'a [u8], usage: &'a UsageCell) -> Option<Self> {
+        let (deadline, bytes) = bytes.split_first_chunk()?;
+        let deadline = u32::from_le_bytes(*deadline);
+        let (layout, key) = (Layout(*bytes.first()?, deadline), usize::from(*bytes.get(1)?));
+        let whole = match (key, bytes.get(layout.extension_at()..)?) {
+            (0, [db, code, low, high, rest @ ..]) => {
+                let key = long_key_bytes(&[*db, *code, *low, *high]);
+                let is_known = id_of(*db, *code).0 < ALL_DATABASES
+                    && ItemType::of_code(code & TYPE_BITS).is_some();
+                let has_totals = rest.len() == key + Totals::BYTES;
+                is_known
+                    && key <= MAX_LONG_KEY_BYTES.min(rest.len())
+                    && (code & TREE == 0 || has_totals)
+            }
+            (key, rest) => (1..=MAX_KEY_BYTES.min(rest.len())).contains(&key),
+        };
+        whole.then_some(ItemRef { deadline, bytes, usage, owner: None })
+    }
+
+    /// Appends the item as a checkpoint has it.
+    pub fn encode(self, out: &mut Vec<u8>) {
+        out.put_u32_le(self.deadline);
+        out.put_slice(self.bytes);
+    }
+
+    /// Number of bytes that [`encode`](Self::encode) appends.
+    pub fn encoded_bytes(self) -> usize {
+        size_of::<u32>() + self.bytes.len()
+    }
+
+    /// Shares the item's allocation, or copies the item if it has none.
+    pub(crate) fn to_item(self) -> Item {
+        self.owner.cloned().unwrap_or_else(|| Item::copy_of(self, None))
+    }
+
+    /// The entries of a large collection or a long string.
+    #[inline(always)]
+    pub fn tree(self) -> Option<&'a Tree> {
+        self.owner?.tree()
+    }
+
+    /// The deadlines of its fields, if it is a hash that has any.
+    pub(crate) fn field_deadlines(self) -> Option<FieldDeadlines<'a>> {
+        FieldDeadlines::of(self.tree().filter(|_| self.item_type() == ItemType::Hash)?)
+    }
+
+    /// What its bytes say about its tree, if it has one.
+    #[inline(always)]
+    pub fn totals(self) -> Option<Totals> {
+        if self.has_short_header() || self.bytes[self.layout().extension_at() + 1] & TREE == 0 {
+            return None;
+        }
+        Totals::decode(self.bytes.last_chunk::<{ Totals::BYTES }>()?)
+    }
+
+    /// Its memory, as in [`Keystore::memory_bytes`](crate::keystore::Keystore::memory_bytes).
+    #[inline(always)]
+    pub(crate) fn memory_bytes(self) -> u64 {
+        match self.totals() {
+            None => item_bytes(self.bytes.len() - self.key_place().0, self.step_ms() != 0),
+            Some(totals) => self.memory_bytes_with(totals),
+        }
+    }
+
+    /// A string counts the same in all its forms.
+    #[inline(never)]
+    fn memory_bytes_with(self, totals: Totals) -> u64 {
+        if self.item_type() != ItemType::String {
+            return self.head_bytes() + totals.memory_bytes();
+        }
+        item_bytes(self.key().len() + detached_bytes(totals), self.step_ms() != 0)
+    }
+
+    /// The memory of an allocation with this item, without its tree.
+    #[inline(always)]
+    pub(crate) fn head_bytes(self) -> u64 {
+        ITEM_OVERHEAD_BYTES + (self.bytes.len() - self.key_place().0) as u64
+    }
+
+    /// The part of the item in the hash of the contents.
+    #[inline]
+    pub fn contents(self) -> u64 {
+        contents_of(self.deadline, self.bytes)
+    }
+
+    #[inline(always)]
+    fn layout(self) -> Layout {
+        Layout(self.bytes[0], self.deadline)
+    }
+
+    /// Where the key begins, and its length.
+    #[inline(always)]
+    fn key_place(self) -> (usize, usize) {
+        let at = self.layout().extension_at();
+        match self.bytes[1] {
+            0 => (at + Layout::EXTENSION_BYTES, long_key_bytes(&self.bytes[at..])),
+            length => (at, length.into()),
+        }
+    }
+
+    #[inline(always)]
+    pub(crate) fn key(self) -> &'a [u8] {
+        let (at, length) = self.key_place();
+        &self.bytes[at..][..length]
+    }
+
+    /// Whether it is [plain](ItemView::is_plain) while its database has the number 0.
+    #[inline]
+    pub(crate) fn is_plain(self) -> bool {
+        self.has_short_header()
+            || (self.item_type() == ItemType::String && is_plain_key(0, self.key()))
+    }
+
+    /// If so, it is plain, and has no tree.
+    #[inline]
+    pub(crate) fn has_short_header(self) -> bool {
+        self.bytes[1] != 0
+    }
+
+    #[inline(always)]
+    pub(crate) fn database(self) -> DatabaseId {
+        if self.has_short_header() {
+            return DatabaseId(0);
+        }
+        let at = self.layout().extension_at();
+        id_of(self.bytes[at], self.bytes[at + 1])
+    }
+
+    #[inline]
+    pub(crate) fn item_type(self) -> ItemType {
+        if self.has_short_header() {
+            return ItemType::String;
+        }
+        ItemType::of_code(self.bytes[self.layout().extension_at() + 1] & TYPE_BITS)
+            .unwrap_or_default()
+    }
+
+    /// Index of the entry that stored it.
+    #[inline(always)]
+    pub(crate) fn index(self) -> u64 {
+        number(self.bytes, Layout::INDEX_AT, self.layout().index_bytes())
+    }
+
+    /// Its deadline on the replicated clock; 0 for never.
+    #[inline]
+    pub(crate) fn deadline_ms(self) -> u64 {
+        let layout @ Layout(bits, steps) = self.layout();
+        let step_ms = || ORIGIN_S * 1000 + u64::from(steps) * EXPIRY_STEP_MS;
+        match (bits & Layout::DEADLINE, steps) {
+            (0, 0) => 0,
+            (0, _) => step_ms(),
+            (_, 0) => number(self.bytes, layout.deadline_at(), 8),
+            _ => step_ms() - number(self.bytes, layout.deadline_at(), 2),
+        }
+    }
+
+    /// The [step](step_of) of its deadline; 0 for never.
+    #[inline(always)]
+    pub(crate) fn step_ms(self) -> u64 {
+        match self.layout() {
+            Layout(bits, 0) if bits & Layout::DEADLINE == 0 => 0,
+            Layout(_, 0) => step_of(self.deadline_ms()),
+            Layout(_, steps) => ORIGIN_S * 1000 + u64::from(steps) * EXPIRY_STEP_MS,
+        }
+    }
+
+    /// The bytes behind its key.
+    #[inline]
+    pub(super) fn inline_value(self) -> &'a [u8] {
+        let (at, length) = self.key_place();
+        &self.bytes[at + length..]
+    }
+
+    /// Its value, if that is [detached](super::detached).
+    #[inline(always)]
+    pub(crate) fn detached_value(self) -> Option<&'a [u8]> {
+        detached_value(self.tree().filter(|_| self.item_type() == ItemType::String)?)
+    }
+
+    /// Returns [`ItemView::value`]. A value in a slab is copied. Any other keeps its item alive.
+    #[inline]
+    pub(crate) fn share_value(self) -> Bytes {
+        struct Value(Item);
+
+        impl AsRef<[u8]> for Value {
+            fn as_ref(&self) -> &[u8] {
+                let item = self.0.borrowed();
+                item.detached_value().unwrap_or_else(|| item.inline_value())
+            }
+        }
+
+        match self.owner {
+            Some(owner) => Bytes::from_owner(Value(owner.clone())),
+            None => Bytes::copy_from_slice(self.inline_value()),
+        }
+    }
+
+    /// Its fields, where its database has the number `db`.
+    #[inline]
+    pub(crate) fn view_in(self, db: Db) -> ItemView<'a> {
+        ItemView { db, ..self.view() }
+    }
+
+    /// Its fields as in database 0, because an item does not know the number of its own.
+    #[inline]
+    pub(crate) fn view(self) -> ItemView<'a> {
+        let bytes = self.bytes;
+        let layout = self.layout();
+        let (key_at, key_bytes) = self.key_place();
+        let (key, value) = bytes[key_at..].split_at(key_bytes);
+        let (flags, marks) = match layout.0 & Layout::FLAGS {
+            0 => (0, 0),
+            _ => {
+                let at = layout.flags_at();
+                (u32::from_le_bytes(fixed(&bytes[at..at + 4])), bytes[at + 4])
+            }
+        };
+        let (value, tree) = self.detached_value().map_or((value, self.tree()), |it| (it, None));
+        ItemView {
+            db: 0,
+            key,
+            item_type: self.item_type(),
+            flags,
+            cas: number(bytes, layout.cas_at(), layout.cas_bytes()),
+            deadline_ms: self.deadline_ms(),
+            marks: Marks { stale: marks & STALE != 0, claimed: marks & CLAIMED != 0 },
+            value,
+            tree,
+        }
+    }
+}
+
+/// The number in `length` bytes, at most 8.
+#[inline]
+fn number(bytes: &[u8], at: usize, length: usize) -> u64 {
+    // Most items have more bytes behind the number, and eight are read faster than some.
+    if let Some(eight) = bytes.get(at..at + 8) {
+        return u64::from_le_bytes(fixed(eight)) & (u64::MAX >> (64 - 8 * length));
+    }
+    let mut eight = [0; 8];
+    eight[..length].copy_from_slice(&bytes[at..at + length]);
+    u64::from_le_bytes(eight)
+}
+
+#[inline]
+fn fixed<const N: usize>(bytes: &[u8]) -> [u8; N] {
+    let mut out = [0; N];
+    out.copy_from_slice(bytes);
+    out
+}

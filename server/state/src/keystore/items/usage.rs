@@ -1,0 +1,118 @@
+//! When and how often an item was used on this server. It is not part of the replicated state.
+//!
+//! ```text
+//! second:26 bits  uses:5 bits  was_read:1 bit
+//! ```
+//!
+//! The second wraps around after two years. The uses stop at 31, and are halved every [`HALF_LIFE_S`].
+//! So they tell rare keys apart exactly, and only those are ever evicted.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+
+const USES_SHIFT: u32 = 1;
+const MOST_USES: u32 = 31;
+const SECOND_SHIFT: u32 = 6;
+const SECONDS: u32 = 1 << (u32::BITS - SECOND_SHIFT);
+
+/// A use up to a month ahead is not two years old: the clock was set back.
+const MOST_IDLE_S: u32 = SECONDS - 30 * 24 * 3600;
+
+const HALF_LIFE_S: u32 = 256;
+
+/// See the top of this file.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Usage(pub(crate) u32);
+
+impl Usage {
+    /// The usage of an item that was not used since the server started.
+    pub(crate) const UNKNOWN: Usage = Usage(0);
+
+    /// The usage after one more read or write.
+    #[inline]
+    pub(crate) fn after_use(self, now_ms: u64, is_read: bool) -> Usage {
+        let uses = (self.uses(now_ms) + 1).min(MOST_USES);
+        Usage(second_of(now_ms) << SECOND_SHIFT | uses << USES_SHIFT | u32::from(is_read))
+    }
+
+    /// Whether the item was read since it was stored.
+    #[inline]
+    pub(crate) fn was_read(self) -> bool {
+        self.0 & 1 != 0
+    }
+
+    /// The seconds since the last use, if there was one.
+    #[inline]
+    pub(crate) fn idle_s(self, now_ms: u64) -> Option<u32> {
+        let idle_s = second_of(now_ms).wrapping_sub(self.0 >> SECOND_SHIFT) % SECONDS;
+        (self != Usage::UNKNOWN).then_some(if idle_s > MOST_IDLE_S { 0 } else { idle_s })
+    }
+
+    /// The recent uses.
+    #[inline]
+    pub(crate) fn uses(self, now_ms: u64) -> u32 {
+        let since_halving_s = (self.0 >> SECOND_SHIFT) % HALF_LIFE_S;
+        let halvings = (since_halving_s + self.idle_s(now_ms).unwrap_or(0)) / HALF_LIFE_S;
+        (self.0 >> USES_SHIFT & MOST_USES).checked_shr(halvings).unwrap_or(0)
+    }
+}
+
+#[inline]
+fn second_of(now_ms: u64) -> u32 {
+    (now_ms / 1000) as u32 % SECONDS
+}
+
+/// The usage of one item. Reads change it, also on other threads. One of two simultaneous uses may be lost.
+#[derive(Default, Debug)]
+pub(crate) struct UsageCell(AtomicU32);
+
+impl UsageCell {
+    #[inline]
+    pub(crate) fn get(&self) -> Usage {
+        Usage(self.0.load(Ordering::Relaxed))
+    }
+
+    #[inline]
+    pub(crate) fn set(&self, usage: Usage) {
+        self.0.store(usage.0, Ordering::Relaxed);
+    }
+
+    /// Whether the item was read since it was stored, and the seconds since its last use. `reads` says
+    /// whether it is read now.
+    #[inline]
+    pub(crate) fn use_at(&self, now_ms: u64, reads: bool) -> (bool, u64) {
+        let before = self.get();
+        // A busy item's usage changes once a second, so its cache line stays clean.
+        if reads
+            && let after = before.after_use(now_ms, true)
+            && after != before
+        {
+            self.set(after);
+        }
+        (before.was_read(), before.idle_s(now_ms).unwrap_or(0).into())
+    }
+}
+
+impl Clone for UsageCell {
+    #[inline]
+    fn clone(&self) -> Self {
+        UsageCell(self.get().0.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn uses_are_counted_and_fade_and_the_second_wraps_around() {
+        let wraps_ms = 27 * u64::from(SECONDS) * 1000;
+        let used = (0..99).fold(Usage::UNKNOWN, |it, _| it.after_use(wraps_ms - 2000, true));
+        assert_eq!((used.uses(wraps_ms - 1000), used.was_read()), (MOST_USES, true));
+        let later = [0, 255, 256, 1024, 1_000_000].map(|seconds| wraps_ms + seconds * 1000);
+        assert_eq!(later.map(|now_ms| used.uses(now_ms)), [15, 15, 7, 0, 0]);
+        assert_eq!(used.idle_s(wraps_ms + 3000), Some(5));
+        assert_eq!(used.idle_s(wraps_ms - 60_000), Some(0), "the clock was set back");
+        assert_eq!(Usage::UNKNOWN.idle_s(wraps_ms), None);
+        assert_ne!(Usage::UNKNOWN.after_use(0, false), Usage::UNKNOWN);
+    }
+}
