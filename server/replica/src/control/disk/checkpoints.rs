@@ -20,6 +20,10 @@ const MOST_AT_END: u64 = 16 * 1024 * 1024;
 /// A checkpoint is also due once the data have shrunk to a quarter, and by this much.
 const SHRUNK_BYTES: u64 = 16 * 1024 * 1024;
 
+/// Under a light load, a checkpoint is also due after this time, once the log has grown by so many bytes, and
+/// by four times the data. So few data need little disk, and a busy server writes hardly more.
+const LIGHT_LOAD: (Duration, u64) = (Duration::from_secs(60), 8 * 1024 * 1024);
+
 /// All logs grow alike, so all servers would write their checkpoints at the same time. Instead they
 /// begin in so many stages, by their ids. While one of them is slower, the others are a majority.
 const STAGES: u64 = 3;
@@ -44,6 +48,8 @@ pub(crate) struct Checkpoints {
     delay_bytes: u64,
     /// Size of the data in the newest checkpoint.
     data_bytes: u64,
+    /// When the newest checkpoint was begun, or else when this server first considered one.
+    began: Option<Time>,
     /// The time of the last attempt, if it failed.
     failed: Option<Time>,
     /// Then a checkpoint is the only way to get room.
@@ -64,6 +70,7 @@ impl Checkpoints {
             after_bytes,
             delay_bytes: after_bytes / STAGES * stage,
             data_bytes: found.data_bytes,
+            began: None,
             failed: None,
             is_disk_full: false,
             disk: None,
@@ -103,11 +110,12 @@ impl Checkpoints {
         if self.is_writing {
             return;
         }
+        self.began.get_or_insert(now.mono_us);
         if self.frozen.is_none() && self.is_due(now, driver, log) {
             self.frozen = freeze(driver).inspect(|_| driver.saves().begin(driver.changes()));
         }
         if let Some((state, meta)) = self.frozen.take_if(|(_, meta)| is_durable(driver, meta)) {
-            self.is_writing = true;
+            (self.is_writing, self.began) = (true, Some(now.mono_us));
             (self.renew, self.delay_bytes) = (false, 0);
             log.begin_checkpoint(self.space(driver).during_checkpoint());
             self.data_bytes = driver.keystore().memory_bytes();
@@ -144,7 +152,10 @@ impl Checkpoints {
         let left = keystore.memory_bytes();
         let has_shrunk = left < self.data_bytes / 4
             && (self.is_disk_full || left + SHRUNK_BYTES < self.data_bytes);
-        let makes_room = has_shrunk || (self.is_disk_full && log.grown_bytes() > LEAST_BYTES);
+        let is_light = log.grown_bytes() > LIGHT_LOAD.1.max(4 * left)
+            && self.began.is_some_and(|at| elapsed(now, at) > LIGHT_LOAD.0);
+        let makes_room =
+            has_shrunk || is_light || (self.is_disk_full && log.grown_bytes() > LEAST_BYTES);
         let due = match keystore.checkpoint_after() {
             // The size of a program's state is not known.
             Some(entries) => keystore.applied() >= self.newest.saturating_add(entries),
@@ -199,7 +210,11 @@ impl Checkpoints {
     /// until many data are written: the next start replays the log instead.
     pub(crate) fn last(&self, driver: &Driver) -> Option<(Frozen, SnapshotMeta)> {
         let keystore = driver.keystore();
-        if keystore.applied() <= self.newest || keystore.memory_bytes() > MOST_AT_END {
+        // Only a checkpoint keeps the seed of the hashes, by which saved usages name their items.
+        let needs_seed = self.newest == 0 && keystore.evicts_by_usage();
+        if keystore.applied() <= self.newest
+            || (keystore.memory_bytes() > MOST_AT_END && !needs_seed)
+        {
             return None;
         }
         freeze(driver).filter(|(_, meta)| is_durable(driver, meta))

@@ -21,6 +21,9 @@ use data_limit::DataLimits;
 use log::{Log, WriteErrors};
 use snapshots::Snapshots;
 
+/// The longest tail of a log that no peer and no backup needs. It shows an operator the latest writes.
+const LONE_TAIL_BYTES: u64 = 8 * 1024 * 1024;
+
 /// What the loop knows of its files.
 pub(super) struct Files {
     pub(super) log: Log,
@@ -142,7 +145,14 @@ impl Files {
                     Some(entries) => (index + 1).saturating_sub(entries),
                     None if is_rewrite && !driver.needs_old_entries() => index + 1,
                     None => {
-                        self.log.first_of_tail(self.checkpoints.space(driver).for_tail_or_history())
+                        let is_lone = driver.node().membership().members.len() == 1
+                            && !driver.needs_old_entries();
+                        let room = self.checkpoints.space(driver).for_tail_or_history();
+                        self.log.first_of_tail(if is_lone {
+                            room.min(LONE_TAIL_BYTES)
+                        } else {
+                            room
+                        })
                     }
                 };
                 let first = self.checkpoints.written(index, sent, tail);

@@ -50,6 +50,7 @@ pub struct Driver {
     /// The core's output, whose buffers are used again.
     output: Output<Payload>,
     last_work: Work,
+    ticked_at: raft::Time,
 }
 
 impl Driver {
@@ -70,6 +71,7 @@ impl Driver {
             unfinished: None,
             output: Output::default(),
             last_work: Work::default(),
+            ticked_at: 0,
         }
     }
 

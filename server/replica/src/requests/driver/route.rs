@@ -14,6 +14,7 @@ use super::Driver;
 use crate::requests::job::{ForwardId, Job, Jobs, Step, prefetch};
 use crate::requests::local::Now;
 use crate::requests::local::status::answer_stats;
+use crate::requests::polls::is_first_watch;
 use crate::requests::polls::waiters::waiter_stage;
 use crate::requests::reads::answer::{answer_each, claim_stale};
 use crate::requests::reads::expiry::check_expiry;
@@ -189,7 +190,7 @@ impl Driver {
             Some(WaiterStage::Joins) => {}
             Some(_) => return polls.take(now, local, job).map_or_else(|step| step, Step::Retry),
             None if local.other_leader().is_some()
-                && (!local.can_read() || needs_leader(&job))
+                && (!local.can_read() || needs_leader(&job) || is_first_watch(local, &job))
                 && !job.is_about_this_server() =>
             {
                 return Step::Forward(job);
@@ -241,6 +242,9 @@ impl Driver {
     fn read(&mut self, now: Now, job: Box<Job>) -> Result<(), Step> {
         let Driver { local, executor, reads, polls, .. } = self;
         let job = check_expiry(now, local, job)?;
+        if is_first_watch(local, &job) {
+            polls.record_watch(now, local);
+        }
         let job = polls.take(now, local, job)?;
         let Some(mut job) = reads.lists.take(job) else { return Ok(()) };
         if job.has_transactions {

@@ -14,6 +14,9 @@ use crate::requests::local::integrity::{DigestReport, IntegrityFailure};
 use crate::requests::local::{LocalState, Node, Now};
 use crate::requests::transactions::task::Task;
 
+/// A longer time between two ticks does not count for the age of messages.
+const LONGEST_TICK_US: Time = 1_000_000;
+
 impl Driver {
     /// The latest time for the next turn, which begins with [`Driver::handle_timeout`] and
     /// [`Driver::work_in_background`].
@@ -83,6 +86,13 @@ impl Driver {
         }
         if let Some(check) = local.integrity.tick(now, &local.node) {
             local.propose_own(now, check);
+        }
+        local.keystore.look_for_thawed();
+        let elapsed_us =
+            now.mono_us.saturating_sub(std::mem::replace(&mut self.ticked_at, now.mono_us));
+        // Ports fetch nothing while there is no leader, or while this machine stands still.
+        if local.node.leader().is_some() {
+            local.keystore.age_messages(elapsed_us.min(LONGEST_TICK_US) / 1000);
         }
         self.work_in_background(now);
         let LocalState { node, keystore, telemetry, process, .. } = &mut self.local;

@@ -6,21 +6,39 @@
 //! | the reads | what keeps their answers | in |
 //! | --- | --- | --- |
 //! | transactions with small replies | each gets an entry with its reply | this file |
+//! | a `GET` of a longer string | it gets an entry that names its key, and all servers keep the item | this file |
 //! | other transactions | the forwarder: the write waits until it has their replies | this file |
 //! | memcached's | all servers keep the items, whose keys the write's entry names | `reads/recalled.rs` |
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use model::limits::MAX_KEY_BYTES;
-use model::operation::pack_key;
+use model::operation::{Stamp, pack_key};
 use model::request::{Left, Request};
-use model::transaction::{Done, Transaction};
+use model::transaction::{Done, Reply, Transaction};
+use model::version::READ_REFERENCES;
 
 use super::Job;
 
 /// Most bytes of replies to reads in the entries that a batch proposes at once. Writing more takes
 /// longer than the further round that the batch needs otherwise.
 pub(crate) const MOST_LOGGED_BYTES: usize = 64 * 1024;
+
+/// The lengths of strings that the entry of a `GET` refers to. A session keeps the item for a repeat.
+const REFERRED_BYTES: RangeInclusive<usize> = 512..=1024 * 1024;
+
+/// The key of a `GET` whose entry needs no copy of the reply, if that entry has a guard.
+#[inline]
+pub(crate) fn referred_key<'a>(
+    read: &'a Transaction,
+    done: &Done,
+    stamp: Stamp,
+) -> Option<&'a [u8]> {
+    let is_long =
+        matches!(&done.reply, Reply::Bulk(value) if REFERRED_BYTES.contains(&value.len()));
+    let may_refer = is_long && !done.is_unfinished && stamp.version >= READ_REFERENCES;
+    may_refer.then(|| read.key_of_get())?
+}
 
 /// The replies to reads in the entries that a batch proposes at once.
 #[derive(Default)]

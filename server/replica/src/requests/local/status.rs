@@ -14,7 +14,6 @@ use model::collections::types::{Hash, Type};
 use model::commands::{HOLDS, abandoned_holds};
 use model::operation::CHANNELS_DB;
 use model::response::{Response, Statistics};
-use model::settings::EvictionPolicy;
 use raft::Membership;
 
 use super::LocalState;
@@ -51,7 +50,7 @@ pub(crate) fn make_report(local: &LocalState, backlog: Backlog, uptime_secs: u64
         keys: local.keystore.len(),
         memory_bytes: local.keystore.memory_bytes(),
         limit_bytes: limits.memory_bytes.unwrap_or(0),
-        evicts: limits.policy == EvictionPolicy::Lru,
+        evicts: limits.policy.evicts() && !limits.policy.is_volatile(),
         evicted_idle_s: local.telemetry.evicted_idle_s,
         uptime_secs,
         counts: *counts,

@@ -20,7 +20,9 @@ mod watches;
 
 use cluster::forward::Ended;
 use model::request::poll::Poll;
-use raft::Time;
+use model::request::watch::ListItems;
+use model::settings::{Change, Source, WATCHED};
+use raft::{Term, Time};
 
 use super::forwarding::Forwarding;
 use super::job::{Job, Jobs, Step};
@@ -36,9 +38,29 @@ pub(super) struct Polls {
     pub(super) waiters: Waiters,
     pub(super) channels: Channels,
     pub(super) changes: Changes,
+    /// The term in which this leader has proposed [`WATCHED`].
+    watched_in: Option<Term>,
+}
+
+/// Whether a batch is the cluster's first watch, or its first poll for tracking clients.
+#[inline]
+pub(super) fn is_first_watch(local: &LocalState, job: &Job) -> bool {
+    local.keystore.history().awaits_watch()
+        && (matches!(job.poll(), Some(Poll::Events(_) | Poll::Changes(_)))
+            || job.only_transaction().and_then(ListItems::of).is_some())
 }
 
 impl Polls {
+    /// As the leader, records the [first watch](is_first_watch). If that fails, the next poll does it.
+    #[cold]
+    pub(super) fn record_watch(&mut self, now: Now, local: &mut LocalState) {
+        let change = Change::of(Source::Membership, WATCHED, Some(true.to_string()));
+        let term = Some(local.node.term());
+        if self.watched_in != term && local.configure(now, &change).is_ok() {
+            self.watched_in = term;
+        }
+    }
+
     /// Takes a poll, with its read index applied if it needs one. Returns any other batch.
     #[inline]
     pub(super) fn take(

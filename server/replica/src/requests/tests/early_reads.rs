@@ -55,7 +55,7 @@ fn large_replies_stay_out_of_the_log() {
         let mut cluster = counting();
         cluster.command(1, &format!("set k {large}")).is("+OK");
         let before = cluster.last_index(1);
-        let gets = "get k, ".repeat(15);
+        let gets = "getrange k 0 -1, ".repeat(15);
         let answer = cluster.command(id, &format!("{gets}incr n, {gets}del k, get k"));
         let replies = (bulk(&large).repeat(15) + ":1\r\n").repeat(2) + "$-1\r\n";
         assert!(cluster.complete(id, answer) == replies);

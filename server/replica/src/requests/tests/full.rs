@@ -106,9 +106,11 @@ fn volatile_lru_evicts_only_items_that_expire() {
         cluster.command(1, "set a 1 ex 100, set b 1 ex 200").is("+OK +OK");
         cluster.make_full(EvictionPolicy::VolatileLru, 1);
         cluster.command(1, "get a").is("$1 1");
-        cluster.command(1, "set c 1").is("+OK");
+        // With this value, an item counts as much as one with a deadline.
+        let value = "1".repeat(20);
+        cluster.command(1, &format!("set c {value}")).is("+OK");
         cluster.command(1, "exists a, exists b").is(":1 :0");
-        cluster.command(1, "set d 1").is("+OK");
+        cluster.command(1, &format!("set d {value}")).is("+OK");
         cluster.command(1, "set e 1, dbsize").is(&format!("{OOM} :{}", jobs + 2));
         cluster
             .command(1, "config get maxmemory-policy")

@@ -2,7 +2,7 @@
 
 use base::telemetry::counts::Counted;
 use model::settings::EvictionPolicy;
-use state::keystore::{ITEM_OVERHEAD_BYTES, KeystoreLimits};
+use state::keystore::{KeystoreLimits, item_bytes};
 
 use super::*;
 
@@ -12,7 +12,7 @@ const FULL: &str = "SERVER_ERROR out of memory storing object\r\n";
 /// and a value of ten.
 fn with_room_for(items: u64) -> Cluster {
     let mut cluster = Cluster::led(1);
-    limit(&mut cluster, 1, Some(items * (ITEM_OVERHEAD_BYTES + 11)));
+    limit(&mut cluster, 1, Some(items * item_bytes(11, false)));
     cluster
 }
 
@@ -79,7 +79,7 @@ fn what_is_proposed_and_not_applied_yet_takes_room_too() {
 #[test]
 fn room_that_a_lost_batch_had_taken_comes_back() {
     let mut cluster = Cluster::led(3);
-    limit(&mut cluster, 1, Some(ITEM_OVERHEAD_BYTES + 11));
+    limit(&mut cluster, 1, Some(item_bytes(11, false)));
     cluster.isolate(1);
     let lost = cluster.play(1, &ten("a"));
     cluster.play(1, &ten("b")).expect(FULL);
@@ -105,7 +105,7 @@ fn a_follower_stores_whatever_the_leader_has_room_for() {
 /// A cluster whose leader, server 1, evicts beyond `items` items like those of [`ten`].
 fn evicting(servers: u64, items: u64) -> Cluster {
     let mut cluster = Cluster::led(servers);
-    let memory_bytes = Some(items * (ITEM_OVERHEAD_BYTES + 11));
+    let memory_bytes = Some(items * item_bytes(11, false));
     cluster
         .driver(1)
         .keystore_mut()

@@ -43,6 +43,26 @@ fn runs(cluster: &mut Cluster) -> Vec<String> {
 }
 
 #[test]
+fn the_ring_keeps_only_what_a_port_may_still_fetch() {
+    let publish = format!("publish news {}", "x".repeat(500_000));
+    // These ports go silent. One with subscribers may return for its messages.
+    for (register, expected) in [
+        ("ping", [false, false]),
+        ("channels.register port 1 all", [true, false]),
+        ("channels.register port 1 all channels news 1", [true, true]),
+    ] {
+        let mut cluster = Cluster::led(1);
+        cluster.command(1, register);
+        (0..6).for_each(|_| _ = cluster.command(1, &publish));
+        let has_all = [1000, 90_000].map(|ms| {
+            cluster.advance_ms(ms);
+            cluster.driver(1).keystore().ring().read(EventId::end_of(0), usize::MAX).is_some()
+        });
+        assert_eq!(has_all, expected, "{register}");
+    }
+}
+
+#[test]
 fn a_burst_pushes_no_message_of_another_channel_out_of_the_ring() {
     let large = "x".repeat(1_000_000);
     for (channel, expected) in [
@@ -102,7 +122,7 @@ fn config_set_changes_all_or_nothing() {
         ("save", "syntax error"),
         ("maxmemory 4m", "duplicate parameter"),
         ("appendonly maybe", "yes or no"),
-        ("maxmemory-policy allkeys", "volatile-lru"),
+        ("maxmemory-policy allkeys", "volatile-ttl"),
         ("notify-keyspace-events KEm", "no key misses"),
         ("notify-keyspace-events é", "Invalid event class"),
     ] {

@@ -4,7 +4,7 @@
 use cluster::forward::Session;
 use model::limits::DEFAULT_MAX_VALUE_BYTES;
 use raft::NodeId;
-use state::keystore::{ITEM_OVERHEAD_BYTES, KeystoreLimits};
+use state::keystore::{KeystoreLimits, item_bytes};
 
 use super::*;
 
@@ -348,7 +348,7 @@ fn a_write_that_was_executed_is_not_refused_for_want_of_room() {
     cluster.break_link(3, 1);
     cluster.release(1);
     answer.expect("STORED\r\n");
-    assert!(used > 2 * ITEM_OVERHEAD_BYTES);
+    assert!(used > 2 * item_bytes(0, false));
     cluster.play(3, &set("i", "1")).expect("SERVER_ERROR out of memory storing object\r\n");
 }
 

@@ -69,6 +69,43 @@ fn a_repeat_gets_the_deleted_string_also_after_a_checkpoint() {
 }
 
 #[test]
+fn gets_between_writes_are_proposed_at_once_without_their_strings() {
+    let mut cluster = Cluster::led(3);
+    for (id, length) in [(1, 600), (3, 600), (1, 40_000), (3, 70_000)] {
+        let [a, b] = ["a", "b"].map(|letter| letter.repeat(length));
+        run(&mut cluster, id, &format!("set a {a}, set b {b}"));
+        let text = "get a, expire b 99, get b, expire a 99, ".repeat(3) + "del a b";
+        let (replies, logged) = run(&mut cluster, id, &text);
+        let expected = format!("${length}\r\n{a}\r\n:1\r\n${length}\r\n{b}\r\n:1\r\n").repeat(3);
+        assert!(replies == expected + ":2\r\n" && logged < 1000, "{length}: {logged}");
+    }
+}
+
+#[test]
+fn a_change_at_both_ends_logs_little_on_both_sides_of_each_change_of_form() {
+    let mut cluster = Cluster::led(1);
+    for size in [30, 128, 129, 500, 512, 513] {
+        let value = "v".repeat(56);
+        for (making, change) in [
+            (format!("hset k f# {value}"), format!("hset k f1 a f{size} b")),
+            (format!("rpush k #{value}"), "lset k 0 a; lset k -1 b".to_owned()),
+            (format!("zadd k # #{value}"), format!("zadd k 999 1{value}")),
+            (format!("sadd k #{value}"), format!("srem k 1{value} {size}{value}")),
+            ("sadd k #000000".to_owned(), "sadd k 1 999000000".to_owned()),
+        ] {
+            let (command, element) = making.split_once(" k").unwrap();
+            let all: String = (1..=size).map(|it| element.replace('#', &it.to_string())).collect();
+            cluster.command(1, &format!("del k, {command} k{all}"));
+            cluster.advance_ms(200);
+            let logged = run(&mut cluster, 1, &change).1;
+            // A set that outgrows its form is logged once more.
+            let grows = change.starts_with("sadd") && size == 512;
+            assert!(logged < 700 || grows, "{size}, {change}: {logged}");
+        }
+    }
+}
+
+#[test]
 fn a_reference_keeps_its_bytes() {
     let mut cluster = Cluster::led(3);
     cluster.command(1, "setrange k 999 x").is(":1000");

@@ -153,6 +153,24 @@ fn a_server_that_stops_gives_its_polls_back() {
 }
 
 #[test]
+fn the_first_watch_at_any_server_gives_all_histories_their_whole_size() {
+    for asked in [1, 3] {
+        let mut cluster = Cluster::led(3);
+        (1..=3).for_each(|id| cluster.driver(id).keystore_mut().shrink_unwatched_history());
+        cluster.play(1, &set("k", "1"));
+        cluster.advance_ms(200);
+        let sizes = |cluster: &mut Cluster| {
+            [1, 2, 3].map(|id| cluster.driver(id).keystore().history().limit_bytes())
+        };
+        let small = sizes(&mut cluster);
+        cluster.poll(asked, &[], EventId::default()).polled();
+        cluster.advance_ms(200);
+        assert_eq!(sizes(&mut cluster), small.map(|bytes| 32 * bytes));
+        assert_eq!(small, [1 << 20; 3]);
+    }
+}
+
+#[test]
 fn without_a_history_a_poll_is_told_so() {
     let mut cluster = Cluster::led(1);
     cluster.driver(1).keystore_mut().limit_history(0);

@@ -23,7 +23,7 @@ use model::version::LONG_WORK;
 use raft::{Index, Term, Time};
 use state::command::Action;
 use state::keystore::sessions::{Known, Sessions};
-use state::keystore::{ITEM_OVERHEAD_BYTES, Keystore, KeystoreLimits, Share, Victims};
+use state::keystore::{Keystore, KeystoreLimits, Share, Victims, item_bytes};
 
 use super::expiry::SWEPT_SLOTS;
 use super::proposals::{Admitted, Cost};
@@ -112,12 +112,10 @@ impl Admission {
                 continue;
             };
             prefetcher.step(keystore);
-            let old = keystore.get(key).map(|item| item.string().len());
-            let new = write.value_bytes(old);
+            let (old, new) = memory_around(keystore, key, write);
             may_free |= new < old;
-            let Some(bytes) = new else { continue };
-            let item_bytes = ITEM_OVERHEAD_BYTES + (key.len() + bytes) as u64;
-            let growth = old.map_or(item_bytes, |old| bytes.saturating_sub(old) as u64);
+            let Some(item_bytes) = new else { continue };
+            let growth = item_bytes.saturating_sub(old.unwrap_or(0));
             let need = Need { key, item_bytes, growth: growth.cast_signed() };
             let under_way = (under_way + admitted.cost.growth).cast_signed();
             if growth == 0 || self.make_room(keystore, need, under_way) {
@@ -152,6 +150,21 @@ impl Admission {
             }
         }
     }
+}
+
+/// The memory of the item of `key` before a write of memcached, and at most after it. The second is `None`
+/// if the write makes no value longer. An item that only gets a deadline needs no room, as in Redis.
+#[inline]
+pub(super) fn memory_around(
+    keystore: &Keystore,
+    key: &[u8],
+    write: &Operation<Bytes>,
+) -> (Option<u64>, Option<u64>) {
+    let old = keystore.get(key).map(|item| (item.string().len(), item.deadline_ms != 0));
+    let expires = old.map_or_else(|| write.store().is_none_or(|it| it.exptime != 0), |old| old.1);
+    let memory = |value_bytes: usize| item_bytes(key.len() + value_bytes, expires);
+    let old = old.map(|old| old.0);
+    (old.map(memory), write.value_bytes(old).map(memory))
 }
 
 /// Refuses to open sessions when all places are taken by sessions in recent use. Otherwise a crowd of
@@ -461,8 +474,8 @@ mod tests {
         let memory_bytes = Some(keystore.memory_bytes());
         keystore.set_limits(KeystoreLimits { memory_bytes, ..KeystoreLimits::default() });
         keystore.limit_work(4);
-        let has_room = |keystore: &mut Keystore, bytes: u64| {
-            let growth = (ITEM_OVERHEAD_BYTES + 3 + bytes).cast_signed();
+        let has_room = |keystore: &mut Keystore, bytes: usize| {
+            let growth = item_bytes(3 + bytes, false).cast_signed();
             Admission::default().admit_effects(keystore, growth, 0)
         };
         assert!(!has_room(&mut keystore, 1));

@@ -3,8 +3,8 @@
 
 use model::response::Refusal;
 use model::transaction::Reply;
-use state::keystore::ITEM_OVERHEAD_BYTES;
 
+use super::admission::memory_around;
 use crate::requests::job::Job;
 use crate::requests::local::LocalState;
 
@@ -23,11 +23,8 @@ pub(super) fn allows(local: &LocalState, growth: i64, under_way: i64) -> bool {
 #[cold]
 pub(super) fn admit(local: &LocalState, under_way: u64, job: &mut Job) -> u64 {
     let growths = job.writes().filter_map(|(_, write)| {
-        let key = write.key()?;
-        let old = local.keystore.get(key).map(|item| item.string().len());
-        let new = write.value_bytes(old)?;
-        let item_bytes = ITEM_OVERHEAD_BYTES + (key.len() + new) as u64;
-        Some(old.map_or(item_bytes, |old| new.saturating_sub(old) as u64))
+        let (old, new) = memory_around(&local.keystore, write.key()?, write);
+        Some(new?.saturating_sub(old.unwrap_or(0)))
     });
     let growth: u64 = growths.sum();
     // A write that may have been executed before can no longer be refused.

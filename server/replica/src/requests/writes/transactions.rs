@@ -24,7 +24,7 @@ use super::Writes;
 use super::disk_limit::{self, DISK_FULL};
 use super::proposals::{Cost, Span};
 use super::unlogged::{ObservedState, Results, may_go_unlogged};
-use crate::requests::job::early_reads::{LoggedReads, MOST_LOGGED_BYTES};
+use crate::requests::job::early_reads::{LoggedReads, MOST_LOGGED_BYTES, referred_key};
 use crate::requests::job::{Job, Step};
 use crate::requests::local::{LocalState, Node, Now};
 use crate::requests::polls::waiters::Waiters;
@@ -192,7 +192,8 @@ impl Proposer<'_> {
                 prefetcher.step(&self.local.keystore);
             }
             let mut done = self.executor.run(self.local, transaction, stamp, is_guarded);
-            if !reads.admit(transaction, &done) {
+            let refers = is_guarded && referred_key(transaction, &done, stamp).is_some();
+            if !refers && !reads.admit(transaction, &done) {
                 return Stop::LargeRead;
             }
             let may_omit = |local: &LocalState, done: &Done| {
@@ -201,7 +202,7 @@ impl Proposer<'_> {
                     && proposed.bundle.is_none()
                     && (!proposed.unlogged.is_empty() || may_go_unlogged(local, job, stamp))
             };
-            let is_large = is_large_read(&done) && !job.attempt.is_exposed();
+            let is_large = !refers && is_large_read(&done) && !job.attempt.is_exposed();
             let is_long = done.is_unfinished || (is_large && !may_omit(self.local, &done));
             if is_long && !self.is_repeat(stamp, job.id_of(position)) {
                 return Stop::Long(position);
@@ -233,9 +234,7 @@ impl Proposer<'_> {
             {
                 return stop;
             }
-            if let Err(stop) =
-                self.log(now, stamp, (position, job.id_of(position)), &done, proposed)
-            {
+            if let Err(stop) = self.log(now, stamp, (job, position), &done, proposed) {
                 return stop;
             }
             proposed.cost.growth += growth.max(0).unsigned_abs();
@@ -260,7 +259,7 @@ impl Proposer<'_> {
             return Err(Stop::Misplaced);
         }
         for (at, done) in &earlier {
-            self.log(now, stamp, (*at, job.id_of(*at)), done, proposed)?;
+            self.log(now, stamp, (job, *at), done, proposed)?;
             if !self.look_ahead(proposed) {
                 return Err(Stop::Enough);
             }
@@ -274,12 +273,12 @@ impl Proposer<'_> {
         &mut self,
         now: Now,
         stamp: Stamp,
-        (position, id): (usize, Option<RequestId>),
+        (job, position): (&Job, usize),
         done: &Done,
         proposed: &mut Proposed,
     ) -> Result<(), Stop> {
         self.local.telemetry.counts.add_get(done.keys_read, done.hits);
-        let effects = done.effects(None, &[]);
+        let (id, effects) = (job.id_of(position), done.effects(None, &[]));
         let is_alone = (proposed.bundle.is_none() && position + 1 == proposed.planned_end)
             || stamp.version < BUNDLES
             || effects.change_databases()
@@ -293,8 +292,12 @@ impl Proposer<'_> {
         reply.clear();
         match (guard, &done.reply) {
             (Some(_), Reply::Bulk(_) | Reply::Array(_)) => {
-                view_of(self.local, Some(&self.executor.lookahead), stamp)
-                    .encode_reply(done, reply);
+                let view = view_of(self.local, Some(&self.executor.lookahead), stamp);
+                let transaction = job.batch.requests[position].transaction();
+                match transaction.and_then(|it| referred_key(it, done, stamp)) {
+                    Some(key) => view.encode_read(&done.reply, (0, key), reply),
+                    None => view.encode_reply(done, reply),
+                }
             }
             _ => done.reply.encode(reply),
         }
