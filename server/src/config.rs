@@ -62,6 +62,8 @@ pub struct ServerConfig {
     pub eviction: EvictionPolicy,
     /// The size of the history for watches, in bytes. Zero: there are no watches.
     pub history_bytes: u64,
+    /// Whether the history has only a small part of that size until the cluster's first watch.
+    pub history_starts_small: bool,
     /// Scheduled backups. `None`: this server writes none.
     pub backups: Option<BackupPlan>,
     /// The options that were given, of those that are settings of the cluster. The fields above
@@ -124,6 +126,7 @@ impl ServerConfig {
             memory_bytes: None,
             eviction: EvictionPolicy::None,
             history_bytes: DEFAULT_HISTORY_BYTES,
+            history_starts_small: false,
             backups: None,
             options: Options::new(),
             clients: PortOptions::default(),

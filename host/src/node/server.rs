@@ -159,6 +159,7 @@ pub(super) fn serve(
         goes_on: reexec::has_served(),
         is_alone: given.is_alone && crate::operator::hosts::is_single(data_dir)?,
         direct: placement.direct(),
+        history_starts_small: placement.direct().is_some() && !plan.options.has(HISTORY_SIZE),
         data_dir: placement.memory().is_none().then(|| data_dir.dir().to_owned()),
         ..configs::server(&plan.options, &node.name, &node.dir, key_file)
     };

@@ -338,7 +338,13 @@ impl Member {
         {
             tracing::warn!(%error, "no checkpoint at the end; the next start replays the log");
         }
-        tracing::info!(applied = replica.driver().keystore().applied(), "stopped");
+        let (path, keystore) = (&resources.config.keystore_file, replica.driver().keystore());
+        if resources.folder.is_on_disk()
+            && let Err(error) = keystore_file::save_usages(path, keystore)
+        {
+            tracing::warn!(%error, "after the next start, eviction will not know which keys were used");
+        }
+        tracing::info!(applied = keystore.applied(), "stopped");
         if resources.config.direct.is_some() {
             // Freeing millions of items would delay the next start in this process.
             tokio::task::spawn_blocking(move || drop(replica));

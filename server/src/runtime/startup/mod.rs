@@ -126,7 +126,12 @@ pub(super) fn open(
             Read::Start(start) => *start,
             Read::Amnesia(why) => return Ok(Opened::Amnesia(why)),
         };
-    let Start { restored, keystore, log, replayed, found } = start;
+    let Start { restored, mut keystore, log, replayed, found } = start;
+    if let Err(error) =
+        keystore_file::restore_usages(&resources.config.keystore_file, &mut keystore)
+    {
+        tracing::warn!(%error, "eviction may not know which keys were used before this start");
+    }
     tracing::info!(
         checkpoint = found.checkpoint,
         keys = keystore.len(),
@@ -220,6 +225,13 @@ pub(crate) fn read(
 pub(super) fn limit(keystore: &mut Keystore, config: &ServerConfig) {
     keystore
         .set_limits(KeystoreLimits { memory_bytes: config.memory_bytes, policy: config.eviction });
+    limit_history(keystore, config);
+}
+
+fn limit_history(keystore: &mut Keystore, config: &ServerConfig) {
+    if config.history_starts_small {
+        keystore.shrink_unwatched_history();
+    }
     keystore.limit_history(config.history_bytes);
 }
 
@@ -232,7 +244,7 @@ fn read_checkpoint(
     let damage = match keystore_file::read(path) {
         Ok(Some((mut keystore, meta))) => {
             // The limit holds while the log is replayed, too.
-            keystore.limit_history(config.history_bytes);
+            limit_history(&mut keystore, config);
             let found = FoundCheckpoint::Whole(meta.clone());
             return Ok((Some(ReplayedState { keystore, meta }), found));
         }

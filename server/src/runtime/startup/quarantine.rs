@@ -25,7 +25,9 @@ pub(super) fn move_files(config: &ServerConfig, why: &str) -> anyhow::Result<Pat
     files::create_dir_all(&aside)?;
     let keystore = &config.keystore_file;
     let mut paths = vec![config.log_file.clone(), keystore.clone()];
-    paths.extend([".members", ".incoming", ".damaged", ".tmp"].map(|part| beside(keystore, part)));
+    paths.extend(
+        [".members", ".usages", ".incoming", ".damaged", ".tmp"].map(|part| beside(keystore, part)),
+    );
     // The identity goes last: after that, the old server no longer exists.
     paths.extend(["identity", "identity.copy"].map(|name| config.dir.join(name)));
     for path in &paths {

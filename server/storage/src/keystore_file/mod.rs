@@ -24,7 +24,7 @@
 //!           skips:u64, from version 7 on writes:u64, then the membership as of that index,
 //!           as in a log-file
 //! kind 2    items of one group: group:u32, then each length:u32 and so many
-//!           bytes of the item, as described in `keystore/items/item.rs`. From version 4
+//!           bytes of the item, as described in `keystore/items/header.rs`. From version 4
 //!           on, the packed entries of an item's tree follow it in pieces of the same
 //!           form, over any number of blocks, until they have its totals
 //! kind 4    sessions, when there are any; once, right behind the position:
@@ -63,6 +63,7 @@ mod members;
 mod read;
 #[cfg(test)]
 mod tests;
+mod usages;
 mod write;
 
 use std::io;
@@ -75,6 +76,7 @@ pub use check::{Checked, Growth, examine, verified_prefix, verify};
 pub use members::{MEMBERS, write_members};
 pub use raft::SnapshotMeta as CheckpointMeta;
 pub use read::{load, read, read_from, read_in_parts};
+pub use usages::{USAGES, restore_usages, save_usages};
 pub use write::{
     CHECKPOINT_BYTES_PER_SECOND, Progress, WriteError, Written, at_rate, write, write_beside_log,
     write_first, write_paced, write_to,
