@@ -19,7 +19,7 @@ use storage::replay::command;
 
 use super::elements::{Elements, Printed, ShownSplice, TreeEdits};
 use super::escapes::hex_text;
-use super::{PrintError, changes_nothing};
+use super::{PrintError, changes, changes_nothing};
 
 /// A line. Fields that an entry does not have are left out.
 #[derive(Serialize, Default)]
@@ -260,7 +260,7 @@ fn command_line<'a>(command: &'a Command<'a>) -> Line<'a> {
 
 fn change_lines<'a>(stamp: Stamp, effects: &Effects<'a>) -> Vec<Line<'a>> {
     let mut trees = TreeEdits::default();
-    effects.iter().filter_map(|effect| change_line(stamp, effect, &mut trees)).collect()
+    changes(effects).filter_map(|effect| change_line(stamp, effect, &mut trees)).collect()
 }
 
 /// `None` for a hold: the line of the item that gets the tree names the held one.
@@ -300,7 +300,7 @@ fn change_line<'a>(
                 ..line.of_type(spliced.item_type)
             }
         }
-        Edit::Put(Put { deadline_ms, item_type, flags, token: _, front, back, middle }) => {
+        Edit::Put(Put { deadline_ms, item_type, flags, front, back, middle, .. }) => {
             let line = Line { flags: Some(flags), deadline_ms: deadline(deadline_ms), ..line };
             if front == 0 && back == 0 {
                 let item = ItemView { item_type, value: middle, ..ItemView::default() };

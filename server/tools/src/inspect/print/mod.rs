@@ -21,7 +21,7 @@
 //! | `12 (script) SHA1 return 1` | a loaded script |
 //! | `12 (channels) news (publish "hello")` | a message. Other lines with `(channels)` count the subscribers of a node |
 //! | `13 count (expire 1767225600000)`, `(persist)` | the item is gone from this Unix millisecond on, or never expires |
-//! | `14 page (splice string 4096 "new" 128)` | a large value keeps its first 4,096 and its last 128 bytes, and gets `new` between them; also for the stored bytes of a small collection |
+//! | `14 page (splice string 4096 "new" 128)` | a large value keeps its first 4,096 and its last 128 bytes, and gets `new` between them; also for the stored bytes of a small collection. Changes in several places have a line each |
 //! | `15 (flush)`, `15 (db 3) (flush)` | a database is emptied |
 //! | `15 (db 3) (swap from db 0)` | database 3 now has what database 0 had |
 //! | `16 (noop)`, `(membership 3 voters, 0 learners)`, `(integrity check)`, `(transaction)`, ... | entries that change no item; only with `--all` |
@@ -93,7 +93,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use model::collections::types::FieldDeadlines;
 use model::operation::{CHANNELS_DB, ItemType, ItemView, Stamp};
-use model::transaction::Effects;
+use model::transaction::{Edit, Effect, Effects, Hunk, Hunks, Put};
 use raft::{Body, Entry, Index};
 use state::command::{Action, Command, Fragment, Part, Payload};
 use storage::keystore_file::KeystoreFileError;
@@ -272,6 +272,23 @@ pub(crate) fn with_own_deadline(item: ItemView<'_>, stamp: Stamp) -> ItemView<'_
         item.tree.filter(|_| item.item_type == ItemType::Hash).and_then(FieldDeadlines::of);
     let own_ms = deadlines.map(|deadlines| stamp.deadline_in_unix_ms(deadlines.item_ms()));
     ItemView { deadline_ms: own_ms.unwrap_or(item.deadline_ms), ..item }
+}
+
+/// The changes of these effects, with one of their own for each hunk of a value.
+fn changes<'a>(effects: &Effects<'a>) -> impl Iterator<Item = Effect<'a>> + use<'a> {
+    effects.iter().flat_map(|effect| match effect.edit {
+        Edit::Put(put) => {
+            let only = |Hunk { front, back, middle }| Put {
+                front,
+                back,
+                middle,
+                further: Hunks::NONE,
+                ..put
+            };
+            put.hunks().map(|hunk| Effect { edit: Edit::Put(only(hunk)), ..effect }).collect()
+        }
+        _ => vec![effect],
+    })
 }
 
 /// Such a transaction has an entry only for its reply.

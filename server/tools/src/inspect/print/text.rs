@@ -16,7 +16,7 @@ use storage::replay::command;
 
 use super::elements::{Elements, Printed, ShownSplice, TreeEdit, TreeEdits};
 use super::escapes::{put_key, put_quoted, put_value};
-use super::{PrintError, changes_nothing};
+use super::{PrintError, changes, changes_nothing};
 
 /// The line of an item is written in pieces of about this length.
 const PIECE_BYTES: usize = 64 * 1024;
@@ -109,7 +109,7 @@ fn effect_lines(
         out.extend_from_slice(b"(flush)\n");
     }
     let mut trees = TreeEdits::default();
-    for Effect { db, key, edit } in effects.iter() {
+    for Effect { db, key, edit } in changes(effects) {
         let start = out.len();
         write!(out, "{index} ")?;
         put_place(out, if matches!(edit, Edit::Configure(_)) { 0 } else { db }, key);

@@ -226,8 +226,16 @@ fn every_effect_has_its_line() {
     model::collections::Entry::new(b"a b", b"1").pack(&mut fields);
     model::collections::Entry::new(b"\xff", b"\n").pack(&mut fields);
     let item_type = ItemType::String;
-    let put =
-        Put { deadline_ms: 0, item_type, flags: 0, token: 1, front: 0, back: 0, middle: b"v" };
+    let put = Put {
+        deadline_ms: 0,
+        item_type,
+        flags: 0,
+        token: 1,
+        front: 0,
+        back: 0,
+        middle: b"v",
+        further: model::transaction::Hunks::NONE,
+    };
     let effect = |db, key: &'static str, edit| Effect { db, key: key.as_bytes(), edit };
     for (effect, text, json) in [
         (
