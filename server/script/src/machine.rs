@@ -1,6 +1,5 @@
 //! The Lua state, with the scripts that it has compiled.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -31,7 +30,6 @@ pub(crate) struct Machine {
     locate: Function,
     keys: Slot,
     arguments: Slot,
-    call: Slot,
     rank: Slot,
     lua: Lua,
 }
@@ -83,7 +81,6 @@ impl Machine {
             locate: helpers.get("locate")?,
             keys: slot(globals.clone(), "KEYS")?,
             arguments: slot(globals, "ARGV")?,
-            call: slot(lua.globals().get("redis")?, "call")?,
             rank: slot(helpers, "rank")?,
             lua,
         };
@@ -162,25 +159,17 @@ impl Machine {
     ) -> Result<Reply> {
         let (context, state) = ((&self.lua, &self.meter), &*self.state);
         state.reset();
-        let call = RefCell::new(call);
-        let (is_ok, result): (bool, Value) = self.lua.scope(|scope| {
-            Native::run(context, "", MultiValue::new(), |native| {
-                let command = scope.create_function(|_, arguments| {
-                    Native::run(context, "call", arguments, |native| {
-                        redis::call(native, state, &mut **call.borrow_mut())
-                    })
-                })?;
-                self.call.set(Value::Function(command))?;
-                match script.purpose {
-                    Purpose::Eval => {}
-                    Purpose::Register => self.rank.set(Value::Nil)?,
-                    Purpose::Call { rank, .. } => self.rank.set(Value::Number(rank as f64))?,
-                }
-                self.keys.set_strings(native, script.keys)?;
-                self.arguments.set_strings(native, script.arguments)
-            })?;
-            self.xpcall.call((function, &self.locate))
+        Native::run(context, "", MultiValue::new(), |native| {
+            match script.purpose {
+                Purpose::Eval => {}
+                Purpose::Register => self.rank.set(Value::Nil)?,
+                Purpose::Call { rank, .. } => self.rank.set(Value::Number(rank as f64))?,
+            }
+            self.keys.set_strings(native, script.keys)?;
+            self.arguments.set_strings(native, script.arguments)
         })?;
+        let (is_ok, result): (bool, Value) =
+            redis::with_commands(call, || self.xpcall.call((function, &self.locate)))?;
         Native::run(context, "", MultiValue::new(), |native| match is_ok {
             true => replies::from_lua(native, &result, state.is_resp3.load(Relaxed)),
             false => errors::reply(native, result, script, state.error_line.load(Relaxed)),

@@ -20,6 +20,9 @@ use crate::source::Kind;
 /// Less garbage than this is not worth a collection.
 const GARBAGE_BYTES: usize = 128 * 1024;
 
+/// A collection between runs visits all compiled scripts, so it waits for this much garbage.
+const RESTING_GARBAGE_BYTES: usize = 512 * 1024;
+
 /// Between runs, collections are repeated while each frees this much.
 const SHRINK_BYTES: usize = 32 * 1024;
 
@@ -171,7 +174,8 @@ impl Meter {
 
     /// Whether the runs so far have left enough garbage for [`Meter::rest`].
     pub(crate) fn wants_rest(&self, lua: &Lua) -> bool {
-        lua.used_memory() > next_collection(self.readings().resting_bytes)
+        let resting_bytes = self.readings().resting_bytes;
+        lua.used_memory() > resting_bytes + resting_bytes.max(RESTING_GARBAGE_BYTES)
     }
 
     /// Collects the garbage between runs. Returns whether the rest is small enough to keep.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use mlua::{LightUserData, Result, Value};
 use model::commands::REDIS_VERSION;
 use model::transaction::{Call, Reply};
@@ -32,11 +32,24 @@ const PROTECTED: LightUserData = LightUserData(std::ptr::dangling_mut());
 
 const WRONG_ARGUMENTS: &str = "ERR wrong number or type of arguments";
 
-/// Adds all but `call`, which each run sets, and `pcall`, which is in `sandbox.lua`.
+/// The words of a command up to this length share one buffer, which begins with so many bytes for each.
+const SHORT_WORD_BYTES: usize = 128;
+const USUAL_WORD_BYTES: usize = 32;
+
+scoped_tls_hkt::scoped_thread_local!(static mut COMMANDS: for<'a> &'a mut Call<'a>);
+
+/// Runs a script, whose `redis.call` goes to `call`.
+pub(crate) fn with_commands<T>(call: &mut Call<'_>, script: impl FnOnce() -> T) -> T {
+    COMMANDS.set(call, script)
+}
+
+/// Adds all but `pcall`, which is in `sandbox.lua`.
 pub(super) fn add(redis: &Library<'_>, helpers: &Library<'_>, state: &Arc<RunState>) -> Result<()> {
     helpers.table.set("protected", PROTECTED)?;
     redis.table.set("REDIS_VERSION", REDIS_VERSION)?;
     CONSTANTS.into_iter().try_for_each(|(name, value)| redis.table.set(name, value))?;
+    let of_run = Arc::clone(state);
+    redis.add("call", move |native| call(native, &of_run))?;
     redis.add("error_reply", error_reply)?;
     redis.add("status_reply", |native| match (native.arguments.len(), native.value(1)) {
         (1, text @ Value::String(_)) => native.new_record("ok", text.clone()),
@@ -80,7 +93,7 @@ pub(super) fn add(redis: &Library<'_>, helpers: &Library<'_>, state: &Arc<RunSta
 }
 
 /// `redis.call` and `redis.pcall`.
-pub(crate) fn call(native: &Native<'_>, state: &RunState, call: &mut Call<'_>) -> Result<Value> {
+fn call(native: &Native<'_>, state: &RunState) -> Result<Value> {
     let is_protected = matches!(native.value(1), Value::LightUserData(it) if *it == PROTECTED);
     let reply = match words(native, usize::from(is_protected))? {
         None => {
@@ -89,7 +102,10 @@ pub(crate) fn call(native: &Native<'_>, state: &RunState, call: &mut Call<'_>) -
         Some(words) if words.is_empty() => {
             Reply::fixed_error("ERR Please specify at least one argument for this redis lib call")
         }
-        Some(words) => call(&words, state.is_resp3.load(Relaxed))
+        // A finalizer may run between two scripts.
+        Some(_) if !COMMANDS.is_set() => Reply::fixed_error("ERR no script is running"),
+        Some(words) => COMMANDS
+            .with(|call| call(&words, state.is_resp3.load(Relaxed)))
             .map_err(|aborted| native.meter.abort(aborted))?,
     };
     match reply {
@@ -101,9 +117,16 @@ pub(crate) fn call(native: &Native<'_>, state: &RunState, call: &mut Call<'_>) -
 /// The arguments after the first `skipped`. `None` if one is neither a string nor a number.
 fn words(native: &Native<'_>, skipped: usize) -> Result<Option<Vec<Bytes>>> {
     let (mut words, mut bytes) = (Vec::with_capacity(native.arguments.len()), 0);
+    let mut short = BytesMut::with_capacity(USUAL_WORD_BYTES * native.arguments.len());
     for argument in native.arguments.iter().skip(skipped) {
         let word = match (argument, as_number(argument)) {
-            (Value::String(string), _) => Bytes::copy_from_slice(&string.as_bytes()),
+            (Value::String(string), _) => match &*string.as_bytes() {
+                long if long.len() > SHORT_WORD_BYTES => Bytes::copy_from_slice(long),
+                word => {
+                    short.extend_from_slice(word);
+                    short.split().freeze()
+                }
+            },
             (_, Some(number)) => numbers::argument(number).into(),
             _ => return Ok(None),
         };
