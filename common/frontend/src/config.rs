@@ -30,6 +30,9 @@ use crate::polls::tracking::Tracker;
 
 /// The initial size of buffers.
 pub(crate) const INITIAL_BYTES: usize = 4 * 1024;
+
+/// The buffer for the replies of a batch begins with so many bytes for each request.
+pub(crate) const USUAL_REPLY_BYTES: usize = 128;
 /// A buffer that has grown above this size is not kept once it is empty.
 pub const KEEP_BYTES: usize = 64 * 1024;
 

@@ -99,7 +99,9 @@ impl Replies {
         if hit.found.item.tree.is_some() {
             self.put_chunks(hit);
         } else if self.shares(value) {
-            self.share((hit.share)());
+            // A value from a slab is a copy, whose memory counts here.
+            let value = (hit.share)();
+            if value.is_unique() { self.append(value) } else { self.share(value) }
         } else {
             self.text.put_slice(value);
         }

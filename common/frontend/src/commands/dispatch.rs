@@ -1,5 +1,6 @@
 //! Converts each command of a connection to one request.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -32,6 +33,11 @@ use crate::introspection::{ClientState, Registration};
 
 /// The size of the buffer that the bodies of small transactions share.
 const BODIES_BYTES: usize = 4 * 1024;
+
+thread_local! {
+    /// That buffer. All connections of a thread use it, so an idle one holds none.
+    static BODIES: RefCell<BytesMut> = RefCell::default();
+}
 
 /// The only command whose decoding reads a file.
 const ACL_LOAD: &str = "acl|load";
@@ -77,7 +83,6 @@ pub(super) struct Dispatcher {
 
     pub(super) tracking: Option<Tracking>,
     pub(super) watches: Watches,
-    bodies: BytesMut,
 }
 
 /// What a request changes in its connection if it succeeds.
@@ -114,7 +119,6 @@ impl Dispatcher {
             replica_options: ReplicaOptions::default(),
             tracking: None,
             watches: Watches::default(),
-            bodies: BytesMut::new(),
         }
     }
 
@@ -437,18 +441,16 @@ impl Dispatcher {
     }
 
     #[inline(always)]
-    fn body_of<'a>(
-        &mut self,
-        words: impl ExactSizeIterator<Item = &'a [u8]>,
-        bytes: usize,
-    ) -> Bytes {
-        let (mut own, bytes) = (BytesMut::new(), bytes + 16);
-        let buffer = if bytes > BODIES_BYTES { &mut own } else { &mut self.bodies };
-        if buffer.capacity() < bytes {
-            buffer.reserve(bytes.max(BODIES_BYTES));
-        }
-        put_single(self.profile.db, words, buffer);
-        buffer.split().freeze()
+    fn body_of<'a>(&self, words: impl ExactSizeIterator<Item = &'a [u8]>, bytes: usize) -> Bytes {
+        let bytes = bytes + 16;
+        let put = |buffer: &mut BytesMut| {
+            if buffer.capacity() < bytes {
+                buffer.reserve(bytes.max(BODIES_BYTES));
+            }
+            put_single(self.profile.db, words, buffer);
+            buffer.split().freeze()
+        };
+        if bytes > BODIES_BYTES { put(&mut BytesMut::new()) } else { BODIES.with_borrow_mut(put) }
     }
 
     #[inline]

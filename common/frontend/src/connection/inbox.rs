@@ -80,10 +80,10 @@ impl Inbox {
         }
     }
 
-    /// Gives up a large buffer, after requests of so many `bytes` were taken from it.
+    /// Gives up the buffer, if all its requests are decoded. It is freed once they are answered.
     #[inline]
-    pub(crate) fn shrink(&mut self, bytes: usize) {
-        if self.input.is_empty() && bytes.max(self.input.capacity()) > KEEP_BYTES {
+    pub(crate) fn shrink(&mut self) {
+        if self.input.is_empty() {
             self.input = BytesMut::new();
         }
     }

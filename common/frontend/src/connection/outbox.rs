@@ -235,6 +235,9 @@ impl Outbox {
             return None;
         }
         let Chunk { size, unacked, .. } = self.chunks.pop_front()?;
+        if self.chunks.is_empty() {
+            self.chunks = VecDeque::new();
+        }
         if let Some(unacked) = unacked {
             unacked.ack();
         }

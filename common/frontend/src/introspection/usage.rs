@@ -27,6 +27,7 @@ pub fn watch(paths: Vec<PathBuf>, counters: &Arc<Counters>) {
             // In this order: once the free room is known, their sum counts.
             counters.disk_bytes.set(paths.iter().map(|path| disk_bytes(path)).sum());
             *locked(&counters.disk_free_bytes) = paths.iter().filter_map(|it| free_bytes(it)).min();
+            wake_allocator();
             counters.resident_bytes.set(resident_bytes());
             *locked(&counters.cgroup) =
                 usage::cgroup_memory().map(|it| (it.used_bytes, it.limit_bytes));
@@ -49,4 +50,10 @@ pub fn watch(paths: Vec<PathBuf>, counters: &Arc<Counters>) {
     };
     // If no thread can be started, nothing is measured, and everything else works.
     let _ = thread::Builder::new().name("usage".to_owned()).spawn(measure);
+}
+
+/// mimalloc returns freed memory to the system only in the course of further allocations, which an idle
+/// server does not make. It looks for such memory once in 10,000 large ones, and this takes under a millisecond.
+fn wake_allocator() {
+    (0..10_000).for_each(|_| drop(std::hint::black_box(Vec::<u8>::with_capacity(2048))));
 }

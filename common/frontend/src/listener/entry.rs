@@ -1,6 +1,6 @@
 //! The way of a client from its accepted socket to its connection: proxy, TLS and protocol.
 
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,24 +65,45 @@ impl Entered {
     }
 }
 
+/// Counts a connection as closed, however its task ends.
+struct Open(Arc<Counters>, ClientAddress);
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        self.0.closed(self.1);
+    }
+}
+
 /// Serves one client, until its connection ends.
-pub(super) async fn serve_one(
+pub(super) fn serve_one(
+    client: (TcpStream, Arrival, Reader),
+    pending_auth: PendingAuth,
+    config: PortConfig,
+    large: Arc<LargeRequests>,
+    service: Arc<dyn Service>,
+    shutdown: CancellationToken,
+) -> impl Future<Output = ()> {
+    // In a box, the way in takes no memory once the client has entered.
+    let entering = Box::pin(start_task(client, pending_auth, config, large, service, shutdown));
+    async move {
+        let Some((serving, open)) = entering.await else { return };
+        if serving.await {
+            audit::note("client", open.1, "shutdown");
+            // The program ends as with any other SIGTERM. The call cannot fail.
+            let _ = kill(Pid::this(), Signal::SIGTERM);
+        }
+    }
+}
+
+/// Lets a client in. Returns the rest of its task, as [`Task::serve`].
+async fn start_task(
     (mut socket, mut arrival, mut reader): (TcpStream, Arrival, Reader),
     pending_auth: PendingAuth,
     mut config: PortConfig,
     large: Arc<LargeRequests>,
     service: Arc<dyn Service>,
     shutdown: CancellationToken,
-) {
-    /// Counts the connection as closed, however its task ends.
-    struct Open(Arc<Counters>, ClientAddress);
-
-    impl Drop for Open {
-        fn drop(&mut self) {
-            self.0.closed(self.1);
-        }
-    }
-
+) -> Option<(Pin<Box<impl Future<Output = bool>>>, Open)> {
     // Otherwise small replies would wait for the client's delayed acknowledgement. If this fails,
     // the socket is a Unix socket, or it is broken and the next read will show it.
     let _ = socket.set_nodelay(true);
@@ -96,28 +117,25 @@ pub(super) async fn serve_one(
     let client = arrival.client;
     config.counters.opened(client);
     let mut open = Open(config.counters.clone(), client);
-    arrival.input.reserve(INITIAL_BYTES);
     // Nobody waits for a client that has yet to prove who it is.
     let is_trusted = !config.access.is_guarded_at(&socket);
     if arrival.id.is_none() {
         let named = config.proxies.client(client, &mut socket, &mut arrival.input);
         match reader.during(is_trusted, shutdown.run_until_cancelled(named)).await {
             Some(Some(client)) => arrival.client = client,
-            None if config.drains => return arrival.pass_on(socket),
-            None | Some(None) => return,
+            None if config.drains => {
+                arrival.pass_on(socket);
+                return None;
+            }
+            None | Some(None) => return None,
         }
     }
     let client = arrival.client;
     config.counters.renamed(std::mem::replace(&mut open.1, client), client);
     let entering = enter((socket, arrival), pending_auth, &mut config, &shutdown);
-    let Some(entered) = reader.during(is_trusted, entering).await else { return };
+    let entered = reader.during(is_trusted, entering).await?;
     let reader = Some(reader).filter(|_| entered.protocol == Protocol::Resp);
-    let ends_process = entered.serve(reader, config, large, service, shutdown).await;
-    if ends_process {
-        audit::note("client", client, "shutdown");
-        // The program ends as with any other SIGTERM. The call cannot fail.
-        let _ = kill(Pid::this(), Signal::SIGTERM);
-    }
+    Some((Box::pin(entered.serve(reader, config, large, service, shutdown)), open))
 }
 
 /// Ends after `timeout`, or never.
@@ -164,12 +182,13 @@ async fn enter(
             _ = socket.peek(&mut first) => {}
         }
     }
+    input.reserve(INITIAL_BYTES);
     let (mut read, mut write) = socket.into_split();
     let (session, gate) = match resumed {
         Some(_) => (None, access.readmit(pending_auth, read.as_ref())?),
         None => tokio::select! {
             biased;
-            admitted = access.admit(pending_auth, client, &mut read, &mut write, &mut input) => {
+            admitted = Box::pin(access.admit(pending_auth, client, &mut read, &mut write, &mut input)) => {
                 admitted.inspect_err(|error| tracing::debug!(%error, "a client was not admitted")).ok()?
             }
             () = shutdown.cancelled() => return None,

@@ -15,7 +15,7 @@ use super::batcher::{Batcher, needs_data};
 use super::resumed::Resumed;
 use crate::access::Gate;
 use crate::batch::{Batch, Finish, Rest};
-use crate::config::{INITIAL_BYTES, KEEP_BYTES};
+use crate::config::{INITIAL_BYTES, KEEP_BYTES, USUAL_REPLY_BYTES};
 use crate::connection::{Connection, Ending, Step};
 use crate::polls::watch;
 
@@ -54,9 +54,6 @@ pub(super) struct Exchange {
     pub(super) began: Duration,
     /// The node's count of replaced bytes at that time.
     replaced: u64,
-
-    /// The buffer for the next replies.
-    out: BytesMut,
 }
 
 /// How a session departs from the usual flow control.
@@ -276,7 +273,7 @@ impl<D: Decoder> Core<D> {
         let Core { exchange, batcher, connection, .. } = self;
         let config = &connection.config;
         if !exchange.is_rest {
-            connection.inbox.shrink(batcher.bytes);
+            connection.inbox.shrink();
         }
         let requests = std::mem::take(&mut batcher.requests);
         exchange.is_out = true;
@@ -284,12 +281,12 @@ impl<D: Decoder> Core<D> {
         exchange.count = requests.len();
         exchange.began = if self.is_confirmed { now } else { connection.read_at };
         exchange.replaced = config.counters.replaced_bytes();
-        let mut batch =
-            Batch::new(requests, std::mem::take(&mut exchange.out), batcher.bytes, origin)
-                .named(batcher.ids)
-                .after(now.saturating_sub(connection.read_at))
-                .within(config.answer_within)
-                .with_items(config.items_in_an_answer());
+        let out = BytesMut::with_capacity((USUAL_REPLY_BYTES * requests.len()).min(KEEP_BYTES));
+        let mut batch = Batch::new(requests, out, batcher.bytes, origin)
+            .named(batcher.ids)
+            .after(now.saturating_sub(connection.read_at))
+            .within(config.answer_within)
+            .with_items(config.items_in_an_answer());
         if is_refused || !self.is_confirmed || self.behind_subscription != 0 {
             refuse_data(&mut batcher.decoder, &mut batch);
         }
@@ -314,15 +311,6 @@ impl<D: Decoder> Core<D> {
         }
     }
 
-    /// Keeps the memory of answered requests for the next batch.
-    #[inline]
-    pub(super) fn recycle(&mut self, mut requests: Vec<Request>) {
-        if !self.exchange.is_rest {
-            requests.clear();
-            self.batcher.requests = requests;
-        }
-    }
-
     /// Notes that requests are answered. Returns their replies, unless these are written already.
     #[inline]
     pub(super) fn handle_replies(
@@ -332,13 +320,7 @@ impl<D: Decoder> Core<D> {
         delivery: Delivery,
     ) -> Option<Replies> {
         self.connection.handle_answered(now, || self.batcher.decoder.held_bytes());
-        if delivery != Delivery::Written {
-            return Some(out);
-        }
-        if out.text.capacity() <= KEEP_BYTES {
-            self.exchange.out = out.text;
-        }
-        None
+        (delivery != Delivery::Written).then_some(out)
     }
 
     /// Adds replies to the output.

@@ -172,7 +172,7 @@ impl MemcachedSession {
         finished: Finished,
         delivery: Delivery,
     ) {
-        let Finished { requests, out, rest, complete, .. } = finished;
+        let Finished { out, rest, complete, .. } = finished;
         let core = &mut self.core;
         core.exchange.is_out = false;
         if delivery == Delivery::HasRefusals {
@@ -187,7 +187,6 @@ impl MemcachedSession {
         if let Some(out) = core.handle_replies(now, out, delivery) {
             core.queue(now, out);
         }
-        core.recycle(requests);
     }
 
     pub(super) fn handle_watched(&mut self, now: Duration, out: Replies) {

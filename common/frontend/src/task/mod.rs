@@ -192,6 +192,12 @@ impl Task {
                 Break::Close(ending) => break ending,
             }
         };
+        // In a box, this takes no memory while the connection lasts.
+        Box::pin(self.close(ending)).await
+    }
+
+    /// Closes the connection, or passes it on. Returns the same as [`Task::serve`].
+    async fn close(mut self: Box<Self>, ending: Ending) -> bool {
         self.log(ending);
         let ends_process = self.session.ends_process();
         let moved = self.session.take_moved();

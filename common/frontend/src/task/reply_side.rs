@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::access::{LINGER, TlsSession};
 use crate::batch::{Finish, Finished, LogPlace};
-use crate::config::{INITIAL_BYTES, KEEP_BYTES, QUANTUM_BYTES};
+use crate::config::QUANTUM_BYTES;
 use crate::connection::Written;
 use crate::introspection::{Active, Client, Counters, Sender};
 use crate::session::Delivery;
@@ -29,7 +29,7 @@ const PIECES: usize = 32;
 /// each batch.
 ///
 /// A finished batch writes its replies to the socket at once. Usually the connection's task need
-/// not run for that. It sleeps until its client sends something, and then finds the buffers here.
+/// not run for that. It sleeps until its client sends something, and then finds the batch here.
 /// So a request costs one turn of the task, not two.
 ///
 /// Two writers never meet. Only the oldest batch of a connection returns here, and that writes only if
@@ -290,8 +290,9 @@ impl Finish for ReplySide {
         } else {
             Delivery::Pending
         };
-        if finished.out.is_empty() && finished.out.text.capacity() > KEEP_BYTES {
-            finished.out = BytesMut::with_capacity(INITIAL_BYTES).into();
+        // This waits here until the client sends more, so it must hold no buffer.
+        if finished.out.is_empty() {
+            finished.out = Replies::default();
         }
         let unanswered = finished.rest.requests.len();
         let left = delivery != Delivery::Written || unanswered > 0;
@@ -305,9 +306,9 @@ impl Finish for ReplySide {
         if self.counters.slow().is_slow(took) || self.counters.slow_requests.is_slow(took) {
             self.log_slow(&finished, took);
         }
-        // The requests are slices of the read buffer, which can only be used again without them.
+        // The requests are slices of the read buffer, and keep it alive.
         if refusals == 0 {
-            finished.requests.clear();
+            finished.requests = Vec::new();
         }
         slot.back = Some((finished, delivery));
         if slot.asleep && (slot.wanted || left) {

@@ -28,8 +28,7 @@ pub(crate) const QUIET: Duration = Duration::from_millis(250);
 pub(crate) struct RequestSide {
     socket: OwnedReadHalf,
     tls: Option<Tls>,
-    /// The room for the next read. It grows while reads fill it, so bulk data take few reads, and
-    /// an idle connection takes little memory.
+    /// The room for the next read. It grows while reads fill it, so bulk data take few reads.
     read_bytes: usize,
     counters: Arc<Counters>,
 }
@@ -112,6 +111,8 @@ impl RequestSide {
 
     /// Appends the available bytes to `input`, which grows unless it `has_room`. Returns 0 if the
     /// client will send no more. Only a client that `is_trusted` gets large reads.
+    ///
+    /// Empty buffers are freed while there is nothing to read, so an idle connection has none.
     #[inline]
     pub(crate) fn poll_read(
         &mut self,
@@ -120,7 +121,27 @@ impl RequestSide {
         has_room: bool,
         is_trusted: bool,
     ) -> Poll<io::Result<usize>> {
-        if !has_room && input.capacity() - input.len() < self.read_bytes / 2 {
+        let read = match self.poll_ready(cx) {
+            Poll::Ready(_) => self.poll_available(cx, input, has_room, is_trusted),
+            Poll::Pending => Poll::Pending,
+        };
+        if read.is_pending() {
+            let sealed = self.tls.as_mut().map(|tls| &mut tls.sealed);
+            let buffers = sealed.into_iter().chain((!has_room).then_some(input));
+            buffers.filter(|buffer| buffer.is_empty()).for_each(|buffer| *buffer = BytesMut::new());
+        }
+        read
+    }
+
+    #[inline]
+    fn poll_available(
+        &mut self,
+        cx: &mut Context<'_>,
+        input: &mut BytesMut,
+        has_room: bool,
+        is_trusted: bool,
+    ) -> Poll<io::Result<usize>> {
+        if input.capacity() - input.len() < if has_room { 1 } else { self.read_bytes / 2 } {
             input.reserve(self.read_bytes);
         }
         let spare = input.capacity() - input.len();

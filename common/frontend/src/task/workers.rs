@@ -57,10 +57,12 @@ impl Workers {
                 (None, socket.and_then(TcpStream::from_std))
             }
         };
+        // Inside the task, the closure would take memory for as long as the connection lasts.
+        let serving = socket.map(serve);
         let task = async move {
             let _place = place;
-            match socket {
-                Ok(socket) => serve(socket).await,
+            match serving {
+                Ok(serving) => serving.await,
                 Err(error) => tracing::warn!(%error, "a client connection was closed"),
             }
         };

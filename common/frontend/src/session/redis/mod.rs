@@ -310,7 +310,6 @@ impl RedisSession {
         self.pause.end();
         self.core.handle_rest(now, rest, delivery);
         self.pipeline.deliver(now, &mut self.core, (&requests, out), delivery);
-        self.core.recycle(requests);
     }
 
     /// The answer to a [`Step::Watch`], or the reply to a blocking command. These have had their pause.
