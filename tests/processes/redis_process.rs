@@ -12,7 +12,7 @@ use support::certificates::{with_tls, write_certificates};
 use support::cluster::PATIENCE;
 use support::eventually;
 use support::foreground::Foreground;
-use support::resp::{Redis, pipeline};
+use support::resp::{Redis, ask_all, pipeline};
 
 fn start(home: &Background, flags: &str) -> Foreground {
     crate::foreground::start(home, &format!("redis-server {flags}"), &[])
@@ -60,6 +60,27 @@ fn every_address_has_both_ports_and_plain_connections_outlive_a_restart() {
     let _up = start(&home, &format!("--bind IP --port 0 {tls}"));
     assert!(TcpStream::connect((home.lb.ip(), 6379)).is_err());
     assert!(TcpStream::connect((second, 6380)).is_err());
+}
+
+#[test]
+fn keys_that_were_read_often_outlast_a_restart_and_a_flood() {
+    let home = Background::new();
+    let flags = "--bind IP --maxmemory 1mb --maxmemory-policy allkeys-lfu";
+    let each = |client: &mut Redis, line: &str, keys: std::ops::Range<usize>| {
+        let lines = keys.map(|key| line.replace('#', &key.to_string()));
+        ask_all(client, &Vec::from_iter(lines).join(";"))
+    };
+    let set = format!("SET # {}", "v".repeat(1000));
+    let mut up = start(&home, flags);
+    let mut client = at_port(&home, 6379);
+    each(&mut client, &set, 0..50);
+    (0..30).for_each(|_| _ = each(&mut client, "GET #", 0..50));
+    up.stop(SIGTERM);
+    let _up = start(&home, flags);
+    let mut client = at_port(&home, 6379);
+    (1..30).for_each(|part| _ = each(&mut client, &set, part * 100..part * 100 + 100));
+    assert_eq!(each(&mut client, "EXISTS #", 0..50), [":1"; 50].join("; "));
+    assert!(each(&mut client, "EXISTS #", 100..150).contains(":0"));
 }
 
 #[test]

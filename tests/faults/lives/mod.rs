@@ -29,7 +29,7 @@ fn a_host_is_operated_as_valkey_is() {
         return;
     }
     let parallel = variable("STORE_LIVES_PARALLEL", 4);
-    let _places = support::places::several(parallel as usize);
+    let _places = support::places::several(parallel);
     let first = variable("STORE_LIVES_SEED", 1);
     let seeds = first..first + variable("STORE_LIVES_RUNS", 8);
     let failed = failing_seeds(seeds, parallel, life::play);

@@ -15,7 +15,16 @@ const SCRIPT: (&[u8], &[u8]) = (b"e0e1f9fabfc9d4800c877a703b823ac0578ff8db", b"r
 
 fn string(token: u32, middle: &[u8]) -> Put<'_> {
     let item_type = ItemType::String;
-    Put { deadline_ms: 0, item_type, flags: 0, token, front: 0, back: 0, middle }
+    Put {
+        deadline_ms: 0,
+        item_type,
+        flags: 0,
+        token,
+        front: 0,
+        back: 0,
+        middle,
+        further: model::transaction::Hunks::NONE,
+    }
 }
 
 fn effects(

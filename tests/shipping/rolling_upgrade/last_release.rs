@@ -24,3 +24,8 @@ fn waiting_clients_are_served_across_both_programs() {
 fn its_nodes_are_restarted_with_this_program() {
     restarts::restart_all(LAST);
 }
+
+#[test]
+fn a_nearly_full_store_still_takes_writes() {
+    restarts::take_writes_when_nearly_full(LAST);
+}

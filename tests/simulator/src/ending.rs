@@ -8,7 +8,7 @@ use model::request::Request;
 use model::response::Refusal;
 use model::version::TRANSACTIONS;
 use protocol::memcached;
-use state::keystore::{ITEM_OVERHEAD_BYTES, Keystore};
+use state::keystore::{Keystore, item_bytes};
 
 use crate::clients::Answer;
 use crate::event::Event;
@@ -388,7 +388,7 @@ impl World {
         let work = &self.plan.work;
         let keys = 0..(work.registers + work.counters + work.mortals) as Key;
         let locks = keys.filter_map(|key| keystore.get(&key_name(key))).filter(ItemView::is_lock);
-        let bytes = locks.map(|it| ITEM_OVERHEAD_BYTES + (it.key.len() + it.value.len()) as u64);
+        let bytes = locks.map(|it| item_bytes(it.key.len() + it.value.len(), true));
         work.memory_bytes.is_some_and(|limit| bytes.sum::<u64>() + PROBE_BYTES > limit)
     }
 

@@ -22,6 +22,7 @@ use crate::host::DiskMode;
 use crate::network::Cut;
 use crate::process::{self, Process};
 use crate::queue::Micros;
+use crate::rng::Rng;
 use crate::watchers::Held;
 use crate::world::World;
 
@@ -109,7 +110,11 @@ impl World {
         self.clients.history.loads.push((self.out.watch.moment(), keystore.applied()));
         keystore.limit_sessions(self.plan.session_limits());
         let memory_bytes = self.plan.work.memory_bytes;
-        keystore.set_limits(KeystoreLimits { memory_bytes, policy: EvictionPolicy::Lru });
+        let (rng, all) = (&mut Rng::new(self.plan.seed, 177), EvictionPolicy::ALL);
+        let of_all_keys: Vec<_> =
+            all.into_iter().filter(|it| it.evicts() && !it.is_volatile()).collect();
+        keystore.set_limits(KeystoreLimits { memory_bytes, policy: *rng.pick(&of_all_keys) });
+        keystore.limit_steps(*rng.pick(&[1, 2, 4, 1000]));
         keystore.limit_history(self.plan.history_bytes());
         self.clients.history.watched.held.push(Held::of(host, keystore));
     }

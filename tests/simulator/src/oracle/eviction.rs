@@ -3,7 +3,7 @@
 //! new item needs.
 
 use model::collections::Totals;
-use state::keystore::ITEM_OVERHEAD_BYTES;
+use state::keystore::{ITEM_OVERHEAD_BYTES, item_bytes};
 
 use super::model::Item;
 use crate::history::{Action, History, Key, Write, key_name};
@@ -63,6 +63,10 @@ fn items_of(command: &Command) -> u64 {
 
 fn memory_bytes(key: Key, item: &Item) -> u64 {
     let bytes = if item.is_string() { item.value.len() } else { item.bytes().len() };
-    let of_tree = if item.is_tree() && !item.is_string() { Totals::BYTES + bytes / 8 } else { 0 };
-    ITEM_OVERHEAD_BYTES + (key_name(key).len() + bytes + of_tree) as u64
+    match item.is_tree() && !item.is_string() {
+        true => {
+            ITEM_OVERHEAD_BYTES + (key_name(key).len() + bytes + Totals::BYTES + bytes / 8) as u64
+        }
+        false => item_bytes(key_name(key).len() + bytes, item.deadline_ms.is_some()),
+    }
 }

@@ -96,10 +96,21 @@ impl Stored {
                 };
                 Some(entries.map(|(member, bytes)| (member, score(bytes))).collect())
             }
+            (ItemType::Set, false) => Some(entries.flat_map(members).collect()),
             (ItemType::Stream, _) => stream(entries),
             _ => Some(entries.collect()),
         }
     }
+}
+
+/// The members in an entry of a small set. One without a name may have integers, after their width.
+fn members(entry: Element) -> Vec<Element> {
+    let Some((&width, integers)) = entry.1.split_first() else { return vec![entry] };
+    let integer = |bytes: &[u8]| {
+        let sign = -i64::from(bytes[bytes.len() - 1] >> 7);
+        bytes.iter().rev().fold(sign, |sum, byte| sum << 8 | i64::from(*byte))
+    };
+    integers.chunks(width.into()).map(|bytes| (word(&integer(bytes)), Bytes::new())).collect()
 }
 
 fn stream(entries: impl Iterator<Item = Element>) -> Option<Vec<Element>> {

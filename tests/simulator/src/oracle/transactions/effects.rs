@@ -78,9 +78,12 @@ fn item_of(item_type: ItemType, stored: Stored) -> Option<Item> {
 
 /// The item after an edit, without what its entry gives it. `None` if it cannot be applied.
 fn put(old: Option<Item>, put: &Put<'_>) -> Option<Item> {
-    let old = old.filter(|old| !old.is_tree()).map(|old| old.bytes().clone()).unwrap_or_default();
-    let back = &old[old.len().checked_sub(put.back)?..];
-    let packed = [old.get(..put.front)?, put.middle, back].concat().into();
+    let mut packed =
+        old.filter(|old| !old.is_tree()).map(|old| old.bytes().clone()).unwrap_or_default();
+    for hunk in put.hunks() {
+        let back = &packed[packed.len().checked_sub(hunk.back)?..];
+        packed = [packed.get(..hunk.front)?, hunk.middle, back].concat().into();
+    }
     Some(Item { flags: put.flags, ..item_of(put.item_type, Stored { packed, is_tree: false })? })
 }
 
@@ -107,15 +110,22 @@ fn splice(old: Option<Item>, spliced: &Spliced<'_>, held: &mut [Option<Stored>])
     Some(Item { flags: spliced.flags, ..item_of(spliced.item_type, stored).filter(|_| has_size)? })
 }
 
-/// The reply in an entry, which may refer to the string that its first change meets.
+/// The reply in an entry. It may refer to the string that its first change meets, or to that of a key that it names.
 fn reply_of(effects: &Effects<'_>, model: &Model) -> Option<Value> {
     if effects.reply == HOUSEKEEPING_REPLY {
         return Some(Value::Ok);
     }
-    let [255, rest @ ..] = effects.reply else { return Value::decode(effects.reply) };
+    let (key, rest) = match effects.reply {
+        [255, rest @ ..] => (key_of_effect(&effects.iter().next()?)?, rest),
+        [254, db, length @ ..128, rest @ ..] => {
+            let (key, rest) = rest.split_at_checked((*length).into())?;
+            (key_in((*db).into(), key_of(key)?), rest)
+        }
+        whole => return Value::decode(whole),
+    };
     let (offset, rest) = rest.split_first_chunk().filter(|_| effects.guard.is_some())?;
     let (before, after) = rest.split_at_checked(u32::from_le_bytes(*offset) as usize)?;
-    let old = model.items.get(&key_of_effect(&effects.iter().next()?)?)?;
+    let old = model.items.get(&key)?;
     Value::decode(&[before, &old.value, after].concat())
 }
 

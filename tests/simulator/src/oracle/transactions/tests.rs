@@ -59,6 +59,7 @@ impl Story {
                     front: 0,
                     back: 0,
                     middle,
+                    further: model::transaction::Hunks::NONE,
                 })
             });
             Effect { db: 0, key: &key_name(*key), edit }.encode(&mut packed);
