@@ -10,7 +10,11 @@ three     three hosts against a primary with two replicas, which does not wait f
 up        the three servers of `store up` against the same
 cache     one server with --memory-only against one with Valkey's defaults
 zones     round trips of a request at three hosts, with 10 ms between them
-memory    resident memory: a full cache and its restart, many small keys, and after deletes
+memory    resident memory: few data, a full cache, idle connections, many keys, and after deletes
+density   the resident bytes for each further key or element
+misses    the misses of a cache under Zipf's distribution, with and without scans
+cliffs    commands on both sides of the sizes at which a value changes its form
+soak      memory and disk during an hour of mixed load
 snapshot  the memory of a follower that has fallen behind, and receives a snapshot
 rest      the disk after FLUSHALL and BGREWRITEAOF, and the work of an idle server
 
@@ -29,7 +33,7 @@ import argparse
 from queue_parts.runner import run_parts
 from queue_parts.systems import add_builds, builds
 
-from . import disks, footprint, rates
+from . import cliffs, density, disks, eviction, footprint, rates, soak
 
 PARTS = {
     "one": rates.one,
@@ -38,6 +42,10 @@ PARTS = {
     "cache": rates.cache,
     "zones": rates.zones,
     "memory": footprint.memory,
+    "density": density.density,
+    "misses": eviction.misses,
+    "cliffs": cliffs.cliffs,
+    "soak": soak.soak,
     "snapshot": footprint.snapshot,
     "rest": footprint.rest,
 }
@@ -49,6 +57,8 @@ def main() -> None:
     parser.add_argument("parts", nargs="*", metavar="PART", default=list(PARTS))
     parser.add_argument("--rounds", type=int, default=5, help="turns of each system (5)")
     parser.add_argument("--seconds", type=float, default=5, help="length of each load (5)")
+    parser.add_argument("--keys", type=int, default=10**6, help="for density (1000000)")
+    parser.add_argument("--minutes", type=int, default=60, help="for soak (60)")
     parser.add_argument("--disk", action="append", choices=disks.NAMES, help="may be repeated")
     parser.add_argument("--only", default="", metavar="REGEX", help="chooses rows by their names")
     add_builds(parser)

@@ -29,7 +29,18 @@ def total(pids: list[int], files: str, field: str) -> int:
 
 
 def mebibytes(server: Server, field: str = "VmRSS") -> float:
-    return total(server.pids(), "status", field) / 1024
+    """The pages of the program's file are left out, as the kernel can drop them."""
+    resident, of_files = (total(server.pids(), "status", it) for it in [field, "RssFile"])
+    return (resident - of_files) / 1024
+
+
+def pipe(server: Server, commands: Iterable[bytes]) -> None:
+    """Sends inline commands, a thousand at a time."""
+    client, rest = Connection(server.address), iter(commands)
+    while part := list(islice(rest, 1000)):
+        client.socket.sendall(b"\r\n".join(part) + b"\r\n")
+        for _ in part:
+            client.reply()
 
 
 def fill_cache(address: Address, count: int) -> None:
@@ -56,6 +67,36 @@ def cache(server: Server) -> Figures:
     server.__enter__().ready()
     fill_cache(server.address, 400_000)
     return figures | {"its peak at a restart, and after it": mebibytes(server, "VmHWM")}
+
+
+def small(server: Server) -> Figures:
+    Connection(server.address).ask("CONFIG", "SET", "maxmemory", "32mb")
+    value = b"v" * 100
+    kinds = [b"SET key:%d " + value, b"HSET hash %d " + value, b"PUBLISH %d " + value * 5]
+    pipe(server, (kind % (it % 700) for it in range(150_000) for kind in kinds))
+    time.sleep(REST_S)
+    return {"0.2 MiB of data, after many writes and messages": mebibytes(server)}
+
+
+def flushed(server: Server) -> Figures:
+    fill_cache(server.address, 800_000)
+    client = Connection(server.address)
+    client.ask("FLUSHALL")
+    for second in range(40):
+        client.ask("SET", "second", second)
+        time.sleep(1)
+    return {"40 s after FLUSHALL of 440 MiB": mebibytes(server)}
+
+
+def connections(server: Server) -> Figures:
+    clients, sizes = [], []
+    for count in [1000, 4000]:
+        for _ in range(count):
+            clients.append(Connection(server.address))
+            clients[-1].ask("GET", "ready")
+        time.sleep(REST_S / 2)
+        sizes.append(mebibytes(server))
+    return {"KiB for a further idle connection": (sizes[1] - sizes[0]) * 1024 / count}
 
 
 def keys(server: Server) -> Figures:
@@ -120,7 +161,7 @@ def compare(title: str, options: Namespace, *cases: Callable[[Server], Figures])
 
 
 def memory(options: Namespace) -> None:
-    compare("resident MiB", options, cache, keys, churn)
+    compare("resident MiB", options, small, cache, flushed, connections, keys, churn)
 
 
 def snapshot(options: Namespace) -> None:

@@ -27,6 +27,7 @@ if count == 1 then redis.call('PEXPIRE', KEYS[1], 60000) end
 return count"""
 SET = ["SET", "key:__rand_int__", "v" * 100]
 GET = ["GET", "key:__rand_int__"]
+ZADD = ["ZADD", "ranks", "__rand_int__", "member:__rand_int__"]
 LIMIT = ["EVALSHA", hashlib.sha1(LIMITER.encode()).hexdigest(), "1", "rate:__rand_int__"]
 
 
@@ -71,6 +72,7 @@ LOADS: dict[str, tuple[Load, int]] = {
     "GET, 50 connections": (requests(GET, 50), 10_000),
     "GET, pipeline 16": (requests(GET, 50, 16), 80_000),
     "a rate limiter's script": (requests(LIMIT, 50), 4000),
+    "ZADD, pipeline 16": (requests(ZADD, 50, 16), 20_000),
     "SET beside GET": (mixed, 1000),
     "jobs of Sidekiq": (partial(jobs, "sidekiq"), 500),
     "jobs of BullMQ": (partial(jobs, "bullmq"), 1000),
