@@ -20,7 +20,7 @@ pub(super) fn restart_all(from: Release) {
 pub(super) fn take_writes_when_nearly_full(from: Release) {
     let Some(old) = from.programs() else { return };
     let home = Background::new();
-    let line = format!("redis-server --daemonize yes --bind {} --maxmemory 1000000", home.lb.ip());
+    let line = format!("redis-server --daemonize yes --bind {} --maxmemory 1mb", home.lb.ip());
     run(&old.store, home.cwd(), &Vec::from_iter(line.split(' '))).expect(0);
     let used = |client: &mut Redis| -> u64 {
         let info = client.ask("INFO memory");
@@ -34,7 +34,7 @@ pub(super) fn take_writes_when_nearly_full(from: Release) {
             "SET s{key} {value} EX 9999; SADD i{key} 1 {key} -5000000000; HSET h{key} f {value}"
         );
         assert!(!ask_all(&mut client, &lines).contains("OOM"));
-        if used(&mut client) >= 950_000 {
+        if used(&mut client) >= (1 << 20) * 95 / 100 {
             break;
         }
     }
