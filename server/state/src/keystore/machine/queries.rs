@@ -53,7 +53,8 @@ impl Keystore {
     /// The memory of all items: keys, values and an overhead each. It is equal on all
     /// replicas that are [settled](Keystore::is_settled).
     pub fn memory_bytes(&self) -> u64 {
-        self.data.keyspace.position.sum.memory_bytes
+        // After a memory error, the sum may have wrapped around below zero.
+        self.data.keyspace.position.sum.memory_bytes.cast_signed().max(0).cast_unsigned()
     }
 
     /// Bytes of items that were replaced or removed while a frozen keystore or a reply shared them.
