@@ -175,6 +175,11 @@ pub struct Finished {
 }
 
 impl Finished {
+    /// Whether the batch was [given back](Batch::give_back): nothing of it was executed, and it has no reply.
+    pub fn is_given_back(&self) -> bool {
+        self.requests.is_empty() && !self.rest.requests.is_empty()
+    }
+
     /// The result of a batch with one `set`, which this process has made itself.
     ///
     /// # Errors
@@ -186,7 +191,7 @@ impl Finished {
     /// The same for one transaction with a packed reply. The released framing of that is a block of
     /// memcached's protocol, which nothing else in the port sees.
     pub(crate) fn result_of_transaction(self) -> Result<Reply, Refusal> {
-        match self.complete {
+        match self.complete && !self.is_given_back() {
             true => memcached::result_of_transaction(self.out),
             false => Err(Refusal::NoLeader),
         }

@@ -305,7 +305,12 @@ impl Waiter {
     pub fn handle_answer(&mut self, now: Duration, finished: Finished) {
         self.ticket_due_at = None;
         self.state = match self.state {
-            WaiterState::Attempting if finished.complete => self.attempted(now, finished.out),
+            WaiterState::Attempting if finished.is_given_back() => {
+                self.attempted(now, Popped::Refused(Refusal::NoLeader))
+            }
+            WaiterState::Attempting if finished.complete => {
+                self.attempted(now, Popped::of(finished.out))
+            }
             WaiterState::Attempting if self.command.transaction.needs().entry => {
                 self.unknown(now, self.encode(&Err(Refusal::OutcomeUnknown)))
             }
@@ -372,8 +377,7 @@ impl Waiter {
         self.next_tag.take().unwrap_or_else(|| self.acks.as_ref().map_or(0, Acks::next_tag))
     }
 
-    fn attempted(&mut self, now: Duration, out: Replies) -> WaiterState {
-        let popped = Popped::of(out);
+    fn attempted(&mut self, now: Duration, popped: Popped) -> WaiterState {
         let is_empty = matches!(popped, Popped::Nothing | Popped::Refused(_));
         self.unacked.take_if(|_| is_empty).into_iter().for_each(Unacked::forget);
         // Only these outcomes prove that the pop has reached the leader.

@@ -29,14 +29,28 @@ pub(crate) fn finish(call: Call, answer: Result<Reply, Refusal>) -> Finished {
     returned(back)
 }
 
-fn after_pop(form: ReplyForm, answer: Result<Reply, Refusal>) -> String {
+/// Returns a call as a lone server does that ends before it has executed the call.
+fn give_back(call: Call) -> Finished {
+    let (origin, back) = return_channel();
+    call.into_batch(origin).give_back();
+    returned(back)
+}
+
+/// A waiter that has just sent its pop.
+fn popping(form: ReplyForm) -> (Waiter, Call) {
     let mut builder = Builder::default();
     builder.then(&["brpoplpush", "a", "b", "0"]);
     let pop = Transaction::new(builder.body(Shape::Single, 0), form, 100).unwrap();
     let now = Duration::ZERO;
     let mut waiter = Waiter::new(now, Blocking::of(&pop).unwrap().unwrap(), true, Duration::MAX);
     let WaiterStep::Call(call) = waiter.poll(now) else { panic!("it is eager") };
-    waiter.handle_answer(now, finish(call, answer));
+    (waiter, call)
+}
+
+fn after_pop(form: ReplyForm, serve: impl FnOnce(Call) -> Finished) -> String {
+    let (mut waiter, call) = popping(form);
+    let now = Duration::ZERO;
+    waiter.handle_answer(now, serve(call));
     match waiter.poll(now) {
         WaiterStep::Call(_) => "polls".to_owned(),
         WaiterStep::Wait(until) => format!("pauses {:?}", until.unwrap()),
@@ -57,7 +71,18 @@ fn only_nil_and_transient_refusals_are_kept_from_the_client() {
             (Err(Refusal::TooManySessions), "-TRYAGAIN too many sessions, not executed\r\n"),
             (Ok(Reply::error("TRYAGAIN new, not executed")), "-TRYAGAIN new, not executed\r\n"),
         ] {
-            assert_eq!(after_pop(form, answer), expected);
+            assert_eq!(after_pop(form, |call| finish(call, answer)), expected);
         }
     }
+}
+
+#[test]
+fn a_pop_that_is_given_back_is_repeated() {
+    assert_eq!(after_pop(ReplyForm::Resp2, give_back), "pauses 50ms");
+}
+
+#[test]
+fn a_call_that_is_given_back_counts_as_not_executed() {
+    let (_, call) = popping(ReplyForm::Resp2);
+    assert_eq!(give_back(call).result_of_transaction(), Err(Refusal::NoLeader));
 }
