@@ -18,6 +18,7 @@ use replica::control::Input;
 use crate::answers::is_refusal;
 use crate::client_port::Slip;
 use crate::event::Event;
+use crate::faults::Fault;
 use crate::jobs::Node;
 use crate::plan::Plan;
 use crate::queue::Micros;
@@ -72,6 +73,7 @@ impl World {
             Path::Direct(host, batch) => {
                 // The server's bounds apply to it, and not the router's.
                 slip.into_iter().for_each(Slip::release);
+                self.stop_before(host, &batch);
                 self.give(host, Input::Client(batch));
             }
             Path::Routed(batch) => {
@@ -79,6 +81,22 @@ impl World {
                 self.proceed(lb, Some(Job::new(batch, deadline)));
             }
             Path::Back => {}
+        }
+    }
+
+    /// May ask a lone server to stop in the turn in which it gets this direct batch. A stop at a random time
+    /// rarely meets one, and hardly ever a pop.
+    fn stop_before(&mut self, host: usize, batch: &Batch) {
+        let mut rng = Rng::new(self.plan.seed ^ self.fingerprint, 402);
+        if !self.healed
+            && self.allowed.has(Fault::Stop)
+            && rng.chance(if batch.needs_outcome() { 200 } else { 5 })
+            && let Some(process) = &mut self.hosts[host].process
+        {
+            process.stays_away = rng.around(self.plan.fault_length);
+            process.inbox.push(Input::Stop.into());
+            self.steady.begin_anew(self.now);
+            self.out.watch.trace.note(|| format!("h{host} is asked to stop before that batch"));
         }
     }
 

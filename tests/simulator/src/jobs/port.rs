@@ -494,6 +494,11 @@ impl Socket {
                 self.handler.handle_finished(now, finished, Delivery::HasRefusals);
             }
             Purpose::Batch => self.handler.handle_finished(now, finished, Delivery::Pending),
+            // The handler of the library's connection would send it again.
+            Purpose::Library if finished.is_given_back() => {
+                self.transaction = finished.rest.requests[0].transaction().cloned();
+                self.signal.wake_by_ref();
+            }
             Purpose::Library if finished.complete => {
                 out.extend(self.client.map(|it| Output::Written(it, finished.out.into_text())));
             }
