@@ -5,11 +5,11 @@
 //! the rules of the disk at once. Otherwise it is turned away, and its folder is removed.
 //!
 //! A disk is reset only if the note can protect the cluster: all others run, agree on the
-//! membership, and have the note on their disks. Otherwise, data that only the lost state and one
-//! other server had could be lost.
+//! membership, and have the note on their disks, in a committed entry. Otherwise, data that only the
+//! lost state and one other server had could be lost.
 
 use cluster::control::Reached;
-use raft::NodeId;
+use raft::{Body, NodeId};
 use replica::control::membership::info_of;
 
 use crate::event::Event;
@@ -69,7 +69,15 @@ impl World {
         kept.id == at.disk.id
             && !at.unlisted
             && self.can_spare(host)
-            && self.hosts.iter().filter(is_member).all(tells)
+            && self.hosts.iter().filter(is_member).all(|it| tells(it) && self.keeps_membership(it))
+    }
+
+    /// Whether the membership on a host's disk is committed, so that no leader replaces its entry.
+    fn keeps_membership(&self, host: &crate::host::Host) -> bool {
+        let entry = host.disk.entries.iter().rfind(|it| matches!(it.body, Body::Membership(_)));
+        entry.is_none_or(|entry| {
+            self.out.watch.log.get(entry.index as usize - 1).is_some_and(|it| it.term == entry.term)
+        })
     }
 
     /// Whether a disk was reset, and its server was not turned away yet. Until then, no server may
