@@ -182,9 +182,10 @@ pub struct Catch {
 pub const CATCH_WITHIN: u64 = 2_000;
 
 /// Looks for a bug from each of the `firsts`. `None` means that the bug is already in the code.
-pub fn catch(bug: Option<Bug>, firsts: &[u64], jobs: usize) -> Catch {
+/// `servers` replaces each seed's own number of servers.
+pub fn catch(bug: Option<Bug>, servers: Option<usize>, firsts: &[u64], jobs: usize) -> Catch {
     let found = firsts.iter().map(|&seed| {
-        let options = Options { bug, ..Options::of_seed(seed) };
+        let options = Options { bug, servers, ..Options::of_seed(seed) };
         let hunt = Hunt { options, runs: CATCH_WITHIN, within: None, jobs, first_only: true };
         let failure = hunt.play(|_, _| {}).failures.pop();
         failure.map(|(options, report)| (options.seed - seed + 1, options, report))

@@ -90,6 +90,19 @@ impl World {
             self.turn(host);
         }
         self.give_dead_after(host);
+        self.crash_during_repair(host);
+    }
+
+    /// May crash a server whose repair has left a log that names no other voter.
+    fn crash_during_repair(&mut self, host: usize) {
+        let disk = &self.hosts[host].disk;
+        if disk.floor.is_some() && disk.membership().voters().eq(disk.id) {
+            let mut rng = Rng::new(self.plan.seed, self.now);
+            if rng.chance(500) {
+                let down = rng.around(self.plan.fault_length);
+                self.queue.push(self.now + 1, Event::Crash { host, down });
+            }
+        }
     }
 
     fn settings(&self) -> Settings {

@@ -22,6 +22,10 @@ const RUNS: u64 = 300;
 /// The first seeds for the search for each planted bug.
 const FIRST_SEEDS: [u64; 5] = [1, 10_001, 20_001, 30_001, 40_001];
 
+/// These bugs need a cluster that begins with a single server, which few seeds draw.
+const NEED_ONE_SERVER: [&str; 3] =
+    ["direct-runs-twice", "given-back-pop-hangs", "resumed-repair-refused"];
+
 /// The name that switches no bug on.
 const NO_BUG: &str = "none";
 
@@ -394,7 +398,8 @@ fn first_seeds(seed: Option<u64>) -> Vec<u64> {
 
 /// Prints a row of the table. Returns whether the bug was found from each first seed.
 fn print_row(name: &str, bug: Option<Bug>, seed: Option<u64>, jobs: usize) -> bool {
-    let catch = simulator::catch(bug, &first_seeds(seed), jobs);
+    let servers = NEED_ONE_SERVER.contains(&name).then_some(1);
+    let catch = simulator::catch(bug, servers, &first_seeds(seed), jobs);
     let count = |found: &Option<(u64, _, _)>| match found {
         Some((count, ..)) => count.to_string(),
         None => "-".to_owned(),

@@ -31,6 +31,7 @@ impl World {
         let gap = rng.around(self.plan.fault_gap).max(1_000);
         let length = rng.around(self.plan.fault_length).max(5_000);
         self.queue.push(self.now + gap, Event::Fault);
+        self.rot_founder(length);
         let kinds: Vec<Fault> = self.plan.faults.iter().filter(|fault| fault.is_event()).collect();
         if kinds.is_empty() {
             return;
@@ -167,6 +168,24 @@ impl World {
         match is_ahead && rng.chance(500) {
             true => self.cut_power(length, rng),
             false => self.crash(host, length),
+        }
+    }
+
+    /// Damages the server from which a cluster has grown, while its checkpoint is from before that.
+    /// Random damage rarely meets this case.
+    fn rot_founder(&mut self, length: Micros) {
+        for host in 0..self.hosts.len() {
+            if self.allowed.has(Fault::BitRot)
+                && self.may_rot(host)
+                && self.hosts[host].disk.damage_growth()
+            {
+                self.out
+                    .watch
+                    .trace
+                    .note(|| format!("bits rot on h{host}: its first entry is damaged"));
+                self.steady.begin_anew(self.now);
+                self.crash(host, length);
+            }
         }
     }
 

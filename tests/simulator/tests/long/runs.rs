@@ -100,6 +100,6 @@ fn the_same_seed_is_the_same_run() {
 fn planted_bugs_are_caught() {
     for name in ["ack-before-sync", "vote-not-synced", "damage-for-tear"] {
         let bug = Bug::named(name);
-        assert!(bug.is_some() && catch(bug, &[1], 2).median().is_some(), "{name} was missed");
+        assert!(bug.is_some() && catch(bug, None, &[1], 2).median().is_some(), "{name} was missed");
     }
 }
