@@ -349,17 +349,21 @@ impl Evictions {
 // and loses its connection then, it sends the whole batch again.
 
 /// Refuses the stores of a repeated batch that the log has passed over. Returns whether there are any.
+///
+/// `None`: that cannot be known yet, because an entry that is about to be applied has left the log's cache.
 #[cold]
-pub(crate) fn refuse_overtaken(local: &LocalState, stamp: Stamp, job: &mut Job) -> bool {
+pub(crate) fn refuse_overtaken(local: &LocalState, stamp: Stamp, job: &mut Job) -> Option<bool> {
     let LocalState { node, keystore, committed, .. } = local;
     if job.entries().nth(1).is_none() {
-        return false;
+        return Some(false);
     }
     let session = job.attempt.ids().session;
-    let unapplied: BTreeSet<u64> = (keystore.applied() + 1..=node.last_index())
-        .filter_map(|index| decode(node.entry(index).or_else(|| committed.get(index))?)?.ok()?.id)
-        .filter_map(|id| (id.session == session).then_some(id.sequence))
-        .collect();
+    let mut unapplied = BTreeSet::new();
+    for index in keystore.applied() + 1..=node.last_index() {
+        let entry = node.entry(index).or_else(|| committed.get(index))?;
+        let id = decode(entry).and_then(|command| command.ok()?.id);
+        unapplied.extend(id.filter(|id| id.session == session).map(|id| id.sequence));
+    }
     let is_new = |position: usize| {
         job.id_of(position).is_some_and(|id| {
             !unapplied.contains(&id.sequence) && matches!(keystore.look_up(id, stamp), Known::New)
@@ -371,7 +375,7 @@ pub(crate) fn refuse_overtaken(local: &LocalState, stamp: Stamp, job: &mut Job) 
     let overtaken: Vec<usize> = earlier.filter(|at| is_new(*at)).collect();
     let has_any = !overtaken.is_empty();
     job.refuse(overtaken, Refusal::OutOfMemory);
-    has_any
+    Some(has_any)
 }
 
 // Tells which sessions were used lately. The leader notes which entry it had applied at which time

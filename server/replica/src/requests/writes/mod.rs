@@ -80,11 +80,12 @@ impl Writes {
         stamp: Stamp,
         mut job: Box<Job>,
     ) -> Step {
-        if job.attempt.is_exposed()
-            && local.keystore.limits().memory_bytes.is_some()
-            && admission::refuse_overtaken(local, stamp, &mut job)
-        {
-            return Step::Route(job);
+        if job.attempt.is_exposed() && local.keystore.limits().memory_bytes.is_some() {
+            match admission::refuse_overtaken(local, stamp, &mut job) {
+                Some(true) => return Step::Route(job),
+                Some(false) => {}
+                None => return Step::Throttle(job),
+            }
         }
         // Use the stamp's time, because the keystore's clock stands still between writes.
         let now_here = Now { wall_ms: stamp.clock_ms, ..now };
