@@ -96,13 +96,15 @@ impl Dataset {
         self.feeds.prepared = None;
         self.indexes.deadlines.skip_to(clock_ms);
         self.keyspace.position.alive.clock_ms = clock_ms;
-        if (1..=clock_ms).contains(&self.keyspace.position.flush_at_ms) {
-            self.flush(0);
-        }
         while let Some(sum) = self.keyspace.sums.expire(clock_ms) {
             self.keyspace.position.sum.subtract(sum);
             self.sweeper.dead = self.sweeper.dead.saturating_add(sum.items);
             self.sweeper.expired += sum.items;
+        }
+        // Flush only now. It stores locks again, which may drop the sums of the last steps, and
+        // those must not be steps that have ended.
+        if (1..=clock_ms).contains(&self.keyspace.position.flush_at_ms) {
+            self.flush(0);
         }
     }
 

@@ -268,6 +268,11 @@ impl Dataset {
             self.sweeper.dead += 1;
             return;
         }
+        #[cfg(any(test, feature = "simulation"))]
+        assert!(
+            self.keyspace.sums.first_step_ms().is_none_or(|ms| ms > self.keyspace.clock_ms()),
+            "an item is added to sums that still count an ended step"
+        );
         self.keyspace.position.sum.add(sum);
         self.keyspace.sums.add(db, due, sum);
     }

@@ -6,8 +6,8 @@
 //! take more memory than the item. So only the earliest steps have sums: those of the items before
 //! the *frontier*. As these steps pass, the frontier advances through the index of deadlines.
 //!
-//! **Invariant.** The steps' sums count exactly the live items whose [`Due`] is before the
-//! frontier.
+//! **Invariants.** The steps' sums count exactly the live items whose [`Due`] is before the
+//! frontier. Items are added only while none of these steps has ended: adding may drop a step.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,6 @@
 //! Deadlines in more steps than have sums.
 
+use super::fields::run;
 use super::*;
 
 const START_MS: u64 = 1_700_000_000_000;
@@ -25,4 +26,27 @@ proptest! {
             prop_assert_eq!(state(&few), state(&all));
         }
     }
+}
+
+/// The flush stores the lock again, at a moment when many steps have just ended.
+#[test]
+fn a_later_flush_with_a_lock_lets_the_items_of_other_databases_expire() {
+    let mut keystore = Keystore::new(KeystoreLimits::default());
+    // Each item has its own step, more than have sums. Their number is odd, so that the frontier
+    // passes the lock together with the last of them.
+    for second in 1..20_000 {
+        run(&mut keystore, &format!("SELECT 5; SET {second} v EX {second}"));
+    }
+    let (key, value) = (&b"a.lock"[..], &b"web-1 (pid 7) #0123456789abcdef"[..]);
+    let lock = Store { verb: StoreVerb::Add, key, flags: 0, exptime: 20_002, value };
+    for operation in [Operation::Store(lock), Operation::Flush(Flush { exptime: 20_001 })] {
+        keystore.apply(keystore.applied() + 1, &Command::write(keystore.stamp(), None, operation));
+    }
+    assert_eq!(keystore.len(), 20_000);
+
+    let stamp = Stamp { clock_ms: keystore.clock_ms() + 20_001_500, ..keystore.stamp() };
+    keystore.apply(keystore.applied() + 1, &Command::new(stamp, None, Action::Clock));
+    assert!(keystore.get(key).is_some());
+    assert_eq!(keystore.len(), 1);
+    assert_eq!(there_and_back(&keystore.freeze()).digest(), keystore.digest());
 }
