@@ -9,7 +9,8 @@
 //! refused. The same goes for the commands of lists and the like, in runs with collections or queues.
 
 use model::version::{COLLECTIONS, OLDEST, TRANSACTIONS};
-use raft::NodeId;
+use raft::{Member, NodeId};
+use replica::control::membership::info_of;
 
 use crate::faults::Fault;
 use crate::plan::Plan;
@@ -57,6 +58,16 @@ impl World {
         self.homes.get(&id).map_or_else(of_all, |host| self.hosts[*host].newest)
     }
 
+    /// Like [`World::newest_of`], but finds a member that does not know its id yet by its address.
+    fn newest_of_member(&self, id: NodeId, member: &Member) -> u32 {
+        if self.homes.contains_key(&id) {
+            return self.newest_of(id);
+        }
+        let peer = info_of(&member.info).map(|info| info.peer);
+        let host = self.hosts.iter().find(|host| peer == Some(host.member_info().peer));
+        host.map_or_else(|| self.newest_of(id), |host| host.newest)
+    }
+
     /// Whether servers begin with the older program in this run.
     pub(crate) fn upgrades(&self) -> bool {
         self.allowed_ever.and(self.plan.faults).has(Fault::Upgrade)
@@ -78,8 +89,8 @@ impl World {
             return;
         };
         let version = driver.local.version();
-        let mut members = driver.node().membership().members.keys();
-        if let Some(id) = members.find(|id| self.newest_of(**id) < version) {
+        let mut members = driver.node().membership().members.iter();
+        if let Some((id, _)) = members.find(|(id, it)| self.newest_of_member(**id, it) < version) {
             let what = format!("h{host} writes version {version}, which {id} cannot read");
             self.fail("every member can read what the leader writes", what);
         } else if version > self.plan.older_version() {
