@@ -471,6 +471,11 @@ fn draw_ends(seed: u64, drawn: &WorkPlan) -> WorkPlan {
         memory_bytes: memory.chance(167).then(|| memory.between(300, 4_000)),
         ..*drawn
     };
+    // Many locks, expiries and later flushes: after a failover, one entry's clock passes several.
+    if Rng::new(seed, 520).chance(60) {
+        let work = WorkPlan { mortals: 16, clear_permille: 60, flushes_later: true, ..work };
+        return WorkPlan { clients: 4, think: 30 * MS, pipeline: 1, read_permille: 200, ..work };
+    }
     // Many reads and few writes: items reach their deadlines, and no write moves the clock then.
     match Rng::new(seed, 53).chance(120) {
         true => WorkPlan { clients: 5, mortals: 8, think: 20 * MS, read_permille: 970, ..work },
