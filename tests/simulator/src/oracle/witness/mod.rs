@@ -341,6 +341,7 @@ impl Replay<'_> {
     }
 
     /// Finds the write for an entry without a number: of those under way, the one that ends first.
+    /// An entry may be applied long after it was written. Writes called since then do not count.
     fn match_nameless(
         &mut self,
         operation: &Operation<&[u8]>,
@@ -350,7 +351,8 @@ impl Replay<'_> {
         let waiting = self.nameless.get_mut(&form_of(operation))?;
         let fits = |at: &usize| {
             let op = &self.history.ops[waiting[*at] as usize];
-            op.call < moment && op.ret.is_none_or(|ret| ret > moment)
+            let is_in_time = self.history.has_wrong_clocks || true_ms(op.at) <= self.clock_ms;
+            is_in_time && op.call < moment && op.ret.is_none_or(|ret| ret > moment)
         };
         let mut fitting = (0..waiting.len()).filter(fits);
         let (first, second) = (fitting.next()?, fitting.next());
