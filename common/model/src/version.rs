@@ -35,7 +35,7 @@ use serde::{Deserialize, Serialize};
 pub const OLDEST: u32 = 1;
 
 /// The newest version that this program speaks.
-pub const NEWEST: u32 = 7;
+pub const NEWEST: u32 = 8;
 
 /// The first version with transactions, databases and hashes.
 pub const TRANSACTIONS: u32 = 3;

@@ -12,6 +12,7 @@
 //!              bit 5, with bits 1, 3 and 4: the entry has format 5
 //!              bit 6, with bits 1 and 3 to 5: the entry has format 6
 //!              bits 1 and 4 to 6, without bit 3: the entry has format 7
+//!              bits 1, 5 and 6, without bits 3 and 4: the entry has format 8
 //! reads      39 length:u32 key, at least one; only before an operation, from format 4 on
 //! action     an operation as in common/model/src/operation, or one of the cluster's own:
 //! check      32 algorithm:u8
@@ -215,7 +216,7 @@ const OFFSET: u8 = 4;
 /// The bits of a stamp's kind for each format version, from 0 on. The last is for the extra version
 /// that a debug build speaks when it rehearses an upgrade.
 const FORMATS: [u8; NEWEST as usize + 2] =
-    [0, 0, 0x02, 0x0a, 0x1a, 0x3a, 0x7a, 0x72, 0x72 | REHEARSED];
+    [0, 0, 0x02, 0x0a, 0x1a, 0x3a, 0x7a, 0x72, 0x62, 0x62 | REHEARSED];
 
 const CHECK: u8 = 32;
 const VERDICT: u8 = 33;
@@ -624,7 +625,7 @@ mod tests {
 
     #[test]
     fn each_format_keeps_its_bits_and_others_are_refused() {
-        let kinds = [0x00, 0x02, 0x0a, 0x1a, 0x3a, 0x7a, 0x72];
+        let kinds = [0x00, 0x02, 0x0a, 0x1a, 0x3a, 0x7a, 0x72, 0x62];
         for (version, kind) in (1..).zip(kinds) {
             let command = Command::new(Stamp { version, ..Stamp::from(7) }, None, Action::Clock);
             let mut bytes = Vec::new();
