@@ -4,6 +4,7 @@
 
 mod format5;
 mod format6;
+mod format7;
 mod replies;
 mod stored;
 

@@ -169,6 +169,16 @@ fn the_options_of_c563f25f() {
 }
 
 #[test]
+fn the_lines_of_ff031cad() {
+    play("ff031cad/lines.txt");
+}
+
+#[test]
+fn the_options_of_ff031cad() {
+    play("ff031cad/options.txt");
+}
+
+#[test]
 fn a_step_fails_for_another_code_or_a_missing_line() {
     let home = Background::new();
     let passes = |script: &str| run(&steps(script)[0], &home).is_ok();

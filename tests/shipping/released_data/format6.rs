@@ -3,9 +3,8 @@
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
-use support::cluster::PATIENCE;
+use support::releases;
 use support::stock::VALKEY;
-use support::{eventually, releases};
 
 use super::stored::Stored;
 
@@ -47,20 +46,6 @@ fn assert_cluster(stored: &Stored, expected: &Value, parts: &[&str]) {
     assert!(reply.starts_with(b"-NOAUTH"), "{}", reply.escape_ascii());
 }
 
-fn assert_roles(stored: &Stored, expected: &Value, dir: &str) {
-    eventually("the servers have their roles", PATIENCE, || {
-        let printed = stored.types(&format!("store status --json --dir {dir}")).expect(0).out;
-        let status: Value = serde_json::from_str(&printed).unwrap();
-        let role = |server: &Value| match server["standby"].as_bool() {
-            Some(true) => "standby".into(),
-            _ => server["vote"].clone(),
-        };
-        let servers = status["servers"].as_object().unwrap().iter();
-        let roles = Value::from_iter(servers.map(|(name, server)| (name, role(server))));
-        if roles == expected["roles"] { Ok(()) } else { Err(roles.to_string()) }
-    });
-}
-
 #[test]
 fn a_folder_opens_with_its_roles_and_takes_further_writes() {
     each_release(|stored, expected| {
@@ -68,7 +53,7 @@ fn a_folder_opens_with_its_roles_and_takes_further_writes() {
         // The second start reads what the first one has written.
         for parts in [OF_CLUSTER, &["written"]] {
             stored.types(&format!("store verify {dir} && store up --dir {dir} -s lb")).expect(0);
-            assert_roles(stored, expected, dir);
+            stored.assert_roles(expected, dir);
             for port in 7001..=7004 {
                 stored.assert_replies_at(port, LOGIN, &expected[parts[0]]);
             }

@@ -176,6 +176,26 @@ impl Stored {
         }
     }
 
+    /// The output of `store status --json` for the data directory `dir`.
+    pub(super) fn status(&self, dir: &str) -> Result<Value, String> {
+        let printed = self.types(&format!("store status --json --dir {dir}"));
+        serde_json::from_str(&printed.out).map_err(|_| printed.err)
+    }
+
+    /// Waits until the servers in `dir` are the voters and standbys that the part `roles` lists.
+    pub(super) fn assert_roles(&self, expected: &Value, dir: &str) {
+        let role = |server: &Value| match server["standby"].as_bool() {
+            Some(true) => "standby".into(),
+            _ => server["vote"].clone(),
+        };
+        eventually("the servers have their roles", PATIENCE, || {
+            let status = self.status(dir)?;
+            let servers = status["servers"].as_object().unwrap().iter();
+            let roles = Value::from_iter(servers.map(|(name, server)| (name, role(server))));
+            if roles == expected["roles"] { Ok(()) } else { Err(roles.to_string()) }
+        });
+    }
+
     /// The name and checksum of each file in `dirs`.
     pub(super) fn files(&self, dirs: &str) -> String {
         self.types(&format!("find {dirs} -type f -exec sha256sum {{}} + | sort")).expect(0).out

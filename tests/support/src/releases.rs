@@ -36,6 +36,7 @@ pub const ALL: &[Release] = &[
     Release { commit: "235719dd", version: "0.4.0", format: 4 },
     Release { commit: "72932c11", version: "0.5.0", format: 5 },
     Release { commit: "c563f25f", version: "0.6.0", format: 6 },
+    Release { commit: "ff031cad", version: "1.0.0", format: 7 },
 ];
 
 /// The releases that this program must work with in one cluster: all but the first.
