@@ -3,6 +3,10 @@
 //! In a record, names have underscores instead of dashes. Metadata, such as an option's origin, is
 //! stored beside the options as *notes*, whose names have a dot. Each release skips the names that
 //! it does not know.
+//!
+//! A release does not skip a *value* that it does not know: it refuses to start. While a rollback is
+//! possible, a server therefore records such a value under a new name, and a substitute under the
+//! option's own name. See [`Record::readable_in`].
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -12,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::Config;
 use crate::error::Result;
 use crate::key::{Definition, Key, NodeKind, Origin, Scope};
-use crate::options::{ALL, LOG_FORMAT};
+use crate::options::{ALL, EVICT, LOG_FORMAT};
 use crate::values::LogFormat;
 
 const FILE_PATH: &str = "config.path";
@@ -28,6 +32,13 @@ pub struct Record(BTreeMap<String, String>);
 
 fn field(name: &str) -> String {
     name.replace('-', "_")
+}
+
+/// The field that holds an option's value when the option's own field holds a substitute. The name
+/// has no dot, because earlier releases keep unknown notes but drop unknown options. So the field
+/// cannot override a value that the user gives to an earlier release after a rollback.
+fn exact_field(name: &str) -> String {
+    format!("exact_{}", field(name))
 }
 
 fn origin_note(name: &str) -> String {
@@ -48,6 +59,26 @@ impl Record {
         }
         record.note(JSON_LOG, config.get(LOG_FORMAT) == LogFormat::Json);
         record
+    }
+
+    /// Returns a record with which every release that speaks the cluster's `format` can start.
+    ///
+    /// Earlier releases read the nearest value that they support, and this program still reads the
+    /// original one. When an option gains a value that a release would refuse, substitute it here.
+    #[must_use]
+    pub fn readable_in(mut self, format: u32) -> Record {
+        if let Some(policy) = self.given(EVICT)
+            && policy.in_format(format) != policy
+        {
+            self.substitute(&EVICT, policy.in_format(format).to_string());
+        }
+        self
+    }
+
+    fn substitute(&mut self, option: &Definition, substitute: String) {
+        if let Some(exact) = self.0.insert(field(option.name), substitute) {
+            self.0.entry(exact_field(option.name)).or_insert(exact);
+        }
     }
 
     /// All that another process needs to start a node with these options.
@@ -128,7 +159,8 @@ impl Record {
     }
 
     pub(crate) fn text(&self, option: &Definition) -> Option<&str> {
-        self.0.get(&field(option.name)).map(String::as_str)
+        let exact = self.0.get(&exact_field(option.name));
+        exact.or_else(|| self.0.get(&field(option.name))).map(String::as_str)
     }
 
     /// Where an option's value came from. `None` if the option was not given. For an address, only
@@ -144,5 +176,25 @@ impl Record {
 
     pub(crate) fn shares_file(&self) -> bool {
         self.0.contains_key(SHARES_FILE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::settings::EvictionPolicy;
+    use model::version::{ALL_POLICIES, NEWEST};
+
+    use super::*;
+
+    #[test]
+    fn newer_policy_is_substituted_only_while_an_earlier_release_may_read_it() {
+        let fields = [("evict", "allkeys-lfu"), ("memory_limit", "64")];
+        let record = Record(fields.map(|(name, value)| (name.into(), value.into())).into());
+        assert_eq!(record.clone().readable_in(NEWEST), record);
+
+        let readable = record.readable_in(ALL_POLICIES - 1);
+        assert_eq!(readable.0["evict"], "lru");
+        assert_eq!(readable.given(EVICT), Some(EvictionPolicy::Lfu));
+        assert_eq!(readable.clone().readable_in(ALL_POLICIES - 1), readable);
     }
 }

@@ -11,6 +11,7 @@ mod older_releases;
 mod polls;
 mod redis_writer;
 mod restarts;
+mod rollback;
 mod standbys;
 mod users;
 

@@ -8,6 +8,7 @@ use client::lbs;
 use config::options::*;
 use config::values::LB_SERVER_PORT;
 use config::{Config, NodeKind, Record};
+use model::version::OLDEST;
 use server::config::{Progress, ServerConfig};
 use tracing::warn;
 
@@ -178,6 +179,7 @@ pub(super) fn serve(
         placement: placement.clone(),
         plan,
         serving: None,
+        format: OLDEST,
         recorded: None,
         lock,
     };
@@ -220,6 +222,9 @@ struct Recorder {
     placement: Placement,
     plan: Plan,
     serving: Option<(SocketAddr, SocketAddr)>,
+    /// The newest format that the cluster is known to have reached. A rollback to any release that
+    /// speaks this format must be able to read the settings.
+    format: u32,
     /// The settings in the directory, if this start has written them.
     recorded: Option<ServerSettings>,
     /// The command lock. Released once the server has claimed its name and bound its ports.
@@ -229,9 +234,10 @@ struct Recorder {
 impl Recorder {
     fn note(&mut self, progress: &Progress) {
         match progress {
-            Progress::Serving { client, peer, .. } => {
+            Progress::Serving { client, peer, format, .. } => {
                 // `Serving` is reported again once a cluster has accepted the server.
                 self.serving = Some((*client, *peer));
+                self.format = *format;
                 self.placement.serves(&self.node);
                 self.record(self.recorded.as_ref().is_some_and(|settings| settings.registered));
                 self.lock = None;
@@ -244,7 +250,10 @@ impl Recorder {
                 }
                 self.record(true);
             }
-            Progress::Voter { .. } | Progress::Standby { .. } => self.record(true),
+            Progress::Voter { format, .. } | Progress::Standby { format, .. } => {
+                self.format = *format;
+                self.record(true);
+            }
             Progress::Removed => {
                 if let Err(error) = self.node.record_removed() {
                     warn!("`store up` will start it again: {error}");
@@ -265,7 +274,7 @@ impl Recorder {
             return;
         }
         let settings = ServerSettings {
-            options: Record::of_node(&self.plan.options, NodeKind::Server),
+            options: Record::of_node(&self.plan.options, NodeKind::Server).readable_in(self.format),
             registered: accepted,
             ..ServerSettings::new(client, peer, self.plan.lbs.clone())
         };
@@ -296,6 +305,7 @@ mod tests {
             placement: Placement::OwnProcess,
             plan,
             serving: None,
+            format: OLDEST,
             recorded: None,
             lock: None,
         }
@@ -307,7 +317,7 @@ mod tests {
 
     fn serving(port: u16) -> Progress {
         let (client, peer) = (SocketAddr::new(LOOPBACK, port), SocketAddr::new(LOOPBACK, port));
-        Progress::Serving { client, peer, replayed: 0 }
+        Progress::Serving { client, peer, replayed: 0, format: OLDEST }
     }
 
     /// The recorded client port, and whether a load balancer has accepted the server.
@@ -351,7 +361,12 @@ mod tests {
         // Without a load balancer, acceptance by the server's peers is enough.
         let mut third = recorder(&node, true);
         third.note(&serving(3));
-        third.note(&Progress::Voter { id: ServerId(1), role: Role::Leader, replaces: vec![] });
+        third.note(&Progress::Voter {
+            id: ServerId(1),
+            role: Role::Leader,
+            replaces: vec![],
+            format: OLDEST,
+        });
         assert_eq!(recorded(&node), Some((3, true)));
     }
 }

@@ -150,7 +150,7 @@ impl Startup {
                 Progress::Syncing { applied, commit, snapshot } => {
                     bar.show(&name, applied, commit, snapshot);
                 }
-                Progress::Standby { id } => {
+                Progress::Standby { id, .. } => {
                     bar.clear();
                     self.is_member = true;
                     let after = began.elapsed().as_secs_f64();
@@ -158,7 +158,7 @@ impl Startup {
                         "{name} is a standby: server {id}, in sync after {after:.2} s."
                     ));
                 }
-                Progress::Voter { id, role, replaces } => {
+                Progress::Voter { id, role, replaces, .. } => {
                     bar.clear();
                     self.is_member = true;
                     let (role, after) = (role.name(), began.elapsed().as_secs_f64());
@@ -435,7 +435,8 @@ mod tests {
             member.note(&no(port, true));
         }
         assert!(member.until() >= began + PEERS && waits(&member) <= PEERS);
-        let vote = Progress::Voter { id: ServerId(1), role: Role::Follower, replaces: vec![] };
+        let vote =
+            Progress::Voter { id: ServerId(1), role: Role::Follower, replaces: vec![], format: 1 };
         member.note(&vote);
         assert!(member.is_accepted() && !member.is_registered());
         assert_eq!(waits(&member), Duration::ZERO);
@@ -445,7 +446,12 @@ mod tests {
     fn one_that_votes_waits_only_a_moment_for_load_balancers_that_are_away() {
         let began = Instant::now();
         let mut member = registrations(true);
-        member.note(&Progress::Voter { id: ServerId(1), role: Role::Leader, replaces: vec![] });
+        member.note(&Progress::Voter {
+            id: ServerId(1),
+            role: Role::Leader,
+            replaces: vec![],
+            format: 1,
+        });
         assert!(member.until() >= began + VOTES_ALREADY && waits(&member) <= VOTES_ALREADY);
         assert!(member.missing().contains("127.0.0.1:1"), "{}", member.missing());
     }

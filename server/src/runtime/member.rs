@@ -71,6 +71,7 @@ impl Member {
             client: resources.info.client,
             peer: resources.info.peer,
             replayed: disk.replayed,
+            format: replica.driver().keystore().stamp().version,
         });
         let mut devices =
             RealDevices::new(resources, cluster, NodeId(id.0), disk.log, replica.driver().saves())?;

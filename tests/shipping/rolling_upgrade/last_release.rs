@@ -2,7 +2,7 @@
 
 use support::releases::LAST;
 
-use super::{assert_builds, polls, restarts, upgrade};
+use super::{assert_builds, polls, restarts, rollback, upgrade};
 
 /// The gate runs this test first, so that no other one waits for the build.
 #[test]
@@ -28,4 +28,14 @@ fn its_nodes_are_restarted_with_this_program() {
 #[test]
 fn a_nearly_full_store_still_takes_writes() {
     restarts::take_writes_when_nearly_full(LAST);
+}
+
+#[test]
+fn rollback_works_after_any_option_or_setting() {
+    rollback::after_options(LAST);
+}
+
+#[test]
+fn rollback_works_after_any_directive() {
+    rollback::after_directives(LAST);
 }

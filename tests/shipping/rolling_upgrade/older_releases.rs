@@ -1,9 +1,9 @@
 //! Upgrades from the releases before the last one. `.ci/release` runs these tests.
 
-use model::version::COLLECTIONS;
+use model::version::{ACLS, COLLECTIONS};
 use support::releases::{OLDER, Release};
 
-use super::{assert_builds, polls, restarts, standbys, upgrade, users};
+use super::{assert_builds, polls, restarts, rollback, standbys, upgrade, users};
 
 /// The older releases. Each is printed, so that a failure names its release.
 fn releases() -> impl Iterator<Item = Release> {
@@ -49,4 +49,20 @@ fn a_standby_is_admitted_once_all_servers_are_upgraded() {
 #[test]
 fn an_upgrade_opens_no_way_around_certificates() {
     restarts::keep_the_plain_port_closed(Release::named("72932c11"));
+}
+
+#[test]
+fn rollback_works_after_any_option_or_setting() {
+    releases().filter(|it| it.format >= ACLS).for_each(rollback::after_options);
+}
+
+#[test]
+fn rollback_works_after_any_directive() {
+    releases().filter(|it| it.format >= ACLS).for_each(rollback::after_directives);
+}
+
+/// Releases after this one count the memory of keys differently.
+#[test]
+fn nearly_full_store_accepts_writes_after_the_upgrade() {
+    restarts::take_writes_when_nearly_full(Release::named("c563f25f"));
 }

@@ -100,15 +100,16 @@ impl Joining {
         };
         let commit = self.heard.max(needed.unwrap_or(0));
         let is_in_sync = needed.is_some() && applied >= commit;
+        let format = driver.keystore().stamp().version;
         if own.is_some_and(|own| own.voter) && is_in_sync {
             self.is_over = true;
             let mut replaces = std::mem::take(&mut self.replaces);
             replaces.retain(|old| members.iter().all(|member| member.id != *old));
-            return devices.tell(Progress::Voter { id, role, replaces });
+            return devices.tell(Progress::Voter { id, role, replaces, format });
         }
         if own.is_some_and(|own| own.info.standby) && is_in_sync {
             self.is_over = true;
-            return devices.tell(Progress::Standby { id });
+            return devices.tell(Progress::Standby { id, format });
         }
         if needed.is_some() || applied < commit {
             self.tell_progress(now, applied, commit, devices);

@@ -28,6 +28,9 @@ pub enum Progress {
         peer: SocketAddr,
         /// Entries that were replayed from the log-file.
         replayed: u64,
+        /// The format of the replayed data. Releases before format 8 do not report it.
+        #[serde(default)]
+        format: u32,
     },
     /// A load balancer has accepted the registration.
     Registered {
@@ -72,11 +75,17 @@ pub enum Progress {
         /// Members with this server's addresses, which it replaces. They can no longer be reached
         /// there.
         replaces: Vec<ServerId>,
+        /// The cluster's format. Releases before format 8 do not report it.
+        #[serde(default)]
+        format: u32,
     },
     /// The server is a standby, and has everything that the leader had committed. The start is over.
     Standby {
         /// The server's id.
         id: ServerId,
+        /// The cluster's format. Releases before format 8 do not report it.
+        #[serde(default)]
+        format: u32,
     },
     /// The disk is damaged. The other servers send what is missing.
     Repairing {
