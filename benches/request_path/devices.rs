@@ -18,7 +18,7 @@ use replica::control::{
     BackupStore, CheckpointStore, ClientPort, Leader, Links, LoadBalancers, LogStore, Monitor,
     Peers, ProcessorUse, ServerFolder, SnapshotStore, Threads, Wrote,
 };
-use replica::requests::{Driver, ForwardId, Forwarder, Task};
+use replica::requests::{Driver, DumpState, ForwardId, Forwarder, Task};
 use state::command::Payload;
 use state::keystore::{Frozen, Keystore};
 use storage::log_file::LogFile;
@@ -128,7 +128,7 @@ impl LogStore for Memory {
 }
 
 impl CheckpointStore for Memory {
-    fn write_checkpoint(&mut self, _: Frozen, _: SnapshotMeta) {}
+    fn write_checkpoint(&mut self, _: Frozen, _: SnapshotMeta, _: Option<DumpState>) {}
     fn hurry_checkpoint(&mut self) {}
 }
 

@@ -37,6 +37,7 @@ mod reads;
 mod redis_process;
 mod resp;
 mod restarts;
+mod saves;
 mod security;
 mod settings;
 mod shell;

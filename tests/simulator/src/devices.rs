@@ -16,7 +16,7 @@ use replica::control::{
     BackupStore, CheckpointStore, ClientPort, Leader, Links, LoadBalancers, LogStore, Monitor,
     Peers, ProcessorUse, ServerFolder, SnapshotStore, Threads,
 };
-use replica::requests::{Driver, ForwardId, Forwarder, Node, Task};
+use replica::requests::{Driver, DumpState, ForwardId, Forwarder, Node, Task};
 use state::command::Payload;
 use state::keystore::{Frozen, Keystore};
 
@@ -189,7 +189,7 @@ impl LogStore for VirtualDevices<'_> {
 }
 
 impl CheckpointStore for VirtualDevices<'_> {
-    fn write_checkpoint(&mut self, state: Frozen, meta: SnapshotMeta) {
+    fn write_checkpoint(&mut self, state: Frozen, meta: SnapshotMeta, _: Option<DumpState>) {
         if let Err(violation) = self.ports.reasons.check() {
             self.out.watch.fail(violation);
         }

@@ -283,7 +283,7 @@ impl Request {
             Request::Transaction(transaction) => {
                 transaction.form == ReplyForm::Packed
                     || (transaction.needs().any_key
-                        && (transaction.lists_keys() || transaction.saves()))
+                        && (transaction.lists_keys() || transaction.save_mode().is_some()))
                     || transaction.is_standalone()
                     || transaction.may_block()
             }

@@ -90,6 +90,15 @@ pub enum ReplyForm {
     Resp3,
 }
 
+/// Whether a client waits until its save is on the disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SaveMode {
+    /// `SAVE`, which waits.
+    Foreground,
+    /// `BGSAVE`, which gets its reply as soon as the state is frozen.
+    Background,
+}
+
 /// What the commands of a transaction need.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Needs {
@@ -385,16 +394,24 @@ impl Transaction {
         self.needs.any_key && !self.needs.entry && self.single("keys").is_some_and(is_valid)
     }
 
-    /// Whether it is a single `SAVE` of a client that may send that. It waits for a checkpoint.
+    /// The kind of save, if this is a single valid `SAVE` or `BGSAVE` of a client that may send one.
+    /// Such a command has a batch of its own, so that the saved state has all earlier commands of
+    /// its pipeline and no later one.
     #[inline]
-    pub fn saves(&self) -> bool {
-        self.needs.any_key && self.is_permitted_save()
+    pub fn save_mode(&self) -> Option<SaveMode> {
+        if self.needs.any_key { self.permitted_save_mode() } else { None }
     }
 
-    fn is_permitted_save(&self) -> bool {
-        !self.needs.entry
-            && self.single("save").is_some_and(|words| words.len() == 1)
-            && !self.scope.is_confined()
+    fn permitted_save_mode(&self) -> Option<SaveMode> {
+        if self.needs.entry || self.scope.is_confined() {
+            return None;
+        }
+        if self.single("save").is_some_and(|words| words.len() == 1) {
+            return Some(SaveMode::Foreground);
+        }
+        let words = self.single("bgsave").filter(|words| words.len() <= 2)?;
+        let is_valid = words.skip(1).all(|option| option.eq_ignore_ascii_case(b"schedule"));
+        is_valid.then_some(SaveMode::Background)
     }
 
     /// Whether it is a read that is served outside the table of commands, in a batch of its own: a

@@ -18,7 +18,7 @@ use transport::{Lane, PathStats};
 
 use super::DiskSpace;
 use super::progress::{Arriving, Progress};
-use crate::requests::{Driver, ForwardId, Forwarder, Node, Task};
+use crate::requests::{Driver, DumpState, ForwardId, Forwarder, Node, Task};
 
 #[cfg(doc)]
 use super::{CHUNK_BYTES, Input};
@@ -162,8 +162,8 @@ pub trait LogStore {
 
 /// The writer of the keystore-file.
 pub trait CheckpointStore {
-    /// Writes a checkpoint; [`Input::Checkpointed`] follows.
-    fn write_checkpoint(&mut self, state: Frozen, meta: SnapshotMeta);
+    /// Writes `dump` as Redis's snapshot, and then a checkpoint; [`Input::Checkpointed`] follows.
+    fn write_checkpoint(&mut self, state: Frozen, meta: SnapshotMeta, dump: Option<DumpState>);
 
     /// The checkpoint that is being written goes on at full speed.
     fn hurry_checkpoint(&mut self);

@@ -521,7 +521,7 @@ impl Replica {
         self.driver.process().counters.synced(took);
         self.files.write_errors.logged(now, &mut self.driver, &mut self.reporter, devices);
         self.driver.handle_synced(now, mark);
-        self.files.synced(now, &self.driver, devices);
+        self.files.synced(now, &mut self.driver, devices);
     }
 
     /// Regular work, several times a second.

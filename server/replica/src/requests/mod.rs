@@ -88,5 +88,6 @@ pub use local::cluster::{Roster, info_bytes, info_of};
 pub use local::integrity::{DigestReport, IntegrityFailure, IntegrityOptions};
 pub use local::telemetry::{ProcessInfo, Published};
 pub use local::{LocalState, Node, Now};
+pub use reads::saves::DumpState;
 pub use transactions::Thresholds;
 pub use transactions::task::{Ran, Task};

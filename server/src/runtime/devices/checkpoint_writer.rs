@@ -15,6 +15,7 @@ use std::time::Instant;
 use frontend::Counters;
 use raft::SnapshotMeta;
 use replica::control::Input;
+use replica::requests::DumpState;
 use state::keystore::Frozen;
 use storage::files::File;
 use storage::keystore_file::{self, CHECKPOINT_BYTES_PER_SECOND, Progress};
@@ -63,19 +64,23 @@ impl CheckpointWriter {
         self
     }
 
-    /// Writes a checkpoint; [`Input::Checkpointed`] follows.
-    pub(crate) fn write(&mut self, state: Frozen, meta: SnapshotMeta) {
+    /// Writes `dump` as Redis's snapshot, and then a checkpoint; [`Input::Checkpointed`] follows.
+    pub(crate) fn write(&mut self, state: Frozen, meta: SnapshotMeta, dump: Option<DumpState>) {
         let (path, inbox) = (self.path.clone(), Arc::clone(&self.inbox));
         let (counters, stops) = (Arc::clone(&self.counters), Arc::clone(&self.stops));
         self.hurries = Arc::default();
         let hurries = Arc::clone(&self.hurries);
-        let dump = self.dump.clone().filter(|it| it.is_wanted());
+        let dump_file = self.dump.clone().filter(|it| dump.is_some() || it.is_rewrite_pending());
         std::mem::take(&mut self.has_successor).store(true, Ordering::Relaxed);
         let has_successor = Arc::clone(&self.has_successor);
         let gauge = Arc::clone(&self.gauge);
         let write = move || {
             let _paused = gauge.measure_and_pause();
-            dump.iter().for_each(|it| it.write(&state, &stops));
+            match (dump_file, dump) {
+                (Some(file), Some(dump)) => file.write(&dump, &stops),
+                (Some(file), None) => file.renew_guard(),
+                (None, _) => {}
+            }
             let mut at_rate = keystore_file::at_rate(CHECKPOINT_BYTES_PER_SECOND);
             let mut pace = |progress: Progress| match () {
                 () if stops.load(Ordering::Relaxed) => Err(io::ErrorKind::Interrupted.into()),
@@ -151,7 +156,7 @@ mod tests {
         let path = dir.path().join("keystore-file");
         let inbox = Arc::<Inbox>::default();
         let mut writer = CheckpointWriter::new(path.clone(), Arc::clone(&inbox), Arc::default());
-        writer.write(Keystore::new(KeystoreLimits::default()).freeze(), empty());
+        writer.write(Keystore::new(KeystoreLimits::default()).freeze(), empty(), None);
         let began = Instant::now();
         while disk.calls(Kind::Write) == 0 {
             assert!(began.elapsed() < Duration::from_secs(60), "it begins");
@@ -168,7 +173,7 @@ mod tests {
         let path = dir.path().join("keystore-file");
         let counters = Arc::<Counters>::default();
         let mut writer = CheckpointWriter::new(path.clone(), Arc::default(), Arc::clone(&counters));
-        writer.write(Keystore::new(KeystoreLimits::default()).freeze(), empty());
+        writer.write(Keystore::new(KeystoreLimits::default()).freeze(), empty(), None);
         writer.thread.take().unwrap().join().unwrap();
         let written = counters.written_to_disk();
         let bytes = File::open(&path).unwrap().len().unwrap();

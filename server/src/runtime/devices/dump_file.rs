@@ -1,5 +1,5 @@
-//! The `dump.rdb` of a server that has replaced a Redis. The leader writes it with each checkpoint
-//! that a client or a save point asks for.
+//! The `dump.rdb` of a server that has replaced a Redis. The leader writes it for `SAVE`, `BGSAVE`
+//! and save points, just before a checkpoint.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
@@ -11,7 +11,7 @@ use base::os::time::unix_ms;
 use cluster::ids::ClusterId;
 use model::commands::draft::{DumpStatus, Saves};
 use replica::control::DiskSpace;
-use state::keystore::Frozen;
+use replica::requests::DumpState;
 use tools::backup::redis_files::{Ledger, Saver, guard_aof, outdate};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -34,6 +34,8 @@ struct LastSave {
     /// Whether this process has written the file. Until then the file may lack any number of
     /// writes.
     is_written: bool,
+    /// Whether `LASTSAVE` has skipped the last written file, because another save was waiting.
+    is_unannounced: bool,
     /// Whether there was no snapshot at startup, so that a Redis would begin empty.
     is_missing: bool,
 }
@@ -69,6 +71,7 @@ impl DumpFile {
                 tried_at_s: now_s,
                 writes: 0,
                 is_written: false,
+                is_unannounced: false,
                 is_missing,
             }),
         });
@@ -77,15 +80,25 @@ impl DumpFile {
         Ok(Some(this))
     }
 
-    /// Whether the checkpoint that begins now must also write `dump.rdb`.
-    pub(super) fn is_wanted(&self) -> bool {
+    /// Whether the checkpoint that begins now was requested, so that `INFO` shows it as a rewrite of
+    /// the AOF.
+    pub(super) fn is_rewrite_pending(&self) -> bool {
         self.saves.is_pending()
     }
 
+    /// Puts the guard in the place of the AOF, if it is missing. After `CONFIG SET appendonly yes`,
+    /// the guard must be there before `INFO` shows the end of the rewrite.
+    pub(super) fn renew_guard(&self) {
+        let _last = locked(&self.last);
+        if let Err(error) = self.ledger().and_then(|mut ledger| self.keep_guard(&mut ledger)) {
+            tracing::warn!("a Redis would find stale files after a kill: {error:#}");
+        }
+    }
+
     /// Writes `dump.rdb`, unless it would take the space that checkpoints need.
-    pub(super) fn write(&self, state: &Frozen, stops: &AtomicBool) {
+    pub(super) fn write(&self, dump: &DumpState, stops: &AtomicBool) {
         let mut last = locked(&self.last);
-        let writes = self.status(|it| it.writes);
+        let state = &dump.frozen;
         let result = self.ledger().and_then(|mut ledger| {
             self.keep_guard(&mut ledger)?;
             let needed_bytes = DiskSpace::needed_for(state.position().sum.memory_bytes);
@@ -101,13 +114,19 @@ impl DumpFile {
         });
         let error = result.err().map(|it| format!("{it:#}").replace(char::is_control, " "));
         last.tried_at_s = unix_ms() / 1000;
+        last.is_missing = false;
         self.status(|it| it.error.clone_from(&error));
         if let Some(error) = &error {
             tracing::error!(error, "the snapshot for Redis was not written");
         } else {
-            last.writes = writes;
+            last.writes = dump.writes;
             last.is_written = true;
-            self.status(|it| it.saved_at_s = last.tried_at_s);
+            // A client that sent `BGSAVE` meanwhile may take a new `LASTSAVE` as the end of its own
+            // save. Never skip two saves in a row, or constant saves would stop the time.
+            last.is_unannounced = self.saves.has_queued_save() && !last.is_unannounced;
+            if !last.is_unannounced {
+                self.status(|it| it.saved_at_s = last.tried_at_s);
+            }
             self.saves.end_dump();
         }
     }
@@ -140,8 +159,8 @@ impl DumpFile {
         let save = self.status(|it| it.save.clone());
         let points = ledger.save_points(save.as_deref());
         let is_due = points.iter().any(|it| seconds >= it.seconds && writes >= it.writes);
-        if (is_due || std::mem::take(&mut last.is_missing)) && !self.saves.is_pending() {
-            self.saves.request();
+        if (is_due || last.is_missing) && !self.saves.is_saving() {
+            self.saves.request_save();
         }
         self.keep_guard(&mut ledger)
     }

@@ -28,7 +28,7 @@ use replica::control::{
     BackupStore, CheckpointStore, ClientPort, DiskSpace, Input, Leader, Links, LoadBalancers,
     LogStore, Monitor, Peers, ProcessorUse, ServerFolder, SnapshotStore, Threads, Wrote,
 };
-use replica::requests::{Driver, ForwardId, Forwarder, Task};
+use replica::requests::{Driver, DumpState, ForwardId, Forwarder, Task};
 use state::command::Payload;
 use state::keystore::{Frozen, Keystore};
 use storage::log_file::{LogFile, LogReader, LogUsage};
@@ -323,9 +323,9 @@ impl LogStore for RealDevices {
 }
 
 impl CheckpointStore for RealDevices {
-    fn write_checkpoint(&mut self, state: Frozen, meta: SnapshotMeta) {
+    fn write_checkpoint(&mut self, state: Frozen, meta: SnapshotMeta, dump: Option<DumpState>) {
         if let Some(files) = &mut self.files {
-            files.checkpoints.write(state, meta);
+            files.checkpoints.write(state, meta, dump);
         }
     }
 

@@ -330,12 +330,16 @@ pub struct Saves(Arc<Numbers>);
 struct Numbers {
     wanted: AtomicU64,
     awaited: AtomicU64,
+    /// The number of the last checkpoint that was requested for a save.
+    save: AtomicU64,
     /// The number of the last checkpoint whose state is in the RDB file.
     dumped: AtomicU64,
     rewrite: AtomicU64,
     begun: AtomicU64,
     ended: AtomicU64,
     written: AtomicU64,
+    /// The count of saves that transactions have scheduled, and that have no number yet.
+    scheduled: AtomicU64,
     dump: Mutex<Option<DumpStatus>>,
     is_memory_only: AtomicBool,
     /// The server's count of changes at the checkpoint that began last, and at the last save.
@@ -401,11 +405,39 @@ impl Saves {
         number
     }
 
-    /// Requests a checkpoint for which a client waits, so it is written at full speed.
-    pub fn request_now(&self) -> u64 {
+    /// Requests a save: a checkpoint, and before it the RDB file if the server keeps one. Returns
+    /// the checkpoint's number.
+    pub fn request_save(&self) -> u64 {
         let number = self.request();
-        self.0.awaited.fetch_max(number, Relaxed);
+        self.0.save.fetch_max(number, Relaxed);
         number
+    }
+
+    /// Schedules a save from within a transaction. The server requests the save once it has applied
+    /// the transaction's effects, and then calls [`Saves::end_scheduled`].
+    pub fn schedule(&self) {
+        self.0.scheduled.fetch_add(1, Relaxed);
+    }
+
+    /// The count of scheduled saves that the server has not requested yet.
+    #[inline]
+    pub fn scheduled(&self) -> u64 {
+        self.0.scheduled.load(Relaxed)
+    }
+
+    /// Records that one requested save covers `count` scheduled ones.
+    pub fn end_scheduled(&self, count: u64) {
+        self.0.scheduled.fetch_sub(count, Relaxed);
+    }
+
+    /// Whether a save was requested since the last checkpoint began.
+    pub fn has_queued_save(&self) -> bool {
+        self.0.save.load(Relaxed) > self.0.begun.load(Relaxed)
+    }
+
+    /// Records that a client waits for checkpoint `number`, so it is written at full speed.
+    pub fn note_awaited(&self, number: u64) {
+        self.0.awaited.fetch_max(number, Relaxed);
     }
 
     /// Whether a client waits for a checkpoint.
@@ -471,8 +503,8 @@ impl Saves {
         self.0.ended.load(Relaxed).saturating_sub(self.0.written.load(Relaxed))
     }
 
-    /// Records that the server has frozen its state for a checkpoint, with `changes` as its count
-    /// of changes.
+    /// Records that the server has frozen its state for a checkpoint. `changes` is its count of
+    /// changes in the state that is saved.
     pub fn begin(&self, changes: u64) {
         self.0.begun_changes.store(changes, Relaxed);
         self.0.begun.fetch_add(1, Relaxed);
@@ -504,7 +536,7 @@ impl Saves {
 
     /// Whether a save has yet to end.
     pub fn is_saving(&self) -> bool {
-        self.outcome_of_save(self.0.wanted.load(Relaxed)).is_none()
+        self.scheduled() > 0 || self.outcome_of_save(self.0.save.load(Relaxed)).is_none()
     }
 
     fn count_save(&self) {

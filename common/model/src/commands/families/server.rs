@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::commands::arguments::{check_timeout, integer, is, number};
-use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::draft::{Answer, Draft, Reply, Saves};
 use crate::commands::errors::{MEMORY_ONLY, NO_PERMISSION, NOT_IN_A_TRANSACTION, SYNTAX_ERROR};
 use crate::commands::spec::{
     ANY_KEY, AT_LEADER, FAST, FORMAT_3, FULL_RIGHTS, NO_KEY, NO_SCRIPT, READ_ONLY, Spec, Verb,
@@ -42,26 +42,30 @@ fn role(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Ok(Reply::Array(vec![Reply::bulk("master"), offset, Reply::Array(Vec::new())]))
 }
 
-/// A rule cannot wait. So a server [answers](crate::transaction::Transaction::saves) each `SAVE` that
+/// A rule cannot wait. So a server [answers](crate::transaction::Transaction::save_mode) each `SAVE` that
 /// is not refused here.
 fn save(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Err(if draft.scope().is_read_only { NO_PERMISSION } else { NOT_IN_A_TRANSACTION })
 }
 
-/// It always acts as with `SCHEDULE`: a checkpoint under way may lack the newest writes.
+/// The server [answers](crate::transaction::Transaction::save_mode) a `BGSAVE` that is alone in its
+/// batch. This rule runs for one in a transaction, whose effects are not applied yet. As in Redis,
+/// that only schedules the save.
 fn bgsave(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     if words.len() > 2 || words.get(1).is_some_and(|option| !is(option, "schedule")) {
         return Err(SYNTAX_ERROR);
     }
-    request_checkpoint(draft, "Background saving started")
+    permitted_saves(draft)?.schedule();
+    Ok(Reply::status("Background saving scheduled"))
 }
 
 fn bgrewriteaof(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
-    request_checkpoint(draft, "Background append only file rewriting started")
-        .inspect(|_| draft.facts().saves.request_rewrite())
+    permitted_saves(draft)?.request_rewrite();
+    Ok(Reply::status("Background append only file rewriting started"))
 }
 
-fn request_checkpoint(draft: &Draft<'_>, status: &'static str) -> Answer {
+/// The server's saves, or the error for a client or a server that cannot request any.
+fn permitted_saves(draft: &Draft<'_>) -> Result<Saves, Reply> {
     if draft.scope().is_read_only {
         return Err(NO_PERMISSION);
     }
@@ -69,8 +73,7 @@ fn request_checkpoint(draft: &Draft<'_>, status: &'static str) -> Answer {
     if saves.is_memory_only() {
         return Err(MEMORY_ONLY);
     }
-    saves.request();
-    Ok(Reply::status(status))
+    Ok(saves)
 }
 
 fn lastsave(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {

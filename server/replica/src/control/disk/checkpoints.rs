@@ -9,7 +9,7 @@ use storage::keystore_file::WriteError;
 use super::log::Log;
 use super::space::{DiskSpace, LEAST_BYTES, Space};
 use crate::control::{CheckpointStore, Found, elapsed};
-use crate::requests::{Driver, Now};
+use crate::requests::{Driver, DumpState, Now};
 
 /// The pause after a checkpoint that could not be written.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(10);
@@ -34,6 +34,8 @@ pub(crate) struct Checkpoints {
     newest: Index,
     /// The state of the next checkpoint, until the log on this disk reaches it.
     frozen: Option<(Frozen, SnapshotMeta)>,
+    /// The state of Redis's snapshot, if that is written before the next checkpoint.
+    dump: Option<DumpState>,
     is_writing: bool,
     /// Write a checkpoint even without new entries, because the newest one, or the log before it,
     /// is damaged.
@@ -64,6 +66,7 @@ impl Checkpoints {
         Checkpoints {
             newest: found.checkpoint,
             frozen: None,
+            dump: None,
             is_writing: false,
             renew: found.checkpoint_lost,
             no_tail: false,
@@ -99,7 +102,7 @@ impl Checkpoints {
     pub(crate) fn consider(
         &mut self,
         now: Now,
-        driver: &Driver,
+        driver: &mut Driver,
         log: &mut Log,
         devices: &mut impl CheckpointStore,
     ) {
@@ -112,14 +115,19 @@ impl Checkpoints {
         }
         self.began.get_or_insert(now.mono_us);
         if self.frozen.is_none() && self.is_due(now, driver, log) {
-            self.frozen = freeze(driver).inspect(|_| driver.saves().begin(driver.changes()));
+            self.frozen = freeze(driver);
+            if self.frozen.is_some() {
+                // The arrival of a peer's snapshot may have dropped the checkpoint of an earlier save.
+                self.dump = driver.take_dump_state().or(self.dump.take());
+                driver.saves().begin(self.dump.as_ref().map_or(driver.changes(), |it| it.changes));
+            }
         }
         if let Some((state, meta)) = self.frozen.take_if(|(_, meta)| is_durable(driver, meta)) {
             (self.is_writing, self.began) = (true, Some(now.mono_us));
             (self.renew, self.delay_bytes) = (false, 0);
             log.begin_checkpoint(self.space(driver).during_checkpoint());
             self.data_bytes = driver.keystore().memory_bytes();
-            devices.write_checkpoint(self.fitted(state, driver), meta);
+            devices.write_checkpoint(self.fitted(state, driver), meta, self.dump.take());
         }
     }
 

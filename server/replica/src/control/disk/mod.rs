@@ -104,7 +104,7 @@ impl Files {
     pub(super) fn tick_checkpoints(
         &mut self,
         now: Now,
-        driver: &Driver,
+        driver: &mut Driver,
         devices: &mut impl CheckpointStore,
     ) {
         if driver.saves().is_memory_only() {
@@ -112,13 +112,19 @@ impl Files {
         }
         self.checkpoints.consider(now, driver, &mut self.log, devices);
         let lags = self.checkpoints.lags_behind(&self.log, driver);
-        if lags || driver.saves().is_awaited() || driver.node().is_installing() {
+        let is_awaited = driver.saves().is_awaited() || driver.holds_dump_state();
+        if lags || is_awaited || driver.node().is_installing() {
             devices.hurry_checkpoint();
         }
     }
 
     /// A batch is durable. On a small disk, the log may use up its room long before the next tick.
-    pub(super) fn synced(&mut self, now: Now, driver: &Driver, devices: &mut impl CheckpointStore) {
+    pub(super) fn synced(
+        &mut self,
+        now: Now,
+        driver: &mut Driver,
+        devices: &mut impl CheckpointStore,
+    ) {
         if self.checkpoints.is_urgent(driver, &self.log) {
             self.tick_checkpoints(now, driver, devices);
         }

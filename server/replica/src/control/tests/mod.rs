@@ -26,7 +26,7 @@ use super::membership::info_bytes;
 use super::network::wire;
 use super::*;
 use crate::control::progress::{Arriving, Progress};
-use crate::requests::{ForwardId, Node, ProcessInfo};
+use crate::requests::{DumpState, ForwardId, Node, ProcessInfo};
 
 const CLUSTER: ClusterId = ClusterId(7);
 const SECOND: Time = 1_000_000;
@@ -116,7 +116,7 @@ impl LogStore for Notes {
 }
 
 impl CheckpointStore for Notes {
-    fn write_checkpoint(&mut self, _: Frozen, meta: SnapshotMeta) {
+    fn write_checkpoint(&mut self, _: Frozen, meta: SnapshotMeta, _: Option<DumpState>) {
         self.checkpoints.push(meta.index);
     }
 

@@ -24,6 +24,7 @@ use super::local::telemetry::{ProcessInfo, Published};
 use super::local::{LocalState, Node, Now};
 use super::polls::Polls;
 use super::reads::Reads;
+use super::reads::saves::DumpState;
 use super::transactions::Executor;
 use super::transactions::in_doubt::InDoubt;
 use super::transactions::prune::Pruning;
@@ -166,6 +167,16 @@ impl Driver {
     /// The checkpoints that clients have asked for.
     pub fn saves(&self) -> &Saves {
         &self.local.telemetry.saves
+    }
+
+    /// Whether a save has frozen a state that waits for the next checkpoint.
+    pub(crate) fn holds_dump_state(&self) -> bool {
+        self.reads.saves.holds_state()
+    }
+
+    /// Takes the state for Redis's snapshot, if one is due with the checkpoint that begins now.
+    pub(crate) fn take_dump_state(&mut self) -> Option<DumpState> {
+        self.reads.saves.take_state(&self.local)
     }
 
     /// How many writes it has applied since its start.

@@ -18,7 +18,6 @@ use crate::requests::polls::is_first_watch;
 use crate::requests::polls::waiters::waiter_stage;
 use crate::requests::reads::answer::{answer_each, claim_stale};
 use crate::requests::reads::expiry::check_expiry;
-use crate::requests::reads::{await_checkpoint, is_save};
 use crate::requests::transactions::task::Ran;
 use crate::requests::writes::expiry::SWEPT_SLOTS;
 use crate::requests::writes::transactions::{LAST_MOMENT, Proposer};
@@ -252,8 +251,8 @@ impl Driver {
         let job = polls.take(now, local, job)?;
         let Some(mut job) = reads.lists.take(job) else { return Ok(()) };
         if job.has_transactions {
-            if is_save(&job) {
-                return Err(await_checkpoint(now, local, job));
+            if let Some(mode) = job.only_transaction().and_then(Transaction::save_mode) {
+                return Err(reads.saves.answer(now, local, mode, job));
             }
             if !executor.pacing.allows(now.mono_us, false) {
                 local.note_progress(now);

@@ -154,13 +154,14 @@ impl Driver {
         }
     }
 
-    /// Removes expired fields, drops dead ports, and settles pops in doubt. What is due during a long
-    /// write stays due.
+    /// Removes expired fields, requests scheduled saves, drops dead ports, and settles pops in doubt.
+    /// What is due during a long write stays due.
     #[inline]
     pub(super) fn propose_own_transactions(&mut self, now: Now) {
-        let Driver { local, executor, polls, pruning, in_doubt, .. } = self;
+        let Driver { local, executor, reads, polls, pruning, in_doubt, .. } = self;
         pruning.prune(now, local, executor);
         if !local.blocks_writes() {
+            reads.saves.request_scheduled(local);
             polls.channels.tick(now, local, executor);
             in_doubt.tick(now, local, executor);
         }

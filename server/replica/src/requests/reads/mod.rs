@@ -7,15 +7,13 @@ pub(super) mod answer;
 pub(super) mod expiry;
 mod lists;
 mod recalled;
+pub(super) mod saves;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::forward::Mandate;
-use model::commands::MEMORY_ONLY;
-use model::request::Request;
-use model::transaction::Reply;
 use protocol::Replies;
 use raft::{Index, Membership, Time};
 
@@ -27,6 +25,7 @@ use super::transactions::task::Ran;
 use expiry::Unapplied;
 use lists::Lists;
 use recalled::Recalled;
+use saves::PendingSaves;
 
 /// A follower that is still behind its read index after this time leaves the reads to the leader.
 const CATCH_UP_WITHIN: Duration = Duration::from_millis(250);
@@ -49,6 +48,7 @@ pub(super) struct Reads {
     pub(super) lists: Lists,
     pub(super) long: LongReads,
     pub(super) recalled: Recalled,
+    pub(super) saves: PendingSaves,
     /// When the keystore was last told the time for reads.
     timed_at: Time,
 }
@@ -291,44 +291,6 @@ impl Mandates {
             (node.shared_membership(), is_whole.then(|| Mandate::digest_of(&records)))
         });
         digest.filter(|_| membership.is_voter(node.id()))
-    }
-}
-
-// `SAVE`: a read that waits until this server has written a checkpoint.
-
-const NOT_WRITTEN: Reply = Reply::fixed_error(
-    "ERR the checkpoint could not be written: the leader's log says why. No data are lost",
-);
-
-/// Whether the batch is a `SAVE`.
-#[inline]
-pub(crate) fn is_save(job: &Job) -> bool {
-    matches!(&job.batch.requests[..], [Request::Transaction(only)] if only.saves())
-}
-
-/// Answers such a batch if its checkpoint has ended. Its read index must be applied.
-#[cold]
-pub(crate) fn await_checkpoint(now: Now, local: &mut LocalState, mut job: Box<Job>) -> Step {
-    let saves = &local.telemetry.saves;
-    if saves.is_memory_only() {
-        job.finish_with(&MEMORY_ONLY);
-        return Step::Done;
-    }
-    match saves.outcome_of_save(*job.checkpoint.get_or_insert_with(|| saves.request_now())) {
-        Some(is_written) => {
-            job.finish_with(&match saves.dump_error() {
-                Some(why) => Reply::error(format!("ERR {why}")),
-                None if is_written => Reply::OK,
-                None => NOT_WRITTEN,
-            });
-            Step::Done
-        }
-        // A server that stops does not complete its checkpoint.
-        None if local.obstacles.to_all().is_some() => Step::Route(job),
-        None => {
-            local.note_progress(now);
-            Step::AwaitTime(job)
-        }
     }
 }
 

@@ -1,0 +1,134 @@
+//! `SAVE` and `BGSAVE`: reads that freeze the keystore for Redis's snapshot.
+//!
+//! The snapshot is written just before the next checkpoint, which may have to wait for a running
+//! one. So the state is frozen when the command is answered, and kept here until then. If several
+//! saves wait, only the newest state is kept, as its snapshot would replace the others.
+
+use model::commands::MEMORY_ONLY;
+use model::transaction::{Reply, SaveMode};
+use raft::Index;
+use state::keystore::Frozen;
+
+use crate::requests::job::{Job, Step};
+use crate::requests::local::{LocalState, Now};
+
+const NOT_WRITTEN: Reply = Reply::fixed_error(
+    "ERR the checkpoint could not be written: the leader's log says why. No data are lost",
+);
+
+/// The state to write as Redis's snapshot.
+#[derive(Debug)]
+pub struct DumpState {
+    /// The frozen keystore.
+    pub frozen: Frozen,
+    /// The number of writes that this server had executed. Save points count from it.
+    pub writes: u64,
+    /// The number of writes that this server had applied, for `rdb_changes_since_last_save`.
+    pub changes: u64,
+}
+
+impl DumpState {
+    /// Freezes the keystore. `None` if this server keeps no snapshot for Redis.
+    fn capture(local: &LocalState) -> Option<Self> {
+        let telemetry = &local.telemetry;
+        let writes = telemetry.counts.writes();
+        telemetry.saves.dump().as_mut()?.writes = writes;
+        Some(DumpState { frozen: local.keystore.freeze(), writes, changes: telemetry.changes })
+    }
+}
+
+/// Saves that transactions have scheduled.
+#[derive(Clone, Copy)]
+struct Scheduled {
+    count: u64,
+    /// The effects of those transactions are at or before this log index.
+    through: Index,
+}
+
+/// The saves whose checkpoint has not begun yet.
+#[derive(Default)]
+pub(crate) struct PendingSaves {
+    state: Option<DumpState>,
+    scheduled: Option<Scheduled>,
+}
+
+impl PendingSaves {
+    /// Answers a batch that consists of one `SAVE` or `BGSAVE`, or returns the step by which it
+    /// waits. Its read index must be applied.
+    #[cold]
+    pub(crate) fn answer(
+        &mut self,
+        now: Now,
+        local: &mut LocalState,
+        mode: SaveMode,
+        mut job: Box<Job>,
+    ) -> Step {
+        let saves = &local.telemetry.saves;
+        if saves.is_memory_only() {
+            job.finish_with(&MEMORY_ONLY);
+            return Step::Done;
+        }
+        let number = *job.checkpoint.get_or_insert_with(|| self.request(local));
+        if mode == SaveMode::Background {
+            job.finish_with(&Reply::status("Background saving started"));
+            return Step::Done;
+        }
+        saves.note_awaited(number);
+        match saves.outcome_of_save(number) {
+            Some(is_written) => {
+                job.finish_with(&match saves.dump_error() {
+                    Some(why) => Reply::error(format!("ERR {why}")),
+                    None if is_written => Reply::OK,
+                    None => NOT_WRITTEN,
+                });
+                Step::Done
+            }
+            // A server that stops does not complete its checkpoint.
+            None if local.obstacles.to_all().is_some() => Step::Route(job),
+            None => {
+                local.note_progress(now);
+                Step::AwaitTime(job)
+            }
+        }
+    }
+
+    /// Requests the saves that transactions have scheduled, once their effects are applied. No long
+    /// write may be in progress, because the log would not have its effects yet.
+    #[inline]
+    pub(crate) fn request_scheduled(&mut self, local: &LocalState) {
+        let saves = &local.telemetry.saves;
+        let count = saves.scheduled();
+        if count == 0 || local.awaits_state {
+            return;
+        }
+        let last = local.node.last_index();
+        let scheduled = *self.scheduled.get_or_insert(Scheduled { count, through: last });
+        // Another leader may have shortened the log meanwhile.
+        if local.keystore.applied() >= scheduled.through.min(last) {
+            self.scheduled = None;
+            self.request(local);
+            saves.end_scheduled(scheduled.count);
+        }
+    }
+
+    /// Whether a frozen state waits for the next checkpoint.
+    pub(crate) fn holds_state(&self) -> bool {
+        self.state.is_some()
+    }
+
+    /// Takes the state for the snapshot that precedes the checkpoint which begins now, if a save
+    /// was requested. A save point has frozen nothing, and gets the current state.
+    pub(crate) fn take_state(&mut self, local: &LocalState) -> Option<DumpState> {
+        if !local.telemetry.saves.has_queued_save() {
+            return None;
+        }
+        self.state.take().or_else(|| DumpState::capture(local))
+    }
+
+    /// Requests a save of the current state, and returns the number of its checkpoint.
+    #[cold]
+    fn request(&mut self, local: &LocalState) -> u64 {
+        self.state = DumpState::capture(local);
+        local.telemetry.saves.request_save()
+    }
+}
