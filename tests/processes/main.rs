@@ -26,6 +26,7 @@ mod frames;
 mod golden_folders;
 mod golden_maker;
 mod input;
+mod killed_servers;
 mod long_strings;
 mod manual;
 mod memory_only;

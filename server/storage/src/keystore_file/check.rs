@@ -99,6 +99,14 @@ pub fn examine<R: Read>(path: &Path, file: R, size: u64) -> Checked {
     }
 }
 
+/// Reads only the position and the membership of the checkpoint at `path`. `None` if the file is
+/// missing, or its beginning is damaged.
+pub fn read_meta(path: &Path) -> Option<CheckpointMeta> {
+    let file = File::open(path).ok()?;
+    let size = file.len().ok()?;
+    Blocks::new(path, BufReader::new(file), size).start().ok().map(|start| start.meta)
+}
+
 /// Finds out how much of an incomplete checkpoint is valid. Returns its position, and the end of
 /// its last valid block. `None` if nothing of it can be used.
 pub fn verified_prefix(path: &Path) -> Option<(CheckpointMeta, u64)> {

@@ -72,7 +72,7 @@ use std::path::{Path, PathBuf};
 use crate::files::errors::{Meaning, judge};
 use crate::log_file::REJOIN;
 
-pub use check::{Checked, Growth, examine, verified_prefix, verify};
+pub use check::{Checked, Growth, examine, read_meta, verified_prefix, verify};
 pub use members::{MEMBERS, write_members};
 pub use raft::SnapshotMeta as CheckpointMeta;
 pub use read::{load, read, read_from, read_in_parts};

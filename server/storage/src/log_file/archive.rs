@@ -33,9 +33,18 @@ impl LogArchive {
     /// # Errors
     /// As [`LogFile::scan`](super::LogFile::scan).
     pub fn open(dir: &Path) -> Result<LogArchive, LogError> {
+        LogArchive::open_up_to(dir, 0)
+    }
+
+    /// Like [`LogArchive::open`], but the entries up to `known` count as committed, whatever the
+    /// log says.
+    ///
+    /// # Errors
+    /// As [`LogFile::scan`](super::LogFile::scan).
+    pub fn open_up_to(dir: &Path, known: Index) -> Result<LogArchive, LogError> {
         let (found, scan) = scan(dir, Index::MAX, Depth::History, None)?;
         let (first, last) = scan.index.range();
-        let last = last.min(scan.commit);
+        let last = last.min(scan.commit.max(known));
         let reader = LogReader::new(scan.index);
         Ok(LogArchive { reader, first, last, damage: found.damage })
     }

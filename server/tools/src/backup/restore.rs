@@ -117,7 +117,19 @@ pub fn replay(
     log_file: &Path,
     until: Option<Until>,
 ) -> anyhow::Result<u64> {
-    let archive = LogArchive::open(log_file)?;
+    replay_archive(state, &LogArchive::open(log_file)?, log_file, until)
+}
+
+/// Like [`replay()`], with an `archive` that the caller has opened from `log_file`.
+///
+/// # Errors
+/// As [`replay()`].
+pub fn replay_archive(
+    state: &mut ReplayedState,
+    archive: &LogArchive,
+    log_file: &Path,
+    until: Option<Until>,
+) -> anyhow::Result<u64> {
     let (first, commit) = archive.range();
     let begin = state.meta.index;
     ensure!(

@@ -34,6 +34,9 @@ pub(crate) struct LogArgs {
     /// Keep printing new entries, until Ctrl-C or until the server stops
     #[arg(long)]
     pub(crate) follow: bool,
+    /// Also print the last entries that are not known to be committed
+    #[arg(long, conflicts_with = "follow")]
+    pub(crate) uncommitted: bool,
     /// Print one JSON object for each entry
     #[arg(long)]
     pub(crate) json: bool,
@@ -55,6 +58,9 @@ pub(crate) struct KeystoreArgs {
     /// Last key
     #[arg(long, value_name = "KEY")]
     pub(crate) to: Option<String>,
+    /// Also apply the last log entries that are not known to be committed
+    #[arg(long)]
+    pub(crate) uncommitted: bool,
     /// Print one JSON object for each key
     #[arg(long)]
     pub(crate) json: bool,
@@ -102,6 +108,10 @@ pub(crate) struct BackupArgs {
     /// With --rdb, also a backup
     #[arg(long, value_name = "DIR|HOST:PORT", conflicts_with = "name")]
     pub(crate) from: Option<String>,
+    /// With --from and a stopped server: also apply the last log entries that are not known to be
+    /// committed
+    #[arg(long, requires = "from")]
+    pub(crate) uncommitted: bool,
     /// The cluster key [default: cluster.key in the data directory]
     #[arg(long, value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
@@ -168,6 +178,9 @@ pub(crate) struct RestoreArgs {
     /// Also apply the log entries in this server's directory
     #[arg(long, value_name = "DIR")]
     pub(crate) log: Option<PathBuf>,
+    /// With --log: also apply the last entries that are not known to be committed
+    #[arg(long, requires = "log")]
+    pub(crate) uncommitted: bool,
     /// With --from or --log: the last entry to apply, as an index, a time, or @seconds [default: all]
     #[arg(long, requires = "entries", value_parser = time::until, value_name = "WHEN")]
     pub(crate) until: Option<Until>,

@@ -29,8 +29,8 @@ use crate::command_line::BackupArgs;
 enum Source {
     /// Running servers, best first.
     Running { peers: Vec<SocketAddr>, key: PathBuf },
-    /// The files of a stopped server.
-    Stopped(Files),
+    /// The files of a stopped server, up to the log entry `last`.
+    Stopped { files: Files, last: u64 },
     /// A backup that is converted.
     Backup(PathBuf, Format),
 }
@@ -54,6 +54,11 @@ pub(crate) fn run(args: &BackupArgs) -> CommandResult {
         )));
     }
     let source = source(args)?;
+    if args.uncommitted && !matches!(source, Source::Stopped { .. }) {
+        return Err(Failure::usage(
+            "--uncommitted is only for the directory of a stopped server: leave it out",
+        ));
+    }
     let began = Instant::now();
     let ((about, rdb), bytes) = match to_stdout {
         true => {
@@ -104,7 +109,7 @@ fn source(args: &BackupArgs) -> CommandResult<Source> {
             return Ok(Source::Running { peers, key });
         };
         return match (files.node.running(), files.node.settings()?) {
-            (None, _) => Ok(Source::Stopped(files)),
+            (None, _) => Ok(Source::Stopped { last: files.last_entry(args.uncommitted), files }),
             (Some(_), Some(settings)) => {
                 let key = key(folder_of(dir))?;
                 Ok(Source::Running { peers: vec![settings.peer()], key })
@@ -167,7 +172,7 @@ fn write<W: Write>(
 ) -> CommandResult<Written> {
     let bar = bar();
     let about = match source {
-        Source::Stopped(files) => of_files(files, format, out)?,
+        Source::Stopped { files, last } => of_files(files, *last, format, out)?,
         Source::Backup(path, format) => {
             let about = backup_file::about(path).map_err(|it| Failure::refused(it.to_string()))?;
             let rdb = write_rdb(Items::Backup(path), &about, *format, out)?;
@@ -216,10 +221,15 @@ fn fetch<W: Write>(
     Err(Failure::unreachable(format!("no backup: {}", errors.join("; "))))
 }
 
-/// Makes a backup of the committed entries in a stopped server's files.
-fn of_files(files: &Files, format: Option<Format>, out: &mut dyn Write) -> CommandResult<Written> {
+/// Makes a backup of a stopped server's files, up to the log entry `last`.
+fn of_files(
+    files: &Files,
+    last: u64,
+    format: Option<Format>,
+    out: &mut dyn Write,
+) -> CommandResult<Written> {
     let refused = |error: String| Failure::refused(error);
-    let state = ReplayedState::of_files(&files.keystore, &files.log, 0)
+    let state = ReplayedState::of_files(&files.keystore, &files.log, last)
         .map_err(|e| refused(e.to_string()))?;
     let identity = Folder::look(&files.node.dir).map_err(|e| refused(e.to_string()))?;
     let frozen = state.keystore.freeze();
@@ -236,8 +246,7 @@ fn of_files(files: &Files, format: Option<Format>, out: &mut dyn Write) -> Comma
             .map_err(|error| Failure::usage(format!("cannot write the backup: {error}")))?;
     }
     complain!(
-        "{} does not run: the backup has the entries that it knew to be committed; other servers \
-         may have more.",
+        "{} does not run: the backup has the entries of its own log; other servers may have more.",
         about.server
     );
     Ok((about, rdb))

@@ -17,11 +17,14 @@ pub(crate) fn log(args: &LogArgs) -> CommandResult {
     let files = Files::find(&named(&args.server, &args.data_dir), "log")?;
     in_order(args.from, args.to)?;
     let (from, to, all, json) = (args.from, args.to, args.all, args.json);
-    let options = PrintOptions { from, to, committed: files.committed(), all, json };
+    let committed =
+        if args.follow { files.reported_commit() } else { files.last_entry(args.uncommitted) };
+    let options = PrintOptions { from, to, committed, all, json };
+    let stopped_at = || files.node.running().is_none().then(|| files.last_entry(false));
     let mut out = output();
     finished(match args.follow {
         false => print_log_file(&files.log, &mut out, options),
-        true => follow_log_file(&files.log, &mut out, options, || files.node.running().is_some()),
+        true => follow_log_file(&files.log, &mut out, options, stopped_at),
     })
 }
 
@@ -31,7 +34,7 @@ pub(crate) fn keystore(args: &KeystoreArgs) -> CommandResult {
     in_order(args.from.as_deref(), args.to.as_deref())?;
     let key = |text: &Option<String>| text.as_ref().map(|text| text.as_bytes().to_vec());
     let (from, to, json) = (key(&args.from), key(&args.to), args.json);
-    let options = ItemOptions { from, to, committed: files.committed(), json };
+    let options = ItemOptions { from, to, committed: files.last_entry(args.uncommitted), json };
     let mut out = output();
     finished(print_keystore_file(&files.keystore, &files.log, &mut out, &options))
 }

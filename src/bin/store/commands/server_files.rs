@@ -8,7 +8,10 @@ use config::values::{DEFAULT_DIR, data_folder};
 use host::data_dir::{DataDir, Node, Settings, is_folder};
 use host::operator::query;
 use host::output::{CommandResult, Failure, complain, suggestions};
+use storage::identity::Folder;
+use storage::{log_file, superseded};
 use tools::backup::repository::Location;
+use tools::inspect::tail::LogTail;
 
 use crate::command_line::DataDirArgs;
 
@@ -78,11 +81,48 @@ impl Files {
         Ok(found)
     }
 
+    /// The last log entry that a command should read, which may be later than the commit index that
+    /// the log has recorded. It is the last committed entry, or with `uncommitted` the last of all.
+    /// Prints a warning if that may leave out acknowledged writes.
+    ///
+    /// Returns 0 for a log that cannot be read: the command reports that when it reads the log.
+    pub(crate) fn last_entry(&self, uncommitted: bool) -> u64 {
+        if uncommitted {
+            return log_file::look(&self.log).map_or(0, |(reader, _)| reader.range().1);
+        }
+        if self.node.running().is_some() {
+            return self.reported_commit();
+        }
+        let identity = Folder::look(&self.node.dir).ok().flatten();
+        let own = identity.and_then(|it| it.server);
+        let Ok(tail) = LogTail::of(&self.keystore, &self.log, own) else { return 0 };
+        if !tail.has_uncommitted_writes {
+            return tail.committed;
+        }
+        let name = &self.node.name;
+        let first = tail.committed + 1;
+        // A server that has yielded to a rival never starts again, so it will never learn more, and
+        // the operator is looking for the writes that only its cluster had.
+        if superseded::check(&self.node.dir).is_err() {
+            complain!(
+                "store: {name} stopped before it recorded whether the entries from {first} on are \
+                 committed. They are included, and may have writes that were never acknowledged"
+            );
+            return tail.last;
+        }
+        complain!(
+            "store: warning: {name} stopped before it recorded whether the entries from {first} on \
+             are committed. They are left out, but may have acknowledged writes. Add --uncommitted \
+             to include them"
+        );
+        tail.committed
+    }
+
     /// The last entry that a running server knows to be committed; 0 if it does not run or does not
     /// answer.
     ///
     /// With it, the printed output includes every write that was acknowledged before.
-    pub(crate) fn committed(&self) -> u64 {
+    pub(crate) fn reported_commit(&self) -> u64 {
         let Some(settings) = self.node.running().and_then(|_| self.node.readable_settings()) else {
             return 0;
         };

@@ -3,7 +3,7 @@
 //! Both only read, take no lock, and work while the server runs. The output then ends at the last
 //! complete write. They show only committed entries, because others may still be replaced. The log
 //! records commits up to a heartbeat late; `committed` in the options can contain a newer index
-//! from the server itself.
+//! from the server itself, or from the [tail](super::tail) of a stopped server's log.
 //!
 //! The lines of text and of JSON are an interface: fields may be added, and none may change.
 //! docs/reference/files.md has the rules for quotes.
@@ -167,23 +167,25 @@ pub fn print_log_file(
     print_committed(log_file, &mut next, out, options)
 }
 
-/// Prints committed entries, then new ones as they are committed, until `goes_on` returns false or
-/// the last requested one is printed.
+/// Prints committed entries, then new ones as they are committed, until the server has stopped or
+/// the last requested one is printed. `stopped_at` returns `None` while the server runs, and then
+/// its last committed entry.
 ///
 /// # Errors
 /// As [`print_log_file`].
 pub fn follow_log_file(
     log_file: &Path,
     out: &mut dyn Write,
-    options: PrintOptions,
-    mut goes_on: impl FnMut() -> bool,
+    mut options: PrintOptions,
+    mut stopped_at: impl FnMut() -> Option<Index>,
 ) -> Result<(), PrintError> {
     let mut next = options.from.unwrap_or(0);
     loop {
         // Asked before reading, so that the last entries are not missed.
-        let last_look = !goes_on();
+        let end = stopped_at();
+        options.committed = options.committed.max(end.unwrap_or(0));
         print_committed(log_file, &mut next, out, options)?;
-        if last_look || options.to.is_some_and(|to| next > to) {
+        if end.is_some() || options.to.is_some_and(|to| next > to) {
             return Ok(());
         }
         std::thread::sleep(FOLLOW_PAUSE);

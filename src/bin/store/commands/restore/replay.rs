@@ -137,13 +137,15 @@ pub(super) fn of_server(
     args: &RestoreArgs,
 ) -> CommandResult<Outcome> {
     let files = Files::find(dir, "restore --log")?;
-    let archive = LogArchive::open(&files.log).map_err(anyhow::Error::from)?;
+    let end = files.last_entry(args.uncommitted);
+    let archive = LogArchive::open_up_to(&files.log, end).map_err(anyhow::Error::from)?;
     let (first, last) = archive.range();
     // The log of a cluster that was restored from the backup begins right behind it.
     if !args.allow_other_log && first <= state.meta.index {
         refuse_other(state, cluster, &files)?;
     }
-    let replayed = restore::replay(state, &files.log, within(args.until, state, last))?;
+    let until = within(args.until, state, last);
+    let replayed = restore::replay_archive(state, &archive, &files.log, until)?;
     say!("{replayed} entries from {} were applied on top.", files.log.display());
     // Damage in the archive lies before the entries that were applied. This may lie behind them.
     let damage = archive
