@@ -35,6 +35,7 @@ mod point_in_time;
 mod printed_collections;
 mod protocol;
 mod reads;
+mod redis_loads;
 mod redis_process;
 mod resp;
 mod restarts;

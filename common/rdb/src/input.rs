@@ -10,6 +10,7 @@ use std::io::{self, BufRead};
 
 use crate::checksum::crc64;
 use crate::error::{Error, Result, require};
+use crate::omissions::Omissions;
 use crate::visitor::{Element, Visitor};
 
 /// Most bytes of a packed node, as in Redis. That ends one at 8 KiB, unless one element is larger.
@@ -18,6 +19,9 @@ const MAX_NODE_BYTES: usize = 1024 * 1024 * 1024;
 /// Three bytes of LZF stand for at most 264.
 const MAX_EXPANSION: u64 = 88;
 
+/// The maximum length of a name that is taken from the data of a module.
+const MAX_NAME_BYTES: usize = 256;
+
 const BAD_LZF: &str = "a compressed string is malformed";
 
 #[derive(Debug)]
@@ -25,11 +29,22 @@ pub(crate) struct Input<R> {
     bytes: R,
     pub(crate) position: u64,
     pub(crate) checksum: u64,
+    pub(crate) omissions: Omissions,
+}
+
+/// A summary of the parts that a module has saved.
+#[derive(Default)]
+pub(crate) struct ModuleData {
+    /// Whether any part is something other than the integer 0.
+    pub(crate) has_content: bool,
+    pub(crate) first_number: Option<u64>,
+    /// The first string of at most [`MAX_NAME_BYTES`].
+    pub(crate) first_string: Option<Vec<u8>>,
 }
 
 impl<R: BufRead> Input<R> {
     pub(crate) fn new(bytes: R) -> Self {
-        Input { bytes, position: 0, checksum: 0 }
+        Input { bytes, position: 0, checksum: 0, omissions: Omissions::default() }
     }
 
     pub(crate) fn is_at_end(&mut self) -> Result<bool> {
@@ -134,16 +149,27 @@ impl<R: BufRead> Input<R> {
     }
 
     /// Skips what a module has saved. Each of its parts begins with a code for its form.
-    pub(crate) fn skip_module_data(&mut self) -> Result {
+    pub(crate) fn skip_module_data(&mut self) -> Result<ModuleData> {
+        let mut data = ModuleData::default();
         loop {
             match self.number()? {
-                0 => return Ok(()),
-                1 | 2 => self.skip_numbers(1),
-                3 => self.array::<4>().map(drop),
-                4 => self.array::<8>().map(drop),
-                5 => self.skip_string(),
-                _ => Err(Error::Damaged("the data of a module are malformed")),
-            }?;
+                0 => return Ok(data),
+                1 | 2 => {
+                    let number = self.number()?;
+                    data.first_number.get_or_insert(number);
+                    if number == 0 {
+                        continue;
+                    }
+                }
+                3 => _ = self.array::<4>()?,
+                4 => _ = self.array::<8>()?,
+                5 if data.first_string.is_none() => {
+                    data.first_string = self.string(MAX_NAME_BYTES)?;
+                }
+                5 => self.skip_string()?,
+                _ => return Err(Error::Damaged("the data of a module are malformed")),
+            }
+            data.has_content = true;
         }
     }
 }

@@ -17,6 +17,7 @@ mod checksum;
 mod error;
 mod input;
 mod lzf;
+mod omissions;
 mod packed;
 mod payload;
 mod snapshot;
@@ -27,6 +28,7 @@ mod write;
 
 pub use checksum::crc64;
 pub use error::Error;
+pub use omissions::Omissions;
 pub use payload::Payload;
 pub use snapshot::{Key, Section, Snapshot};
 pub use stream::estimate_entries_read;

@@ -8,6 +8,7 @@ use std::io::BufRead;
 
 use crate::error::{Error, Result, require};
 use crate::input::Input;
+use crate::omissions::{Omissions, skip_global_module_data};
 use crate::value::{self, Dialect, Layout};
 use crate::visitor::{Element, ValueType, Visitor};
 
@@ -102,6 +103,11 @@ impl<R: BufRead> Snapshot<R> {
         self.input.position
     }
 
+    /// What it has skipped so far, apart from the values that the caller has not read.
+    pub fn omissions(&self) -> &Omissions {
+        &self.input.omissions
+    }
+
     /// The next section, or `None` after the checksum. A value that was not read is skipped.
     pub fn section(&mut self) -> Result<Option<Section>> {
         self.value(0, &mut |_: Element<'_>| Ok(()))?;
@@ -115,20 +121,26 @@ impl<R: BufRead> Snapshot<R> {
                 EXPIRY_MS => expires_ms = Some(input.time()?.unwrap_or(0)),
                 DATABASE_SIZES => input.skip_numbers(2)?,
                 SLOT_SIZES => input.skip_numbers(3)?,
-                IDLE_TIME => input.skip_numbers(1)?,
-                FREQUENCY => _ = input.byte()?,
-                AUXILIARY => {
-                    let name = input.string(MAX_TEXT_BYTES)?;
-                    if let Some((name, text)) = name.zip(input.string(MAX_TEXT_BYTES)?) {
-                        return Ok(Some(Section::Auxiliary(name, text)));
-                    }
+                IDLE_TIME => {
+                    input.skip_numbers(1)?;
+                    input.omissions.keys_with_usage += 1;
                 }
+                FREQUENCY => {
+                    input.byte()?;
+                    input.omissions.keys_with_usage += 1;
+                }
+                AUXILIARY => match (input.string(MAX_TEXT_BYTES)?, input.string(MAX_TEXT_BYTES)?) {
+                    (Some(name), Some(text)) => return Ok(Some(Section::Auxiliary(name, text))),
+                    (Some(name), None) if name == b"lua" => input.omissions.scripts += 1,
+                    _ => input.omissions.large_fields += 1,
+                },
                 LIBRARY => return Ok(Some(Section::Library(input.string(MAX_TEXT_BYTES)?))),
-                MODULE_DATA => input.number().and_then(|_id| input.skip_module_data())?,
+                MODULE_DATA => skip_global_module_data(input)?,
                 KEY_METADATA if self.dialect == Dialect::Valkey => {
                     return Err(Error::Unsupported("an unfinished import of slots".to_owned()));
                 }
                 KEY_METADATA => {
+                    input.omissions.keys_with_metadata += 1;
                     for _ in 0..input.number()? {
                         input.array::<4>().and_then(|_class| input.skip_module_data())?;
                     }

@@ -183,7 +183,9 @@ fn own(
 /// Skips what Redis 8.6 remembers for `XADD IDMP`, an option that the store lacks.
 fn skip_producers(input: &mut Input<impl BufRead>) -> Result {
     input.skip_numbers(2)?;
-    for _ in 0..input.number()? {
+    let producers = input.number()?;
+    input.omissions.streams_with_producers += u64::from(producers > 0);
+    for _ in 0..producers {
         input.skip_string()?;
         for _ in 0..input.number()? {
             input.skip_string()?;

@@ -97,7 +97,7 @@ pub(crate) fn begin(
 }
 
 /// The id of a module's type has nine letters of six bits, and then a version.
-fn module_name(id: u64) -> String {
+pub(crate) fn module_name(id: u64) -> String {
     const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     (1..=9).map(|place| char::from(LETTERS[(id >> (64 - 6 * place)) as usize % 64])).collect()
 }
@@ -131,7 +131,7 @@ pub(crate) fn read(
             })
         }
         Layout::Stream(version) => stream::read(value, version),
-        Layout::Module => value.input.skip_module_data(),
+        Layout::Module => value.input.skip_module_data().map(drop),
         Layout::Array => skip_array(value.input),
     }?;
     Ok(value.fits)

@@ -184,6 +184,9 @@ impl Translation<'_> {
             skips_checksum: all.is_yes("rdbchecksum") == Some(false),
             databases: all.value("databases").and_then(|it| it.parse().ok()).unwrap_or(16),
             save: RedisConf(&self.for_nodes).get("save").map(SavePoint::all_of),
+            rename_command: Vec::from_iter(
+                RedisConf(&self.for_nodes).all("rename-command").map(str::to_owned),
+            ),
         });
         Ok(())
     }

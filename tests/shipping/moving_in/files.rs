@@ -64,6 +64,7 @@ fn nothing_of_a_damaged_file_is_stored_and_what_is_left_is_named() {
         .says("1 items stored")
         .says("1 of type vectorset: the store lacks this type; for example `vectors` in database 3")
         .says("1 of type array")
+        .says("Left out of the snapshot: the idempotent producers of 1 stream")
         .says("1 libraries of functions loaded");
     ours.expect(&[("FCALL one 0", ":1")]);
     assert!(ours.ask("XPENDING stream group").ends_with("[[, 1], [ada, 1]]]"));

@@ -106,6 +106,19 @@ const WRITES: [(&str, &str); 7] = [
 ];
 
 #[test]
+fn renamed_commands_are_followed() {
+    let Some(mut original) = Original::start(&redis_server(), "--rename-command SET put") else {
+        return;
+    };
+    let cluster = TestCluster::start(1);
+    let mut ours = emptied(&cluster);
+    let from = format!("{} --rename-command SET put", original.url());
+    let _following = Following::start(&cluster, &from);
+    play(&mut original.redis, "put a 1");
+    wait_for(&mut ours, "GET a", "1");
+}
+
+#[test]
 fn the_snapshot_and_all_later_writes_arrive() {
     let cluster = TestCluster::start(1);
     for (program, is_diskless) in [(&*redis_server(), "no"), (VALKEY, "yes"), (REDIS_8, "yes")] {

@@ -75,6 +75,32 @@ fn all_types_go_there_and_back() {
 }
 
 #[test]
+fn an_aof_with_renamed_commands_goes_there_and_back() {
+    // An empty name disables the command. Two spaces in a row make an empty argument.
+    let renames = ["SELECT use --rename-command HPEXPIREAT expire-fields", "HPEXPIREAT "];
+    for program in [VALKEY, REDIS_8].into_iter().filter(|it| support::has(&[it], "a swap")) {
+        for more in renames {
+            let home = Background::new();
+            let form = format!("--rename-command SET put --rename-command {more} --appendonly yes");
+            with(&home, program, &form, |redis| play(redis, "put a 1"));
+            with(&home, store_program(), &form, |redis| {
+                redis.expect(&[("GET a", "1")]);
+                play(redis, "put b 2; HSET h f v; HEXPIREAT h 4000000000 FIELDS 1 f");
+            });
+            for reader in [program, store_program()] {
+                with(&home, reader, &form, |redis| {
+                    redis.expect(&[
+                        ("MGET a b", "[1, 2]"),
+                        ("HEXPIRETIME h FIELDS 1 f", "[:4000000000]"),
+                    ]);
+                });
+                let _ = std::fs::remove_dir_all(home.home());
+            }
+        }
+    }
+}
+
+#[test]
 fn older_servers_get_their_streams_back() {
     for program in OLDER_REDIS.into_iter().filter(|it| support::has(&[it], "a swap")) {
         for form in FORMS {

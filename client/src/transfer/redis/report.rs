@@ -33,6 +33,9 @@ pub struct Report {
     pub flaw: Option<String>,
     /// Lines about the keys that only the cluster has, or had.
     pub extra: Vec<String>,
+    /// Lines about what a snapshot had besides keys and functions, and the store does not keep, such
+    /// as search indexes. They do not count for [`Report::is_whole`].
+    pub omitted: Vec<String>,
 }
 
 impl Report {
@@ -49,7 +52,15 @@ impl Report {
         let writing = write_records(to, records, keep, progress);
         let (left, sent, written) = tokio::join!(reading, send_parts(wholes, out, note), writing);
         let (written, evicted) = sent.and(written)?;
-        Ok(Report { written, evicted, libraries: 0, left: left?, flaw: None, extra: Vec::new() })
+        Ok(Report {
+            written,
+            evicted,
+            libraries: 0,
+            left: left?,
+            flaw: None,
+            extra: Vec::new(),
+            omitted: Vec::new(),
+        })
     }
 
     /// Whether the cluster has got everything.

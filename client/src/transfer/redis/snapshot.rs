@@ -7,7 +7,7 @@ use client_core::api::cluster::Cluster;
 use client_core::error::Error;
 use model::limits::{MAX_LONG_KEY_BYTES, MAX_SCRIPTS_BYTES};
 use model::operation::ItemType;
-use model::rdb::{self, Element, Key, Section, Snapshot, ValueType};
+use model::rdb::{self, Element, Key, Omissions, Section, Snapshot, ValueType};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
@@ -87,9 +87,12 @@ impl RdbFile {
         let (out, batches) = Outlet::new(Purpose::Measure);
         let read = Loader::of_all(Limit::of(to).await?).read(self.file, out);
         let (rest, survey) = tokio::join!(read, Survey::of(batches, progress));
-        let Rest { mut left, libraries, .. } = rest?;
+        let Rest { mut left, libraries, omissions, .. } = rest?;
         libraries.check(to, &mut left).await?;
-        survey.forecast(left, to).await
+        let mut forecast = survey.forecast(left, to).await?;
+        let describe = |line| format!("a copy would leave out {line}");
+        forecast.notes.extend(omissions.lines().into_iter().map(describe));
+        Ok(forecast)
     }
 }
 
@@ -129,6 +132,7 @@ struct Rest {
     left: Left,
     scripts: Vec<Vec<u8>>,
     libraries: Libraries,
+    omissions: Omissions,
 }
 
 impl Loader {
@@ -147,10 +151,12 @@ impl Loader {
         let (out, wholes) = Outlet::new(Purpose::Copy);
         let mut scripts = Vec::new();
         let mut libraries = Libraries::default();
+        let mut omissions = Omissions::default();
         let reading = async {
             let rest = self.read(file, out).await?;
             scripts = rest.scripts;
             libraries = rest.libraries;
+            omissions = rest.omissions;
             Ok(rest.left)
         };
         let mut report = Report::of_copy(reading, wholes, to, keep, note, progress).await?;
@@ -159,9 +165,10 @@ impl Loader {
             // Loaded scripts are a cache: a client that gets `NOSCRIPT` sends its script again.
             match to.command([&b"script"[..], b"load", &script]).await.map_err(Error::from) {
                 Err(error) if !error.is_refusal() => return Err(error.into()),
-                _ => {}
+                loaded => omissions.scripts += u64::from(loaded.is_err()),
             }
         }
+        report.omitted = omissions.lines();
         Ok(report)
     }
 
@@ -175,6 +182,7 @@ impl Loader {
         let mut rest = Rest::default();
         let runtime = Handle::current();
         let mut script_bytes = 0;
+        let mut dropped_scripts = 0;
         while let Some(section) = sections.next()?.filter(|_| out.is_open()) {
             match section {
                 Section::Key(key) if self.only.is_some_and(|db| key.db != u64::from(db)) => {}
@@ -188,13 +196,19 @@ impl Loader {
                 Section::Auxiliary(name, script) if name == b"lua" => {
                     script_bytes += (size_of_val(&script) + script.len()) as u64;
                     // The other half is left for the programs.
-                    rest.scripts.extend((script_bytes <= MAX_SCRIPTS_BYTES / 2).then_some(script));
+                    if script_bytes <= MAX_SCRIPTS_BYTES / 2 {
+                        rest.scripts.push(script);
+                    } else {
+                        dropped_scripts += 1;
+                    }
                 }
                 Section::Auxiliary(..) => {}
                 Section::Library(code) => rest.libraries.add(code),
             }
         }
         runtime.block_on(out.flush());
+        rest.omissions = sections.0.omissions().clone();
+        rest.omissions.scripts += dropped_scripts;
         Ok(rest)
     }
 

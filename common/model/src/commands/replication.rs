@@ -57,7 +57,12 @@ impl Translator {
             let shown = name[..name.len().min(SHOWN_BYTES)].to_ascii_uppercase();
             format!("the Redis has run {}, {why}", shown.escape_ascii())
         };
-        let lacking = || cannot("which the store cannot repeat: change the program that uses it");
+        let lacking = || {
+            cannot(
+                "which the store cannot repeat: change the program that uses it. If the name comes from \
+             rename-command, give the store that directive, too",
+            )
+        };
         let is_followed = |db: &[u8]| self.only.is_none_or(|it| integer(db) == Some(it.into()));
         let is_here = self.only.is_none_or(|only| self.db == i64::from(only));
         match (&name[..], &words[1..]) {

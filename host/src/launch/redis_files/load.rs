@@ -47,7 +47,7 @@ impl Load {
         found: impl FnOnce(&ReplayedState) -> CommandResult,
     ) -> CommandResult {
         let began = Instant::now();
-        let mut state = read(&self.source, Some(&self.ledger.layout)).map_err(|failure| {
+        let mut state = read(&self.source, &self.ledger.layout).map_err(|failure| {
             let is_redis_file = self.ledger.layout.source().as_ref() == Some(&self.source);
             let advice = match is_redis_file {
                 true => {
@@ -113,7 +113,9 @@ pub fn restore(file: &Path, data_dir: &DataDir) -> CommandResult {
 
 /// The data with which a host without a disk begins. Redis's files stay as they are.
 pub(crate) fn in_memory(layout: Option<&Layout>) -> CommandResult<ReplayedState> {
-    let Some(source) = layout.and_then(Layout::source) else { return Ok(ReplayedState::empty()) };
+    let Some((source, layout)) = layout.and_then(Layout::source).zip(layout) else {
+        return Ok(ReplayedState::empty());
+    };
     let state = read(&source, layout)?;
     complain!(
         "store: loaded {} keys. {} gets no new data, and the next start loads it again",
@@ -125,30 +127,26 @@ pub(crate) fn in_memory(layout: Option<&Layout>) -> CommandResult<ReplayedState>
 
 /// Reads the files into memory as Redis would with the directives in `layout`, and prints the
 /// progress.
-pub fn read(source: &Source, layout: Option<&Layout>) -> CommandResult<ReplayedState> {
+pub fn read(source: &Source, layout: &Layout) -> CommandResult<ReplayedState> {
     let name = source.path().display();
     complain!("store: loading {name}");
     let mut told_at = Instant::now();
-    let loaded = redis_files::load(
-        source,
-        layout.is_some_and(|it| it.skips_checksum),
-        &mut |bytes, total| {
-            if told_at.elapsed() >= TELL_EVERY {
-                told_at = Instant::now();
-                complain!("store: loading {name}: {} of {}", HumanBytes(bytes), HumanBytes(total));
-            }
-        },
-    );
+    let loaded = redis_files::load(source, layout, &mut |bytes, total| {
+        if told_at.elapsed() >= TELL_EVERY {
+            told_at = Instant::now();
+            complain!("store: loading {name}: {} of {}", HumanBytes(bytes), HumanBytes(total));
+        }
+    });
     let loaded = loaded.map_err(|error| Failure::refused(format!("{error:#}")))?;
     if loaded.is_truncated {
         let what = format!("{name} ends within a command or a transaction");
-        if layout.is_some_and(|it| !it.aof_load_truncated) {
+        if !layout.aof_load_truncated {
             return Err(Failure::refused(format!(
                 "{what}: aof-load-truncated yes leaves that out"
             )));
         }
         complain!("store: warning: {what}, which is left out");
     }
-    loaded.warning.iter().for_each(|it| complain!("store: warning: {it}"));
+    loaded.warnings.iter().for_each(|it| complain!("store: warning: {it}"));
     Ok(loaded.state)
 }

@@ -110,8 +110,13 @@ fn each_of(frozen: &Frozen, visit: Visit<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// Writes an `HPEXPIREAT` command for each hash field that expires.
-pub(super) fn write_field_expiries(frozen: &Frozen, out: &mut dyn Write) -> io::Result<()> {
+/// Writes an `HPEXPIREAT` command for each hash field that expires. `select` and `hpexpireat` are
+/// the names under which the reader knows these commands.
+pub(super) fn write_field_expiries(
+    frozen: &Frozen,
+    (select, hpexpireat): (&str, &str),
+    out: &mut dyn Write,
+) -> io::Result<()> {
     let mut text = BytesMut::new();
     let mut selected = None;
     each_of(frozen, &mut |part| {
@@ -122,11 +127,11 @@ pub(super) fn write_field_expiries(frozen: &Frozen, out: &mut dyn Write) -> io::
             hash.fields().filter_map(|(name, _)| Some((name, hash.deadline_ms(name)?)))
         {
             if selected.replace(*db) != Some(*db) {
-                put_command([&b"SELECT"[..], db.to_string().as_bytes()].into_iter(), &mut text);
+                put_command([select.as_bytes(), db.to_string().as_bytes()].into_iter(), &mut text);
             }
             let at = deadline_ms.saturating_sub(*ahead_ms).to_string();
             put_command(
-                [&b"HPEXPIREAT"[..], key, at.as_bytes(), b"FIELDS", b"1", name].into_iter(),
+                [hpexpireat.as_bytes(), key, at.as_bytes(), b"FIELDS", b"1", name].into_iter(),
                 &mut text,
             );
             out.write_all(&text.split())?;

@@ -170,6 +170,9 @@ pub(crate) struct MigrateArgs {
     /// Compare values for at most this time before the switch [default: compare all]
     #[arg(long, value_name = "TIME", requires = "follow", value_parser = client::values::duration)]
     pub(crate) compare_for: Option<Duration>,
+    /// For an AOF or --follow: the Redis has renamed a command, as by this directive. Can be repeated
+    #[arg(long, num_args = 2, value_names = ["COMMAND", "NAME"], conflicts_with = "repair")]
+    pub(crate) rename_command: Vec<String>,
     /// Copy nothing, and say which commands and keys of the Redis would not work
     #[arg(long)]
     pub(crate) check: bool,
@@ -187,6 +190,13 @@ pub(crate) struct MigrateArgs {
     /// The cluster that gets the keys.
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
+}
+
+impl MigrateArgs {
+    /// The command and its new name in each `--rename-command`.
+    pub(crate) fn renames(&self) -> impl Iterator<Item = &[String; 2]> {
+        self.rename_command.as_chunks().0.iter()
+    }
 }
 
 /// Where a memcached listens.

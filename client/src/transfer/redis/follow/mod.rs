@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use client_core::api::cluster::Cluster;
 use client_core::connection::access::Access;
+use model::commands::acl::Renames;
 use model::commands::held_ms;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -63,6 +64,8 @@ pub struct Follower {
     /// For `INFO`, unless it has broken.
     link: Option<Link>,
     keys: u64,
+    /// The values of the Redis's `rename-command` directives.
+    renames: Vec<String>,
 }
 
 /// A moment at which the cluster had all writes of the Redis.
@@ -99,7 +102,10 @@ impl Follower {
         let info = Info::ask(&mut link, &[]).await?;
         let keys = shared.databases().map(|db| keys_in(&info, db)).fold(0, u64::saturating_add);
         let shared = Arc::new(shared);
-        Ok((Follower { shared, tasks: JoinSet::new(), link: Some(link), keys }, receiver))
+        Ok((
+            Follower { shared, tasks: JoinSet::new(), link: Some(link), keys, renames: Vec::new() },
+            receiver,
+        ))
     }
 
     /// Adds to the forecast of a copy all that would keep the Redis from being followed.
@@ -135,6 +141,13 @@ impl Follower {
         self.keys
     }
 
+    /// Declares that the Redis has the directive `rename-command` with these arguments, and so
+    /// replicates `command` as `name`. Call it for each directive in order, before
+    /// [`Follower::start`].
+    pub fn rename_command(&mut self, command: &str, name: &str) {
+        self.renames.push(format!("{command} {name}").to_ascii_lowercase());
+    }
+
     /// Begins to follow, unless it has. Calls `progress` with the number of further items of a
     /// snapshot. Nothing expires in the cluster until a switch or [`Follower::abandon`].
     pub fn start(&mut self, progress: impl Fn(u64) + Clone + Send + 'static) {
@@ -142,8 +155,9 @@ impl Follower {
             return;
         }
         let shared = Arc::clone(&self.shared);
+        let renames = Renames::parse(self.renames.iter().map(String::as_str));
         self.tasks.spawn(async move {
-            let Err(error) = receive::receive(&shared).await;
+            let Err(error) = receive::receive(&shared, renames).await;
             shared.fail(error);
         });
         let shared = Arc::clone(&self.shared);

@@ -11,6 +11,7 @@ use std::time::Duration;
 use base::os::time::unix_ms;
 use client_core::api::transaction::printable;
 use client_core::connection::protocol::{MAX_REPLY_LINE_BYTES, put_redis_command};
+use model::commands::acl::Renames;
 use model::commands::replication::{Translator, may_be_expiry};
 use model::limits::MAX_TRANSACTION_BYTES;
 use tokio::io::{
@@ -46,6 +47,7 @@ struct Replica<'a> {
     offset: Option<u64>,
     /// As it was at that offset.
     translator: Translator,
+    renames: Renames,
     snapshots: u32,
     /// When the last unit has come.
     heard: Instant,
@@ -53,11 +55,12 @@ struct Replica<'a> {
 }
 
 /// Receives until that is impossible.
-pub(super) async fn receive(shared: &Shared) -> Result<Infallible, CopyError> {
+pub(super) async fn receive(shared: &Shared, renames: Renames) -> Result<Infallible, CopyError> {
     let mut translator = Translator::new(shared.url.db);
     translator.last_db = shared.limit.last_db;
     let heard = Instant::now();
-    let mut replica = Replica { shared, offset: None, translator, snapshots: 0, heard, lost: None };
+    let mut replica =
+        Replica { shared, offset: None, translator, renames, snapshots: 0, heard, lost: None };
     loop {
         let Err(error) = replica.use_one_link().await;
         let CopyError::Source(broken @ SourceError::Connection(_)) = &error else {
@@ -166,7 +169,10 @@ impl Replica<'_> {
             let mut commands = Vec::new();
             loop {
                 let words = wire.command(last_offset).await?.ok_or_else(too_large);
-                let ours = words.and_then(|words| translator.translate(words, unix_ms()));
+                let ours = words.and_then(|mut words| {
+                    self.renames.restore(&mut words[0]);
+                    translator.translate(words, unix_ms())
+                });
                 commands.extend(ours.map_err(CopyError::Unfit)?);
                 if !translator.is_in_multi {
                     break;

@@ -38,6 +38,24 @@ impl Renames {
             (!word.eq_ignore_ascii_case(old.as_bytes())).then_some(word)
         })
     }
+
+    /// The name by which clients call the command whose own name is `own`. `None` if the command is
+    /// disabled.
+    pub fn current_name<'a>(&'a self, own: &'a str) -> Option<&'a str> {
+        self.0.iter().try_fold(own, |name, (old, new)| match name.eq_ignore_ascii_case(old) {
+            true => Some(new.as_str()).filter(|new| !new.is_empty()),
+            false => Some(name),
+        })
+    }
+
+    /// Replaces a command name from an AOF or a replication stream with the command's own name.
+    /// Redis logs a client's command under its new name, but the commands that it generates itself,
+    /// such as `SELECT` and `PEXPIREAT`, under their own. So a name that has lost its command stays.
+    pub fn restore(&self, name: &mut Vec<u8>) {
+        if let Some(own) = self.resolve(name).filter(|own| own != name) {
+            *name = own.to_vec();
+        }
+    }
 }
 
 /// See the top of this file.

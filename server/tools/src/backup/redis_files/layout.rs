@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use model::commands::acl::Renames;
 use serde::{Deserialize, Serialize};
 use storage::files;
 
@@ -30,6 +31,9 @@ pub struct Layout {
     pub databases: u32,
     /// The save points. `None` if the directive `save` is absent.
     pub save: Option<Vec<SavePoint>>,
+    /// The values of `rename-command`, which also apply to the commands in an AOF.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rename_command: Vec<String>,
 }
 
 /// One rule of `save`: a snapshot is due once both `seconds` and `writes` are reached.
@@ -58,6 +62,11 @@ impl Layout {
     /// The path of the snapshot.
     pub fn snapshot(&self) -> PathBuf {
         self.dir.join(&self.dbfilename)
+    }
+
+    /// The renamed commands.
+    pub(super) fn renames(&self) -> Renames {
+        Renames::parse(self.rename_command.iter().map(String::as_str))
     }
 
     /// The paths at which Redis looks for a manifest, a single-file AOF, and a snapshot.

@@ -12,10 +12,11 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use base::os::time::unix_ms;
 use bytes::BytesMut;
 use model::commands::RELEASE_EXPIRIES;
+use model::commands::acl::{Renames, User};
 use model::commands::replication::Translator;
 use model::limits::MAX_STRING_BYTES;
 use model::operation::{DATABASES, ItemType, Stamp};
-use model::rdb::{Section, Snapshot};
+use model::rdb::{Omissions, Section, Snapshot};
 use model::transaction::{
     Budget, Effects, Facts, Reply, ReplyForm, SnapshotPart, Transaction, put_single,
 };
@@ -27,7 +28,7 @@ use state::keystore::View;
 use storage::files::File;
 use storage::replay::ReplayedState;
 
-use super::{Source, aof};
+use super::{Layout, Source, aof};
 
 const BUFFER_BYTES: usize = 256 * 1024;
 
@@ -60,19 +61,19 @@ const MISFITS: &[&str] = &[
 pub struct Loaded {
     /// The loaded items and functions.
     pub state: ReplayedState,
-    /// Describes something that was skipped, and that Redis would skip, too.
-    pub warning: Option<String>,
+    /// One line for each kind of content that was skipped.
+    pub warnings: Vec<String>,
     /// Whether the AOF ended within a command or a transaction, which was dropped.
     pub is_truncated: bool,
 }
 
-/// Loads the files. `progress` receives the number of bytes read so far, and the total size.
+/// Loads the files as Redis would with the directives in `layout`. `progress` receives the number of bytes read so far, and the total size.
 ///
 /// # Errors
 /// A file is missing or damaged, or has something that this store cannot hold.
 pub fn load(
     source: &Source,
-    skips_checksum: bool,
+    layout: &Layout,
     progress: &mut dyn FnMut(u64, u64),
 ) -> anyhow::Result<Loaded> {
     ensure!(
@@ -84,7 +85,7 @@ pub fn load(
     let sizes =
         paths.iter().map(|path| size_of_file(path)).collect::<anyhow::Result<Vec<u64>>>()?;
     let total = sizes.iter().sum();
-    let mut loader = Loader::new(!matches!(source, Source::Snapshot(_)), skips_checksum);
+    let mut loader = Loader::new(!matches!(source, Source::Snapshot(_)), layout);
     let mut before = 0;
     for (path, size) in paths.iter().zip(sizes) {
         ensure!(!loader.loaded.is_truncated, "the file before {} ends too early", path.display());
@@ -94,6 +95,12 @@ pub fn load(
     }
     if loader.is_aof {
         loader.release_expiries()?;
+    }
+    if let Some((first, count)) = loader.misfits.take() {
+        loader.loaded.warnings.push(match count {
+            1 => first,
+            _ => format!("{first}. In all, {count} such commands are skipped, as Redis skips them"),
+        });
     }
     // Even a state without items gets its time and its format.
     loader.apply(Action::Clock);
@@ -153,33 +160,43 @@ struct Loader {
     now: Stamp,
     is_aof: bool,
     skips_checksum: bool,
+    renames: Renames,
     scripts: Scripts,
+    /// The error of the first command that did not fit the data, and the number of such commands.
+    misfits: Option<(String, u64)>,
 }
 
 impl Loader {
-    fn new(is_aof: bool, skips_checksum: bool) -> Self {
+    fn new(is_aof: bool, layout: &Layout) -> Self {
         let mut state = ReplayedState::empty();
         state.keystore.limit_history(0);
         state.meta.term = 1;
         Loader {
-            loaded: Loaded { state, warning: None, is_truncated: false },
+            loaded: Loaded { state, warnings: Vec::new(), is_truncated: false },
             now: Stamp { clock_ms: unix_ms(), offset_ms: 0, version: NEWEST },
             is_aof,
-            skips_checksum,
+            skips_checksum: layout.skips_checksum,
+            renames: layout.renames(),
             scripts: Scripts::new(Limits::whole(Duration::from_secs(60))),
+            misfits: None,
         }
     }
 
     fn read_file(&mut self, path: &Path, progress: &mut dyn FnMut(u64)) -> anyhow::Result<()> {
         let mut input = BufReader::with_capacity(BUFFER_BYTES, File::open(path)?);
         if !self.is_aof || matches!(input.fill_buf()?, [b'R' | b'V', ..]) {
-            self.read_snapshot(Snapshot::open_preamble(&mut input)?, progress)?;
+            let omissions = self.read_snapshot(Snapshot::open_preamble(&mut input)?, progress)?;
+            let describe = |line| format!("left out of {}: {line}", path.display());
+            self.loaded.warnings.extend(omissions.lines().into_iter().map(describe));
         }
         if self.is_aof {
             return self.read_commands(&mut input, progress);
         }
         if matches!(input.fill_buf()?, [b'*' | b'#', ..]) {
-            self.loaded.warning = Some("commands follow the snapshot, as in an AOF".to_owned());
+            self.loaded.warnings.push(format!(
+                "left out of {}: the commands that follow the snapshot, as in an AOF",
+                path.display()
+            ));
         }
         Ok(())
     }
@@ -188,39 +205,46 @@ impl Loader {
         &mut self,
         mut snapshot: Snapshot<&mut BufReader<File>>,
         progress: &mut dyn FnMut(u64),
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<Omissions> {
         snapshot.skips_checksum = self.skips_checksum;
         let mut keys = self.keys();
         let Loader { now, is_aof, .. } = *self;
         let keystore = ReplayedState::empty().keystore;
+        let reading = &mut snapshot;
         let read = move || {
             let empty = View { keystore: &keystore, lookahead: None, now, facts: &Facts::default };
             let content =
-                SnapshotPart::read(&mut snapshot, &empty, is_aof).map_err(|why| anyhow!(why))?;
-            Ok(Part { end: snapshot.position(), is_last: content.is_last, content })
+                SnapshotPart::read(reading, &empty, is_aof).map_err(|why| anyhow!(why))?;
+            Ok(Part { end: reading.position(), is_last: content.is_last, content })
         };
+        let mut failed_scripts = 0;
         read_ahead(read, progress, |part| {
             keys += part.keys;
             self.store(part.effects());
-            part.others.iter().try_for_each(|section| self.take_section(section))
+            part.others
+                .iter()
+                .try_for_each(|section| self.take_section(section, &mut failed_scripts))
         })?;
         ensure!(self.keys() == keys, "it is damaged: a key comes twice");
-        Ok(())
+        let mut omissions = snapshot.omissions().clone();
+        omissions.scripts += failed_scripts;
+        Ok(omissions)
     }
 
     fn keys(&self) -> u64 {
         (0..DATABASES).map(|db| self.loaded.state.keystore.size(db).items).sum()
     }
 
-    fn take_section(&mut self, section: &Section) -> anyhow::Result<()> {
+    fn take_section(&mut self, section: &Section, failed_scripts: &mut u64) -> anyhow::Result<()> {
         match section {
             Section::Library(None) => bail!("a library of functions is too large"),
             Section::Library(Some(code)) => {
                 self.run(0, &[&b"function"[..], b"load", b"replace", code])?;
             }
             Section::Auxiliary(name, code) if name == b"lua" => {
-                // Ignore a failure: newer servers skip these scripts, as clients load them again.
-                let _ = self.run(0, &[&b"script"[..], b"load", code]);
+                // Tolerate a failure: newer servers skip these scripts, as clients load them again.
+                *failed_scripts +=
+                    u64::from(self.run(0, &[&b"script"[..], b"load", code]).is_err());
             }
             Section::Auxiliary(..) | Section::Key(_) => {}
         }
@@ -235,16 +259,26 @@ impl Loader {
         let mut translator = Translator::new(None);
         translator.runs_scripts = true;
         let clock_ms = self.now.clock_ms;
+        let renames = self.renames.clone();
+        let script_scope = User::open().scope(b"default", &renames);
         let mut is_truncated = false;
         let read = || {
             let (mut content, mut whole, mut bytes, mut is_last) = (Vec::new(), 0, 0, false);
             while !is_last && (bytes < PART_BYTES || translator.is_in_multi) {
                 match aof::next_command(input) {
-                    Ok(Some(words)) => {
+                    Ok(Some(mut words)) => {
+                        renames.restore(&mut words[0]);
+                        // The client's scripts use the new names, unlike those of the translator.
+                        let is_script = [&b"eval"[..], b"evalsha"]
+                            .iter()
+                            .any(|name| words[0].eq_ignore_ascii_case(name));
                         for (db, words) in
                             translator.translate(words, clock_ms).map_err(|why| anyhow!(why))?
                         {
-                            let transaction = transaction_of(db, &words)?;
+                            let mut transaction = transaction_of(db, &words)?;
+                            if is_script {
+                                transaction.set_scope(&script_scope);
+                            }
                             bytes += transaction.body().len();
                             content.push(transaction);
                         }
@@ -298,7 +332,7 @@ impl Loader {
             let failure =
                 format!("its command {} fails: {}", name.escape_ascii(), why.escape_ascii());
             ensure!(MISFITS.iter().any(|it| why.starts_with(it.as_bytes())), failure);
-            self.loaded.warning.get_or_insert(failure);
+            self.misfits.get_or_insert((failure, 0)).1 += 1;
         }
         self.store(done.effects(None, Reply::ENCODED_OK));
         Ok(())

@@ -62,10 +62,15 @@ impl Saver<'_> {
     /// A file cannot be written or renamed.
     pub fn aof(&mut self) -> anyhow::Result<PathBuf> {
         // Write the expiries of hash fields as commands. Redis and Valkey encode them differently
-        // in a snapshot, but have the same command.
-        let base = self.outline(false)?;
+        // in a snapshot, but have the same command. If `rename-command` has disabled a command that
+        // this needs, the expiries go into the snapshot after all.
+        let renames = self.ledger.layout.renames();
+        let names = renames.current_name("SELECT").zip(renames.current_name("HPEXPIREAT"));
+        let base = self.outline(names.is_none())?;
         let write_base = |out: &mut dyn io::Write| Items::Frozen(self.state).write(&base, out);
-        let write_rest = |out: &mut dyn io::Write| write_field_expiries(self.state, out);
+        let write_rest = |out: &mut dyn io::Write| {
+            names.map_or(Ok(()), |names| write_field_expiries(self.state, names, out))
+        };
         let place = aof_place(self.ledger);
         let path = place.path();
         if let Source::Aof(_) = place {

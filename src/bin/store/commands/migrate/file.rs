@@ -11,7 +11,7 @@ use host::operator::query::wait_for;
 use host::output::{CommandResult, Failure};
 use model::rdb::Format;
 use tools::backup::rdb::Items;
-use tools::backup::redis_files::Source;
+use tools::backup::redis_files::{Layout, Ledger, Source};
 
 use super::outcome::{STAY, conclude, failure, show_forecast};
 use super::{counter, target};
@@ -24,7 +24,7 @@ pub(super) fn run(args: &MigrateArgs, path: &Path) -> CommandResult {
     let to = target(args)?;
     let file = match source {
         Source::Snapshot(_) => File::open(path).map_err(unreadable)?,
-        Source::Aof(_) | Source::Manifest(_) => snapshot_of(&source)?,
+        Source::Aof(_) | Source::Manifest(_) => snapshot_of(&source, &layout(args))?,
     };
     let file = RdbFile::verify(file)
         .map_err(|error| Failure::refused(format!("{name}: {error}; nothing was copied")))?;
@@ -43,9 +43,25 @@ pub(super) fn run(args: &MigrateArgs, path: &Path) -> CommandResult {
     conclude(&copied.map_err(|error| failure(&name, error, STAY))?)
 }
 
+/// The directives with which an AOF is read. Without `--rename-command`, it has the command names of
+/// the `store redis-server` in the data directory.
+fn layout(args: &MigrateArgs) -> Layout {
+    let mut rename_command = Vec::from_iter(
+        args.renames().map(|[old, new]| format!("{old} {new}").to_ascii_lowercase()),
+    );
+    let dir = args.cluster.data_dir.dir();
+    // The directory may belong to another user, and the target may be another cluster.
+    if rename_command.is_empty()
+        && let Ok(Some(ledger)) = Ledger::read(dir)
+    {
+        rename_command = ledger.layout.rename_command;
+    }
+    Layout { rename_command, aof_load_truncated: true, ..Layout::default() }
+}
+
 /// Runs the commands of an AOF in memory, and writes the result to a file without a name.
-fn snapshot_of(source: &Source) -> CommandResult<File> {
-    let state = host::launch::redis_files::read(source, None)?.keystore.freeze();
+fn snapshot_of(source: &Source, layout: &Layout) -> CommandResult<File> {
+    let state = host::launch::redis_files::read(source, layout)?.keystore.freeze();
     let path = std::env::temp_dir().join(format!("store-{:016x}.rdb", rand::random::<u64>()));
     let write = || -> io::Result<File> {
         let mut out = BufWriter::new(Disk::create(&path)?);

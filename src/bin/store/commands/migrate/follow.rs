@@ -29,6 +29,7 @@ pub(super) async fn run(
 ) -> CommandResult {
     let prepared = Follower::prepare(url, source, to).await;
     let (mut follower, mut events) = prepared.map_err(|error| failure_to_open(url, error))?;
+    args.renames().for_each(|[command, name]| follower.rename_command(command, name));
     let listen = |kind| signal(kind).context("cannot listen to signals");
     let (sender, mut ends) = unbounded_channel();
     // Under `nohup`, it outlasts its terminal.

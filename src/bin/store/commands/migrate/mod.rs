@@ -72,7 +72,12 @@ fn check_options(args: &MigrateArgs, from: &Source) -> CommandResult {
             "--follow, --check and --shard are for a Redis: write --from redis://HOST"
         }
         Source::File(_) if args.follow || args.shard || is_for_server => {
-            "--from names a file, which takes only --check, --keep and --extra-keys"
+            "--from names a file, which takes only --check, --keep, --extra-keys and --rename-command"
+        }
+        Source::Memcached(_) | Source::Redis(_)
+            if !args.rename_command.is_empty() && !args.follow =>
+        {
+            "--rename-command is for an AOF or --follow: leave it out"
         }
         _ => return Ok(()),
     }))

@@ -20,6 +20,9 @@ pub(super) fn show_report(report: &Report) {
     for line in report.left.lines() {
         say!("Left: {line}.");
     }
+    for line in &report.omitted {
+        say!("Left out of the snapshot: {line}.");
+    }
     for line in &report.extra {
         say!("{line}.");
     }

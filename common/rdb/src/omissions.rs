@@ -1,0 +1,94 @@
+//! The contents of a snapshot that the reader skips, because the store has no use for them.
+
+use std::collections::BTreeSet;
+use std::io::BufRead;
+
+use crate::error::Result;
+use crate::input::Input;
+use crate::value::module_name;
+
+/// The maximum number of module types that are named.
+const MAX_MODULES: usize = 64;
+
+/// The module type under which Redis saves its search indexes. Its data begin with the number of
+/// indexes and the name of the first.
+const SEARCH_INDEXES: &str = "ft_index0";
+
+/// What a snapshot had that is not loaded.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Omissions {
+    /// The number of Redis's search indexes, and the name of the first.
+    search_indexes: Option<(u64, Vec<u8>)>,
+    /// The other module types that saved data outside of keys.
+    modules: BTreeSet<String>,
+    pub(crate) keys_with_metadata: u64,
+    pub(crate) keys_with_usage: u64,
+    pub(crate) streams_with_producers: u64,
+    pub(crate) large_fields: u64,
+    /// The number of cached scripts that were not loaded. Callers add those that they drop.
+    pub scripts: u64,
+}
+
+impl Omissions {
+    /// One description for each kind of content that was skipped, with its consequence.
+    pub fn lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        if let Some((count, first)) = &self.search_indexes {
+            let first = first.strip_suffix(b"\0").unwrap_or(first).escape_ascii();
+            let indexes = match count {
+                1 => format!("the search index `{first}`"),
+                _ => format!("{count} search indexes, such as `{first}`"),
+            };
+            lines.push(format!("{indexes}: the store has no FT commands, and keeps only the keys"));
+        }
+        lines.extend(self.modules.iter().map(|name| {
+            let what = match name.as_str() {
+                "scdtype00" => "the spelling dictionaries for search",
+                "Vk-Search" => "the search indexes of Valkey",
+                _ => "the data that a module keeps outside of keys",
+            };
+            format!("{what} (module type {name}): the store has no modules")
+        }));
+        let counted = [
+            (self.keys_with_metadata, "the metadata of", "key", "the store has no modules"),
+            (
+                self.streams_with_producers,
+                "the idempotent producers of",
+                "stream",
+                "the store has no XADD IDMP",
+            ),
+            (self.scripts, "the code of", "cached script", "clients get NOSCRIPT for them"),
+            (self.large_fields, "the value of", "auxiliary field", "the limit is 8 MiB"),
+            (
+                self.keys_with_usage,
+                "the idle time or access count of",
+                "key",
+                "eviction treats them as new",
+            ),
+        ];
+        for (count, what, noun, why) in counted.into_iter().filter(|(count, ..)| *count > 0) {
+            let plural = if count == 1 { "" } else { "s" };
+            lines.push(format!("{what} {count} {noun}{plural}: {why}"));
+        }
+        lines
+    }
+}
+
+/// Skips the data that a module has saved outside of keys, and records the omission.
+pub(crate) fn skip_global_module_data(input: &mut Input<impl BufRead>) -> Result {
+    let name = module_name(input.number()?);
+    // A numeric part that says whether the data belong before or after the keys.
+    input.skip_numbers(2)?;
+    let data = input.skip_module_data()?;
+    let omissions = &mut input.omissions;
+    match (data.first_number, data.first_string) {
+        // Redis Stack saves a count of 0 for each module that has nothing to save.
+        _ if !data.has_content => {}
+        (Some(count), Some(first)) if name == SEARCH_INDEXES => {
+            omissions.search_indexes = Some((count, first));
+        }
+        _ if omissions.modules.len() < MAX_MODULES => _ = omissions.modules.insert(name),
+        _ => {}
+    }
+    Ok(())
+}
