@@ -33,7 +33,7 @@ const MENTIONS: &[&str] = &[
     "store recover DIR --rehearse",
     "store up --servers 1 --dir {dir}{tls}",
     // `lives` follows this.
-    "store recover {}",
+    "store recover {dir}",
     // `health.rs` and `settings.rs` play these.
     "store config",
     "store config set memory-limit {mebibytes}",

@@ -21,7 +21,7 @@ use config::options::{EXPECT, FOREGROUND, IP, JOIN, LISTEN, LOG_FORMAT, NEW_KEY,
 use config::values::LogFormat;
 use config::{Config, HostConfig, NodeKind};
 pub use redis::prepare;
-use redis_files::Load;
+use redis_files::{Action, Load};
 use tools::backup::restore::Founder;
 use transport::ClusterKey;
 
@@ -67,6 +67,11 @@ pub fn is_part(options: &Config, data_dir: &DataDir) -> CommandResult<bool> {
     Ok(!options.has(SERVERS) && !options.has(IP) && operator::is_spread(data_dir)?)
 }
 
+/// The number of servers whose recorded settings are damaged.
+fn count_damaged_servers(data_dir: &DataDir) -> CommandResult<usize> {
+    Ok(data_dir.unreadable()?.iter().filter(|it| it.name.starts_with("srv-")).count())
+}
+
 impl<'a> Launch<'a> {
     /// Chooses the servers: those in the data directory, and new ones up to the requested number.
     pub fn plan(
@@ -98,9 +103,7 @@ impl<'a> Launch<'a> {
             wanted => wanted.unwrap_or(DEFAULT_SERVERS).saturating_sub(removed.len()),
         };
         // A server with a damaged record counts too.
-        let damaged =
-            data_dir.unreadable()?.iter().filter(|it| it.name.starts_with("srv-")).count();
-        let wanted = wanted.saturating_sub(damaged);
+        let wanted = wanted.saturating_sub(count_damaged_servers(data_dir)?);
         if let Some(host) = location::name(options) {
             let further = (2..).map(|number| format!("srv-{host}_{number}"));
             let all = std::iter::once(format!("srv-{host}")).chain(further);
@@ -125,18 +128,20 @@ impl<'a> Launch<'a> {
         let memory = self.supervisor.memory();
         let layout = self.config.redis.files.as_ref();
         let joins = location::count(options) > 1;
-        let is_single =
-            layout.is_some() && !joins && self.servers.len() == 1 && hosts::is_single(data_dir)?;
-        let load = match layout.filter(|_| memory.is_none()) {
+        let servers = self.servers.len() + count_damaged_servers(data_dir)?;
+        let is_single = layout.is_some() && !joins && servers == 1 && hosts::is_single(data_dir)?;
+        let action = match layout.filter(|_| memory.is_none()) {
             Some(layout) => redis_files::examine(data_dir, layout, is_single, joins)?,
-            None => None,
+            None => Action::Serve,
         };
         let is_large = |name: &String| {
             disk_bytes(&data_dir.node(name).dir.join("keystore-file")) > LONG_LOAD_BYTES
         };
         let is_loading = match memory {
             Some(_) => layout.is_some_and(|it| it.source().is_some()),
-            None => load.is_some() || is_single && self.servers.iter().any(is_large),
+            None => {
+                !matches!(action, Action::Serve) || is_single && self.servers.iter().any(is_large)
+            }
         };
         let _loading = is_loading.then(Loading::begin);
         location::check_first(options, data_dir)?;
@@ -144,9 +149,7 @@ impl<'a> Launch<'a> {
         location::check_others(options, data_dir)?;
         if let Some(memory) = memory {
             memory.begin_with(redis_files::in_memory(layout)?);
-        } else if let Some((files, name)) = load.zip(self.servers.first())
-            && let Err(failure) = self.load(files, name)
-        {
+        } else if let Err(failure) = self.perform(action) {
             started.into_iter().flat_map(|it| it.process).for_each(Background::terminate);
             return Err(failure);
         }
@@ -205,6 +208,19 @@ impl<'a> Launch<'a> {
             });
         }
         Ok(started)
+    }
+
+    /// Carries out what the examination of the files has decided. The load balancers are running.
+    fn perform(&self, action: Action) -> CommandResult {
+        match (action, self.servers.first()) {
+            (Action::Load(files), Some(name)) => self.load(*files, name),
+            (Action::Refuse(failure), _)
+                if !redis_files::has_other_servers(self.supervisor.data_dir) =>
+            {
+                Err(failure)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Creates the server `name` from Redis's files.

@@ -64,6 +64,18 @@ pub fn plan(given: &Config, data_dir: &DataDir, node: &Node) -> CommandResult<Pl
     Ok(Plan { place, lbs, options, registered: recorded.is_some() })
 }
 
+/// The settings of a new server for a single host whose server has lost its settings. The ports are
+/// the default ones, and a start moves to others if they are taken.
+pub(crate) fn lone_settings(data_dir: &DataDir, name: &str) -> ServerSettings {
+    let ports = [sockets::LONE_SERVER_PORT, Port::of_server(name)[1]];
+    let place = ListenAddresses::choose(&Config::default(), None, data_dir, ports);
+    let address = |(ip, port)| {
+        let (Port::Exactly(port) | Port::Own(port) | Port::From(port)) = port;
+        SocketAddr::new(ip, port)
+    };
+    ServerSettings::new(address(place.client), address(place.peer), Vec::new())
+}
+
 /// Chooses the load balancers: those on the command line; otherwise the recorded ones and those of
 /// the same data directory or its servers; otherwise those of the environment variable, or the
 /// default.
@@ -157,10 +169,15 @@ pub(super) fn serve(
     let (sockets, key_file) = placement.open((data_dir, node), &plan.place, listen, moved)?;
     let listen = listen.unwrap_or(plan.place.client.0);
     let sockets = sockets.with_http(sockets::bind_http(plan.options.get(HTTP), listen)?);
+    // A host whose `--join` lists only itself has no other server to fetch lost data from, either.
+    let may_be_alone = given.is_alone
+        || placement.direct().is_some()
+            && placement.memory().is_none()
+            && operator::hosts::has_started_single(data_dir);
     let mut config = ServerConfig {
         lbs: plan.lbs.clone(),
         goes_on: reexec::has_served(),
-        is_alone: given.is_alone && crate::operator::hosts::is_single(data_dir)?,
+        is_alone: may_be_alone && operator::hosts::is_single(data_dir)?,
         direct: placement.direct(),
         history_starts_small: placement.direct().is_some() && !plan.options.has(HISTORY_SIZE),
         data_dir: placement.memory().is_none().then(|| data_dir.dir().to_owned()),

@@ -7,6 +7,7 @@ use base::os::dns::Remote;
 use cluster::status::Status;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use tools::backup::redis_files::Ledger;
 use transport::{ClusterKey, ConnectError};
 
 use super::query::{self, LbLink};
@@ -16,12 +17,33 @@ use crate::output::{CommandResult, Failure};
 
 /// The addresses for servers of the load balancers that are not in the folder.
 pub fn other_lbs(data_dir: &DataDir) -> Vec<SocketAddr> {
-    let known = joined(data_dir, |_| true).unwrap_or_default();
+    let known = match has_joined_only_own_lb(data_dir) {
+        true => Vec::new(),
+        false => joined(data_dir, |_| true).unwrap_or_default(),
+    };
     let own = data_dir.load_balancers().unwrap_or_default();
     let saved = own.iter().filter_map(|(node, _)| lb::cluster::saved_state::peek(&node.dir));
     let mut all: BTreeSet<_> = saved.flat_map(|saved| saved.introduced).collect();
     all.extend(known.iter().flat_map(Remote::addresses));
     all.into_iter().filter(|peer| own.iter().all(|(_, own)| own.server != *peer)).collect()
+}
+
+/// Whether the only load balancer that the server has recorded is this single host's own. That load
+/// balancer may since have moved to another address, or lost its directory. The recorded address
+/// must not then be taken for another host's.
+fn has_joined_only_own_lb(data_dir: &DataDir) -> bool {
+    let servers = data_dir.servers().unwrap_or_default();
+    let [(_, server)] = &servers[..] else { return false };
+    let Some(first) = server.lbs.first().map(Remote::address) else { return false };
+    // `--join` may list the same load balancer once more, by its name.
+    server.lbs.iter().all(|lb| lb.address() == first)
+        && first.ip() == server.peer.ip()
+        && has_started_single(data_dir)
+}
+
+/// Whether the last start was that of a single host in Redis's place.
+pub(crate) fn has_started_single(data_dir: &DataDir) -> bool {
+    Ledger::read(data_dir.dir()).ok().flatten().is_some_and(|it| it.is_single)
 }
 
 /// Whether the folder knows of at most one server, and of no other host.

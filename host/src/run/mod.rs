@@ -6,12 +6,17 @@
 //! | `states` | the host's life cycle, from loading to stopping |
 //! | `readiness` | whether the host serves |
 //! | `memory_only` | whether the host has a disk |
+//! | `final_save` | how the host makes sure that its stop writes Redis's files |
 //! | `daemon` | how the host moves into the background |
 
 mod daemon;
+mod final_save;
 mod memory_only;
 mod readiness;
 mod states;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use config::HostConfig;
 use config::options::{FOREGROUND, MEMORY_ONLY};
@@ -20,7 +25,6 @@ use tracing::warn;
 
 use crate::data_dir::DataDir;
 use crate::data_dir::command_lock::CommandLock;
-use crate::launch::redis_files;
 use crate::output::CommandResult;
 use crate::process::logging::logfile;
 use crate::process::pid_file::PidFile;
@@ -67,10 +71,12 @@ fn serve(config: HostConfig, data_dir: &DataDir) -> CommandResult {
     }
     config.redis.config_file.iter().for_each(|path| frontend::set_config_file(path));
     let _pid_file = config.redis.pidfile.as_deref().map(PidFile::at);
-    process.run(move |process| states::live(config, process))?;
-    // Skip the final save if an interrupted start still holds the lock: it has served no client.
-    match process.memory().is_none().then(|| CommandLock::try_take(data_dir)).transpose()? {
-        Some(Some(_lock)) => redis_files::save_final(data_dir, true),
-        _ => Ok(()),
+    let layout = config.redis.files.clone();
+    let has_started = Arc::new(AtomicBool::new(false));
+    let started = Arc::clone(&has_started);
+    process.run(move |process| states::live(config, process, &started))?;
+    match process.memory() {
+        Some(_) => Ok(()),
+        None => final_save::save(data_dir, layout, has_started.load(Ordering::Relaxed)),
     }
 }

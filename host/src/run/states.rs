@@ -9,6 +9,7 @@
 //! A signal, `SHUTDOWN`, `store down` or a failure leads from any state to `Stopping`.
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use base::os::dns::Remote;
@@ -74,8 +75,13 @@ struct Host<'a> {
     watchdog: Watchdog<'a>,
 }
 
-/// Runs the host through its states. Returns when the host must stop.
-pub(super) fn live(config: HostConfig, process: &Foreground) -> CommandResult {
+/// Runs the host through its states. Returns when the host must stop. Sets `has_started` once the
+/// nodes run.
+pub(super) fn live(
+    config: HostConfig,
+    process: &Foreground,
+    has_started: &AtomicBool,
+) -> CommandResult {
     let mut host = Host::new(config, process)?;
     let mut state = State::Locating;
     loop {
@@ -83,7 +89,9 @@ pub(super) fn live(config: HostConfig, process: &Foreground) -> CommandResult {
         state = match state {
             _ if process.is_ending() => return Ok(()),
             State::Locating => host.locate()?,
-            State::Loading => host.load()?,
+            State::Loading => {
+                host.load().inspect(|_| has_started.store(true, Ordering::Relaxed))?
+            }
             State::Joining | State::Serving => host.watch(state)?,
             State::Stopping => return Ok(()),
         };

@@ -10,28 +10,10 @@ use support::resp::{Redis, pipeline};
 use support::stock::VALKEY;
 use support::{Stop, eventually};
 
-use super::side::{End, STORE, Side, advice, stock};
+use super::side::{End, STORE, Side, advice, after_a_write, serves, stock};
 
 const COPY: &str = "cp volume/dump.rdb copy";
 const PUT_BACK: &str = "cp copy volume/dump.rdb";
-
-/// Runs `test` on a side on which `program` has taken one write.
-fn after_a_write(program: &str, directives: &str, test: impl FnOnce(&mut Side)) {
-    if support::has(&[VALKEY], "a case beside Valkey") {
-        let _places = beside_another();
-        let mut side = Side::new(directives);
-        side.start(program).unwrap();
-        side.write(1);
-        test(&mut side);
-    }
-}
-
-#[track_caller]
-fn serves(side: &mut Side, jobs: &[u32]) -> String {
-    let said = side.start(STORE).unwrap();
-    assert_eq!(side.jobs(), jobs);
-    said
-}
 
 #[test]
 fn a_snapshot_that_is_put_back_is_served_or_one_command_away() {

@@ -1,8 +1,12 @@
 //! The steps of a life, and the comparison at each start.
 
+use std::fs;
+
+use nix::errno::Errno;
+use support::errors::{Call, Errors, Fault};
 use support::stock::VALKEY;
 
-use super::side::{End, Jobs, PASSWORDS, STORE, Side, advice, stock};
+use super::side::{End, Jobs, PASSWORDS, STORE, Side, advice, is_way_back, stock};
 use crate::nemesis::dice::Dice;
 
 const STARTS: usize = 7;
@@ -31,6 +35,9 @@ const LOGIN_COMMANDS: &[&str] = &["CONFIG SET requirepass second-secret", "ACL D
 /// Redis's files in a volume.
 const FILES: &str = "dump.rdb dump-2.rdb appendonlydir/appendonly.aof.*";
 
+/// Parts of the store's directory that hold none of its data. `losses` tries all other parts.
+const DISPENSABLE: &[&str] = &["lb-1", "cluster.key", "srv-1/settings.json*"];
+
 const NEIGHBOUR: &str = "cd volume && cksum other.rdb appendonlydir/other.aof.*";
 
 /// What the store's folder has.
@@ -38,7 +45,7 @@ const NEIGHBOUR: &str = "cd volume && cksum other.rdb appendonlydir/other.aof.*"
 struct Own {
     /// None without a folder. After one volume was unpacked over another, any of theirs.
     states: Vec<Jobs>,
-    /// Whether a clean stop has saved the data, so that a new file may replace them without a command.
+    /// Whether the data are those of a clean stop, so that a new file may replace them without a command.
     is_saved: bool,
 }
 
@@ -53,6 +60,10 @@ struct Life {
     own: Own,
     /// What the store's folder has in the copy of the volume, once there is one.
     copied: Option<Own>,
+    /// The redis.conf and the data in Redis's files at the store's last stop. `None` if that stop
+    /// was not clean, or if the store's directory has changed since.
+    clean_stop: Option<(String, Jobs)>,
+    errors: Errors,
     steps: Vec<String>,
 }
 
@@ -76,6 +87,7 @@ impl Life {
         let mut dice = Dice::new(seed);
         let mut conf =
             "appendfsync always\nmaxmemory 100mb\nmaxmemory-policy noeviction\n".to_owned();
+        conf += "repl-diskless-sync-delay 0\n";
         conf.extend(EDITS.iter().rev().filter(|_| dice.one_in(3)).map(|it| format!("{it}\n")));
         let has_logins = dice.one_in(3);
         if has_logins {
@@ -93,6 +105,8 @@ impl Life {
             last_job: 0,
             own: Own::default(),
             copied: None,
+            clean_stop: None,
+            errors: Errors::build(),
             steps,
         }
     }
@@ -120,11 +134,15 @@ impl Life {
 
     fn follow(&mut self, command: &str) {
         self.steps.push(format!("as advised: {command}"));
-        self.ours.types(command);
+        self.ours.follow(command);
+    }
+
+    fn conf(&self) -> String {
+        fs::read_to_string(self.ours.path("redis.conf")).unwrap()
     }
 
     fn step_while_running(&mut self) {
-        match self.dice.below(8) {
+        match self.dice.below(10) {
             0..4 => {
                 self.last_job += 1;
                 self.steps.push(format!("write {}", self.last_job));
@@ -137,6 +155,12 @@ impl Life {
                 self.note_own(self.is_as_at_last_stop());
                 self.copy();
             }
+            8.. => {
+                self.steps.push("a backup is fetched".to_owned());
+                let backup = self.ours.path("backup.rdb");
+                if self.dice.one_in(2) { &self.ours } else { &self.valkey }.fetch_backup(&backup);
+                fs::copy(backup, self.valkey.path("backup.rdb")).unwrap();
+            }
             kind => {
                 let lines = self.dice.pick(if kind == 5 && self.has_logins {
                     LOGIN_COMMANDS
@@ -148,7 +172,7 @@ impl Life {
         }
     }
 
-    /// Whether the store has had no write since a clean stop saved its data.
+    /// Whether the store has had no write since a clean stop.
     fn is_as_at_last_stop(&self) -> bool {
         self.own.is_saved && self.own.states.contains(&self.jobs)
     }
@@ -171,16 +195,19 @@ impl Life {
         self.ours.end(end);
         self.valkey.end(end);
         if self.runs_store {
+            let in_files = (end != End::Kill).then(|| self.ours.as_read_by(VALKEY).unwrap());
             self.note_own(
                 self.is_as_at_last_stop()
-                    || end != End::Kill && self.ours.as_read_by(VALKEY).as_ref() == Ok(&self.jobs),
+                    || end == End::Stop
+                    || in_files.as_ref() == Some(&self.jobs),
             );
+            self.clean_stop = in_files.filter(|_| end == End::Stop).map(|it| (self.conf(), it));
         }
     }
 
     fn step_while_stopped(&mut self) {
         let remove = format!("cd volume && rm -f {FILES}");
-        match (self.dice.below(12), self.copied.clone()) {
+        match (self.dice.below(18), self.copied.clone()) {
             (0..4, Some(_)) => self.both_type(&format!(
                 "rm -rf copy && mkdir copy && tar -C copy -xf copy.tar --exclude store-data && ({remove}) && \
                  cd copy/volume && for it in {FILES}; do test ! -e $it || cp --parents $it ../../volume; done"
@@ -188,17 +215,32 @@ impl Life {
             (4, Some(own)) => {
                 self.both_type("rm -r volume && tar -xf copy.tar");
                 self.own = own;
+                self.clean_stop = None;
             }
             (5, Some(own)) => {
                 self.both_type("tar -xf copy.tar");
                 self.own.states.extend(own.states);
                 self.own.is_saved |= own.is_saved;
+                self.clean_stop = None;
             }
             (0..7, _) => self.copy(),
             (7, _) => self.both_type(&remove),
             (8, _) => {
                 self.both_type(&format!("{remove} && rm -rf store-data"));
                 self.own = Own::default();
+                self.clean_stop = None;
+            }
+            (9, _) => {
+                self.both_type("rm -rf volume/store-data/srv-1");
+                self.own = Own::default();
+                self.clean_stop = None;
+            }
+            (10, _) => {
+                let part = self.dice.pick(DISPENSABLE).unwrap();
+                self.both_type(&format!("rm -rf volume/store-data/{part}"));
+            }
+            (11..15, _) if self.ours.path("backup.rdb").exists() => {
+                self.both_type("cp --remove-destination backup.rdb volume/dump.rdb");
             }
             _ => {
                 let edit = self.dice.pick(EDITS).unwrap();
@@ -254,17 +296,43 @@ impl Life {
         self.ours.start(&stock(VALKEY)).unwrap();
     }
 
+    /// Starts the store, at times on a disk that has no space for its ledger until it serves.
+    fn start_program(&mut self) -> Result<String, String> {
+        if self.dice.one_in(3) {
+            self.steps.push("the ledger cannot be written during the start".to_owned());
+            let errno = Errno::ENOSPC as i32;
+            self.errors.fail(&Fault {
+                calls: &[Call::Write],
+                errno,
+                times: None,
+                path: "redis-files",
+            });
+            let started = self.ours.start(&format!("{} {STORE}", self.errors.prefix().join(" ")));
+            self.errors.heal();
+            // A start that has to load a file, or to record a new configuration, needs space.
+            if !started.as_ref().is_err_and(|said| said.contains("No space left")) {
+                return started;
+            }
+        }
+        self.ours.start(STORE)
+    }
+
     fn start_store(&mut self, in_files: Option<&Jobs>) {
         self.steps.push("the store starts".to_owned());
-        let said = match self.ours.start(STORE) {
+        let is_restored = self.clean_stop.take().is_some_and(|(conf, at_stop)| {
+            conf == self.conf() && in_files.is_some_and(|it| !it.is_empty() && *it != at_stop)
+        });
+        let said = match self.start_program() {
             Ok(said) => said,
             Err(said) => {
                 self.steps.push(said.lines().filter(|it| !it.contains(" | ")).collect());
+                assert!(!is_restored, "it refuses a file that is new since a clean stop");
                 let command = self.dice.pick(&advice(&said)).expect("a refusal names its cure");
                 return self.cure(&command, in_files);
             }
         };
         let found = self.ours.jobs();
+        assert!(!is_restored || Some(&found) == in_files, "it ignores a new file for {found:?}");
         let is_own = self.own.states.contains(&found);
         // With `appendonly` and no AOF, only the store loads the snapshot.
         let has_loaded = said.contains("store: loaded") && in_files.is_some_and(Vec::is_empty);
@@ -276,23 +344,26 @@ impl Life {
                 may_give_way && said.contains("set aside"),
                 "it has given up its data for {found:?}"
             );
+            // A directory that is a mix of two may be unreadable.
+            let has_way_back = advice(&said).iter().any(|it| is_way_back(it));
+            assert!(has_way_back || self.own.states.len() > 1, "it names no way back");
         }
-        if let Some(command) = advice(&said).first().filter(|_| self.dice.one_in(3)) {
+        if let Some(command) = advice(&said).first().filter(|_| self.dice.one_in(2)) {
             self.ours.end(End::Stop);
             self.cure(command, in_files);
         }
     }
 
     fn cure(&mut self, command: &str, in_files: Option<&Jobs>) {
-        let recovers = command.starts_with("store recover");
-        self.follow(&format!(
-            "{command}{}",
-            if recovers { " --i-understand-data-may-be-lost" } else { "" }
-        ));
+        self.follow(command);
         self.ours.start(STORE).unwrap();
         let found = self.ours.jobs();
-        if command.starts_with("mv ") {
+        if command.starts_with("mv ") || is_way_back(command) {
             assert!(self.own.states.contains(&found), "it serves {found:?}");
+        } else if command.contains("/srv-1") {
+            // What is left of a server's files is an earlier state of its data.
+            let is_earlier = self.own.states.iter().any(|it| it.starts_with(&found));
+            assert!(is_earlier, "it serves {found:?}");
         } else if let Some(jobs) = in_files.filter(|it| !it.is_empty()) {
             assert_eq!(found, *jobs);
         }

@@ -2,7 +2,9 @@
 //!
 //! - A Valkey on our side's files finds data at least as fresh as on its own, or refuses to start.
 //! - The store serves those data. Or it serves its own, and says so.
-//! - It gives up its own data only after a clean stop or by a command, and says where they are.
+//! - It gives up its own data only after a clean stop or by a command, and says how to get them back.
+//! - A file that is put in place after a clean stop is served.
+//! - After a loss in its directory, it serves all its data or refuses to start.
 //! - Logins and settings are Valkey's, or the store says that clients have overridden them.
 //! - The command that a message names does what the message says.
 //! - The files of another Redis in the same folder do not change.
@@ -12,12 +14,18 @@
 //! | `life` | the steps, and the comparison at each start |
 //! | `side` | a volume with its server |
 //! | `inputs` | single cases that no seed draws |
+//! | `losses` | the loss of each part of the data directory |
+//! | `restores` | backups that are copied in, and the way back from a wrong one |
+//! | `stops` | stops after a full disk and other trouble |
 //!
 //! `STORE_LIVES_SEED` and `STORE_LIVES_RUNS` choose the seeds.
 
 mod inputs;
 mod life;
+mod losses;
+mod restores;
 mod side;
+mod stops;
 
 use support::stock::VALKEY;
 

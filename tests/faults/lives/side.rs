@@ -1,15 +1,17 @@
 //! A volume with its redis.conf, and the server that runs on it.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use nix::sys::signal::Signal;
 use support::background::own_ip;
 use support::cluster::PATIENCE;
 use support::eventually;
 use support::foreground::Foreground;
+use support::places::beside_another;
 use support::process::{Finished, command, run};
 use support::resp::{Redis, ask_all};
+use support::stock::VALKEY;
 use tempfile::TempDir;
 
 pub(super) const PASSWORDS: [&str; 2] = ["first-secret", "second-secret"];
@@ -54,6 +56,32 @@ impl Side {
     #[track_caller]
     pub(super) fn types(&self, line: &str) -> Finished {
         run("sh", self.home.path(), &["-c", line]).expect(0)
+    }
+
+    /// Runs a command that a message has named, and confirms it if it would ask.
+    #[track_caller]
+    pub(super) fn follow(&self, command: &str) -> Finished {
+        match command.starts_with("store recover") {
+            true => self.types(&format!("{command} --i-understand-data-may-be-lost")),
+            false => self.types(command),
+        }
+    }
+
+    /// Fetches a snapshot from the running server into `file`, as a backup script would.
+    pub(super) fn fetch_backup(&self, file: &Path) {
+        let is_accepted = |password: &&&str| {
+            Redis::open(self.address).unwrap().call(&["AUTH", password]) == "+OK"
+        };
+        let login = PASSWORDS.iter().find(is_accepted).map(|it| format!("-a {it}"));
+        self.types(&format!(
+            "{} -h {} {} --rdb {}",
+            stock(VALKEY).replace("valkey-server", "valkey-cli"),
+            self.address.ip(),
+            login.unwrap_or_default(),
+            file.display()
+        ));
+        // Valkey refuses a BGSAVE until the process that sent the snapshot has exited.
+        self.play("PING");
     }
 
     pub(super) fn launch(&mut self, program: &str) -> &mut Foreground {
@@ -155,6 +183,30 @@ impl Side {
         ));
         copy.start(&stock(program)).map(|_| copy.jobs())
     }
+}
+
+/// Runs `test` on a side on which `program` has taken one write.
+pub(super) fn after_a_write(program: &str, directives: &str, test: impl FnOnce(&mut Side)) {
+    if support::has(&[VALKEY], "a case beside Valkey") {
+        let _places = beside_another();
+        let mut side = Side::new(directives);
+        side.start(program).unwrap();
+        side.write(1);
+        test(&mut side);
+    }
+}
+
+/// Starts the store, checks its data, and returns its output.
+#[track_caller]
+pub(super) fn serves(side: &mut Side, jobs: &[u32]) -> String {
+    let said = side.start(STORE).unwrap();
+    assert_eq!(side.jobs(), jobs);
+    said
+}
+
+/// Whether an advised command goes back to data that a restore has set aside.
+pub(super) fn is_way_back(command: &str) -> bool {
+    command.starts_with("store restore ") && command.contains("/replaced-")
 }
 
 /// The commands that a server's own messages name.

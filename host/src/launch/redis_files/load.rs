@@ -1,19 +1,14 @@
 //! Reads Redis's files, and creates a server from their data.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use indicatif::HumanBytes;
 use storage::replay::ReplayedState;
 use tools::backup::redis_files::{self, LOADED, Layout, Ledger, Source};
 
-use super::replacement::{Replacement, finish};
-use super::save_final;
-use crate::data_dir::command_lock::CommandLock;
+use super::replacement::{Replacement, reset_load_balancers};
 use crate::data_dir::{DataDir, Node, ServerSettings};
-use crate::operator::hosts::is_single;
 use crate::output::{CommandResult, Failure, complain};
-use crate::process::lifeline;
 
 /// The interval between progress messages.
 const TELL_EVERY: Duration = Duration::from_secs(2);
@@ -31,14 +26,17 @@ impl Load {
         Load { ledger, source, replacement: None }
     }
 
-    /// A load that replaces the data of a single server. No node may run meanwhile.
+    /// A load that replaces the data of a single server. No node may run yet.
     pub(super) fn instead_of(
         server: (Node, ServerSettings),
         ledger: Ledger,
         source: Source,
         data_dir: &DataDir,
     ) -> CommandResult<Self> {
-        Ok(Load { ledger, source, replacement: Some(Replacement::begin(data_dir, server)?) })
+        let replacement = Replacement::begin(data_dir, server)?;
+        // The load balancers start before the load.
+        reset_load_balancers(data_dir)?;
+        Ok(Load { ledger, source, replacement: Some(replacement) })
     }
 
     /// Loads the files durably. If there is no server yet, `found` creates one.
@@ -47,68 +45,46 @@ impl Load {
         found: impl FnOnce(&ReplayedState) -> CommandResult,
     ) -> CommandResult {
         let began = Instant::now();
-        let mut state = read(&self.source, &self.ledger.layout).map_err(|failure| {
-            let is_redis_file = self.ledger.layout.source().as_ref() == Some(&self.source);
-            let advice = match is_redis_file {
-                true => {
-                    "Nothing was loaded, and Redis's files are unchanged. To start without their data, \
-                     move them away"
-                }
-                false => "Nothing was loaded, and the store keeps its data",
-            };
-            Failure { message: format!("{}. {advice}", failure.message), ..failure }
-        })?;
-        self.keep_first();
+        let mut state = read_and_keep(&self.source, &self.ledger.layout)?;
         match self.replacement {
-            Some(replacement) => replacement.complete(&mut state, self.ledger, &self.source)?,
+            Some(replacement) => {
+                replacement.complete(&mut state, self.ledger, |it| it.note_load(&self.source))?;
+            }
             None => {
                 self.ledger.note_load(&self.source)?;
                 found(&state)?;
             }
         }
-        complain!(
-            "store: loaded {} keys in {:.1} s",
-            state.keystore.len(),
-            began.elapsed().as_secs_f64()
-        );
+        report_load(&state, began);
         Ok(())
-    }
-
-    fn keep_first(&self) {
-        if self.ledger.layout.source().as_ref() == Some(&self.source)
-            && !self.source.copy(LOADED).path().exists()
-        {
-            match self.source.keep(LOADED) {
-                Ok(copy) => complain!("store: Redis's data are kept as {}", copy.path().display()),
-                Err(error) => complain!("store: warning: {error:#}"),
-            }
-        }
     }
 }
 
-/// Replaces all data of a stopped single host with those of `file`.
-pub fn restore(file: &Path, data_dir: &DataDir) -> CommandResult {
-    let source = Source::at(file).map_err(|error| Failure::usage(format!("{error:#}")))?;
-    let dir = data_dir.dir().display();
-    let unfit = || {
-        Failure::refused(format!(
-            "{dir} is not the data directory of a single `store redis-server`: name one with --dir. \
-         `store migrate --from FILE` copies a file into any running cluster"
-        ))
-    };
-    Ledger::read(data_dir.dir())?.ok_or_else(unfit)?;
-    let _lock = CommandLock::wait(data_dir)?;
-    if lifeline::listener(data_dir.dir()).is_some()
-        || data_dir.nodes()?.iter().any(|it| it.running().is_some())
-    {
-        return Err(Failure::refused(format!("{dir} is in use: `store down` stops its nodes")));
+/// Reads `source`. If it is the first of Redis's own files that the store loads, keeps a copy.
+pub(super) fn read_and_keep(source: &Source, layout: &Layout) -> CommandResult<ReplayedState> {
+    let is_redis_file = layout.source().as_ref() == Some(source);
+    let state = read(source, layout).map_err(|failure| {
+        let advice = match is_redis_file {
+            true => {
+                "Nothing was loaded, and Redis's files are unchanged. To start without their data, \
+                 move them away"
+            }
+            false => "Nothing was loaded, and the store keeps its data",
+        };
+        Failure { message: format!("{}. {advice}", failure.message), ..failure }
+    })?;
+    if is_redis_file && !source.copy(LOADED).path().exists() {
+        match source.keep(LOADED) {
+            Ok(copy) => complain!("store: Redis's data are kept as {}", copy.path().display()),
+            Err(error) => complain!("store: warning: {error:#}"),
+        }
     }
-    finish(data_dir)?;
-    let is_single = is_single(data_dir)?;
-    let found = Ledger::read(data_dir.dir())?.zip(data_dir.servers()?.pop());
-    let (ledger, server) = found.filter(|_| is_single).ok_or_else(unfit)?;
-    Load::instead_of(server, ledger, source, data_dir)?.run(|_| Ok(()))?;
-    save_final(data_dir, true)
+    Ok(state)
+}
+
+pub(super) fn report_load(state: &ReplayedState, began: Instant) {
+    let seconds = began.elapsed().as_secs_f64();
+    complain!("store: loaded {} keys in {seconds:.1} s", state.keystore.len());
 }
 
 /// The data with which a host without a disk begins. Redis's files stay as they are.

@@ -4,39 +4,71 @@
 //! | --- | --- |
 //! | `start` | whether a start loads them, and what it says otherwise |
 //! | `load` | reads them, and makes a server of their data |
-//! | `replacement` | puts that server in the place of an earlier one |
+//! | `restore` | `store restore --replace` |
+//! | `replacement` | puts a new server in the place of an earlier one |
+//! | `loss` | finds out that the server's own files are lost, and names the commands that help |
 //! | `stop` | writes them anew |
 
 mod load;
+mod loss;
 mod replacement;
+mod restore;
 mod start;
 mod stop;
 
+use std::path::Path;
+
 use anyhow::Context as _;
 use cluster::ids::ClusterId;
+pub use load::read;
 pub(super) use load::{Load, in_memory};
-pub use load::{read, restore};
+pub(super) use loss::{has_other_servers, with_advice};
 pub(super) use replacement::finish;
-pub(super) use start::{examine, with_advice};
+pub use restore::restore;
+pub(super) use start::{Action, examine};
 pub use stop::save_final;
 use storage::identity::Folder;
 use storage::replay::ReplayedState;
+use tools::backup::rdb::Origin;
 
-use crate::data_dir::Node;
+use crate::data_dir::{DataDir, Node};
+use crate::output::suggestions;
 
-/// A server's cluster, and the state after the last entry in its log. The marks of commits lag behind
-/// after a kill.
+/// A server's cluster, and the state after the last entry in its log.
 fn state_of(server: &Node) -> anyhow::Result<(ClusterId, ReplayedState)> {
-    let known = Folder::look(&server.dir)?.and_then(|it| Some((it.cluster?, it.log)));
-    let (cluster, log_end) =
-        known.with_context(|| format!("{} belongs to no cluster", server.name))?;
-    let log_file = server.dir.join("log-file");
+    let cluster = Folder::look(&server.dir)?.and_then(|it| it.cluster);
+    let cluster = cluster.with_context(|| format!("{} belongs to no cluster", server.name))?;
+    Ok((cluster, replay(&server.dir)?))
+}
+
+/// The state after the last log entry in a server's directory, whose identity may be lost. The
+/// entry need not be marked as committed, because those marks lag behind after a kill.
+fn replay(dir: &Path) -> anyhow::Result<ReplayedState> {
+    let log_file = dir.join("log-file");
     let (_, last) = storage::log_file::look(&log_file)?.0.range();
     // Only the identity tells a log that has lost everything from a new one.
+    let known_end = Folder::look(dir).ok().flatten().and_then(|it| it.log);
     if last == 0
-        && let Some(damage) = storage::log_file::verify(&log_file, log_end)?.0.damage.first()
+        && let Some(damage) = storage::log_file::verify(&log_file, known_end)?.0.damage.first()
     {
         anyhow::bail!("{} is damaged: {}", damage.file.display(), damage.what);
     }
-    Ok((cluster, ReplayedState::of_files(&server.dir.join("keystore-file"), &log_file, last)?))
+    Ok(ReplayedState::of_files(&dir.join("keystore-file"), &log_file, last)?)
+}
+
+/// A server's cluster and the index of its last log entry, or `None` if its files are unreadable.
+/// Unlike [`state_of`], this reads little more than the end of the log.
+fn log_end_of(server: &Node) -> Option<Origin> {
+    let cluster = Folder::look(&server.dir).ok()??.cluster?;
+    let (_, index) = storage::log_file::look(&server.dir.join("log-file")).ok()?.0.range();
+    Some(Origin { cluster, index })
+}
+
+/// The command that replaces the data in `data_dir` with those at `path`.
+fn restore_command(path: &Path, data_dir: &DataDir) -> String {
+    format!(
+        "store restore {} --replace --dir {}",
+        suggestions::path(path),
+        suggestions::path(data_dir.dir())
+    )
 }

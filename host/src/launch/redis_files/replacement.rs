@@ -12,10 +12,10 @@ use base::os::files::{self, Disk, FileSystem as _};
 use lb::cluster::saved_state::{self, SavedState};
 use model::settings::{BACKUP_TO, ClusterSettings};
 use storage::replay::ReplayedState;
-use tools::backup::redis_files::{Ledger, Source};
+use tools::backup::redis_files::Ledger;
 use tools::backup::restore::Founder;
 
-use super::state_of;
+use super::{loss, replay, restore_command};
 use crate::data_dir::{DataDir, Node, RESTORING, ServerSettings};
 use crate::launch::founder;
 use crate::output::{CommandResult, Failure, complain};
@@ -31,60 +31,81 @@ pub(super) struct Replacement {
 }
 
 impl Replacement {
-    /// Begins a replacement. The stopped load balancers forget their cluster, and will adopt that
-    /// of whichever server starts.
+    /// Begins a replacement, which changes nothing yet. The caller must also call
+    /// [`reset_load_balancers`] before the replacement is committed.
     pub(super) fn begin(data_dir: &DataDir, server: (Node, ServerSettings)) -> CommandResult<Self> {
-        let old = state_of(&server.0).ok().map(|(_, state)| state);
+        let old = replay(&server.0.dir).ok();
         if old.as_ref().is_some_and(|it| it.meta.membership.members.len() > 1) {
             return Err(Failure::refused(
                 "Redis's file cannot replace the data of several servers: move it away, start, and copy it \
                  in with `store migrate --from FILE`",
             ));
         }
-        for (lb, _) in data_dir.load_balancers()? {
-            saved_state::save(&lb.dir, &SavedState::default())?;
-        }
         let inherited = old.map(|it| (it.meta.index, Arc::clone(it.keystore.settings())));
         Ok(Replacement { data_dir: data_dir.clone(), server, inherited })
     }
 
-    /// Builds the new server from `state`, which was read from `source`, and moves it into place.
+    /// Builds the new server from `state`, and moves it into place. `commit` must record the
+    /// ledger, with a note of where the state comes from.
     pub(super) fn complete(
         self,
         state: &mut ReplayedState,
         mut ledger: Ledger,
-        source: &Source,
+        commit: impl FnOnce(&mut Ledger) -> anyhow::Result<()>,
     ) -> CommandResult {
+        let is_old_readable = self.inherited.is_some();
         match self.inherited {
             Some((index, settings)) => {
-                if settings
-                    .entry(BACKUP_TO)
-                    .is_some_and(|it| it.source != model::settings::Source::Options)
-                {
-                    complain!(
-                        "store: warning: a restore ends the scheduled backups: set {BACKUP_TO} again"
-                    );
-                }
                 // The version of the settings is a log index, so continue after the old index.
                 state.skip(index);
                 state.keystore.inherit(settings);
             }
+            // A state from a server's own files has users and settings.
+            None if !state.meta.membership.members.is_empty() => {}
             None => complain!(
                 "store: warning: only those users and settings stay that the start's options and files give"
             ),
+        }
+        let backup_to = state.keystore.settings().entry(BACKUP_TO);
+        if backup_to.is_some_and(|it| it.source != model::settings::Source::Options) {
+            complain!(
+                "store: warning: a restore ends the scheduled backups: set {BACKUP_TO} again"
+            );
         }
         let (Node { name, .. }, settings) = self.server;
         let founder =
             Founder { name, peer: settings.peer, client: settings.client, keeps_revisions: false };
         founder::build(&self.data_dir, &founder, state, settings)?;
+        if !is_old_readable {
+            // Redis's files may be the only copy of the old data.
+            ledger.forget_written_files();
+        }
         ledger.replacing = Some(founder.name);
-        ledger.note_load(source)?;
-        finish(&self.data_dir)
+        commit(&mut ledger)?;
+        move_into_place(&self.data_dir, |_| is_old_readable)
     }
+}
+
+/// Makes the stopped load balancers forget their cluster, so that they adopt the cluster of
+/// whichever server starts.
+pub(super) fn reset_load_balancers(data_dir: &DataDir) -> anyhow::Result<()> {
+    for dir in loss::subdirectories(data_dir) {
+        let memory = saved_state::path(&dir);
+        if memory.exists() || files::copy_of(&memory).exists() {
+            saved_state::save(&dir, &SavedState::default())?;
+        }
+    }
+    Ok(())
 }
 
 /// Moves the directories of a committed replacement into place, if there is one.
 pub(crate) fn finish(data_dir: &DataDir) -> CommandResult {
+    move_into_place(data_dir, |old| replay(old).is_ok())
+}
+
+/// Does the work of [`finish`]. `is_readable` gets the directory to which the old server has moved,
+/// and returns whether a restore can read it.
+fn move_into_place(data_dir: &DataDir, is_readable: impl FnOnce(&Path) -> bool) -> CommandResult {
     let Some(mut ledger) = Ledger::read(data_dir.dir())? else { return Ok(()) };
     let Some(name) = ledger.replacing.take() else { return Ok(()) };
     let path = |name: String| data_dir.dir().join(name);
@@ -101,7 +122,12 @@ pub(crate) fn finish(data_dir: &DataDir) -> CommandResult {
         let free = (1..).map(|it| path(format!("{REPLACED}-{it}"))).find(|it| !it.exists());
         if let Some(kept) = free.filter(|_| aside.exists()) {
             Disk::place(&aside, &kept)?;
-            complain!("store: its earlier data are set aside in {}", kept.display());
+            let mut message = format!("its earlier data are set aside in {}", kept.display());
+            if is_readable(&kept.join(&name)) {
+                let command = restore_command(&kept, data_dir);
+                message += &format!(". To go back to them, stop the store and run `{command}`");
+            }
+            complain!("store: {message}");
         }
         Ok(())
     };

@@ -1,13 +1,22 @@
 //! Looks at Redis's files before any node starts.
 
-use std::path::Path;
-
+use tools::backup::rdb::Origin;
 use tools::backup::redis_files::{Choice, KEPT, Layout, Ledger, Progress, Source, choose};
 
-use super::{Load, state_of};
+use super::{Load, log_end_of, loss, restore_command, state_of, with_advice};
 use crate::data_dir::{DataDir, Node};
 use crate::launch::location::cluster_of_folder;
 use crate::output::{CommandResult, Failure, complain, suggestions};
+
+/// What a start has to do before its server runs.
+pub(crate) enum Action {
+    /// Nothing: the server has its data, or gets them from its cluster.
+    Serve,
+    /// Create the server from Redis's files.
+    Load(Box<Load>),
+    /// The server's files are lost. Fail with this message, unless another server has the data.
+    Refuse(Failure),
+}
 
 /// Decides which of Redis's files this start has to load, if any.
 ///
@@ -18,27 +27,38 @@ pub(crate) fn examine(
     layout: &Layout,
     is_single: bool,
     joins: bool,
-) -> CommandResult<Option<Load>> {
+) -> CommandResult<Action> {
     let has_store = data_dir.has_cluster()?;
-    let ledger = Ledger::open(data_dir.dir(), layout.clone(), is_single, has_store)?;
+    let mut ledger = Ledger::open(data_dir.dir(), layout.clone(), is_single, has_store)?;
     let cluster = cluster_of_folder(data_dir)?;
     let is_down = data_dir.nodes()?.iter().all(|it| it.running().is_none());
     let server = data_dir.servers()?.pop().filter(|_| is_single && is_down && cluster.is_some());
+    if is_single && is_down && loss::is_server_lost(data_dir) {
+        return Ok(Action::Refuse(loss::refusal(data_dir, &ledger)?));
+    }
+    let log_end = server.as_ref().and_then(|(node, _)| log_end_of(node));
+    if let Some(log_end) = log_end {
+        ledger.check_final(log_end);
+    }
+    if !has_store && !joins {
+        loss::warn_of_lost_nodes(data_dir, &ledger);
+    }
     if let Some(part) = ledger.layout.orphan().filter(|_| !has_store) {
         complain!("store: warning: {} is not loaded, as its manifest is missing", part.display());
     }
     match (ledger.layout.source(), server) {
         (Some(source), _) if !has_store && !joins => {
             refuse_guard(&source, data_dir)?;
-            return Ok(Some(Load::first(ledger, source)));
+            return Ok(Action::Load(Box::new(Load::first(ledger, source))));
         }
         (Some(source), Some(_)) if source.is_guard() => complain!(
             "store: serving its own data: {} has none, as an AOF is written only at a clean stop",
             source.path().display()
         ),
         (Some(source), Some((node, settings))) => {
-            if is_chosen(&ledger, &source, data_dir, &node)? {
-                return Load::instead_of((node, settings), ledger, source, data_dir).map(Some);
+            if is_chosen(&ledger, &source, data_dir, &node, log_end)? {
+                let load = Load::instead_of((node, settings), ledger, source, data_dir)?;
+                return Ok(Action::Load(Box::new(load)));
             }
         }
         (None, Some(_)) => complain!(
@@ -58,7 +78,7 @@ pub(crate) fn examine(
             "store: warning: {shown} is not loaded, as {why}: `store migrate --from {shown}` copies it in"
         );
     }
-    Ok(None)
+    Ok(Action::Serve)
 }
 
 fn refuse_guard(source: &Source, data_dir: &DataDir) -> CommandResult {
@@ -79,11 +99,14 @@ fn is_chosen(
     source: &Source,
     data_dir: &DataDir,
     server: &Node,
+    log_end: Option<Origin>,
 ) -> CommandResult<bool> {
     let progress =
         || state_of(server).map(|(cluster, state)| Progress::of(cluster, &state.keystore.freeze()));
     let shown = suggestions::path(source.path());
-    match choose(ledger, source, progress).map_err(|error| with_advice(error.into(), data_dir))? {
+    let choice = choose(ledger, source, log_end, progress)
+        .map_err(|error| with_advice(error.into(), data_dir))?;
+    match choice {
         Choice::File => return Ok(true),
         Choice::Same if ledger.layout.appendonly && matches!(source, Source::Snapshot(_)) => {
             complain!(
@@ -100,52 +123,22 @@ fn is_chosen(
                 restore_command(kept.as_ref().unwrap_or(source).path(), data_dir)
             );
         }
-        Choice::Conflict => {
+        Choice::Conflict | Choice::Ahead => {
+            let reason = match choice {
+                Choice::Ahead => format!("has later data than {}", server.dir.display()),
+                _ => "was written by a Redis, or restored, and the store has writes that it lacks"
+                    .to_owned(),
+            };
             let unused = (1..)
                 .map(|it| base::os::files::beside(source.path(), &format!(".unused-{it}")))
                 .find(|it| !it.exists());
             return Err(Failure::refused(format!(
-                "{shown} was written by a Redis, or restored, and the store has writes that it lacks. To serve \
-                 the file's data, run `{}`. To serve the store's, run `mv {shown} {}`. Then start again",
+                "{shown} {reason}. To serve the file's data, run `{}`. To serve the store's, run \
+                 `mv {shown} {}`. Then start again",
                 restore_command(source.path(), data_dir),
                 suggestions::path(&unused.unwrap_or_default())
             )));
         }
     }
     Ok(false)
-}
-
-/// If the files of a single server are unreadable, adds advice on how to recover to its `failure`.
-pub(crate) fn with_advice(failure: Failure, data_dir: &DataDir) -> Failure {
-    let server = data_dir.servers().unwrap_or_default().pop().filter(|(_, it)| it.registered);
-    let Some((server, _)) = server.filter(|(node, _)| state_of(node).is_err()) else {
-        return failure;
-    };
-    let ledger = Ledger::read(data_dir.dir()).ok().flatten();
-    let source = ledger.and_then(|it| {
-        it.layout.source().into_iter().chain(it.layout.present()).find(|it| !it.is_guard())
-    });
-    let way = match source {
-        Some(source) => {
-            format!("`{}` serves Redis's file instead", restore_command(source.path(), data_dir))
-        }
-        None => format!(
-            "Redis has no file here, but `store recover {}` keeps what is readable",
-            suggestions::path(&server.dir)
-        ),
-    };
-    let message = format!(
-        "{}\nThe files of {} do not fit together. That happens when a volume is copied while the store runs, \
-         or unpacked over another. {way}",
-        failure.message, server.name
-    );
-    Failure { message, ..failure }
-}
-
-fn restore_command(file: &Path, data_dir: &DataDir) -> String {
-    format!(
-        "store restore {} --replace --dir {}",
-        suggestions::path(file),
-        suggestions::path(data_dir.dir())
-    )
 }

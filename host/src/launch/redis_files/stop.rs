@@ -7,12 +7,12 @@ use model::settings::RedisConf;
 use server::DiskSpace;
 use tools::backup::redis_files::{Ledger, Saver};
 
-use super::{finish, state_of};
+use super::{finish, log_end_of, loss, state_of};
 use crate::data_dir::{DataDir, Node};
 use crate::launch::location::cluster_of_folder;
 use crate::launch::redis::DIRECTIVES;
 use crate::operator::hosts::is_single;
-use crate::output::{CommandResult, complain};
+use crate::output::{CommandResult, Failure, complain};
 
 const SEVERAL: &str = "no files are written for Redis, as this cluster has several servers";
 
@@ -26,13 +26,38 @@ pub fn save_final(data_dir: &DataDir, has_run: bool) -> CommandResult {
     let server =
         data_dir.servers()?.pop().filter(|(node, _)| cluster.is_some() && node.running().is_none());
     let source = ledger.layout.source();
-    let mut stays = ledger.is_final && source.as_ref().is_some_and(|it| !it.is_guard());
-    let Some((server, _)) = server else { return Ok(()) };
     let is_expected = ledger.is_in_use() || shutdown::final_save() == FinalSave::Always;
+    let Some((server, _)) = server else {
+        if has_run && ledger.is_single && is_single(data_dir)? && loss::is_server_lost(data_dir) {
+            return Err(Failure::refused(format!(
+                "no files are written for Redis. {}",
+                loss::refusal(data_dir, &ledger)?.message
+            )));
+        }
+        return Ok(());
+    };
     if !is_single(data_dir)? {
         if is_expected {
             complain!("store: {SEVERAL}");
         }
+        return Ok(());
+    }
+    let log_end = log_end_of(&server);
+    // A server of another cluster, such as a recovered one, may have less than the files. So it
+    // overwrites them only once it has served.
+    let is_same_cluster = ledger.stopped_at().map(|it| it.cluster) == cluster;
+    if let Some(log_end) = log_end.filter(|_| has_run || is_same_cluster) {
+        ledger.check_final(log_end);
+    }
+    let mut stays = ledger.is_final && source.as_ref().is_some_and(|it| !it.is_guard());
+    if let Some(source) = &source
+        && log_end.is_some_and(|it| source.is_ahead_of(it))
+    {
+        complain!(
+            "store: {} stays as it is, because it has later data than {}",
+            source.path().display(),
+            server.dir.display()
+        );
         return Ok(());
     }
     if let Some(source) =
@@ -115,6 +140,10 @@ fn write(ledger: &mut Ledger, server: &Node, save: FinalSave) -> anyhow::Result<
             }
             written => tell(written?),
         }
+    }
+    // With `save ""`, a clean stop writes no file. It is recorded all the same, so that the next
+    // start recognizes a backup that was copied in afterwards.
+    if wants_snapshot || !loads_aof && save == FinalSave::Usual {
         saver.note_stop()?;
     }
     Ok(())

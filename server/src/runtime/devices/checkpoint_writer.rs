@@ -128,6 +128,9 @@ impl Drop for CheckpointWriter {
             // After a panic there, the old checkpoint is still in place.
             let _ = thread.join();
         }
+        if let Some(dump) = &self.dump {
+            dump.close();
+        }
     }
 }
 

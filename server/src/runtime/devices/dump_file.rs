@@ -2,7 +2,7 @@
 //! and save points, just before a checkpoint.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -23,6 +23,8 @@ pub(crate) struct DumpFile {
     /// The last save. Its lock is also held while Redis's files are inspected or changed.
     last: Mutex<LastSave>,
     cluster: ClusterId,
+    /// Set when the server ends.
+    is_closed: AtomicBool,
 }
 
 /// The last save, from which save points count their seconds and writes.
@@ -66,6 +68,7 @@ impl DumpFile {
             data_dir: data_dir.to_owned(),
             server: server.to_owned(),
             saves: saves.clone(),
+            is_closed: AtomicBool::new(false),
             cluster,
             last: Mutex::new(LastSave {
                 tried_at_s: now_s,
@@ -131,8 +134,18 @@ impl DumpFile {
         }
     }
 
+    /// Waits for a check of Redis's files that is in progress, and prevents further ones. A late
+    /// check would replace the AOF that the host writes at its stop with a guard.
+    pub(super) fn close(&self) {
+        let _last = locked(&self.last);
+        self.is_closed.store(true, Ordering::Relaxed);
+    }
+
     fn look(&self) -> anyhow::Result<()> {
         let mut last = locked(&self.last);
+        if self.is_closed.load(Ordering::Relaxed) {
+            return Ok(());
+        }
         let mut ledger = self.ledger()?;
         let foreign = ledger.foreign(Some(self.cluster));
         let had_foreign =

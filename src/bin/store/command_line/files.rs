@@ -157,8 +157,9 @@ pub(crate) struct RestoreArgs {
     /// The directory to make.
     #[command(flatten)]
     pub(crate) data_dir: DataDirArgs,
-    /// FILE is Redis's snapshot or AOF. It replaces the data of the stopped `store redis-server` in
-    /// --dir, which are set aside
+    /// Replace the data of the stopped `store redis-server` in --dir, and set them aside in
+    /// replaced-N. FILE is Redis's snapshot or AOF, such a replaced-N, a server's directory or
+    /// keystore-file, or /dev/null for no data
     #[arg(long, requires = "file", conflicts_with_all = ["entries", "keep_ttl", "bump_revision", "name"])]
     pub(crate) replace: bool,
     /// Give keys the time to live that they had left at the backup. Without this, they expire when

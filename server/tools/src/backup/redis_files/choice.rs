@@ -1,10 +1,11 @@
 //! Whether a single host serves its own data, or the file that Redis would load.
 //!
-//! Invariant: the file is chosen only if the store has no write that its last clean stop has not saved.
+//! Invariant: the file is chosen only if the store has had no write since its last clean stop.
 //! Times and inodes of files decide nothing, as volumes are copied.
 
 use super::ledger::Progress;
 use super::{Ledger, Source};
+use crate::backup::rdb::Origin;
 
 /// Which data a start serves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,26 +20,27 @@ pub enum Choice {
     File,
     /// None. The file and the store each have data that the other lacks, so the operator must choose.
     Conflict,
+    /// None. The store wrote the file, but its own files have since gone back to an earlier state.
+    /// That may be a loss or a restore, so the operator must choose.
+    Ahead,
 }
 
 /// Compares `source` with a store. Reading its `progress` takes long, so a usual start does without.
+/// `log_end` is the store's cluster and the index of its last log entry, if the log is readable.
 ///
 /// # Errors
 /// `progress` fails.
 pub fn choose<E>(
     ledger: &Ledger,
     source: &Source,
+    log_end: Option<Origin>,
     progress: impl FnOnce() -> Result<Progress, E>,
 ) -> Result<Choice, E> {
     let fingerprint = source.fingerprint();
     let is_among = |all: &[u64]| fingerprint.is_some_and(|it| all.contains(&it));
-    if is_among(&ledger.written) {
-        // A stop may write only one of the two files.
-        let is_last = source
-            .origin()
-            .zip(ledger.stop.as_ref())
-            .is_none_or(|(it, stop)| it.index == stop.progress.index);
-        return Ok(if ledger.is_final && is_last { Choice::Same } else { Choice::Older });
+    let is_ahead = log_end.is_some_and(|it| source.is_ahead_of(it));
+    if is_among(&ledger.written) && !is_ahead {
+        return Ok(if ledger.is_final_file(source) { Choice::Same } else { Choice::Older });
     }
     let store = progress()?;
     let is_restore = ledger.stop.as_ref().map_or(ledger.is_final, |stop| {
@@ -54,6 +56,7 @@ pub fn choose<E>(
         () if is_restore || store.cas == 0 && !is_loaded => Choice::File,
         () if is_loaded || is_own => Choice::Older,
         () if is_ignored || ledger.tolerated.as_deref().is_some_and(is_among) => Choice::Beside,
+        () if is_ahead => Choice::Ahead,
         () => Choice::Conflict,
     })
 }

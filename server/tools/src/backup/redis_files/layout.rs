@@ -80,6 +80,11 @@ impl Layout {
         ]
     }
 
+    /// Whether Redis would use the same files with both layouts.
+    pub(super) fn names_same_files(&self, other: &Layout) -> bool {
+        self.appendonly == other.appendonly && self.places() == other.places()
+    }
+
     pub(super) fn name_of<'a>(&self, source: &'a Source) -> &'a Path {
         source.path().strip_prefix(&self.dir).unwrap_or(source.path())
     }

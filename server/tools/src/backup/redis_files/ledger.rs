@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use base::os::files::FileSystem as _;
 use cluster::ids::ClusterId;
 use model::commands::draft::Features;
@@ -17,6 +17,7 @@ use storage::files::{self, Disk};
 
 use super::predecessor::Predecessor;
 use super::{Layout, SavePoint, Source};
+use crate::backup::rdb::Origin;
 
 /// The ledger's file in the data directory.
 const FILE_NAME: &str = "redis-files.json";
@@ -44,14 +45,15 @@ pub struct Ledger {
     pub(super) tolerated: Option<Vec<u64>>,
     /// The server that last wrote one of Redis's files.
     pub(super) writer: Option<String>,
-    /// Whether the files were written at a stop, and no server has started since.
+    /// Whether the store has stopped cleanly, and no server has started since. A server that starts
+    /// on a full disk cannot clear this flag, so check it with [`Ledger::check_final`].
     pub is_final: bool,
     pub(super) stop: Option<Stop>,
     /// The server whose directory is being replaced by a complete new one.
     pub replacing: Option<String>,
 }
 
-/// The last clean stop that has saved all data.
+/// The last clean stop. It has saved all data, unless Redis's directives ask for no file.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Stop {
     pub(super) progress: Progress,
@@ -104,7 +106,7 @@ impl Ledger {
     /// Reads or creates the ledger for a start with this layout.
     ///
     /// # Errors
-    /// The ledger cannot be read.
+    /// The ledger cannot be read, or a single host cannot record a changed layout.
     pub fn open(
         data_dir: &Path,
         mut layout: Layout,
@@ -126,10 +128,18 @@ impl Ledger {
         // A ledger of format 6 does not record which files existed at the stop.
         ledger.is_final &=
             ledger.stop.is_some() || ledger.layout.source() == before.layout.source();
-        // A full disk must not keep nodes from starting.
         if ledger != before
             && let Err(error) = ledger.record()
         {
+            // Saves take the layout from the recorded ledger. With an outdated one, they would
+            // report success without writing the file that Redis loads. Apart from that, a full
+            // disk must not keep nodes from starting.
+            if is_single && !ledger.layout.names_same_files(&before.layout) {
+                bail!(
+                    "{error:#}. That file records where Redis's files are saved: make space on the \
+                     disk, and start again"
+                );
+            }
             tracing::warn!("{error:#}");
         }
         Ok(ledger)
@@ -151,9 +161,43 @@ impl Ledger {
             .with_context(|| format!("cannot write {}", path.display()))
     }
 
+    /// The server's cluster and the index of its last log entry at the last clean stop.
+    pub fn stopped_at(&self) -> Option<Origin> {
+        match &self.stop {
+            Some(Stop { progress, .. }) => {
+                Some(Origin { cluster: progress.cluster, index: progress.index })
+            }
+            // A ledger of format 6 has no record of the stop, but the file of that stop has one.
+            None => self.layout.source().filter(|it| self.knows(it))?.origin(),
+        }
+    }
+
+    /// Clears `is_final` if a server has run since the last clean stop. `log_end` is the server's
+    /// cluster and the index of its last log entry.
+    pub fn check_final(&mut self, log_end: Origin) {
+        let is_unchanged = |it: Origin| it.cluster == log_end.cluster && it.index >= log_end.index;
+        self.is_final = self.is_final && self.stopped_at().is_none_or(is_unchanged);
+    }
+
+    /// Whether the store wrote `source` at a clean stop, and no server has started since.
+    pub fn is_final_file(&self, source: &Source) -> bool {
+        let is_written = source.fingerprint().is_some_and(|it| self.written.contains(&it));
+        // A stop may write only one of the two files.
+        let is_last = source
+            .origin()
+            .zip(self.stop.as_ref())
+            .is_none_or(|(it, stop)| it.index == stop.progress.index);
+        self.is_final && is_written && is_last
+    }
+
     /// Whether the store has ever loaded or written Redis's files. If so, somebody relies on them.
     pub fn is_in_use(&self) -> bool {
         self.predecessor.is_some() || self.writer.is_some()
+    }
+
+    /// Whether a server has ever written one of Redis's files, or stopped cleanly.
+    pub fn has_saved(&self) -> bool {
+        self.writer.is_some() || self.stop.is_some()
     }
 
     /// The save points that trigger automatic snapshots. `by_client` is the value of `save` if a
@@ -197,6 +241,25 @@ impl Ledger {
             }
             other => self.tolerated = Some(Vec::from_iter(other.and_then(|it| it.fingerprint()))),
         }
+        self.is_final = false;
+        self.stop = None;
+        self.record()
+    }
+
+    /// Forgets which files the store has written, so that a save keeps a copy of the file that it
+    /// replaces.
+    pub fn forget_written_files(&mut self) {
+        self.written.clear();
+    }
+
+    /// Records that the store continues with data that come from none of Redis's files. The files
+    /// that exist now will not prevent a start.
+    ///
+    /// # Errors
+    /// The ledger cannot be written.
+    pub fn note_restore(&mut self) -> anyhow::Result<()> {
+        self.loaded.clear();
+        self.tolerated = Some(self.fingerprints());
         self.is_final = false;
         self.stop = None;
         self.record()

@@ -94,8 +94,8 @@ impl Saver<'_> {
         Ok(path.to_owned())
     }
 
-    /// Notes that the server has stopped, and that the file which Redis would load has all its
-    /// data.
+    /// Notes that the server has stopped, and which of Redis's files exist. A file that appears
+    /// later is a restore.
     ///
     /// # Errors
     /// A file cannot be written or renamed.

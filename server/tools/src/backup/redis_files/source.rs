@@ -127,11 +127,17 @@ impl Source {
 
     /// The cluster and the index that a store wrote this source from. `None` if no store wrote it,
     /// or if Redis may have appended to it.
-    pub(super) fn origin(&self) -> Option<Origin> {
+    pub fn origin(&self) -> Option<Origin> {
         let is_empty = |path: &PathBuf| path.metadata().is_ok_and(|it| it.len() == 0);
         let is_whole =
             !matches!(self, Source::Aof(_)) && self.parts().ok()?.iter().skip(1).all(is_empty);
         Origin::among(&self.header().filter(|_| is_whole)?.1)
+    }
+
+    /// Whether a server wrote this source from entries that its log, which ends at `log_end`, no
+    /// longer has.
+    pub fn is_ahead_of(&self, log_end: Origin) -> bool {
+        self.origin().is_some_and(|it| it.cluster == log_end.cluster && it.index > log_end.index)
     }
 
     /// The location of this source's copy with `suffix`. Nothing is copied.

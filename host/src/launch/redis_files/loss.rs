@@ -1,0 +1,197 @@
+//! A single host that has lost some or all of its server's files.
+//!
+//! Such a host refuses to start, even beside a snapshot of its last clean stop. The files may only
+//! be moved or unmounted, and a snapshot lacks the users and settings that clients have stored. The
+//! refusal names a command for each source of data that is left.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use lb::cluster::bootstrap::BOOTSTRAP_WAIT;
+use lb::cluster::saved_state::{self, SavedState};
+use storage::identity::{Folder, FolderError};
+use storage::keystore_file;
+use tools::backup::redis_files::Ledger;
+use tools::backup::restore::Survivor;
+
+use super::restore::NO_DATA;
+use super::{replay, restore_command, state_of};
+use crate::data_dir::{DataDir, Node, RESTORING, ServerSettings};
+use crate::node::server::lone_settings;
+use crate::operator::Cluster;
+use crate::output::{CommandResult, Failure, complain, suggestions};
+
+/// The time that a server which has failed to start gets to unlock its directory.
+const UNLOCK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The interval between two checks of a condition.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The directories that may belong to nodes. Unlike [`DataDir::nodes`], this includes those that
+/// have lost their settings and their lock file.
+pub(super) fn subdirectories(data_dir: &DataDir) -> Vec<PathBuf> {
+    let paths = fs::read_dir(data_dir.dir()).into_iter().flatten().flatten().map(|it| it.path());
+    paths.filter(|it| it.is_dir() && !it.to_string_lossy().ends_with(RESTORING)).collect()
+}
+
+/// Whether `dir` has a server's log or checkpoint.
+pub(super) fn has_server_data(dir: &Path) -> bool {
+    ["log-file", "keystore-file"].iter().any(|it| dir.join(it).exists())
+}
+
+/// Whether the data directory has had a cluster, but no server in it is still a member. A new server
+/// would wait forever for that cluster.
+pub(super) fn is_server_lost(data_dir: &DataDir) -> bool {
+    let dirs = subdirectories(data_dir);
+    let mut has_data_without_identity = false;
+    let mut fresh_servers = Vec::new();
+    for dir in &dirs {
+        match Folder::look(dir) {
+            Ok(Some(identity)) if identity.cluster.is_some() => return false,
+            Ok(Some(identity)) => fresh_servers.push(identity.folder),
+            Ok(None) => has_data_without_identity |= has_server_data(dir),
+            Err(FolderError::Damaged { .. }) => has_data_without_identity = true,
+            // The identity may be intact. Its server reports the error when it starts.
+            Err(_) if has_server_data(dir) => return false,
+            Err(_) => {}
+        }
+    }
+    // A load balancer records a new cluster before its first server does. After a kill between
+    // these two steps, the next start completes the cluster.
+    let is_forming =
+        |saved: &SavedState| saved.voters.iter().any(|it| fresh_servers.contains(&it.info.folder));
+    let mut saved = dirs.iter().filter_map(|dir| saved_state::peek(dir));
+    has_data_without_identity || saved.any(|it| it.cluster.is_some() && !is_forming(&it))
+}
+
+/// Whether any server registers with this host's load balancer, which has just started. A server
+/// that was added elsewhere by `store addsrv` leaves no trace in the load balancer's files.
+pub(crate) fn has_other_servers(data_dir: &DataDir) -> bool {
+    wait_until(2 * BOOTSTRAP_WAIT, || {
+        let status = Cluster::of_folder(data_dir).ok().and_then(|it| it.status().ok());
+        status.is_some_and(|it| it.servers.values().any(|server| server.said.is_some()))
+    })
+}
+
+fn wait_until(timeout: Duration, condition: impl Fn() -> bool) -> bool {
+    let deadline = Instant::now() + timeout;
+    while !condition() {
+        if Instant::now() > deadline {
+            return false;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    true
+}
+
+/// The server of a single host. If its settings or its whole directory are lost, it gets default
+/// settings.
+pub(super) fn lone_server(data_dir: &DataDir) -> CommandResult<(Node, ServerSettings)> {
+    if let Some(server) = data_dir.servers()?.pop() {
+        return Ok(server);
+    }
+    let dirs = subdirectories(data_dir);
+    let name_of = |dir: &PathBuf| Some(dir.file_name()?.to_str()?.to_owned());
+    let remains = dirs.iter().filter(|dir| has_server_data(dir)).find_map(name_of);
+    // The names of a host's two nodes have the same suffix.
+    let derived =
+        || dirs.iter().find_map(|dir| Some(format!("srv-{}", name_of(dir)?.strip_prefix("lb-")?)));
+    let name = remains.or_else(derived).unwrap_or_else(|| "srv-1".to_owned());
+    Ok((data_dir.node(&name), lone_settings(data_dir, &name)))
+}
+
+/// The error for a host for which [`is_server_lost`] holds.
+pub(super) fn refusal(data_dir: &DataDir, ledger: &Ledger) -> CommandResult<Failure> {
+    let (server, _) = lone_server(data_dir)?;
+    Ok(Failure::refused(format!(
+        "the files in {} are missing or incomplete, and no other server has the data. If the files \
+         were moved, or their disk is not mounted, put them back and start again. Otherwise, {}",
+        server.dir.display(),
+        remedies(data_dir, &server, Some(ledger))
+    )))
+}
+
+/// Warns if all nodes are gone from a data directory whose ledger shows that a server has run
+/// there. The start then proceeds as in a new data directory.
+pub(super) fn warn_of_lost_nodes(data_dir: &DataDir, ledger: &Ledger) {
+    if ledger.has_saved() {
+        complain!(
+            "store: warning: a store has run in {}, but the directories of its nodes are missing. \
+             Its users and settings are lost, and so are writes that Redis's files lack",
+            data_dir.dir().display()
+        );
+    }
+}
+
+/// If the files of a single server are unreadable, adds advice on how to recover to its `failure`.
+pub(crate) fn with_advice(failure: Failure, data_dir: &DataDir) -> Failure {
+    let server = data_dir.servers().unwrap_or_default().pop().filter(|(_, it)| it.registered);
+    let Some((server, _)) = server.filter(|(node, _)| state_of(node).is_err()) else {
+        return failure;
+    };
+    let ledger = Ledger::read(data_dir.dir()).ok().flatten();
+    let message = format!(
+        "{}\nThe files of {} do not fit together. That happens when some are lost, or when a volume \
+         is copied while the store runs, or unpacked over another. To continue, {}",
+        failure.message,
+        server.name,
+        remedies(data_dir, &server, ledger.as_ref())
+    );
+    Failure { message, ..failure }
+}
+
+/// The commands that make the host start again, each with the data that it leads to, as the end of
+/// a sentence.
+fn remedies(data_dir: &DataDir, server: &Node, ledger: Option<&Ledger>) -> String {
+    let restore = |path: &Path| restore_command(path, data_dir);
+    if has_server_data(&server.dir) && replay(&server.dir).is_ok_and(|it| it.meta.index > 0) {
+        return format!(
+            "run `{}` to serve the data in its log and checkpoint",
+            restore(&server.dir)
+        );
+    }
+    let file = ledger.and_then(|ledger| {
+        let mut sources = ledger.layout.source().into_iter().chain(ledger.layout.present());
+        sources.find(|it| !it.is_guard()).map(|it| (ledger.is_final_file(&it), it))
+    });
+    let file_index = file.as_ref().and_then(|(_, it)| it.origin()).map_or(0, |it| it.index);
+    let own = readable_part(data_dir, server).filter(|(index, _)| *index > file_index);
+    let mut choices = Vec::from_iter(own.map(|(_, choice)| choice));
+    choices.extend(file.map(|(is_final, source)| {
+        let age = match is_final {
+            true => "which was written at the last clean stop",
+            false => "which may lack the latest writes",
+        };
+        format!("run `{}` to serve Redis's file, {age}", restore(source.path()))
+    }));
+    if choices.is_empty() {
+        return format!(
+            "run `{}` to begin without data, as Redis has no file here. If you have a snapshot, give \
+             its path in place of {NO_DATA}",
+            restore(Path::new(NO_DATA))
+        );
+    }
+    choices.join(", or ")
+}
+
+/// The last index that can still be read from a damaged server's files, and the advice that leads
+/// to those data.
+fn readable_part(data_dir: &DataDir, server: &Node) -> Option<(u64, String)> {
+    if !has_server_data(&server.dir) {
+        return None;
+    }
+    wait_until(UNLOCK_TIMEOUT, || server.running().is_none());
+    if let Some(survivor) = Survivor::open(&server.dir).ok().filter(Survivor::has_caught_up) {
+        let dir = suggestions::path(&server.dir);
+        let advice = format!("run `store recover {dir}` to keep what is readable of its own files");
+        return Some((survivor.last().index, advice));
+    }
+    let checkpoint = server.dir.join("keystore-file");
+    let (_, meta) = keystore_file::load(&checkpoint).ok()??;
+    let command = restore_command(&checkpoint, data_dir);
+    Some((
+        meta.index,
+        format!("run `{command}` to serve its last checkpoint, without later writes"),
+    ))
+}

@@ -1,0 +1,58 @@
+//! The last step of a host's process. A stop that exits with status 0 must not have skipped Redis's
+//! files without a word.
+
+use std::time::{Duration, Instant};
+
+use tools::backup::redis_files::{Layout, Ledger};
+
+use crate::data_dir::DataDir;
+use crate::data_dir::command_lock::CommandLock;
+use crate::launch::redis_files;
+use crate::operator::hosts;
+use crate::output::{CommandResult, Failure, complain, suggestions};
+use crate::supervisor::stop::POLL;
+
+/// How long the save waits for a server that has missed the usual deadline for stopping.
+const SLOW_STOP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Writes Redis's files after the nodes were told to stop. `has_started` is false if the stop has
+/// interrupted the start.
+pub(super) fn save(data_dir: &DataDir, layout: Option<Layout>, has_started: bool) -> CommandResult {
+    let Some(layout) = layout.filter(|_| has_started) else {
+        // An interrupted start may still hold the lock, but it has served no client. And a host
+        // without Redis's directives promises no files.
+        let lock = CommandLock::try_take(data_dir)?;
+        return lock.map_or(Ok(()), |_lock| redis_files::save_final(data_dir, true));
+    };
+    let _lock = CommandLock::wait(data_dir)?;
+    let is_single = hosts::is_single(data_dir)?;
+    if is_single {
+        wait_for_server(data_dir)?;
+    }
+    if Ledger::read(data_dir.dir())?.is_none() {
+        // The ledger was lost while the host ran. Without one, no file would be written.
+        Ledger::open(data_dir.dir(), layout, is_single, true)?;
+    }
+    redis_files::save_final(data_dir, true)
+}
+
+/// Waits until the server has released its files. That takes long on a slow disk or a busy machine.
+fn wait_for_server(data_dir: &DataDir) -> CommandResult {
+    let Some((server, _)) = data_dir.servers()?.pop() else { return Ok(()) };
+    if server.running().is_some() {
+        complain!("store: waiting for {} to stop, before Redis's files are written", server.name);
+    }
+    let deadline = Instant::now() + SLOW_STOP_TIMEOUT;
+    while server.running().is_some() {
+        if Instant::now() > deadline {
+            let command = format!("store down --dir {}", suggestions::path(data_dir.dir()));
+            return Err(Failure::refused(format!(
+                "Redis's files are not written, because {} does not stop. Check its disk, and then \
+                 run `{command}` to write them",
+                server.name
+            )));
+        }
+        std::thread::sleep(POLL);
+    }
+    Ok(())
+}
