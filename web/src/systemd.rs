@@ -42,7 +42,8 @@ pub async fn report_start(node: Node) {
         if systemd::waits() && start.is_complete(Instant::now(), needs) {
             systemd::started(&status);
             told = status;
-        } else if status != told && systemd::status(&status) {
+        } else if status != told {
+            systemd::status(&status);
             told = status;
         }
         tokio::time::sleep(if systemd::waits() { POLL_AT_START } else { POLL }).await;

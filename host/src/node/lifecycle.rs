@@ -44,6 +44,7 @@ pub fn run(
         })
         .or_else(|failure| auto_restart::after(node, failure));
     report_end(node, &result, &Placement::OwnProcess);
+    systemd::flush();
     writer::flush();
     result
 }

@@ -3,13 +3,22 @@
 //! systemd ends a start that takes longer than `TimeoutStartSec=`. A server may read its disk and
 //! catch up for much longer, so a thread asks for more time until the start is complete. It does not
 //! while the node is [stuck](set_stuck): then `systemctl start` fails, and does not hang.
+//!
+//! The supervisor's socket has a short queue, which fills up when many services start at once. A
+//! notification that does not fit stays pending, and a thread sends it again. A newer status replaces
+//! a pending one.
 
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Condvar, Mutex};
 use std::time::Duration;
+
+use nix::errno::Errno;
+
+use super::sync::locked;
 
 /// The variable with the supervisor's socket: a path, or `@` and an abstract name.
 pub const SOCKET: &str = "NOTIFY_SOCKET";
@@ -24,6 +33,12 @@ const ASK_EVERY: Duration = Duration::from_secs(2);
 /// A supervisor that reads nothing delays the node for so long.
 const SEND_WITHIN: Duration = Duration::from_millis(100);
 
+/// The pause between two attempts to send a pending notification.
+const RETRY_AFTER: Duration = Duration::from_millis(50);
+
+/// How long an exiting process waits for the supervisor to take its last notification.
+const FLUSH_WITHIN: Duration = Duration::from_secs(2);
+
 /// Most characters of a status. systemd drops messages of more than 4 KiB.
 const MAX_STATUS_CHARS: usize = 1000;
 
@@ -31,6 +46,46 @@ static HAS_STARTED: AtomicBool = AtomicBool::new(false);
 static IS_STUCK: AtomicBool = AtomicBool::new(false);
 static IS_STOPPING: AtomicBool = AtomicBool::new(false);
 static IS_UNREACHED: AtomicBool = AtomicBool::new(false);
+
+static OUTBOX: Mutex<Outbox> = Mutex::new(Outbox { pending: None, is_sending: false });
+
+/// Signalled when the outbox has become empty.
+static SENT: Condvar = Condvar::new();
+
+struct Outbox {
+    /// The notification that the supervisor has not taken yet.
+    pending: Option<Notification>,
+    /// Whether a thread is responsible for sending `pending`. Only one is at a time, so
+    /// notifications arrive in order.
+    is_sending: bool,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+enum Notification {
+    /// A status line.
+    Status(String),
+    /// The start is complete, with this status line.
+    Ready(String),
+    Stopping,
+}
+
+impl Notification {
+    /// Combines this notification with an `earlier` one that is still pending.
+    fn after(self, earlier: Option<Notification>) -> Notification {
+        match (earlier, self) {
+            (Some(Notification::Ready(_)), Notification::Status(line)) => Notification::Ready(line),
+            (_, newer) => newer,
+        }
+    }
+
+    fn assignments(&self) -> String {
+        match self {
+            Notification::Status(line) => line.clone(),
+            Notification::Ready(line) => format!("{line}\nREADY=1"),
+            Notification::Stopping => "STOPPING=1\nSTATUS=stopping".to_owned(),
+        }
+    }
+}
 
 /// Whether there is a supervisor that listens.
 #[must_use]
@@ -69,28 +124,77 @@ pub fn set_stuck(is_stuck: bool) {
     IS_STUCK.store(is_stuck, Ordering::Relaxed);
 }
 
-/// Sets the line that `systemctl status` shows. Returns false if it should be set again later.
-pub fn status(text: &str) -> bool {
-    !is_stopping() && tell(&status_line(text))
+/// Sets the line that `systemctl status` shows.
+pub fn status(text: &str) {
+    post(Notification::Status(status_line(text)));
 }
 
 /// Says that the start is complete, with a [`status`].
 pub fn started(text: &str) {
-    if !is_stopping() && tell(&format!("{}\nREADY=1", status_line(text))) {
-        HAS_STARTED.store(true, Ordering::Relaxed);
-    }
+    post(Notification::Ready(status_line(text)));
 }
 
 /// Says that the node stops. That is its last status.
 pub fn stopping() {
     IS_STOPPING.store(true, Ordering::Relaxed);
-    tell("STOPPING=1\nSTATUS=stopping");
+    post(Notification::Stopping);
+}
+
+/// Waits briefly until a pending notification is sent. Call this before the process exits.
+pub fn flush() {
+    drop(SENT.wait_timeout_while(locked(&OUTBOX), FLUSH_WITHIN, |outbox| outbox.is_sending));
 }
 
 /// Whether [`stopping`] was called.
 #[must_use]
 pub fn is_stopping() -> bool {
     IS_STOPPING.load(Ordering::Relaxed)
+}
+
+/// Sends a notification now if possible, and otherwise from a new thread.
+fn post(notification: Notification) {
+    let mut outbox = locked(&OUTBOX);
+    if !listens() || is_stopping() && notification != Notification::Stopping {
+        return;
+    }
+    outbox.pending = Some(notification.after(outbox.pending.take()));
+    if std::mem::replace(&mut outbox.is_sending, true) {
+        return;
+    }
+    drop(outbox);
+    if send_pending() {
+        return;
+    }
+    let retry = || {
+        while !send_pending() {
+            std::thread::sleep(RETRY_AFTER);
+        }
+    };
+    if let Err(error) = std::thread::Builder::new().name("notifier".to_owned()).spawn(retry) {
+        tracing::warn!(%error, "cannot start a thread to notify the supervisor again");
+        // The notification stays pending, and leaves with the next one.
+        locked(&OUTBOX).is_sending = false;
+    }
+}
+
+/// Makes one attempt to send the pending notification. Returns whether the outbox is empty now,
+/// which ends the caller's responsibility for it.
+fn send_pending() -> bool {
+    let attempted = locked(&OUTBOX).pending.clone();
+    if attempted.as_ref().is_some_and(|notification| !tell(&notification.assignments())) {
+        return false;
+    }
+    if matches!(attempted, Some(Notification::Ready(_))) {
+        HAS_STARTED.store(true, Ordering::Relaxed);
+    }
+    let mut outbox = locked(&OUTBOX);
+    // Another thread may have posted a newer notification meanwhile.
+    let is_done = outbox.pending == attempted;
+    if is_done {
+        *outbox = Outbox { pending: None, is_sending: false };
+        SENT.notify_all();
+    }
+    is_done
 }
 
 /// One line, because each further line would be taken for another assignment.
@@ -100,7 +204,7 @@ fn status_line(text: &str) -> String {
 }
 
 /// Sends assignments, one on each line. The first of several failures is logged; the process serves
-/// its clients all the same. Returns false if the supervisor is too busy to take them.
+/// its clients all the same. Returns false if they were not sent, and a later attempt may succeed.
 fn tell(state: &str) -> bool {
     let Some(name) = std::env::var_os(SOCKET).filter(|_| listens()) else { return false };
     let sent = send(&name, state);
@@ -108,7 +212,14 @@ fn tell(state: &str) -> bool {
     if let (Err(error), false) = (&sent, was_unreached) {
         tracing::warn!(state, %error, "cannot reach the supervisor at {SOCKET}");
     }
-    !sent.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+    !sent.is_err_and(|error| is_transient(&error))
+}
+
+/// Whether a send has failed only because the supervisor is busy, or a resource is short.
+fn is_transient(error: &io::Error) -> bool {
+    use Errno::{EAGAIN, EINTR, EMFILE, ENFILE, ENOBUFS, ENOMEM};
+    let errno = error.raw_os_error().map(Errno::from_raw);
+    matches!(errno, Some(EAGAIN | EINTR | EMFILE | ENFILE | ENOBUFS | ENOMEM))
 }
 
 fn send(name: &OsStr, state: &str) -> io::Result<usize> {
@@ -128,6 +239,15 @@ fn send(name: &OsStr, state: &str) -> io::Result<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_newer_status_does_not_drop_pending_readiness() {
+        let ready = || Some(Notification::Ready(status_line("old")));
+        let status = || Notification::Status(status_line("new"));
+        assert_eq!(status().after(ready()).assignments(), "STATUS=new\nREADY=1");
+        assert_eq!(status().after(None).assignments(), "STATUS=new");
+        assert!(!Notification::Stopping.after(ready()).assignments().contains("READY"));
+    }
 
     #[test]
     fn a_status_is_one_line_that_systemd_accepts() {
