@@ -124,11 +124,12 @@ pub fn data_folder(dir: PathBuf) -> PathBuf {
 /// Whether a command has created nodes in this directory, or has begun to.
 pub fn has_nodes(dir: &Path) -> bool {
     let mut folders = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|it| it.path());
-    folders.any(|node| {
-        ["settings.json.copy", "keystore-file", "log-file"]
-            .iter()
-            .any(|file| node.join(file).exists())
-    })
+    folders.any(|node| is_node(&node))
+}
+
+/// Whether a command has created a node in this directory, or has begun to.
+pub fn is_node(dir: &Path) -> bool {
+    ["settings.json.copy", "keystore-file", "log-file"].iter().any(|file| dir.join(file).exists())
 }
 
 /// Parses the path of a file. An empty path clears the one that the node has recorded.

@@ -1,22 +1,29 @@
 //! Nodes as services. systemd and haproxy learn when a node is ready, and why it is not. The
 //! units of `packaging/systemd` are valid, give away little, and start commands that exist.
 
+mod ownership;
+
 use std::fs;
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{self, UnixDatagram};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::mpsc::{self, Receiver};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
 use nix::libc::{EIO, ENOSPC};
+use nix::sys::signal::Signal;
+use support::background::Background;
 use support::cluster::{PATIENCE, TestCluster};
 use support::errors::{Call, Errors, Fault};
+use support::foreground::Foreground;
 use support::memcached::Connection;
 use support::places::beside_another;
 use support::ports::free_port;
-use support::process::{Process, finish, store_program};
+use support::process::{Process, command, finish, signal, store_program};
 use support::small_disk::SmallDisk;
 use support::{eventually, http};
 use tempfile::TempDir;
@@ -27,6 +34,8 @@ struct Supervisor {
     prefix: Vec<String>,
     socket: UnixDatagram,
     messages: Receiver<String>,
+    /// The thread that reads the socket pauses while this is locked.
+    reading: Arc<Mutex<()>>,
 }
 
 impl Supervisor {
@@ -38,14 +47,35 @@ impl Supervisor {
         };
         let socket = UnixDatagram::bind_addr(&address.unwrap()).unwrap();
         let (reader, (sender, messages)) = (socket.try_clone().unwrap(), mpsc::channel());
+        let reading = Arc::new(Mutex::new(()));
+        let pause = Arc::clone(&reading);
         std::thread::spawn(move || {
             let mut message = [0; 4096];
             while let Ok(length @ 1..) = reader.recv(&mut message) {
                 let _ = sender.send(String::from_utf8_lossy(&message[..length]).into_owned());
+                drop(pause.lock());
             }
         });
         let prefix = vec!["env".to_owned(), format!("NOTIFY_SOCKET={name}")];
-        Supervisor { prefix, socket, messages }
+        Supervisor { prefix, socket, messages, reading }
+    }
+
+    /// Stops reading, and fills the socket's queue. Reading resumes when the guard is dropped.
+    fn fill(&self) -> MutexGuard<'_, ()> {
+        let paused = self.reading.lock().unwrap();
+        let address = self.socket.local_addr().unwrap();
+        let send = |message: &str| {
+            // Each message needs a new socket, or the sender's own buffer would fill up first.
+            let sender = UnixDatagram::unbound().unwrap();
+            sender.set_nonblocking(true).unwrap();
+            sender.send_to_addr(message.as_bytes(), &address)
+        };
+        // The reader takes one more message before it pauses.
+        send("PAUSE=1").unwrap();
+        self.messages.recv_timeout(PATIENCE).unwrap();
+        let full = std::iter::repeat_with(|| send("FILL=1")).find_map(Result::err).unwrap();
+        assert_eq!(full.kind(), ErrorKind::WouldBlock);
+        paused
     }
 
     fn new() -> Supervisor {
@@ -115,6 +145,46 @@ fn systemd_learns_when_a_node_takes_clients_and_when_it_stops() {
     let mut connection = Connection::open(([127, 0, 0, 1], client).into()).unwrap();
     assert_eq!(connection.set("ready", "yes").unwrap(), "STORED");
     of_second.wait_for("STATUS=takes clients");
+}
+
+/// What a node logs when it cannot send a notification.
+const UNREACHED: &str = "cannot reach the supervisor";
+
+#[test]
+fn readiness_is_sent_again_after_the_supervisors_socket_was_full() {
+    for (line, serves) in [
+        ("redis-server --bind IP", "Ready to accept connections"),
+        ("up --foreground --servers 1 --ip IP", "Ready to accept connections"),
+        ("addlb --foreground --cip IP --sip IP", UNREACHED),
+    ] {
+        let home = Background::new();
+        let supervisor = Supervisor::new();
+        let line = line.replace("IP", &home.lb.ip().to_string());
+        let mut words = vec![supervisor.prefix[1].as_str(), store_program()];
+        words.extend(line.split(' '));
+        let full = supervisor.fill();
+        let node = Foreground::start(&mut command("env", home.cwd(), &words));
+        node.says(serves);
+        drop(full);
+        supervisor.wait_for("READY=1");
+    }
+}
+
+#[test]
+fn stopping_is_sent_again_after_the_supervisors_socket_was_full() {
+    let home = Background::new();
+    let supervisor = Supervisor::new();
+    let ip = home.lb.ip().to_string();
+    let words = [&supervisor.prefix[1], store_program(), "redis-server", "--bind", &ip];
+    let mut host = Foreground::start(&mut command("env", home.cwd(), &words));
+    supervisor.wait_for("READY=1");
+    supervisor.messages.try_iter().for_each(drop);
+    let full = supervisor.fill();
+    signal(host.process.id(), Signal::SIGTERM);
+    host.says(UNREACHED);
+    drop(full);
+    supervisor.wait_for("STOPPING=1");
+    assert!(host.process.end().success());
 }
 
 /// Waits until each method gets this status from `/ready`, and this text unless it is HEAD.

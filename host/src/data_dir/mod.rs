@@ -22,7 +22,9 @@
 //! | `last_exit` | why a node ended by itself |
 //! | `launcher` | what has started the nodes, and advice that fits it |
 //! | `owner` | the user that a folder belongs to |
+//! | `acting_user` | the user as whom root's commands write there |
 
+pub mod acting_user;
 pub mod command_lock;
 pub mod last_exit;
 pub mod launcher;

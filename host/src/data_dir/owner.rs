@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use nix::unistd::{Gid, Uid, User, setegid, seteuid};
+use nix::unistd::{Uid, User};
 
 use crate::output::{CommandResult, Failure, suggestions};
 
@@ -21,19 +21,6 @@ pub fn advice(path: &Path, error: &io::Error) -> String {
         }
         _ => String::new(),
     }
-}
-
-/// If this is root, acts as the owner of a node's `folder` from now on. Otherwise the node could not
-/// read the files that this command writes there.
-pub fn become_that_of(folder: &Path) -> CommandResult {
-    let Ok(found) = folder.metadata() else { return Ok(()) };
-    if !Uid::effective().is_root() || found.uid() == 0 {
-        return Ok(());
-    }
-    let (user, group) = (Uid::from_raw(found.uid()), Gid::from_raw(found.gid()));
-    setegid(group).and_then(|()| seteuid(user)).map_err(|error| {
-        Failure::refused(format!("cannot act as the owner of {}: {error}", folder.display()))
-    })
 }
 
 /// Fails if a node's `folder` is another user's. Its process would run as this user from now on, and
@@ -57,7 +44,7 @@ pub(crate) fn of_process(pid: u32) -> String {
 }
 
 /// Returns, for example, `user alice: run this as that user, ...`.
-fn run_as(uid: u32) -> String {
+pub(super) fn run_as(uid: u32) -> String {
     let user = User::from_uid(Uid::from_raw(uid)).ok().flatten();
     // `sudo` also accepts a number.
     let (name, sudo) = match user {

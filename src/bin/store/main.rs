@@ -16,6 +16,7 @@ use command_line::{Cli, Invocation};
 use commands::aliases;
 use config::sources;
 use config::values::DEFAULT_DIR;
+use host::data_dir::acting_user;
 use host::output::{self, CommandResult, complain, emit};
 use host::{operator, process};
 use model::commands::REDIS_VERSION;
@@ -73,6 +74,9 @@ fn run(mut invocation: Invocation) -> CommandResult {
     }
     invocation.find_host()?;
     output::suggestions::init(Cli::command, invocation.repeated_options());
+    if let Some((dir, intent)) = invocation.written_directory() {
+        acting_user::become_owner(&dir, intent)?;
+    }
     let dir = invocation.dir().unwrap_or_else(|| DEFAULT_DIR.into());
     operator::access::init(dir, client::lbs::typed_names(&invocation.lbs()));
     if invocation.command.only_looks() {

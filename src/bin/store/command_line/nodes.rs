@@ -164,6 +164,16 @@ pub(crate) struct RunArgs {
     pub(crate) folder: Option<PathBuf>,
 }
 
+impl RunArgs {
+    /// The server's own directory. Several servers may keep their files in one place, but each needs
+    /// a directory for its identity and its lock.
+    pub(crate) fn server_directory(&self) -> PathBuf {
+        // The parser demands at least two paths.
+        let log_file = &self.paths[self.paths.len() - 2];
+        self.folder.clone().unwrap_or_else(|| base::os::files::beside(log_file, ".server"))
+    }
+}
+
 /// What `store start` and `store restart` share.
 #[derive(Args, Debug)]
 #[command(args(Starter::Start.flags()))]

@@ -2,10 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use base::os::files::folder_of;
 use base::os::local_hosts::{self, LocalHost};
 use client::lbs::{self, LbNames};
-use config::options::DIR;
+use config::options::{ANNOUNCE, DIR};
 use config::values::{DEFAULT_DIR, has_nodes};
+use host::data_dir::DataDir;
+use host::data_dir::acting_user::Intent;
 use host::output::{CommandResult, Failure, complain};
 
 use super::{ClusterArgs, Command, ConfigAction, DataDirArgs, Invocation, UserAction};
@@ -68,6 +71,49 @@ impl Invocation {
         }
     }
 
+    /// The directory in which the command leaves files, and what it does there. The match has no
+    /// wildcard, so that each new command must be classified.
+    pub(crate) fn written_directory(&mut self) -> Option<(PathBuf, Intent)> {
+        // A process that another `store` has started keeps the user which that one has chosen.
+        if self.config.options.get(ANNOUNCE) || host::run::is_daemon() {
+            return None;
+        }
+        let data_dir = self.dir().unwrap_or_else(|| DEFAULT_DIR.into());
+        match &self.command {
+            Command::Up(_)
+            | Command::Addlb(_)
+            | Command::Addsrv(_)
+            | Command::Start(_)
+            | Command::Restart(_) => Some((data_dir, Intent::RunNodes)),
+            Command::Run(args) => Some((args.server_directory(), Intent::RunNodes)),
+            Command::Stop(_) | Command::Down(_) | Command::Removesrv(_) | Command::Recover(_) => {
+                Some((data_dir, Intent::ChangeNodes))
+            }
+            Command::Restore(args) if args.replace => Some((data_dir, Intent::ChangeNodes)),
+            Command::Restore(_) => Some((data_dir, Intent::Restore)),
+            Command::Backup(args) if args.file == Path::new("-") => None,
+            Command::Backup(args) => Some((folder_of(&args.file).to_owned(), Intent::WriteFile)),
+            // `doctor` removes the file with which it measures the disk.
+            Command::Doctor(_)
+            | Command::Status(_)
+            | Command::Config(_)
+            | Command::User(_)
+            | Command::Removelb(_)
+            | Command::Transfer(_)
+            | Command::Switchover(_)
+            | Command::ResetTime(_)
+            | Command::ClearRivals(_)
+            | Command::Log(_)
+            | Command::Keystore(_)
+            | Command::Verify(_)
+            | Command::Migrate(_)
+            | Command::Rebalance(_)
+            | Command::Completions(_)
+            | Command::Man(_)
+            | Command::Healthcheck => None,
+        }
+    }
+
     /// The option `--lb`.
     pub(crate) fn lbs(&mut self) -> LbNames {
         self.command.cluster().map(|it| it.lbs.clone()).unwrap_or_default()
@@ -108,18 +154,22 @@ impl Invocation {
     }
 
     /// Describes the hosts that run on this machine, if the command needs nodes, names no data
-    /// directory, and finds no nodes in the default one.
+    /// directory, and finds no nodes in the default one. If the default one has stopped nodes, it
+    /// describes only a host that has taken over their address, as after a restore.
     pub(crate) fn hosts_elsewhere(&mut self) -> Option<String> {
         let needs_nodes = matches!(
             self.command,
             Command::Start(_) | Command::Restart(_) | Command::Stop(_) | Command::Down(_)
         ) || (self.command.cluster().is_some()
             && lbs::typed_names(&self.lbs()).is_empty());
-        let has_none = needs_nodes && self.dir().is_none() && !has_nodes(Path::new(DEFAULT_DIR));
-        has_none
-            .then(local_hosts::running)
-            .filter(|it| !it.is_empty())
-            .map(|it| local_hosts::in_words(&it))
+        if !needs_nodes || self.dir().is_some() {
+            return None;
+        }
+        let hosts = match has_nodes(Path::new(DEFAULT_DIR)) {
+            true => successors_of_default_dir()?,
+            false => local_hosts::running(),
+        };
+        (!hosts.is_empty()).then(|| local_hosts::in_words(&hosts))
     }
 
     /// The long options, with their values, that a suggested next command must include.
@@ -133,4 +183,14 @@ impl Invocation {
         let dir = dir.map(|dir| ("dir", dir.to_string_lossy().into_owned()));
         dir.into_iter().chain(self.lbs().typed().map(|lbs| ("lb", lbs))).collect()
     }
+}
+
+/// The running hosts that serve at the address of a stopped load balancer of the default data
+/// directory. `None` if that directory is unreadable, or has no stopped load balancer.
+fn successors_of_default_dir() -> Option<Vec<LocalHost>> {
+    let mut stopped = DataDir::at(Path::new(DEFAULT_DIR)).ok()?.load_balancers().ok()?;
+    stopped.retain(|(node, _)| node.running().is_none());
+    let mut hosts = (!stopped.is_empty()).then(local_hosts::running)?;
+    hosts.retain(|host| stopped.iter().any(|(_, lb)| lb.client == host.client));
+    Some(hosts)
 }

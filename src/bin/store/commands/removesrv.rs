@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster::control::{Order, OrderOutcome};
 use cluster::ids::FolderId;
-use host::data_dir::{DataDir, Node, owner};
+use host::data_dir::{DataDir, Node};
 use host::operator::Cluster;
 use host::operator::orders::{self, OrderChannel, RETRY_AFTER, ordered};
 use host::output::{CommandResult, Failure, complain};
@@ -104,9 +104,6 @@ async fn see_it_end(
     let by = Instant::now() + STOPS_WITHIN;
     channel.until = by;
     let node = folder.and_then(|folder| node_of(data_dir, folder));
-    if let Some(Err(error)) = node.as_ref().map(|node| owner::become_that_of(&node.dir)) {
-        complain!("store: {error}");
-    }
     loop {
         let here = node.as_ref().and_then(Node::running);
         // Without an answer, only the folder counts.

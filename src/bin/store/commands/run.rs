@@ -4,7 +4,6 @@
 use std::path::Path;
 
 use base::input::cluster_file::ClusterFile;
-use base::os::files;
 use config::Config;
 use config::options::LOG_FORMAT;
 use host::data_dir::Node;
@@ -52,11 +51,6 @@ fn paths(args: &RunArgs) -> CommandResult<Paths> {
             .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
     };
     let log = absolute(log)?;
-    // Several servers may share a folder. So each needs its own folder for its identity and its
-    // lock, of which a folder can have only one.
-    let dir = match &args.folder {
-        Some(dir) => absolute(dir)?,
-        None => files::beside(&log, ".server"),
-    };
+    let dir = absolute(&args.server_directory())?;
     Ok(Paths { config: absolute(config)?, keystore: absolute(keystore)?, log, dir })
 }

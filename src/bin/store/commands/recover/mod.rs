@@ -6,7 +6,7 @@ mod remains;
 use cluster::ids::ClusterId;
 use host::data_dir::command_lock::{CommandLock, Work};
 use host::data_dir::launcher::Launcher;
-use host::data_dir::{DataDir, Node, Settings, owner};
+use host::data_dir::{DataDir, Node, Settings};
 use host::launch::founder::remember;
 use host::operator::query;
 use host::output::{self, CommandResult, Failure, say, suggestions, time};
@@ -41,7 +41,6 @@ pub(crate) fn run(args: &RecoverArgs) -> CommandResult {
     }
     let dir = std::path::absolute(&args.dir)
         .map_err(|error| Failure::usage(format!("{}: {error}", args.dir.display())))?;
-    owner::become_that_of(&dir)?;
     let data_dir = DataDir::at(dir.parent().unwrap_or(&dir))?;
     let mut lock = CommandLock::wait(&data_dir)?;
     if !args.rehearse {

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use config::Config;
 use host::data_dir::DataDir;
+use host::data_dir::acting_user::{self, Intent};
 use host::launch::founder;
 use host::output::{CommandResult, Failure, say, suggestions, time};
 use model::settings::{REQUIRE_TLS, RequiredTls};
@@ -29,6 +30,8 @@ pub(super) fn run(survivor: Survivor, into: &Path) -> CommandResult {
     let source = survivor.identity().name.clone();
     let reach = time::shown(survivor.clock_ms());
     let state = survivor.into_state()?;
+    // Until now, root has acted as the owner of the original.
+    acting_user::become_owner(into, Intent::Restore)?;
     restore::in_new_folder(into, NAME, |data_dir| {
         let anywhere = Config::default();
         let (client, peer) = restore::addresses(data_dir, &anywhere, NAME)?;

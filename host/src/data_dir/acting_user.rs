@@ -1,0 +1,224 @@
+//! Lets root run commands on a data directory that belongs to a service's user.
+//!
+//! The store creates its files for their owner only, so the service could not read a file that root
+//! has created. Before a command writes anything, it therefore calls [`become_owner`].
+//!
+//! | the directory | the command runs as |
+//! | --- | --- |
+//! | has nodes whose files all belong to other users than root | the owner of the nodes |
+//! | has nodes with files of root | root, which has run them before and may need its privileges |
+//! | has no nodes, and is within the `dir` of the package's unit | the owner of that place |
+//! | has no nodes, and gets a restored cluster | its owner, or the system account that owns the directory above it |
+//! | otherwise | root |
+
+use std::ffi::CString;
+use std::fs::{self, Metadata};
+use std::io::{self, ErrorKind};
+use std::ops::RangeInclusive;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use base::os::container::is_image;
+use base::os::files::{Disk, FileSystem as _, copy_of};
+use config::values::{data_folder, is_node};
+use nix::sys::prctl;
+use nix::unistd::{
+    Gid, Uid, User, getgroups, initgroups, setegid, seteuid, setgid, setgroups, setuid,
+};
+use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
+
+use super::launcher::UNIT_DIR;
+use super::{DataDir, SETTINGS, owner};
+use crate::output::{CommandResult, Failure, complain, suggestions};
+
+/// The user ids that Linux distributions give to people, as opposed to services.
+const LOGIN_ACCOUNTS: RangeInclusive<u32> = 1000..=60_000;
+
+const GROUP_WRITE: u32 = 0o020;
+const WORLD_WRITE: u32 = 0o002;
+
+/// What a command is going to do in a directory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Intent {
+    /// Run or start nodes. The process gives up root permanently, as if it ran under `sudo -u`.
+    RunNodes,
+    /// Change the files of existing nodes.
+    ChangeNodes,
+    /// Create a cluster from a backup, in a directory that need not exist.
+    Restore,
+    /// Write a file, such as a backup, into a directory that may be a store's or Redis's `dir`.
+    WriteFile,
+}
+
+/// The user that a directory's files must belong to.
+struct Owner {
+    uid: Uid,
+    gid: Gid,
+    /// `None` if the user database has no entry for `uid`.
+    name: Option<String>,
+}
+
+/// If root has started this process, switches to the user who must own the files in `dir`. A later
+/// call for another directory replaces the choice, unless the intent was [`Intent::RunNodes`].
+///
+/// Commands that run no nodes keep root's permission to read any file, because their input may be
+/// private to root. They write only with the owner's permissions.
+///
+/// # Errors
+/// The system does not let this process change its user.
+pub fn become_owner(dir: &Path, intent: Intent) -> CommandResult {
+    // The container image has chosen its user already; see `process::image_user`.
+    if !Uid::current().is_root() || is_image() {
+        return Ok(());
+    }
+    return_to_root().map_err(|error| Failure::refused(format!("cannot act as root: {error}")))?;
+    let data_dir = DataDir::at(dir)?;
+    let dir = data_dir.dir();
+    let Some(existing) = dir.ancestors().find(|path| path.is_dir()) else { return Ok(()) };
+    let Some(owner) = choose_owner(dir, existing, intent) else { return Ok(()) };
+    if ignores_owners(existing) {
+        return Ok(());
+    }
+    let switched = match intent {
+        Intent::RunNodes => owner.assume_permanently(existing),
+        Intent::ChangeNodes | Intent::Restore | Intent::WriteFile => owner.assume_for_writing(),
+    };
+    switched.map_err(|error| {
+        Failure::refused(format!(
+            "cannot act as the owner of {} ({error}). It belongs to {}",
+            dir.display(),
+            owner::run_as(owner.uid.as_raw())
+        ))
+    })
+}
+
+/// Applies the table at the top of this file. `existing` is `dir`, or its nearest ancestor that
+/// exists. Returns `None` if the command stays root.
+fn choose_owner(dir: &Path, existing: &Path, intent: Intent) -> Option<Owner> {
+    let place = existing.metadata().ok()?;
+    let store = if intent == Intent::WriteFile { data_folder(dir.to_owned()) } else { dir.into() };
+    let nodes = node_directories(&store);
+    let is_system_account = !LOGIN_ACCOUNTS.contains(&place.uid());
+    let is_private = place.mode() & WORLD_WRITE == 0;
+    let inherits_owner = is_in_unit_dir(existing)
+        || intent == Intent::Restore && is_private && (existing == dir || is_system_account);
+    // In a directory that everybody may write to, anybody could have created a node.
+    let can_write = |node: &Metadata| {
+        node.uid() == place.uid() || is_private && place.mode() & GROUP_WRITE != 0
+    };
+    let node_owners = nodes.iter().filter_map(|node| node.metadata().ok()).filter(can_write);
+    let mut candidates = node_owners.chain(inherits_owner.then(|| place.clone()));
+    let owner = Owner::of(&candidates.find(|candidate| candidate.uid() != 0)?);
+    if let Some(file) = nodes.iter().find_map(|node| find_file_of_root(node)) {
+        complain!(
+            "store: warning: {} belongs to root, so this command runs as root, too. If user {name} \
+             runs this store, give it all files afterwards: `chown -R {name}:{} {}`",
+            file.display(),
+            owner.gid,
+            suggestions::path(dir),
+            name = owner.label(),
+        );
+        return None;
+    }
+    Some(owner)
+}
+
+/// Whether an existing directory is the `dir` of the package's unit, or is below it.
+fn is_in_unit_dir(dir: &Path) -> bool {
+    // `UNIT_DIR` may be a link to another disk.
+    let resolved = dir.canonicalize().ok().zip(Path::new(UNIT_DIR).canonicalize().ok());
+    resolved.is_some_and(|(dir, unit_dir)| dir.starts_with(unit_dir))
+}
+
+/// The directories of the nodes in `dir`, or `dir` itself if it is that of a fixed cluster's server.
+fn node_directories(dir: &Path) -> Vec<PathBuf> {
+    if copy_of(&dir.join(SETTINGS)).exists() {
+        return vec![dir.to_owned()];
+    }
+    children(dir).filter(|child| is_node(child)).collect()
+}
+
+fn children(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+/// Searches a tree for a file or directory that belongs to root. Symbolic links and the
+/// `lost+found` of a mounted disk are skipped.
+fn find_file_of_root(path: &Path) -> Option<PathBuf> {
+    let found = path.symlink_metadata().ok()?;
+    if found.is_symlink() || path.ends_with(super::LOST_FOUND) {
+        return None;
+    }
+    if found.uid() == 0 {
+        return Some(path.to_owned());
+    }
+    found.is_dir().then(|| children(path).find_map(|child| find_file_of_root(&child)))?
+}
+
+/// Whether the file system shows another owner even for the files that root creates, as network
+/// shares and the shared directories of virtual machines do. Root may then be the store's real user.
+fn ignores_owners(dir: &Path) -> bool {
+    let probe = dir.join(format!("owner-{}.tmp", std::process::id()));
+    let created = Disk::create(&probe).and_then(|file| file.metadata());
+    let _ = fs::remove_file(&probe);
+    created.is_ok_and(|file| file.uid() != 0)
+}
+
+fn return_to_root() -> nix::Result<()> {
+    if Uid::effective().is_root() {
+        return Ok(());
+    }
+    seteuid(Uid::current()).and_then(|()| setegid(Gid::current()))
+}
+
+impl Owner {
+    fn of(file: &Metadata) -> Owner {
+        let uid = Uid::from_raw(file.uid());
+        let account = User::from_uid(uid).ok().flatten();
+        let gid = account.as_ref().map_or(Gid::from_raw(file.gid()), |account| account.gid);
+        Owner { uid, gid, name: account.map(|account| account.name) }
+    }
+
+    /// The user's name, or else its number.
+    fn label(&self) -> String {
+        self.name.clone().unwrap_or_else(|| self.uid.to_string())
+    }
+
+    /// Takes on the owner's groups and effective ids. This clears the effective capabilities.
+    fn assume(&self) -> io::Result<()> {
+        match &self.name {
+            Some(name) => initgroups(&CString::new(name.as_str())?, self.gid)?,
+            None => setgroups(&[self.gid])?,
+        }
+        setegid(self.gid)?;
+        Ok(seteuid(self.uid)?)
+    }
+
+    /// Writes as the owner from now on, but can still read all files, and find and stop all
+    /// processes. Capabilities apply to the calling thread and to the threads that it starts later.
+    fn assume_for_writing(&self) -> io::Result<()> {
+        self.assume()?;
+        let kept = CapabilitySet::DAC_READ_SEARCH | CapabilitySet::KILL | CapabilitySet::SYS_PTRACE;
+        let mut sets = capabilities(None)?;
+        sets.effective = sets.permitted & kept;
+        Ok(set_capabilities(None, sets)?)
+    }
+
+    /// Becomes the owner permanently. Stays root if the owner cannot reach `dir`: then that is a
+    /// copy, or a container's volume, and no process of the owner uses it by this path.
+    fn assume_permanently(&self, dir: &Path) -> io::Result<()> {
+        let groups_of_root = getgroups()?;
+        self.assume()?;
+        let reached = dir.metadata();
+        return_to_root()?;
+        if reached.is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {
+            return Ok(setgroups(&groups_of_root)?);
+        }
+        setgid(self.gid)?;
+        setuid(self.uid)?;
+        // The change of user has closed this process's directory in /proc, which commands read.
+        prctl::set_dumpable(true)?;
+        complain!("store: running as user {}, who owns {}", self.label(), dir.display());
+        Ok(())
+    }
+}
