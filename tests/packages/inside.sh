@@ -88,6 +88,7 @@ systemctl restart store-lb@lb-1
 exec 3<>/dev/tcp/127.0.0.2/26379
 printf 'PING\r\n' >&3
 is 'the sentinel' +PONG "$(head -c 5 <&3)"
+is 'SAVE under the units of nodes' OK "$(redis-cli -s /run/store/lb save)"
 
 systemctl stop store-server@srv-1
 has 'the advice for a node' 'systemctl start store-server@srv-1' "$(store status --dir /var/lib/store)"
@@ -103,9 +104,34 @@ printf '%s\n' 'daemonize yes' 'unixsocketgroup store' >>/etc/store/redis.conf
 redis() {
     REDISCLI_AUTH=secret redis-cli "$@"
 }
-systemctl start store
+printf '%s\n' 'aclfile /etc/store/users.acl' 'pidfile /run/store/store.pid' >>/etc/store/redis.conf
+install -g store -m 0640 /dev/null /etc/store/users.acl
+systemctl enable --now store
 has 'without the password' NOAUTH "$(redis-cli get color)"
 is 'its socket' OK "$(redis -s /run/store/store.sock set color blue)"
+
+# The unit lets the process write every file that its redis.conf names.
+is 'CONFIG SET' OK "$(redis config set maxmemory 2gb)"
+is 'CONFIG REWRITE' OK "$(redis config rewrite)"
+has 'the rewritten file' 'maxmemory 2' "$(grep ^maxmemory /etc/store/redis.conf)"
+is 'the rewritten permissions' '640 store' "$(stat -c '%a %G' /etc/store/redis.conf)"
+is 'ACL SETUSER' OK "$(redis acl setuser app on '>word' '~*' +@all)"
+is 'ACL SAVE' OK "$(redis acl save)"
+has 'the ACL file' 'user app on' "$(cat /etc/store/users.acl)"
+is SAVE OK "$(redis save)"
+cp /var/lib/store/dump.rdb /root/blue.rdb
+has 'the logfile' 'Ready to accept' "$(cat /var/log/store/store.log)"
+is 'the pidfile' "$(systemctl show --value -p MainPID store)" "$(cat /run/store/store.pid)"
+
+# Root restores a snapshot that only root can read.
+is 'a later write' OK "$(redis set color green)"
+systemctl stop store
+chmod 700 /root
+store restore /root/blue.rdb --replace --dir /var/lib/store
+is 'files of other users' '' "$(find /var/lib/store ! -user store)"
+systemctl start store
+is 'after a replacement' blue "$(redis get color)"
+
 store backup /copy --dir /var/lib/store
 has 'an upgrade' 'systemctl restart store.service' "$(dpkg --install new.deb)"
 systemctl stop store
@@ -124,15 +150,32 @@ gone /var/lib/store/store-data
 sed -i '$d' /etc/default/store
 restored=$(store restore /copy --dir /var/lib/store/store-data)
 has restore "$start" "$restored"
-eval "$(grep -o 'chown [^`]*' <<<"$restored")"
 systemctl start store
 is 'after a restore' blue "$(redis get color)"
 
+# The guide's restore, beside the old data.
+is 'the accident' OK "$(redis flushall)"
+store restore /copy --dir /var/lib/store/new-data
+sed -i 's|^dir .*|dir /var/lib/store/new-data|' /etc/store/redis.conf
+systemctl restart store
+is 'after a restore beside the old data' blue "$(redis get color)"
+sed -i 's|^dir .*|dir /var/lib/store|' /etc/store/redis.conf
+
+# Root tries the configuration by hand before the unit has ever run.
+systemctl stop store
+rm -r /var/lib/store/*
+store redis-server /etc/store/redis.conf
+store down --dir /var/lib/store
+is 'files of other users' '' "$(find /var/lib/store ! -user store)"
+systemctl start store
+
 # Whoever has no data keeps nothing.
+systemctl enable store-server@srv-1 store-lb@lb-1 store-lb@lb-1.socket
 dpkg --remove store
 is 'the host' inactive "$(state store)"
-rm -r /var/lib/store/*
+rm -r /var/lib/store/* /etc/store/users.acl
 dpkg --purge store
-gone /var/lib/store /etc/store /etc/default/store
+gone /var/lib/store /etc/store /etc/default/store /var/log/store /run/store
+is 'links to the units' '' "$(find /etc/systemd/system -type l -name 'store*')"
 is 'what dpkg misses' '' "$(dpkg --audit)"
 echo 'All is well.'

@@ -108,12 +108,29 @@ fn replace(path: &Path, bytes: &[u8]) -> Result<(), String> {
         let before = path.metadata();
         Disk::replace(&path, bytes)?;
         let Ok(before) = before else { return Ok(()) };
-        // Only root can change a file's owner, so this may fail.
-        let _ = chown(&path, Some(before.uid()), Some(before.gid()));
-        match path.metadata()?.permissions() == before.permissions() {
+        let created = path.metadata()?;
+        // Avoid a needless call, because Debian's unit for Redis kills a process that calls chown.
+        // Only root can change the owner, and only a member of a group can assign that group.
+        let owner = Some(before.uid()).filter(|uid| created.uid() == 0 && *uid != 0);
+        let group = Some(before.gid()).filter(|gid| *gid != created.gid());
+        if owner.or(group).is_some() {
+            let _ = chown(&path, owner, group);
+        }
+        match created.permissions() == before.permissions() {
             true => Ok(()),
             false => fs::set_permissions(&path, before.permissions()),
         }
     };
-    write().map_err(|error| format!("cannot write {}: {error}", path.display()))
+    write().map_err(|error| {
+        let advice = match error.kind() {
+            io::ErrorKind::PermissionDenied => {
+                ". The store's user must be able to write to its directory"
+            }
+            io::ErrorKind::ReadOnlyFilesystem => {
+                ". Under systemd, add its directory to ReadWritePaths="
+            }
+            _ => "",
+        };
+        format!("cannot write {}: {error}{advice}", path.display())
+    })
 }
