@@ -13,7 +13,7 @@ use support::certificates::{with_tls, write_certificates};
 use support::cluster::PATIENCE;
 use support::eventually;
 use support::foreground::{Foreground, start};
-use support::process::{command, finish, signal, store_program};
+use support::process::{command, finish, is_alive, signal, store_program};
 use support::resp::Redis;
 
 fn pid(home: &Background, node: &str) -> Option<u32> {
@@ -155,6 +155,23 @@ fn a_daemon_is_one_process_too_and_further_servers_get_their_own() {
     assert!(lb == first && first != second);
     home.store("down").expect(0);
     assert_eq!(home.pids(), [0_u32; 0]);
+}
+
+#[test]
+fn a_daemon_restarts_its_killed_servers_and_ends_once_its_directory_and_nodes_are_gone() {
+    let home = Background::new();
+    let line =
+        format!("redis-server --servers 2 --daemonize yes --pidfile pid --ip {}", home.lb.ip());
+    home.store(&line).expect(0);
+    let daemon = fs::read_to_string(home.cwd().join("pid")).unwrap().trim().parse().unwrap();
+    kill_and_await_return(&home, "srv-2");
+
+    let nodes = home.pids();
+    fs::rename(home.home(), home.cwd().join("moved")).unwrap();
+    nodes.into_iter().for_each(|node| signal(node, Signal::SIGKILL));
+    eventually("the daemon ends", PATIENCE, || {
+        if is_alive(daemon) { Err("it runs".to_owned()) } else { Ok(()) }
+    });
 }
 
 #[test]

@@ -8,7 +8,7 @@
 //!
 //! Each page is played from its beginning to its end, in an empty folder and a network of its own.
 //! Most begin with a host at the default addresses. [`ELSEWHERE`] lists the commands that are
-//! left out.
+//! left out. `several_hosts.rs` plays those whose comment names a host, and all guides in a row.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -16,11 +16,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use support::background::Background;
+use support::cluster::PATIENCE;
 use support::foreground::Foreground;
 use support::manual::{Step, steps};
 use support::namespace::Namespace;
 use support::process::{Finished, command};
-use support::skipped;
+use support::{eventually, skipped};
 
 /// The commands that are not played here, by their beginning, with the test that has them or the
 /// reason.
@@ -28,7 +29,8 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("apt install ./store_", "packages.rs"),
     ("systemctl ", "packages.rs"),
     ("journalctl ", "packages.rs"),
-    ("sudo -u store ", "packages.rs"),
+    ("store status --dir /var/lib/store", "packages.rs"),
+    ("chgrp store /etc/store ", "packages.rs"),
     ("useradd ", "packages.rs"),
     ("docker compose ", "packages.rs"),
     ("docker build ", "packages.rs"),
@@ -86,11 +88,33 @@ const NOT_INSTALLED: i32 = 127;
 const OTHER_OPTIONS: &str = "`store down`, then this command again, changes them";
 
 fn is_elsewhere(step: &Step) -> bool {
-    ELSEWHERE.iter().any(|(begin, _)| step.line.starts_with(begin))
+    step.line.contains("# on A")
+        || step.line.contains("# on B")
+        || ELSEWHERE.iter().any(|(begin, _)| step.line.starts_with(begin))
+}
+
+/// A command of a page, with the replacements of [`INSTEAD`].
+pub(crate) fn as_typed(line: &str) -> String {
+    INSTEAD.iter().fold(line.to_owned(), |line, (printed, typed)| line.replace(printed, typed))
+}
+
+/// Checks the claim of try-it.md that the killed leader is restarted. `types` runs a shell line.
+pub(crate) fn expect_restart_of_leader(types: impl Fn(&str) -> Finished) {
+    let running_servers = "for lock in store-data/srv-*/lock; do read pid < $lock; \
+                           grep -s '^State:.[RSD]' /proc/$pid/status; done | wc -l";
+    eventually("the killed leader runs again", PATIENCE, || {
+        // `store status` can still list a server as live just after its death.
+        let running = types(running_servers).out;
+        let status = types("store status --json").out;
+        let status = serde_json::from_str::<serde_json::Value>(&status).unwrap_or_default();
+        let servers = status["servers"].as_object().into_iter().flat_map(|all| all.values());
+        let live = servers.filter(|server| server["state"] == "live").count();
+        if running.trim() == "3" && live == 3 { Ok(()) } else { Err(status.to_string()) }
+    });
 }
 
 /// Whether `found` is the text that a page shows, in which `...` stands for any lines.
-fn is_as_shown(found: &str, shown: &str) -> bool {
+pub(crate) fn is_as_shown(found: &str, shown: &str) -> bool {
     let Some((before, after)) = shown.split_once("...\n") else { return found == shown };
     let Some(rest) = found.strip_prefix(before) else { return false };
     let mut ends = rest.match_indices('\n').map(|(place, _)| place + 1);
@@ -112,14 +136,11 @@ struct Reader {
 
 impl Reader {
     fn types(&self, line: &str) -> Finished {
-        let line =
-            INSTEAD.iter().fold(line.to_owned(), |line, (said, meant)| line.replace(said, meant));
-        self.network.types(self.home.cwd(), &format!("exec 2>&1\n{line}"))
+        self.network.types(self.home.cwd(), &format!("exec 2>&1\n{}", as_typed(line)))
     }
 
     /// Starts the Redis that the reader wants to replace, with one key.
     fn starts_redis(&self) -> Foreground {
-        fs::write(self.home.cwd().join("redis.conf"), "appendonly yes\n").unwrap();
         let mut words: Vec<_> = self.network.prefix().iter().map(String::as_str).collect();
         words.extend(["redis-server", "redis.conf"]);
         let redis = Foreground::start(&mut command(words[0], self.home.cwd(), &words[1..]));
@@ -172,6 +193,7 @@ fn play(page: &Path, steps: &[Step]) {
     let Some(network) = Namespace::private_loopback() else { return };
     let reader = Reader { home: Background::new(), network };
     let file = |name: &str| reader.home.cwd().join(name);
+    fs::write(file("redis.conf"), "appendonly yes\n").unwrap();
     fs::write(file("photo.jpg"), "a photo").unwrap();
     fs::write(file("backup.sh"), "#!/bin/sh\n").unwrap();
     fs::set_permissions(file("backup.sh"), PermissionsExt::from_mode(0o755)).unwrap();
@@ -188,6 +210,9 @@ fn play(page: &Path, steps: &[Step]) {
     for step in steps {
         if !reader.follows(page, step) {
             return;
+        }
+        if page.ends_with("try-it.md") && step.line.starts_with("kill ") {
+            expect_restart_of_leader(|line| reader.types(line));
         }
     }
 }

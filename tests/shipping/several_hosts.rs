@@ -3,6 +3,8 @@
 //!
 //! Each host is a network namespace with a data folder. This needs root, `ip` and `nft`.
 
+mod guides;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::process::Command;
@@ -26,7 +28,11 @@ struct Hosts {
 
 impl Hosts {
     fn with_tools() -> Option<Hosts> {
-        let network = Network::create_or_skip(3, "three hosts")?;
+        Hosts::with_tools_and_count(3)
+    }
+
+    fn with_tools_and_count(count: usize) -> Option<Hosts> {
+        let network = Network::create_or_skip(count, "three hosts")?;
         let has_tools = support::has(&["openssl", "curl", "redis-cli"], "three hosts");
         has_tools.then(|| Hosts { home: Background::new(), network })
     }
@@ -35,7 +41,7 @@ impl Hosts {
     fn shell(&self, host: usize, line: &str) -> Command {
         let folder = |host: usize| self.home.cwd().join(format!("host-{host}"));
         let mut line = line.replace("scp ", "cp ");
-        for other in 0..3 {
+        for other in 0..self.network.places().len() {
             fs::create_dir_all(folder(other)).unwrap();
             let address = format!("10.0.0.{}", other + 1);
             line = line.replace(&format!(" {address}:"), &format!(" ../host-{other}/"));

@@ -34,6 +34,9 @@ pub struct RedisConfig {
     pub is_one_process: bool,
     /// Whether the command was called as `redis-server`.
     pub is_server: bool,
+    /// Whether `daemonize yes` moves the host's process into the background. It supervises the nodes
+    /// there as it would in the foreground.
+    pub detaches: bool,
     /// The absolute path of the redis.conf.
     pub config_file: Option<PathBuf>,
     /// The text of a redis.conf that came from a pipe, for [`PIPED_CONFIG`](crate::PIPED_CONFIG).
@@ -64,6 +67,8 @@ pub(crate) struct Directives {
     config_file: Option<PathBuf>,
     piped: Option<OsString>,
     has_file: bool,
+    /// Whether `STORE_KEY_FILE` names the cluster key.
+    has_key_variable: bool,
     warnings: Vec<String>,
 }
 
@@ -131,6 +136,7 @@ impl Directives {
             let (variable, value) = find_variable(name)?;
             Line::new(name, vec![value.to_string_lossy().into_owned()], Some(variable.to_owned()))
         };
+        self.has_key_variable = find_variable("key-file").is_some();
         // This variable holds the container image's default, so it comes first and a file overrides
         // it.
         variable("protected-mode").into_iter().try_for_each(|line| self.add(line, 0))?;

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
 
 use base::os::systemd;
 use model::limits::MAX_LOGIN_BYTES;
@@ -149,10 +150,12 @@ impl Translation<'_> {
 
     fn files(&mut self) -> Result {
         let all = self.all;
-        let outer = all.path(".");
+        // Collecting the components drops a trailing `.`, which would show in messages.
+        let outer = PathBuf::from_iter(all.path(".").components());
         let inner = all.path(DEFAULT_DIR);
         // `store restore` and `store up` put the nodes into the directory itself.
-        let is_outer = has_nodes(&outer) && !has_nodes(&inner);
+        let is_outer =
+            (has_nodes(&outer) || self.joins_with_key_in(&outer, &inner)) && !has_nodes(&inner);
         if self.is_whole && has_nodes(&outer) && !is_outer {
             let inner = inner.display();
             self.notes.push(format!(
@@ -191,6 +194,17 @@ impl Translation<'_> {
         Ok(())
     }
 
+    /// Whether this host joins a cluster whose key was copied into the `dir` that it names, as the
+    /// other hosts do after a restore. That directory is then meant as the data directory.
+    fn joins_with_key_in(&self, dir: &Path, default_data_dir: &Path) -> bool {
+        let has_key = |dir: &Path| dir.join("cluster.key").exists();
+        self.options.has(JOIN)
+            && self.all.get("dir").is_some()
+            && !self.all.has_key_variable
+            && has_key(dir)
+            && !has_key(default_data_dir)
+    }
+
     fn process(&mut self, is_demo: bool) -> Result {
         let all = self.all;
         let detaches = all.is_yes("daemonize");
@@ -203,6 +217,7 @@ impl Translation<'_> {
             if !is_demo && (detaches != Some(true) || is_supervised || std::process::id() == 1) {
                 self.options.set(FOREGROUND, true);
             }
+            self.redis.detaches = !is_demo && !self.options.get(FOREGROUND);
         }
         match (detaches, self.options.get(FOREGROUND)) {
             (Some(true), true) => self.ignore("daemonize", "this process stays in the foreground"),
@@ -210,7 +225,7 @@ impl Translation<'_> {
             _ => {}
         }
         let own_files = ["pidfile", "logfile"];
-        if self.redis.is_one_process || self.options.get(FOREGROUND) {
+        if self.redis.detaches || self.options.get(FOREGROUND) {
             [self.redis.pidfile, self.redis.logfile] =
                 own_files.map(|name| all.value(name).map(|it| all.path(it)));
         } else {

@@ -123,7 +123,7 @@ impl Sources<'_> {
             return Err(Error(format!("STORE_REQUIREPASS: requirepass: {why}")));
         }
         options.has_all_variables = options.get(FOREGROUND);
-        self.check(&mut options)?;
+        self.check(&mut options, &redis)?;
         Ok(HostConfig { options, redis })
     }
 
@@ -222,14 +222,15 @@ impl Sources<'_> {
     }
 
     /// Checks the options that require other options, whichever source set them.
-    fn check(&self, options: &mut Config) -> Result {
+    fn check(&self, options: &mut Config, redis: &RedisConfig) -> Result {
         let needs = |one: &str, other: &str| Err(Error(format!("--{one} needs --{other}")));
         if self.starter == Starter::Up && !options.get(FOREGROUND) {
-            if options.origin(JOIN) == Some(Origin::Typed) {
+            if options.origin(JOIN) != Some(Origin::Typed) {
+                // A `join` from the file or the environment is meant for `addsrv` and `addlb`.
+                options.unset(JOIN);
+            } else if !redis.detaches {
                 return needs(JOIN.name, FOREGROUND.name);
             }
-            // A `join` from the file or the environment is meant for `addsrv` and `addlb`.
-            options.unset(JOIN);
         }
         if options.get(IDLE_WHEN_REMOVED) && !options.get(FOREGROUND) {
             return needs(IDLE_WHEN_REMOVED.name, FOREGROUND.name);

@@ -96,10 +96,10 @@ impl<'a> Launch<'a> {
         }
         // Removed servers are replaced only on request.
         let wanted = match options.given(SERVERS) {
-            Some(wanted) if !options.get(FOREGROUND) => wanted,
+            Some(wanted) if !options.get(FOREGROUND) && !options.has(JOIN) => wanted,
             None if is_part => 0,
-            // In the foreground, every start has the same command line, so --servers does not count
-            // as such a request.
+            // In the foreground or with --join, every start has the same command line, so --servers
+            // does not count as such a request.
             wanted => wanted.unwrap_or(DEFAULT_SERVERS).saturating_sub(removed.len()),
         };
         // A server with a damaged record counts too.

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use config::HostConfig;
-use config::options::{FOREGROUND, MEMORY_ONLY};
+use config::options::{FOREGROUND, JOIN, MEMORY_ONLY};
 pub use daemon::is_daemon;
 use tracing::warn;
 
@@ -46,13 +46,14 @@ pub fn run(mut config: HostConfig) -> CommandResult<Option<HostConfig>> {
     if config.options.get(FOREGROUND) || is_daemon() || reexec::began_empty().is_some() {
         return serve(config, &data_dir).map(|()| None);
     }
-    if !config.redis.is_one_process {
+    if !config.redis.is_one_process && !config.redis.detaches {
         return Ok(Some(config));
     }
     let lock = has_disk.then(|| CommandLock::to_start(&data_dir)).transpose()?;
     let is_in_use = lifeline::listener(data_dir.dir()).is_some()
         || data_dir.nodes()?.iter().any(|it| it.running().is_some());
-    match has_disk && is_in_use {
+    // Only a host's process can join other hosts. It reports if the directory is in use.
+    match has_disk && is_in_use && !config.options.has(JOIN) {
         true => Ok(Some(config)),
         false => daemon::daemonize(lock).map(|()| None),
     }

@@ -244,6 +244,13 @@ impl<'a> Host<'a> {
             Some(_) => {
                 Err(Failure::refused("a node has ended, and the data with it: the log says why"))
             }
+            // No command could find this daemon any more, so it would run forever.
+            None if daemon::is_daemon()
+                && !self.process.data_dir.dir().exists()
+                && !self.process.has_nodes_running() =>
+            {
+                Err(Failure::refused("the data directory is gone, and all nodes have ended"))
+            }
             None => refuse_superseded(&self.process.data_dir),
         }
     }

@@ -124,6 +124,7 @@ impl Foreground {
         while self.has_lifelines() && Instant::now() < until {
             std::thread::sleep(POLL);
         }
+        systemd::flush();
         writer::flush();
         outcome
     }
@@ -136,6 +137,11 @@ impl Foreground {
     /// Whether all nodes run in this process. Then none can die by itself.
     pub(crate) fn hosts_all(&self) -> bool {
         self.one_process.as_ref().is_some_and(|it| it.running() == 2) && !self.has_lifelines()
+    }
+
+    /// Whether any node runs in this process, or is tied to it by a lifeline.
+    pub(crate) fn has_nodes_running(&self) -> bool {
+        self.one_process.as_ref().is_some_and(|hosted| hosted.running() > 0) || self.has_lifelines()
     }
 
     /// The substitute for the data directory, if the host has no disk.

@@ -120,9 +120,21 @@ fn holders(dir: &Path) -> Vec<u32> {
     all.into_iter().filter_map(|dir| base::os::folder_lock::holder(&dir)).collect()
 }
 
+/// The parent of a node, if that was started in `dir`. Such a process supervises the node.
+fn supervisor_of(node: u32, dir: &Path) -> Option<u32> {
+    let status = std::fs::read_to_string(format!("/proc/{node}/status")).ok()?;
+    let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim().parse().ok()?;
+    let cwd = std::fs::read_link(format!("/proc/{parent}/cwd")).ok()?;
+    cwd.starts_with(dir).then_some(parent)
+}
+
 impl Drop for Background {
     fn drop(&mut self) {
-        let pids = holders(self.cwd());
+        let nodes = holders(self.cwd());
+        // Kill a supervisor first, or it would restart its nodes.
+        let mut pids =
+            Vec::from_iter(nodes.iter().filter_map(|pid| supervisor_of(*pid, self.cwd())));
+        pids.extend(nodes);
         let mut logs = String::new();
         for name in std::fs::read_dir(self.home()).into_iter().flatten().flatten() {
             let log = name.path().join("server.log");

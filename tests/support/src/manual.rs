@@ -18,9 +18,19 @@ pub fn blocks(text: &str) -> impl Iterator<Item = (&str, &str)> {
 
 /// The commands of a page.
 pub fn steps(page: &Path) -> Vec<Step> {
+    steps_in(page, &fs::read_to_string(page).unwrap())
+}
+
+/// The commands between a heading of a page and the next heading or subheading.
+pub fn steps_under(page: &Path, heading: &str) -> Vec<Step> {
     let text = fs::read_to_string(page).unwrap();
+    let (_, rest) = text.split_once(&format!("## {heading}\n")).expect("the page has the heading");
+    steps_in(page, rest.split("\n##").next().unwrap_or(rest))
+}
+
+fn steps_in(page: &Path, text: &str) -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::new();
-    for (language, block) in blocks(&text) {
+    for (language, block) in blocks(text) {
         let is_typed = |line: &str| line.starts_with("$ ") || line.starts_with("# ");
         if language != "console" {
             let is_shell = ["sh", "bash", "shell"].contains(&language);
