@@ -44,7 +44,7 @@ pub enum Intent {
     RunNodes,
     /// Change the files of existing nodes.
     ChangeNodes,
-    /// Create a cluster from a backup, in a directory that need not exist.
+    /// Restore data into a directory that need not exist, or may have lost its nodes.
     Restore,
     /// Write a file, such as a backup, into a directory that may be a store's or Redis's `dir`.
     WriteFile,

@@ -44,6 +44,13 @@ const CASES: &[(State, &str, i32)] = &[
     (Killed, "cd $DIR && store down", 0),
     (Stopped, "store restore dump.rdb --replace --dir $DIR", 0),
     (Stopped, "cp dump.rdb $DIR && cd $DIR && store restore dump.rdb --replace", 0),
+    (Stopped, "rm -r $DIR/store-data/srv-1 && store restore dump.rdb --replace --dir $DIR", 0),
+    (
+        Stopped,
+        "store restore /dev/null --replace --dir $DIR && \
+         store restore $DIR/store-data/replaced-1 --replace --dir $DIR",
+        0,
+    ),
     (Stopped, "store restore monday.backup --dir $DIR/new-data", 0),
     (Empty, "store restore monday.backup --dir $DIR", 0),
     (Empty, "store restore - --dir $DIR/store-data < monday.backup", 0),

@@ -89,7 +89,6 @@ impl Invocation {
             Command::Stop(_) | Command::Down(_) | Command::Removesrv(_) | Command::Recover(_) => {
                 Some((data_dir, Intent::ChangeNodes))
             }
-            Command::Restore(args) if args.replace => Some((data_dir, Intent::ChangeNodes)),
             Command::Restore(_) => Some((data_dir, Intent::Restore)),
             Command::Backup(args) if args.file == Path::new("-") => None,
             Command::Backup(args) => Some((folder_of(&args.file).to_owned(), Intent::WriteFile)),
