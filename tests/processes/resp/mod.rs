@@ -12,6 +12,7 @@ mod monitor;
 mod notifications;
 mod operators;
 mod parameters;
+mod scans;
 mod swaps;
 mod tools;
 mod tracking;

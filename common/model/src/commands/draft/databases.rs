@@ -1,4 +1,4 @@
-//! Flushes, measures and scans whole databases of a draft.
+//! Flushes, measures and swaps whole databases of a draft.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use super::items::{Draft, is_lock};
 use super::numbering::{OwnedSwap, Swap, Swapped};
 use super::reply::Reply;
 use super::source::Size;
-use crate::operation::{CHANNELS_DB, DATABASES, Db, FIRST_HIGH_DB, ItemType};
+use crate::operation::{CHANNELS_DB, DATABASES, Db, FIRST_HIGH_DB};
 use crate::version::HIGH_DATABASES;
 
 impl Draft<'_> {
@@ -93,34 +93,6 @@ impl Draft<'_> {
         size
     }
 
-    /// Like [`scan`](super::Source::scan), for the keys that the client may see. The keys that this
-    /// transaction has added come with the last part.
-    pub fn scan(&mut self, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize) {
-        self.has_read = true;
-        let (db, prefix) = (self.db(), &self.scope().prefix);
-        let is_untouched = self.changed.is_empty() && self.flushes.view().is_empty();
-        let (next, mut examined) =
-            self.numbering.scan(self.source, (db, cursor), &mut |key, item_type| {
-                let now = || match self.change_of(db, &Bytes::copy_from_slice(key)) {
-                    Some(changed) => changed.map(|changed| changed.item.item_type),
-                    None => self.stored(db, key).map(|stored| stored.item_type),
-                };
-                let item_type = if is_untouched { Some(item_type) } else { now() };
-                if let Some(item_type) = item_type.filter(|_| key.starts_with(prefix)) {
-                    visit(key, item_type);
-                }
-            });
-        for ((of, key), changed) in self.changed.iter().take_while(|_| next == 0) {
-            examined += 1;
-            let is_new = || *of == db && self.in_source(db, key).is_none();
-            if let Some(changed) = changed.as_ref().filter(|_| is_new()) {
-                visit(key, changed.item.item_type);
-            }
-        }
-        self.charge((1 + examined) * BYTES_PER_ITEM);
-        (next, examined)
-    }
-
     /// The number of changed keys that a pass over a database examines.
     fn unapplied_keys(&self, db: Db) -> usize {
         self.changed.len() + self.source.unapplied_keys(self.numbering.swap().origin(db))
@@ -175,6 +147,8 @@ impl Draft<'_> {
         }
         let Some(swapped) = &mut self.numbering.0 else { unreachable!("it was just set") };
         swapped.swap = swapped.swap.view().then(both);
+        // The next scan rebuilds the index, with the locks.
+        self.scan_index = None;
         self.flushes = step.origins(self.flushes.view());
         for ((db, key), mut changed) in self.changed.drain() {
             let origin = changed.as_mut().and_then(|it| it.item.tree.as_mut()?.origin.as_mut());

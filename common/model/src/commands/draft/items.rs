@@ -12,6 +12,7 @@ use super::interpreter::Aborted;
 use super::names::check_stream_name;
 use super::numbering::Numbering;
 use super::reply::{REPLY_TOO_LARGE, Reply};
+use super::scan_index::ScanIndex;
 use super::scope::Scope;
 use super::script_calls::ScriptCalls;
 use super::source::{HistorySummary, Learned, Source, Stored};
@@ -42,6 +43,8 @@ pub struct Draft<'a> {
     pub(super) changed: Changes,
     /// The memory of `changed`.
     changed_bytes: usize,
+    /// `None` until a scan needs it.
+    pub(super) scan_index: Option<Box<ScanIndex>>,
     pub(super) flushes: OwnedFlushes,
     /// What it has published and configured, as effects.
     pub(super) messages: Vec<u8>,
@@ -94,6 +97,7 @@ impl<'a> Draft<'a> {
             db: 0,
             changed: Changes::new(),
             changed_bytes: 0,
+            scan_index: None,
             flushes: OwnedFlushes::default(),
             messages: Vec::new(),
             changed_settings: None,
@@ -450,6 +454,9 @@ impl<'a> Draft<'a> {
             CHANGE_BYTES + key.len() + it.as_ref().map_or(0, |it| it.item.changed_bytes())
         };
         self.changed_bytes += bytes(&new);
+        if let Some(index) = &mut self.scan_index {
+            index.insert(self.source, key);
+        }
         if let Some(old) = self.changed.insert((self.db, key.clone()), new) {
             self.changed_bytes = self.changed_bytes.saturating_sub(bytes(&old));
         }

@@ -5,7 +5,8 @@
 //! | `source`, `scope`, `budget` | the state that is read; what the client and the run may do |
 //! | `interpreter` | what runs scripts and functions |
 //! | `items` | the [`Draft`]: that state with the changes so far |
-//! | `databases` | its flushes, sizes and scans |
+//! | `databases` | its flushes, sizes and swaps |
+//! | `scan`, `scan_index` | its scans |
 //! | `messages` | what it publishes |
 //! | `cluster` | facts and settings |
 //! | `names` | the keys that no stream may have |
@@ -32,6 +33,8 @@ mod names;
 mod numbering;
 mod open;
 pub(super) mod reply;
+mod scan;
+mod scan_index;
 mod scope;
 mod script_calls;
 mod sightings;

@@ -117,7 +117,7 @@ impl Numbering {
         Size { items, expiring, bytes }
     }
 
-    /// Like [`Source::scan`].
+    /// Like [`Source::scan`], without the keys for which [`Numbering::is_scanned`] is false.
     pub(super) fn scan(
         &self,
         source: &dyn Source,
@@ -125,16 +125,16 @@ impl Numbering {
         visit: &mut dyn FnMut(&[u8], ItemType),
     ) -> (u64, usize) {
         let Some(swapped) = &self.0 else { return source.scan(db, cursor, visit) };
-        let origin = swapped.swap.view().origin(db);
-        let (next, mut examined) = source.scan(origin, cursor, &mut |key, item_type| {
-            if swapped.origin(db, key) == origin {
+        source.scan(swapped.swap.view().origin(db), cursor, &mut |key, item_type| {
+            if self.is_scanned(db, key) {
                 visit(key, item_type);
             }
-        });
-        if next == 0 && db == 0 && origin != 0 {
-            examined += swapped.locks.len();
-            swapped.locks.iter().for_each(|key| visit(key, ItemType::String));
-        }
-        (next, examined)
+        })
+    }
+
+    /// Whether the source has this key of `db` in the same database as the other keys of `db`. A
+    /// lock is the exception, because it does not take part in a swap.
+    pub(super) fn is_scanned(&self, db: Db, key: &[u8]) -> bool {
+        self.origin(db, key) == self.swap().origin(db)
     }
 }

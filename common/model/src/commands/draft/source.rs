@@ -106,6 +106,14 @@ pub trait Source {
     /// cursor from another server restarts the scan.
     fn scan(&self, db: Db, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize);
 
+    /// The cursor at which [`Source::scan`] starts if it is given `cursor`. The two differ for 0,
+    /// and for a cursor from another server.
+    fn start_of(&self, cursor: u64) -> u64;
+
+    /// The position of `key` in a scan of any database, whether or not the key exists. A part has
+    /// the keys from its [start](Source::start_of) up to the cursor of the next part.
+    fn cursor_of(&self, key: &[u8]) -> u64;
+
     /// The cursor of a random part, for [`Source::scan`].
     fn random_cursor(&self) -> u64 {
         0

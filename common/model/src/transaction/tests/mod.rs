@@ -220,6 +220,15 @@ impl Source for Store {
         (if examined == 500 { cursor + 500 } else { 0 }, examined)
     }
 
+    fn start_of(&self, cursor: u64) -> u64 {
+        cursor
+    }
+
+    /// Cursors are ranks here, so new keys have no stable position. They come with the last part.
+    fn cursor_of(&self, _: &[u8]) -> u64 {
+        u64::MAX
+    }
+
     fn facts(&self) -> Facts {
         self.facts.clone()
     }

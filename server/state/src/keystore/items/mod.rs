@@ -33,5 +33,5 @@ pub(super) use position::{Hidden, Tombstones};
 pub use sums::Sum;
 pub(super) use sums::Sums;
 pub use table::GROUPS;
-pub(super) use table::{HashedKey, Place, SHARDS, Table, group_of, in_db};
+pub(super) use table::{HashedKey, Place, SHARDS, Table, group_of, in_db, position_of};
 pub(super) use usage::{Usage, UsageCell};

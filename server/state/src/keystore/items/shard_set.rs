@@ -1,5 +1,7 @@
 //! A set of the numbers of shards or groups.
 
+use std::ops::Range;
+
 /// An empty set takes no memory.
 #[derive(Clone, Default)]
 pub(super) struct ShardSet(Vec<u64>);
@@ -34,5 +36,17 @@ impl ShardSet {
         let words = std::iter::once(first & (u64::MAX << (at % 64))).chain(rest.iter().copied());
         let (word, bits) = words.enumerate().find(|(_, bits)| *bits != 0)?;
         Some((at / 64 + word) * 64 + bits.trailing_zeros() as usize)
+    }
+
+    /// The first number in `range` for which the set contains `number ^ mask`. `mask` must be a
+    /// multiple of 32, and `range` must end at a multiple of 64.
+    pub(super) fn first_masked(&self, range: Range<usize>, mask: usize) -> Option<usize> {
+        debug_assert!(mask.is_multiple_of(32) && range.end.is_multiple_of(64));
+        (range.start / 64..range.end / 64).find_map(|word| {
+            // Bit 5 of the mask exchanges the two halves of a word.
+            let bits = self.0.get(word ^ (mask / 64))?.rotate_left((mask % 64) as u32);
+            let bits = bits & (u64::MAX << range.start.saturating_sub(word * 64));
+            (bits != 0).then(|| word * 64 + bits.trailing_zeros() as usize)
+        })
     }
 }

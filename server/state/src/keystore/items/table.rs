@@ -239,27 +239,29 @@ impl Table {
     /// Finds the next shard that may have items, beginning at shard `at`. Returns the number of
     /// shards passed, and that shard's items. Stops at the end of the table.
     pub(crate) fn next_items(&self, at: usize) -> (usize, impl Iterator<Item = ItemRef<'_>>) {
-        self.items_of(self.occupied.first_from(at), at)
+        let found = self.occupied.first_from(at);
+        (found.map_or(SHARDS, |found| found + 1) - at, self.items_in(found))
     }
 
     /// Like `next_items`, but finds the next shard that may have live items of `database`. The
     /// result includes the shard's other items.
+    ///
+    /// `at` is the [position](position_of) of a key's hash before [`in_db`]. All databases thus
+    /// list their keys in the same order, and a scan can continue after `SWAPDB`.
     pub(crate) fn next_items_of(
         &self,
         database: DatabaseId,
         at: usize,
     ) -> (usize, impl Iterator<Item = ItemRef<'_>>) {
-        self.items_of(self.scanned.get(database).and_then(|it| it.first_from(at)), at)
+        let mask = position_of(in_db(0, database));
+        let found = self.scanned.get(database).and_then(|it| it.first_masked(at..SHARDS, mask));
+        let passed = found.map_or(SHARDS, |found| found + 1) - at;
+        (passed, self.items_in(found.map(|found| found ^ mask)))
     }
 
-    fn items_of(
-        &self,
-        found: Option<usize>,
-        at: usize,
-    ) -> (usize, impl Iterator<Item = ItemRef<'_>>) {
-        let items = found
-            .map(|found| self.groups[found / SHARDS_PER_GROUP].shard(found % SHARDS_PER_GROUP));
-        (found.map_or(SHARDS, |found| found + 1) - at, items.into_iter().flatten())
+    fn items_in(&self, shard: Option<usize>) -> impl Iterator<Item = ItemRef<'_>> {
+        let items = shard.map(|at| self.groups[at / SHARDS_PER_GROUP].shard(at % SHARDS_PER_GROUP));
+        items.into_iter().flatten()
     }
 
     /// Finds the items for which `is_gone` is true in the next shard that has any items, beginning
@@ -338,7 +340,7 @@ pub(crate) fn in_db(hash: u64, database: DatabaseId) -> u64 {
 
 /// The number of a hash's shard in the whole table.
 #[inline]
-fn position_of(hash: u64) -> usize {
+pub(crate) fn position_of(hash: u64) -> usize {
     group_of(hash) * SHARDS_PER_GROUP + shard_of(hash)
 }
 

@@ -20,6 +20,7 @@
 //! before its version of a busy key becomes a second copy. A key that is not busy needs no version:
 //! its change is [`Deferred`].
 
+use std::ops::Range;
 use std::sync::OnceLock;
 
 use collections::{Remains, Splices, Tree};
@@ -34,6 +35,7 @@ use crate::keystore::dataset::Dataset;
 use crate::keystore::dataset::rules::{EditContext, WriteTarget, splice_work_bytes};
 use crate::keystore::items::{
     DatabaseId, HashedKey, Head, Item, ItemRef, KeyHasher, PerDatabase, Scratch, Table, Usage,
+    position_of,
 };
 use crate::keystore::machine::Keystore;
 use crate::keystore::machine::apply::skips_with;
@@ -400,6 +402,9 @@ const KEPT_ROWS: usize = 1024;
 pub(crate) struct Unapplied<T> {
     rows: HashTable<Row<T>>,
     hasher: KeyHasher,
+    /// The distinct hashes of the rows, sorted by their positions in a scan. The first scan builds
+    /// this list, and a new row discards it.
+    scan_order: OnceLock<Box<[u64]>>,
 }
 
 pub(crate) struct Row<T> {
@@ -425,7 +430,11 @@ pub(crate) struct WriteId([u8; 16]);
 
 impl<T> Default for Unapplied<T> {
     fn default() -> Self {
-        Unapplied { rows: HashTable::new(), hasher: KeyHasher::with_seed(0) }
+        Unapplied {
+            rows: HashTable::new(),
+            hasher: KeyHasher::with_seed(0),
+            scan_order: OnceLock::new(),
+        }
     }
 }
 
@@ -443,6 +452,24 @@ impl<T: Keyed> Unapplied<T> {
         self.rows.find(self.hasher.hash(key), |row| row.value.key() == key)
     }
 
+    /// The keys whose [positions](position_of) are in `range`. Also returns the number of rows that
+    /// had to be sorted to find them.
+    pub(super) fn keys_at(&self, range: Range<usize>) -> (impl Iterator<Item = &[u8]>, usize) {
+        let mut sorted = 0;
+        let hashes = self.scan_order.get_or_init(|| {
+            let mut hashes = Vec::from_iter(self.rows.iter().map(|row| row.hash));
+            sorted = hashes.len();
+            hashes.sort_unstable_by_key(|hash| (position_of(*hash), *hash));
+            hashes.dedup();
+            hashes.into()
+        });
+        let first_from = |position| hashes.partition_point(|hash| position_of(*hash) < position);
+        let rows = hashes[first_from(range.start)..first_from(range.end)]
+            .iter()
+            .flat_map(|hash| self.rows.iter_hash(*hash).filter(move |row| row.hash == *hash));
+        (rows.map(|row| row.value.key()), sorted)
+    }
+
     pub(super) fn get_mut(&mut self, key: &[u8]) -> Option<&mut T> {
         Some(&mut self.rows.find_mut(self.hasher.hash(key), |row| row.value.key() == key)?.value)
     }
@@ -457,6 +484,7 @@ impl<T: Keyed> Unapplied<T> {
         if let Some(old) = self.rows.find_mut(new.hash, |old| old.value.key() == new.value.key()) {
             return Some(std::mem::replace(old, new).value);
         }
+        self.scan_order.take();
         self.rows.insert_unique(new.hash, new, |row| row.hash);
         None
     }
@@ -464,6 +492,7 @@ impl<T: Keyed> Unapplied<T> {
     /// Drops the rows of the entries up to `applied`.
     pub(super) fn prune(&mut self, applied: u64) {
         if !self.rows.is_empty() {
+            self.scan_order.take();
             self.rows.retain(|row| row.index > applied);
             self.rows.shrink_to(KEPT_ROWS + 4 * self.rows.len(), |row| row.hash);
         }

@@ -19,7 +19,7 @@ use model::version::LARGE_VALUES;
 use super::lookahead::{Keyed, Lookahead, Unapplied};
 use crate::command::{Fragment, Piece};
 use crate::keystore::dataset::rules::splice_work_bytes;
-use crate::keystore::items::{ItemRef, Keyspace, SHARDS, hash};
+use crate::keystore::items::{ItemRef, Keyspace, SHARDS, hash, position_of};
 use crate::keystore::machine::Keystore;
 use crate::keystore::sessions::ReferringReply;
 
@@ -177,9 +177,10 @@ impl View<'_> {
     }
 
     /// The cursor of the first shard. The order of a table depends on its seed, so the cursors of
-    /// other tables must differ.
+    /// other tables must differ. So must those of releases that scan in another order, which is why
+    /// the hashed text has a version.
     fn first_cursor(&self) -> u64 {
-        let name = hash::chained(b"cursor", self.keyspace().table.hasher().seed());
+        let name = hash::chained(b"cursor 2", self.keyspace().table.hasher().seed());
         (name >> (u64::BITS - CURSOR_BITS)) & !(SHARDS as u64 - 1)
     }
 
@@ -293,7 +294,7 @@ impl Source for View<'_> {
 
     fn scan(&self, db: Db, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize) {
         let first = self.first_cursor();
-        let at = cursor.checked_sub(first).filter(|at| *at < SHARDS as u64).unwrap_or(0) as usize;
+        let at = (self.start_of(cursor) - first) as usize;
         let table = &self.keyspace().table;
         let database = table.databases.id(db);
         let (passed, items) = table.next_items_of(database, at);
@@ -305,13 +306,25 @@ impl Source for View<'_> {
             };
             item.into_iter().for_each(|item| visit(item.key(), item.item_type()));
         }
-        if is_last {
-            examined += self.unapplied_keys(db);
-            let new = self.changed(db).filter(|key| !table.is_scanned(db, key));
+        // A key that is not in the table yet belongs to the part that will have it once its entry
+        // is applied. Otherwise a scan that spans this moment could miss the key.
+        if let Some(changes) = self.lookahead.and_then(|it| it.changes_in(db)) {
+            let (keys, sorted) = changes.keys_at(at..at + passed);
+            examined += sorted;
+            let new = keys.inspect(|_| examined += 1).filter(|key| !table.is_scanned(db, key));
             new.filter_map(|key| self.item(db, key))
                 .for_each(|item| visit(item.key(), item.item_type()));
         }
         (if is_last { 0 } else { first + (at + passed) as u64 }, examined)
+    }
+
+    fn start_of(&self, cursor: u64) -> u64 {
+        let first = self.first_cursor();
+        if (first..first + SHARDS as u64).contains(&cursor) { cursor } else { first }
+    }
+
+    fn cursor_of(&self, key: &[u8]) -> u64 {
+        self.first_cursor() + position_of(self.keyspace().table.hasher().hash(key)) as u64
     }
 
     fn random_cursor(&self) -> u64 {

@@ -183,11 +183,20 @@ impl World {
     }
 }
 
+/// Also checks that each key comes in the part of its cursor, which does not depend on whether its
+/// entry is applied.
 fn keys_of(view: &View<'_>, db: Db) -> BTreeSet<Vec<u8>> {
     let (mut keys, mut cursor) = (BTreeSet::new(), None);
     while cursor != Some(0) {
-        let visit = &mut |key: &[u8], _| assert!(keys.insert(key.to_vec()));
-        cursor = Some(view.scan(db, cursor.unwrap_or(0), visit).0);
+        let start = view.start_of(cursor.unwrap_or(0));
+        let mut part = Vec::new();
+        let (next, _) = view.scan(db, start, &mut |key, _| part.push(key.to_vec()));
+        let end = if next == 0 { u64::MAX } else { next };
+        for key in part {
+            assert!((start..end).contains(&view.cursor_of(&key)));
+            assert!(keys.insert(key));
+        }
+        cursor = Some(next);
     }
     keys
 }

@@ -1,0 +1,63 @@
+//! Scans a database of a draft.
+//!
+//! A scan often starts in one transaction and continues in later ones. It must return every key that
+//! exists all that time. So a key that the draft has added appears in the same part of the scan in
+//! which the source will have it once the transaction is applied.
+
+use bytes::Bytes;
+
+use super::budget::BYTES_PER_ITEM;
+use super::items::Draft;
+use super::scan_index::ScanIndex;
+use crate::operation::ItemType;
+
+impl Draft<'_> {
+    /// Like [`scan`](super::Source::scan), for the keys that the client may see, with the changes so far.
+    pub fn scan(&mut self, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize) {
+        self.has_read = true;
+        self.build_scan_index();
+        let db = self.db();
+        let prefix = &self.scope().prefix;
+        let mut visit_if_visible = |key: &[u8], item_type: Option<ItemType>| {
+            if let Some(item_type) = item_type.filter(|_| key.starts_with(prefix)) {
+                visit(key, item_type);
+            }
+        };
+        let current_type = |key: &Bytes| match self.change_of(db, key) {
+            Some(changed) => changed.map(|changed| changed.item.item_type),
+            None => self.stored(db, key).map(|stored| stored.item_type),
+        };
+        let is_untouched = self.changed.is_empty() && self.flushes.view().is_empty();
+        let (next, mut examined) =
+            self.numbering.scan(self.source, (db, cursor), &mut |key, item_type| {
+                let item_type = match is_untouched {
+                    true => Some(item_type),
+                    false => current_type(&Bytes::copy_from_slice(key)),
+                };
+                visit_if_visible(key, item_type);
+            });
+        if let Some(index) = &self.scan_index {
+            for key in index.part(self.source.start_of(cursor), next) {
+                examined += 1;
+                if !self.numbering.is_scanned(db, key) || self.in_source(db, key).is_none() {
+                    visit_if_visible(key, current_type(key));
+                }
+            }
+        }
+        self.charge((1 + examined) * BYTES_PER_ITEM);
+        (next, examined)
+    }
+
+    /// Builds the index when the first scan needs it. Later changes add their own keys.
+    fn build_scan_index(&mut self) {
+        if self.scan_index.is_some() || (self.changed.is_empty() && self.numbering.0.is_none()) {
+            return;
+        }
+        let changed = self.changed.iter().map(|((_, key), _)| key);
+        let locks = self.numbering.0.iter().flat_map(|swapped| &swapped.locks);
+        let mut index = Box::<ScanIndex>::default();
+        changed.chain(locks).for_each(|key| index.insert(self.source, key));
+        self.charge(index.len() * BYTES_PER_ITEM);
+        self.scan_index = Some(index);
+    }
+}
