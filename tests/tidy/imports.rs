@@ -31,6 +31,7 @@ pub(super) const ORDER: &[(&str, &[&str])] = &[
             "commands",
             "config",
             "polls",
+            "eviction",
             "isolation",
             "introspection",
             "access",

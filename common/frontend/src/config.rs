@@ -21,6 +21,7 @@ use crate::access::{
     UnixSocket, UnixSocketFile,
 };
 use crate::batch::RdbSource;
+use crate::eviction::ClientMemory;
 use crate::introspection::{Counters, ShardSource, most_clients};
 use crate::isolation::Isolation;
 use crate::polls::Acks;
@@ -148,6 +149,8 @@ pub struct PortConfig {
     pub proxies: Arc<Proxies>,
     /// Most bytes of waiting requests and unread replies of one client.
     pub max_pipeline_bytes: usize,
+    /// The buffer sizes of its clients, while `maxmemory-clients` is set.
+    pub client_memory: ClientMemory,
     /// The counters. Keep a clone to show them.
     pub counters: Arc<Counters>,
     /// Whether its node has long been without a leader.
@@ -211,6 +214,7 @@ impl PortConfig {
             access: Arc::new(access),
             max_value_bytes: MAX_STRING_BYTES,
             max_pipeline_bytes: MAX_PIPELINE_BYTES,
+            client_memory: ClientMemory::default(),
             counters: Arc::default(),
             isolation: Isolation::default(),
             acks: Acks::default(),

@@ -28,6 +28,7 @@
 //! | `access` | who a client is and what it may do: addresses, TLS, users |
 //! | `introspection` | counters, statistics, slow requests, the list of clients |
 //! | `isolation` | whether the node has long been without a leader |
+//! | `eviction` | which clients `maxmemory-clients` disconnects |
 //! | `polls` | requests that wait: watches, blocking commands, subscriptions and tracking |
 //! | `config` | the options, and the state that all connections share |
 //! | [`commands`] | what a Redis client's commands leave for its later ones |
@@ -59,6 +60,7 @@
 //! - Some clients do not read their replies, or send half a request. While all of these together
 //!   take more memory than [`PortOptions::max_buffer_bytes`], those are cut off that have taken
 //!   longer than a second (`connection/mod.rs`).
+//! - The user may set lower limits by Redis's directives (`handler/limits.rs`).
 //! - Some clients never log in, or never complete their TLS handshake. They have ten seconds. If all
 //!   places are taken, the oldest of them gives way to the next client (`common/base/src/auth/unauthenticated.rs`).
 //!   Until the login, only short lines are read.
@@ -69,6 +71,7 @@ pub mod commands;
 mod config;
 pub mod connection;
 mod direct;
+mod eviction;
 pub mod handler;
 mod introspection;
 mod isolation;
@@ -91,6 +94,7 @@ pub use config::{
     DRAIN_WITHIN, KEEP_BYTES, LATE_REPLIES_WITHIN, MAX_PAUSE, PortConfig, PortOptions,
 };
 pub use direct::{Direct, DirectServer};
+pub use eviction::ClientMemory;
 pub use introspection::{
     Counters, Sender, ShardSource, SlowLog, set_config_file, statistics, stats, usage,
 };

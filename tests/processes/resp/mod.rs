@@ -4,6 +4,7 @@ mod access;
 mod acl;
 mod blocking;
 mod channels;
+mod client_memory;
 mod collections;
 mod configuration;
 mod functions;

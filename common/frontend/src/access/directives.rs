@@ -2,7 +2,7 @@
 //! obeys.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use base::input::text_file::{self, FileError};
@@ -11,6 +11,8 @@ use model::settings::directives::{self, ALL, Scope};
 use model::settings::{
     ClusterSettings, IN_FILE, Options, REDIS_CONF, RedisConf, SAVED, setting_for,
 };
+
+use super::ClientLimits;
 
 /// A directive with [`Scope::Port`], as the index of its row in the table of directives.
 #[derive(Clone, Copy, Debug)]
@@ -36,12 +38,21 @@ pub(crate) struct Directives {
     pub(super) path: Option<PathBuf>,
     text: Mutex<Arc<str>>,
     values: Box<[AtomicI64]>,
+    client_limits: Mutex<ClientLimits>,
+    /// Whether any of `client_limits` is set. Without a limit, connections never take the lock.
+    has_client_limits: AtomicBool,
 }
 
 impl Default for Directives {
     fn default() -> Self {
         let values = ALL.iter().map(|_| AtomicI64::new(UNSET)).collect();
-        Directives { path: None, text: Mutex::default(), values }
+        Directives {
+            path: None,
+            text: Mutex::default(),
+            values,
+            client_limits: Mutex::default(),
+            has_client_limits: AtomicBool::new(false),
+        }
     }
 }
 
@@ -91,7 +102,16 @@ impl Directives {
         Some(self.values[parameter.0].load(Ordering::Relaxed)).filter(|it| *it != UNSET)
     }
 
+    /// The limits for the memory of clients, if the user has set any.
+    #[inline]
+    pub(crate) fn client_limits(&self) -> Option<ClientLimits> {
+        self.has_client_limits.load(Ordering::Relaxed).then(|| *locked(&self.client_limits))
+    }
+
     pub(super) fn obey(&self, settings: &ClusterSettings) {
+        let limits = ClientLimits::new(RedisConf(&self.text()), settings);
+        *locked(&self.client_limits) = limits;
+        self.has_client_limits.store(limits != ClientLimits::default(), Ordering::Relaxed);
         for (row, value) in ALL.iter().zip(&self.values).filter(|(row, _)| row.scope == Scope::Port)
         {
             // If the directive has an option, that option holds or overrides the file's value.

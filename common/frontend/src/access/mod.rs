@@ -25,6 +25,7 @@
 
 mod accounts;
 mod client_address;
+mod client_limits;
 mod directives;
 mod entrances;
 mod gate;
@@ -74,6 +75,7 @@ use tls::{Expiries, Tls};
 use users::Users;
 
 pub use client_address::ClientAddress;
+pub(crate) use client_limits::ClientLimits;
 pub(crate) use directives::{Directives, Parameter};
 pub use entrances::Entrances;
 pub(crate) use gate::{Gate, Review};

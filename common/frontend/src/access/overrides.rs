@@ -27,7 +27,7 @@ impl Access {
         let own = RedisConf(&text);
         let mut all = Vec::from_iter(directives::shared().filter_map(|row| {
             let (node, cluster) = own.get(row.name).zip(settings.by_client(row))?;
-            let differs = row.stored(node) != row.stored(&cluster);
+            let differs = row.contradicts(node, &cluster);
             differs.then(|| Conflict {
                 setting: row.name.to_owned(),
                 node: node.to_owned(),

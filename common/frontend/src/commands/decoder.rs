@@ -200,6 +200,17 @@ impl RedisDecoder {
         self.state.show();
     }
 
+    /// What `client-query-buffer-limit` limits: the argument that is being read, and the commands
+    /// since `MULTI`. As in Redis, the earlier arguments of an incomplete command do not count.
+    pub(crate) fn query_bytes(&self) -> usize {
+        self.parser.awaited_argument_bytes() + self.state.queued_bytes()
+    }
+
+    /// Whether the client has sent `CLIENT NO-EVICT ON`.
+    pub(crate) fn is_no_evict(&self) -> bool {
+        self.state.profile.is_no_evict
+    }
+
     /// Tells that node what the last requests have changed in the connection.
     #[inline]
     pub(crate) fn show_changes(&mut self) {

@@ -130,7 +130,13 @@ impl Dispatcher {
             Some((_, Pending::Watch(keys))) => keys.len() * WATCH_BYTES,
             _ => 0,
         };
-        pending + self.queue.as_ref().map_or(0, Queue::held_bytes) + self.watches.held_bytes()
+        pending + self.queued_bytes() + self.watches.held_bytes()
+    }
+
+    /// The memory of the commands since `MULTI`.
+    #[inline]
+    pub(super) fn queued_bytes(&self) -> usize {
+        self.queue.as_ref().map_or(0, Queue::held_bytes)
     }
 
     /// Lets the last request take effect, now that it is answered.

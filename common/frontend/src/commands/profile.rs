@@ -22,7 +22,7 @@ pub(super) struct Profile {
     pub(super) db: u8,
     /// `CLIENT NO-TOUCH`.
     pub(super) peeks: bool,
-    /// `CLIENT NO-EVICT`. It is only shown, as in a Redis without `maxmemory-clients`.
+    /// `CLIENT NO-EVICT`. `maxmemory-clients` never disconnects such a client.
     pub(super) is_no_evict: bool,
     pub(super) name: Bytes,
     pub(super) library: Bytes,

@@ -71,8 +71,32 @@ pub enum Ending {
     OverItsBound,
     /// The client is slow, and all slow ones together have reached the bound for the port.
     OverPortsBound,
+    /// The client has exceeded a limit that the user has set.
+    OverLimit(Limit),
     /// The client has subscriptions, and would miss a message.
     Dismissed(Dismissal),
+}
+
+/// A limit that the user can set for the memory of clients.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Limit {
+    /// For the buffers of all clients together.
+    Total,
+    /// For the unsent replies of one client.
+    Output,
+    /// For the requests of one client that cannot run yet.
+    Query,
+}
+
+impl Limit {
+    /// The directive that sets this limit.
+    pub fn directive(self) -> &'static str {
+        match self {
+            Limit::Total => "maxmemory-clients",
+            Limit::Output => "client-output-buffer-limit",
+            Limit::Query => "client-query-buffer-limit",
+        }
+    }
 }
 
 /// One client's connection, without a socket or a clock. Times count from any fixed moment.

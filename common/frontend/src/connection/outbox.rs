@@ -47,6 +47,8 @@ pub(crate) struct Outbox {
     fences: usize,
     /// So many of these hold back the last reply.
     pub(crate) fences_before_reply: usize,
+    /// The number of chunks that have the only copy of popped elements.
+    only_copies: usize,
 }
 
 /// How far [`Outbox::probe`] has come.
@@ -70,6 +72,8 @@ struct Chunk {
     unacked: Option<Unacked>,
     /// Set if this is only a place for invalidations. Nothing behind it leaves before they are known.
     fence: Option<Fence>,
+    /// Whether these replies have popped elements that cannot be requeued.
+    has_only_copy: bool,
 }
 
 impl Chunk {
@@ -186,6 +190,19 @@ impl Outbox {
         }
     }
 
+    /// Notes that the last replies have popped elements that cannot be requeued.
+    pub(crate) fn mark_only_copy(&mut self) {
+        if let Some(last) = self.chunks.back_mut().filter(|last| !last.has_only_copy) {
+            last.has_only_copy = true;
+            self.only_copies += 1;
+        }
+    }
+
+    /// Whether dropping the replies would lose popped elements.
+    pub(crate) fn has_only_copy(&self) -> bool {
+        self.only_copies > 0
+    }
+
     /// Adds messages. They join the last chunk, so that one write takes many. They count as their own
     /// requests, because no flood of them may keep a client from unsubscribing.
     pub(crate) fn push_mail(&mut self, now: Duration, mail: Mail, replaced: u64) {
@@ -220,6 +237,12 @@ impl Outbox {
         self.total.replies
     }
 
+    /// The length of all replies, without the part of the first chunk that the socket has taken.
+    pub(crate) fn unsent_bytes(&self) -> usize {
+        let Some(first) = self.chunks.front() else { return 0 };
+        self.total.replies - first.size.replies + first.replies.len()
+    }
+
     #[inline]
     pub(crate) fn first(&mut self) -> Option<&mut Replies> {
         let first = self.chunks.front_mut()?;
@@ -234,7 +257,8 @@ impl Outbox {
         if how != Written::All {
             return None;
         }
-        let Chunk { size, unacked, .. } = self.chunks.pop_front()?;
+        let Chunk { size, unacked, has_only_copy, .. } = self.chunks.pop_front()?;
+        self.only_copies -= usize::from(has_only_copy);
         if self.chunks.is_empty() {
             self.chunks = VecDeque::new();
         }

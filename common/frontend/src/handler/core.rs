@@ -12,11 +12,12 @@ use model::transaction::{Scope, Transaction};
 use protocol::{Decoder, Notice, Replies};
 
 use super::batcher::{Batcher, needs_data};
+use super::limits::{Limited, Limiter, has_final_pop};
 use super::resumed::Resumed;
 use crate::access::Gate;
 use crate::batch::{Batch, Finish, Rest};
 use crate::config::{INITIAL_BYTES, KEEP_BYTES, USUAL_REPLY_BYTES};
-use crate::connection::{Connection, Ending, Step};
+use crate::connection::{Connection, Ending, Limit, Step};
 use crate::polls::watch;
 
 /// With a request of more bytes than this, a step of decoding may take many milliseconds.
@@ -80,6 +81,7 @@ pub(super) struct Core<D> {
     pub(super) behind_subscription: u64,
     /// Set once the handler moves to the next process, with the command that it was blocked in.
     pub(super) moved: Option<Box<(Resumed, BytesMut)>>,
+    limiter: Limiter,
 }
 
 impl<D: Decoder> Core<D> {
@@ -93,6 +95,7 @@ impl<D: Decoder> Core<D> {
             is_held: false,
             behind_subscription: 0,
             moved: None,
+            limiter: Limiter::default(),
         };
         core.update_trust();
         core
@@ -330,6 +333,14 @@ impl<D: Decoder> Core<D> {
         self.connection.outbox.push(now, out, requests, self.exchange.replaced);
     }
 
+    /// Exempts the client from the user's limits if the replies that were just queued for `requests`
+    /// have popped elements.
+    pub(super) fn protect_pops(&mut self, requests: &[Request]) {
+        if has_final_pop(requests) {
+            self.connection.outbox.mark_only_copy();
+        }
+    }
+
     /// Whether the handler has something to do when its batch returns with its replies written.
     /// If not, that may wait until the client sends more.
     #[inline]
@@ -401,16 +412,28 @@ impl<D: Decoder> Core<D> {
 
     /// Counts what is held for the client. Returns the reason to cut it off, if there is one.
     #[inline]
-    pub(super) fn account_memory(&mut self, now: Duration, flow: Flow) -> Option<Ending> {
+    pub(super) fn account_memory(&mut self, now: Duration, flow: Flow) -> Option<Ending>
+    where
+        D: Limited,
+    {
         let undecoded = self.undecoded_bytes();
         if self.connection.count_if_little(undecoded) {
+            self.limiter.reset();
             return None;
         }
         let missing = self.missing_bytes().filter(|_| self.wants_input(flow));
-        let ending = self.connection.check_slow_client(now, undecoded, missing)?;
+        let ending = self.connection.check_slow_client(now, undecoded, missing);
+        let Core { limiter, connection, batcher, exchange, .. } = self;
+        let ending = ending.or_else(|| limiter.check(now, connection, batcher, exchange.is_out))?;
         let counters = &self.connection.config.counters;
-        counters.cut_off_connections.add(1);
-        counters.evicted_connections.add(matches!(ending, Ending::OverPortsBound).into());
+        if ending == Ending::OverLimit(Limit::Query) {
+            counters.query_limit_disconnections.add(1);
+        } else {
+            let is_evicted =
+                matches!(ending, Ending::OverPortsBound | Ending::OverLimit(Limit::Total));
+            counters.cut_off_connections.add(1);
+            counters.evicted_connections.add(is_evicted.into());
+        }
         Some(ending)
     }
 

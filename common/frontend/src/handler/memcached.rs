@@ -172,7 +172,7 @@ impl MemcachedHandler {
         finished: Finished,
         delivery: Delivery,
     ) {
-        let Finished { out, rest, complete, .. } = finished;
+        let Finished { requests, out, rest, complete, .. } = finished;
         let core = &mut self.core;
         core.exchange.is_out = false;
         if delivery == Delivery::HasRefusals {
@@ -186,6 +186,7 @@ impl MemcachedHandler {
         core.handle_rest(now, rest, delivery);
         if let Some(out) = core.handle_replies(now, out, delivery) {
             core.queue(now, out);
+            core.protect_pops(&requests);
         }
     }
 

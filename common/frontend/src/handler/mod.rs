@@ -12,7 +12,7 @@
 //!
 //! | module | job |
 //! | --- | --- |
-//! | `batcher`, `core`, `logins`, `resumed` | the parts that both protocols have |
+//! | `batcher`, `core`, `limits`, `logins`, `resumed` | the parts that both protocols have |
 //! | `memcached`, `redis` | the handler of each protocol |
 //!
 //! Invariants, which the simulator checks:
@@ -21,10 +21,12 @@
 //!   follow-ups that depend on it (`redis/follow_ups.rs`).
 //! - A client that writes a pipeline before it reads gets all replies. Past a bound it is cut off,
 //!   but it never hangs.
+//! - A limit that the user has set never loses a popped element (`limits.rs`).
 //! - A batch leaves only with the rights that its user has at that moment.
 
 mod batcher;
 mod core;
+mod limits;
 mod logins;
 mod memcached;
 mod redis;

@@ -200,6 +200,8 @@ counters! {
     socket_writes
     /// Those of the clients that were cut off because all together took too much memory.
     evicted_connections
+    /// How many clients were disconnected because of `client-query-buffer-limit`.
+    query_limit_disconnections
     /// How many RDB files were begun for `SYNC`.
     rdb_files
     /// Their bytes.

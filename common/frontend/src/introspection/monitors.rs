@@ -115,6 +115,11 @@ impl Monitors {
         Some(std::mem::take(&mut monitor.lines))
     }
 
+    /// The memory of the lines that wait for `client`.
+    pub(super) fn waiting_bytes(&self, client: &Client) -> usize {
+        locked(&self.by_id).get(&client.id).map_or(0, |monitor| monitor.bytes)
+    }
+
     /// Whether `client` is a monitor, with the user that it had then.
     pub(super) fn has_same_user(&self, client: &Client) -> bool {
         let user = client.user();

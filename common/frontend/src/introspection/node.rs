@@ -298,6 +298,11 @@ impl Registration {
         self.counters.monitors.has_same_user(&self.client)
     }
 
+    /// The memory of the lines that wait for this monitor.
+    pub(crate) fn monitored_bytes(&self) -> usize {
+        self.counters.monitors.waiting_bytes(&self.client)
+    }
+
     /// The lines that wait for this monitor.
     pub(crate) fn take_monitored(&self) -> Vec<Bytes> {
         self.counters.monitors.take(&self.client).unwrap_or_default()

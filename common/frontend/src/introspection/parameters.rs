@@ -4,7 +4,7 @@ use base::os::sync::locked;
 use model::commands::acl::Password;
 use model::commands::{NO_PERMISSION, config_set_failed, glob, integer};
 use model::operation::DATABASES;
-use model::settings::directives::{self, Directive, REDACTED, Scope};
+use model::settings::directives::{self, Directive, OutputLimits, REDACTED, Scope, Syntax};
 use model::settings::{CONFIG_FILE, DEFAULT_USER};
 use model::transaction::Reply;
 use nix::sys::resource::{Resource, getrlimit};
@@ -49,12 +49,25 @@ impl Parameters<'_> {
                 let told = of_server
                     .iter()
                     .find(|it| !is_own && it[0].eq_ignore_ascii_case(alias.as_bytes()));
-                let value = told.map_or_else(|| self.own_value(row), |it| it[1].to_vec());
+                let value = match (row.syntax, told) {
+                    (Syntax::OutputLimits, _) => self.output_limits(row, told.map(|it| it[1])),
+                    (_, Some([_, value])) => value.to_vec(),
+                    (_, None) => self.own_value(row),
+                };
                 let shown = if pattern == alias.as_bytes() { word } else { alias.as_bytes() };
                 found.push((Reply::bulk(shown), Reply::Bulk(value.into())));
             }
         }
         Reply::Map(found)
+    }
+
+    /// The limits of all classes of clients: the defaults, overridden by this host's directives, and
+    /// then by what clients have set.
+    fn output_limits(&self, row: &Directive, by_clients: Option<&[u8]>) -> Vec<u8> {
+        let own = self.access.directives.own(row.name);
+        let by_clients = by_clients.and_then(|it| str::from_utf8(it).ok());
+        let values = [Some(row.default), own.as_deref(), by_clients];
+        OutputLimits::merged(values.into_iter().flatten()).to_string().into_bytes()
     }
 
     fn is_as_in_the_file(&self, row: &Directive) -> bool {

@@ -120,6 +120,8 @@ pub const STATISTICS: &[Statistic] = &[
     total(Port(Counters::evicted_connections)).info("Stats", "evicted_clients"),
     total(Port(|it| it.cut_off_connections().saturating_sub(it.evicted_connections())))
         .info("Stats", "client_output_buffer_limit_disconnections"),
+    total(Port(Counters::query_limit_disconnections))
+        .info("Stats", "client_query_buffer_limit_disconnections"),
     total(Port(Counters::rdb_files)).info("Stats", "sync_full"),
     total(Port(Counters::rdb_bytes)).info("Stats", "total_net_repl_output_bytes"),
     gauge(Port(restores)).info("Stats", "dump_payload_sanitizations"),

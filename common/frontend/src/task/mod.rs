@@ -217,7 +217,9 @@ impl Task {
             return false;
         }
         link.send_close_notify().await;
-        if ending == Ending::Lingering {
+        // Closing with unread requests resets the connection, which drops the replies that the socket
+        // has already taken. After a limit, those may have a popped job.
+        if matches!(ending, Ending::Lingering | Ending::OverLimit(_)) {
             client.linger(LINGER).await;
         } else if was_busy {
             client.linger(QUIET).await;
@@ -541,6 +543,12 @@ impl Task {
             Ending::Dismissed(why) => {
                 tracing::warn!(%client, "closed the connection of a subscriber, because {why}");
             }
+            Ending::OverLimit(limit) => tracing::warn!(
+                %client,
+                "closed a connection whose buffers exceed {}. Raise that limit, or have the client \
+                 read sooner and use smaller requests and replies",
+                limit.directive()
+            ),
             Ending::OverItsBound => tracing::warn!(
                 %client,
                 "closed a connection whose client does not read: its waiting requests and replies \

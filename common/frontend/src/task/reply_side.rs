@@ -310,8 +310,9 @@ impl Finish for ReplySide {
         if self.counters.slow().is_slow(took) || self.counters.slow_requests.is_slow(took) {
             self.log_slow(&finished, took);
         }
-        // The requests are slices of the read buffer, and keep it alive.
-        if refusals == 0 {
+        // The requests are slices of the read buffer, and keep it alive. In the other cases, the
+        // handler needs them, and takes the batch at once.
+        if delivery == Delivery::Written {
             finished.requests = Vec::new();
         }
         slot.back = Some((finished, delivery));

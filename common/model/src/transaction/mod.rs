@@ -394,6 +394,25 @@ impl Transaction {
         self.needs.any_key && !self.needs.entry && self.single("keys").is_some_and(is_valid)
     }
 
+    /// Whether its reply may have the only copy of elements that it removes. That holds for a pop,
+    /// and for a `MULTI` that can read elements and then delete them.
+    pub fn pops(&self) -> bool {
+        if !self.writes() {
+            return false;
+        }
+        let parts = self.parts();
+        let is_single = parts.shape == Shape::Single;
+        parts.commands().filter_map(Spec::of).any(|spec| match spec.name {
+            "lpop" | "rpop" | "lmpop" | "blpop" | "brpop" | "blmpop" | "spop" | "zpopmin"
+            | "zpopmax" | "zmpop" | "bzpopmin" | "bzpopmax" | "bzmpop" | "getdel" | "hgetdel" => {
+                true
+            }
+            "del" | "unlink" | "ltrim" | "zremrangebyrank" | "zremrangebyscore"
+            | "zremrangebylex" => !is_single,
+            _ => false,
+        })
+    }
+
     /// The kind of save, if this is a single valid `SAVE` or `BGSAVE` of a client that may send one.
     /// Such a command has a batch of its own, so that the saved state has all earlier commands of
     /// its pipeline and no later one.

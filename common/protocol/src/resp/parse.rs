@@ -177,6 +177,11 @@ impl Parser {
         self.awaited_bytes.saturating_sub(input.len())
     }
 
+    /// The announced length of the large argument that is incomplete, with its framing, or 0.
+    pub fn awaited_argument_bytes(&self) -> usize {
+        self.awaited_bytes.saturating_sub(self.at)
+    }
+
     /// The memory for the places of the words.
     #[inline]
     pub fn held_bytes(&self) -> usize {

@@ -6,6 +6,7 @@
 //! may give up.
 
 mod client;
+mod limits;
 mod rights;
 mod service;
 
@@ -42,6 +43,7 @@ const GIVES_UP_AFTER: Duration = Duration::from_secs(1);
 /// Plays the connection of a seed. Returns how it has ended, if that was before its client was done.
 pub(crate) fn play(seed: u64) -> Result<Option<Ending>, Violation> {
     rights::play(seed)?;
+    limits::play(seed)?;
     let mut rng = Rng::new(seed, STREAM);
     match rng.chance(700) {
         true => Scene::new(Protocol::Resp, rng).play(),
@@ -265,7 +267,10 @@ impl Scene {
             Ending::OverItsBound => {
                 4 * self.client.pipeline_bytes() > self.config.max_pipeline_bytes
             }
-            Ending::Orderly | Ending::OverPortsBound | Ending::Dismissed(_) => false,
+            Ending::Orderly
+            | Ending::OverPortsBound
+            | Ending::OverLimit(_)
+            | Ending::Dismissed(_) => false,
         };
         let rule = "a connection is closed only for a reason";
         if is_right { Ok(Some(ending)) } else { Err(Violation::new(rule, format!("{ending:?}"))) }

@@ -1,7 +1,7 @@
 //! Edits a redis.conf. Its comments and all other lines stay as they are.
 
 use base::input::text_file;
-use model::settings::directives;
+use model::settings::directives::{self, OutputLimits};
 use protocol::resp::split_words;
 
 /// The comment after which a rewrite appends new directives, as in Redis.
@@ -36,10 +36,13 @@ impl ConfFile {
             directives::find(name).is_some_and(|it| it.syntax.is_list()) && !words.is_empty();
         let lines = match name {
             "client-output-buffer-limit" => {
-                for class in words.chunks(4) {
-                    self.replace(name, Some(class[0]), vec![line(name, class)]);
-                }
-                return;
+                // A line may name several classes, and those that `value` lacks must stay.
+                let old = self.lines.iter().filter(|it| is_directive(it, name, None));
+                let old = Vec::from_iter(old.map(|it| arguments(it)[1..].join(" ")));
+                let all = OutputLimits::merged(old.iter().map(String::as_str).chain(value));
+                let all = all.to_string();
+                let words = Vec::from_iter(all.split_whitespace());
+                words.chunks(4).map(|class| line(name, class)).collect()
             }
             "save" if is_list => {
                 // Save points add to those of an included file, so `save ""` clears those first.
@@ -80,14 +83,20 @@ impl ConfFile {
 }
 
 fn is_directive(line: &[u8], name: &str, first_word: Option<&str>) -> bool {
+    let arguments = arguments(line);
+    arguments.first().and_then(directives::find).is_some_and(|it| it.name == name)
+        && first_word.is_none_or(|wanted| arguments.get(1).is_some_and(|it| it == wanted))
+}
+
+/// The name and the arguments of a line. Empty for a comment, or if the line is malformed.
+fn arguments(line: &[u8]) -> Vec<String> {
     let mut line = line.to_vec();
     let mut places = Vec::new();
     if line.starts_with(b"#") || split_words(&mut line, &mut places).is_none() {
-        return false;
+        return Vec::new();
     }
-    let mut words = places.into_iter().flat_map(|place| line[place].split(|byte| *byte == b' '));
-    words.next().and_then(directives::find).is_some_and(|it| it.name == name)
-        && first_word.is_none_or(|wanted| words.next() == Some(wanted.as_bytes()))
+    let words = places.into_iter().flat_map(|place| line[place].split(|byte| *byte == b' '));
+    words.map(|word| String::from_utf8_lossy(word).into_owned()).collect()
 }
 
 fn line(name: &str, words: &[&str]) -> Vec<u8> {

@@ -10,7 +10,7 @@ use base::input::text_file;
 use base::os::files::{Disk, FileSystem as _};
 use cluster::control::{FileChange, Save};
 use model::commands::acl::{Password, User, defined_users, lines_for_nodes, parse_file};
-use model::settings::{CONFIG_FILE, ClusterSettings, REDIS_CONF, RedisConf, SAVED};
+use model::settings::{CONFIG_FILE, ClusterSettings, REDIS_CONF, RedisConf, SAVED, directives};
 
 use super::conf_file::ConfFile;
 
@@ -33,6 +33,8 @@ pub(super) fn save(path: &Path, save: &Save, password: Option<&[u8]>) -> Result<
                 let is_secret = name == "requirepass" && !value.is_empty();
                 let shown = if is_secret {
                     Password::of(value.as_bytes()).text()
+                } else if let Some(row) = directives::find(name) {
+                    row.updated(own.get(name), value)
                 } else {
                     value.to_owned()
                 };

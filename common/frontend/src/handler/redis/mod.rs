@@ -44,6 +44,7 @@ use protocol::resp::encode::put_command;
 use protocol::{Invalidation, Login, Protocol, Replies};
 
 use super::core::{Core, Delivery, Flow};
+use super::limits::has_final_pop;
 use super::logins::Logins;
 use super::resumed::{Resumed, SavedDecoder};
 use crate::batch::{Batch, Finish, Finished, LogPlace};
@@ -295,8 +296,13 @@ impl RedisHandler {
             let refusals = Protocol::Resp.count_refusals(&out);
             out = self.core.batcher.decoder.word_limits(&requests, out);
             if goes_on {
+                let pops = has_final_pop(&requests);
                 let Err(plain) = self.outage().pause_refused(now, (&mut requests, &mut rest), out)
                 else {
+                    // The replies before the first refusal are in the output now.
+                    if pops {
+                        self.core.connection.outbox.mark_only_copy();
+                    }
                     return;
                 };
                 out = plain;

@@ -70,9 +70,11 @@ impl Pipeline {
             let is_late = now - core.exchange.began.min(*read_at) >= config.answer_within / 2;
             if let Some(out) = self.refused(now, (requests, out), core.has_more(), is_late) {
                 core.queue(now, out);
+                core.protect_pops(requests);
             }
         } else {
             core.queue(now, out);
+            core.protect_pops(requests);
         }
     }
 

@@ -11,7 +11,7 @@ use model::limits::{LARGE_MESSAGES_BYTES, MAX_ITEM_BYTES, MAX_UNREAD_MESSAGE_BYT
 use protocol::{Change, Topic};
 
 use crate::commands::RedisDecoder;
-use crate::config::KEEP_BYTES;
+use crate::config::{KEEP_BYTES, PortConfig};
 use crate::handler::core::Core;
 use crate::introspection::Counters;
 use crate::polls::channels::pending::PendingSubscription;
@@ -32,6 +32,8 @@ struct Subscribed {
     is_admitted: bool,
     /// The bytes of large messages that its client may not have read yet.
     large_bytes: usize,
+    /// The limit for its unread messages that the hub knows.
+    max_unread_bytes: usize,
 }
 
 impl Subscribed {
@@ -45,6 +47,7 @@ impl Subscribed {
             changing: None,
             is_admitted: true,
             large_bytes: 0,
+            max_unread_bytes: MAX_UNREAD_MESSAGE_BYTES,
         })
     }
 }
@@ -195,6 +198,11 @@ impl Subscription {
     ) -> Result<Option<Mail>, Dismissal> {
         let Some(subscribed) = &mut self.subscribed else { return Ok(None) };
         subscribed.is_admitted = true;
+        let max_unread_bytes = max_unread_bytes(&core.connection.config);
+        if std::mem::replace(&mut subscribed.max_unread_bytes, max_unread_bytes) != max_unread_bytes
+        {
+            subscribed.subscriber.set_max_unread_bytes(max_unread_bytes);
+        }
         let mail = subscribed.subscriber.take()?;
         if subscribed.changing.take_if(|_| !mail.is_changing).is_some() {
             core.connection.read_at = now;
@@ -204,8 +212,7 @@ impl Subscription {
             return Ok(None);
         }
         let counters = &core.connection.config.counters;
-        let most_bytes =
-            if counters.is_over_budget() { KEEP_BYTES } else { MAX_UNREAD_MESSAGE_BYTES };
+        let most_bytes = if counters.is_over_budget() { KEEP_BYTES } else { max_unread_bytes };
         let mut large_bytes = 0;
         if let Some(subscribed) = &mut self.subscribed {
             large_bytes = subscribed
@@ -220,4 +227,16 @@ impl Subscription {
         }
         Ok(Some(mail))
     }
+}
+
+/// The size of a subscriber's unread messages above which it is dismissed. The user can raise the
+/// default by `client-output-buffer-limit pubsub`. `handler/limits.rs` enforces lower limits.
+fn max_unread_bytes(config: &PortConfig) -> usize {
+    let limit = config.access.directives.client_limits().and_then(|limits| limits.pubsub);
+    let bytes = match limit.map(|limit| limit.hard_bytes) {
+        None => return MAX_UNREAD_MESSAGE_BYTES,
+        Some(0) => usize::MAX,
+        Some(bytes) => usize::try_from(bytes).unwrap_or(usize::MAX),
+    };
+    bytes.min(config.max_pipeline_bytes).max(MAX_UNREAD_MESSAGE_BYTES)
 }

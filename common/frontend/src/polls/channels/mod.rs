@@ -128,6 +128,11 @@ impl Subscriber {
         self.channels.hub().subscribers.take(self.id)
     }
 
+    /// Sets how much mail may wait in the hub before the subscriber is dismissed.
+    pub(crate) fn set_max_unread_bytes(&self, bytes: usize) {
+        self.channels.hub().subscribers.clients[self.id].max_unread_bytes = Some(bytes);
+    }
+
     /// From now on, `waker` is woken when it has mail.
     pub fn set_waker(&self, waker: Waker) {
         self.channels.hub().subscribers.clients[self.id].waker = Some(waker);

@@ -66,6 +66,8 @@ pub(super) struct Client {
     topics: BTreeSet<Topic>,
     mail: Mail,
     unread_bytes: usize,
+    /// Replaces [`MAX_UNREAD_MESSAGE_BYTES`] as the limit for `unread_bytes`.
+    pub(super) max_unread_bytes: Option<usize>,
     pub(super) dismissal: Option<Dismissal>,
     pub(super) waker: Option<Waker>,
     /// The process before this one has given it the messages up to this place.
@@ -75,7 +77,7 @@ pub(super) struct Client {
 impl Client {
     #[inline]
     pub(super) fn post(&mut self, piece: Bytes, share_bytes: usize) {
-        if self.unread_bytes > MAX_UNREAD_MESSAGE_BYTES {
+        if self.unread_bytes > self.max_unread_bytes.unwrap_or(MAX_UNREAD_MESSAGE_BYTES) {
             self.dismiss(Dismissal::Behind);
         }
         if self.dismissal.is_none() {

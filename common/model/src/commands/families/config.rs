@@ -173,7 +173,7 @@ fn change(
         if asks_for_file && name == "appendonly" {
             draft.facts().saves.turn_aof_on();
         }
-        let value = row.syntax.check(&[new])?;
+        let value = row.updated(draft.settings().parameter(name), &row.syntax.check(&[new])?);
         let is_new = draft.settings().parameter(name) != Some(&value);
         return Ok(is_new.then(|| (format!("{BY_CLIENT}{name}"), value)));
     };

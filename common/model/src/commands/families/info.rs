@@ -41,7 +41,8 @@ const SECTIONS: [(&str, Section); 9] = [
 ];
 
 /// For each section, the fields about parts of Redis that the store does not have: forks, replicas
-/// that follow a backlog, modules, expiry by samples, and one event loop. They are 0.
+/// that follow a backlog, modules, expiry by samples, and one event loop. They are 0. The client's
+/// node replaces `client_query_buffer_limit_disconnections`, unless it has an earlier release.
 const UNUSED: [(&str, &str); 4] = [
     (
         "Memory",

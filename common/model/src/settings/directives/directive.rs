@@ -1,5 +1,6 @@
 //! The columns of the [table](super::ALL) of directives.
 
+use super::client_limits::OutputLimits;
 use super::syntax::{self, Syntax};
 use crate::settings::catalog::{EVICT, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS};
 use crate::settings::eviction::EvictionPolicy;
@@ -34,7 +35,7 @@ pub enum Scope {
     Start,
     /// By `CONFIG SET`, for the whole cluster.
     Cluster,
-    /// By `CONFIG SET`, and the value is a number that each client port obeys.
+    /// By `CONFIG SET`, and each client port obeys the value.
     Port,
 }
 
@@ -119,8 +120,30 @@ impl Directive {
 
     /// A checked value in the form in which the cluster stores it.
     pub fn stored(&self, value: &str) -> String {
+        if self.syntax == Syntax::OutputLimits {
+            return OutputLimits::merged([value]).to_string();
+        }
         setting_for(self.name, value)
             .map_or_else(|| value.to_owned(), |it| it.1.unwrap_or_default())
+    }
+
+    /// The directive's value after `new` is set on top of `old`. Usually that is `new`, but a limit
+    /// for one class of clients leaves the other classes as they are.
+    pub fn updated(&self, old: Option<&str>, new: &str) -> String {
+        match self.syntax {
+            Syntax::OutputLimits => OutputLimits::merged(old.into_iter().chain([new])).to_string(),
+            _ => new.to_owned(),
+        }
+    }
+
+    /// Whether setting `new` would change something that `old` says.
+    pub fn contradicts(&self, old: &str, new: &str) -> bool {
+        match self.syntax {
+            Syntax::OutputLimits => {
+                OutputLimits::merged([old]).contradicts(&OutputLimits::merged([new]))
+            }
+            _ => self.stored(old) != self.stored(new),
+        }
     }
 
     /// Whether the directive has an effect.

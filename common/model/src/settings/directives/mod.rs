@@ -1,9 +1,11 @@
 //! Redis's directives: the lines of a redis.conf, which `CONFIG` calls parameters.
 
+mod client_limits;
 mod directive;
 pub mod syntax;
 mod table;
 
+pub use client_limits::{BytesOrPercent, OutputLimit, OutputLimits};
 pub use directive::{Directive, Effect, Scope, setting_for};
 pub use syntax::Syntax;
 pub use table::{ALL, DURABLE};

@@ -1,6 +1,6 @@
 //! The types of directives' values. No error repeats a value, as that may be a password.
 
-use super::REDACTED;
+use super::{REDACTED, client_limits};
 
 /// The type of a directive's value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,6 +19,12 @@ pub enum Syntax {
     Number,
     /// A size: see [`bytes()`].
     Bytes,
+    /// A size of at least this many bytes.
+    BytesFrom(u64),
+    /// See [`BytesOrPercent`](super::BytesOrPercent).
+    BytesOrPercent,
+    /// See [`OutputLimits`](super::OutputLimits).
+    OutputLimits,
     /// Whole seconds.
     Seconds,
     /// A whole number within these bounds.
@@ -48,6 +54,17 @@ impl Syntax {
         Err(match (self, values) {
             (YesNo, _) => return OneOf("yes no").check(values),
             (Seconds, _) => return Between(0, i32::MAX.into()).check(values),
+            (OutputLimits, _) => {
+                return Ok(words.join(" ").parse::<client_limits::OutputLimits>()?.to_string());
+            }
+            (BytesOrPercent, [value]) => {
+                return Ok(value.parse::<client_limits::BytesOrPercent>()?.to_string());
+            }
+            (BytesFrom(least), [value]) => match bytes(value) {
+                Some(bytes) if bytes >= least => return Ok(bytes.to_string()),
+                Some(_) => format!("argument must be between {least} and {} inclusive", i64::MAX),
+                None => "argument must be a memory value".to_owned(),
+            },
             (Numbers(group), _)
                 if !words.len().is_multiple_of(group)
                     || words.iter().any(|it| it.parse::<i64>().is_err()) =>
@@ -82,7 +99,7 @@ impl Syntax {
 
     /// Whether redis.conf gives the value as several arguments.
     pub fn is_list(self) -> bool {
-        matches!(self, Syntax::Numbers(_) | Syntax::ListOf(_) | Syntax::List)
+        matches!(self, Syntax::Numbers(_) | Syntax::ListOf(_) | Syntax::List | Syntax::OutputLimits)
     }
 }
 

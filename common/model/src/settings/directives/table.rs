@@ -7,13 +7,14 @@
 use super::directive::Scope::{Cluster, File, Port};
 use super::directive::{Directive, ignored, refused, used};
 use super::syntax::Syntax::{
-    Between, Bytes, FileName, List, ListOf, Number, Numbers, OneOf, Password, Path, Seconds, Text,
-    YesNo,
+    Between, Bytes, BytesFrom, BytesOrPercent, FileName, List, ListOf, Number, Numbers, OneOf,
+    OutputLimits, Password, Path, Seconds, Text, YesNo,
 };
 
 const SAME: &str = "as in Redis";
 const FILES: &str = "chooses [Redis's files](redis-files.md)";
 const ACLS: &str = "see [ACLs](acls.md#files)";
+const CLIENTS: &str = "see [limits for clients](client-memory.md)";
 const TLS: &str = "as in Redis, with `tls-port`";
 
 /// Why the directives about durability have no effect.
@@ -37,6 +38,9 @@ pub static ALL: &[Directive] = &[
         "clients are served at every address, and with only `::` also at 127.0.0.1. The further ports \
          use `0.0.0.0` if it is listed, or else the first address that other hosts can reach. Any \
          other address that the host lacks is left out"),
+    used("client-output-buffer-limit", OutputLimits,
+        "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60", CLIENTS).scope(Port).lenient(),
+    used("client-query-buffer-limit", BytesFrom(1024 * 1024), "1073741824", CLIENTS).scope(Port).lenient(),
     used("daemonize", YesNo, "no",
         "`store redis-server` returns once it serves, unless it is a container's first process, or \
          is `supervised` by systemd"),
@@ -52,6 +56,7 @@ pub static ALL: &[Directive] = &[
         "the log also goes to standard error. A file that cannot be written is a warning").lenient(),
     used("maxclients", Between(1, u32::MAX as i64), "10000", SAME).scope(Port).option("max-connections"),
     used("maxmemory", Bytes, "0", SAME).scope(Cluster).option("memory-limit"),
+    used("maxmemory-clients", BytesOrPercent, "0", CLIENTS).scope(Port).lenient(),
     used("maxmemory-policy", Text, "noeviction", SAME).scope(Cluster),
     used("notify-keyspace-events", Text, "", SAME).scope(Cluster).option("notify-keyspace-events"),
     used("pidfile", Path, "", "a file that cannot be written is a warning").lenient(),
@@ -202,9 +207,6 @@ pub static ALL: &[Directive] = &[
     ignored("syslog-enabled", YesNo, "no", LOGGING),
     ignored("syslog-facility", Text, "local0", LOGGING),
     ignored("syslog-ident", Text, "redis", LOGGING),
-    ignored("client-output-buffer-limit", ListOf("normal replica slave pubsub"), "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60", BUFFERS),
-    ignored("client-query-buffer-limit", Number, "1073741824", BUFFERS),
-    ignored("maxmemory-clients", Number, "0", BUFFERS),
     ignored("proto-max-bulk-len", Number, "536870912", BUFFERS),
     ignored("active-defrag-cycle-max", Number, "25", PROCESS),
     ignored("active-defrag-cycle-min", Number, "1", PROCESS),
