@@ -4,7 +4,8 @@
 #   kubectl create namespace store-a
 #   kubectl -n store-a create secret generic store-key --from-literal=cluster.key="$(openssl rand -hex 32)"
 #
-# Clients use store-proxy:11211 (memcached) or store-proxy:6379 (Redis).
+# Clients use store-proxy:11211 (memcached) or store-proxy:6379 (Redis). Before Redis clients connect, apply
+# refusals.txt to each cluster, or some of their commands will silently go to the wrong one.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [a, b, c, proxy.yaml]

@@ -12,6 +12,7 @@ memcached:
     - store-lb.store-a:5002:1 a
     - store-lb.store-b:5002:1 b
     - store-lb.store-c:5002:1 c
+# Apply refusals.txt to each cluster before clients use this pool.
 redis:
   listen: 0.0.0.0:6379
   redis: true

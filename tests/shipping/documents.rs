@@ -46,6 +46,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("redis-cli --stat", "resp/tools.rs"),
     ("redis_exporter ", "resp/tools.rs"),
     ("store rebalance ", "scaling/mod.rs"),
+    ("client --lb store-lb.store-a ", "scaling/twemproxy.rs"),
     ("store redis-server --backup-to ", "scheduled_backups.rs"),
     ("store restore --from ", "scheduled_backups.rs"),
     ("store verify s3:", "scheduled_backups.rs"),

@@ -1,6 +1,8 @@
 //! Several clusters behind a proxy, and `store rebalance`: what docs/reference/scaling.md promises.
 
+mod commands;
 mod envoy;
+mod memcached_commands;
 mod rebalance;
 mod twemproxy;
 
@@ -18,6 +20,10 @@ use twemproxy::{Twemproxy, config};
 
 /// Three clusters of so many servers. `None` without twemproxy.
 fn clusters(servers: usize) -> Option<[TestCluster; 3]> {
+    start_clusters(servers)
+}
+
+fn start_clusters<const COUNT: usize>(servers: usize) -> Option<[TestCluster; COUNT]> {
     if !has(&["nutcracker"], "clusters behind twemproxy") {
         return None;
     }

@@ -6,7 +6,7 @@ use std::thread;
 
 use rcgen::generate_simple_self_signed;
 
-use super::twemproxy::{Twemproxy, config};
+use super::twemproxy::{Twemproxy, apply, config, refusals};
 use super::{clusters, direct, json, rebalance, size};
 use support::cluster::{PATIENCE, TestCluster};
 use support::process::{run, store_program};
@@ -115,6 +115,20 @@ fn owners_conflicts_limits_and_logins() {
         }
     }
     users_and_tls(clusters);
+}
+
+#[test]
+fn rebalancing_with_the_refusals_works_once_exists_is_allowed() {
+    let Some(clusters) = clusters(1) else { return };
+    collections::fill_large(&mut direct(&clusters[1]));
+    clusters.iter().for_each(|cluster| apply(cluster, &refusals()));
+    let only_a = config(&clusters[..1]);
+    let drain = format!("--drain {}", clusters[1].lb_client());
+    rebalance(&clusters[0], &only_a, &drain).expect(1).complains("not permitted");
+    clusters.iter().for_each(|cluster| apply(cluster, "ACL SETUSER default +exists"));
+    rebalance(&clusters[0], &only_a, &drain).expect(0);
+    assert_eq!(size(&clusters[1]), 0);
+    collections::assert_large(&mut direct(&clusters[0]));
 }
 
 /// The proxy places the keys, so none may count as misplaced.

@@ -1,15 +1,19 @@
 //! The Redis proxies in a configuration of Envoy, as far as they decide where a key is.
 //!
 //! ```text
-//! redis_proxy -> its ring -> an endpoint -> an internal listener -> tcp_proxy -> a cluster's hosts
+//! redis_proxy -> further redis_proxy filters -> the ring -> an endpoint
+//!             -> an internal listener -> tcp_proxy -> a cluster's hosts
 //! ```
 //!
-//! `packaging/envoy/envoy.yaml` has this form. An endpoint of the ring may also be a host itself.
+//! `packaging/envoy/envoy.yaml` has this form. The file of release 1.0.0 has no further filters. An
+//! endpoint of the ring may also be a host itself.
 
 mod maglev;
+mod route;
 mod yaml;
 
 use maglev::Table;
+use route::route;
 use yaml::Node;
 
 use super::sharding::{Shard, Sharding, hashed_part};
@@ -47,41 +51,6 @@ pub(super) fn sharding(text: &str, wanted: Option<&str>) -> Result<Sharding, Str
     let braces = has_hash_tags.then_some(*b"{}");
     let owner = Box::new(move |key: &[u8]| table.owner(hashed_part(key, braces)));
     Ok(Sharding { shards, databases: vec![0], owner })
-}
-
-/// The name of the ring to which the Redis proxies send keys, and whether they use hash tags.
-fn route<'a>(resources: Node<'a>, wanted: Option<&str>) -> Result<(&'a str, bool), String> {
-    let mut chosen = None;
-    for proxy in resources.at("listeners").items().flat_map(|it| filters(it, ".RedisProxy")) {
-        let routes = proxy.at("prefix_routes");
-        let route = routes.at("catch_all_route");
-        let ring = route.at("cluster").text();
-        if wanted.is_some() && wanted != ring {
-            continue;
-        }
-        let other = routes.other_field(&["catch_all_route", "case_insensitive"]);
-        if let Some(field) = other.or(route.other_field(&["cluster"])) {
-            let field = field.escape_debug();
-            return Err(format!(
-                "`{field}` is not supported: give `catch_all_route` only a `cluster`"
-            ));
-        }
-        let ring = ring.ok_or("a Redis proxy has no `catch_all_route` with a `cluster`")?;
-        let tags = proxy.at("settings/enable_hashtagging");
-        let tags = optional(tags, Node::boolean, false)
-            .ok_or("`enable_hashtagging` must be true or false")?;
-        if *chosen.get_or_insert((ring, tags)) != (ring, tags) {
-            return Err(
-                "the Redis proxies differ in `cluster` or `enable_hashtagging`: make these \
-                        the same, or choose a cluster with --pool"
-                    .to_owned(),
-            );
-        }
-    }
-    chosen.ok_or_else(|| match wanted {
-        Some(_) => "no Redis proxy has the cluster of --pool as its `catch_all_route`".to_owned(),
-        None => "no listener has a Redis proxy".to_owned(),
-    })
 }
 
 fn read_ring(resources: Node<'_>, cluster: Node<'_>) -> Result<(Table, Vec<Shard>), String> {
@@ -132,8 +101,7 @@ fn read_ring(resources: Node<'_>, cluster: Node<'_>) -> Result<(Table, Vec<Shard
 
 /// The cluster that an endpoint of the ring leads to.
 fn shard(resources: Node<'_>, entry: Node<'_>) -> Result<Shard, String> {
-    let internal = entry.at("endpoint/address/envoy_internal_address/server_listener_name");
-    let Some(listener) = internal.text() else {
+    let Some(listener) = internal_listener(entry) else {
         return address(entry).map(|it| Shard { name: it.clone(), addresses: vec![it] });
     };
     let mut proxies = filters(named(resources, "listeners", listener)?, ".TcpProxy");
@@ -141,13 +109,23 @@ fn shard(resources: Node<'_>, entry: Node<'_>) -> Result<Shard, String> {
     let shown = listener.escape_debug();
     let cluster =
         cluster.ok_or_else(|| format!("listener `{shown}` has no TCP proxy with a `cluster`"))?;
-    let groups = named(resources, "clusters", cluster)?.at("load_assignment/endpoints").items();
-    let entries = groups.flat_map(|group| group.at("lb_endpoints").items());
+    let entries = endpoints(named(resources, "clusters", cluster)?);
     let addresses: Vec<_> = entries.map(address).collect::<Result<_, _>>()?;
     if addresses.is_empty() {
         return Err(format!("listener `{shown}` leads to no host"));
     }
     Ok(Shard { name: listener.to_owned(), addresses })
+}
+
+/// The `lb_endpoints` of a cluster.
+fn endpoints(cluster: Node<'_>) -> impl Iterator<Item = Node<'_>> {
+    let groups = cluster.at("load_assignment/endpoints").items();
+    groups.flat_map(|group| group.at("lb_endpoints").items())
+}
+
+/// The name of the internal listener that an endpoint leads to, if it leads to one.
+fn internal_listener(entry: Node<'_>) -> Option<&str> {
+    entry.at("endpoint/address/envoy_internal_address/server_listener_name").text()
 }
 
 fn address(entry: Node<'_>) -> Result<String, String> {
@@ -185,6 +163,7 @@ mod tests {
     use super::*;
 
     const SHIPPED: &str = include_str!("../../../../../../packaging/envoy/envoy.yaml");
+    const OF_1_0_0: &str = include_str!("../../../../../../tests/released/ff031cad/envoy.yaml");
 
     fn owners(text: &str) -> Vec<usize> {
         let owner = sharding(text, None).unwrap().owner;
@@ -200,6 +179,12 @@ mod tests {
         assert_eq!(shards[1].addresses, hosts);
         let owners = owners(SHIPPED);
         assert_eq!(owners[..100], owners[100..], "the keys of a hash tag have one owner");
+    }
+
+    #[test]
+    fn the_file_of_release_1_0_0_has_the_same_owners_as_the_shipped_file() {
+        assert_eq!(owners(OF_1_0_0), owners(SHIPPED));
+        assert_eq!(sharding(OF_1_0_0, Some("ring")).unwrap().shards.len(), 3);
     }
 
     #[test]
@@ -225,7 +210,13 @@ mod tests {
             ("metadata:", "load_balancing_weight:", "`load_balancing_weight` of an endpoint"),
             ("listener_name: c", "listener_name: d", "no entry with the name `d`"),
             ("cluster: c,", "", "listener `c` has no TCP proxy"),
-            ("{cluster: ring}", "{cluster: ring}, routes: []", "`routes` is not supported"),
+            ("cluster: nowhere", "cluster: a", "`routes` is supported only"),
+            ("remove_prefix: true", "remove_prefix: false", "`routes` is supported only"),
+            ("true, cluster: resp2-route", "true, cluster: a", "`routes` is supported only"),
+            ("single:%KEY%", "other:%KEY%", "`routes` is supported only"),
+            ("single:%KEY%", "single:%KEY%:suffix", "`key_formatter` is supported only"),
+            ("{cluster: ring}", "{cluster: ring, key_formatter: 'a%KEY%'}", "`key_formatter`"),
+            ("{cluster: ring}", "{cluster: ring, read_command_policy: {}}", "is not supported"),
             ("settings: *settings", "settings: {}", "differ in `cluster` or `enable_hashtagging`"),
             (".RedisProxy", ".Other", "no listener has a Redis proxy"),
             ("PROXY_PASSWORD", "'secret", "this is no YAML"),
