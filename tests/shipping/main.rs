@@ -10,6 +10,7 @@ mod api_server;
 mod archive;
 mod certificates;
 mod documents;
+mod glide;
 mod helm;
 mod hints;
 mod kubernetes;

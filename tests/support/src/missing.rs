@@ -37,6 +37,7 @@ const PROGRAMS: &[(&str, &str, Versions)] = &[
     (crate::stock::OLDER_REDIS[0], "--version", Only("6.2")),
     (crate::stock::OLDER_REDIS[1], "--version", Only("7.0")),
     ("systemd-analyze", "--version", Since("252")),
+    ("./target/clients/python/bin/python", "--version", Since("3.11")),
     ("./target/envoy/bin/envoy", "--version", Since("1.40")),
     ("./target/redis-8/bin/redis-server", "--version", Only("8.8")),
     ("./target/valkey/bin/valkey-server", "--version", Only("9.1")),
