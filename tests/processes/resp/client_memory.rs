@@ -292,7 +292,11 @@ fn limits_lose_no_popped_job() {
         await_job(admin);
 
         // Any other pop cannot be undone, so its client stays until it has the reply.
-        for pop in ["LPOP jobs", "MULTI; LRANGE jobs 0 -1; DEL jobs; EXEC"] {
+        for pop in [
+            "LPOP jobs",
+            "MULTI; LRANGE jobs 0 -1; DEL jobs; EXEC",
+            "EVAL return{redis.call('lpop',KEYS[1])} 1 jobs",
+        ] {
             let mut worker = stalled(node, pop);
             await_stalled(admin, 1);
             let replies = Vec::from_iter(pop.split(';').map(|_| worker.reply()));

@@ -395,7 +395,7 @@ impl Transaction {
     }
 
     /// Whether its reply may have the only copy of elements that it removes. That holds for a pop,
-    /// and for a `MULTI` that can read elements and then delete them.
+    /// for a `MULTI` that can read elements and then delete them, and for a script that may write.
     pub fn pops(&self) -> bool {
         if !self.writes() {
             return false;
@@ -407,6 +407,7 @@ impl Transaction {
             | "zpopmax" | "zmpop" | "bzpopmin" | "bzpopmax" | "bzmpop" | "getdel" | "hgetdel" => {
                 true
             }
+            "eval" | "evalsha" | "fcall" => true,
             "del" | "unlink" | "ltrim" | "zremrangebyrank" | "zremrangebyscore"
             | "zremrangebylex" => !is_single,
             _ => false,
