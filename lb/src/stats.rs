@@ -83,6 +83,7 @@ pub fn status(balancer: &Balancer, counters: &Counters, routing: Routing, now: D
             routing,
         }),
         load_balancers: balancer.lb_list().balancers.clone(),
+        other_lb_ports: status::lb_ports(&heard, balancer.process()),
         servers: status::servers(&heard, members, leader.map(|leader| &leader.report)),
     }
 }

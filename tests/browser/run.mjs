@@ -15,6 +15,7 @@ import { root, withBrowser } from "./browser.mjs";
 import { checkCollections } from "./collections.mjs";
 import { checkKeys } from "./keys.mjs";
 import { checkLiveKeys } from "./live.mjs";
+import { checkLoadElsewhere } from "./load.mjs";
 import { DESK, PHONE, checkLook, choose, open, rowOf } from "./page.mjs";
 import { checkQueues } from "./queues.mjs";
 import { checkStates } from "./shown.mjs";
@@ -144,6 +145,8 @@ await withCluster(({ store, client, ip, url }) => withBrowser(async (browser) =>
   const opened = await open(browser, url, PHONE);
   await leader(opened.page).waitFor();
   await checkErrors(opened, ip);
+  await checkLoadElsewhere(opened, store, ip);
+  console.log("load at another load balancer: good");
   console.log(await checkFailover(opened, store));
   await checkSettings(opened, ip);
   await checkQueues(opened, store, ip, checkLogin);

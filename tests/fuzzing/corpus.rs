@@ -268,6 +268,7 @@ fn report(cluster: ClusterId, record: &MemberRecord) -> Report {
         vitals: Default::default(),
         longest: Vec::new(),
         lb_list: None,
+        lb_ports: vec![Default::default()],
         driver: cluster::control::DriverCounts { refused_messages: 1, ..Default::default() },
     }
 }

@@ -10,6 +10,7 @@ use serde_json::Value;
 use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;
 use support::http::{self, get, get_with};
+use support::memcached::Connection;
 use support::ports::free_port;
 use support::resp::{Redis, command};
 
@@ -294,6 +295,32 @@ fn the_dashboard_shows_a_failover() {
     });
 }
 
+#[test]
+fn the_dashboard_charts_the_traffic_of_other_load_balancers() {
+    let mut cluster = TestCluster::empty(1);
+    let dashboard = lb_with_http(&mut cluster, "");
+    let (other, other_for_servers, _process) = cluster.another_lb("lb-2");
+    let join = format!("--join {},{other_for_servers}", cluster.lb_server());
+    let ports = format!("--cport {} --sport {}", free_port(), free_port());
+    cluster.start_server_with("srv-1", &format!("{ports} {join}"));
+    cluster.wait_for_servers(1);
+
+    let mut clients = Vec::from_iter((0..20).map(|_| Connection::open(other).unwrap()));
+    let too_large = "x".repeat(2 << 20);
+    let mut updates = Updates::open(dashboard).unwrap();
+    let charts = ["reads", "writes", "hits", "errors", "p50_us", "p99_us", "log_written_bytes"];
+    eventually("all charts show the traffic", PATIENCE, || {
+        clients[0].set("key", "value").unwrap();
+        clients[0].ask_until("get key\r\n", "END").unwrap();
+        assert!(clients[1].set("large", &too_large).unwrap().starts_with("SERVER_ERROR"));
+        let update = updates.next();
+        let sample = update["samples"].as_array().unwrap().last().ok_or("no sample")?;
+        let is_complete = charts.iter().all(|name| sample[name].as_f64() > Some(0.0))
+            && sample["connections"] == clients.len();
+        if is_complete { Ok(()) } else { Err(sample.to_string()) }
+    });
+}
+
 /// The stream of a dashboard.
 struct Updates {
     stream: BufReader<TcpStream>,
@@ -312,8 +339,8 @@ impl Updates {
         if line.contains(" 200 ") { Ok(Updates { stream, events: Vec::new() }) } else { Err(line) }
     }
 
-    /// Reads the next update. Returns the leader that it names.
-    fn next_leader(&mut self) -> Result<String, String> {
+    /// Reads the next update.
+    fn next(&mut self) -> Value {
         let mut line = String::new();
         while !line.starts_with("data: ") {
             line.clear();
@@ -322,6 +349,12 @@ impl Updates {
         let update: Value = serde_json::from_str(&line["data: ".len()..]).unwrap();
         let events = update["events"].as_array().unwrap().iter();
         self.events.extend(events.map(|event| event["text"].as_str().unwrap().to_owned()));
+        update
+    }
+
+    /// Reads the next update. Returns the leader that it names.
+    fn next_leader(&mut self) -> Result<String, String> {
+        let update = self.next();
         let leader = update["status"]["leader"].as_str().map(str::to_owned);
         leader.ok_or_else(|| update["status"].to_string())
     }

@@ -5,6 +5,7 @@ use std::collections::{HashMap, VecDeque};
 use base::telemetry::histogram::Durations;
 use serde::Serialize;
 
+use super::control::LbPort;
 use super::ids::FolderId;
 use super::status::{Said, State, Status};
 
@@ -20,7 +21,7 @@ pub struct Sample {
     pub reads: f64,
     /// Writes each second.
     pub writes: f64,
-    /// Requests that were answered with `SERVER_ERROR` each second, also at the load balancer.
+    /// Requests that were answered with `SERVER_ERROR` each second, at servers and load balancers.
     pub errors: f64,
     /// The part of the read keys that were found.
     pub hits: Option<f64>,
@@ -28,7 +29,7 @@ pub struct Sample {
     pub p50_us: Option<f64>,
     /// 99 of 100 requests took at most this time, in microseconds.
     pub p99_us: Option<f64>,
-    /// Open connections of clients, also those of the load balancer.
+    /// Open connections of clients, at servers and load balancers.
     pub connections: u64,
     /// Memory of the largest server process, in bytes.
     pub memory_bytes: u64,
@@ -57,6 +58,8 @@ pub struct Samples {
     lb_times: Option<Durations>,
     /// The errors at that port, and when there were so many.
     lb_errors: Option<(u64, u64)>,
+    /// The counters of the other load balancers at the previous sample.
+    other_lb_ports: Vec<LbPort>,
 }
 
 impl Samples {
@@ -82,6 +85,16 @@ impl Samples {
             _ => 0.0,
         };
         let (mut connections, mut memory_bytes) = (lb.map_or(0, |lb| lb.connections), 0);
+        for port in &status.other_lb_ports {
+            connections += port.connections;
+            let before = self.other_lb_ports.iter().find(|before| before.process == port.process);
+            if let Some(before) = before.filter(|before| before.uptime_ms < port.uptime_ms) {
+                let seconds = (port.uptime_ms - before.uptime_ms) as f64 / 1e3;
+                errors += port.errors.saturating_sub(before.errors) as f64 / seconds;
+                times.add_all(&port.request_times.since(&before.request_times));
+            }
+        }
+        self.other_lb_ports.clone_from(&status.other_lb_ports);
         let (mut log_written_bytes, mut log_bytes, mut checkpoint_bytes) = (0.0_f64, 0, 0);
         let mut sync_us = 0;
         let mut servers = HashMap::new();
@@ -149,7 +162,7 @@ mod tests {
     use crate::ids::{ClusterId, ServerId};
 
     /// A server with this process id that has read so many keys, and found half of them.
-    fn status(pid: u32, reads: u64) -> Status {
+    fn report(pid: u32, reads: u64) -> Report {
         let address = "127.0.0.1:1".parse().unwrap();
         let (folder, name) = (FolderId(1), "srv-1".to_owned());
         let info = MemberInfo {
@@ -171,7 +184,11 @@ mod tests {
         let times = Histogram::default();
         times.add(Duration::from_micros(80), reads);
         report.request_times = times.durations();
-        Status::of_servers(&[report])
+        report
+    }
+
+    fn status(pid: u32, reads: u64) -> Status {
+        Status::of_servers(&[report(pid, reads)])
     }
 
     #[test]
@@ -185,6 +202,33 @@ mod tests {
         assert!(sample.p99_us.is_some_and(|us| (50.0..=100.0).contains(&us)), "{sample:?}");
         let sample = samples.add(&status(2, 50), 13_000);
         assert_eq!((sample.reads, sample.hits, sample.p50_us), (0.0, None, None), "restarted");
+    }
+
+    #[test]
+    fn samples_count_each_other_load_balancer_once() {
+        // Two servers pass on the counters, and the first one has older ones.
+        let status = |process, seconds: u64| {
+            let reports = [seconds - 1, seconds].map(|seconds| {
+                let times = Histogram::default();
+                times.add(Duration::from_micros(80), 100 * seconds);
+                let port = LbPort {
+                    process,
+                    uptime_ms: 1000 * seconds,
+                    connections: seconds,
+                    request_times: times.durations(),
+                    errors: 5 * seconds,
+                };
+                Report { lb_ports: vec![port], ..report(1, 0) }
+            });
+            let other_lb_ports = Status::of_servers(&reports).other_lb_ports;
+            Status { other_lb_ports, ..Status::of_servers(&[]) }
+        };
+        let mut samples = Samples::default();
+        assert_eq!(samples.add(&status(7, 10), 10_000).p50_us, None);
+        let sample = samples.add(&status(7, 12), 12_000);
+        assert_eq!((sample.p50_us, sample.errors, sample.connections), (Some(75.0), 5.0, 12));
+        let restarted = samples.add(&status(8, 1), 13_000);
+        assert_eq!((restarted.p50_us, restarted.errors, restarted.connections), (None, 0.0, 1));
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! `END`. `store status` shows a status, and `store status --json` prints it. `stats json events`
 //! answers a load balancer's latest [`ClusterEvent`]s in the same way.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -18,7 +19,7 @@ use model::settings::{Conflict, SettingsReport, Shown};
 use serde::{Deserialize, Serialize};
 
 use super::control::{
-    Backups, ListedLb, MemberInfo, MemberRecord, Queue, Report, Role, StandbyLag, Trouble,
+    Backups, LbPort, ListedLb, MemberInfo, MemberRecord, Queue, Report, Role, StandbyLag, Trouble,
     WatchCounts, WrittenToDisk,
 };
 use super::ids::{ClusterId, FolderId, ServerId};
@@ -53,6 +54,9 @@ pub struct Status {
     /// The load balancers that run or are missed, as the leader lists them.
     #[serde(default)]
     pub load_balancers: Vec<ListedLb>,
+    /// The counters of all load balancers except [`Status::lb`], as the servers pass them on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_lb_ports: Vec<LbPort>,
     /// The servers by name. If several have the same name, the live one keeps it, and the others are
     /// `NAME#ID`, as operators name them in orders.
     pub servers: BTreeMap<String, Server>,
@@ -358,6 +362,7 @@ impl Status {
             at_ms: unix_ms(),
             lb: None,
             load_balancers: load_balancers(reports),
+            other_lb_ports: lb_ports(&heard, None),
             servers: servers(&heard, members, reports.iter().find(leads)),
         }
     }
@@ -412,6 +417,17 @@ pub fn newest_settings(heard: &[Heard<'_>]) -> SettingsReport {
         (report.settings.version, is_member, state.is_live(), report.role == Role::Leader)
     });
     newest.map(|heard| heard.report.settings.clone()).unwrap_or_default()
+}
+
+/// The newest counters of each load balancer that a live server has reported, except those of the
+/// process `except`.
+pub fn lb_ports(heard: &[Heard<'_>], except: Option<u64>) -> Vec<LbPort> {
+    let live = heard.iter().filter(|heard| heard.state.is_live());
+    let mut ports = Vec::from_iter(live.flat_map(|heard| &heard.report.lb_ports).copied());
+    ports.retain(|port| Some(port.process) != except);
+    ports.sort_by_key(|port| (port.process, Reverse(port.uptime_ms)));
+    ports.dedup_by_key(|port| port.process);
+    ports
 }
 
 /// Lists the servers that have reported, and the `members` that have not, by name. `leader` is the

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster::control::{CertificateGap, LbList, LbReport, LbState, ListedLb, ToServer};
+use cluster::control::{CertificateGap, LbList, LbPort, LbReport, LbState, ListedLb, ToServer};
 use model::limits::{LB_SILENT_AFTER, REPORT_INTERVAL};
 use model::settings::CLUSTER_CLIENTS;
 use protocol::resp::Shard;
@@ -35,6 +35,8 @@ pub(super) struct Standing {
     /// Whether its client port can honour the settings.
     is_open: bool,
     certificate: Option<CertificateGap>,
+    /// The latest counters of the client port, for the reports to the servers.
+    port: Option<LbPort>,
     list: LbList,
     /// The leader that it has reached last keeps the list. Those of earlier releases do not.
     pub(super) is_list_kept: bool,
@@ -65,6 +67,16 @@ impl Balancer {
     pub fn handle_port(&mut self, is_open: bool, certificate: Option<CertificateGap>) {
         self.standing.is_open = is_open;
         self.standing.certificate = certificate;
+    }
+
+    /// Stores the counters of the client port. The servers get them with the next regular report.
+    pub fn handle_counters(&mut self, port: LbPort) {
+        self.standing.port = Some(port);
+    }
+
+    /// The id under which the servers pass on this load balancer's counters.
+    pub fn process(&self) -> Option<u64> {
+        self.standing.port.map(|port| port.process)
     }
 
     fn serves_cluster_clients(&self) -> bool {
@@ -191,8 +203,8 @@ impl Balancer {
             for link in links {
                 let needs_relay = Some(link) == to_leader;
                 let (own, list) = (self.own_listing(), self.standing.list.clone());
-                let report =
-                    Box::new(LbReport { own, list, gone: self.standing.gone, needs_relay });
+                let Standing { gone, port, .. } = self.standing;
+                let report = Box::new(LbReport { own, list, gone, needs_relay, port });
                 self.send(link, ToServer::LbReport { report });
             }
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use base::os::sync::locked;
 use base::os::time::unix_ms;
-use cluster::control::{OrderOutcome, Save};
+use cluster::control::{LbPort, OrderOutcome, Save};
 use cluster::status::Routing;
 use cluster::status::{Status, json_statistics};
 use frontend::stats::{Stats, resets};
@@ -148,6 +148,17 @@ impl ClientPort {
     /// Whether it can honour the cluster's settings, and so serves clients.
     pub(crate) fn is_open(&self) -> bool {
         self.counters.closed_because().is_none()
+    }
+
+    /// Reads the port's counters, labeled with the id of this `process`.
+    pub(crate) fn read_counters(&self, process: u64) -> LbPort {
+        LbPort {
+            process,
+            uptime_ms: self.now().as_millis() as u64,
+            connections: self.counters.current_connections(),
+            request_times: self.counters.request_times().durations(),
+            errors: self.counters.errors(),
+        }
     }
 
     /// Answers `SYNC` from a follower if it can, as `store backup` does.

@@ -174,6 +174,7 @@ async fn serve(
         sentinel,
         master_watch: None,
         state: LbState::Live,
+        process,
         balancer,
         port,
         reach,
@@ -207,6 +208,8 @@ struct EventLoop {
     /// Watches the master load balancer. Used only without a sentinel, which has its own watch.
     master_watch: Option<MasterWatch>,
     state: LbState,
+    /// The random id of this process, as in its hello.
+    process: u64,
     balancer: Arc<Mutex<Balancer>>,
     port: Arc<ClientPort>,
     reach: ReachWatch,
@@ -366,6 +369,7 @@ impl EventLoop {
         let is_open = self.port.is_open();
         let gap = self.access.certificate_gap(balancer.settings().client.ip());
         balancer.handle_port(is_open, gap);
+        balancer.handle_counters(self.port.read_counters(self.process));
         balancer.handle_state(self.state, self.sentinel.is_some() && is_open);
         balancer.handle_input(self.started.elapsed(), input);
         let outputs: Vec<_> = std::iter::from_fn(|| balancer.poll_output()).collect();

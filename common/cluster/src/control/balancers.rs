@@ -5,6 +5,7 @@
 
 use std::net::SocketAddr;
 
+use base::telemetry::histogram::Durations;
 use serde::{Deserialize, Serialize};
 
 /// The load balancers that run or are missed, and the one that sentinels name.
@@ -82,6 +83,24 @@ pub struct LbReport {
     pub gone: Option<SocketAddr>,
     /// Whether the receiver should pass this on, because the sender cannot reach the leader.
     pub needs_relay: bool,
+    /// The counters of the sender's client port. Releases before format 8 send none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port: Option<LbPort>,
+}
+
+/// The counters of a load balancer's client port.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct LbPort {
+    /// The random id of the load balancer's process. The counters start at zero in each process.
+    pub process: u64,
+    /// The age of that process when it read the counters, in milliseconds.
+    pub uptime_ms: u64,
+    /// The number of open client connections.
+    pub connections: u64,
+    /// A histogram of the durations of all requests.
+    pub request_times: Durations,
+    /// The number of requests that failed with a server error.
+    pub errors: u64,
 }
 
 impl LbList {

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::ids::{ClusterId, FolderId, ServerId};
 use super::rivals::Claim;
 
-pub use balancers::{CertificateGap, LbList, LbReport, LbState, ListedLb};
+pub use balancers::{CertificateGap, LbList, LbPort, LbReport, LbState, ListedLb};
 pub use peer::ToPeer;
 pub use report::{
     Backups, Cause, DriverCounts, HandOver, Queue, Report, SentinelInfo, Shipped, StandbyLag,

@@ -10,7 +10,7 @@ use model::settings::{ClusterSettings, PUBLIC_QUEUES, SettingsReport};
 use model::transaction::{Backlog, Measured};
 use serde::{Deserialize, Serialize};
 
-use super::{Incarnation, LbList, MemberInfo, MemberRecord, Role, Trouble};
+use super::{Incarnation, LbList, LbPort, MemberInfo, MemberRecord, Role, Trouble};
 use crate::ids::{ClusterId, ServerId};
 
 /// A server's own view of itself and its cluster.
@@ -131,6 +131,9 @@ pub struct Report {
     /// The newest list of load balancers that it has seen. `None` if it, or its leader, keeps none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lb_list: Option<LbList>,
+    /// The latest counters of each load balancer that reports to this server.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lb_ports: Vec<LbPort>,
     /// If it leads: the lag of each standby that has answered it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub standbys: Vec<(ServerId, StandbyLag)>,
@@ -284,6 +287,7 @@ impl Report {
             unlinked: Vec::new(),
             sentinels: Vec::new(),
             lb_list: None,
+            lb_ports: Vec::new(),
             standbys: Vec::new(),
             info,
             member: None,

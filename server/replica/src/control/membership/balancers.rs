@@ -19,13 +19,17 @@ use model::limits::LB_SILENT_AFTER;
 use model::version::LB_LIST;
 use raft::Term;
 
+use super::lb_ports::LbPorts;
 use crate::control::network::tell_peer;
 use crate::control::{Links, LoadBalancers};
 use crate::requests::{Driver, Now};
 
 /// A server's role in keeping the list of load balancers.
 #[derive(Default, Debug)]
-pub(crate) struct Balancers(ListKeeper);
+pub(crate) struct Balancers {
+    keeper: ListKeeper,
+    ports: LbPorts,
+}
 
 impl Balancers {
     /// Handles a load balancer's report, sent directly or relayed by a follower.
@@ -36,14 +40,17 @@ impl Balancers {
         driver: &mut Driver,
         devices: &mut (impl Links + LoadBalancers),
     ) {
-        let is_newer = self.0.list.merge(&report.list);
-        let mut has_changed = self.0.handle_report(now.mono(), leads(driver), &report.own);
+        if let Some(port) = report.port {
+            self.ports.record(now.mono(), port);
+        }
+        let is_newer = self.keeper.list.merge(&report.list);
+        let mut has_changed = self.keeper.handle_report(now.mono(), leads(driver), &report.own);
         if let Some((term, client)) = leads(driver).zip(report.gone) {
-            has_changed |= self.0.handle_gone(now.mono(), term, client);
+            has_changed |= self.keeper.handle_gone(now.mono(), term, client);
         }
         if is_newer || has_changed {
             self.publish(driver, devices);
-        } else if report.list.version < self.0.list.version {
+        } else if report.list.version < self.keeper.list.version {
             // The follower that relays for this load balancer may have missed a change.
             self.tell_followers(driver, devices);
         }
@@ -62,7 +69,7 @@ impl Balancers {
         driver: &mut Driver,
         devices: &mut (impl Links + LoadBalancers),
     ) {
-        if self.0.list.merge(list) {
+        if self.keeper.list.merge(list) {
             self.publish(driver, devices);
         }
     }
@@ -74,8 +81,9 @@ impl Balancers {
         driver: &mut Driver,
         devices: &mut (impl Links + LoadBalancers),
     ) {
-        self.0.standby_hosts = standby_hosts(driver);
-        let has_changed = self.0.handle_tick(now.mono(), leads(driver));
+        driver.published_mut().lb_ports = self.ports.current(now.mono()).collect();
+        self.keeper.standby_hosts = standby_hosts(driver);
+        let has_changed = self.keeper.handle_tick(now.mono(), leads(driver));
         if has_changed || is_kept(driver) != driver.published_mut().lb_list.is_some() {
             self.publish(driver, devices);
         }
@@ -91,11 +99,11 @@ impl Balancers {
         let Some(term) = leads(driver) else {
             return OrderOutcome::Pending(format!("{} does not lead", driver.process().info.name));
         };
-        if self.0.remove(term, name) {
+        if self.keeper.remove(term, name) {
             self.publish(driver, devices);
             return OrderOutcome::Done(format!("{name} is removed"));
         }
-        let all = &self.0.list.balancers;
+        let all = &self.keeper.list.balancers;
         match all.iter().find(|lb| lb.name == name).map(|lb| lb.state) {
             Some(LbState::Live) => OrderOutcome::Refused(format!(
                 "{name} runs: `store stop {name}` on its host stops it, and that is enough"
@@ -106,14 +114,14 @@ impl Balancers {
     }
 
     fn publish(&self, driver: &mut Driver, devices: &mut (impl Links + LoadBalancers)) {
-        driver.published_mut().lb_list = is_kept(driver).then(|| self.0.list.clone());
+        driver.published_mut().lb_list = is_kept(driver).then(|| self.keeper.list.clone());
         devices.report(driver);
         self.tell_followers(driver, devices);
     }
 
     fn tell_followers(&self, driver: &Driver, devices: &mut impl Links) {
-        if driver.node().is_leader() && !self.0.list.balancers.is_empty() {
-            let message = ToPeer::LbList { list: self.0.list.clone() };
+        if driver.node().is_leader() && !self.keeper.list.balancers.is_empty() {
+            let message = ToPeer::LbList { list: self.keeper.list.clone() };
             let members = driver.node().membership().members.keys();
             for peer in members.filter(|peer| driver.local.shares_lb_list(**peer)) {
                 tell_peer(*peer, &message, devices);

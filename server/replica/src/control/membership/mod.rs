@@ -12,6 +12,7 @@
 pub(super) mod balancers;
 pub mod gate;
 mod incarnations;
+mod lb_ports;
 mod operator;
 pub(super) mod replacement;
 pub(super) mod standbys;

@@ -111,6 +111,7 @@ pub(crate) fn make_report(local: &LocalState, backlog: Backlog, uptime_secs: u64
         unlinked: published.unlinked.clone(),
         sentinels: Vec::new(),
         lb_list: published.lb_list.clone(),
+        lb_ports: published.lb_ports.clone(),
         standbys: published.standbys.clone(),
     }
 }

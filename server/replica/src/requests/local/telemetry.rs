@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use base::telemetry::counts::{Counted, Counts};
-use cluster::control::{Backups, LbList, MemberInfo, StandbyLag};
+use cluster::control::{Backups, LbList, LbPort, MemberInfo, StandbyLag};
 use cluster::ids::{ClusterId, ServerId};
 use frontend::Counters;
 use model::commands::draft::{Baseline, Saves};
@@ -43,6 +43,8 @@ pub struct Published {
     pub backups: Option<Backups>,
     /// The list of load balancers, if one is kept.
     pub lb_list: Option<LbList>,
+    /// The latest counters of each load balancer.
+    pub lb_ports: Vec<LbPort>,
     /// If this server leads: the lag of each standby that has answered.
     pub standbys: Vec<(ServerId, StandbyLag)>,
     /// The voters that this server has had no link to for some seconds.
