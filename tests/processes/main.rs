@@ -32,6 +32,7 @@ mod manual;
 mod memory_only;
 mod monitoring;
 mod point_in_time;
+mod pre_stop;
 mod printed_collections;
 mod protocol;
 mod reads;

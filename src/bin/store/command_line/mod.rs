@@ -120,6 +120,9 @@ pub(crate) enum Command {
     /// The image's health check: fail if the container's `up --foreground` does not serve
     #[command(hide = true)]
     Healthcheck,
+    /// The preStop hook for Kubernetes: wait until the cluster can do without this pod
+    #[command(hide = true)]
+    PreStop(PreStopArgs),
 }
 
 /// A command, with all that its flags, variables and files say.

@@ -233,6 +233,23 @@ pub(crate) struct StopArgs {
     pub(crate) data_dir: DataDirArgs,
 }
 
+/// `store pre-stop`.
+#[derive(Args, Debug)]
+pub(crate) struct PreStopArgs {
+    /// Minimum time to run, so that the pod can leave its services
+    #[arg(long, default_value = "0s", value_parser = client::values::duration, value_name = "TIME")]
+    pub(crate) delay: Duration,
+    /// Exit with status 1 if the cluster still needs the pod after this time
+    #[arg(long, default_value = "24h", value_parser = client::values::duration, value_name = "TIME")]
+    pub(crate) wait: Duration,
+    /// TCP port at which the hooks of all pods find each other
+    #[arg(long, default_value_t = 7081)]
+    pub(crate) port: u16,
+    /// The data directory of the pod's nodes.
+    #[command(flatten)]
+    pub(crate) data_dir: DataDirArgs,
+}
+
 /// `store down`.
 #[derive(Args, Debug)]
 pub(crate) struct DownArgs {

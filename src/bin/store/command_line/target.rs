@@ -36,6 +36,7 @@ impl Command {
         match self {
             Command::Stop(args) => Some(&mut args.data_dir),
             Command::Down(args) => Some(&mut args.data_dir),
+            Command::PreStop(args) => Some(&mut args.data_dir),
             Command::Restore(args) => Some(&mut args.data_dir),
             Command::Log(args) => Some(&mut args.data_dir),
             Command::Keystore(args) => Some(&mut args.data_dir),

@@ -13,6 +13,7 @@ mod healthcheck;
 mod log_and_keystore;
 mod manual;
 mod migrate;
+mod pre_stop;
 mod rebalance;
 mod recover;
 mod removelb;
@@ -41,6 +42,7 @@ pub(crate) fn dispatch(command: Command, host: HostConfig) -> CommandResult {
     match command {
         Command::Up(args) => up::run(&args, host),
         Command::Healthcheck => healthcheck::run(),
+        Command::PreStop(args) => pre_stop::run(&args),
         Command::Addlb(_) => addlb::run(&host.options),
         Command::Addsrv(args) => addsrv::run(&args, &host.options),
         Command::Run(args) => run::run(&args, &host.options),
