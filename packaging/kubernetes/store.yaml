@@ -58,7 +58,8 @@ spec:
     spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 20
+      # A day for the preStop hook, and 20 seconds to stop.
+      terminationGracePeriodSeconds: 86420
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -92,10 +93,11 @@ spec:
             - {name: clients, containerPort: 5002}
             - {name: servers, containerPort: 5001, protocol: UDP}
             - {name: http, containerPort: 5080}
-          livenessProbe: {httpGet: {path: /health, port: http}}
+          livenessProbe: {httpGet: {path: /health, port: http}, terminationGracePeriodSeconds: 20}
           readinessProbe: {httpGet: {path: /ready, port: http}, periodSeconds: 2}
-          # New connections stop coming before the process ends.
-          lifecycle: {preStop: {sleep: {seconds: 5}}}
+          # A deleted pod keeps running until another load balancer is ready, and until new
+          # connections go there. With a single load balancer, set --wait=0s.
+          lifecycle: {preStop: {exec: {command: [store, pre-stop, --delay=5s, --wait=24h]}}}
           # A quarter of the limit is for slow clients, and the rest for a value of 512 MiB on its way.
           resources: {requests: {cpu: 250m, memory: 128Mi}, limits: {memory: 2Gi}}
           securityContext:
@@ -127,8 +129,8 @@ spec:
     spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
-      # SIGTERM makes a leader hand over and then end, within five seconds. So there is no preStop.
-      terminationGracePeriodSeconds: 15
+      # A day for the preStop hook. Then SIGTERM makes a leader hand over and end, within five seconds.
+      terminationGracePeriodSeconds: 86415
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -170,6 +172,9 @@ spec:
             - {name: http, containerPort: 7080}
           # Without a livenessProbe: a removed server answers nothing, and must not be restarted.
           readinessProbe: {httpGet: {path: /ready, port: http}, periodSeconds: 2, timeoutSeconds: 2}
+          # An update deletes a pod even while a lower-numbered one is down. The deleted pod keeps
+          # running until the other servers are a majority without it.
+          lifecycle: {preStop: {exec: {command: [store, pre-stop, --wait=24h]}}}
           # 1.25 times the memory limit of the items, and 512 MiB: see docs/reference/sizing.md.
           # The limit adds room for slow clients, and for a large value on its way.
           resources: {requests: {cpu: 500m, memory: 1Gi}, limits: {memory: 3Gi}}

@@ -152,6 +152,9 @@ readinessProbe: {periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 5}
 # How long a pod goes on serving after it has left the service.
 preStopSeconds: 5
 terminationGracePeriodSeconds: 30
+# How long a deleted pod keeps running while the cluster would have no majority without it, as in an
+# upgrade during which another pod is down. It is added to the grace period. 0 turns the protection off.
+majorityWaitSeconds: 86400
 
 podSecurityContext:
   enabled: true

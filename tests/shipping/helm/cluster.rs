@@ -18,8 +18,8 @@ use super::{CHART, PLAY};
 use crate::api_server::{self, ApiServer};
 use crate::kubernetes::commands;
 
-const CONTROLLERS: &str =
-    "statefulset,endpointslice,disruption,garbagecollector,persistentvolume-binder,pvc-protection";
+const CONTROLLERS: &str = "statefulset,endpointslice,disruption,garbagecollector,serviceaccount,\
+                           persistentvolume-binder,pvc-protection";
 
 /// `kubectl exec POD -- COMMAND` would need a real kubelet.
 const SHELL: &str = r#"

@@ -153,17 +153,29 @@ impl Sandbox<'_> {
                     word.replace(&format!("$({name})"), value)
                 })
             });
-        let file = |extension| self.dir.join(self.name()).with_extension(extension);
-        let log = File::options().create(true).append(true).open(file("log")).unwrap();
         let mut command = Command::new("env");
         command.args(self.network.prefix()).args(["unshare", "--mount", "sh", "-ec", &script]);
         command.arg(store_program()).args(entry_point).args(words).current_dir(self.root());
-        command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
-        let started = Container(Running::start(&mut command));
+        let started = Container(self.spawn(&mut command));
         let enter =
             format!("exec nsenter -t $(cat {}) -p -n -m -r -w {as_user}", started.pid_file());
-        fs::write(file("exec"), enter).unwrap();
+        fs::write(self.file("exec"), enter).unwrap();
         started
+    }
+
+    /// Starts a command in the running container, as a hook or `kubectl exec` does.
+    pub(super) fn exec(&self, arguments: &[Value]) -> Running {
+        self.spawn(Command::new("sh").arg(self.file("exec")).args(arguments.iter().map(text)))
+    }
+
+    /// Starts a process whose output goes to the pod's log.
+    fn spawn(&self, command: &mut Command) -> Running {
+        let log = File::options().create(true).append(true).open(self.file("log")).unwrap();
+        Running::start(command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log))
+    }
+
+    fn file(&self, extension: &str) -> PathBuf {
+        self.dir.join(self.name()).with_extension(extension)
     }
 }
 

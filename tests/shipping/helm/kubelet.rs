@@ -25,6 +25,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(300);
 /// As with a cache, the names of other pods follow a change only after this time.
 const DNS_LAG: Duration = Duration::from_secs(2);
 
+/// The time that a container gets after SIGTERM, unless its grace period ends earlier.
+const MAX_STOP_TIME: Duration = Duration::from_secs(28);
+
 /// The pods' network.
 #[derive(Clone, Copy)]
 pub(super) struct Subnet {
@@ -107,20 +110,36 @@ impl Kubelet {
             }
             assert_eq!(container.ended(), None, "{path} has ended by itself");
             publish_names(&sandbox, &mut names);
-            let has_started = startup.verdict == Some(true);
-            let vital = if has_started { &mut liveness } else { &mut startup };
-            assert_ne!(vital.look(), Some(false), "{path} fails {}", vital.spec);
-            let is_ready = has_started && readiness.look() == Some(true);
+            let has_started = startup.as_ref().is_none_or(|probe| probe.verdict == Some(true));
+            if let Some(vital) = if has_started { &mut liveness } else { &mut startup } {
+                assert_ne!(vital.look(), Some(false), "{path} fails {}", vital.spec);
+            }
+            let is_ready = has_started && readiness.as_mut().unwrap().look() == Some(true);
             if reported.replace(is_ready) != Some(is_ready) {
                 report(&sandbox, is_ready);
             }
         };
         // `kubectl delete --force` stands for a crash.
         if !grace.is_zero() {
-            let hook = seconds(&spec["lifecycle"]["preStop"]["sleep"]["seconds"]);
-            sleep(hook);
+            let began = Instant::now();
+            let hook = &spec["lifecycle"]["preStop"];
+            if let Some(command) = hook["exec"]["command"].as_array() {
+                let mut running = sandbox.exec(command);
+                while running.try_wait().unwrap().is_none() {
+                    if !self.goes_on() {
+                        return;
+                    }
+                    publish_names(&sandbox, &mut names);
+                }
+                // If the container exits during the hook, the kernel kills the hook.
+                let status = running.end();
+                assert!(!matches!(status.code(), Some(1..128)), "the hook of {path}: {status}");
+            } else if let Some(time) = hook["sleep"].get("seconds") {
+                sleep(seconds(time));
+            }
             container.signal(Signal::SIGTERM);
-            assert_success(&mut container, grace - hook);
+            // Most of a long grace period is meant for the hook.
+            assert_success(&mut container, (grace - began.elapsed()).min(MAX_STOP_TIME));
         }
         drop(container);
         self.addresses.lock().unwrap().push_back(ip);
@@ -171,11 +190,27 @@ fn publish_names(sandbox: &Sandbox<'_>, history: &mut VecDeque<(Instant, String)
     let service = text(&sandbox.pod["spec"]["subdomain"]);
     let line = |ip, pod: &str| format!("{ip} {pod}.{service}.default.svc.cluster.local\n");
     let others = sandbox.api.endpoints(service).into_iter().filter(|it| it.pod != sandbox.name());
+    let mut lines: String = others.map(|it| line(it.ip, &it.pod)).collect();
+    let mut own = line(sandbox.ip, sandbox.name());
+    // Each load balancer of the plain manifests has a service of its own. There is no kube-proxy, so
+    // the name of that service leads straight to the pod. Without a pod, it must still resolve.
+    if sandbox.pod["metadata"]["labels"].get("app").is_some() {
+        for (number, lb) in ["store-lb-0", "store-lb-1"].into_iter().enumerate() {
+            let service = format!("{lb}-servers");
+            let unused = format!("{}20{number}", IPV4.prefix);
+            let ip = sandbox.api.endpoints(&service).first().map_or(unused, |it| it.ip.to_string());
+            if lb == sandbox.name() {
+                own += &format!("{} {service}\n", sandbox.ip);
+            } else {
+                lines += &format!("{ip} {service}\n");
+            }
+        }
+    }
     history.retain(|(at, _)| at.elapsed() < DNS_LAG);
-    history.push_back((Instant::now(), others.map(|it| line(it.ip, &it.pod)).collect()));
+    history.push_back((Instant::now(), lines));
     let etc = sandbox.root().join("etc");
     fs::create_dir_all(&etc).unwrap();
-    fs::write(etc.join("hosts.new"), line(sandbox.ip, sandbox.name()) + &history[0].1).unwrap();
+    fs::write(etc.join("hosts.new"), own + &history[0].1).unwrap();
     fs::rename(etc.join("hosts.new"), etc.join("hosts")).unwrap();
 }
 
@@ -189,13 +224,13 @@ struct Probe<'a> {
 }
 
 impl<'a> Probe<'a> {
-    fn of(container: &'a Value, name: &str, ip: IpAddr) -> Self {
-        let spec = &container[name];
+    fn of(container: &'a Value, name: &str, ip: IpAddr) -> Option<Self> {
+        let spec = container.get(name)?;
         let port =
             list(&container["ports"]).iter().find(|it| it["name"] == spec["httpGet"]["port"]);
         let port = port.expect(name)["containerPort"].as_u64().unwrap().try_into().unwrap();
         let address = SocketAddr::new(ip, port);
-        Probe { spec, address, due: Instant::now(), failures: 0, verdict: None }
+        Some(Probe { spec, address, due: Instant::now(), failures: 0, verdict: None })
     }
 
     /// Probes if its period is over, and returns the verdict.

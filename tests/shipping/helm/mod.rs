@@ -1,5 +1,5 @@
 //! The chart in `packaging/helm/store`. Here are the tests that need only Helm. Those in `objects`
-//! give it to an API server. Those in `play` install it, and run its pods.
+//! give it to an API server. Those in `play` and `rolling_updates` install it, and run its pods.
 
 mod api;
 mod cluster;
@@ -7,6 +7,8 @@ mod container;
 mod kubelet;
 mod objects;
 mod play;
+mod released_values;
+mod rolling_updates;
 
 use support::process::{Finished, run};
 use support::{has, root};
@@ -46,6 +48,23 @@ fn the_global_values_of_a_parent_chart_apply() {
         ("redis.password=all,auth.password=own,global.other=1", r#"redis-password: "YWxs""#),
     ] {
         helm(&format!("template --set global.{values}")).expect(0).says(rendered);
+    }
+}
+
+#[test]
+fn only_several_hosts_with_a_recent_image_wait_for_the_majority() {
+    if !has(&["helm"], PLAY) {
+        return;
+    }
+    for (values, hook, grace) in [
+        ("replicaCount=3", "pre-stop, --delay=5s, --wait=86400s]", 86430),
+        ("image.tag=1.0.1,majorityWaitSeconds=2000000", "--wait=2000000s]", 2_000_030),
+        ("image.tag=1.0.0", "sleep: {seconds: 5}", 30),
+        ("image.tag=0.6.0", "sleep: {seconds: 5}", 30),
+        ("architecture=standalone", "sleep: {seconds: 5}", 30),
+    ] {
+        let grace = format!("\n      terminationGracePeriodSeconds: {grace}\n");
+        helm(&format!("template --set {values}")).expect(0).says(hook).says(&grace);
     }
 }
 

@@ -24,7 +24,7 @@ fn log_in(address: SocketAddr, password: &str) -> Redis {
 }
 
 /// Asserts a reply at each pod of the service.
-fn expect_everywhere(cluster: &Cluster, line: &str, reply: &str) {
+pub(super) fn expect_everywhere(cluster: &Cluster, line: &str, reply: &str) {
     let password = cluster.password();
     let pods = cluster.api.endpoints("store");
     assert!(!pods.is_empty());
@@ -35,7 +35,7 @@ fn expect_everywhere(cluster: &Cluster, line: &str, reply: &str) {
 
 /// Counts through the service during `work`, with a connection for each step. No step may fail, get
 /// lost or run twice.
-fn while_counting(cluster: &Cluster, work: impl FnOnce()) {
+pub(super) fn while_counting(cluster: &Cluster, work: impl FnOnce()) {
     let password = cluster.password();
     expect_everywhere(cluster, "SET count 0", "+OK");
     let ends = AtomicBool::new(false);

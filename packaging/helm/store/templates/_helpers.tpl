@@ -1,3 +1,24 @@
+{{/*
+Adds the values that `helm upgrade --reuse-values` leaves out: see added-values.yaml. It changes
+.Values in place and renders nothing. Each template must begin with it.
+*/}}
+{{- define "store.addDefaults" -}}
+{{- include "store.addMissing" (list .Values (.Files.Get "added-values.yaml" | fromYaml)) }}
+{{- end }}
+
+{{/* Takes a list of values and their defaults. Helm's `merge` would also replace false and 0. */}}
+{{- define "store.addMissing" -}}
+{{- $values := first . }}
+{{- range $name, $default := last . }}
+{{- $value := index $values $name }}
+{{- if kindIs "invalid" $value }}
+{{- $_ := set $values $name $default }}
+{{- else if kindIs "map" $default }}
+{{- include "store.addMissing" (list $value $default) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{- define "store.name" -}}
 {{ .Values.nameOverride | default .Chart.Name }}
 {{- end }}
@@ -11,6 +32,15 @@
 
 {{- define "store.hosts" -}}
 {{ eq .Values.architecture "standalone" | ternary 1 .Values.replicaCount }}
+{{- end }}
+
+{{/*
+How long a deleted pod may wait for the majority, in seconds. It is 0 for a single host, and for an
+image of release 1.0.0 or earlier, which lacks `store pre-stop`.
+*/}}
+{{- define "store.majorityWait" -}}
+{{- $isOldImage := regexMatch `^v?(0\.\d+\.\d+|1\.0\.0)$` (.Values.image.tag | default "") }}
+{{- or $isOldImage (eq (include "store.hosts" .) "1") | ternary 0 (int .Values.majorityWaitSeconds) }}
 {{- end }}
 
 {{/* What follows a service's name in DNS. */}}
@@ -57,6 +87,13 @@ metadata:
 
 {{- define "store.passwordKey" -}}
 {{ empty .Values.auth.existingSecret | ternary "redis-password" .Values.auth.existingSecretPasswordKey }}
+{{- end }}
+
+{{/* Takes a pod from `lookup`. Renders "true" if the pod is ready, and otherwise nothing. */}}
+{{- define "store.isReady" -}}
+{{- range dig "status" "conditions" list . }}
+{{- if and (eq .type "Ready") (eq .status "True") }}true{{ end }}
+{{- end }}
 {{- end }}
 
 {{/* A network policy's peer. Takes `ingressNSMatchLabels` and `ingressNSPodMatchLabels`. */}}

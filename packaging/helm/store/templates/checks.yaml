@@ -1,3 +1,4 @@
+{{- include "store.addDefaults" . -}}
 {{- /* Refuses what the schema cannot see or explain. It renders nothing. */}}
 {{- $name := include "store.fullname" . }}
 {{- $hosts := include "store.hosts" . | int }}
@@ -53,14 +54,32 @@ and no other one is, those that stay are a majority by themselves.
 {{- if lt $hosts $before }}
 {{- range $number := until $before }}
 {{- $pod := printf "%s-%d" $name $number }}
-{{- $isReady := false }}
-{{- range lookup "v1" "Pod" $.Release.Namespace $pod | dig "status" "conditions" list }}
-{{- $isReady = or $isReady (and (eq .type "Ready") (eq .status "True")) }}
-{{- end }}
+{{- $isReady := lookup "v1" "Pod" $.Release.Namespace $pod | include "store.isReady" }}
 {{- if and $isReady (ge $number $hosts) }}
 {{- fail (printf "%s still votes, so shrinking could lose the majority: run `store removesrv srv-%s` in %s-0, and wait until %s is not ready. See \"Shrinking\" on the manual's page \"Kubernetes\"" $pod $pod $name $pod) }}
 {{- else if and (not $isReady) (lt $number $hosts) }}
 {{- fail (printf "%s is not ready, so shrinking could lose the majority: `store status` in that pod says what it needs" $pod) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /*
+Pods of release 1.0.0 or earlier lack the preStop hook that waits for the majority. Kubernetes deletes
+a pod once those with higher numbers are ready, so only those with lower numbers can be down then.
+*/}}
+{{- if and .Values.majorityWaitSeconds (gt $hosts 1) }}
+{{- $down := list }}
+{{- range $number := min $hosts $before | int | until }}
+{{- $podName := printf "%s-%d" $name $number }}
+{{- $pod := lookup "v1" "Pod" $.Release.Namespace $podName }}
+{{- if or (not (include "store.isReady" $pod)) (dig "metadata" "deletionTimestamp" "" $pod) }}
+{{- $down = append $down $podName }}
+{{- else if ge (len $down) (div $hosts 2) }}
+{{- range $pod.spec.containers }}
+{{- if and (eq .name "store") (not (dig "lifecycle" "preStop" "exec" "" .)) }}
+{{- fail (printf "%s is not ready, so replacing %s would stop the majority. Upgrade once all pods are ready. If the upgrade itself is the repair, accept an outage with --set majorityWaitSeconds=0, and restore that value afterwards" (first $down) $podName) }}
+{{- end }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- end }}

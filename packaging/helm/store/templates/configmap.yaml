@@ -1,3 +1,4 @@
+{{- include "store.addDefaults" . -}}
 apiVersion: v1
 kind: ConfigMap
 {{ include "store.metadata" (dict "root" . "suffix" "-configuration") }}

@@ -1,3 +1,4 @@
+{{- include "store.addDefaults" . -}}
 {{- if .Values.metrics.enabled }}
 {{- $component := dict "app.kubernetes.io/component" "metrics" }}
 apiVersion: v1

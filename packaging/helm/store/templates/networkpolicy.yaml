@@ -1,3 +1,4 @@
+{{- include "store.addDefaults" . -}}
 {{- with .Values.networkPolicy }}
 {{- if .enabled }}
 {{- $hosts := dict "matchLabels" (include "store.selector" $ | fromYaml) | toJson }}

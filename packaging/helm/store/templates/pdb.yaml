@@ -1,3 +1,4 @@
+{{- include "store.addDefaults" . -}}
 {{- if and .Values.pdb.create (gt (include "store.hosts" . | int) 1) }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget

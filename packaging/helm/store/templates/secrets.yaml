@@ -1,3 +1,4 @@
+{{- include "store.addDefaults" . -}}
 {{- /*
 Like the volumes, both secrets survive `helm uninstall`.
 

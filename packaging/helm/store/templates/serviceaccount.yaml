@@ -1,3 +1,4 @@
+{{- include "store.addDefaults" . -}}
 {{- with .Values.serviceAccount }}
 {{- if .create }}
 apiVersion: v1

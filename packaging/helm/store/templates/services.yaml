@@ -1,3 +1,4 @@
+{{- include "store.addDefaults" . -}}
 apiVersion: v1
 kind: Service
 {{ include "store.metadata" (dict "root" . "annotations" .Values.service.annotations) }}

@@ -1,5 +1,7 @@
+{{- include "store.addDefaults" . -}}
 {{- $name := include "store.fullname" . }}
 {{- $hosts := include "store.hosts" . | int }}
+{{- $majorityWait := include "store.majorityWait" . | int }}
 {{- $selector := dict "matchLabels" (include "store.selector" . | fromYaml) }}
 {{- /* Hosts read these only at their start, so a change must replace the pods. */}}
 {{- $files := (include (print .Template.BasePath "/configmap.yaml") . | fromYaml).data }}
@@ -13,7 +15,8 @@ kind: StatefulSet
 spec:
   serviceName: {{ $name }}-headless
   replicas: {{ $hosts }}
-  # No host of several is ready by itself. Upgrades still replace one pod at a time.
+  # No host of several is ready by itself, so the pods must start together. With this policy, an
+  # upgrade deletes a pod even while a lower-numbered one is down: see the preStop hook.
   podManagementPolicy: Parallel
   selector: {{- toYaml $selector | nindent 4 }}
   template:
@@ -25,7 +28,7 @@ spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
       serviceAccountName: {{ .Values.serviceAccount.name | default (ternary $name "default" .Values.serviceAccount.create) | quote }}
-      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      terminationGracePeriodSeconds: {{ add .Values.terminationGracePeriodSeconds $majorityWait }}
       {{- if .Values.podSecurityContext.enabled }}
       securityContext: {{- omit .Values.podSecurityContext "enabled" | toYaml | nindent 8 }}
       {{- end }}
@@ -132,6 +135,10 @@ spec:
           {{ $field }}:
             httpGet: {path: /health, port: http}
             {{- omit $probe "enabled" | toYaml | nindent 12 }}
+            {{- if $majorityWait }}
+            # A process that hangs must not get the pod's long grace period.
+            terminationGracePeriodSeconds: {{ int $.Values.terminationGracePeriodSeconds }}
+            {{- end }}
           {{- end }}
           {{- end }}
           # The load balancer is ready once any leader answers. But the next pod may stop only when
@@ -141,7 +148,13 @@ spec:
             {{- toYaml .Values.readinessProbe | nindent 12 }}
           lifecycle:
             preStop:
+              {{- if $majorityWait }}
+              # A deleted pod keeps running until the other pods are a majority without it.
+              exec:
+                command: [store, pre-stop, --delay={{ int .Values.preStopSeconds }}s, --wait={{ $majorityWait }}s]
+              {{- else }}
               sleep: {seconds: {{ .Values.preStopSeconds }}}
+              {{- end }}
       volumes:
         - {name: tmp, emptyDir: {}}
         - name: key
