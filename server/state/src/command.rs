@@ -93,7 +93,7 @@ pub enum Action<'a> {
     /// Only advances the replicated clock, so that items expire even without writes.
     Clock,
     /// Removes items to free memory. The leader has chosen them: see
-    /// `keystore/dataset/eviction.rs`.
+    /// `keystore/dataset/eviction`.
     Evict {
         /// The applied index when the leader chose the keys. An item that a later entry has stored
         /// stays.

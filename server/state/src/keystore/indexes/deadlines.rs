@@ -64,11 +64,28 @@ impl Deadlines {
 
     /// The deadlines from `due` on. `due` itself need not be in the index any more.
     pub(crate) fn starting_at(&self, due: Due) -> impl Iterator<Item = Due> {
+        self.leaves_from(due)
+            .flat_map(|(bound, leaf)| leaf.iter().map(move |packed| unpack(bound, *packed)))
+    }
+
+    /// Like `starting_at(due).nth(n)`, but skips whole leaves without reading them.
+    pub(crate) fn nth_from(&self, due: Due, mut n: usize) -> Option<Due> {
+        for (bound, leaf) in self.leaves_from(due) {
+            match leaf.get(n) {
+                Some(packed) => return Some(unpack(bound, *packed)),
+                None => n -= leaf.len(),
+            }
+        }
+        None
+    }
+
+    /// The leaves with their bounds, without the deadlines before `due`.
+    fn leaves_from(&self, due: Due) -> impl Iterator<Item = (Due, &[Packed])> {
         let first = self.leaves.range(..=due).next_back().map_or(due, |(bound, _)| *bound);
-        self.leaves.range(first..).flat_map(move |(&bound, leaf)| {
+        self.leaves.range(first..).map(move |(&bound, leaf)| {
             let start =
                 if bound < due { leaf.partition_point(|it| unpack(bound, *it) < due) } else { 0 };
-            leaf[start..].iter().map(move |packed| unpack(bound, *packed))
+            (bound, &leaf[start..])
         })
     }
 
@@ -187,6 +204,9 @@ mod tests {
                 let own = twin.iter().copied().filter(|it| it.hash % 2 == key % 2);
                 prop_assert_eq!(half.next_ms(), own.clone().next().map(|it| it.ms));
                 prop_assert!(half.starting_at(due).eq(own.filter(|it| *it >= due)));
+                for n in [0, 1, LEAF_LEN] {
+                    prop_assert_eq!(half.nth_from(due, n), half.starting_at(due).nth(n));
+                }
                 prop_assert!(half.leaves.values().all(|leaf| (1..LEAF_LEN).contains(&leaf.len())));
             }
             let [mut all, other] = halves;

@@ -49,12 +49,18 @@ impl Usage {
         (self != Usage::UNKNOWN).then_some(if idle_s > MOST_IDLE_S { 0 } else { idle_s })
     }
 
+    /// The use count at the time of the last use, which it includes.
+    #[inline]
+    pub(crate) fn uses_at_last_use(self) -> u32 {
+        self.0 >> USES_SHIFT & MOST_USES
+    }
+
     /// The use count, after the halvings up to `now_ms`.
     #[inline]
-    pub(crate) fn uses(self, now_ms: u64) -> u32 {
+    fn uses(self, now_ms: u64) -> u32 {
         let since_halving_s = (self.0 >> SECOND_SHIFT) % HALF_LIFE_S;
         let halvings = (since_halving_s + self.idle_s(now_ms).unwrap_or(0)) / HALF_LIFE_S;
-        (self.0 >> USES_SHIFT & MOST_USES).checked_shr(halvings).unwrap_or(0)
+        self.uses_at_last_use().checked_shr(halvings).unwrap_or(0)
     }
 }
 

@@ -1,9 +1,13 @@
 //! Choosing the items to evict.
 
+use std::ops::Range;
+
 use model::operation::packed_keys;
 use model::response::Items;
 use model::settings::EvictionPolicy;
+use model::transaction::Reply;
 
+use super::fields::run;
 use super::*;
 
 /// A full keystore with `items` items, stored one per second.
@@ -74,13 +78,11 @@ fn a_chosen_item_is_not_chosen_again_and_stays_if_it_is_stored_again() {
 
 /// Stores an item, and evicts what is too much.
 fn store(keystore: &mut Keystore, key: &str, exptime: i64) {
-    let store = Store {
-        verb: StoreVerb::Set,
-        key: key.as_bytes(),
-        flags: 0,
-        exptime,
-        value: &[0; 100][..],
-    };
+    store_value(keystore, key, exptime, &[0; 100]);
+}
+
+fn store_value(keystore: &mut Keystore, key: &str, exptime: i64, value: &[u8]) {
+    let store = Store { verb: StoreVerb::Set, key: key.as_bytes(), flags: 0, exptime, value };
     let clock_ms = keystore.now_ms();
     keystore
         .apply(keystore.applied() + 1, &Command::write(clock_ms, None, Operation::Store(store)));
@@ -93,7 +95,8 @@ fn store(keystore: &mut Keystore, key: &str, exptime: i64) {
 /// A keystore with room for about 10,000 items. It has 300 old ones that were read often and live long, and 300
 /// without a deadline.
 fn cache(policy: EvictionPolicy) -> Keystore {
-    let mut keystore = Keystore::new(KeystoreLimits { memory_bytes: Some(1_600_000), policy });
+    let mut keystore =
+        Keystore::seeded(KeystoreLimits { memory_bytes: Some(1_600_000), policy }, 1);
     keystore.see_time(1_700_000_000_000);
     for number in 0..300 {
         store(&mut keystore, &format!("lasting{number}"), 0);
@@ -108,7 +111,7 @@ fn read_hot(keystore: &Keystore) {
         .for_each(|number| assert!(keystore.look(format!("hot{number}").as_bytes(), true).is_ok()));
 }
 
-fn flood(keystore: &mut Keystore, numbers: std::ops::Range<u64>) {
+fn flood(keystore: &mut Keystore, numbers: Range<u64>) {
     for number in numbers {
         keystore.see_time(keystore.now_ms() + 1);
         store(keystore, &format!("flood{number}"), 1000);
@@ -126,7 +129,8 @@ fn each_policy_keeps_what_its_name_says() {
         flood(&mut keystore, 0..20_000);
         let name = policy.redis_name();
         let (hot, lasting) = match name.split_once('-').unwrap() {
-            ("allkeys", "lfu") => (300..301, 0..30),
+            // Keys that were used once in the same minute are evicted in random order.
+            ("allkeys", "lfu") => (300..301, 50..160),
             ("allkeys", "random") => (60..160, 60..160),
             ("allkeys", _) => (0..30, 0..30),
             (_, "lfu" | "ttl") => (300..301, 300..301),
@@ -170,4 +174,120 @@ fn room_is_counted_for_what_a_set_would_add() {
     assert_eq!([-1, 0, 1].map(|more| keystore.excess_after(more)), [0, 0, 1]);
     keystore.set_limits(KeystoreLimits::default());
     assert_eq!(keystore.excess_after(1 << 40), 0);
+}
+
+/// An empty keystore with space for about `items` values of 100 bytes. The hash seed and the clock
+/// are fixed, so every run evicts the same keys.
+fn empty_cache(policy: EvictionPolicy, items: u64) -> Keystore {
+    let memory_bytes = Some(items * item_bytes(104, true));
+    let limits = KeystoreLimits { memory_bytes, policy };
+    let mut keystore = Keystore::seeded(limits, 1);
+    keystore.see_time(1_800_000_000_000);
+    keystore
+}
+
+/// Reads a key, and stores it after a miss. Takes a millisecond. Returns whether it was a hit.
+fn request(keystore: &mut Keystore, key: u64, exptime: i64) -> bool {
+    keystore.see_time(keystore.now_ms() + 1);
+    let is_hit = keystore.look(key.to_string().as_bytes(), true).is_ok();
+    if !is_hit {
+        store(keystore, &key.to_string(), exptime);
+    }
+    is_hit
+}
+
+/// Requests all `keys` in each round. Returns the percentage of hits in the last round.
+fn cycle(keystore: &mut Keystore, keys: &Range<u64>, rounds: usize, exptime: i64) -> usize {
+    let mut hits = 0;
+    for _ in 0..rounds {
+        hits = keys.clone().filter(|key| request(keystore, *key, exptime)).count();
+    }
+    100 * hits / keys.clone().count()
+}
+
+#[test]
+fn a_full_lfu_cache_admits_new_keys() {
+    for policy in [EvictionPolicy::Lfu, EvictionPolicy::VolatileLfu] {
+        for (items, reads, rounds) in [(2000, 2, 7), (2000, 20, 40), (100, 2, 7)] {
+            let mut keystore = empty_cache(policy, items);
+            for key in 1000..1000 + items {
+                cycle(&mut keystore, &(key..key + 1), 1 + reads, 1000);
+            }
+            let percent = cycle(&mut keystore, &(5000..5000 + items / 4), rounds, 1000);
+            assert!(percent >= 90, "{policy}, {items} items with {reads} reads: {percent}%");
+        }
+    }
+}
+
+#[test]
+fn a_loop_over_more_keys_than_fit_has_hits() {
+    for policy in EvictionPolicy::ALL.into_iter().filter(|policy| policy.evicts()) {
+        let percent = cycle(&mut empty_cache(policy, 1000), &(1000..2150), 5, 1000);
+        assert!(percent >= 25, "{policy}: {percent}%");
+    }
+}
+
+#[test]
+fn volatile_ttl_admits_keys_that_expire_before_all_others() {
+    let mut keystore = empty_cache(EvictionPolicy::VolatileTtl, 2000);
+    cycle(&mut keystore, &(1000..3000), 1, 100_000);
+    let percent = cycle(&mut keystore, &(5000..5300), 7, 1000);
+    assert!(percent >= 90, "{percent}%");
+}
+
+#[test]
+fn large_values_do_not_push_out_keys_in_use() {
+    let mut keystore = empty_cache(EvictionPolicy::Lru, 30_000);
+    let hot = 1000..1020;
+    cycle(&mut keystore, &hot, 1, 0);
+    for number in 0..300 {
+        keystore.see_time(keystore.now_ms() + 1000);
+        assert_eq!(cycle(&mut keystore, &hot, 1, 0), 100, "after {number} large values");
+        store_value(&mut keystore, &format!("large{number}"), 0, &vec![0; 100_000]);
+    }
+}
+
+#[test]
+fn volatile_lru_keeps_keys_in_use_when_few_keys_have_a_ttl() {
+    let mut keystore = empty_cache(EvictionPolicy::VolatileLru, 24_000);
+    (0..25_000).for_each(|number| store(&mut keystore, &format!("p{number}"), 0));
+    // These keys are neighbors in the index of deadlines.
+    let hot = 1000..1500;
+    cycle(&mut keystore, &hot, 1, 1000);
+    for first in (10_000..20_000).step_by(500) {
+        let percent = cycle(&mut keystore, &hot, 1, 1000);
+        assert!(percent >= 98, "{percent}% before key {first}");
+        cycle(&mut keystore, &(first..first + 500), 1, 1000);
+    }
+    assert!((20_000..28_000).contains(&keystore.len()), "{}", keystore.len());
+}
+
+#[test]
+fn volatile_policies_spare_a_hash_unless_the_key_itself_has_a_ttl() {
+    for policy in EvictionPolicy::ALL.into_iter().filter(|policy| policy.is_volatile()) {
+        let mut keystore = empty_cache(policy, 1000);
+        run(&mut keystore, "hset spared x 1; hexpire spared 100 fields 1 x");
+        run(&mut keystore, "hset mortal x 1; hexpire mortal 100 fields 1 x; expire mortal 200");
+        let victims = keystore.choose_victims(1 << 20, b"").unwrap();
+        assert_eq!(evict(&mut keystore, &victims).items, 1, "{policy}");
+        assert_eq!(run(&mut keystore, "exists spared"), Reply::Integer(1), "{policy}");
+        assert_eq!(keystore.choose_victims(1, b""), None, "{policy}");
+        assert!(!keystore.may_find_victims(), "{policy}");
+    }
+}
+
+#[test]
+fn the_last_evictable_key_is_found_among_many_exempt_ones() {
+    let mut keystore = empty_cache(EvictionPolicy::VolatileLru, 100_000);
+    for number in 0..300 {
+        run(&mut keystore, &format!("hset h{number} x 1; hexpire h{number} 100 fields 1 x"));
+    }
+    for round in 0..20 {
+        store(&mut keystore, &format!("key{round}"), 1000);
+        // The first search may skip the key. The second one must not.
+        let victims = (0..2).find_map(|_| keystore.choose_victims(1, b"")).unwrap();
+        assert_eq!(evict(&mut keystore, &victims).items, 1);
+    }
+    assert!((0..2).all(|_| keystore.choose_victims(1, b"").is_none()));
+    assert!(!keystore.may_find_victims());
 }

@@ -5,17 +5,21 @@
 //! other reads. An item stays if it was stored again after the choice.
 //!
 //! **The choice** needs no list in the order of use. Each item has its usage on this server (see
-//! `items/usage.rs`), which a `get` records anyway. The leader examines the next part of the table, which
-//! has [`CHOICE`] times the memory that it needs, and takes the lowest ranks there. It frees some memory
-//! in advance, so that not every store needs an eviction.
+//! `items/usage.rs`), which a `get` records anyway. The leader takes a [`sample`] of the items, orders
+//! it by the policy's [`rank`], and draws the victims from about the lowest quarter. It frees some
+//! memory in advance, so that not every store needs an eviction.
 //!
-//! With a `volatile` policy, only items with a deadline are candidates. If they are rare, the leader finds
-//! them by their deadlines instead. With `volatile-ttl`, it takes exactly the first ones there.
+//! The choice is deliberately about as imprecise as Redis's. With an exact choice, new keys that rank
+//! below all old ones would only ever replace each other, and a loop over slightly more keys than fit
+//! would have no hits at all. `benches/run eviction` compares the hit rates.
 //!
 //! **Chosen items** count as removed at once, so that the next store does not choose the same
 //! memory. If the entry is lost with its leader, [`Eviction::forget_victims`] undoes that.
 //!
 //! **Locks** are never chosen, or two clients could hold one.
+
+mod rank;
+mod sample;
 
 use std::collections::BTreeMap;
 
@@ -25,16 +29,8 @@ use model::settings::{Class, EvictionOrder, EvictionPolicy};
 
 use super::Dataset;
 use super::saved_usages::SavedUsages;
-use crate::keystore::items::{BYTES_PER_SLOT, Due, ItemRef, Keyspace, SHARDS, Share, hash};
-
-/// The choice examines this many times the memory that it frees.
-const CHOICE: u64 = 8;
-
-/// Most items that a choice examines. That takes about a millisecond.
-const MOST_EXAMINED: usize = 16 * 1024;
-
-/// Items with a deadline are rare if less than one of so many has one.
-const RARE: u64 = 8;
+use crate::keystore::items::{BYTES_PER_SLOT, Keyspace, Share};
+use sample::{Candidate, Cursor, Sample};
 
 /// Evicting an item takes about as long as examining this many slots.
 const SLOTS_PER_EVICTED: usize = 8;
@@ -70,13 +66,6 @@ pub(crate) struct Eviction {
     pub(crate) saved_usages: SavedUsages,
 }
 
-/// Where the next choice begins, in the table and among the deadlines.
-#[derive(Clone, Copy, Default)]
-struct Cursor {
-    shard: usize,
-    due: Due,
-}
-
 /// Items that a leader has chosen to evict.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Victims {
@@ -103,106 +92,31 @@ pub struct Evicted {
     pub scripts: u64,
 }
 
-/// An item that may be evicted.
-struct Candidate<'a> {
-    /// The sort key: the rank, then the entry that stored the item. Within an entry, cas tokens have
-    /// the order of the writes.
-    age: (u64, u64, u64),
-    hash: u64,
-    bytes: u64,
-    item: ItemRef<'a>,
+/// The victims come from this lowest-ranked percentage of a sample. Redis samples five keys for each
+/// victim, which corresponds to 20%. A larger share admits new keys sooner, and a smaller one keeps
+/// more of the keys in use.
+fn victim_percent(order: EvictionOrder) -> usize {
+    if order == EvictionOrder::LeastFrequent { 22 } else { 25 }
 }
 
-/// Items with lower ranks are evicted first.
-fn rank(order: EvictionOrder, item: ItemRef<'_>, keyspace: &Keyspace) -> u64 {
-    let (usage, now_ms) = (item.usage.get(), keyspace.now_ms());
-    // Within a second, items that were read since they were stored rank higher.
-    let recency = |idle_s: u32| u64::from(u32::MAX - idle_s) << 1 | u64::from(usage.was_read());
-    let recency = || usage.idle_s(now_ms).map_or(0, recency);
-    match order {
-        EvictionOrder::LeastRecent => recency(),
-        EvictionOrder::LeastFrequent => {
-            u64::from(usage.uses(now_ms)) << (u32::BITS + 1) | recency()
-        }
-        EvictionOrder::LeastRecentlyModified => 0,
-        EvictionOrder::Random => hash::chained(item.key(), keyspace.position.applied),
-        EvictionOrder::FirstToExpire => item.deadline_ms(),
+/// Reduces a sample to the candidates that may become victims, in the order in which to take them.
+fn keep_lowest(sample: &mut Sample<'_>, percent: usize, needed_bytes: u64) {
+    let Sample { candidates, cursor, is_exhaustive, .. } = sample;
+    if candidates.is_empty() {
+        return;
     }
-}
-
-/// The candidates of one choice.
-struct Sample<'a> {
-    data: &'a Dataset,
-    eviction: &'a Eviction,
-    /// This key is no candidate.
-    stored: &'a [u8],
-    /// The sample is complete once its candidates have so much memory.
-    wanted_bytes: u64,
-    cursor: Cursor,
-    candidates: Vec<Candidate<'a>>,
-    bytes: u64,
-    examined: usize,
-    /// Whether the cursor has passed the end.
-    has_wrapped: bool,
-}
-
-impl<'a> Sample<'a> {
-    fn is_complete(&self) -> bool {
-        self.bytes >= self.wanted_bytes
-            || self.examined >= MOST_EXAMINED.min(self.data.budget.slots / 2)
+    let count = (candidates.len() * percent / 100).max(1);
+    let sort_key = |candidate: &Candidate<'_>| candidate.sort_key;
+    candidates.select_nth_unstable_by_key(count - 1, sort_key);
+    let lowest_bytes: u64 = candidates[..count].iter().map(|candidate| candidate.bytes).sum();
+    if *is_exhaustive && lowest_bytes < needed_bytes {
+        // Another sample would find nothing better than the remaining candidates.
+        candidates.sort_unstable_by_key(sort_key);
+        return;
     }
-
-    /// Examines the next shards. Returns whether those were all.
-    fn search_table(&mut self) -> bool {
-        let mut passed = 0;
-        while passed < SHARDS && !self.is_complete() {
-            let (shards, items) = self.data.keyspace.table.next_items(self.cursor.shard);
-            passed += shards;
-            if passed <= SHARDS {
-                items.for_each(|item| self.examine(item));
-                self.cursor.shard = (self.cursor.shard + shards) % SHARDS;
-                self.has_wrapped |= self.cursor.shard == 0;
-            }
-        }
-        passed >= SHARDS
-    }
-
-    /// Examines the items with the next deadlines. Returns whether those were all.
-    fn search_deadlines(&mut self) -> bool {
-        let deadlines = &self.data.indexes.deadlines;
-        let first = Due::first_after(self.data.keyspace.clock_ms());
-        let start = self.cursor.due.max(first);
-        let earlier = deadlines.starting_at(first).take_while(|due| *due < start);
-        for due in deadlines.starting_at(start).chain(earlier) {
-            self.has_wrapped |= due < start;
-            if self.eviction.chosen.contains_key(&due.hash) {
-                continue;
-            }
-            if self.is_complete() {
-                self.cursor.due = due;
-                return false;
-            }
-            due.item_in(&self.data.keyspace.table).into_iter().for_each(|item| self.examine(item));
-        }
-        true
-    }
-
-    fn examine(&mut self, item: ItemRef<'a>) {
-        let Sample { data: Dataset { keyspace, .. }, eviction, .. } = *self;
-        self.examined += 1;
-        let (hash, db) = (keyspace.table.hash_of(item), keyspace.table.db_of(item));
-        let is_free = keyspace.shows(item)
-            && (!eviction.limits.policy.is_volatile() || item.deadline_ms() != 0)
-            && (db, item.key()) != (0, self.stored)
-            && item.view_in(db).is_evictable()
-            && !eviction.chosen.contains_key(&hash);
-        if is_free {
-            let rank = eviction.limits.policy.order().map_or(0, |it| rank(it, item, keyspace));
-            let age = (rank, item.index(), item.view().cas);
-            let bytes = item.memory_bytes();
-            self.candidates.push(Candidate { age, hash, bytes, item });
-            self.bytes += bytes;
-        }
+    candidates.truncate(count);
+    for index in 1..count {
+        candidates.swap(index, cursor.random.below(index + 1));
     }
 }
 
@@ -221,38 +135,22 @@ impl Eviction {
         missing_bytes: u64,
         stored: &[u8],
     ) -> Option<Victims> {
-        let may_choose = self.limits.policy.evicts() && data.budget.left(Share::Choosing) > 0;
-        let limit = self.limits.memory_bytes.filter(|_| may_choose)?;
+        let order = self.limits.policy.order()?;
+        let limit = self.limits.memory_bytes.filter(|_| data.budget.left(Share::Choosing) > 0)?;
         if self.saved_usages.is_due(&data.keyspace) {
             data.budget.spend(self.saved_usages.restore_some(&data.keyspace));
             return None;
         }
-        let is_exact = self.limits.policy.order() == Some(EvictionOrder::FirstToExpire);
-        let in_advance = (limit / 64).min(MOST_IN_ADVANCE);
         let needed = missing_bytes.min(MOST_AT_A_TIME);
-        let mut sample = Sample {
-            data,
-            eviction: self,
-            stored,
-            wanted_bytes: (needed + in_advance) * if is_exact { 1 } else { CHOICE },
-            cursor: self.cursor,
-            candidates: Vec::new(),
-            bytes: 0,
-            examined: 0,
-            has_wrapped: false,
-        };
-        let are_rare = self.evictable_items(data).saturating_mul(RARE) < data.keyspace.len();
-        let has_all =
-            if are_rare || is_exact { sample.search_deadlines() } else { sample.search_table() };
-        let Sample { mut candidates, cursor, examined, has_wrapped, .. } = sample;
-        // Most of a sample that was cut short may be in use.
-        let old_bytes =
-            if has_all || is_exact { u64::MAX } else { sample.bytes.div_ceil(CHOICE / 2) };
-        let at_most = old_bytes.min(needed + in_advance);
-        candidates.sort_unstable_by_key(|candidate| candidate.age);
+        let at_most = needed + (limit / 64).min(MOST_IN_ADVANCE);
+        let percent = victim_percent(order);
+        let wanted_bytes = at_most * 100 / percent as u64;
+        let mut sample = sample::collect(data, self, order, needed, wanted_bytes, stored);
+        keep_lowest(&mut sample, percent, needed);
+        let Sample { candidates, cursor, examined, is_exhaustive, has_wrapped } = sample;
         let (mut keys, mut chosen, mut bytes) = (Vec::new(), Vec::new(), 0);
         for candidate in candidates {
-            if bytes >= needed.min(at_most) && bytes + candidate.bytes > at_most {
+            if bytes >= needed && bytes + candidate.bytes > at_most {
                 break;
             }
             bytes += candidate.bytes;
@@ -272,14 +170,10 @@ impl Eviction {
         }
         if keys.is_empty() {
             self.fruitless_ends = self.fruitless_ends.saturating_add(has_wrapped.into());
-            self.exhausted_at = (has_all || self.fruitless_ends >= 2).then_some(up_to);
+            self.exhausted_at = (is_exhaustive || self.fruitless_ends >= 2).then_some(up_to);
             return None;
         }
         (self.fruitless_ends, self.exhausted_at) = (0, None);
-        if is_exact {
-            // New items may expire before the cursor.
-            self.cursor.due = Due::default();
-        }
         Some(Victims { up_to, keys, bytes })
     }
 

@@ -1,0 +1,245 @@
+//! Collects the candidates for one choice of victims.
+//!
+//! The search normally skips a random seven eighths of the items. A search that examined every item
+//! in turn would reach each one after a fixed number of writes, so a new key whose next read comes
+//! later than that would never be hit.
+//!
+//! Nothing is skipped if there are few items, if a large part of them must be evicted, or if the
+//! previous search found no candidate. Only such a search can show that nothing is left to evict.
+
+use model::settings::EvictionOrder;
+
+use super::Eviction;
+use super::rank::{key_deadline_ms, rank};
+use crate::keystore::dataset::Dataset;
+use crate::keystore::items::{Due, ItemRef, SHARDS, hash};
+
+/// The maximum number of items that a search examines. That takes about a millisecond.
+const MAX_EXAMINED: usize = 16 * 1024;
+
+/// A few large items can have all the memory that a search wants, but say little about which ranks
+/// are low. So the search continues until it has this many candidates.
+const MIN_CANDIDATES: usize = 64;
+
+/// A search skips nothing if the policy covers fewer items than this.
+const MIN_ITEMS_TO_SKIP: u64 = 256;
+
+/// A search skips nothing if more than one part in this many of the covered memory is needed. The
+/// lowest quarter of an eighth of the items might not free that much.
+const MIN_PARTS_TO_SKIP: u64 = 64;
+
+/// On average, a search skips this many items for each one that it examines.
+const SKIPPED_PER_EXAMINED: usize = 7;
+
+/// A search of the table examines about this many items between two skips.
+const RUN_ITEMS: u64 = 4;
+
+/// Limits the average skip among the deadlines. Skipping this many takes about as long as examining
+/// an item.
+const MAX_SKIPPED_DEADLINES: u64 = 4096;
+
+/// If fewer than one in this many items has a deadline, a `volatile` policy searches the index of
+/// deadlines instead of the table.
+const RARE: u64 = 8;
+
+/// Pseudo-random numbers that are the same in every run, as the simulator requires.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Random(u64);
+
+impl Random {
+    fn draw(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(1);
+        hash::chained(&self.0.to_le_bytes(), 0)
+    }
+
+    /// A number in `0..end`.
+    pub(super) fn below(&mut self, end: usize) -> usize {
+        ((u128::from(self.draw()) * end as u128) >> u64::BITS) as usize
+    }
+}
+
+/// The state that one search passes on to the next.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Cursor {
+    shard: usize,
+    due: Due,
+    /// The average memory of the last candidates. `None` if the last search found no candidate.
+    average_bytes: Option<u64>,
+    pub(super) random: Random,
+}
+
+/// An item that may be evicted.
+pub(super) struct Candidate<'a> {
+    /// The rank, then the entry that stored the item. Within an entry, cas tokens have the order of
+    /// the writes.
+    pub(super) sort_key: (u64, u64, u64),
+    pub(super) hash: u64,
+    pub(super) bytes: u64,
+    pub(super) item: ItemRef<'a>,
+}
+
+/// The result of a search.
+#[derive(Default)]
+pub(super) struct Sample<'a> {
+    pub(super) candidates: Vec<Candidate<'a>>,
+    /// The number of examined items, including those that are not candidates.
+    pub(super) examined: usize,
+    /// Whether the search examined every item that the policy covers.
+    pub(super) is_exhaustive: bool,
+    /// Whether the search reached the end of the table or the index without skipping.
+    pub(super) has_wrapped: bool,
+    pub(super) cursor: Cursor,
+}
+
+/// Searches until the candidates have `wanted_bytes` of memory, in order to free `needed_bytes`. The
+/// key `stored` is never a candidate.
+pub(super) fn collect<'a>(
+    data: &'a Dataset,
+    eviction: &Eviction,
+    order: EvictionOrder,
+    needed_bytes: u64,
+    wanted_bytes: u64,
+    stored: &[u8],
+) -> Sample<'a> {
+    let sample = Sample { cursor: eviction.cursor, ..Sample::default() };
+    let mut search = Search { data, eviction, order, stored, wanted_bytes, bytes: 0, sample };
+    let covered = eviction.evictable_items(data);
+    let average_bytes = eviction.cursor.average_bytes.filter(|bytes| {
+        covered >= MIN_ITEMS_TO_SKIP
+            && covered.saturating_mul(*bytes) / MIN_PARTS_TO_SKIP >= needed_bytes
+    });
+    match (covered.saturating_mul(RARE) < data.keyspace.len(), average_bytes) {
+        (false, None) => search.scan_table(),
+        (false, Some(_)) => search.skim_table(),
+        (true, None) => search.scan_deadlines(),
+        (true, Some(average_bytes)) => search.skim_deadlines(covered, average_bytes),
+    }
+    let Search { mut sample, bytes, .. } = search;
+    sample.cursor.average_bytes = bytes.checked_div(sample.candidates.len() as u64);
+    sample
+}
+
+struct Search<'a, 'b> {
+    data: &'a Dataset,
+    eviction: &'b Eviction,
+    order: EvictionOrder,
+    stored: &'b [u8],
+    wanted_bytes: u64,
+    /// The memory of the candidates so far.
+    bytes: u64,
+    sample: Sample<'a>,
+}
+
+impl<'a> Search<'a, '_> {
+    fn is_complete(&self) -> bool {
+        (self.bytes >= self.wanted_bytes && self.sample.candidates.len() >= MIN_CANDIDATES)
+            || self.sample.examined >= MAX_EXAMINED.min(self.data.budget.slots / 2)
+    }
+
+    /// Examines all items in the next shards.
+    fn scan_table(&mut self) {
+        let mut passed = 0;
+        while passed < SHARDS && !self.is_complete() {
+            let first = self.sample.cursor.shard;
+            let (shards, items) = self.data.keyspace.table.next_items(first);
+            passed += shards;
+            if passed <= SHARDS {
+                items.for_each(|item| self.examine(item));
+                self.sample.cursor.shard = (first + shards) % SHARDS;
+                self.sample.has_wrapped |= self.sample.cursor.shard == 0;
+            }
+        }
+        self.sample.is_exhaustive = passed >= SHARDS;
+    }
+
+    /// Examines short runs of shards with random gaps between them, for at most one round.
+    fn skim_table(&mut self) {
+        let keyspace = &self.data.keyspace;
+        let run_shards = (RUN_ITEMS * SHARDS as u64).div_ceil(keyspace.len().max(1)) as usize;
+        let mut position = self.sample.cursor.shard;
+        let round_end = position + SHARDS;
+        while position < round_end && !self.is_complete() {
+            let run_end = round_end.min(position + run_shards);
+            while position < run_end {
+                let (shards, items) = keyspace.table.next_items(position % SHARDS);
+                position += shards;
+                if position <= run_end {
+                    items.for_each(|item| self.examine(item));
+                }
+            }
+            let max_gap = 2 * SKIPPED_PER_EXAMINED * run_shards;
+            position = run_end + self.sample.cursor.random.below(max_gap + 1);
+        }
+        self.sample.cursor.shard = position % SHARDS;
+    }
+
+    /// Examines all items with the next deadlines.
+    fn scan_deadlines(&mut self) {
+        let deadlines = &self.data.indexes.deadlines;
+        let first = Due::first_after(self.data.keyspace.clock_ms());
+        let start = self.sample.cursor.due.max(first);
+        let earlier = deadlines.starting_at(first).take_while(|due| *due < start);
+        for due in deadlines.starting_at(start).chain(earlier) {
+            self.sample.has_wrapped |= due < start;
+            if self.eviction.chosen.contains_key(&due.hash) {
+                continue;
+            }
+            if self.is_complete() {
+                self.sample.cursor.due = due;
+                return;
+            }
+            self.examine_due(due);
+        }
+        self.sample.is_exhaustive = true;
+    }
+
+    /// Examines single items from all over the index of deadlines, for at most one round. Neighbors
+    /// in the index were usually stored at the same time, so they would not be a fair sample.
+    fn skim_deadlines(&mut self, deadline_count: u64, average_bytes: u64) {
+        let wanted_items = (self.wanted_bytes / average_bytes.max(1)).max(MIN_CANDIDATES as u64);
+        let stride = (deadline_count / wanted_items).min(MAX_SKIPPED_DEADLINES) as usize;
+        let max_gap = 2 * stride.max(SKIPPED_PER_EXAMINED);
+        let first = Due::first_after(self.data.keyspace.clock_ms());
+        let start = self.sample.cursor.due.max(first);
+        for (mut position, end) in [(start, None), (first, Some(start))] {
+            // After the first step, `position` is the item that was just examined.
+            let mut min_step = 0;
+            while !self.is_complete() {
+                let step = min_step + self.sample.cursor.random.below(max_gap + 1);
+                let next = self.data.indexes.deadlines.nth_from(position, step);
+                let Some(due) = next.filter(|due| end.is_none_or(|end| *due < end)) else { break };
+                self.examine_due(due);
+                self.sample.cursor.due = due;
+                position = due;
+                min_step = 1;
+            }
+        }
+    }
+
+    fn examine_due(&mut self, due: Due) {
+        if let Some(item) = due.item_in(&self.data.keyspace.table) {
+            self.examine(item);
+        }
+    }
+
+    fn examine(&mut self, item: ItemRef<'a>) {
+        let keyspace = &self.data.keyspace;
+        self.sample.examined += 1;
+        if self.eviction.limits.policy.is_volatile() && key_deadline_ms(item) == 0 {
+            return;
+        }
+        let hash = keyspace.table.hash_of(item);
+        let db = keyspace.table.db_of(item);
+        let is_candidate = keyspace.shows(item)
+            && (db, item.key()) != (0, self.stored)
+            && item.view_in(db).is_evictable()
+            && !self.eviction.chosen.contains_key(&hash);
+        if is_candidate {
+            let rank = rank(self.order, item, keyspace.now_ms(), self.sample.cursor.random.draw());
+            let sort_key = (rank, item.index(), item.view().cas);
+            let bytes = item.memory_bytes();
+            self.sample.candidates.push(Candidate { sort_key, hash, bytes, item });
+            self.bytes += bytes;
+        }
+    }
+}
