@@ -163,10 +163,12 @@ impl Config {
     /// Checks that the options of a server fit together.
     ///
     /// # Errors
-    /// Eviction has no memory limit, or the heartbeat is not shorter than the election timeout.
+    /// `--evict` has no memory limit, or the heartbeat is not shorter than the election timeout.
     pub fn check_server(&self) -> Result {
         let evict = self.get(EVICT);
-        if evict.evicts() && self.get(MEMORY_LIMIT) == 0 {
+        // Redis accepts `maxmemory-policy` on its own, because `CONFIG SET` can add the limit later.
+        let is_directive = self.origin(EVICT) == Some(Origin::Redis);
+        if evict.evicts() && self.get(MEMORY_LIMIT) == 0 && !is_directive {
             return Err(Error(format!(
                 "--evict {evict} needs a memory limit: set one with --memory-limit"
             )));

@@ -11,12 +11,14 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 
+use model::settings::EvictionPolicy;
+use model::version::POLICY_WITHOUT_LIMIT;
 use serde::{Deserialize, Serialize};
 
 use crate::config::Config;
 use crate::error::Result;
 use crate::key::{Definition, Key, NodeKind, Origin, Scope};
-use crate::options::{ALL, EVICT, LOG_FORMAT};
+use crate::options::{ALL, EVICT, LOG_FORMAT, MEMORY_LIMIT};
 use crate::values::LogFormat;
 
 const FILE_PATH: &str = "config.path";
@@ -67,10 +69,16 @@ impl Record {
     /// original one. When an option gains a value that a release would refuse, substitute it here.
     #[must_use]
     pub fn readable_in(mut self, format: u32) -> Record {
-        if let Some(policy) = self.given(EVICT)
-            && policy.in_format(format) != policy
-        {
-            self.substitute(&EVICT, policy.in_format(format).to_string());
+        if let Some(policy) = self.given(EVICT) {
+            let has_limit = self.given(MEMORY_LIMIT).is_some_and(|bytes| bytes > 0);
+            let readable = if has_limit || format >= POLICY_WITHOUT_LIMIT {
+                policy.in_format(format)
+            } else {
+                EvictionPolicy::None
+            };
+            if readable != policy {
+                self.substitute(&EVICT, readable.to_string());
+            }
         }
         self
     }
@@ -181,7 +189,6 @@ impl Record {
 
 #[cfg(test)]
 mod tests {
-    use model::settings::EvictionPolicy;
     use model::version::{ALL_POLICIES, NEWEST};
 
     use super::*;
@@ -196,5 +203,19 @@ mod tests {
         assert_eq!(readable.0["evict"], "lru");
         assert_eq!(readable.given(EVICT), Some(EvictionPolicy::Lfu));
         assert_eq!(readable.clone().readable_in(ALL_POLICIES - 1), readable);
+    }
+
+    #[test]
+    fn policy_without_a_limit_is_hidden_from_releases_that_refuse_it() {
+        for limit in [None, Some(("memory_limit", "0b"))] {
+            let fields = [("evict", "allkeys-lfu")].into_iter().chain(limit);
+            let record = Record(fields.map(|(name, value)| (name.into(), value.into())).collect());
+            assert_eq!(record.clone().readable_in(POLICY_WITHOUT_LIMIT), record);
+            for format in [ALL_POLICIES - 1, POLICY_WITHOUT_LIMIT - 1] {
+                let readable = record.clone().readable_in(format);
+                assert_eq!(readable.0["evict"], "none");
+                assert_eq!(readable.given(EVICT), Some(EvictionPolicy::Lfu));
+            }
+        }
     }
 }

@@ -147,6 +147,9 @@ pub const UNWATCHED_FEEDS: u32 = 7;
 /// The first version with eviction policies other than LRU.
 pub const ALL_POLICIES: u32 = 7;
 
+/// The first version whose servers start with an eviction policy but no memory limit.
+pub const POLICY_WITHOUT_LIMIT: u32 = 8;
+
 /// The first version in which a small set of integers is stored as binary numbers.
 pub const INTEGER_SETS: u32 = 7;
 

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use base::os::systemd;
 use model::limits::MAX_LOGIN_BYTES;
 use model::operation::DATABASES;
-use model::settings::EvictionPolicy;
 use model::settings::directives::{self, DURABLE, Effect, Syntax};
 use model::settings::{ClusterSettings, PROTECTED_BY_PASSWORD, RedisConf};
 use tools::backup::redis_files::{Layout, SavePoint};
@@ -386,12 +385,9 @@ impl Translation<'_> {
             );
             self.notes.push(format!("warning: {}", line.error(&why)));
         }
-        let Some(policy) = self.all.get("maxmemory-policy") else { return Ok(()) };
-        let evicts = policy.value().parse().is_ok_and(EvictionPolicy::evicts);
-        if evicts && self.options.get(MEMORY_LIMIT) == 0 {
-            self.ignore("maxmemory-policy", "there is no maxmemory");
-            return Ok(());
+        match self.all.get("maxmemory-policy") {
+            Some(policy) => self.set(policy, &EVICT, policy.value().to_ascii_lowercase()),
+            None => Ok(()),
         }
-        self.set(policy, &EVICT, policy.value().to_ascii_lowercase())
     }
 }

@@ -85,8 +85,10 @@ pub(super) fn play(seed: u64) {
 impl Life {
     fn new(seed: u64) -> Life {
         let mut dice = Dice::new(seed);
+        // The policy must be kept with and without a limit.
+        let limit = if seed.is_multiple_of(2) { "100mb" } else { "0" };
         let mut conf =
-            "appendfsync always\nmaxmemory 100mb\nmaxmemory-policy noeviction\n".to_owned();
+            format!("appendfsync always\nmaxmemory {limit}\nmaxmemory-policy noeviction\n");
         conf += "repl-diskless-sync-delay 0\n";
         conf.extend(EDITS.iter().rev().filter(|_| dice.one_in(3)).map(|it| format!("{it}\n")));
         let has_logins = dice.one_in(3);

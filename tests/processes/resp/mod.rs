@@ -7,6 +7,7 @@ mod channels;
 mod client_memory;
 mod collections;
 mod configuration;
+mod dependent_directives;
 mod functions;
 mod limits;
 mod monitor;

@@ -50,7 +50,9 @@ pub(crate) fn make_report(local: &LocalState, backlog: Backlog, uptime_secs: u64
         keys: local.keystore.len(),
         memory_bytes: local.keystore.memory_bytes(),
         limit_bytes: limits.memory_bytes.unwrap_or(0),
-        evicts: limits.policy.evicts() && !limits.policy.is_volatile(),
+        evicts: limits.memory_bytes.is_some()
+            && limits.policy.evicts()
+            && !limits.policy.is_volatile(),
         evicted_idle_s: local.telemetry.evicted_idle_s,
         uptime_secs,
         counts: *counts,

@@ -48,7 +48,7 @@ fn flags_become_options() {
             "--maxmemory 1G --maxmemory-policy allkeys-lfu",
             "evict=allkeys-lfu memory-limit=1000000000b",
         ),
-        ("--maxmemory 0 --maxmemory-policy allkeys-lru", "memory-limit=0b"),
+        ("--maxmemory 0 --maxmemory-policy allkeys-lru", "evict=allkeys-lru memory-limit=0b"),
         ("--timeout 5 --maxclients 9", "idle-timeout=5s max-connections=9"),
         ("--unixsocket s --unixsocketperm 770", "unix-mask=770 unix-socket=s"),
         ("--bind 127.0.0.1 -::1", "also-listen=-::1 ip=127.0.0.1"),
