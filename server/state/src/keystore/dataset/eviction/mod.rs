@@ -96,7 +96,7 @@ pub struct Evicted {
 /// victim, which corresponds to 20%. A larger share admits new keys sooner, and a smaller one keeps
 /// more of the keys in use.
 fn victim_percent(order: EvictionOrder) -> usize {
-    if order == EvictionOrder::LeastFrequent { 22 } else { 25 }
+    if order == EvictionOrder::LeastFrequent { 21 } else { 25 }
 }
 
 /// Reduces a sample to the candidates that may become victims, in the order in which to take them.

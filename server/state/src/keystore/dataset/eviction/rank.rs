@@ -34,7 +34,8 @@ fn by_recency(usage: Usage, now_ms: u64) -> u64 {
 /// clock takes one minute away.
 ///
 /// Protected items rank above all others. Their count is weighed against their idle time, so that a
-/// new working set overtakes the previous one before it has had as many uses.
+/// new working set overtakes the previous one before it has had as many uses. A random factor
+/// blurs this order, because in a loop the item that has been idle longest is needed next.
 ///
 /// The other items rank by the minute in which their protection ended, and randomly within that
 /// minute. If the oldest went first, a loop over more keys than fit would lose each key just before
@@ -51,11 +52,11 @@ fn by_frequency(usage: Usage, now_ms: u64, random: u64) -> u64 {
         31.. => 3,
     };
     let end_minute = now_s.saturating_sub(idle_s) / 60 + protected_minutes;
+    let random = random >> 48;
     if end_minute > now_s / 60 {
-        // This sorts like uses^1.5 / (idle_s + 1).
-        PROTECTED | ((uses.pow(3) << 32) / (idle_s + 1).pow(2))
+        PROTECTED | (uses * uses * random / (idle_s + 1))
     } else {
-        ((end_minute + 1) << 16) | (random >> 48)
+        ((end_minute + 1) << 16) | random
     }
 }
 
@@ -70,7 +71,7 @@ mod tests {
     fn frequency_rank(uses: u32, used_s: u64, now_s: u64) -> u64 {
         let used_ms = START_MS + used_s * 1000;
         let usage = (0..uses).fold(Usage::UNKNOWN, |usage, _| usage.after_use(used_ms, true));
-        by_frequency(usage, START_MS + now_s * 1000, 0)
+        by_frequency(usage, START_MS + now_s * 1000, u64::MAX)
     }
 
     #[test]
