@@ -110,6 +110,7 @@ impl Invocation {
             | Command::Rebalance(_)
             | Command::Completions(_)
             | Command::Man(_)
+            | Command::PreStop(_)
             | Command::Healthcheck => None,
         }
     }
