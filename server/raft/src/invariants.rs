@@ -1,8 +1,8 @@
-//! The rules that must always hold for a cluster, as code.
+//! Executable checks of the invariants of a Raft cluster.
 //!
-//! A [`Checker`] watches all nodes of a simulated cluster: their outputs, and what their disks have
-//! made durable. It keeps its own record of both and compares. The simulator calls it after each
-//! step:
+//! A [`Checker`] observes the output of every node in a simulated cluster, and the data that each
+//! node's disk has made durable. It keeps its own record of both, against which it checks the
+//! nodes. The simulator calls it after each step:
 //!
 //! | when | call |
 //! | --- | --- |
@@ -11,25 +11,27 @@
 //! | before each `Node::synced` | [`Checker::synced`] |
 //! | before `snapshot_written(.., Some(meta))` | [`Checker::installed`] |
 //!
-//! These are the rules; a [`Violation`] gives their names.
+//! A [`Violation`] names the invariant that was broken.
 //!
-//! **From the paper's figure 3:** election safety, leader append-only, log matching, leader
-//! completeness, state machine safety.
+//! **From figure 3 of the paper:** election safety, leader append-only, log matching, leader
+//! completeness and state machine safety.
 //!
-//! **Beside them:**
+//! **Additional invariants:**
 //!
-//! - Term, vote, commit index and applied index only move forward.
-//! - At most one membership is uncommitted, and only so many bytes of a leader's proposals.
-//! - Term and vote are durable before a message reveals them.
-//! - An acknowledged entry is on the disk.
+//! - The term, vote, commit index and applied index only move forward.
+//! - At most one membership is uncommitted, and the size of a leader's uncommitted proposals is
+//!   bounded.
+//! - The term and vote are durable before a message reveals them.
+//! - An acknowledged entry is on disk.
 //! - A committed entry is on the disks of a majority.
-//! - A leader only counts replicas for entries of its own term, and changes no membership before
-//!   such an entry is committed.
-//! - A restart brings back everything that was durable, or a floor that covers the loss.
-//! - Below its floor, a node votes for no log that ends before the floor, and does not campaign.
-//! - A turn leaves no work behind.
+//! - A leader counts replicas only for entries of its own term, and does not change the membership
+//!   before such an entry is committed.
+//! - A restart restores everything that was durable, or sets a floor that covers the loss.
+//! - A node whose log ends below its floor does not campaign, and does not vote for a log that ends
+//!   below the floor.
+//! - `take_output` leaves no pending work behind.
 //! - A resignation is never committed.
-//! - Without a lease, a read waits for a majority's echo of its own round.
+//! - Without a lease, a read waits until a majority has echoed its own round.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
@@ -45,12 +47,12 @@ use crate::interface::types::{
 use crate::node::{Node, Role};
 use crate::replication::progress::is_majority;
 
-/// A broken rule.
+/// A violated invariant.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// The name of the rule.
+    /// The name of the invariant.
     pub rule: &'static str,
-    /// The node and the circumstances.
+    /// A description of the node and the circumstances.
     pub detail: String,
 }
 
@@ -70,10 +72,11 @@ fn ensure(
     if holds { Ok(()) } else { Err(Violation { rule, detail: detail() }) }
 }
 
-/// Checks the rules for a single node at one moment, whatever its peers say.
+/// Checks the invariants that hold for a single node at any moment, regardless of the messages it
+/// receives.
 ///
 /// # Errors
-/// The first broken rule.
+/// Returns the first violation found.
 pub fn check_node<P: Payload>(node: &Node<P>) -> Result<(), Violation> {
     let id = node.id();
     node.log.check().map_err(|why| Violation {
@@ -90,8 +93,8 @@ pub fn check_node<P: Payload>(node: &Node<P>) -> Result<(), Violation> {
     })
 }
 
-/// Checks that a turn does all the work from its inputs, except work that waits for the disk to
-/// take a batch. A driver may run turns for as long as there is output.
+/// Checks that `take_output` left no pending work, other than work that is waiting for the disk to
+/// accept a batch. This matters because a driver may loop for as long as there is output.
 fn check_quiet<P: Payload>(node: &Node<P>, output: &Output<P>) -> Result<(), Violation> {
     let more = match output.persist.is_some() || output.holds_batch {
         true => node.has_output_beside_batch(),
@@ -100,7 +103,7 @@ fn check_quiet<P: Payload>(node: &Node<P>, output: &Output<P>) -> Result<(), Vio
     ensure(!more, "a turn leaves nothing to be done", || format!("{:?}", node.status()))
 }
 
-/// Checks that there was room for the newest proposal of a leader.
+/// Checks that the leader's newest proposal was accepted within the limit on uncommitted bytes.
 fn check_room<P: Payload>(node: &Node<P>) -> Result<(), Violation> {
     let is_proposal = |entry: &&Entry<P>| matches!(entry.body, Body::Command(_));
     let Some(newest) = node.log.newest().filter(is_proposal) else { return Ok(()) };
@@ -111,22 +114,22 @@ fn check_room<P: Payload>(node: &Node<P>) -> Result<(), Violation> {
     })
 }
 
-/// The entry that the membership in force comes from. Its index and term stand for the membership,
-/// which would take long to compare after each turn.
+/// Returns the index and term of the entry that holds the current membership. Comparing these after
+/// each turn is cheaper than comparing the membership itself.
 fn membership_entry<P: Payload>(node: &Node<P>) -> (Index, Option<Term>) {
     let index = node.memberships.index();
     (index, node.log.term_at(index))
 }
 
-/// Watches a cluster.
+/// Observes the nodes of a simulated cluster and checks Raft's invariants.
 #[derive(Clone, Debug)]
 pub struct Checker<P> {
     /// The leader of each term.
     leaders: BTreeMap<Term, NodeId>,
-    /// All entries that were ever written, with the term of their predecessor.
+    /// Every entry ever written, keyed by index and term, with the term of its predecessor.
     written: BTreeMap<(Index, Term), (Term, Body<P>)>,
-    /// The entries that were returned to be applied: their term, and the term in which that first
-    /// happened.
+    /// For each index returned to be applied, the term of the entry and the term in which it was
+    /// first returned.
     committed: BTreeMap<Index, (Term, Term)>,
     /// The end of each candidate's log.
     candidates: BTreeMap<(Term, NodeId), Position>,
@@ -146,15 +149,15 @@ impl<P> Default for Checker<P> {
 }
 
 impl<P: Payload + PartialEq> Checker<P> {
-    /// A checker for a cluster that has not done anything yet.
+    /// Creates a checker for a cluster with no history.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// `node` was created from `restored`, for the first time or after a crash.
+    /// Records that `node` was created from `restored`, either for the first time or after a crash.
     ///
     /// # Errors
-    /// When durable data are missing, and no floor covers them.
+    /// Fails if durable data is missing and no floor covers the loss.
     pub fn started(&mut self, node: &Node<P>, restored: &Restored<P>) -> Result<(), Violation> {
         const RULE: &str = "a restart brings back all that was durable";
         let id = node.id();
@@ -198,7 +201,7 @@ impl<P: Payload + PartialEq> Checker<P> {
         self.check_node(node)
     }
 
-    /// The disk of node `id` has reached `mark`.
+    /// Records that the disk of node `id` is durable up to `mark`.
     pub fn synced(&mut self, id: NodeId, mark: &DurableMark) {
         let Some(disk) = self.nodes.get_mut(&id).map(|node| &mut node.disk) else { return };
         let Some(at) = disk.batches.iter().position(|batch| batch.mark == *mark) else { return };
@@ -209,16 +212,17 @@ impl<P: Payload + PartialEq> Checker<P> {
         self.forget_lost(id);
     }
 
-    /// Forgets a loss once the same position is on the disk again.
+    /// Clears a recorded data loss once the node's disk has reached the floor again.
     fn forget_lost(&mut self, id: NodeId) {
         let Some(seen) = self.nodes.get_mut(&id) else { return };
         seen.lost.take_if(|lost| seen.disk.last().covers(lost.floor));
     }
 
-    /// A snapshot replaces the state machine and the log of node `id`.
+    /// Records that a snapshot replaced the state machine and the log of node `id`.
     ///
     /// # Errors
-    /// When the node had newer state, or when entries that it drops may be committed.
+    /// Fails if the node had newer state, or if the snapshot discards entries that may be
+    /// committed.
     pub fn installed(&mut self, id: NodeId, meta: &SnapshotMeta) -> Result<(), Violation> {
         const RULE: &str = "a snapshot replaces nothing newer";
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
@@ -240,10 +244,10 @@ impl<P: Payload + PartialEq> Checker<P> {
         Ok(())
     }
 
-    /// `node` has produced `output` in this turn.
+    /// Checks the `output` that `node` produced in this turn.
     ///
     /// # Errors
-    /// The first broken rule.
+    /// Returns the first violation found.
     pub fn observe(&mut self, node: &Node<P>, output: &Output<P>) -> Result<(), Violation> {
         self.check_node(node)?;
         check_quiet(node, output)?;
@@ -275,7 +279,7 @@ impl<P: Payload + PartialEq> Checker<P> {
         })
     }
 
-    /// Checks the rules between a node's past and present.
+    /// Checks the invariants that relate a node's current state to its previously observed state.
     fn check_progress(&mut self, node: &Node<P>, output: &Output<P>) -> Result<(), Violation> {
         let (id, term, last) = (node.id(), node.term(), node.log.last().index);
         let Some(seen) = self.nodes.get_mut(&id) else {
@@ -360,9 +364,9 @@ impl<P: Payload + PartialEq> Checker<P> {
         Ok(())
     }
 
-    /// Checks that the entries which a leader takes for committed are on the disks of a majority.
-    /// The majority may be that of the current membership, or of the previous one if this turn has
-    /// also changed it.
+    /// Checks that the entries that a leader considers committed are on the disks of a majority. If
+    /// the membership also changed in this turn, a majority of the previous membership is accepted
+    /// as well.
     fn check_majority(&self, node: &Node<P>) -> Result<(), Violation> {
         let (index, now) = (node.commit, node.memberships.current());
         let term = node.log.term_at(index).unwrap_or(0);
@@ -473,20 +477,20 @@ impl<P: Payload + PartialEq> Checker<P> {
     }
 }
 
-/// The checker's knowledge about a node.
+/// The checker's record of one node.
 #[derive(Clone, Debug)]
 struct Watched {
     hard: HardState,
     commit: Index,
     applied: Index,
-    /// The term that the node leads, and its last index.
+    /// The node's term and last index, if it was the leader when last observed.
     leads: Option<(Term, Index)>,
-    /// The last known membership in force.
+    /// The node's membership when last observed.
     membership: Membership,
-    /// The index and term of its entry.
+    /// The index and term of the entry that holds `membership`.
     membership_entry: (Index, Option<Term>),
     disk: Disk,
-    /// The durable data that the node has lost, until its disk has reached the same position again.
+    /// The durable data that the node has lost. Cleared once its disk reaches the floor again.
     lost: Option<Lost>,
     open_round: Option<OpenRound>,
 }
@@ -494,15 +498,15 @@ struct Watched {
 /// Durable data that a node has lost.
 #[derive(Clone, Debug)]
 struct Lost {
-    /// The position where its log ended.
+    /// The position at which the node's log ended before the loss.
     floor: Position,
-    /// Whether its log has reached the floor again since its start.
+    /// Whether the node's log has reached the floor again since the node started.
     reached: bool,
-    /// The contents of its earlier disks, because of which it has acknowledged entries.
+    /// The disk contents before each loss, on which the node's earlier acknowledgements were based.
     disks: Vec<Disk>,
 }
 
-/// The contents of a node's disk, by the synced batches.
+/// A model of a node's disk, built from the batches that have been synced.
 #[derive(Clone, Debug, Default)]
 struct Disk {
     hard: HardState,
@@ -533,7 +537,7 @@ impl Disk {
         Position { index, term: self.terms.last().copied().unwrap_or(self.base_term) }
     }
 
-    /// The end of the log, without entries that unsynced batches may have replaced.
+    /// Returns the end of the log, excluding entries that unsynced batches may have replaced.
     fn settled(&self) -> Position {
         let replaced = self.batches.iter().map(|batch| batch.first).min();
         let kept = replaced.unwrap_or(Index::MAX).saturating_sub(self.base + 1);
@@ -558,14 +562,14 @@ impl Disk {
 }
 
 impl Watched {
-    /// Whether the node has the entry, or votes as if it had it because it has acknowledged and
-    /// lost it.
+    /// Returns whether the node has the entry, or votes as if it did because it acknowledged the
+    /// entry and then lost it.
     fn vouches(&self, index: Index, term: Term) -> bool {
         let had = self.lost.iter().flat_map(|lost| &lost.disks);
         self.disk.holds(index, term) || had.into_iter().any(|disk| disk.holds(index, term))
     }
 
-    /// The loss if the node starts again with `disk`.
+    /// Returns the data that the node has lost if it restarts with `disk`.
     fn lost_by(&self, disk: &Disk) -> Option<Lost> {
         let had = &self.disk;
         let settled = had.settled();
@@ -585,7 +589,7 @@ impl Watched {
     }
 }
 
-/// A leader's newest round whose reads still wait.
+/// A leader's newest read round that is still unconfirmed.
 #[derive(Clone, Copy, Debug)]
 struct OpenRound {
     number: u64,
@@ -600,7 +604,8 @@ impl OpenRound {
         Some(OpenRound { number, term: node.term(), membership: node.memberships.index() })
     }
 
-    /// Checks the same node a turn later.
+    /// Given the same node one turn later, checks that this round was not served before a majority
+    /// echoed it.
     fn check<P: Payload>(self, node: &Node<P>) -> Result<(), Violation> {
         let Role::Leader(leader) = &node.role else { return Ok(()) };
         let is_same = self.term == node.term() && self.membership == node.memberships.index();

@@ -1,5 +1,5 @@
-//! The core's view of the log. It knows where each term begins in the whole log on disk, and has
-//! the newest entries in memory.
+//! The Raft core's view of the log: the index at which each term begins in the log on disk, and an
+//! in-memory cache of the newest entries.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -8,56 +8,58 @@ use crate::interface::config::Restored;
 use crate::interface::output::{DurableMark, Persist};
 use crate::interface::types::{Body, Entry, HardState, Index, Payload, Position, Term};
 
-/// The size that an entry counts in addition to its payload, so that empty entries count, too.
+/// The size added to each entry's payload size, so that empty entries also count against limits.
 const ENTRY_OVERHEAD_BYTES: usize = 32;
 
-/// The most bytes in the cache that no peer needs. With them, a new leader supplies the others
-/// without its disk. More would only push other data out of the processor's cache.
+/// The maximum size of the cache for entries that no peer currently needs. They let a new leader
+/// catch up its peers without reading from disk. Keeping more would only evict other data from the
+/// CPU cache.
 const IDLE_CACHE_BYTES: u64 = 512 * 1024;
 
-/// Room for so many entries is never given back.
+/// The cache's capacity is never shrunk below what this many entries need.
 const SMALL_CACHE: usize = 1024;
 
-/// A cached entry. `end` is the sum of the sizes up to and including it, so the size of any range
-/// is one subtraction.
+/// A cached entry. `end` is the cumulative size of all entries up to and including this one, so the
+/// size of any range takes one subtraction.
 #[derive(Clone, Debug)]
 struct Cached<P> {
     entry: Entry<P>,
     end: u64,
 }
 
-/// A batch on its way to the disk.
+/// A batch that has been handed to the driver but is not durable yet.
 #[derive(Clone, Debug)]
 struct Batch {
     mark: DurableMark,
-    /// The first index that the batch writes. It replaces entries of earlier batches from there on.
+    /// The first index that the batch writes. Entries of earlier batches are replaced from this
+    /// index on.
     first: Index,
-    /// Whether a snapshot has replaced the log since.
+    /// Whether a snapshot has replaced the log since the batch was created.
     void: bool,
 }
 
-/// The log.
+/// Tracks the terms, the durability and the newest entries of the replicated log.
 #[derive(Clone, Debug)]
 pub(crate) struct Log<P> {
-    /// The position just before the first remaining entry. Its term is known.
+    /// The position just before the oldest entry that is still available.
     base: Position,
-    /// The terms after `base`, each with the index of its first entry.
+    /// The first index and the term of each run of same-term entries after `base`.
     spans: Vec<(Index, Term)>,
     last: Position,
-    /// The newest entries, up to `last`. It always contains the entries that are not applied, not
-    /// passed to the disk, or not durable.
+    /// The newest entries, up to `last`. This includes every entry that is not yet both applied and
+    /// durable.
     cache: VecDeque<Cached<P>>,
-    /// `end` of the entry before the cache.
+    /// The cumulative size (`Cached::end`) of the entries that precede the cache.
     cache_begin: u64,
     cache_limit: u64,
-    /// The last index that was passed to the driver.
+    /// The last index that was handed to the driver to be written.
     persisted: Index,
-    /// The last index that is known to be on disk with the same entry.
+    /// The index up to which the log on disk is known to be durable and to match this log.
     durable: Index,
     batches: VecDeque<Batch>,
 }
 
-/// The size of an entry, as it counts for windows and limits.
+/// Returns the size that an entry counts against windows and limits.
 pub(crate) fn entry_bytes<P: Payload>(entry: &Entry<P>) -> usize {
     ENTRY_OVERHEAD_BYTES
         + match &entry.body {
@@ -72,12 +74,12 @@ pub(crate) fn entry_bytes<P: Payload>(entry: &Entry<P>) -> usize {
 }
 
 impl<P: Payload> Log<P> {
-    /// The log that was found on disk. `restored` must be connected (see
-    /// [`Restored::discard_unconnected`]).
+    /// Builds the log from the state found on disk. The log in `restored` must connect to its
+    /// snapshot (see [`Restored::discard_unconnected`]).
     pub(crate) fn restore(restored: &mut Restored<P>, cache_limit: usize) -> Self {
         let snapshot = Position { index: restored.snapshot.index, term: restored.snapshot.term };
-        // The term before the first entry is on no disk. Unless it is the snapshot's, the first
-        // entry becomes the base, and peers cannot get that entry.
+        // The disk does not record the term of the entry before the first one. Unless the snapshot
+        // supplies that term, the first entry becomes the base, and cannot be sent to peers.
         let base = match restored.spans.first() {
             Some(&(1, _)) => Position::default(),
             Some(&(index, term)) if index <= snapshot.index => Position { index, term },
@@ -129,12 +131,12 @@ impl<P: Payload> Log<P> {
         self.durable
     }
 
-    /// The first index in memory.
+    /// Returns the index of the oldest entry in memory.
     pub(crate) fn cache_first(&self) -> Index {
         self.last.index + 1 - self.cache.len() as u64
     }
 
-    /// The term of the entry at `index`. `None` if it is not in the log.
+    /// Returns the term of the entry at `index`, or `None` if `index` is outside the log.
     pub(crate) fn term_at(&self, index: Index) -> Option<Term> {
         if index == self.last.index {
             return Some(self.last.term);
@@ -189,7 +191,7 @@ impl<P: Payload> Log<P> {
         }
     }
 
-    /// Notes that the log on disk now begins at `first`, which lies in the log.
+    /// Records that the log on disk now begins at `first`, which must be within the log.
     pub(crate) fn compact(&mut self, first: Index) {
         let Some(term) = self.term_at(first - 1) else { return };
         self.base = Position { index: first - 1, term };
@@ -203,8 +205,8 @@ impl<P: Payload> Log<P> {
         self.drop_oldest(gone);
     }
 
-    /// The last index, at most `index`, whose term is at most `term`. Entries after it cannot match
-    /// a log that has `term` at `index` (paper, section 5.3, last paragraphs).
+    /// Returns the highest index up to `index` whose term is at most `term`. Later entries cannot
+    /// match a log that has `term` at `index` (paper, end of section 5.3).
     pub(crate) fn last_not_after(&self, index: Index, term: Term) -> Index {
         if index <= self.base.index {
             return index;
@@ -219,7 +221,8 @@ impl<P: Payload> Log<P> {
         if self.base.term <= term { self.base.index } else { self.base.index.saturating_sub(1) }
     }
 
-    /// The bytes of the entries `from ..= last`. Entries that are not in memory count as 0.
+    /// Returns the total size of the entries `from ..= last`. Entries that are not in memory count
+    /// as 0.
     pub(crate) fn bytes_from(&self, from: Index) -> usize {
         let skipped = from.saturating_sub(self.cache_first());
         let begin = match usize::try_from(skipped).ok().and_then(|skipped| skipped.checked_sub(1)) {
@@ -229,8 +232,8 @@ impl<P: Payload> Log<P> {
         (self.end() - begin) as usize
     }
 
-    /// Entries from `from` on, with their bytes: at least one entry, and about `max_bytes` at most.
-    /// Empty if `from` is not in memory.
+    /// Returns the entries starting at `from` that fit in `max_bytes`, but at least one, and their
+    /// total size. Returns no entries if `from` is not in memory.
     pub(crate) fn entries(&self, from: Index, max_bytes: usize) -> (Vec<Entry<P>>, usize) {
         let Some(skip) = from.checked_sub(self.cache_first()).map(|skip| skip as usize) else {
             return (Vec::new(), 0);
@@ -240,7 +243,7 @@ impl<P: Payload> Log<P> {
         }
         let begin = if skip == 0 { self.cache_begin } else { self.cache[skip - 1].end };
         let limit = begin.saturating_add(max_bytes as u64);
-        // Usually all entries fit. Only otherwise is a search needed.
+        // All entries usually fit, in which case the binary search is skipped.
         let end = if self.end() <= limit {
             self.cache.len()
         } else {
@@ -260,12 +263,13 @@ impl<P: Payload> Log<P> {
         out.extend(self.cache.range(skip..skip + count).map(|cached| cached.entry.clone()));
     }
 
-    /// Whether there are entries that were not passed to the disk yet.
+    /// Returns whether any entries have not been handed to the driver to be written.
     pub(crate) fn has_unpersisted(&self) -> bool {
         self.persisted < self.last.index
     }
 
-    /// All entries that were not passed to the disk yet, as one batch.
+    /// Returns all entries that have not been handed to the driver yet as one batch, and tracks the
+    /// batch until it is synced.
     pub(crate) fn take_batch(&mut self, hard: HardState, hard_changed: bool) -> Persist<P> {
         let first = self.persisted + 1;
         let mut entries = Vec::with_capacity((self.last.index - self.persisted) as usize);
@@ -276,12 +280,12 @@ impl<P: Payload> Log<P> {
         Persist { hard_state: hard_changed.then_some(hard), entries, commit: 0, mark }
     }
 
-    /// Notes that the disk has reached `mark`. Returns false if no batch on the way has this mark.
+    /// Records that the disk is durable up to `mark`. Returns `false` if no batch in flight has
+    /// this mark.
     ///
-    /// Marks are unique. Between two batches, either term or vote change, or the log of one term
-    /// grows. And within a term, the log is truncated at most once. So a mark identifies its batch.
-    /// Entries that later batches replace do not count as durable, even if they have the same index
-    /// and term.
+    /// A mark identifies its batch uniquely: between two batches, either the term or vote changes
+    /// or the log grows, and the log is truncated at most once per term. Entries that later batches
+    /// overwrite do not count as durable, even if their replacements have the same index and term.
     pub(crate) fn synced(&mut self, mark: &DurableMark) -> bool {
         let Some(at) = self.batches.iter().position(|batch| batch.mark == *mark) else {
             return false;
@@ -296,9 +300,9 @@ impl<P: Payload> Log<P> {
         true
     }
 
-    /// Removes the oldest entries while the cache exceeds its limit. Entries stay if they are not
-    /// durable, or not applied (`applied`). No peer needs those up to `supplied`, so they have a
-    /// lower limit.
+    /// Evicts the oldest entries while the cache exceeds its limit. Entries that are not durable or
+    /// come after `applied` are never evicted. No peer needs the entries up to `supplied`, so the
+    /// lower `IDLE_CACHE_BYTES` limit applies to them.
     pub(crate) fn trim_cache(&mut self, applied: Index, supplied: Index) {
         let (free, end) = (applied.min(self.durable), self.end());
         let mut begin = self.cache_begin;
@@ -312,18 +316,18 @@ impl<P: Payload> Log<P> {
         self.drop_oldest(surplus);
     }
 
-    /// The entry at `index`, if it is in memory.
+    /// Returns the entry at `index`, if it is in memory.
     pub(crate) fn cached(&self, index: Index) -> Option<&Entry<P>> {
         let at = usize::try_from(index.checked_sub(self.cache_first())?).ok()?;
         self.cache.get(at).map(|cached| &cached.entry)
     }
 
-    /// The last entry, if it is in memory.
+    /// Returns the last entry, if it is in memory.
     pub(crate) fn newest(&self) -> Option<&Entry<P>> {
         self.cache.back().map(|cached| &cached.entry)
     }
 
-    /// The newest command in memory. All entries that are not applied are in memory.
+    /// Returns the newest command in memory. All unapplied entries are in memory.
     pub(crate) fn newest_command(&self) -> Option<&P> {
         self.cache.iter().rev().find_map(|cached| match &cached.entry.body {
             Body::Command(payload) => Some(payload),
@@ -331,7 +335,7 @@ impl<P: Payload> Log<P> {
         })
     }
 
-    /// The commands in memory after `index`, oldest first.
+    /// Returns the commands in memory after `index`, oldest first.
     pub(crate) fn commands_after(&self, index: Index) -> impl Iterator<Item = &P> {
         let first = self.cache.partition_point(|cached| cached.entry.index <= index);
         self.cache.range(first..).filter_map(|cached| match &cached.entry.body {
@@ -340,7 +344,7 @@ impl<P: Payload> Log<P> {
         })
     }
 
-    /// Removes the oldest entries. After a burst of entries, the cache gives its room back, too.
+    /// Evicts the oldest `count` entries, and releases any excess capacity left over from a burst.
     fn drop_oldest(&mut self, count: usize) {
         if let Some(last) = self.cache.drain(..count).next_back() {
             self.cache_begin = last.end;
@@ -355,7 +359,7 @@ impl<P: Payload> Log<P> {
         self.cache.back().map_or(self.cache_begin, |cached| cached.end)
     }
 
-    /// Checks what must hold for any log; for `invariants`.
+    /// Checks the log's internal consistency. Used by the `invariants` module.
     #[cfg(any(test, feature = "invariants"))]
     pub(crate) fn check(&self) -> Result<(), &'static str> {
         let ascending = |pair: &[(Index, Term)]| pair[0].0 < pair[1].0 && pair[0].1 < pair[1].1;
@@ -414,7 +418,7 @@ mod tests {
             new_term: bool,
             size: usize,
         },
-        /// Drops this share, in percent, of what is not applied.
+        /// Truncates the log, keeping this percentage of the unapplied entries.
         Truncate(u64),
         Apply(u64),
         Write,
@@ -436,7 +440,7 @@ mod tests {
         ]
     }
 
-    /// A log, and what it should be.
+    /// A `Log` together with a simple reference model of its expected contents.
     struct Twin {
         log: Log<Sized>,
         all: Vec<Entry<Sized>>,

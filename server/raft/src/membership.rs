@@ -1,4 +1,4 @@
-//! The memberships in the log, and changes to them.
+//! Tracks the memberships in the log and applies membership changes.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -6,9 +6,9 @@ use alloc::vec::Vec;
 use crate::interface::error::ChangeError;
 use crate::interface::types::{Change, Index, MAX_DISMISSED, Member, Membership, NodeId, Suffrage};
 
-/// The memberships in the log, from that of the newest checkpoint on. The last one is in force as
-/// soon as it is appended, committed or not (dissertation, section 4.1). If the log is truncated,
-/// the previous one is in force again.
+/// The memberships in the log, starting with that of the newest checkpoint. The last one takes
+/// effect as soon as it is appended, whether or not it is committed (dissertation, section 4.1). If
+/// it is truncated, the previous one takes effect again.
 #[derive(Clone, Debug)]
 pub(crate) struct Memberships(Vec<(Index, Arc<Membership>)>);
 
@@ -27,24 +27,24 @@ impl Memberships {
         &self.0[self.0.len() - 1].1
     }
 
-    /// The current membership, for those who keep it.
+    /// Returns a shared handle to the current membership.
     pub(crate) fn shared(&self) -> Arc<Membership> {
         Arc::clone(&self.0[self.0.len() - 1].1)
     }
 
-    /// The index of the entry with the current membership.
+    /// Returns the index of the entry that holds the current membership.
     pub(crate) fn index(&self) -> Index {
         self.0[self.0.len() - 1].0
     }
 
-    /// The membership in force at `index`.
+    /// Returns the membership in effect at `index`.
     pub(crate) fn at(&self, index: Index) -> Option<&Membership> {
         self.0.iter().rev().find(|(at, _)| *at <= index).map(|(_, membership)| &**membership)
     }
 
-    /// Whether `id` votes in any membership that may turn out to be the committed one. A server
-    /// whose removal is not committed yet may still be needed as leader, because no other log may
-    /// be long enough (dissertation, section 4.2.2 and figure 4.6).
+    /// Returns whether `id` is a voter in the committed membership or in any later one. A server
+    /// whose removal is not committed yet may still be needed as leader, because it may have the
+    /// only sufficiently long log (dissertation, section 4.2.2 and figure 4.6).
     pub(crate) fn may_need(&self, id: NodeId, commit: Index) -> bool {
         let (mut reached, mut possible) = (false, self.0.iter().rev());
         possible.any(|(index, membership)| {
@@ -54,14 +54,14 @@ impl Memberships {
         })
     }
 
-    /// The number of uncommitted memberships.
+    /// Returns the number of uncommitted memberships.
     #[cfg(any(test, feature = "invariants"))]
     pub(crate) fn uncommitted(&self, commit: Index) -> usize {
         self.0.iter().skip(1).filter(|(at, _)| *at > commit).count()
     }
 
-    /// Removes the memberships from index `from` on, after a truncation. Returns whether that
-    /// changed the membership in force.
+    /// Removes the memberships at or after index `from`, following a log truncation. Returns
+    /// whether the current membership changed.
     pub(crate) fn truncate(&mut self, from: Index) -> bool {
         let before = self.0.len();
         while self.0.len() > 1 && self.index() >= from {
@@ -70,7 +70,7 @@ impl Memberships {
         self.0.len() < before
     }
 
-    /// Forgets the memberships that are only needed before `index`.
+    /// Drops the memberships that were superseded at or before `index`.
     pub(crate) fn forget_before(&mut self, index: Index) {
         let keep_from = self.0.partition_point(|(at, _)| *at <= index).saturating_sub(1);
         self.0.drain(..keep_from);
@@ -78,7 +78,7 @@ impl Memberships {
 }
 
 impl Membership {
-    /// This membership after `change`.
+    /// Returns the membership that results from applying `change`.
     pub(crate) fn changed(&self, change: Change) -> Result<Membership, ChangeError> {
         let mut next = self.clone();
         match change {
@@ -123,7 +123,8 @@ impl Membership {
         }
     }
 
-    /// Whether a membership from outside is possible at all.
+    /// Returns whether this membership is well-formed. Used to validate memberships received from
+    /// peers.
     pub(crate) fn is_sound(&self) -> bool {
         self.voters().next().is_some()
             && self.members.keys().next().is_some_and(|id| id.0 > 0)
@@ -133,7 +134,6 @@ impl Membership {
             && self.dismissed.keys().all(|id| id.0 < self.next_id && !self.members.contains_key(id))
     }
 
-    /// The number of voters.
     pub(crate) fn voter_count(&self) -> usize {
         self.voters().count()
     }

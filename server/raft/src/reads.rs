@@ -1,10 +1,13 @@
-//! Linearizable reads without log entries (dissertation, section 6.4). A leader confirms for all
-//! waiting reads at once that it still leads, or relies on its lease. Other replicas
-//! ask the leader.
+//! Linearizable reads without log entries (dissertation, section 6.4).
 //!
-//! A read needs a round that began after it. So rounds overlap, and so do a follower's requests: on a
-//! long path, a read would otherwise wait for the round trip of others first. An answer also counts
-//! for everything that was asked earlier.
+//! The leader confirms its leadership for all waiting reads at once with a *round* of heartbeats,
+//! whose number a majority must echo, or relies on its lease. Other replicas ask the leader for a
+//! read index.
+//!
+//! A read can only be confirmed by a round that began after the read arrived. Rounds therefore
+//! overlap, as do a follower's requests. Otherwise, on a high-latency link, a read would first have
+//! to wait out the round trip of earlier reads. A reply also confirms all earlier rounds or
+//! requests.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -19,37 +22,41 @@ use crate::node::{Node, Role};
 use crate::replication::leader::Leader;
 use crate::replication::progress::{Peer, is_majority};
 
-/// A round of reads goes only to the voters that were the first to answer the one before, if they
-/// are enough for a majority. In three servers, that spares one of two followers the work. If they
-/// take longer than this share of a heartbeat, the others are asked, too. While one of them has
-/// entries to sync, all are asked at once.
+/// The fraction of the heartbeat interval (as a divisor) after which a read round is sent to the
+/// remaining voters.
+///
+/// A round initially goes only to the voters that replied first to the previous round, provided
+/// that they form a majority with the leader. With three servers, this saves one of the two
+/// followers the work. If one of those voters has entries to sync, all voters are asked
+/// immediately.
 const RETRY_SHARE: Time = 16;
 
-/// While a round or request is open, the next one begins this share of a heartbeat after it at the
-/// earliest. That bounds their rate. On a short path, the answer comes sooner.
+/// The fraction of the heartbeat interval (as a divisor) that must pass after an unanswered round
+/// or request before the next one begins. This bounds their rate. On a low-latency link, the reply
+/// arrives sooner.
 const OVERLAP_SHARE: Time = 256;
 
 fn overlaps_from(config: &Config, began_at: Time) -> Time {
     began_at.saturating_add((config.heartbeat_us / OVERLAP_SHARE).max(1))
 }
 
-/// The reads at a leader.
+/// The pending reads on the leader.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reads {
     /// The number of the newest round. Each term counts from 0.
     pub(crate) round: u64,
-    /// When to ask the voters that the open rounds have spared so far.
+    /// The time at which to ask the voters that the unconfirmed rounds have skipped so far.
     pub(crate) ask_others_at: Option<Time>,
     /// The reads that are being confirmed, oldest first.
     confirming: VecDeque<(Round, Asker)>,
-    /// Reads that came after the last round had begun.
+    /// The reads that arrived after the last round began.
     waiting: Vec<Asker>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Round {
     number: u64,
-    /// The index at which its reads can be served.
+    /// The index at which the reads of this round can be served.
     index: Index,
     began_at: Time,
 }
@@ -57,14 +64,14 @@ struct Round {
 /// The source of a read.
 #[derive(Clone, Copy, Debug)]
 enum Asker {
-    /// The driver, with its number for the read.
+    /// A read from the local driver, with the driver's id for it.
     Local(u64),
-    /// A peer, with its number for the request.
+    /// A `ReadIndex` request from a peer, with its request id.
     Peer(NodeId, u64),
 }
 
 impl Reads {
-    /// Reports all reads as failed, because this replica no longer leads.
+    /// Fails all pending reads. Called when this replica stops being the leader.
     pub(crate) fn fail_all<P>(&self, out: &mut Outbox<P>, ballot: &Ballot) {
         for asker in self.confirming.iter().map(|(_, asker)| asker).chain(&self.waiting) {
             match *asker {
@@ -76,13 +83,14 @@ impl Reads {
         }
     }
 
-    /// The newest round whose reads still wait.
+    /// Returns the number of the newest round that has unconfirmed reads.
     #[cfg(any(test, feature = "invariants"))]
     pub(crate) fn newest_open(&self) -> Option<u64> {
         self.confirming.back().map(|(round, _)| round.number)
     }
 
-    /// When the next round begins, if its reads wait behind an open one.
+    /// Returns the time at which the next round may begin, if reads are waiting behind an
+    /// unconfirmed round.
     pub(crate) fn overlaps_at(&self, config: &Config) -> Option<Time> {
         let (newest, _) = self.confirming.back().filter(|_| !self.waiting.is_empty())?;
         Some(overlaps_from(config, newest.began_at))
@@ -94,29 +102,31 @@ impl Reads {
 }
 
 impl Peer {
-    /// Whether it serves reads, and has the entries up to `commit` without having been told so.
+    /// Returns whether this peer is serving reads and has the entries up to `commit`, but has not
+    /// been told that they are committed.
     fn awaits_commit(&self, commit: Index, now: Time) -> bool {
         now < self.reads_until && self.matched >= commit && self.told_commit < commit
     }
 }
 
-/// The reads at a follower or learner, on their way to the leader.
+/// The reads for which a follower or learner needs a read index from the leader.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Forward {
-    /// The reads without an answer so far, oldest first, each after the number of its request.
+    /// The reads that are awaiting a reply, as pairs of request id and read id, oldest first.
     asked: VecDeque<(u64, u64)>,
-    /// When the last request has left.
+    /// The time at which the last request was sent.
     asked_at: Time,
     waiting: Vec<u64>,
 }
 
 impl Forward {
-    /// There is a new leader, which does not know the requests yet.
+    /// Makes the outstanding request due immediately. Called when there is a new leader, which has
+    /// not seen the request.
     pub(crate) fn ask_again_at_once(&mut self) {
         self.asked_at = 0;
     }
 
-    /// When the leader is asked again, if it has not answered by then.
+    /// Returns the time at which to send another request if the leader has not replied by then.
     pub(crate) fn retry_at(&self, config: &Config) -> Time {
         match (self.asked.is_empty(), self.waiting.is_empty()) {
             (true, _) => Time::MAX,
@@ -131,9 +141,9 @@ impl Forward {
 }
 
 impl<P: Payload> Node<P> {
-    /// Asks for the index from which a read is linearizable. The answer comes in `Output::reads`,
-    /// or in `reads_failed` if there is no leader. On the leader, all reads of a turn share one
-    /// round of messages.
+    /// Requests the index that must be applied before a linearizable read can be served. The result
+    /// appears in `Output::reads`, or in `reads_failed` if there is no leader. On the leader, all
+    /// reads of a turn share one round of messages.
     pub fn read(&mut self, now: Time, request: u64) {
         self.advance(now);
         match &mut self.role {
@@ -145,7 +155,8 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// Takes a follower's request. It replaces one that still waits for its round.
+    /// Handles a peer's `ReadIndex` request. It replaces any earlier request from that peer whose
+    /// round has not begun yet.
     pub(crate) fn on_read_index(&mut self, from: NodeId, request: u64) {
         let Role::Leader(leader) = &mut self.role else {
             let none = Message::ReadIndexReply { request, index: None };
@@ -157,7 +168,7 @@ impl<P: Payload> Node<P> {
             return;
         };
         peer.deferred_until = 0;
-        // The answer tells it.
+        // The reply will inform the peer of the commit index.
         peer.told_commit = self.commit.min(peer.matched);
         peer.reads_until = self.now.saturating_add(self.config.heartbeat_us);
         let waiting = &mut leader.reads.waiting;
@@ -165,15 +176,17 @@ impl<P: Payload> Node<P> {
         waiting.push(Asker::Peer(from, request));
     }
 
-    /// Whether this leader knows everything that was committed before its term, because an entry of
-    /// its own term is committed.
+    /// Returns whether an entry of the current term is committed. Only then does a leader know
+    /// about everything that was committed in earlier terms.
     pub fn has_committed_own_term(&self) -> bool {
         self.log.term_at(self.commit) == Some(self.ballot.term())
     }
 
-    /// The index for a read that begins now, if somebody else confirms that a majority of
-    /// [`Node::membership`] is still in this term. `None` unless this replica leads, knows all
-    /// earlier commits, and has committed that membership.
+    /// Returns the index for a read that begins now. The caller must separately confirm that a
+    /// majority of [`Node::membership`] is still in this term.
+    ///
+    /// Returns `None` unless this replica is the leader, has committed an entry of its term, and
+    /// has committed that membership.
     pub fn unconfirmed_read_index(&self) -> Option<Index> {
         let is_settled = self.has_committed_own_term() && self.memberships.index() <= self.commit;
         (self.is_leader() && is_settled).then_some(self.commit)
@@ -184,8 +197,8 @@ impl<P: Payload> Node<P> {
             && self.has_committed_own_term()
     }
 
-    /// Begins a round for all waiting reads, once per turn. It asks no more voters than necessary:
-    /// see [`RETRY_SHARE`].
+    /// Begins a round for all waiting reads. Called once per turn. The round goes to as few voters
+    /// as possible; see [`RETRY_SHARE`].
     pub(crate) fn begin_read_round(&mut self) {
         while self.read_round_due() {
             let has_lease = self.has_lease();
@@ -201,7 +214,7 @@ impl<P: Payload> Node<P> {
             let own = usize::from(self.memberships.current().is_voter(self.config.id));
             let voters = peers.iter().filter(|peer| peer.voter).count();
             let quick = peers.iter().filter(|peer| peer.voter && peer.is_quick).count();
-            // A follower that waits for its disk answers late.
+            // A follower that is waiting for its disk replies late.
             let is_syncing = peers.iter().any(|peer| peer.is_quick && peer.has_inflight());
             let spares = !is_syncing && quick < voters && is_majority(own + quick, own + voters);
             let retry_at = self.now.saturating_add(self.config.heartbeat_us / RETRY_SHARE);
@@ -211,7 +224,8 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// Sends the newest round to the voters that were spared, if the others take too long.
+    /// Sends the newest round to the voters that were skipped, if the voters asked first have not
+    /// replied in time.
     pub(crate) fn ask_other_voters(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
         if leader.reads.ask_others_at.take_if(|at| *at <= self.now).is_some() {
@@ -231,7 +245,7 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// Serves the reads of a round once a majority has echoed it. The leader alone may be a
+    /// Serves the reads of every round that a majority has echoed. The leader alone may be a
     /// majority.
     pub(crate) fn confirm_reads(&mut self) {
         let own = self.memberships.current().is_voter(self.config.id);
@@ -266,15 +280,15 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// Whether [`tell_readers`](Self::tell_readers) would send anything.
+    /// Returns whether [`tell_readers`](Self::tell_readers) would send anything.
     pub(crate) fn readers_due(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         self.commit == self.log.last().index
             && leader.peers.iter().any(|peer| peer.awaits_commit(self.commit, self.now))
     }
 
-    /// Tells the peers that serve reads of a commit that no further append will carry. Otherwise
-    /// their watchers would learn of the last write before a pause only with the next heartbeat.
+    /// Sends the commit index to the peers that serve reads, if no further append will carry it.
+    /// Otherwise, their watchers would not see the last write of a burst until the next heartbeat.
     pub(crate) fn tell_readers(&mut self) {
         if !self.readers_due() {
             return;
@@ -293,7 +307,8 @@ impl<P: Payload> Node<P> {
         self.leader.is_some() && follower.forward.is_due(&self.config, self.now)
     }
 
-    /// Asks the leader for all waiting reads, or again for those without an answer.
+    /// Sends the leader one `ReadIndex` request for all waiting reads, or resends the unanswered
+    /// request.
     pub(crate) fn forward_reads(&mut self) {
         if !self.forward_due() {
             return;
@@ -308,8 +323,8 @@ impl<P: Payload> Node<P> {
         self.out.say(&self.ballot, leader, Message::ReadIndex { request });
     }
 
-    /// Takes the leader's answer. If the leader cannot say yet, the reads continue to wait: the
-    /// request is repeated, to the next leader if necessary.
+    /// Handles the leader's reply to a `ReadIndex` request. If the reply has no index, the reads
+    /// keep waiting and the request is resent, to the next leader if necessary.
     pub(crate) fn on_read_index_reply(&mut self, from: NodeId, request: u64, index: Option<Index>) {
         let Some(index) = index else { return };
         if self.leader != Some(from) {
@@ -318,16 +333,16 @@ impl<P: Payload> Node<P> {
         }
         let Role::Follower(follower) = &mut self.role else { return };
         let asked = &mut follower.forward.asked;
-        // Any other number may be that of an earlier life.
+        // Ignore unknown ids, which may belong to requests sent before a restart.
         let Some(last) = asked.iter().rposition(|(number, _)| *number == request) else { return };
         self.out
             .reads
             .extend(asked.drain(..=last).map(|(_, request)| ReadReady { request, index }));
-        // The answer also shows what is committed, earlier than the next heartbeat.
+        // The read index is committed, so advance the commit index without waiting for a heartbeat.
         self.commit_matched(index);
     }
 
-    /// Reports all reads as failed, because no leader is known.
+    /// Fails all forwarded reads. Called when no leader is known.
     pub(crate) fn fail_forwarded(&mut self) {
         let Role::Follower(follower) = &mut self.role else { return };
         let forward = &mut follower.forward;
@@ -336,7 +351,7 @@ impl<P: Payload> Node<P> {
     }
 }
 
-// Leases: a leader that a majority has heard lately serves reads without asking anyone.
+// Leases let a leader serve reads without a round if a majority recently replied to a heartbeat.
 //
 // ```text
 // old leader  heartbeat ----------- reads without a round -----| 160 ms
@@ -344,13 +359,14 @@ impl<P: Payload> Node<P> {
 // new leader                              elected --- commits nothing ---| 200 ms after the voter
 // ```
 //
-// **Nobody else commits during a lease.** Suppose that a majority has answered a heartbeat. Every
-// later leader needs the vote of one of these replicas. That replica says how long the lease may
-// still run, and the new leader commits nothing before. So until then, no write is acknowledged
-// that the old leader does not know.
+// **No other leader commits during a lease.** Suppose that a majority has replied to a heartbeat.
+// Every later leader needs the vote of at least one of those replicas. That replica's vote reply
+// says how much longer the lease may last, and the new leader commits nothing until then. So no
+// write that the old leader does not know about is acknowledged during the lease.
 //
-// Elections are as quick as without leases, and hints and transfers work as usual, because only
-// commits wait. After the usual election timeout the lease is over, and nothing waits at all.
+// Only commits wait for a lease, so elections are as fast as without leases, and hints and
+// transfers work as usual. After a normal election timeout, the lease has already expired and
+// nothing waits.
 //
 // | what happens | why reads stay correct |
 // | --- | --- |
@@ -361,12 +377,13 @@ impl<P: Payload> Node<P> {
 // | the leader turns leases on | only heartbeats from then on count |
 // | the membership changes | one change at a time: majorities overlap, as for elections |
 //
-// **Clocks.** This is the only feature whose correctness depends on them. They need not agree on
-// the time, but on how long `lease_us` is: see `LEASE_PERMILLE`. And the leader's clock must run
-// on while the leader stands still.
+// **Clocks.** Leases are the only feature whose correctness depends on clocks. The clocks need not
+// agree on the time, but must roughly agree on the length of `lease_us` (see `LEASE_PERMILLE`). The
+// leader's clock must also keep running while the leader is stalled.
 
-/// A lease lasts for this part of `lease_us`, in thousandths. That is enough if all clocks run at
-/// 90 to 110 % of the true rate. Linux lets no time service change the rate by more (`adjtimex`).
+/// The duration of a lease, in thousandths of `lease_us`. The margin is sufficient if all clocks
+/// run at 90% to 110% of the true rate, which is the most that Linux allows a time service to
+/// adjust them (`adjtimex`).
 const LEASE_PERMILLE: u64 = 800;
 
 impl<P: Payload> Node<P> {
@@ -378,20 +395,21 @@ impl<P: Payload> Node<P> {
         self.config.lease_reads = lease_reads;
     }
 
-    /// Whether this leader's heartbeats ask for a lease.
+    /// Returns whether this replica is the leader and its heartbeats request a lease.
     pub fn uses_leases(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         self.config.lease_reads && !leader.gave_up_lease
     }
 
-    /// Whether no other leader can have committed anything yet.
+    /// Returns whether this leader holds a valid lease, in which case no later leader can have
+    /// committed anything yet.
     pub(crate) fn has_lease(&mut self) -> bool {
         if !self.uses_leases() {
             return false;
         }
         let length = self.config.lease_us / 1000 * LEASE_PERMILLE;
         let own = self.own_vote(Time::MAX);
-        // Only the echo of a heartbeat that has asked for a lease promises one.
+        // A reply grants a lease only if its heartbeat requested one.
         let unleased = self.unleased_until;
         let granted = |heard: Option<Time>| heard.filter(|heard| Some(*heard) > unleased);
         let Role::Leader(leader) = &mut self.role else { return false };
@@ -401,7 +419,8 @@ impl<P: Payload> Node<P> {
         ends.is_some_and(|end| self.now < end)
     }
 
-    /// The time before which this winner of an election must not commit anything.
+    /// Returns the time before which this candidate, having won its election, must not commit
+    /// because an earlier leader may hold a lease. Returns `None` if it need not wait.
     pub(crate) fn end_of_leases(&self) -> Option<Time> {
         let Role::Candidate(candidate) = &self.role else { return None };
         let end = candidate.leased_until.max(self.leased_until);

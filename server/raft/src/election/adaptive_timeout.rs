@@ -1,8 +1,9 @@
-//! How long a replica waits for a leader that is silent, and for the end of an election.
+//! Adapts the election timeout to the observed delays of heartbeats and elections.
 //!
-//! On a calm machine, a leader is heard with every heartbeat, and the configured election timeout
-//! holds. On a crowded one, processes stand still for hundreds of milliseconds, and that silence
-//! must not end a leadership. So the timeout follows the silences that leaders came back from:
+//! On a lightly loaded machine, heartbeats arrive on time and the configured election timeout
+//! applies. On an overloaded machine, processes stall for hundreds of milliseconds, which should
+//! not depose a leader. The timeout therefore grows with the *silences* (gaps between messages)
+//! after which a leader turned out to be alive:
 //!
 //! | heartbeats arrive after | election timeout |
 //! | --- | --- |
@@ -10,33 +11,33 @@
 //! | 100 ms now and then | 300 to 600 ms |
 //! | 400 ms now and then | 1 to 2 s, the limit |
 //!
-//! The second longest silence of the last 15 to 30 s counts.
+//! The timeout is based on the second longest silence of the last 15 to 30 s.
 //!
-//! **Elections need time, too.** A vote only counts once it is durable. If a sync takes 500 ms, a
-//! candidate that gives up after 400 ms never wins. So without a leader, the timeout doubles with
-//! each term that has ended without one, up to the same limit.
+//! **Elections take time, too.** A vote counts only once it is durable, so if a sync takes 500 ms,
+//! a candidate that gives up after 400 ms never wins. While there is no leader, the timeout
+//! therefore doubles with each term that ended without a leader, up to the same limit.
 //!
-//! Safety does not depend on any of this: it only decides when a replica asks for votes, and how
-//! long it refuses its own.
+//! None of this affects safety. The timeout only decides when a replica requests votes, and for how
+//! long it refuses to vote for others.
 
 use crate::interface::config::Config;
 use crate::interface::types::{Payload, Term, Time};
 use crate::node::Node;
 
-/// A silence counts in its window and in the next one.
+/// The length of a measurement window. A silence counts in its own window and in the next.
 const WINDOW_US: Time = 15_000_000;
 
-/// The shortest timeout is at least this many times the usual silence.
+/// The minimum election timeout is at least this multiple of the typical silence.
 const SILENCES_PER_TIMEOUT: u64 = 3;
 
-/// The silences of leaders that were alive all the time.
+/// Tracks recent silences of nodes that turned out to be alive.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct AdaptiveTimeout {
-    /// The term and time at which a leader was last heard.
+    /// The term of the most recent leader, and the time of its last message.
     heard: Option<(Term, Time)>,
-    /// The same for the previous leader.
+    /// The term of the previous leader, and the time of its last message.
     before: Option<(Term, Time)>,
-    /// The two longest silences of the current window, and of the one before. The longer one first.
+    /// The two longest silences of the current window and of the previous window, longest first.
     longest: ([u64; 2], [u64; 2]),
     /// The end of the current window.
     window_ends: Time,
@@ -53,15 +54,17 @@ impl AdaptiveTimeout {
         self.longest.0 = [first.max(silence), second.max(first.min(silence))];
     }
 
-    /// When the leader of `term` was last heard. It is told once: when that leader comes back,
-    /// several of its messages arrive, and they are one silence.
+    /// Removes and returns the time of the last message from the leader of `term`. A leader that
+    /// resumes delivers several messages at once, and removing the time makes them count as a
+    /// single silence.
     fn take_heard(&mut self, term: Term) -> Option<Time> {
         let mut known = [&mut self.heard, &mut self.before].into_iter();
         let heard = known.find(|heard| heard.is_some_and(|(led, _)| led == term))?;
         heard.take().map(|(_, at)| at)
     }
 
-    /// The second longest silence. A single one may come from a network that was cut.
+    /// Returns the second longest recent silence. The longest is ignored because a single outlier
+    /// may be due to a network partition.
     fn usual(&self, now: Time) -> u64 {
         let (current, last) = match self.longest {
             both if now < self.window_ends => both,
@@ -71,7 +74,7 @@ impl AdaptiveTimeout {
         current[0].min(last[0]).max(current[1]).max(last[1])
     }
 
-    /// The range of the election timeout.
+    /// Returns the minimum and maximum election timeout at `now`.
     fn timeouts(&self, now: Time, config: &Config) -> (u64, u64) {
         let (min, max) = (config.election_timeout_min_us, config.election_timeout_max_us);
         let wanted = self.usual(now).saturating_mul(SILENCES_PER_TIMEOUT);
@@ -82,7 +85,8 @@ impl AdaptiveTimeout {
     }
 }
 
-/// The range of the election timeout that ends at `longest`, within the configured limits.
+/// Scales the configured election timeout range so that its maximum is `longest`, clamped to the
+/// configured limits.
 fn stretched(config: &Config, longest: u64) -> (u64, u64) {
     let (min, max) = (config.election_timeout_min_us, config.election_timeout_max_us);
     let longest = longest.min(config.election_timeout_limit_us).max(max);
@@ -90,34 +94,36 @@ fn stretched(config: &Config, longest: u64) -> (u64, u64) {
 }
 
 impl<P: Payload> Node<P> {
-    /// The range of the election timeout for now, in microseconds. It is the configured one while
-    /// heartbeats arrive in time.
+    /// Returns the current minimum and maximum election timeout, in microseconds. These are the
+    /// configured values as long as heartbeats arrive on time.
     pub fn election_timeouts(&self) -> (u64, u64) {
         self.adaptive_timeout.timeouts(self.now, &self.config)
     }
 
-    /// The range of the time after which a replica without a leader begins the next election.
+    /// Returns the minimum and maximum time that a replica without a leader waits before it starts
+    /// the next election.
     pub(crate) fn candidate_timeouts(&self) -> (u64, u64) {
-        // Every leader begins with an entry of its own. So the terms since the last entry had none,
-        // and the current one may still get one.
+        // Every leader appends an entry at the start of its term, so the terms after that of the
+        // last entry had no leader. The current term is not counted, because it may still get a
+        // leader.
         let leaderless = self.term().saturating_sub(self.log.last().term).saturating_sub(1);
         let longest = self.config.election_timeout_max_us.saturating_mul(1 << leaderless.min(16));
         stretched(&self.config, longest)
     }
 
-    /// The shortest election timeout for now. A replica that has heard a leader within this time
-    /// refuses to elect another one.
+    /// Returns the current minimum election timeout. A replica that has heard from a leader within
+    /// this time refuses to elect another.
     pub(crate) fn shortest_timeout(&self) -> u64 {
         self.election_timeouts().0
     }
 
-    /// The longest election timeout for now. A leader that has not heard a majority for this time
-    /// steps down.
+    /// Returns the current maximum election timeout. A leader that has not heard from a majority
+    /// for this long steps down.
     pub(crate) fn longest_timeout(&self) -> u64 {
         self.election_timeouts().1
     }
 
-    /// The leader of the current term is heard.
+    /// Records the arrival of a message from the leader of the current term.
     pub(crate) fn note_heard(&mut self) {
         if !self.is_patient() {
             return;
@@ -129,16 +135,17 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// The leader of an earlier term is heard. If its silence was short, it had only stood still,
-    /// and was replaced for no good reason.
+    /// Records a message from the leader of the earlier `term`. If its silence was short, that
+    /// leader had merely stalled and was replaced unnecessarily.
     pub(crate) fn note_deposed(&mut self, term: Term) {
         if let Some(at) = self.adaptive_timeout.take_heard(term) {
             self.note_silence(self.now - at);
         }
     }
 
-    /// Others were silent for this long, and came back. After a silence that no election timeout
-    /// could outlast, they or the way to them had failed, and that says nothing about the next one.
+    /// Records that another node responded after a silence of this length. A silence longer than
+    /// the largest possible election timeout is ignored: it indicates a node or network failure,
+    /// which does not predict future delays.
     pub(crate) fn note_silence(&mut self, silence: u64) {
         if self.is_patient() && silence <= self.config.election_timeout_limit_us {
             self.adaptive_timeout.note(self.now, silence);
@@ -171,14 +178,14 @@ mod tests {
         adaptive_timeout.note(now, 700_000);
         adaptive_timeout.note(now, 800_000);
         assert_eq!(ms(adaptive_timeout.timeouts(now, &config)), (1_000, 2_000));
-        // In the next window it still counts, then no more.
+        // A silence still counts in the next window, and expires after that.
         now += WINDOW_US;
         adaptive_timeout.note(now, 50_000);
         assert_eq!(ms(adaptive_timeout.timeouts(now, &config)), (1_000, 2_000));
         now += WINDOW_US;
         adaptive_timeout.note(now, 50_000);
         assert_eq!(ms(adaptive_timeout.timeouts(now, &config)), (200, 400));
-        // It is forgotten without news, too.
+        // A silence also expires if no new samples arrive.
         adaptive_timeout.note(now, 700_000);
         adaptive_timeout.note(now, 700_000);
         assert_eq!(ms(adaptive_timeout.timeouts(now + 2 * WINDOW_US, &config)), (200, 400));

@@ -1,4 +1,5 @@
-//! Elections: a candidate first asks whether it could win (pre-vote), and then asks for votes.
+//! The candidate role. A candidate first checks whether it could win (pre-vote), and then requests
+//! votes.
 
 use alloc::vec::Vec;
 
@@ -11,34 +12,35 @@ use crate::replication::progress::is_majority;
 /// The reason for an election.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Call {
-    /// A majority hears no leader.
+    /// A majority has not heard from a leader.
     Silence,
-    /// The driver knows of a reason.
+    /// The driver requested the election with `Node::campaign`.
     Hint,
-    /// The leader hands over.
+    /// The leader is transferring leadership to this replica.
     Leader,
 }
 
-/// A candidate in either phase.
+/// The state of a candidate during the pre-vote or the election itself.
 #[derive(Clone, Debug)]
 pub(crate) struct Candidate {
-    /// Whether it only asks if it could win. Its term is then unchanged.
+    /// Whether this is the pre-vote phase, in which the candidate has not incremented its term yet.
     pub(crate) pre: bool,
     pub(crate) call: Call,
-    /// The latest end of an earlier leader's lease that a voter has told.
+    /// The latest time at which an earlier leader's lease may expire, according to the vote
+    /// replies.
     pub(crate) leased_until: Time,
     granted: Vec<NodeId>,
     refused: Vec<NodeId>,
-    /// The time at which voters without an answer are asked again.
+    /// The time at which to resend the request to voters that have not replied.
     pub(crate) ask_again_at: Time,
 }
 
 impl<P: Payload> Node<P> {
-    /// Starts an election at once, without a pre-vote. This is for the first leader of a new
-    /// cluster, and for a hint that the leader's process has ended.
+    /// Starts an election immediately, without a pre-vote. Use this to elect the first leader of a
+    /// new cluster, or on a hint that the leader's process has exited.
     ///
-    /// The hint overrides leader stickiness. A wrong one costs a live leader its term, and nothing
-    /// more.
+    /// The resulting vote requests override leader stickiness. If the hint is wrong, a live leader
+    /// is deposed, but no other harm is done.
     pub fn campaign(&mut self, now: Time) {
         self.advance(now);
         if !self.is_leader() && self.may_campaign() {
@@ -46,17 +48,20 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// Whether this replica campaigns because its leader hands over to it.
+    /// Returns whether this replica is campaigning because the leader is transferring leadership to
+    /// it.
     pub fn takes_over(&self) -> bool {
         matches!(&self.role, Role::Candidate(candidate) if candidate.call == Call::Leader)
     }
 
-    /// Whether this replica may campaign.
+    /// Returns whether this replica may campaign, which requires all of the following:
     ///
-    /// - It votes by its own membership (dissertation, section 4.2.1).
-    /// - Its state is not being replaced.
-    /// - Its log has everything that it has acknowledged. Otherwise its own vote would go to a log
-    ///   below its floor.
+    /// - It is a voter in a membership that is or may become the committed one (dissertation,
+    ///   section 4.2.1).
+    /// - It is not installing a snapshot.
+    /// - Its log contains everything that it has acknowledged. Otherwise, it would be voting for a
+    ///   log that ends below its own floor.
+    /// - Its term is below `MAX_TERM`.
     pub(crate) fn may_campaign(&self) -> bool {
         self.memberships.may_need(self.config.id, self.commit)
             && self.floor.is_none()
@@ -73,7 +78,7 @@ impl<P: Payload> Node<P> {
         let term = self.term() + 1;
         self.adopt_term(term);
         self.ballot.current.vote = Some(self.config.id);
-        // Its own vote counts once it is durable: see `count_own_vote`.
+        // The candidate's own vote counts only once it is durable. See `count_own_vote`.
         self.become_candidate(false, call);
     }
 
@@ -112,13 +117,14 @@ impl<P: Payload> Node<P> {
         if candidate.pre || self.ballot.is_durable() {
             self.ask_for_votes();
         } else {
-            // The first requests still wait for the disk.
+            // The first requests are still held back until the term and vote are durable.
             candidate.ask_again_at = self.now.saturating_add(self.config.heartbeat_us);
         }
     }
 
-    /// Asks the voters that have not answered. In the first phase, also asks those that refused,
-    /// since they may have heard the leader only shortly before.
+    /// Sends a request to each voter that has not replied. During the pre-vote, voters that refused
+    /// are asked again too, because they may have refused only for having heard from the leader
+    /// shortly before.
     fn ask_for_votes(&mut self) {
         let last = self.log.last();
         let Role::Candidate(candidate) = &self.role else { return };
@@ -160,7 +166,7 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// Term and vote are durable now, so a candidate's own vote counts.
+    /// Counts a candidate's vote for itself. Called once the term and vote are durable.
     pub(crate) fn count_own_vote(&mut self) {
         let Role::Candidate(candidate) = &self.role else { return };
         if !candidate.pre && self.ballot.current.vote == Some(self.config.id) {
@@ -168,8 +174,8 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// Counts an answer if it comes from a voter in this replica's own membership. A learner's vote
-    /// does not count.
+    /// Counts a granted or refused vote, provided that the sender is a voter in this replica's
+    /// membership. Replies from learners are ignored.
     fn count_vote(&mut self, from: NodeId, granted: bool) {
         if !self.memberships.current().is_voter(from) {
             return;
@@ -183,7 +189,8 @@ impl<P: Payload> Node<P> {
             answers.push(from);
         }
         let won = is_majority(candidate.granted.len(), voters);
-        // The ended leader will not answer, unless it has already come back.
+        // A leader that has exited will not reply, so count it as a refusal unless it has already
+        // restarted and replied.
         let silent = gone.is_some_and(|gone| {
             !candidate.pre
                 && !candidate.granted.contains(&gone)

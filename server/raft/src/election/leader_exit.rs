@@ -1,43 +1,46 @@
-//! Elections after a hint that the leader's process has ended: see "Hints" on the crate's page.
+//! Fast elections after a hint that the leader's process has exited. See "Hints" in the crate
+//! documentation.
 //!
-//! This does not touch the basis of safety (terms, votes, logs). A replica that believes the hint
-//! only stops waiting for the leader. It grants votes and asks for them as it would after the
-//! timeout.
+//! Hints do not affect the rules for terms, votes and logs, on which safety depends. A replica that
+//! acts on a hint merely stops waiting for the leader, and then grants and requests votes as it
+//! would after an election timeout.
 
 use crate::interface::types::{NodeId, Payload, Position, Term, Time};
 use crate::node::{Node, Role};
 
-/// Voters campaign one after the other, by id, with a pause of this part of a heartbeat. That is
-/// long enough for an election, so two candidates hardly ever divide the votes. And the wait stays
-/// short if the first voters are down or behind, too.
+/// Voters campaign in order of id, spaced by the heartbeat interval divided by this value. That is
+/// enough time for one election, so split votes are rare, but keeps the wait short if the first
+/// voters are also down or behind.
 const TURNS_PER_HEARTBEAT: u64 = 4;
 
-/// After this part of a heartbeat, a replica that has noticed asks the others again, since they
-/// notice at about the same time.
+/// A replica that knows of the leader's exit repeats its pre-vote requests this many times per
+/// heartbeat interval, because the other replicas notice the exit at about the same time.
 const ASKS_PER_HEARTBEAT: u64 = 16;
 
-/// The knowledge that the leader is gone. It lasts until another leader is known.
+/// Records that the leader's process has exited. Cleared when a new leader is known.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Gone {
     leader: NodeId,
-    /// The term in which it led.
+    /// The term in which `leader` led.
     term: Term,
-    /// From then on, elections take their usual time again, because there is no majority.
+    /// The time at which elections revert to their normal timing. If no leader has been elected by
+    /// then, there is no majority.
     until: Time,
-    /// This replica campaigns so long after the first in line.
+    /// How long this replica waits to campaign after the first voter in id order.
     wait_us: u64,
-    /// The candidate that this replica has let go first. It does so only once per candidate, in
-    /// case that election fails.
+    /// The candidate to which this replica last yielded. It yields only once to the same candidate,
+    /// in case that candidate cannot win.
     gave_way_to: Option<NodeId>,
 }
 
 impl<P: Payload> Node<P> {
-    /// The process of `leader`, which leads in `term`, has ended. If this replica follows it there,
-    /// it stops doing so, and soon asks whether it could be elected. Returns whether it did follow
-    /// it.
+    /// Reports that the process of `leader`, the leader of `term`, has exited. If this replica is
+    /// following `leader` in that term, it stops doing so, schedules an early pre-vote and returns
+    /// `true`. Otherwise, this returns `false`.
     ///
-    /// A false alarm is harmless unless a majority believes it. The others still refuse pre-votes,
-    /// and the leader's next message ends the matter. With a majority, it costs an election.
+    /// A false report is harmless unless a majority acts on it: the other replicas still refuse
+    /// pre-votes, and the leader's next message cancels the report. If a majority acts on it, the
+    /// cost is one election.
     pub fn leader_gone(&mut self, now: Time, leader: NodeId, term: Term) -> bool {
         self.advance(now);
         let follows = matches!(self.role, Role::Follower(_)) && self.leader == Some(leader);
@@ -60,13 +63,13 @@ impl<P: Payload> Node<P> {
         true
     }
 
-    /// The last leader and its term, if its process is known to have ended lately and no other
-    /// leader is known yet.
+    /// Returns the id and term of the last leader, if its process was recently reported to have
+    /// exited and no new leader is known yet.
     pub fn gone_leader(&self) -> Option<(NodeId, Term)> {
         self.gone.filter(|gone| self.now < gone.until).map(|gone| (gone.leader, gone.term))
     }
 
-    /// The time at which a candidate asks again.
+    /// Returns the time at which a candidate should resend its vote or pre-vote requests.
     pub(crate) fn ask_again_at(&self, pre: bool) -> Time {
         let heartbeat = self.config.heartbeat_us;
         let soon = pre && self.gone_leader().is_some();
@@ -74,9 +77,9 @@ impl<P: Payload> Node<P> {
         self.now.saturating_add(wait)
     }
 
-    /// This replica would vote for `to`, whose log ends at `last`, so it lets `to` go first. If two
-    /// replicas ask at the same time, as happens with slow messages, the one with the longer log
-    /// continues, or else the one with the smaller id.
+    /// Postpones this replica's own campaign because it granted a pre-vote to `to`, whose log ends
+    /// at `last`. If two replicas run a pre-vote at the same time, as happens when messages are
+    /// slow, the one with the longer log continues. Ties go to the smaller id.
     pub(crate) fn give_way(&mut self, to: NodeId, last: Position) {
         let Some(gone) = &mut self.gone else { return };
         if self.now >= gone.until || gone.gave_way_to.replace(to) == Some(to) {
@@ -95,8 +98,9 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// A candidate with a shorter log has asked, so this replica does not wait for its turn. That is
-    /// usual: a busy leader lets one follower lag (`replication/replicate.rs`).
+    /// Starts a pre-vote without waiting for this replica's turn, because a candidate with a
+    /// shorter log has asked for one. This is common, since a busy leader lets one follower lag
+    /// (see `replication/replicate.rs`).
     pub(crate) fn go_first(&mut self) {
         let waits =
             self.gone.is_some_and(|gone| self.now < gone.until && gone.gave_way_to.is_none());
@@ -106,8 +110,8 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// The votes were divided, and no candidate won. The next election begins soon, at a random
-    /// time, unless a winner is heard before.
+    /// Schedules an early retry after a split vote that followed the leader's exit. The next
+    /// election starts after a short random delay, unless a winner makes contact first.
     pub(crate) fn try_again_soon(&mut self) {
         if self.gone_leader().is_some() {
             let heartbeat = self.config.heartbeat_us;

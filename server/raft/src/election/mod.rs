@@ -1,4 +1,4 @@
-//! Who leads: elections, the timeouts that begin them, and the transfer of leadership.
+//! Leader election, election timeouts and leadership transfer.
 
 pub(crate) mod adaptive_timeout;
 pub(crate) mod candidate;

@@ -1,48 +1,51 @@
-//! Keeps commands that reached no majority from surviving an outage.
+//! Discards commands that did not reach a majority before an outage.
 //!
-//! A leader whose followers are gone appends commands until it notices. Their clients give up, and
-//! send them again as new commands. In plain Raft, both would be committed when the followers
-//! return.
+//! A leader that has lost its followers keeps appending commands until it notices the loss. The
+//! clients of those commands time out and resubmit them as new commands. In plain Raft, both copies
+//! would be committed when the followers return.
 //!
-//! So a leader that steps down for lack of a majority appends a *resignation*, which names its last
-//! committed entry. The next leader with that log drops everything after this entry:
+//! To prevent this, a leader that steps down for lack of a majority appends a *resignation*, an
+//! entry that records the index of its last committed entry. A new leader whose log ends with the
+//! resignation drops everything after that index:
 //!
 //! ```text
 //! term 3 ends     7 (committed)   8 push   9 push   10 resignation: keeps 7
 //! term 4 begins   7               8 no-op
 //! ```
 //!
-//! **No committed entry is dropped.** The leader that resigned has committed none of the dropped
-//! entries, and commits nothing more. A later leader commits them only together with an entry of
-//! its own term. The new leader would have that entry (leader completeness), so its log would not
+//! **No committed entry is dropped.** The resigning leader committed none of the dropped entries,
+//! and commits nothing afterwards. A later leader can commit them only together with an entry of
+//! its own term. By leader completeness, the new leader would have that entry, so its log would not
 //! end with the resignation.
 //!
-//! Earlier leaders may have committed the entries of earlier terms, so those stay. So do membership
-//! entries, which take effect before they are committed. No replica takes back a vote or an
-//! acknowledgement: entries are only replaced by those of a later leader, as always.
+//! Entries of earlier terms are kept, because earlier leaders may have committed them. Membership
+//! entries are also kept, because they take effect before they are committed. No replica retracts a
+//! vote or an acknowledgement: as always, entries are only replaced by those of a later leader.
 //!
-//! A follower may have the commands without the resignation, and win the election. So the commands'
-//! outcome is unknown until an entry of a later term is committed.
+//! A follower that has the commands but not the resignation may still win the election. The outcome
+//! of the commands is therefore unknown until an entry of a later term is committed.
 
 use crate::interface::types::{Body, Payload};
 use crate::node::{Node, Role};
 
 impl<P: Payload> Node<P> {
-    /// Steps down for lack of a majority.
+    /// Steps down for lack of a majority, first appending a resignation if there are entries to
+    /// discard.
     pub(crate) fn resign(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         let keeps = self.commit.max(leader.first_own).max(self.memberships.index());
         let newest = self.log.newest_command().filter(|_| keeps < self.log.last().index);
         if let Some(resignation) = newest.and_then(|command| command.resignation(keeps)) {
             self.append_own(Body::Command(resignation));
-            // Send the resignation: a follower that is still reachable has the commands, too, and
-            // may be the next leader.
+            // Replicate the resignation, because a follower that is still reachable also has the
+            // commands and may become the next leader.
             self.replicate();
         }
         self.become_follower(self.term());
     }
 
-    /// After winning an election, drops the entries that a resignation has given up.
+    /// If the log ends with a resignation, truncates the entries that it discards. Called after
+    /// winning an election.
     pub(crate) fn drop_resigned(&mut self) {
         if let Some(Body::Command(last)) = self.log.newest().map(|entry| &entry.body)
             && let Some(keeps) = last.resignation_keeps()

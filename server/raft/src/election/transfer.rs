@@ -1,4 +1,4 @@
-//! Hands leadership over (dissertation, section 3.10).
+//! Leadership transfer (dissertation, section 3.10).
 
 use super::candidate::Call;
 use crate::interface::error::TransferError;
@@ -6,27 +6,30 @@ use crate::interface::message::Message;
 use crate::interface::types::{NodeId, Payload, Time};
 use crate::node::{Node, Role};
 
-/// A transfer that works takes milliseconds. Clients wait while it fails, so it never takes longer
-/// than this, whatever the election timeout.
+/// The maximum duration of a transfer, regardless of the election timeout. A successful transfer
+/// takes milliseconds, and clients are blocked until a failing one is abandoned.
 const LONGEST_TRANSFER_US: Time = 500_000;
 
-/// A transfer under way.
+/// A leadership transfer in progress.
 #[derive(Clone, Debug)]
 pub(crate) struct Transfer {
     pub(crate) to: NodeId,
-    /// From then on, proposals are accepted again if this replica still leads.
+    /// The time at which the transfer is abandoned and proposals are accepted again.
     pub(crate) deadline: Time,
-    /// Whether the target was told to campaign since the last heartbeat.
+    /// Whether `TimeoutNow` has been sent to the target since the last heartbeat.
     pub(crate) told: bool,
 }
 
 impl<P: Payload> Node<P> {
-    /// Hands leadership to `to`, or to the voter that is furthest along. The leader brings the
-    /// target up to date and then tells it to campaign. Meanwhile it refuses proposals. If no new
-    /// leader has appeared after one election timeout, or half a second, it accepts them again.
+    /// Transfers leadership to `to`, or to the most up-to-date voter if `to` is `None`.
+    ///
+    /// The leader brings the target up to date and then tells it to campaign. Proposals are refused
+    /// during the transfer. If no new leader appears within the maximum election timeout or half a
+    /// second, whichever is shorter, proposals are accepted again.
     ///
     /// # Errors
-    /// When this replica does not lead, or no voter can take over.
+    /// Fails if this replica is not the leader, another transfer is in progress, or no voter can
+    /// take over.
     pub fn transfer(&mut self, now: Time, to: Option<NodeId>) -> Result<(), TransferError> {
         self.advance(now);
         let Role::Leader(leader) = &self.role else {
@@ -52,7 +55,7 @@ impl<P: Payload> Node<P> {
         Ok(())
     }
 
-    /// The voter that is furthest along, among those that were heard lately.
+    /// Returns the most up-to-date voter among those that replied recently.
     pub(crate) fn best_successor(&self) -> Option<NodeId> {
         let Role::Leader(leader) = &self.role else { return None };
         let recent = self.shortest_timeout();
@@ -61,8 +64,9 @@ impl<P: Payload> Node<P> {
         voters.max_by_key(|peer| peer.matched).map(|peer| peer.id)
     }
 
-    /// Whether the target of a transfer has all entries, and must be told to campaign. They must be
-    /// committed, too: as a follower with a stuck disk, this replica could not answer their clients.
+    /// Returns whether the transfer target has the whole log and should now be told to campaign.
+    /// The log must also be fully committed, because as a follower with a stalled disk, this
+    /// replica could not reply to the clients of the remaining entries.
     pub(crate) fn transfer_due(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         leader.transfer.as_ref().is_some_and(|transfer| {
@@ -75,8 +79,8 @@ impl<P: Payload> Node<P> {
         })
     }
 
-    /// Tells the target of a transfer to campaign once it has all entries. This is repeated with
-    /// each heartbeat, since the message may be lost.
+    /// Sends `TimeoutNow` to the transfer target once it has the whole log. The message may be
+    /// lost, so it is resent after each heartbeat.
     pub(crate) fn tell_successor(&mut self) {
         if !self.transfer_due() {
             return;
@@ -88,7 +92,7 @@ impl<P: Payload> Node<P> {
         self.out.say(&self.ballot, transfer.to, Message::TimeoutNow);
     }
 
-    /// The leader wants this replica to take over.
+    /// Handles the leader's request that this replica start an election immediately.
     pub(crate) fn on_timeout_now(&mut self, from: NodeId) {
         if self.leader != Some(from) || !matches!(self.role, Role::Follower(_)) {
             self.out.reject(from, "is not the leader and cannot hand leadership over");

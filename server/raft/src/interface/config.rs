@@ -1,52 +1,54 @@
-//! Settings of one replica, and the state it restarts from.
+//! The configuration of a replica, and the persistent state from which it starts.
 
 use alloc::vec::Vec;
 
 use super::types::{Entry, HardState, Index, Membership, NodeId, Position, SnapshotMeta, Term};
 
-/// Settings of one replica. Times are microseconds.
+/// The configuration of a replica. All durations are in microseconds.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The id of this replica.
     pub id: NodeId,
-    /// The shortest election timeout. A follower that hears nothing campaigns after a time drawn
-    /// from `election_timeout_min_us ..= election_timeout_max_us`.
+    /// The minimum election timeout. A follower that hears from no leader campaigns after a random
+    /// time in `election_timeout_min_us ..= election_timeout_max_us`.
     pub election_timeout_min_us: u64,
-    /// The longest election timeout.
+    /// The maximum election timeout.
     pub election_timeout_max_us: u64,
-    /// The election timeouts grow up to this while leaders are silent now and then, but come back,
-    /// and while elections fail. With `election_timeout_max_us` or less they never grow.
+    /// The limit to which the election timeouts grow when leaders stall intermittently or elections
+    /// keep failing. A value of `election_timeout_max_us` or less disables this growth.
     pub election_timeout_limit_us: u64,
-    /// The longest time between two messages of a leader to a peer.
+    /// The maximum interval between two messages from the leader to a peer.
     pub heartbeat_us: u64,
-    /// Seed of the generator that draws election timeouts.
+    /// The seed of the random number generator for election timeouts.
     pub seed: u64,
-    /// The approximate limit for the bytes in one append.
+    /// The approximate maximum size of one append, in bytes.
     pub max_append_bytes: usize,
-    /// The limit for bytes of appends on the way to one peer.
+    /// The maximum number of unacknowledged bytes in flight to one peer.
     pub window_bytes: usize,
-    /// While an append is on the way, the next one waits until it carries this many bytes, or until
-    /// `append_gap_us` have passed since the last one left. So small appends wait for the answer
-    /// and travel as one batch, as with Nagle's algorithm.
+    /// While an append is in flight, the next one is delayed until it holds this many bytes or
+    /// `append_gap_us` has passed since the previous one was sent. As with Nagle's algorithm, small
+    /// appends thus wait for the reply and are sent as one batch.
     pub append_full_bytes: usize,
-    /// See `append_full_bytes`.
+    /// The maximum time for which a small append is delayed. See `append_full_bytes`.
     pub append_gap_us: u64,
-    /// Bytes of entries to keep in memory for slow peers. Older entries are fetched.
+    /// The number of bytes of entries to keep in memory for slow peers. Older entries are fetched
+    /// from disk.
     pub cache_bytes: usize,
-    /// The uncommitted bytes at which a leader refuses proposals.
+    /// The number of uncommitted bytes at which the leader starts refusing proposals.
     pub max_uncommitted_bytes: usize,
-    /// As leader, serve reads on a lease instead of asking a majority for each.
+    /// Whether the leader serves reads under a lease instead of confirming each with a majority.
     pub lease_reads: bool,
-    /// A new leader commits nothing until no replica has heard a leader with a lease for this time.
-    /// All replicas of a cluster must have the same value. 0: none of them uses leases.
+    /// The time that must pass after a replica last granted a lease before a new leader may commit.
+    /// All replicas of a cluster must use the same value. Use 0 only if none of them uses leases.
     pub lease_us: u64,
-    /// A learner can be promoted if it is within this many entries of the leader, or has kept up
-    /// with it for a while.
+    /// The maximum number of entries by which a learner may lag and still be promoted. A learner
+    /// that has recently kept up with the leader can be promoted regardless.
     pub promote_lag: u64,
 }
 
 impl Config {
-    /// The defaults: heartbeat 50 ms, election timeout 200 to 400 ms, with jitter up to 2 s.
+    /// Creates the default configuration: a heartbeat every 50 ms, and an election timeout of 200
+    /// to 400 ms that grows up to 2 s if heartbeats are delayed.
     pub fn new(id: NodeId, seed: u64) -> Self {
         Config {
             id,
@@ -68,42 +70,44 @@ impl Config {
     }
 }
 
-/// The contents of a replica's disk at a start.
+/// The state that a replica reads from its disk at startup.
 #[derive(Clone, Debug)]
 pub struct Restored<P> {
-    /// Term and vote.
+    /// The persisted term and vote.
     pub hard_state: HardState,
-    /// The checkpoint that the state machine was restored from. The default one has index 0. On a
-    /// server of a new cluster, it carries the first membership. On a server that waits to be
-    /// admitted, it is empty.
+    /// The checkpoint from which the state machine was restored. Without a checkpoint, the index
+    /// is 0. The membership is then the initial one on a founding server of a new cluster, and
+    /// empty on a server that is waiting to be admitted.
     pub snapshot: SnapshotMeta,
-    /// The terms in the log on disk, each with the index of its first entry, ascending. Empty for
-    /// an empty log.
+    /// The first index and the term of each run of same-term entries in the log on disk, in
+    /// ascending order. Empty if the log is empty.
     ///
-    /// The log may begin before `snapshot.index`; those entries can be fetched for slow peers. If
-    /// it ends before `snapshot.index`, because the state machine was ahead of the disk, the driver
-    /// must begin it anew after the snapshot, and pass it as empty.
+    /// The log may start before `snapshot.index`, and those entries can be fetched for slow peers.
+    /// If the log ends before `snapshot.index` because the state machine was ahead of the disk, the
+    /// driver must start a new log after the snapshot and pass it as empty.
     pub spans: Vec<(Index, Term)>,
     /// Memberships found in the log after `snapshot.index`, ascending.
     pub memberships: Vec<(Index, Membership)>,
     /// All entries after `snapshot.index`, consecutive.
     pub entries: Vec<Entry<P>>,
-    /// An index that a mark in the stream states as committed, or 0.
+    /// An index that the write-ahead log records as committed, or 0.
     pub commit: Index,
-    /// The end of the log before durable entries were lost, or a later position. Until the log has
-    /// reached it again, the replica votes as if it still ended there, and does not campaign.
-    /// `None`: nothing was lost. A floor that the log reaches has no effect.
+    /// The position at which the log ended before durable entries were lost, or any later position.
+    /// `None` if nothing was lost.
+    ///
+    /// Until its log reaches this position again, the replica votes as if the log still ended
+    /// there, and does not campaign. A floor that the log already reaches has no effect.
     pub floor: Option<Position>,
 }
 
 impl<P> Restored<P> {
-    /// Drops the log if it does not contain the last entry of the snapshot. There are two possible
-    /// reasons: a crash came after a snapshot was installed, but before the log file was begun
-    /// anew, or the state machine was ahead of the disk.
+    /// Discards the log if it does not connect to the last entry of the snapshot. This happens if
+    /// the process crashed after installing a snapshot but before resetting the log file, or if the
+    /// state machine was ahead of the disk.
     ///
-    /// Returns true if it did so. The driver must then begin its log file anew after the snapshot
-    /// before it writes to it. [`Node::new`](crate::Node::new) also drops such a log, but cannot
-    /// tell the driver.
+    /// Returns `true` if the log was discarded. The driver must then reset its log file to start
+    /// after the snapshot before writing to it. [`Node::new`](crate::Node::new) also discards such
+    /// a log, but has no way to notify the driver.
     pub fn discard_unconnected(&mut self) -> bool {
         let snapshot = &self.snapshot;
         let last = self.entries.last().map(|entry| entry.index);

@@ -1,5 +1,5 @@
-//! The reasons why the core refuses a request of its driver. They are answers, not faults: nothing
-//! was changed.
+//! The reasons for which the Raft core refuses a request from its driver. These occur in normal
+//! operation, and leave the state unchanged.
 
 use core::fmt;
 
@@ -8,31 +8,32 @@ use super::types::NodeId;
 /// The reason why a proposal was refused. Nothing was appended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ProposeError {
-    /// This replica does not lead.
+    /// This replica is not the leader.
     NotLeader {
         /// The leader, if this replica knows it.
         leader: Option<NodeId>,
     },
-    /// Leadership is being handed over; it ends within an election timeout.
+    /// A leadership transfer is in progress. It completes or is abandoned within an election
+    /// timeout.
     Transferring,
-    /// `Config::max_uncommitted_bytes` are waiting to be committed.
+    /// The uncommitted entries have reached `Config::max_uncommitted_bytes`.
     Full,
 }
 
 /// The reason why a membership change was refused. Nothing was appended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ChangeError {
-    /// This replica does not lead.
+    /// This replica is not the leader.
     NotLeader {
         /// The leader, if this replica knows it.
         leader: Option<NodeId>,
     },
-    /// Leadership is being handed over.
+    /// A leadership transfer is in progress.
     Transferring,
     /// The previous change is not committed yet.
     InFlight,
-    /// No entry of the leader's own term is committed yet. A change could overlap with one of an
-    /// earlier leader.
+    /// The leader has not yet committed an entry of its own term, so the change could conflict with
+    /// an uncommitted change by an earlier leader.
     NoCurrentTermCommit,
     /// No member has this id.
     Unknown(NodeId),
@@ -44,22 +45,22 @@ pub enum ChangeError {
     LastVoter(NodeId),
 }
 
-/// The reason why leadership cannot be handed over.
+/// The reason why a leadership transfer was refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TransferError {
-    /// This replica does not lead.
+    /// This replica is not the leader.
     NotLeader {
         /// The leader, if this replica knows it.
         leader: Option<NodeId>,
     },
-    /// Another transfer is under way.
+    /// Another transfer is in progress.
     InProgress {
         /// The target of that transfer.
         to: NodeId,
     },
     /// The named replica is not a voter.
     NotVoter(NodeId),
-    /// No other voter has been heard lately.
+    /// No other voter has replied recently.
     NoCandidate,
 }
 

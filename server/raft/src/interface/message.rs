@@ -1,10 +1,10 @@
-//! The messages between replicas. Each has its own variant, with only the fields that it needs.
+//! The messages that replicas exchange.
 
 use alloc::vec::Vec;
 
 use super::types::{Entry, Index, NodeId, SnapshotMeta, Term};
 
-/// A message with its sender's term, as it travels between replicas.
+/// A message together with its sender, receiver and term.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Envelope<P> {
     /// The sender.
@@ -20,15 +20,15 @@ pub struct Envelope<P> {
 /// A message from one replica to another.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Message<P> {
-    /// Asks whether the receiver would vote for the sender. It changes no state there
+    /// Asks whether the receiver would vote for the sender, without changing the receiver's state
     /// (dissertation, section 9.6).
     PreVote {
         /// The index of the candidate's last entry.
         last_index: Index,
-        /// The term of that entry.
+        /// The term of the candidate's last entry.
         last_term: Term,
     },
-    /// Answer to [`Message::PreVote`].
+    /// The reply to [`Message::PreVote`].
     PreVoteReply {
         /// Whether the sender would grant the vote.
         granted: bool,
@@ -37,24 +37,24 @@ pub enum Message<P> {
     Vote {
         /// The index of the candidate's last entry.
         last_index: Index,
-        /// The term of that entry.
+        /// The term of the candidate's last entry.
         last_term: Term,
-        /// Whether the leader itself asked for this election (transfer). Then leader stickiness
-        /// does not apply (dissertation, section 3.10).
+        /// Whether to override leader stickiness. Set if the election was started by a leadership
+        /// transfer (dissertation, section 3.10) or by `Node::campaign`.
         transfer: bool,
     },
-    /// Answer to [`Message::Vote`]. It only leaves once the vote is durable.
+    /// The reply to [`Message::Vote`]. It is sent only once the vote is durable.
     VoteReply {
         /// Whether the vote was granted.
         granted: bool,
-        /// An earlier leader may still have a lease for this time, by the sender's knowledge.
+        /// How much longer an earlier leader may hold a lease, as far as the sender knows.
         lease_us: u64,
     },
     /// AppendEntries (paper, figure 2).
     Append {
         /// Index of the entry before `entries`.
         prev_index: Index,
-        /// The term of that entry.
+        /// The term of the entry at `prev_index`.
         prev_term: Term,
         /// The leader's commit index.
         commit: Index,
@@ -63,55 +63,58 @@ pub enum Message<P> {
         /// Consecutive entries from `prev_index + 1`; may be empty (a probe).
         entries: Vec<Entry<P>>,
     },
-    /// The append matched. This only leaves once everything up to `match_index` is durable.
+    /// Acknowledges an append. It is sent only once all entries up to `match_index` are durable.
     AppendReply {
-        /// The sender's log equals the leader's up to this index, durably.
+        /// The index up to which the sender's log is durable and matches the leader's.
         match_index: Index,
         /// The newest read round that the sender has seen.
         read_round: u64,
     },
-    /// The append did not match. The hint lets the leader go back quickly (paper, section 5.3).
+    /// Rejects an append that did not match the sender's log. The hint lets the leader skip back
+    /// quickly (paper, section 5.3).
     AppendReject {
-        /// The refused `prev_index`.
+        /// The `prev_index` of the rejected append.
         prev_index: Index,
-        /// The last index up to which the sender's log may match. It is at most `prev_index`, and
-        /// its term at most the refused one.
+        /// The last index at which the sender's log may match the leader's. This is at most
+        /// `prev_index`, and its term is at most the `prev_term` of the rejected append.
         hint_index: Index,
         /// The term of the sender's entry at `hint_index`.
         hint_term: Term,
     },
-    /// Maintains leadership. It carries no entries, so it never waits behind any.
+    /// Maintains leadership. A heartbeat carries no entries, so it is never queued behind appends.
     Heartbeat {
-        /// The leader's commit index, but not above the entries that the receiver is known to have.
+        /// The leader's commit index, capped at the last entry that the receiver is known to have.
         commit: Index,
-        /// The newest read round. Its echo proves that the sender was still the leader when the
-        /// round began (dissertation, section 6.4).
+        /// The number of the newest read round. Receivers echo it, which confirms that the sender
+        /// was still the leader when the round began (dissertation, section 6.4).
         read_round: u64,
-        /// Whether the echo also extends the leader's lease.
+        /// Whether the reply also extends the leader's lease.
         lease: bool,
     },
-    /// Answer to [`Message::Heartbeat`].
+    /// The reply to [`Message::Heartbeat`].
     HeartbeatReply {
-        /// The number from the heartbeat.
+        /// The `read_round` of the heartbeat.
         read_round: u64,
-        /// The sender's last log index. It shows the leader which appends were lost.
+        /// The sender's last log index, from which the leader detects lost entries.
         last_index: Index,
     },
-    /// A follower or learner asks for the index from which a read is linearizable.
+    /// Asks the leader for the index that a follower or learner must apply before it can serve a
+    /// linearizable read.
     ReadIndex {
-        /// The sender's number for the request.
+        /// A request id chosen by the sender.
         request: u64,
     },
-    /// Answer to [`Message::ReadIndex`].
+    /// The reply to [`Message::ReadIndex`].
     ReadIndexReply {
-        /// The number from the request.
+        /// The id of the request.
         request: u64,
-        /// The read may be served once this index is applied. `None`: the sender is not the leader,
-        /// or cannot answer yet.
+        /// The index that must be applied before the read is served. `None` if the sender is not
+        /// the leader or cannot provide an index yet.
         index: Option<Index>,
     },
-    /// The leader asks the receiver to campaign at once (dissertation, 3.10). It has committed an
-    /// entry of its term, so no earlier leader has a lease, and it has given up its own.
+    /// Asks the receiver to campaign immediately (dissertation, section 3.10). No lease is
+    /// outstanding: the sending leader has committed an entry of its term, so earlier leases have
+    /// expired, and it has given up its own.
     TimeoutNow,
     /// One chunk of a snapshot.
     SnapshotChunk {
@@ -124,13 +127,14 @@ pub enum Message<P> {
         /// Whether this is the last chunk.
         done: bool,
     },
-    /// The progress of a snapshot transfer.
+    /// Reports the progress of a snapshot transfer to the leader.
     SnapshotReply {
         /// The index of the snapshot.
         index: Index,
-        /// The first missing byte, at which the next chunk must begin.
+        /// The offset of the first missing byte, at which the next chunk must begin.
         next_offset: u64,
-        /// The snapshot is installed, or was not needed. The leader continues with appends.
+        /// Whether the snapshot has been installed or was not needed. If so, the leader resumes
+        /// sending appends.
         installed: bool,
     },
 }

@@ -1,4 +1,4 @@
-//! The types that go into the core and come out of it.
+//! The input and output types of the Raft core.
 
 pub(crate) mod config;
 pub(crate) mod error;

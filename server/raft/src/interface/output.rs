@@ -1,4 +1,4 @@
-//! The core's output, and the driver's answers to it.
+//! The output of the Raft core, and the types with which the driver reports back.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -8,36 +8,37 @@ use super::types::{
     Entry, HardState, Index, Membership, NodeId, Position, SnapshotMeta, Suffrage, Term, Time,
 };
 
-/// The reason of an [`Event::Rejected`] for an append that contradicts committed entries in this
-/// server's log. One of the two logs must have changed.
+/// The reason given in [`Event::Rejected`] when an append conflicts with committed entries in this
+/// server's log. This can only happen if one of the two logs was altered.
 pub const COMMITTED_DIFFERS: &str = "append contradicts what is committed";
 
-/// The output of one turn. The driver handles the parts in the order of the fields. The crate's
-/// page has the whole contract.
+/// The output of one turn of the driver's loop. The driver handles the fields in declaration order.
+/// See the crate documentation for the full contract.
 #[derive(Clone, Debug)]
 pub struct Output<P> {
-    /// Set by the driver: the disk is busy. A batch stays in the core until it is free, and takes in
-    /// everything that comes meanwhile.
+    /// Set by the driver while the disk is busy. The core then holds back the next batch and keeps
+    /// adding new entries to it.
     pub holds_batch: bool,
-    /// Messages that may leave at once, before anything is durable.
+    /// Messages that may be sent immediately, without waiting for `persist` to become durable.
     pub send: Vec<Envelope<P>>,
-    /// A batch for the write-ahead stream, to be written in this order. Once it is durable, the
-    /// driver calls `Node::synced` with `persist.mark`. Votes and acknowledgements that depend on
-    /// it come out after that, in `send`.
+    /// The next batch for the write-ahead log. Batches must be written in order. Once this batch is
+    /// durable, the driver calls `Node::synced` with `persist.mark`. Votes and acknowledgements
+    /// that depend on the batch appear in `send` after that call.
     pub persist: Option<Persist<P>>,
-    /// Committed entries to apply, consecutive, each exactly once.
+    /// Consecutive committed entries to apply. Each entry is returned exactly once.
     pub committed: Vec<Entry<P>>,
     /// Reads that may be served once `index` is applied.
     pub reads: Vec<ReadReady>,
-    /// Reads that cannot be served here, because leadership was lost or there is no leader. The
-    /// driver retries or refuses them.
+    /// The ids of reads that cannot be served here because leadership was lost or there is no
+    /// leader. The driver retries or refuses them.
     pub reads_failed: Vec<u64>,
-    /// Entries that a peer needs and that are no longer in memory. The driver answers with
-    /// `Node::fetched` at any later time.
+    /// Requests for entries that a peer needs but that are no longer in memory. The driver may
+    /// supply them at any later time with `Node::fetched`.
     pub fetch: Vec<Fetch>,
-    /// Work on snapshots. [`SnapshotTask`] describes the answers.
+    /// Snapshot I/O for the driver to perform. [`SnapshotTask`] describes how to report the
+    /// results.
     pub snapshots: Vec<SnapshotTask>,
-    /// Changes, for logs, statistics and the simulator.
+    /// State changes, for logging, statistics and the simulator.
     pub events: Vec<Event>,
 }
 
@@ -57,24 +58,24 @@ impl<P> Default for Output<P> {
     }
 }
 
-/// A batch for the write-ahead stream.
+/// A batch to write to the write-ahead log.
 #[derive(Clone, Debug)]
 pub struct Persist<P> {
-    /// Present if term or vote has changed. It is written before the entries.
+    /// The new term and vote, if either has changed. They must be written before the entries.
     pub hard_state: Option<HardState>,
     /// Entries to append. If the first one has an existing index, it replaces all entries from
     /// there on.
     pub entries: Vec<Entry<P>>,
-    /// The commit index at the moment when the batch was made, for a mark in the stream. A later one
-    /// must not be written with this batch: the entries that it is about may replace some in the
-    /// stream, and come with the next batch.
+    /// The commit index when the batch was created, to be recorded in the log. The driver must not
+    /// record a later commit index with this batch, because that index may refer to entries of the
+    /// next batch, which may replace entries already on disk.
     pub commit: Index,
     /// The mark that is reached when this batch and all before it are durable.
     pub mark: DurableMark,
 }
 
-/// How far the write-ahead stream is durable. An index alone does not suffice: an entry may have
-/// been written there, truncated, and written again in another term.
+/// Identifies the point up to which the write-ahead log is durable. An index alone would be
+/// ambiguous, because the entry at an index can be truncated and rewritten in another term.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct DurableMark {
     /// Term and vote after this batch.
@@ -88,51 +89,53 @@ pub struct DurableMark {
 /// A read that may be served.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReadReady {
-    /// The driver's number, as passed to `Node::read`.
+    /// The id that the driver passed to `Node::read`.
     pub request: u64,
-    /// Serve it once this index is applied.
+    /// The index that must be applied before the read is served.
     pub index: Index,
 }
 
-/// A request for entries from the disk.
+/// A request to read entries from disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fetch {
-    /// The peer that needs them.
+    /// The peer that needs the entries.
     pub peer: NodeId,
     /// The first index to read.
     pub from: Index,
-    /// The last index that exists.
+    /// The last index to read.
     pub to: Index,
     /// The approximate limit in bytes. At least one entry must be returned.
     pub max_bytes: usize,
 }
 
-/// A task with snapshots for the driver.
+/// A snapshot I/O task for the driver.
 #[derive(Clone, Debug)]
 pub enum SnapshotTask {
     /// Read a chunk of the newest local snapshot and pass it to `Node::snapshot_chunk`, which sends
     /// it to `peer`.
     Read {
-        /// The peer that receives it.
+        /// The peer that receives the snapshot.
         peer: NodeId,
-        /// The snapshot that is being sent. 0: choose the newest.
+        /// The index of the snapshot being sent, or 0 to select the newest snapshot.
         index: Index,
-        /// The first byte to read. If a peer sends nonsense, this may lie beyond the end. The
-        /// answer then has no bytes.
+        /// The offset of the first byte to read. A misbehaving peer can cause this to be past the
+        /// end of the snapshot, in which case the driver returns an empty chunk.
         offset: u64,
     },
-    /// Write a received chunk to the side file, and answer with `Node::snapshot_written`.
+    /// Write a received chunk to the temporary snapshot file, and report the result with
+    /// `Node::snapshot_written`.
     Write {
         /// The snapshot's index, term and membership.
         meta: SnapshotMeta,
-        /// Byte offset of `data`. 0 begins the side file anew. The offset may lie beyond the file's
-        /// end if the replica restarted during the transfer and lost a part that it had confirmed.
-        /// The answer is then the file's actual length.
+        /// The byte offset of `data`. An offset of 0 starts a new temporary file. The offset can be
+        /// past the end of the file if the replica restarted during the transfer and lost data that
+        /// it had acknowledged. The driver then reports the file's actual length.
         offset: u64,
-        /// The bytes.
+        /// The contents of the chunk.
         data: Vec<u8>,
-        /// This is the last chunk. Verify the whole snapshot, make it durable, replace the state
-        /// machine with it, and begin the log file anew after it.
+        /// Whether this is the last chunk. If so, the driver must verify the complete snapshot,
+        /// make it durable, replace the state machine with it, and reset the log file to start
+        /// after it.
         done: bool,
     },
 }
@@ -140,32 +143,32 @@ pub enum SnapshotTask {
 /// The role of a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RoleKind {
-    /// Follows a leader, or waits for one.
+    /// The replica follows a leader, or is waiting for one.
     Follower,
-    /// Asks whether it could win, or campaigns.
+    /// The replica is running a pre-vote or an election.
     Candidate,
-    /// Leads.
+    /// The replica is the leader.
     Leader,
 }
 
-/// A change.
+/// A notable change in the state of a replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
-    /// Role, term or known leader changed.
+    /// The role, the term or the known leader changed.
     Role {
-        /// The role now.
+        /// The new role.
         role: RoleKind,
-        /// The term now.
+        /// The current term.
         term: Term,
         /// The leader, as far as this replica knows.
         leader: Option<NodeId>,
     },
-    /// Another membership is in force (not necessarily committed yet).
+    /// A new membership took effect. It is not necessarily committed yet.
     Membership {
-        /// The index of its entry. 0: it came with a snapshot, or a truncation brought the initial
-        /// one back.
+        /// The index of the entry or snapshot that supplied the membership. This is 0 if a
+        /// truncation restored the initial membership.
         index: Index,
-        /// The membership.
+        /// The new membership.
         membership: Membership,
     },
     /// A suffix of the log was replaced.
@@ -173,97 +176,99 @@ pub enum Event {
         /// The first removed index.
         from: Index,
     },
-    /// The log had ended below its floor (`Restored::floor`) and has reached it now. The lost
-    /// entries are back.
+    /// The log has grown back to its floor (`Restored::floor`), so the lost entries have been
+    /// recovered.
     FloorReached {
-        /// The end of the log now.
+        /// The current end of the log.
         last: Position,
     },
-    /// A message was refused as impossible. With [`COMMITTED_DIFFERS`], this server's log no longer
-    /// fits the cluster's.
+    /// An invalid message was rejected. If the reason is [`COMMITTED_DIFFERS`], this server's log
+    /// has diverged from the cluster's.
     Rejected {
         /// The sender.
         from: NodeId,
-        /// The reason.
+        /// Why the message was rejected.
         why: &'static str,
     },
 }
 
-/// The state of a replica.
+/// A point-in-time summary of a replica's state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Status {
     /// The id of this replica.
     pub id: NodeId,
-    /// Its role.
+    /// The current role.
     pub role: RoleKind,
-    /// Its term.
+    /// The current term.
     pub term: Term,
-    /// The replica that it voted for in that term.
+    /// The candidate that this replica voted for in `term`.
     pub vote: Option<NodeId>,
-    /// The leader, as far as it knows. On the leader, itself.
+    /// The known leader, which may be this replica.
     pub leader: Option<NodeId>,
-    /// The first index whose entry it still has, in memory or on disk.
+    /// The index of the oldest entry still available in memory or on disk.
     pub first_index: Index,
-    /// The last index of its log.
+    /// The index of the last log entry.
     pub last_index: Index,
-    /// The position where the log ended before durable entries were lost, or a later one. Until the
-    /// log has reached it again, the replica votes for no shorter log, and does not campaign.
+    /// The position at which the log ended before durable entries were lost, or a later position.
+    /// Until the log reaches this position again, the replica does not campaign, and does not vote
+    /// for candidates whose logs end before it.
     pub floor: Option<Position>,
-    /// Its log is durable up to here.
+    /// The index up to which the log is durable.
     pub durable: Index,
-    /// The highest index that it knows to be committed.
+    /// The highest index known to be committed.
     pub commit: Index,
-    /// The last committed entry that was handed out to be applied.
+    /// The index of the last entry returned to the driver to be applied.
     pub applied: Index,
-    /// The last index in its newest checkpoint.
+    /// The last index covered by the newest checkpoint.
     pub checkpoint: Index,
-    /// The membership in force.
+    /// The current membership, which may not be committed yet.
     pub membership: Arc<Membership>,
-    /// The index of the entry with that membership.
+    /// The index of the entry that contains `membership`.
     pub membership_index: Index,
-    /// All peers on the leader, none elsewhere.
+    /// The replication state of each peer. Empty unless this replica is the leader.
     pub peers: Vec<PeerStatus>,
-    /// Bytes of entries that are not known to be committed.
+    /// The total size of the entries that are not known to be committed, in bytes.
     pub uncommitted_bytes: usize,
-    /// The number of messages that were refused as impossible since the start.
+    /// The number of invalid messages rejected since startup.
     pub rejected: u64,
 }
 
-/// A leader's knowledge about a peer.
+/// The leader's view of one peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PeerStatus {
-    /// The peer.
+    /// The id of the peer.
     pub id: NodeId,
-    /// Whether it votes.
+    /// Whether the peer is a voter or a learner.
     pub suffrage: Suffrage,
-    /// The peer's log equals the leader's up to this index, durably.
+    /// The index up to which the peer's log is durable and matches the leader's.
     pub matched: Index,
     /// The next index to send.
     pub next: Index,
-    /// How the leader supplies it.
+    /// How the leader is currently replicating to the peer.
     pub state: PeerState,
-    /// Bytes of appends on the way to it.
+    /// The number of unacknowledged bytes in flight to the peer.
     pub inflight_bytes: usize,
-    /// The time at which it was last heard. A new leader counts all peers as heard. The message may
-    /// have been on its way for long, so the peer may have died before.
+    /// The arrival time of the peer's last reply. A new leader initializes this to the time of its
+    /// election. The reply may have been delayed, so the peer was not necessarily still alive at
+    /// this time.
     pub last_contact: Time,
-    /// A time at which the peer was certainly alive: it has answered a heartbeat that left then.
-    /// `None` if it has answered none in this term.
+    /// A time at which the peer was certainly alive: the send time of a heartbeat to which it
+    /// replied. `None` if it has not replied to a heartbeat in this term.
     pub alive_at: Option<Time>,
 }
 
-/// How a leader supplies a peer.
+/// The mode in which the leader replicates to a peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PeerState {
     /// The leader does not know yet where the logs agree, and sends one append at a time.
     Probe,
     /// Appends are pipelined within the window.
     Replicate,
-    /// It needs entries that are no longer in the log.
+    /// The peer is receiving a snapshot, because it needs entries that are no longer in the log.
     Snapshot {
-        /// The snapshot that is being sent. 0 until the driver has named it.
+        /// The index of the snapshot being sent, or 0 until the driver has selected a snapshot.
         index: Index,
-        /// The bytes that have arrived.
+        /// The number of bytes that the peer has acknowledged.
         offset: u64,
     },
 }

@@ -1,4 +1,4 @@
-//! The vocabulary of the algorithm: terms, indexes, entries, membership.
+//! The basic types of the algorithm: terms, indexes, entries and memberships.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -15,23 +15,23 @@ pub type Term = u64;
 /// clock, so every input that depends on time carries it.
 pub type Time = u64;
 
-/// An index and the term of the entry there.
+/// A log index together with the term of the entry at that index.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Position {
-    /// The index.
+    /// The log index.
     pub index: Index,
-    /// The term of the entry there; 0 before the log.
+    /// The term of the entry at `index`, or 0 if `index` is 0.
     pub term: Term,
 }
 
 impl Position {
-    /// Whether a log that ends here is at least as up to date as one that
-    /// ends at `other` (paper, section 5.4.1).
+    /// Returns whether a log that ends at `self` is at least as up to date as a log that ends at
+    /// `other` (paper, section 5.4.1).
     pub fn covers(self, other: Position) -> bool {
         (self.term, self.index) >= (other.term, other.index)
     }
 
-    /// The position that a log must reach to be as up to date as both.
+    /// Returns the more up-to-date of the two positions.
     #[must_use]
     pub fn furthest(self, other: Position) -> Position {
         if self.covers(other) { self } else { other }
@@ -49,18 +49,20 @@ impl core::fmt::Display for NodeId {
     }
 }
 
-/// The command in an entry. The core only copies it, and counts its bytes for windows and batches.
+/// The command carried by an entry. The core only clones it and counts its size against windows and
+/// batch limits.
 pub trait Payload: Clone {
     /// Size in bytes, as it counts against windows and batch limits.
     fn size(&self) -> usize;
 
-    /// A resignation that follows this command, and keeps the entries up to an index (crate page,
-    /// "The algorithm"). `None` if some replicas could not read one.
+    /// Creates a resignation to append after this command. A resignation tells the next leader to
+    /// drop all entries after the given index (see "The algorithm" in the crate documentation).
+    /// Returns `None` if some replicas would be unable to decode a resignation.
     fn resignation(&self, _keeps: Index) -> Option<Self> {
         None
     }
 
-    /// That index, if this is a resignation.
+    /// If this payload is a resignation, returns the index of the last entry that it keeps.
     fn resignation_keeps(&self) -> Option<Index> {
         None
     }
@@ -86,31 +88,31 @@ pub enum Body<P> {
     Noop,
     /// A command for the state machine.
     Command(P),
-    /// A new membership; in force as soon as it is appended (dissertation,
-    /// section 4.1).
+    /// A new membership, which takes effect as soon as it is appended (dissertation, section 4.1).
     Membership(Membership),
 }
 
 /// Whether a member counts in elections and commits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Suffrage {
-    /// Votes and counts.
+    /// The member votes in elections and counts towards the commit majority.
     Voter,
-    /// Receives the log, but neither votes nor counts (dissertation, 4.2.1).
+    /// The member receives the log, but does not count in elections or commits (dissertation,
+    /// section 4.2.1).
     Learner,
 }
 
 /// One member of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Member {
-    /// Whether it votes.
+    /// Whether the member is a voter or a learner.
     pub suffrage: Suffrage,
-    /// Information for the driver to find the member (addresses, name). The core does not read it.
+    /// Opaque data that the driver uses to locate the member, such as its name and addresses.
     pub info: Arc<[u8]>,
 }
 
-/// The number of dismissed members that a membership remembers. Beyond it, the smallest ids are
-/// forgotten first. They are part of each membership entry.
+/// The maximum number of dismissed members that a membership records. The list is bounded because
+/// every membership entry contains it. The smallest ids are dropped first.
 pub const MAX_DISMISSED: usize = 64;
 
 /// The members of the cluster. Log entries and snapshots carry the whole membership.
@@ -118,10 +120,10 @@ pub const MAX_DISMISSED: usize = 64;
 pub struct Membership {
     /// Every voter and learner.
     pub members: BTreeMap<NodeId, Member>,
-    /// The id of the next new member. It only grows.
+    /// The id to assign to the next new member. It never decreases.
     pub next_id: u64,
-    /// Former members that were removed on purpose, with their information for the driver. The
-    /// driver must not admit them again by itself. At most [`MAX_DISMISSED`] are kept.
+    /// The members that were removed deliberately, each with its opaque driver data. The driver
+    /// must not readmit them automatically. At most [`MAX_DISMISSED`] are kept.
     pub dismissed: BTreeMap<NodeId, Arc<[u8]>>,
 }
 
@@ -132,7 +134,7 @@ impl Default for Membership {
 }
 
 impl Membership {
-    /// A first membership with `voters`; `next_id` follows the highest id.
+    /// Creates an initial membership of `voters`, with `next_id` one above the highest id.
     pub fn of_voters(voters: impl IntoIterator<Item = (NodeId, Arc<[u8]>)>) -> Self {
         let members: BTreeMap<_, _> = voters
             .into_iter()
@@ -142,49 +144,50 @@ impl Membership {
         Membership { members, next_id, ..Membership::default() }
     }
 
-    /// The ids of the voters, ascending.
+    /// Returns the ids of the voters in ascending order.
     pub fn voters(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.members.iter().filter(|(_, m)| m.suffrage == Suffrage::Voter).map(|(id, _)| *id)
     }
 
-    /// Whether `id` votes.
+    /// Returns whether `id` is a voter.
     pub fn is_voter(&self, id: NodeId) -> bool {
         self.members.get(&id).is_some_and(|m| m.suffrage == Suffrage::Voter)
     }
 }
 
-/// A change of one member (dissertation, section 4.1: single-server changes).
+/// A membership change that affects a single member (dissertation, section 4.1).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change {
     /// Admit a new member as a learner, under the next free id.
     AddLearner {
-        /// Information for the driver to find it.
+        /// Opaque data that the driver uses to locate the new member.
         info: Arc<[u8]>,
     },
     /// Make a learner a voter.
     Promote(NodeId),
-    /// Give a member its vote or take it, and replace its info in the same entry. The driver judges
-    /// whether a new voter keeps up. Taking a vote uses up an id, so no membership ever recurs.
+    /// Set a member's suffrage and replace its info in a single entry. The driver is responsible
+    /// for checking that a new voter has caught up. Demoting a voter increments `next_id`, so that
+    /// the same membership never occurs twice.
     Assign {
         /// The member.
         id: NodeId,
-        /// Its new suffrage and info.
+        /// The member's new suffrage and info.
         member: Member,
     },
     /// Remove a voter or a learner.
     Remove(NodeId),
-    /// Remove a member, and remember that this was on purpose.
+    /// Remove a member and record it in `Membership::dismissed`.
     Dismiss {
         /// The member.
         id: NodeId,
-        /// The information to keep. The core does not read it.
+        /// Opaque driver data to record for the dismissed member.
         info: Arc<[u8]>,
     },
     /// Replace the addresses of a member.
     Update {
         /// The member.
         id: NodeId,
-        /// Its new info.
+        /// The member's new info.
         info: Arc<[u8]>,
     },
 }
@@ -194,17 +197,17 @@ pub enum Change {
 pub struct HardState {
     /// The latest term that this replica has seen.
     pub term: Term,
-    /// The replica that it voted for in that term.
+    /// The candidate that this replica voted for in `term`.
     pub vote: Option<NodeId>,
 }
 
-/// The point in the log up to which a snapshot or checkpoint reaches.
+/// The log position and membership of a snapshot or checkpoint.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct SnapshotMeta {
     /// The last index that the snapshot contains; 0 for an empty state.
     pub index: Index,
-    /// The term of that entry.
+    /// The term of the entry at `index`.
     pub term: Term,
-    /// The membership as of that index.
+    /// The membership in effect at `index`.
     pub membership: Membership,
 }

@@ -1,4 +1,4 @@
-//! The replica: its state, its clock, and the calls of its driver.
+//! The `Node` type: the state of a replica and the methods that its driver calls.
 
 pub(crate) mod outbox;
 pub(crate) mod rng;
@@ -23,47 +23,50 @@ use crate::replication::snapshot::Incoming;
 use outbox::{Ballot, Outbox};
 use rng::Rng;
 
-/// A replica. The crate's page describes how to drive it.
+/// One Raft replica. The crate documentation describes how to drive it.
 #[derive(Clone, Debug)]
 pub struct Node<P: Payload> {
     pub(crate) config: Config,
     pub(crate) rng: Rng,
-    /// The latest time in any input.
+    /// The latest time passed with any input.
     pub(crate) now: Time,
     pub(crate) ballot: Ballot,
     pub(crate) log: Log<P>,
-    /// The floor, while the log ends below it after a loss.
+    /// The position that the log must reach again after losing durable entries. `None` once it has.
+    /// See "Damage" in the crate documentation.
     pub(crate) floor: Option<Position>,
     pub(crate) commit: Index,
-    /// The last index that was returned to be applied.
+    /// The last index returned to the driver to be applied.
     pub(crate) applied: Index,
     pub(crate) memberships: Memberships,
     /// The newest local checkpoint.
     pub(crate) checkpoint: Position,
     pub(crate) role: Role,
     pub(crate) leader: Option<NodeId>,
-    /// The time at which a leader was last heard. It makes a voter stick to that leader.
+    /// The time of the last message from a leader, used for leader stickiness.
     pub(crate) heard_at: Option<Time>,
-    /// Until then, a leader that this replica has heard may have a lease.
+    /// The time until which a leader may hold a lease granted by this replica.
     pub(crate) leased_until: Time,
-    /// Heartbeats up to this time may have asked for no lease.
+    /// The time at which leases were enabled. Heartbeats sent up to this time may not have
+    /// requested a lease.
     pub(crate) unleased_until: Option<Time>,
-    /// Set while the last leader is known to have ended, and no other one is known.
+    /// Set while the last leader's process is known to have exited and no new leader is known.
     pub(crate) gone: Option<Gone>,
     pub(crate) election_deadline: Time,
     pub(crate) adaptive_timeout: AdaptiveTimeout,
-    /// This replica's own timer was late, so it waits for another heartbeat before it campaigns.
+    /// Whether the election timer fired late and was already extended by one heartbeat interval.
+    /// See `tick_follower`.
     pub(crate) was_late: bool,
     pub(crate) incoming: Option<Incoming>,
-    /// The chunks of snapshots that the driver has not written yet, also those of transfers that
-    /// were given up.
+    /// The number of snapshot chunks that the driver has not written yet, including those of
+    /// abandoned transfers.
     pub(crate) unwritten_chunks: u64,
-    /// The number of the last read request to a leader.
+    /// The id of the last `ReadIndex` request sent to a leader.
     pub(crate) read_number: u64,
     pub(crate) out: Outbox<P>,
 }
 
-/// The role, with the data that only this role needs.
+/// The role of a replica, with the state specific to that role.
 #[derive(Clone, Debug)]
 pub(crate) enum Role {
     Follower(Follower),
@@ -72,12 +75,12 @@ pub(crate) enum Role {
 }
 
 impl<P: Payload> Node<P> {
-    /// A follower with the state that was found on disk. The first `take_output` returns the
+    /// Creates a follower from the state found on disk. The first call to `take_output` returns the
     /// entries after the snapshot that are known to be committed.
     ///
     /// # Panics
-    /// When `restored.entries` are not consecutive after the snapshot. A driver that has lost
-    /// entries must not start like this.
+    /// Panics if `restored.entries` do not follow the snapshot consecutively. A driver must not
+    /// skip over lost entries.
     pub fn new(now: Time, config: Config, mut restored: Restored<P>) -> Self {
         restored.discard_unconnected();
         let indexes = restored.snapshot.index + 1..;
@@ -101,11 +104,11 @@ impl<P: Payload> Node<P> {
             hard_state.vote = None;
             hard_state.term = term;
         }
-        // Read numbers must not repeat after a restart. Otherwise an answer to an earlier life's
-        // request could let a read see an old state.
+        // Read request ids must not repeat across restarts. Otherwise, a delayed reply to a request
+        // from before the restart could let a read see stale state.
         let mut rng = Rng::new(config.seed ^ config.id.0.rotate_left(32));
         let read_number = (rng.next() ^ now) >> 1;
-        // It may have heard a leader with a lease just before its restart.
+        // This replica may have granted a lease just before it restarted.
         let leased_until = if term > 0 { now.saturating_add(config.lease_us) } else { 0 };
         let mut node = Node {
             out: Outbox::new(config.id),
@@ -136,8 +139,8 @@ impl<P: Payload> Node<P> {
         node
     }
 
-    /// Does the work that is due by time. Call it when `now >= next_deadline()`. Other calls do no
-    /// harm.
+    /// Runs the timers that are due. Call this when `now >= next_deadline()`. Calling it earlier is
+    /// harmless.
     pub fn tick(&mut self, now: Time) {
         self.advance(now);
         match self.role {
@@ -147,7 +150,8 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// The time for the next `tick` and `take_output`, if nothing else happens before.
+    /// Returns the time at which `tick` and `take_output` must next be called if no input arrives
+    /// first.
     pub fn next_deadline(&self) -> Time {
         match &self.role {
             Role::Follower(follower) if self.leader.is_some() => {
@@ -159,7 +163,7 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// The batch with this mark is durable, and so are all before it.
+    /// Reports that the batch with this mark, and every earlier batch, is durable.
     pub fn synced(&mut self, now: Time, mark: DurableMark) {
         self.advance(now);
         if !self.log.synced(&mark) {
@@ -174,7 +178,8 @@ impl<P: Payload> Node<P> {
         self.advance_commit();
     }
 
-    /// A checkpoint of the applied state at `index` is durable. Peers can receive it as a snapshot.
+    /// Reports that a checkpoint of the applied state at `index` is durable, so that peers can
+    /// receive it as a snapshot.
     pub fn checkpointed(&mut self, index: Index) {
         if index > self.applied || index <= self.checkpoint.index {
             return;
@@ -185,9 +190,10 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// The newest checkpoint on disk ends at `index`, which may lie before the state that this
-    /// replica was restored from: a driver may apply entries before it creates the replica. Peers
-    /// that need older entries than the log has then get that checkpoint.
+    /// Reports that the newest checkpoint on disk ends at `index`. This can be earlier than the
+    /// state from which the replica was restored, because a driver may apply entries before it
+    /// creates the replica. Peers that need entries older than the log then receive that
+    /// checkpoint.
     pub fn set_checkpoint(&mut self, index: Index) {
         if index < self.checkpoint.index
             && let Some(term) = self.log.term_at(index)
@@ -196,8 +202,8 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// The log on disk now begins at `first_kept`. Only entries that a checkpoint contains and that
-    /// were durable may be removed.
+    /// Reports that the log on disk now begins at `first_kept`. The driver may only remove entries
+    /// that are durable and covered by a checkpoint.
     pub fn compact(&mut self, first_kept: Index) {
         let first = first_kept.min(self.checkpoint.index.min(self.log.durable()) + 1);
         if first > self.log.base().index + 1 {
@@ -205,8 +211,8 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// The metadata for a checkpoint of the state at `index`. `None` if `index` was not returned to
-    /// be applied yet, or lies before the newest checkpoint.
+    /// Returns the metadata for a checkpoint of the state at `index`. Returns `None` if `index` has
+    /// not been returned to be applied yet, or precedes the newest checkpoint.
     pub fn snapshot_meta(&self, index: Index) -> Option<SnapshotMeta> {
         if index > self.applied {
             return None;
@@ -216,28 +222,28 @@ impl<P: Payload> Node<P> {
         Some(SnapshotMeta { index, term, membership })
     }
 
-    /// The committed membership, whether or not it was returned to be applied. Every later leader
-    /// has it, too.
+    /// Returns the latest committed membership, even if its entry has not been applied yet. Every
+    /// later leader also has this membership in its log.
     pub fn committed_membership(&self) -> Option<&Membership> {
         self.memberships.at(self.commit)
     }
 
-    /// The id of this replica.
+    /// Returns the id of this replica.
     pub fn id(&self) -> NodeId {
         self.config.id
     }
 
-    /// Its settings.
+    /// Returns the configuration of this replica.
     pub fn config(&self) -> &Config {
         &self.config
     }
 
-    /// Its term.
+    /// Returns the current term.
     pub fn term(&self) -> Term {
         self.ballot.term()
     }
 
-    /// Its role.
+    /// Returns the current role.
     pub fn role(&self) -> RoleKind {
         match self.role {
             Role::Follower(_) => RoleKind::Follower,
@@ -246,38 +252,38 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// Whether it leads, as far as it knows.
+    /// Returns whether this replica considers itself the leader.
     pub fn is_leader(&self) -> bool {
         matches!(self.role, Role::Leader(_))
     }
 
-    /// The leader, as far as it knows. On the leader, itself.
+    /// Returns the known leader, which may be this replica.
     pub fn leader(&self) -> Option<NodeId> {
         self.leader
     }
 
-    /// The highest index that it knows to be committed.
+    /// Returns the highest index known to be committed.
     pub fn commit(&self) -> Index {
         self.commit
     }
 
-    /// The last index of the log.
+    /// Returns the index of the last log entry.
     pub fn last_index(&self) -> Index {
         self.log.last().index
     }
 
-    /// See `Status::floor`.
+    /// Returns the position that the log must reach again after a data loss. See `Status::floor`.
     pub fn floor(&self) -> Option<Position> {
         self.floor
     }
 
-    /// The term of the entry at `index`. `None` if its log does not tell.
+    /// Returns the term of the entry at `index`, or `None` if `index` is outside the log.
     pub fn term_at(&self, index: Index) -> Option<Term> {
         self.log.term_at(index)
     }
 
-    /// A lower bound for the term of the entry at `index`, or 0. A leader also knows it for its own
-    /// entries that are no longer in its log.
+    /// Returns a lower bound for the term of the entry at `index`, or 0 if nothing is known. A
+    /// leader also knows the term of its own entries after they have been compacted.
     pub fn least_term_at(&self, index: Index) -> Term {
         let own = match &self.role {
             Role::Leader(leader) if index >= leader.first_own => self.term(),
@@ -286,34 +292,36 @@ impl<P: Payload> Node<P> {
         self.log.term_at(index).unwrap_or(own)
     }
 
-    /// The newest command in its log, committed or not. `None` if that was applied and is no longer
-    /// in memory.
+    /// Returns the newest command in the log, committed or not. Returns `None` if that command has
+    /// been applied and is no longer in memory.
     pub fn newest_command(&self) -> Option<&P> {
         self.log.newest_command()
     }
 
-    /// The commands in its log after `index`, oldest first. Those that were returned to be applied
-    /// may be missing.
+    /// Returns the commands in the log after `index`, oldest first. Commands already returned to be
+    /// applied may be missing.
     pub fn commands_after(&self, index: Index) -> impl Iterator<Item = &P> {
         self.log.commands_after(index)
     }
 
-    /// The entry at `index`, if it is in memory. One that was returned to be applied may be missing.
+    /// Returns the entry at `index`, if it is in memory. Entries already returned to be applied may
+    /// have been evicted.
     pub fn entry(&self, index: Index) -> Option<&Entry<P>> {
         self.log.cached(index)
     }
 
-    /// The membership in force, committed or not.
+    /// Returns the current membership, committed or not.
     pub fn membership(&self) -> &Membership {
         self.memberships.current()
     }
 
-    /// The same, to keep. It is the same allocation until the membership changes.
+    /// Returns a shared handle to the current membership. The handle points to the same allocation
+    /// until the membership changes.
     pub fn shared_membership(&self) -> alloc::sync::Arc<Membership> {
         self.memberships.shared()
     }
 
-    /// The replica's view of itself. This allocates memory, so do not call it every turn.
+    /// Returns a summary of the replica's state. This allocates, so avoid calling it on every turn.
     pub fn status(&self) -> Status {
         Status {
             id: self.config.id,
@@ -339,7 +347,7 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// Notes the time. A clock that goes back counts as standing still.
+    /// Advances the replica's clock to `now`. An earlier time is ignored.
     pub(crate) fn advance(&mut self, now: Time) {
         self.now = self.now.max(now);
     }
@@ -353,14 +361,14 @@ impl<P: Payload> Node<P> {
         self.election_deadline = self.now.saturating_add(timeout);
     }
 
-    /// Adopts a term, with a free vote in it.
+    /// Enters `term` and clears the vote.
     pub(crate) fn adopt_term(&mut self, term: Term) {
         self.ballot.current.term = term;
         self.ballot.current.vote = None;
         self.out.drop_held();
     }
 
-    /// Ends the current role and becomes a follower, without a known leader.
+    /// Leaves the current role and becomes a follower with no known leader.
     pub(crate) fn become_follower(&mut self, term: Term) {
         let new_term = term > self.term();
         if new_term {
@@ -371,12 +379,12 @@ impl<P: Payload> Node<P> {
         self.leader = None;
         let latest = self.now.saturating_add(self.candidate_timeouts().1);
         if self.election_deadline > latest {
-            // The timer was set for a leader that has lost its leadership.
+            // The timer was based on the adaptive timeout for a leader that has since been deposed.
             self.restart_election_timer();
         }
         let mut follower = Follower::default();
         match core::mem::replace(&mut self.role, Role::Follower(Follower::default())) {
-            // Reads on their way to a leader go to the next one.
+            // Keep the forwarded reads, so that they are resent to the next leader.
             Role::Follower(before) => follower.forward = before.forward,
             Role::Candidate(_) => self.out.drop_vote_requests(),
             Role::Leader(leader) => {
@@ -401,8 +409,9 @@ impl<P: Payload> Node<P> {
         });
     }
 
-    /// Ends the floor if the log has grown to reach it. Then all committed entries that were
-    /// acknowledged before the loss are here again (crate page, "Damage").
+    /// Clears the floor if the log has reached it. At that point, the log again contains every
+    /// committed entry that was acknowledged before the loss (see "Damage" in the crate
+    /// documentation).
     pub(crate) fn note_floor(&mut self) {
         if self.floor.is_some_and(|floor| self.log.last().covers(floor)) {
             self.floor = None;
@@ -410,28 +419,29 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// The position that a candidate's log must reach to get this replica's vote: the end of its
-    /// own log, including any lost part (paper, section 5.4.1).
+    /// Returns the position that a candidate's log must reach to get this replica's vote: the end
+    /// of this replica's log, including any lost entries (paper, section 5.4.1).
     pub(crate) fn vote_floor(&self) -> Position {
         let last = self.log.last();
         self.floor.map_or(last, |floor| last.furthest(floor))
     }
 
-    /// Advances the commit index, which never goes back.
+    /// Advances the commit index to `index`, capped at the end of the log. It never decreases.
     pub(crate) fn commit_to(&mut self, index: Index) {
         self.commit = self.commit.max(index.min(self.log.last().index));
     }
 }
 
-// The end of a turn. The results of all its inputs come out together, so that they are batched.
+// Output is collected at the end of a turn, so that the results of all its inputs are batched.
 
 impl<P: Payload> Node<P> {
-    /// Appends the output of this turn to `out`. The driver has emptied the buffers of `out`, and
-    /// keeps them. Appends are batched here, and reads share a round.
+    /// Appends the output of this turn to `out`, whose buffers the driver drains and reuses. This
+    /// is where appends are batched and pending reads are grouped into one round.
     ///
-    /// If `out.persist` is still occupied, or the driver has set `out.holds_batch`, no further batch
-    /// comes out, and no snapshot tasks, which must not overtake it. So a driver that writes one
-    /// batch at a time receives everything that comes meanwhile as the next batch.
+    /// If `out.persist` is still occupied or the driver has set `out.holds_batch`, the next batch
+    /// is held back. So are snapshot tasks, which must not overtake that batch. A driver that
+    /// writes one batch at a time thus receives everything that accumulates during a write as the
+    /// next batch.
     pub fn take_output(&mut self, now: Time, out: &mut Output<P>) {
         self.advance(now);
         self.acknowledge();
@@ -456,14 +466,15 @@ impl<P: Payload> Node<P> {
         out.events.append(&mut self.out.events);
     }
 
-    /// Whether `take_output` would produce anything now, if `out.persist` is free.
+    /// Returns whether `take_output` would produce anything now, assuming that `out.persist` is
+    /// empty.
     pub fn has_output(&self) -> bool {
         self.has_batch() || !self.out.snapshots.is_empty() || self.has_output_beside_batch()
     }
 
-    /// Whether `take_output` would produce anything now, while no batch can come out. Output
-    /// that waits for that does not count. Otherwise a driver that continues while there is
-    /// output would never end.
+    /// Returns whether `take_output` would produce anything now if it cannot return a batch. Output
+    /// that has to wait for the batch is not counted, because a driver that loops while there is
+    /// output would otherwise spin.
     pub fn has_output_beside_batch(&self) -> bool {
         !self.out.is_empty_beside_snapshots()
             || self.applicable() > self.applied
@@ -474,7 +485,7 @@ impl<P: Payload> Node<P> {
             || self.readers_due()
     }
 
-    /// The last index that this replica has to send to nobody.
+    /// Returns the index up to which no peer needs entries from this replica.
     fn supplied(&self) -> Index {
         let Role::Leader(leader) = &self.role else { return Index::MAX };
         leader.peers.iter().map(|peer| peer.matched).min().unwrap_or(Index::MAX)
@@ -496,9 +507,9 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// The last index that may be applied. On a leader, this is the commit index: a majority has
-    /// these entries durably, though perhaps not yet its own disk. On others, the entries must also
-    /// be durable here.
+    /// Returns the last index that may be applied. On the leader, this is the commit index: a
+    /// majority has the entries durably, even if the leader's own disk does not yet. On other
+    /// replicas, the entries must also be durable locally.
     fn applicable(&self) -> Index {
         match self.role {
             _ if self.is_installing() => self.applied,

@@ -1,4 +1,4 @@
-//! Collects the output of a turn, and decides which messages may leave.
+//! Collects the output of a turn, and holds messages back until the term and vote are durable.
 
 use alloc::vec::Vec;
 
@@ -6,11 +6,11 @@ use crate::interface::message::{Envelope, Message};
 use crate::interface::output::{Event, Fetch, ReadReady, SnapshotTask};
 use crate::interface::types::{HardState, NodeId, Term};
 
-/// The limit for messages that are held back while the disk is stuck. They are answers, and the
-/// peers that wait for them ask again.
+/// The maximum number of messages held back while the disk is stalled. Further messages are
+/// dropped, which is safe because peers repeat requests that get no reply.
 const MAX_HELD: usize = 64;
 
-/// Term and vote: the current ones, those passed to the disk, and those known to be on it.
+/// The term and vote at three stages: current, handed to the driver to be written, and durable.
 #[derive(Clone, Debug)]
 pub(crate) struct Ballot {
     pub(crate) current: HardState,
@@ -27,18 +27,19 @@ impl Ballot {
         self.current.term
     }
 
-    /// Term and vote only move forward, so equal values are the same state.
+    /// Returns whether the current term and vote are durable. They only move forward, so comparing
+    /// the values is sufficient.
     pub(crate) fn is_durable(&self) -> bool {
         self.durable == self.current
     }
 }
 
-/// All output that waits for `take_output`, except the log's.
+/// The output waiting for `take_output`, other than log entries.
 #[derive(Clone, Debug)]
 pub(crate) struct Outbox<P> {
     pub(crate) id: NodeId,
     pub(crate) send: Vec<Envelope<P>>,
-    /// Messages under a term or vote that is not durable yet.
+    /// Messages that are waiting for the current term and vote to become durable.
     held: Vec<Envelope<P>>,
     pub(crate) reads: Vec<ReadReady>,
     pub(crate) reads_failed: Vec<u64>,
@@ -63,12 +64,12 @@ impl<P> Outbox<P> {
         }
     }
 
-    /// Sends a message in the current term. It only leaves once term and vote are durable, so a
-    /// crash cannot make the replica forget what it said (paper, figure 2, "updated on stable
-    /// storage before responding to RPCs").
+    /// Sends a message in the current term. The message is held until the term and vote are
+    /// durable, so that a crash cannot make the replica forget what it promised (paper, figure 2,
+    /// "updated on stable storage before responding to RPCs").
     ///
-    /// This also holds for requests for votes. A candidate that forgot its term could campaign in
-    /// it again with a shorter log, and count votes that were given to the longer one.
+    /// Vote requests are held too. A candidate that forgot its term could campaign in the same term
+    /// again with a shorter log, and count votes that were granted to the longer log.
     pub(crate) fn say(&mut self, ballot: &Ballot, to: NodeId, message: Message<P>) {
         let envelope = Envelope { from: self.id, to, term: ballot.term(), message };
         if ballot.is_durable() {
@@ -78,32 +79,34 @@ impl<P> Outbox<P> {
         }
     }
 
-    /// Sends a message that changes no state and promises nothing: a pre-vote or its answer.
+    /// Sends a message without waiting for durability. This is only for pre-votes and their
+    /// replies, which change no state and promise nothing.
     pub(crate) fn say_freely(&mut self, to: NodeId, term: Term, message: Message<P>) {
         self.send.push(Envelope { from: self.id, to, term, message });
     }
 
-    /// Releases the held messages, because term and vote are durable now.
+    /// Releases the held messages. Called once the term and vote are durable.
     pub(crate) fn release(&mut self) {
         self.send.append(&mut self.held);
     }
 
-    /// Drops the held messages, because the term has moved on and they are useless now.
+    /// Drops the held messages. Called on entering a new term, which makes them obsolete.
     pub(crate) fn drop_held(&mut self) {
         self.held.clear();
     }
 
-    /// Drops the unsent requests of a campaign that is over. This replica may no longer be a voter.
+    /// Drops the unsent vote requests of a campaign that has ended, because this replica may no
+    /// longer be a voter.
     pub(crate) fn drop_vote_requests(&mut self) {
         for unsent in [&mut self.held, &mut self.send] {
             unsent.retain(|envelope| !matches!(envelope.message, Message::Vote { .. }));
         }
     }
 
-    /// Refuses an impossible message.
+    /// Counts and reports an invalid message.
     pub(crate) fn reject(&mut self, from: NodeId, why: &'static str) {
         self.rejected += 1;
-        // One event per turn suffices. The counter shows the number.
+        // Emit at most one event per turn. The counter records the total.
         if !self.events.iter().any(|event| matches!(event, Event::Rejected { .. })) {
             self.events.push(Event::Rejected { from, why });
         }

@@ -1,12 +1,11 @@
-//! A small seeded generator (SplitMix64, Steele et al. 2014). It spreads
-//! election timeouts; nothing about it needs to be unpredictable.
+//! A small seeded random number generator (SplitMix64, Steele et al. 2014). It randomizes election
+//! timeouts, and does not need to be cryptographically secure.
 
-/// The generator.
 #[derive(Clone)]
 pub(crate) struct Rng(u64);
 
-/// Prints no state. Two replicas that differ only in their next random number look the same, so a
-/// model checker can treat them as one state.
+/// Omits the state, so that two replicas that differ only in their next random number print the
+/// same and a model checker can treat them as one state.
 impl core::fmt::Debug for Rng {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.write_str("Rng")
@@ -26,7 +25,7 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// A number in `low ..= high`; `low` when the range is empty.
+    /// Returns a number in `low ..= high`, or `low` if the range is empty.
     pub(crate) fn between(&mut self, low: u64, high: u64) -> u64 {
         let span = high.saturating_sub(low).saturating_add(1);
         low + self.next() % span

@@ -1,4 +1,5 @@
-//! Takes messages. This is the only place that refuses impossible ones and checks the term.
+//! The entry point for incoming messages, which validates them, checks their term and dispatches
+//! them.
 
 use super::{Node, Role};
 use crate::interface::message::{Envelope, Message};
@@ -6,13 +7,13 @@ use crate::interface::types::{Body, Entry, Index, NodeId, Payload, Position, Ter
 use crate::replication::follower::AppendHeader;
 use crate::replication::snapshot::ChunkHeader;
 
-/// The limit for terms and indexes from outside. Beyond it, counting on could overflow. At a
-/// million a second, it takes 140,000 years to reach it.
+/// The maximum term or index accepted from a peer, so that incrementing it cannot overflow. At a
+/// million increments per second, reaching this value takes 140,000 years.
 pub(crate) const MAX_TERM: Term = u64::MAX / 4;
 
 impl<P: Payload> Node<P> {
-    /// Takes a message. Whatever it contains, this neither panics nor breaks an invariant. An
-    /// impossible message is dropped, counted, and reported as
+    /// Handles a message from a peer. No message can cause a panic or break an invariant. An
+    /// invalid message is dropped, counted, and reported as
     /// [`Event::Rejected`](crate::Event::Rejected).
     pub fn step(&mut self, now: Time, envelope: Envelope<P>) {
         self.advance(now);
@@ -92,16 +93,18 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// Handles the term of a message from a later one. If the message counts, this replica becomes
-    /// a follower in that term (paper, figure 2, rules for all servers). Returns whether it counts.
+    /// Handles a message from a later term. Unless the message must be ignored, this replica
+    /// becomes a follower in that term (paper, figure 2, rules for all servers). Returns whether
+    /// the message should be processed further.
     fn enter_term(&mut self, from: NodeId, term: Term, message: &Message<P>) -> bool {
         match (message, &self.role) {
             (Message::Vote { transfer: true, .. }, _) => self.heard_at = None,
-            // A replica that hears a leader has no reason to help depose it (dissertation, section
-            // 4.2.3). So a candidate that was cut off or removed does no harm.
+            // A replica that has recently heard from a leader ignores vote requests (dissertation,
+            // section 4.2.3), so that a partitioned or removed candidate cannot disrupt the
+            // cluster.
             (Message::Vote { .. }, _) if self.is_sticky() => return false,
-            // Other messages of a removed server do not count, either. Those of a later leader do,
-            // whoever it is.
+            // A leader ignores other messages from a removed server too (next arm). Messages from a
+            // later leader are always accepted, whoever sent them.
             (Message::Append { .. } | Message::Heartbeat { .. }, _)
             | (Message::SnapshotChunk { .. } | Message::Vote { .. }, _) => {}
             (_, Role::Leader(leader)) if leader.peers.iter().all(|peer| peer.id != from) => {
@@ -113,8 +116,8 @@ impl<P: Payload> Node<P> {
         true
     }
 
-    /// Handles a message of an earlier term. The sender learns the current term if it waits for an
-    /// answer, or believes that it leads.
+    /// Handles a message from an earlier term. If the sender expects a reply or believes that it is
+    /// the leader, it gets a reply that carries the current term.
     fn answer_stale(&mut self, from: NodeId, term: Term, message: &Message<P>) {
         if matches!(message, Message::Append { .. } | Message::Heartbeat { .. }) {
             self.note_deposed(term);
@@ -131,7 +134,7 @@ impl<P: Payload> Node<P> {
         self.out.say(&self.ballot, from, answer);
     }
 
-    /// Whether a message is possible at all, in any state.
+    /// Checks that a message is well-formed, independently of this replica's state.
     fn check_envelope(&self, envelope: &Envelope<P>) -> Result<(), &'static str> {
         if envelope.to != self.config.id {
             return Err("addressed to another replica");

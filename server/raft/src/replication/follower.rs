@@ -1,4 +1,5 @@
-//! The follower: appends and heartbeats. Also answers requests for votes, in every role.
+//! The follower's handling of appends and heartbeats, and the handling of vote requests in every
+//! role.
 
 use alloc::vec::Vec;
 
@@ -8,18 +9,18 @@ use crate::interface::types::{Body, Entry, Index, NodeId, Payload, Position, Ter
 use crate::node::{Node, Role};
 use crate::reads::Forward;
 
-/// A follower's knowledge about its leader's log in this term.
+/// A follower's replication state for the current term.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Follower {
-    /// This replica's log equals the leader's up to this index.
+    /// The index up to which this replica's log is known to match the leader's.
     matched: Index,
     /// The last index that was acknowledged to the leader.
     acked: Index,
-    /// Whether an append waits for its answer.
+    /// Whether an append still needs to be acknowledged.
     reply_due: bool,
     /// The newest read round in the leader's messages.
     read_round: u64,
-    /// Reads for which the leader is asked for an index.
+    /// The reads that need a read index from the leader.
     pub(crate) forward: Forward,
 }
 
@@ -32,11 +33,12 @@ pub(crate) struct AppendHeader {
 }
 
 impl<P: Payload> Node<P> {
-    /// Asks for pre-votes if the election timer has run out. An unanswered read also leads to this
-    /// call, but [`forward_reads`](Self::forward_reads) handles it.
+    /// Starts a pre-vote if the election timer has expired. This is also called when a forwarded
+    /// read is due to be resent, which [`forward_reads`](Self::forward_reads) handles.
     ///
-    /// If the timer is late, this replica itself has stood still. The leader's messages may have
-    /// arrived meanwhile without having reached it, so it waits for another heartbeat.
+    /// If the timer fires late, this replica itself was stalled, and messages from the leader may
+    /// have arrived without being processed yet. It then waits for one more heartbeat interval
+    /// before campaigning.
     pub(crate) fn tick_follower(&mut self) {
         let late = self.now.saturating_sub(self.election_deadline);
         if late > self.config.heartbeat_us && self.leader.is_some() && !self.was_late {
@@ -56,8 +58,8 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// Handles the arrival of a message that only leaders send, in the current term. Returns false
-    /// if the sender cannot be the leader.
+    /// Records the arrival of a current-term message that only a leader sends. Returns `false` if
+    /// the sender cannot be the leader.
     pub(crate) fn hear_leader(&mut self, from: NodeId) -> bool {
         match &self.role {
             Role::Leader(_) => {
@@ -134,9 +136,9 @@ impl<P: Payload> Node<P> {
         self.commit_to(header.commit.min(last_new));
     }
 
-    /// Appends the new ones of `entries`, whose predecessor matches, and removes entries that
-    /// contradict them. If that would change anything up to `settled`, this changes nothing and
-    /// returns false.
+    /// Appends those of `entries` that are not in the log yet, first truncating any conflicting
+    /// entries. The entry that precedes `entries` must match the log. Returns `false` and changes
+    /// nothing if there is a conflict at or before `settled`.
     fn accept_entries(&mut self, mut entries: Vec<Entry<P>>, settled: Index) -> bool {
         let last = self.log.last().index;
         if entries.first().is_some_and(|first| first.index <= last) {
@@ -173,8 +175,8 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// The leader lives, and has committed entries up to `commit`. It knows that this replica has
-    /// them.
+    /// Handles a heartbeat. The leader has capped `commit` at the last entry that it knows this
+    /// replica to have.
     pub(crate) fn on_heartbeat(
         &mut self,
         from: NodeId,
@@ -190,9 +192,9 @@ impl<P: Payload> Node<P> {
         if let Role::Follower(follower) = &mut self.role {
             follower.read_round = follower.read_round.max(read_round);
         }
-        // The leader believes that this replica has everything up to `commit`. That is certain for
-        // the entries that matched the leader's in this term, and for entries of this term, which
-        // only this leader creates.
+        // The leader believes that this replica has all entries up to `commit`. Trust that only if
+        // they matched the leader's log in this term, or if the entry at `commit` is of this term,
+        // because only this leader creates such entries.
         let own = matches!(&self.role, Role::Follower(follower) if commit <= follower.matched);
         if !self.is_installing() && (own || self.log.term_at(commit) == Some(self.term())) {
             self.commit_to(commit);
@@ -201,8 +203,8 @@ impl<P: Payload> Node<P> {
         self.out.say(&self.ballot, from, Message::HeartbeatReply { read_round, last_index });
     }
 
-    /// The leader has committed everything up to `index`. This replica only takes entries for
-    /// committed that are known to equal the leader's.
+    /// Advances the commit index towards the leader's commit `index`, but only over entries that
+    /// are known to match the leader's log.
     pub(crate) fn commit_matched(&mut self, index: Index) {
         if let Role::Follower(follower) = &self.role {
             let known = index.min(follower.matched);
@@ -210,7 +212,8 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// After a snapshot, the log equals the leader's up to `index`, and the leader knows that.
+    /// Records that a snapshot made the log match the leader's up to `index`. The snapshot reply
+    /// serves as the acknowledgement.
     pub(crate) fn matched_by_snapshot(&mut self, index: Index) {
         if let Role::Follower(follower) = &mut self.role {
             follower.matched = follower.matched.max(index);
@@ -218,18 +221,18 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// Whether an acknowledgement could leave now.
+    /// Returns whether an acknowledgement is ready to be sent.
     pub(crate) fn acknowledgement_due(&self) -> bool {
         let Role::Follower(follower) = &self.role else { return false };
         let durable = follower.matched.min(self.log.durable());
-        // A silent leader gets no acknowledgement. It may come back.
+        // While no leader is known, keep the acknowledgement pending in case the leader returns.
         self.leader.is_some()
             && follower.reply_due
             && (durable == follower.matched || durable > follower.acked)
     }
 
-    /// Acknowledges the durable entries: once for all appends of a turn, and again when the disk
-    /// has got further.
+    /// Acknowledges the durable entries. One reply covers all appends of a turn, and another
+    /// follows whenever more of their entries become durable.
     pub(crate) fn acknowledge(&mut self) {
         if !self.acknowledgement_due() {
             return;
@@ -243,24 +246,26 @@ impl<P: Payload> Node<P> {
         self.out.say(&self.ballot, leader, Message::AppendReply { match_index, read_round });
     }
 
-    /// The time at which another leader was last heard, unless this replica has had a reason since
-    /// not to stick to it.
+    /// Returns the time of the last message from another leader. Returns `None` if leader
+    /// stickiness has since been lifted, for example by a hint that the leader has exited.
     pub fn heard_at(&self) -> Option<Time> {
         self.heard_at
     }
 
-    /// Whether a leader was heard within the shortest election timeout. Then no replica can have
-    /// had a reason to campaign (dissertation, 4.2.3).
+    /// Returns whether this replica is the leader, or has heard from one within the minimum
+    /// election timeout. In that case, no replica can have a valid reason to campaign
+    /// (dissertation, section 4.2.3).
     pub(crate) fn is_sticky(&self) -> bool {
         let lately = |heard| self.now.saturating_sub(heard) < self.shortest_timeout();
         self.is_leader() || self.heard_at.is_some_and(lately)
     }
 
-    /// Answers a pre-vote, without any change of state (dissertation, 9.6).
+    /// Replies to a pre-vote without changing the term or vote (dissertation, section 9.6).
     ///
-    /// This replica answers all candidates, here and in [`on_vote`](Self::on_vote), because its
-    /// membership may be older than the candidate's (dissertation, section 4.1). So a learner
-    /// answers, too: only candidates in whose membership it already votes ask it.
+    /// Here and in [`on_vote`](Self::on_vote), a replica replies to every candidate, because its
+    /// own membership may be older than the candidate's (dissertation, section 4.1). A learner
+    /// therefore replies too: it is only asked by candidates in whose membership it is already a
+    /// voter.
     pub(crate) fn on_pre_vote(&mut self, from: NodeId, term: Term, last: Position) {
         let granted = term > self.term() && last.covers(self.vote_floor()) && !self.is_sticky();
         if granted {

@@ -1,4 +1,4 @@
-//! The leader: proposals, heartbeats, answers of peers, and commits.
+//! The leader role: proposals, heartbeats, replies from peers, and commits.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -12,19 +12,20 @@ use crate::interface::types::{Body, Change, Entry, Index, NodeId, Payload, Suffr
 use crate::node::{Node, Role};
 use crate::reads::Reads;
 
-/// The data that only a leader needs.
+/// The state that only a leader needs.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Leader {
-    /// All other members, and those that were just removed, by id.
+    /// All other members, including recently removed ones, sorted by id.
     pub(crate) peers: Vec<Peer>,
     pub(crate) reads: Reads,
     pub(crate) commit_rate: CommitRate,
     pub(crate) transfer: Option<Transfer>,
-    /// The index of its first entry in this term.
+    /// The index of this leader's first entry in its term.
     pub(crate) first_own: Index,
-    /// Nothing is committed before, because an earlier leader may still have a lease.
+    /// The time before which nothing may be committed, because an earlier leader may still hold a
+    /// lease.
     pub(crate) commits_from: Option<Time>,
-    /// Whether this leader has no lease again in this term.
+    /// Whether this leader has given up its lease for the rest of the term, because of a transfer.
     pub(crate) gave_up_lease: bool,
     pub(crate) next_heartbeat: Time,
     /// The last index at the previous heartbeat.
@@ -38,8 +39,8 @@ impl Leader {
         self.peers.iter_mut().find(|peer| peer.id == id)
     }
 
-    /// The highest value that a majority of the voters has reached. `own` is this replica's value,
-    /// if it votes.
+    /// Returns the highest value that a majority of the voters has reached. `own` is this replica's
+    /// value if it is a voter, and `of` extracts the value of a peer.
     pub(crate) fn majority(&mut self, own: Option<u64>, of: impl Fn(&Peer) -> u64) -> Option<u64> {
         self.scratch.clear();
         self.scratch.extend(own);
@@ -49,11 +50,13 @@ impl Leader {
 }
 
 impl<P: Payload> Node<P> {
-    /// Appends a command to the log. It is committed when it comes out in `Output::committed` with
-    /// the same index and term. If another entry comes out at that index, it was lost.
+    /// Appends a command to the log and returns its index and term. The command is committed once
+    /// an entry with that index and term appears in `Output::committed`. If a different entry
+    /// appears at that index, the command was lost.
     ///
     /// # Errors
-    /// When this replica does not lead or cannot take more. Nothing was done then.
+    /// Fails without appending anything if this replica is not the leader, is transferring
+    /// leadership, or has too many uncommitted bytes.
     pub fn propose(&mut self, now: Time, payload: P) -> Result<(Index, Term), ProposeError> {
         self.advance(now);
         let Role::Leader(leader) = &self.role else {
@@ -62,7 +65,8 @@ impl<P: Payload> Node<P> {
         if leader.transfer.is_some() {
             return Err(ProposeError::Transferring);
         }
-        // Entries stay in memory until they are on this disk, too.
+        // Entries stay in memory until they are also durable locally, so count those against the
+        // limit.
         let settled = self.commit.min(self.log.durable());
         if self.log.bytes_from(settled + 1) >= self.config.max_uncommitted_bytes {
             return Err(ProposeError::Full);
@@ -70,12 +74,12 @@ impl<P: Payload> Node<P> {
         Ok(self.append_own(Body::Command(payload)))
     }
 
-    /// Appends a membership change. A new learner gets the id that was `membership().next_id`
-    /// before.
+    /// Appends a membership change. A new learner gets the id that `membership().next_id` had
+    /// before the call.
     ///
     /// # Errors
-    /// When this replica does not lead, another change is not committed yet, or the change is
-    /// impossible. Nothing was done then.
+    /// Fails without appending anything if this replica is not the leader, another change is not
+    /// committed yet, or the change is invalid. See `ChangeError` for all cases.
     pub fn change(&mut self, now: Time, change: Change) -> Result<(Index, Term), ChangeError> {
         self.advance(now);
         let Role::Leader(leader) = &self.role else {
@@ -84,9 +88,9 @@ impl<P: Payload> Node<P> {
         if leader.transfer.is_some() {
             return Err(ChangeError::Transferring);
         }
-        // Otherwise a change by an earlier leader could be in force on some servers, with a
-        // majority that does not overlap with that of this change (Ongaro, "bug in single-server
-        // membership changes", 2015).
+        // Until this leader has committed an entry of its term, a change by an earlier leader could
+        // be in effect on some servers, with a majority that does not overlap the majority after
+        // this change (Ongaro, "bug in single-server membership changes", 2015).
         if self.log.term_at(self.commit) != Some(self.ballot.term()) {
             return Err(ChangeError::NoCurrentTermCommit);
         }
@@ -107,8 +111,8 @@ impl<P: Payload> Node<P> {
         Ok(at)
     }
 
-    /// Whether this leader would promote a learner. One that is far behind would hold up the commits
-    /// that need it.
+    /// Returns whether the learner `id` is close enough to this leader's log to be promoted. A
+    /// voter that is far behind would stall the commits that depend on it.
     pub fn is_close(&self, id: NodeId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let (last, limit) = (self.log.last().index, self.config.promote_lag);
@@ -126,9 +130,10 @@ impl<P: Payload> Node<P> {
         self.gone = None;
         self.note_role();
         self.refresh_peers();
-        // Entries of earlier terms are committed together with this one, and reads wait for it
-        // (paper, sections 5.4.2 and 8). The very first entry of a log carries the membership of
-        // the first voters, because servers that join later cannot learn it from anywhere else.
+        // Append an entry of this term. Entries of earlier terms are committed together with it,
+        // and reads wait for it (paper, sections 5.4.2 and 8). The very first entry of a log
+        // carries the initial membership, because servers that join later have no other way to
+        // learn it.
         if self.memberships.index() == 0 {
             let first = self.memberships.current().clone();
             let (index, _) = self.append_own(Body::Membership(first.clone()));
@@ -195,8 +200,8 @@ impl<P: Payload> Node<P> {
         self.memberships.current().is_voter(self.config.id).then_some(value)
     }
 
-    /// If this leader has stood still, nobody could answer the heartbeats that it did not send.
-    /// That time does not count as silence of the others.
+    /// Discounts the time for which this leader was stalled from each peer's silence, because peers
+    /// cannot reply to heartbeats that were never sent.
     fn excuse_own_pause(&mut self) {
         let now = self.now;
         let Role::Leader(leader) = &mut self.role else { return };
@@ -215,8 +220,8 @@ impl<P: Payload> Node<P> {
         self.now.saturating_sub(heard) <= self.longest_timeout()
     }
 
-    /// Sends heartbeats to all peers. They begin a new read round, so that their answers differ from
-    /// delayed ones to earlier heartbeats.
+    /// Sends a heartbeat to every peer. This begins a new read round, so that the replies can be
+    /// told apart from delayed replies to earlier heartbeats.
     pub(crate) fn heartbeat_all(&mut self) {
         let lease = self.uses_leases();
         let Role::Leader(leader) = &mut self.role else { return };
@@ -235,7 +240,8 @@ impl<P: Payload> Node<P> {
         self.confirm_reads();
     }
 
-    /// Stops supplying removed peers once they know of their removal.
+    /// Stops replicating to removed peers once they have the committed entry that removes them, or
+    /// their grace period has expired.
     fn let_go_of_removed(&mut self) {
         let (now, removal, commit) = (self.now, self.memberships.index(), self.commit);
         let Role::Leader(leader) = &mut self.role else { return };
@@ -245,9 +251,9 @@ impl<P: Payload> Node<P> {
         });
     }
 
-    /// Notes which learners keep up. They are within `promote_lag` entries, or have all entries
-    /// that existed a heartbeat ago. The second rule is for high rates, at which that many entries
-    /// take only a short time.
+    /// Updates which learners have caught up: those that are within `promote_lag` entries, or have
+    /// every entry that existed at the previous heartbeat. The second rule is for high write rates,
+    /// at which `promote_lag` entries represent very little time.
     fn note_close_learners(&mut self) {
         let (now, last) = (self.now, self.log.last().index);
         let Role::Leader(leader) = &mut self.role else { return };
@@ -260,7 +266,8 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// A peer has answered this leader. Returns false if this leader sends it nothing.
+    /// Records a reply from `from`. Returns `false` if this replica is the leader and `from` is not
+    /// one of its peers.
     pub(crate) fn note_answer(&mut self, from: NodeId) -> bool {
         let now = self.now;
         let Role::Leader(leader) = &mut self.role else { return true };
@@ -306,7 +313,8 @@ impl<P: Payload> Node<P> {
             Supply::Replicate => prev_index < peer.next,
             Supply::Snapshot(_) => false,
         };
-        // Acknowledged entries stay so. A rejection of them is an old one.
+        // A rejection at or below `matched` is stale, because the peer has already acknowledged
+        // those entries.
         if current && prev_index > peer.matched {
             let before = hint_index.min(prev_index - 1);
             let agree = self.log.last_not_after(before, hint_term);
@@ -314,15 +322,15 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// Notes the contact, and looks for lost appends.
+    /// Handles a heartbeat reply, and detects lost appends and lost entries.
     ///
-    /// **If the peer has acknowledged nothing for a heartbeat**, the leader asks it by an append
-    /// without entries whether it has everything. That append travels behind the others. If the
-    /// peer rejects it, they are lost. If they are only slow, it is slow, too. Sending them again
-    /// just because they are slow would make the link even slower.
+    /// **If the peer has acknowledged nothing for a heartbeat interval**, the leader sends it an
+    /// empty append, which is queued behind the appends in flight. If those were lost, the peer
+    /// rejects the empty append. If they are merely slow, the empty append is delayed with them.
+    /// Resending the entries instead would make a slow link even slower.
     ///
-    /// **If the peer's log repeatedly ends before what it acknowledged**, it has lost the rest
-    /// (crate page, "Damage").
+    /// **If the peer repeatedly reports a log that ends before what it acknowledged**, it has lost
+    /// the remaining entries (see "Damage" in the crate documentation).
     pub(crate) fn on_heartbeat_reply(&mut self, from: NodeId, read_round: u64, last_index: Index) {
         let now = self.now;
         let Role::Leader(leader) = &mut self.role else { return };
@@ -338,8 +346,8 @@ impl<P: Payload> Node<P> {
             peer.lost(last_index);
         }
         let stuck = now.saturating_sub(peer.progressed_at) >= self.config.heartbeat_us;
-        // Reads cause many such answers in a heartbeat. The limit is half a heartbeat, because
-        // answers are not exact to the microsecond.
+        // Read rounds cause many replies per heartbeat interval, so rate-limit the empty appends.
+        // The limit is half an interval to allow for jitter in the replies.
         let rested = now.saturating_sub(peer.nudged_at) >= self.config.heartbeat_us / 2;
         if matches!(peer.supply, Supply::Replicate) && peer.has_inflight() && stuck && rested {
             let sent = peer.next - 1;
@@ -355,9 +363,10 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// Commits the entries that a majority of the voters has made durable, if the last one is of
-    /// this term. Entries of earlier terms are only committed along with it (paper, section 5.4.2
-    /// and figure 8). The leader counts itself only for what its own disk has.
+    /// Commits the entries that are durable on a majority of the voters, provided that the last of
+    /// them is of this term. Entries of earlier terms are committed only along with such an entry
+    /// (paper, section 5.4.2 and figure 8). The leader counts itself only for entries that are
+    /// durable on its own disk.
     pub(crate) fn advance_commit(&mut self) {
         let own = self.own_vote(self.log.durable());
         let Role::Leader(leader) = &mut self.role else { return };
@@ -374,8 +383,8 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// This leader is no longer a member, and that is committed. It steps down (dissertation,
-    /// section 4.2.2), and tells a successor to take over at once.
+    /// Steps down once a membership in which this leader is not a voter is committed (dissertation,
+    /// section 4.2.2), and tells a successor to campaign immediately.
     fn leave(&mut self) {
         self.heartbeat_all();
         let successor = self.best_successor().filter(|_| self.has_committed_own_term());
@@ -386,7 +395,7 @@ impl<P: Payload> Node<P> {
     }
 }
 
-/// An append without entries, which only asks for an answer.
+/// Builds an empty append, whose only purpose is to elicit a reply.
 fn nudge<P>(prev_index: Index, prev_term: Term, commit: Index, read_round: u64) -> Message<P> {
     Message::Append { prev_index, prev_term, commit, read_round, entries: Vec::new() }
 }

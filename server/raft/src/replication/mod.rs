@@ -1,4 +1,5 @@
-//! How entries reach the peers and become committed: both sides of appends and of snapshots.
+//! Log replication and commitment, including both the sending and the receiving side of appends and
+//! snapshots.
 
 pub(crate) mod follower;
 pub(crate) mod leader;

@@ -1,4 +1,4 @@
-//! A leader's knowledge about a peer, and how it supplies it.
+//! The replication state that a leader keeps for each peer.
 
 use alloc::collections::VecDeque;
 
@@ -6,74 +6,76 @@ use crate::interface::config::Config;
 use crate::interface::output::{PeerState, PeerStatus};
 use crate::interface::types::{Index, NodeId, Suffrage, Term, Time};
 
-/// One peer of a leader.
+/// The leader's replication state for one peer.
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     pub(crate) id: NodeId,
     pub(crate) voter: bool,
-    /// Set once the peer is no longer a member. It is supplied until then, so that it learns of its
-    /// removal.
+    /// Set once the peer has been removed from the membership. The leader keeps replicating to it
+    /// until this time at the latest, so that it learns of its removal.
     pub(crate) leaving: Option<Time>,
-    /// The peer's log equals the leader's up to this index, durably.
+    /// The index up to which the peer's log is durable and matches the leader's.
     pub(crate) matched: Index,
     /// The next index to send.
     pub(crate) next: Index,
     pub(crate) supply: Supply,
-    /// Appends on the way, with the last index and bytes of each.
+    /// The last index and the size in bytes of each append in flight.
     inflight: VecDeque<(Index, usize)>,
     inflight_bytes: usize,
-    /// The time at which an append with entries last left.
+    /// The time at which the last non-empty append was sent.
     pub(crate) appended_at: Time,
-    /// The time at which `matched` last grew, or at which an append left while no other was on the
-    /// way.
+    /// The time at which `matched` last advanced, or at which an append was sent while no other was
+    /// in flight.
     pub(crate) progressed_at: Time,
-    /// The time at which the peer was last asked to acknowledge what it has.
+    /// The time at which the peer was last sent an empty append to check for lost appends.
     pub(crate) nudged_at: Time,
-    /// The peer's last index in the newest heartbeat reply, if that was below `matched`, and the
-    /// time since when it has been so.
+    /// If the latest heartbeat reply reported a last index below `matched`, that index and the time
+    /// at which it was first reported.
     short: Option<(Index, Time)>,
     pub(crate) last_contact: Time,
-    /// A time at which the peer was certainly alive, and followed this leader. `last_contact` does
-    /// not prove that, because messages can be delayed.
+    /// A time at which the peer was certainly alive and following this leader. `last_contact` does
+    /// not prove this, because messages can be delayed.
     pub(crate) alive_at: Option<Time>,
-    /// The round of a heartbeat whose answer will prove that the peer was alive when the heartbeat
-    /// left, and that time.
+    /// The round and send time of an unanswered heartbeat. The reply will prove that the peer was
+    /// alive at that time.
     asked: Option<(u64, Time)>,
     /// The newest read round that the peer has echoed.
     pub(crate) echoed: u64,
-    /// The last round that it was sent for the sake of reads.
+    /// The last round that was sent to the peer specifically to confirm reads.
     pub(crate) sent_round: u64,
-    /// Whether it was among the first to echo the last round of reads.
+    /// Whether the peer was among the first to echo the last read round.
     pub(crate) is_quick: bool,
-    /// The first index of entries that were requested from the disk, and the time of the request.
+    /// The first index and the request time of an outstanding fetch from disk.
     pub(crate) fetch: Option<(Index, Time)>,
-    /// Until then, its next append waits, because commits do not need it: see `replication/replicate.rs`.
+    /// The time until which the next append is deferred because commits do not need this peer. See
+    /// `replication/replicate.rs`.
     pub(crate) deferred_until: Time,
-    /// Until then, it counts as serving reads, for which it needs each entry at once.
+    /// The time until which the peer is assumed to be serving reads, for which it needs every entry
+    /// without delay.
     pub(crate) reads_until: Time,
-    /// While it serves reads, it has been told of the commits up to this index.
+    /// The last commit index sent to the peer while it was serving reads.
     pub(crate) told_commit: Index,
-    /// Whether this learner keeps up.
+    /// Whether this learner has caught up enough to be promoted.
     pub(crate) is_close: bool,
 }
 
-/// How a leader supplies a peer.
+/// The mode in which the leader replicates to a peer.
 #[derive(Clone, Debug)]
 pub(crate) enum Supply {
     /// The leader does not know yet where the logs agree, and sends one append at a time.
     Probe {
-        /// The append that waits for its answer.
+        /// The probe that is awaiting a reply.
         sent: Option<Probing>,
-        /// The last probe was lost, so the next ones carry no entries.
+        /// Whether to send probes without entries, because the last probe got no reply.
         bare: bool,
     },
     /// Appends are pipelined within the window.
     Replicate,
-    /// It needs entries that are no longer in the log.
+    /// The peer is receiving a snapshot, because it needs entries that are no longer in the log.
     Snapshot(Sending),
 }
 
-/// An append to find out where the logs agree.
+/// An append sent to find out where the logs agree.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Probing {
     pub(crate) prev: Index,
@@ -81,30 +83,30 @@ pub(crate) struct Probing {
     pub(crate) at: Time,
 }
 
-/// A snapshot on its way to a peer, one chunk at a time.
+/// The state of an outgoing snapshot transfer, which sends one chunk at a time.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sending {
-    /// 0 until the driver has named it.
+    /// The index of the snapshot, or 0 until the driver has selected one.
     pub(crate) index: Index,
     pub(crate) term: Term,
-    /// The first byte that the peer has not confirmed.
+    /// The offset of the first byte that the peer has not acknowledged.
     pub(crate) offset: u64,
     pub(crate) wait: Wait,
     pub(crate) since: Time,
     pub(crate) retries: u32,
-    /// How often the peer has lost what it had.
+    /// The number of times that the peer has lost data that it had acknowledged in this transfer.
     pub(crate) restarts: u32,
 }
 
-/// The next event in a snapshot transfer.
+/// What an outgoing snapshot transfer is waiting for.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) enum Wait {
-    /// None: the next chunk can be read now.
+    /// The next chunk can be read now.
     #[default]
     Nothing,
-    /// The driver reads a chunk.
+    /// The driver is reading a chunk.
     Read,
-    /// The peer confirms a chunk.
+    /// A chunk was sent, and the peer has not acknowledged it yet.
     Reply,
 }
 
@@ -137,19 +139,20 @@ impl Peer {
         }
     }
 
-    /// Notes that a heartbeat with this new round leaves.
+    /// Records that a heartbeat for the new `round` is being sent.
     pub(crate) fn heartbeat_leaves(&mut self, round: u64, now: Time) {
         self.asked.get_or_insert((round, now));
     }
 
-    /// The peer has answered a heartbeat with this round.
+    /// Records the peer's reply to a heartbeat of `round`, and updates `alive_at`.
     pub(crate) fn answers_heartbeat(&mut self, round: u64) {
         if let Some((_, left)) = self.asked.take_if(|(asked, _)| *asked <= round) {
             self.alive_at = Some(left);
         }
     }
 
-    /// The peer has echoed a read round. Returns whether that is news.
+    /// Records that the peer echoed `round`. Returns whether that round is newer than any it echoed
+    /// before.
     pub(crate) fn echoes(&mut self, round: u64) -> bool {
         let is_news = round > self.echoed;
         self.echoed = self.echoed.max(round);
@@ -163,8 +166,9 @@ impl Peer {
         self.fetch = None;
     }
 
-    /// Whether the peer's log ends at `last`, before what the peer has acknowledged. At least two
-    /// answers must say so, and come at least `apart` from each other. A single one may be old.
+    /// Records that the peer reported `last` as its last index, and returns whether it has
+    /// evidently lost acknowledged entries. A single reply may be stale, so two replies at least
+    /// `apart` from each other must report the same index below `matched`.
     pub(crate) fn stays_short(&mut self, last: Index, now: Time, apart: Time) -> bool {
         let since = match self.short {
             Some((before, since)) if before == last => since,
@@ -174,9 +178,9 @@ impl Peer {
         self.short.is_some() && now.saturating_sub(since) >= apart && since < now
     }
 
-    /// The peer's log ends at `last`, though it acknowledged more. Those entries stay committed,
-    /// since the peer votes as if it had them. If the information is outdated, the next answer
-    /// corrects it.
+    /// Resumes replication after `last`, because the peer has lost later entries that it had
+    /// acknowledged. Those entries stay committed, since the peer votes as if it still had them. If
+    /// the report was stale, the next reply corrects it.
     pub(crate) fn lost(&mut self, last: Index) {
         self.matched = self.matched.min(last);
         if !matches!(self.supply, Supply::Snapshot(_)) {
@@ -192,7 +196,7 @@ impl Peer {
         self.fetch = None;
     }
 
-    /// The peer's log equals the leader's up to `matched`.
+    /// Records that the peer's log matches the leader's up to `matched`.
     pub(crate) fn acknowledged(&mut self, matched: Index, now: Time) {
         if matched > self.matched {
             self.matched = matched;
@@ -205,7 +209,8 @@ impl Peer {
         }
         match &self.supply {
             Supply::Probe { sent, .. } => {
-                // An answer from before the probe says nothing about the probe.
+                // Only a reply that reaches the probe's position ends probing. Others belong to
+                // earlier appends.
                 let reached = sent.map(|probe| (probe.prev, probe.last));
                 if let Some((prev, last)) = reached
                     && matched >= prev
@@ -222,11 +227,11 @@ impl Peer {
             }
         }
         self.next = self.next.max(self.matched + 1);
-        // Entries that come from the disk are only useful from `next` on.
+        // An outstanding fetch is only useful if it still starts at `next`.
         self.fetch = self.fetch.filter(|&(from, _)| from == self.next);
     }
 
-    /// Notes an append that leaves with entries up to `last`.
+    /// Records that an append with entries up to `last` was sent.
     pub(crate) fn sent(&mut self, last: Index, bytes: usize, now: Time) {
         if self.inflight.is_empty() {
             self.progressed_at = now;
@@ -241,8 +246,8 @@ impl Peer {
         !self.inflight.is_empty()
     }
 
-    /// Whether an append with `pending` bytes may leave now. If it only has to wait, the error
-    /// says until when.
+    /// Checks whether an append of `pending` bytes may be sent now. The error holds the time at
+    /// which it may be sent, or `None` if the window is full.
     pub(crate) fn may_append(
         &self,
         config: &Config,
@@ -263,7 +268,7 @@ impl Peer {
         }
     }
 
-    /// The time of the next attempt at something that has no answer.
+    /// Returns the time at which to retry an unanswered fetch, probe or snapshot chunk.
     pub(crate) fn retry_at(&self, config: &Config) -> Time {
         let fetch = self.fetch.map_or(Time::MAX, |(_, at)| fetch_retry_at(config, at));
         let supply = match &self.supply {
@@ -299,15 +304,16 @@ impl Peer {
     }
 }
 
-/// A disk that has not answered for an election timeout is asked again.
+/// Returns the time at which to repeat a fetch issued at `asked`, which is one election timeout
+/// later.
 pub(crate) fn fetch_retry_at(config: &Config, asked: Time) -> Time {
     asked.saturating_add(config.election_timeout_max_us)
 }
 
 impl Sending {
-    /// The peer has the snapshot up to `offset` and wants the rest. It gets that at once, unless it
-    /// has lost what it had for the second time. Then it may never finish, and should not receive
-    /// the whole snapshot again and again at full speed.
+    /// Continues the transfer at `offset`, as requested by the peer. The next chunk is sent
+    /// immediately, unless the peer has lost its progress more than once. Such a peer may never
+    /// finish, so the leader backs off instead of resending the snapshot repeatedly at full speed.
     pub(crate) fn go_on_from(&mut self, offset: u64, now: Time) {
         let lost = offset < self.offset;
         self.offset = offset;
@@ -322,26 +328,28 @@ impl Sending {
         self.restarts += u32::from(lost);
     }
 
-    /// Starts from the beginning, because the snapshot is another one or cannot be read.
+    /// Restarts the transfer from the beginning, because the snapshot has changed or cannot be
+    /// read.
     pub(crate) fn reset(&mut self, wait: Wait, now: Time) {
         *self = Sending { wait, since: now, restarts: self.restarts, ..Sending::default() };
     }
 
-    /// A chunk may be lost, but installing may also just take long. So the pause doubles, up to 16
-    /// heartbeats.
+    /// Returns the time at which to retry the current chunk. A missing reply can mean a lost chunk
+    /// or just a slow installation, so the delay doubles with each retry, up to 16 heartbeat
+    /// intervals.
     pub(crate) fn retry_at(&self, config: &Config) -> Time {
         let heartbeats = 2_u64 << self.retries.min(3);
         self.since.saturating_add(config.heartbeat_us.saturating_mul(heartbeats))
     }
 }
 
-/// Whether `count` of `voters` are a majority. Without voters, there is none.
+/// Returns whether `count` is a majority of `voters`.
 pub(crate) fn is_majority(count: usize, voters: usize) -> bool {
     count > voters / 2
 }
 
-/// The highest value that a majority has reached, given one value for each voter. Sorts the values.
-/// `None` without voters.
+/// Returns the highest value that a majority has reached, given one value per voter, or `None` if
+/// there are no voters. Sorts `values` in place.
 pub(crate) fn reached(values: &mut [u64]) -> Option<u64> {
     values.sort_unstable_by(|a, b| b.cmp(a));
     values.get(values.len() / 2).copied()
@@ -354,8 +362,8 @@ mod tests {
     use super::{is_majority, reached};
 
     proptest! {
-        /// Against the definition: the largest value for which the voters at
-        /// or above it are a majority.
+        /// Compares `reached` with its definition: the largest value such that the voters at or
+        /// above it form a majority.
         #[test]
         fn equals_brute_force(values in prop::collection::vec(0_u64..20, 0..9)) {
             let expected = (0..20).rev().find(|&candidate| {
@@ -373,8 +381,8 @@ mod tests {
             prop_assert!(a + b > voters);
         }
 
-        /// So do a majority of one membership and one of the next, which has
-        /// one voter more or less (dissertation, section 4.1).
+        /// A majority of one membership overlaps any majority of a membership with one voter more
+        /// or fewer (dissertation, section 4.1).
         #[test]
         fn majorities_of_neighbours_overlap(voters in 1_usize..16, a in 0_usize..16, b in 0_usize..17) {
             prop_assume!(is_majority(a, voters) && is_majority(b, voters + 1));

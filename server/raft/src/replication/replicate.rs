@@ -1,4 +1,4 @@
-//! Supplies the peers. Once per turn, each gets what may leave for it now.
+//! Sends appends, probes and snapshot chunks to the peers, once per turn.
 
 use alloc::vec::Vec;
 
@@ -12,7 +12,7 @@ use crate::log::{Log, entry_bytes};
 use crate::node::outbox::{Ballot, Outbox};
 use crate::node::{Node, Role};
 
-/// The parts of a leader that are needed to supply a peer.
+/// Borrows the parts of a leader's state that are needed to replicate to a peer.
 struct Supplier<'a, P> {
     config: &'a Config,
     ballot: &'a Ballot,
@@ -25,7 +25,7 @@ struct Supplier<'a, P> {
 }
 
 impl<P: Payload> Node<P> {
-    /// Sends each peer what may leave for it.
+    /// Sends each peer whatever is ready to be sent to it.
     pub(crate) fn replicate(&mut self) {
         let Some((mut supplier, leader)) = self.supplier() else { return };
         for peer in &mut leader.peers {
@@ -49,13 +49,14 @@ impl<P: Payload> Node<P> {
         Some((supplier, leader))
     }
 
-    /// Whether `replicate` would send anything.
+    /// Returns whether `replicate` would send anything.
     pub(crate) fn supply_due(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         leader.peers.iter().any(|peer| self.supply_at(peer) <= self.now) || self.transfer_due()
     }
 
-    /// The time at which there is something to do for a peer. 0: now.
+    /// Returns the time at which there is next something to send to `peer`, or 0 if there is
+    /// something now.
     fn supply_at(&self, peer: &Peer) -> Time {
         let at_once = match &peer.supply {
             Supply::Probe { sent, .. } => sent.is_none(),
@@ -88,8 +89,8 @@ impl<P: Payload> Node<P> {
         heartbeat.min(transfer).min(others)
     }
 
-    /// The answer to a [`Fetch`]: entries from `Fetch::from` on, or none if they are no longer on
-    /// disk. Late answers are dropped, and so are entries that differ from the log.
+    /// Supplies the result of a [`Fetch`]: the entries starting at `Fetch::from`, or none if they
+    /// are no longer on disk. Stale results and entries that do not match the log are ignored.
     pub fn fetched(&mut self, now: Time, peer: NodeId, entries: Vec<Entry<P>>) {
         self.advance(now);
         let Some((mut supplier, leader)) = self.supplier() else { return };
@@ -107,8 +108,8 @@ impl<P: Payload> Supplier<'_, P> {
         }
     }
 
-    /// Sends an append to find out where the logs agree. If it gets no answer, the next ones carry
-    /// no entries, because the peer may be down.
+    /// Sends an append to find out where the logs agree. If a probe gets no reply, the following
+    /// probes carry no entries, because the peer may be down.
     fn probe(&mut self, peer: &mut Peer) {
         let Supply::Probe { sent, bare } = &peer.supply else { return };
         let unanswered = sent.is_some();
@@ -169,7 +170,8 @@ impl<P: Payload> Supplier<'_, P> {
         }
     }
 
-    /// Requests entries from the disk that are no longer in memory.
+    /// Asks the driver to read entries that are no longer in memory, or starts a snapshot transfer
+    /// if they have been compacted.
     fn fetch(&mut self, peer: &mut Peer) {
         if peer.next <= self.log.base().index {
             peer.start_snapshot();
@@ -191,8 +193,8 @@ impl<P: Payload> Supplier<'_, P> {
             return;
         }
         if entries.is_empty() {
-            // The entries are gone. If no checkpoint covers them, the disk is asked again later:
-            // they are in the log, so they must appear.
+            // The entries are no longer on disk, so send a snapshot. If no checkpoint covers them,
+            // they must still be in the log, and the fetch is retried later.
             if self.checkpoint >= from {
                 peer.start_snapshot();
             }
@@ -236,11 +238,11 @@ impl<P: Payload> Supplier<'_, P> {
     }
 }
 
-// A busy leader spares the voters that its commits do not need.
+// A busy leader *spares* the voters that it does not need for commits, by deferring their appends.
 //
-// In three servers, the leader's disk and one follower are a majority. If the other follower got
-// each batch at once, too, it would wake up, sync and answer for nothing. So it gets several batches
-// together:
+// With three servers, the leader's disk and one follower form a majority. If the other follower
+// also received each batch immediately, it would wake up, sync and reply for no benefit. Instead,
+// it receives several batches at once:
 //
 // ```text
 // leader     1    2    3    4    5    6       syncs each batch
@@ -248,8 +250,8 @@ impl<P: Payload> Supplier<'_, P> {
 // spared     1                   2345         syncs once for many
 // ```
 //
-// Only the time of appends changes, not the rules of commits. A spared voter gets its entries when
-// the first of these happens:
+// This affects only the timing of appends, not the commit rule. A spared voter receives its entries
+// as soon as one of the following happens:
 //
 // | when | so that |
 // | --- | --- |
@@ -258,30 +260,31 @@ impl<P: Payload> Supplier<'_, P> {
 // | they fill an append | none gets larger than usual |
 // | it asks for a read index, or leadership is handed over | nobody waits for it |
 //
-// Each commit decides anew who is spared: the voters that do not have the committed entry yet. So if
-// the leader's own disk is the slowest, no follower is. With few commits there is nothing to gain,
-// and all voters get each entry at once.
+// The spared voters are chosen again at each commit: they are those that do not have the committed
+// entry yet. If the leader's own disk is the slowest, no follower is spared. At low commit rates
+// there is nothing to gain, so all voters receive each entry immediately.
 
-/// A leader is busy if its commits are closer than this share of a heartbeat. No commit waits for
-/// longer because a voter is spared.
+/// A leader is busy if the average interval between its commits is below the heartbeat interval
+/// divided by this value. That duration also bounds how long sparing a voter can delay a commit.
 const BUSY_SHARE: Time = 8;
 
-/// A commit is overdue after so many usual intervals.
+/// The number of average commit intervals after which the next commit is overdue.
 const OVERDUE_AFTER: Time = 3;
 
-/// The newest interval has a weight of one in this many in the moving average.
+/// The reciprocal of the newest interval's weight in the moving average.
 const AVERAGE_OF: Time = 8;
 
-/// How often a leader commits.
+/// Tracks how often a leader commits.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CommitRate {
-    /// The time of the last commit, and the moving average of the time between two.
+    /// The time of the last commit, and the moving average of the interval between commits.
     commits: Option<(Time, Time)>,
     is_busy: bool,
 }
 
 impl CommitRate {
-    /// Notes a commit. If the leader is busy, returns the time at which the next one is overdue.
+    /// Records a commit. If the leader is busy, returns the time at which the next commit becomes
+    /// overdue.
     fn committed(&mut self, config: &Config, now: Time) -> Option<Time> {
         let (heartbeat, longest) = (config.heartbeat_us, config.heartbeat_us / BUSY_SHARE);
         let usual = self.commits.map_or(heartbeat, |(last, usual)| {
@@ -295,7 +298,8 @@ impl CommitRate {
 }
 
 impl Leader {
-    /// Decides who is spared, now that the entries up to `commit` are committed.
+    /// Chooses the voters whose appends are deferred, now that the entries up to `commit` are
+    /// committed.
     pub(crate) fn spare(&mut self, config: &Config, now: Time, commit: Index) {
         let overdue = self.commit_rate.committed(config, now).filter(|_| self.transfer.is_none());
         for peer in &mut self.peers {
@@ -305,9 +309,9 @@ impl Leader {
         }
     }
 
-    /// Whether the entries after `persisted` should wait for the next append before they go to the
-    /// disk. None can be committed before another voter has it. So a busy leader syncs them when
-    /// they leave, with all that have come by then.
+    /// Returns whether the local write of the entries after `persisted` should wait until the next
+    /// append is sent. No entry can be committed before another voter has it, so a busy leader
+    /// delays its own sync until then, and includes all entries that have accumulated.
     pub(crate) fn syncs_with_append(&self, persisted: Index) -> bool {
         let mut voters = self.peers.iter().filter(|peer| peer.voter).peekable();
         self.commit_rate.is_busy

@@ -1,5 +1,5 @@
-//! Snapshots. A peer whose entries no longer exist receives one in chunks, one at a time. The
-//! driver writes them to a side file.
+//! Snapshot transfer. A peer that needs compacted entries receives a snapshot instead, one chunk at
+//! a time. Its driver writes the chunks to a temporary file.
 
 use alloc::vec::Vec;
 
@@ -18,11 +18,12 @@ pub(crate) struct Incoming {
     /// The term in which the transfer began.
     term: Term,
     meta: SnapshotMeta,
-    /// The first missing byte.
+    /// The offset of the first missing byte.
     next_offset: u64,
-    /// The end of the chunk that is being written.
+    /// The end offset of the chunk that the driver is writing.
     writing: Option<u64>,
-    /// Whether that chunk is the last, so that the state machine is being replaced.
+    /// Whether the chunk being written is the last, in which case the state machine is being
+    /// replaced.
     installing: bool,
 }
 
@@ -34,19 +35,20 @@ pub(crate) struct ChunkHeader {
 }
 
 impl<P: Payload> Node<P> {
-    /// Whether the state machine and the log file are being replaced, from the arrival of a snapshot's
-    /// last chunk on. Meanwhile, no append is accepted and no entry is returned to be applied.
-    /// Otherwise an acknowledged entry could be lost with the old log.
+    /// Returns whether the state machine and the log file are being replaced, which starts when the
+    /// last chunk of a snapshot arrives. During that time, no appends are accepted and no entries
+    /// are returned to be applied, because an acknowledged entry could be lost with the old log.
     pub fn is_installing(&self) -> bool {
         self.incoming.as_ref().is_some_and(|incoming| incoming.installing)
     }
 
-    /// Whether a snapshot is arriving that this replica needs to apply anything newer.
+    /// Returns whether this replica is receiving a snapshot without which it cannot apply anything
+    /// newer.
     pub fn awaits_snapshot(&self) -> bool {
         self.incoming.as_ref().is_some_and(|incoming| incoming.meta.index > self.commit)
     }
 
-    /// Takes a chunk of the leader's snapshot.
+    /// Handles a snapshot chunk from the leader.
     pub(crate) fn on_snapshot_chunk(
         &mut self,
         from: NodeId,
@@ -63,9 +65,10 @@ impl<P: Payload> Node<P> {
         let term = self.term();
         let incoming = match &mut self.incoming {
             Some(before) if before.from == from && before.meta.index > meta.index => return,
-            // Only a transfer of the same term can be resumed, because a snapshot of the same index may have
-            // other bytes on another server, or after a restart. A transfer that does not begin at 0
-            // started before this replica's restart. The driver will say how much of it is left.
+            // A transfer can only be resumed within the same term, because a snapshot with the same
+            // index may have different bytes on another server or after a restart. If a transfer
+            // does not begin at offset 0, it started before this replica restarted, and the driver
+            // will report how much of the data survived.
             Some(same) if same.from == from && same.term == term && same.meta == meta => same,
             before => {
                 let next_offset = if before.is_some() { 0 } else { header.offset };
@@ -94,8 +97,8 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// Whether the log already contains the snapshot's last entry, so that there is nothing to
-    /// install. If so, this replica reports that to the leader once the entry is durable.
+    /// Returns whether the log already contains the snapshot's last entry, so that there is nothing
+    /// to install. If so, and the entry is durable, this also tells the leader.
     fn has_snapshot(&mut self, from: NodeId, meta: &SnapshotMeta) -> bool {
         let index = meta.index;
         if index > self.commit && self.log.term_at(index) != Some(meta.term) {
@@ -118,10 +121,11 @@ impl<P: Payload> Node<P> {
         self.out.say(&self.ballot, to, reply);
     }
 
-    /// The answer to [`SnapshotTask::Write`]. The side file now has the length `next_offset`. That
-    /// is less than the end of the chunk if an earlier part is missing, and 0 if the snapshot had
-    /// to be given up. After the last chunk, `installed` says that the state machine and the log
-    /// file were durably replaced.
+    /// Reports the result of [`SnapshotTask::Write`].
+    ///
+    /// `next_offset` is the current length of the temporary file. It is less than the end of the
+    /// chunk if earlier data is missing, and 0 if the snapshot had to be discarded. After the last
+    /// chunk, `installed` is `Some` if the state machine and the log file were durably replaced.
     pub fn snapshot_written(
         &mut self,
         now: Time,
@@ -136,9 +140,9 @@ impl<P: Payload> Node<P> {
             return;
         }
         let Some(incoming) = &mut self.incoming else { return };
-        // The driver answers in order. So while a chunk is still to be written, this answer is about
-        // an earlier one, of a transfer that was given up. If it counted for the last chunk, entries
-        // would be accepted into a log that is about to be replaced.
+        // The driver reports writes in order, so if a chunk is still unwritten, this result belongs
+        // to an earlier chunk of an abandoned transfer. Mistaking it for the result of the last
+        // chunk would let entries be accepted into a log that is about to be replaced.
         let expected = incoming.writing.is_some_and(|end| next_offset <= end);
         if self.unwritten_chunks > 0 || incoming.meta.index != index || !expected {
             return;
@@ -157,8 +161,8 @@ impl<P: Payload> Node<P> {
         if meta.index <= self.applied {
             return;
         }
-        // A replica that installs a snapshot does not campaign. This is for a driver that installs
-        // one without being asked.
+        // A replica does not campaign while it installs a snapshot, so this only matters if the
+        // driver installs a snapshot without being asked to.
         self.become_follower(self.term());
         let position = Position { index: meta.index, term: meta.term };
         let index = meta.index;
@@ -176,9 +180,9 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// The answer to [`SnapshotTask::Read`]. If the requested snapshot no longer exists, this may
-    /// be the first chunk of a newer one. Without bytes and not `done`, there is no snapshot for
-    /// now.
+    /// Reports the result of [`SnapshotTask::Read`]. If the requested snapshot no longer exists,
+    /// the driver may supply the first chunk of a newer one. Empty `data` with `done` unset means
+    /// that no snapshot is currently available.
     pub fn snapshot_chunk(
         &mut self,
         now: Time,
@@ -198,7 +202,7 @@ impl<P: Payload> Node<P> {
             return;
         }
         if !usable || (data.is_empty() && !done) {
-            // The newest one is requested after the pause.
+            // Request the newest snapshot again after the retry delay.
             sending.reset(Wait::Read, now);
             return;
         }
@@ -219,7 +223,7 @@ impl<P: Payload> Node<P> {
         self.out.say(&self.ballot, peer.id, chunk);
     }
 
-    /// Takes the peer's progress with the snapshot.
+    /// Handles a peer's report of its progress in receiving a snapshot.
     pub(crate) fn on_snapshot_reply(
         &mut self,
         from: NodeId,
