@@ -6,27 +6,28 @@ use model::response::Response;
 
 use super::control::MemberRecord;
 
-/// What clients with auto discovery are told: all voters, in the order of their ids.
+/// The server list sent to clients that use auto discovery: all voters, ordered by id.
 ///
-/// Such a client spreads its keys over the whole list, and asks its members in turn for a newer one,
-/// by default once a minute. It takes only a higher version, and fails on an empty list. So the list
-/// is the same at all nodes, and depends neither on who leads nor on whom a node can reach.
+/// Such a client shards its keys across the whole list, and polls the listed servers in turn for a
+/// newer list, by default once a minute. It only accepts a higher version, and fails on an empty
+/// list. The list must therefore be the same on all nodes, regardless of who the leader is and
+/// which servers a node can reach.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ServerList {
-    /// Higher after each change of the servers.
+    /// A number that increases whenever the list changes.
     pub version: u64,
-    /// Their addresses for clients.
+    /// The client addresses of the voters.
     pub servers: Vec<SocketAddr>,
 }
 
 impl ServerList {
-    /// The list of a committed membership, whose `members` are sorted by id.
+    /// Builds the list from a committed membership, whose `members` must be sorted by id.
     pub fn of(version: u64, members: &[MemberRecord]) -> Self {
         let voters = members.iter().filter(|member| member.voter);
         ServerList { version, servers: voters.map(|member| member.info.client).collect() }
     }
 
-    /// The answer to a client.
+    /// Returns the list as a response to a client.
     pub fn response(&self) -> Response<'_> {
         Response::Voters { version: self.version, servers: &self.servers }
     }

@@ -1,4 +1,4 @@
-//! The ids of clusters, servers and folders.
+//! The ids of clusters, servers and data directories.
 
 use std::fmt;
 use std::str::FromStr;
@@ -71,18 +71,18 @@ macro_rules! random_id {
 }
 
 random_id! {
-    /// The id of a cluster. It is drawn when the cluster is formed, and never changes.
+    /// The id of a cluster. It is chosen at random when the cluster is formed, and never changes.
     ClusterId
 }
 
-/// The id of a recovered cluster shows its descent, so every node can tell which of two clusters has
-/// replaced the other:
+/// The id of a recovered cluster encodes its ancestry, so that any node can tell which of two
+/// clusters replaced the other:
 ///
 /// ```text
-/// | 48 bits, drawn anew | 16 bits, one more with each recovery | 64 bits, inherited |
+/// | 48 random bits | 16-bit generation, incremented by each recovery | 64 inherited bits |
 /// ```
 impl ClusterId {
-    /// The id of a cluster that takes the place of this one.
+    /// Returns the id for a recovered cluster that replaces this one.
     #[must_use]
     pub fn successor(self, random: u64) -> ClusterId {
         let (generation, family) = self.descent();
@@ -90,13 +90,13 @@ impl ClusterId {
         ClusterId(u128::from(random) << 80 | generation << 64 | u128::from(family))
     }
 
-    /// Whether this cluster has taken the place of `other`, by one recovery or several.
+    /// Returns whether this cluster has replaced `other` through one or more recoveries.
     pub fn supersedes(self, other: ClusterId) -> bool {
         let ((own, family), (theirs, their_family)) = (self.descent(), other.descent());
         family == their_family && own.wrapping_sub(theirs).cast_signed() > 0
     }
 
-    /// Whether `other` is another cluster that stems from the same one by recoveries.
+    /// Returns whether `other` is a different cluster with the same original ancestor.
     pub fn is_rival_of(self, other: ClusterId) -> bool {
         self != other && self.descent().1 == other.descent().1
     }
@@ -107,8 +107,9 @@ impl ClusterId {
 }
 
 random_id! {
-    /// The id of a server's folder. It is drawn when the folder is created. A wiped folder gets
-    /// another one, so a server that lost its disk is never taken for the one that voted.
+    /// The id of a server's data directory, chosen at random when the directory is created. A wiped
+    /// directory gets a new id, so a server that lost its disk is never mistaken for the server
+    /// that voted.
     FolderId
 }
 

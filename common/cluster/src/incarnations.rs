@@ -1,68 +1,69 @@
-//! The incarnations of a folder, and how copies of a folder are recognised.
+//! Detects copied and rolled-back data directories.
 //!
-//! Each start of a server on a folder is an incarnation, with a count and a random nonce. Only a
-//! program that restarts itself goes on with the last one. The folder keeps its incarnations as a
-//! chain. Two copies of a folder have the same chain up to the copy, and different nonces after it. A
-//! folder that was reset to an earlier state lacks the newest incarnations.
+//! Each start of a server on a directory is an *incarnation*, identified by a count and a random
+//! nonce. Only a process that restarts itself continues the previous incarnation. The directory
+//! stores its incarnations as a chain. Two copies of a directory have the same chain up to the
+//! point of copying, and different nonces after it. A directory that was rolled back lacks the
+//! newest incarnations.
 //!
 //! ```text
 //! the original   1:a  2:b  3:c  4:d        the membership has noted 4:d
 //! a copy         1:a  2:b  3:x             has no 4, or one with another nonce
 //! ```
 //!
-//! A process makes its chain durable before it talks to any other, and shows the chain to each
-//! server and load balancer. The leader notes the newest incarnation of each member in the
-//! membership. A server whose chain lacks the noted incarnation is turned away: by each member, by
-//! load balancers, and by itself if its own log has the note. A note that is not committed yet may
-//! still be undone. It is enough to refuse a link, but not to stop a server.
+//! A process makes its chain durable before it contacts any other node, and presents the chain to
+//! every server and load balancer. The leader records the newest incarnation of each member in the
+//! membership. A server whose chain lacks the recorded incarnation is rejected by every member and
+//! load balancer, and stops itself if its own log contains the record. An uncommitted record may
+//! still be rolled back, so it is grounds for refusing a link, but not for stopping a server.
 //!
-//! # Copies made while the noted incarnation runs
+//! # Copies made while the recorded incarnation is running
 //!
-//! Such a copy has the noted incarnation in its chain. So each process also reports how far its
-//! disk had come when it started ([`Reached`](super::control::Reached)). If the leader knows that
-//! this member has acknowledged more than that, the process is not the one that acknowledged it.
+//! Such a copy has the recorded incarnation in its chain. Each process therefore also reports the
+//! state of its disk at startup ([`Reached`](super::control::Reached)). If the leader knows that
+//! the member has acknowledged more than that, the acknowledgements came from a different copy.
 //!
-//! # What is not recognised
+//! # What is not detected
 //!
-//! - A copy that has served only for the moment until the original is noted.
-//! - An older state of the disk from within the newest incarnation, if the leader that received the
-//!   later acknowledgements is gone or has restarted. If only the *log* is older, the server
-//!   notices it itself (`server/storage/src/log_file`).
+//! - A copy that served only briefly, before the original's incarnation was recorded.
+//! - A disk rolled back to an earlier point within the newest incarnation, if the leader that
+//!   received the later acknowledgements is gone or has restarted. If only the *log* was rolled
+//!   back, the server detects that itself (`server/storage/src/log_file`).
 
 use serde::{Deserialize, Serialize};
 
 use super::control::Incarnation;
 use super::ids::ServerId;
 
-/// Most confirmed incarnations that a folder keeps. A member whose knowledge of the membership is
-/// up to this many starts old can still recognise a copy.
+/// The maximum number of confirmed incarnations that a directory keeps. A member can still detect a
+/// copy if its view of the membership is out of date by up to this many starts.
 pub const MAX_CONFIRMED: usize = 32;
 
-/// Most unconfirmed incarnations that a folder keeps. After that, a start draws no new incarnation.
-/// Otherwise the refused starts of a copy could push out the point where it parted from the
-/// original.
+/// The maximum number of unconfirmed incarnations that a directory keeps. Further starts reuse the
+/// newest incarnation. Otherwise, repeated rejected starts of a copy could push the point where it
+/// diverged from the original out of the chain.
 pub const MAX_UNCONFIRMED: usize = 16;
 
-/// Longest chain that is examined. Of a longer one, only the newest incarnations count.
+/// The maximum number of incarnations examined in a chain. Older ones are ignored.
 const MAX_CHAIN: usize = MAX_CONFIRMED + MAX_UNCONFIRMED;
 
-/// Advice for fixed clusters, which no server can join. A server that has lost its files cannot
-/// return to one.
+/// Advice for clusters without load balancers. No server can join such a cluster, so a server that
+/// has lost its files cannot return to it.
 pub const FIXED_WAY_ON: &str = "In a cluster without load balancers no server can join: take a \
     backup of a healthy server (`store backup`), and begin a new cluster, with load \
      balancers, from it (`store restore`)";
 
-/// The reason why a folder must not be used as the server that it claims to be.
+/// The reason why a data directory must not be used as the server that it claims to be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stale {
-    /// Another copy of the folder has run since the copy was made.
+    /// Another copy of the directory has run since the two diverged.
     Copy,
-    /// The folder was reset to a state before its last incarnations, or was copied then.
+    /// The directory was rolled back to, or copied from, a state before its latest incarnations.
     Older,
 }
 
 impl Stale {
-    /// Explains why the folder of this server is turned away, and what to do.
+    /// Returns a message that explains why the server's directory is rejected, and what to do.
     pub fn explain(self, name: &str, id: ServerId) -> String {
         let what = match self {
             Stale::Copy => "a copy of the directory",
@@ -77,11 +78,11 @@ impl Stale {
     }
 }
 
-/// Checks a folder that claims the incarnations `chain`, oldest first, against the newest one that
-/// the membership has noted. Returns `None` if nothing is visibly wrong.
+/// Checks a directory's `chain` of incarnations, oldest first, against the incarnation `noted` in
+/// the membership. Returns `None` if no problem is detected.
 ///
-/// A noted incarnation that is older than the whole chain proves nothing. Either the membership is
-/// outdated, or no later start was noted.
+/// A recorded incarnation that predates the whole chain proves nothing: either the membership is
+/// outdated, or no later start was recorded.
 pub fn stale(noted: Option<Incarnation>, chain: &[Incarnation]) -> Option<Stale> {
     let noted = noted?;
     let chain = newest(chain);
@@ -94,39 +95,40 @@ pub fn stale(noted: Option<Incarnation>, chain: &[Incarnation]) -> Option<Stale>
     }
 }
 
-/// The part of a chain that is examined.
+/// Returns the newest incarnations of `chain`, up to the number that is examined.
 pub fn newest(chain: &[Incarnation]) -> &[Incarnation] {
     &chain[chain.len().saturating_sub(MAX_CHAIN)..]
 }
 
-/// Whether the membership should note `incarnation` instead of `noted`. Counts never go back.
+/// Returns whether the membership should record `incarnation` in place of `noted`. The recorded
+/// count never decreases.
 pub fn is_newer(incarnation: Incarnation, noted: Option<Incarnation>) -> bool {
     noted.is_none_or(|noted| noted.count < incarnation.count)
 }
 
-/// The incarnations of one folder, oldest first.
+/// The incarnations of one data directory, oldest first.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Incarnations {
     /// The last incarnations up to the newest one that this server has seen in the committed
     /// membership; at most [`MAX_CONFIRMED`].
     confirmed: Vec<Incarnation>,
-    /// The incarnations after it; at most [`MAX_UNCONFIRMED`].
+    /// The incarnations after the confirmed ones; at most [`MAX_UNCONFIRMED`].
     unconfirmed: Vec<Incarnation>,
 }
 
 impl Incarnations {
-    /// The newest incarnation.
+    /// Returns the newest incarnation.
     pub fn last(&self) -> Option<Incarnation> {
         self.unconfirmed.last().or(self.confirmed.last()).copied()
     }
 
-    /// All incarnations, oldest first, as the folder shows them to others.
+    /// Returns all incarnations, oldest first, as they are presented to other nodes.
     pub fn chain(&self) -> Vec<Incarnation> {
         self.confirmed.iter().chain(&self.unconfirmed).copied().collect()
     }
 
-    /// Begins an incarnation with this nonce. If too many are unconfirmed, it continues the newest
-    /// one instead. The result must be durable before the process talks to any other.
+    /// Begins an incarnation with `nonce`, or reuses the newest one if too many are unconfirmed.
+    /// The updated chain must be made durable before the process contacts any other node.
     pub fn begin(&mut self, nonce: u64) -> Incarnation {
         let last = self.last();
         match last {
@@ -140,14 +142,15 @@ impl Incarnations {
         }
     }
 
-    /// Confirms the newest incarnation, which the cluster has noted by removing it. So the next
-    /// start draws another one, which is not removed, even if many were unconfirmed. Returns
-    /// whether that is news.
+    /// Confirms the newest incarnation, which the cluster recorded when it removed this server.
+    /// This ensures that the next start gets a new incarnation, to which the removal does not
+    /// apply, even if many were unconfirmed. Returns whether anything changed.
     pub fn confirm_last(&mut self) -> bool {
         self.last().is_some_and(|incarnation| self.confirm(incarnation))
     }
 
-    /// Confirms an incarnation that the committed membership has. Returns whether that is news.
+    /// Confirms an incarnation found in the committed membership, and all earlier ones. Returns
+    /// whether anything changed.
     pub fn confirm(&mut self, incarnation: Incarnation) -> bool {
         let Some(place) = self.unconfirmed.iter().position(|known| *known == incarnation) else {
             return false;
@@ -209,14 +212,14 @@ mod tests {
         }
         assert!(incarnations.chain().contains(&parted));
         assert_eq!(incarnations.chain().len(), MAX_CONFIRMED + MAX_UNCONFIRMED);
-        // After a confirmation, new starts draw new incarnations.
+        // After a confirmation, the next start creates a new incarnation again.
         let last = incarnations.last().unwrap();
         assert!(incarnations.confirm(last));
         assert_eq!(incarnations.begin(5).count, last.count + 1);
     }
 
-    /// The server was started again and again, and the leader noted each incarnation. But the server
-    /// has not applied any of these notes.
+    /// The server was restarted many times and the leader recorded each incarnation, but the server
+    /// never applied any of those entries.
     #[test]
     fn one_that_was_dismissed_draws_a_new_run_however_many_were_unconfirmed() {
         let mut incarnations = Incarnations::default();
@@ -231,7 +234,7 @@ mod tests {
         assert!(!Incarnations::default().confirm_last());
     }
 
-    /// A folder after this many starts, each noted by the cluster.
+    /// Returns the incarnations of a directory after `starts` confirmed starts.
     fn folder(starts: u64) -> Incarnations {
         let mut incarnations = Incarnations::default();
         for nonce in 1..=starts {
@@ -248,7 +251,7 @@ mod tests {
         let chain = incarnations.chain();
         assert_eq!(stale(None, &chain), None);
         for count in 1..=100 {
-            // A note that is older than the chain proves nothing.
+            // A recorded incarnation that predates the chain proves nothing.
             assert_eq!(stale(Some(Incarnation { count, nonce: count }), &chain), None, "{count}");
         }
         assert_eq!(stale(Some(Incarnation { count: 101, nonce: 1_000 }), &chain), None);
@@ -262,19 +265,20 @@ mod tests {
             other.begin(2_000);
             assert_eq!(stale(Some(noted), &one.chain()), None);
             assert_eq!(stale(Some(noted), &other.chain()), Some(Stale::Copy));
-            // Many starts of the copy do not help it, and do not push out the point where the chains
-            // part.
+            // The copy stays rejected however often it is restarted, because the point of
+            // divergence stays in its chain.
             for nonce in 3_000..3_100 {
                 other.begin(nonce);
                 assert_eq!(stale(Some(noted), &other.chain()), Some(Stale::Copy));
             }
-            // The same if the original has been started again.
+            // The copy also stays rejected after the original has been restarted.
             for nonce in 4_000..4_100 {
                 let noted = one.begin(nonce);
                 one.confirm(noted);
                 assert!(stale(Some(noted), &other.chain()).is_some());
             }
-            // A copy that has the noted incarnation is valid, until the two part again.
+            // A copy taken before the recorded incarnation is reported as older, and as a copy once
+            // it has been started.
             let (mut copy, noted) = (one.clone(), one.begin(5_000));
             assert_eq!(stale(Some(noted), &copy.chain()), Some(Stale::Older));
             copy.begin(6_000);

@@ -1,21 +1,22 @@
-//! The JSON codecs of the large messages, compiled once.
+//! Non-generic JSON codecs for the large messages, so that each is compiled only once.
 //!
-//! `serde_json::from_slice` is generic, so each crate that calls it compiles the whole parser of a
-//! message again: about half a megabyte of code for a [`Report`]. The methods of [`Json`] are not
-//! generic.
+//! `serde_json::from_slice` is generic, so every crate that calls it compiles its own copy of a
+//! message's parser, which is about half a megabyte of code for a [`Report`]. Calling the methods
+//! of [`Json`] avoids that.
 
 use crate::control::{Report, ToLb, ToPeer, ToServer};
 use crate::status::{ClusterEvent, Status};
 
-/// A message that travels as JSON.
+/// A message that is encoded as JSON.
 pub trait Json: Sized {
     /// Parses a message.
     ///
     /// # Errors
-    /// The text is not JSON, or is not this message.
+    /// Fails if `text` is not valid JSON for this message type.
     fn from_json(text: &[u8]) -> serde_json::Result<Self>;
 
-    /// Encodes the message. That cannot fail, because it has only names, numbers and texts.
+    /// Encodes the message. This cannot fail, because messages contain only names, numbers and
+    /// strings.
     fn to_json(&self) -> String;
 }
 

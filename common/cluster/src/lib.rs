@@ -1,4 +1,5 @@
-//! What the nodes of a cluster tell each other, and what follows from it. Pure: no IO.
+//! The messages between the nodes of a cluster, and the status and decisions derived from them.
+//! This crate performs no I/O.
 
 pub mod control;
 pub mod discovery;

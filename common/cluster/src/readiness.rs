@@ -1,14 +1,16 @@
-//! Whether a node is ready. `/ready`, `READY=1` and `store restart` all ask here.
+//! The readiness check shared by `/ready`, `READY=1` and `store restart`.
 //!
-//! A server is ready when the next one may stop: it votes, it has applied and synced everything
-//! that was acknowledged, its disk takes writes, and it serves clients. A follower cannot tell from
-//! its own indexes that it has caught up, because it learns only of commits that it has. So it is
-//! asked for a linearizable report ([`CURRENT`]).
+//! A server is ready when it is safe to stop the next server: it votes, it has applied and synced
+//! every acknowledged write, its disk accepts writes, and it serves clients. A follower cannot tell
+//! from its own indexes that it has caught up, because it only learns about commits of entries that
+//! it already has. The check therefore asks it for a linearizable report ([`CURRENT`]).
 //!
-//! A server with a full disk stays ready while it keeps up. Clients must reach it to delete data.
+//! A server with a full disk stays ready as long as it keeps up, because clients must be able to
+//! reach it to delete data.
 //!
-//! A load balancer is ready when it reaches a leader and serves clients. The leader's disk does not
-//! count: a proxy would drop all load balancers at once, and with them the reads that still work.
+//! A load balancer is ready when it can reach a leader and serves clients. The state of the
+//! leader's disk is ignored. Otherwise, a proxy would drop all load balancers at once, even though
+//! reads still work.
 
 use std::fmt;
 use std::time::Duration;
@@ -18,34 +20,36 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::control::{Report, Role, Trouble};
 use super::status::{CURRENT, Server, State, Status};
 
-/// The longest time for one look at a server. Probes of Kubernetes wait for a second by default.
+/// The time limit for one readiness check of a server. Kubernetes probes time out after one second
+/// by default.
 pub const LOOK_WITHIN: Duration = Duration::from_millis(800);
 
-/// Begins the reason if a server could not be asked.
+/// The prefix of the reason given when a server cannot be queried.
 pub const NO_ANSWER: &str = "the server does not answer";
 
-/// The time between two questions to a server whose disk is behind.
+/// The polling interval while waiting for a server's disk to catch up.
 const SYNC_POLL: Duration = Duration::from_millis(20);
 
 /// Why a node is not ready.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NotReady {
-    /// What has to happen.
+    /// What the node is waiting for.
     pub needs: Needs,
-    /// The reason in words.
+    /// A human-readable explanation.
     pub why: String,
 }
 
 /// What a node that is not ready waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Needs {
-    /// It reads its disk or catches up, and becomes ready by itself.
+    /// The node is reading its disk or catching up, and will become ready by itself.
     Time,
-    /// It knows of no cluster. It needs other nodes, which may be started only after it.
+    /// The node knows of no cluster. It depends on other nodes, which might only be started after
+    /// it.
     Cluster,
-    /// It reaches no leader. The others may be down, too.
+    /// The node cannot reach a leader. The other nodes may be down too.
     Leader,
-    /// It has a problem that waiting may never solve.
+    /// The node has a problem that may not resolve without an operator.
     Operator,
 }
 
@@ -61,11 +65,11 @@ impl fmt::Display for NotReady {
     }
 }
 
-/// Looks at a server for [`LOOK_WITHIN`] at most. `ask(WHAT)` is its answer to `stats WHAT`, or why
-/// there is none.
+/// Checks whether a server is ready, taking at most [`LOOK_WITHIN`]. `ask(WHAT)` must return the
+/// server's reply to `stats WHAT`, or the reason why there is none.
 ///
 /// # Errors
-/// Why it is not ready.
+/// Returns the reason why the server is not ready.
 pub async fn server<F>(ask: impl Fn(&'static str) -> F) -> Result<(), NotReady>
 where
     F: Future<Output = Result<Report, String>>,
@@ -86,8 +90,9 @@ where
     }
 }
 
-/// Whether a server that cannot be asked is ready by its last report to a load balancer. That report
-/// must have arrived `within` this time, and have the `committed` entries.
+/// Returns whether a server that cannot be queried directly is ready, judging by its last report to
+/// a load balancer. The report must be newer than `within`, and show that the server has applied
+/// the index `committed`.
 pub fn is_reported_ready(server: &Server, committed: u64, within: Duration) -> bool {
     server.said.as_ref().is_some_and(|said| {
         server.state == State::Live
@@ -103,7 +108,7 @@ fn cannot_write(trouble: Trouble) -> Result<(), NotReady> {
     Needs::Operator.because(format!("the server cannot write its log: {}", trouble.name()))
 }
 
-/// Waits for a report that has all acknowledged writes applied and synced.
+/// Waits for a report that shows all acknowledged writes as applied and synced.
 async fn keeps_up<F>(
     report: &Report,
     until: Instant,
@@ -116,7 +121,8 @@ where
         let applied = report.applied_index;
         return Needs::Time.because(format!("the server is catching up: it is at entry {applied}"));
     };
-    // A follower applies what the others have committed, even if its own disk hangs.
+    // Check the durable index too, because a server can apply committed entries while its own disk
+    // is stalled.
     let acknowledged = report.applied_index;
     while let Some(durable) = report.durable_index.filter(|durable| *durable < acknowledged) {
         takes_part(&report)?;
@@ -134,11 +140,12 @@ where
     Ok(report)
 }
 
-/// Whether the server votes or is a standby, follows a leader and can write its log.
+/// Checks that the server is a voter or a standby, knows a leader, and can write its log.
 fn takes_part(report: &Report) -> Result<(), NotReady> {
     let refills = |trouble| matches!(trouble, Trouble::DataDiffer | Trouble::Repairing);
     let trouble = report.trouble.filter(|trouble| trouble.prevents_leading());
-    // Whether a full disk still takes deletes shows in following a leader.
+    // Tolerate a full disk while the server has a leader. Whether it keeps up then shows whether
+    // the disk still accepts deletes.
     let trouble = trouble.filter(|it| *it != Trouble::DiskFull || report.leader.is_none());
     if let Some(trouble) = trouble.filter(|trouble| !refills(*trouble)) {
         return cannot_write(trouble);
@@ -156,7 +163,7 @@ fn takes_part(report: &Report) -> Result<(), NotReady> {
     if report.members.iter().any(|member| member.id == id && member.info.standby) {
         return Ok(());
     }
-    // A promotion that is not committed can be lost with its leader.
+    // Require a committed promotion, because an uncommitted one can be lost with its leader.
     let votes = report.members.iter().any(|member| member.id == id && member.voter);
     if report.role == Role::Learner || !votes {
         return Needs::Time.because("the server does not vote yet: it is catching up");
@@ -164,10 +171,10 @@ fn takes_part(report: &Report) -> Result<(), NotReady> {
     Ok(())
 }
 
-/// Whether the load balancer that has made `status` is ready.
+/// Checks whether the load balancer that produced `status` is ready.
 ///
 /// # Errors
-/// Why it is not.
+/// Returns the reason why the load balancer is not ready.
 pub fn balancer(status: &Status) -> Result<(), NotReady> {
     let Some(lb) = &status.lb else {
         return Needs::Time.because("the load balancer does not answer");
@@ -179,7 +186,8 @@ pub fn balancer(status: &Status) -> Result<(), NotReady> {
     serves_clients("load balancer", lb.closed.as_deref())
 }
 
-/// This is asked last, because a node without a leader may not know the cluster's settings yet.
+/// Checks that the node serves clients. Call this last, because a node without a leader may not
+/// know the cluster's settings yet.
 fn serves_clients(kind: &str, closed: Option<&str>) -> Result<(), NotReady> {
     let Some(why) = closed else { return Ok(()) };
     Needs::Operator.because(format!("the {kind} serves no clients: {why}"))
@@ -215,7 +223,7 @@ mod tests {
         }
     }
 
-    /// What a server needs that gives this answer to every question.
+    /// Returns what a server is waiting for if it replies to every query with `report`.
     async fn needs(report: Report) -> Option<Needs> {
         server(|_| async { Ok(report.clone()) }).await.err().map(|not| not.needs)
     }

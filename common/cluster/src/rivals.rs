@@ -1,20 +1,21 @@
-//! Decides which of two rivals keeps running. *Rivals* are clusters that descend from the same
-//! cluster through `store recover`. Each recovery makes a *copy* of the next generation. A cluster
-//! that *gives way* stops for good.
+//! Decides which of two rival clusters keeps running.
 //!
-//! Two servers that meet exchange their [`Claim`]s, and each decides for itself:
+//! *Rivals* are clusters that descend from the same cluster through `store recover`. Each recovery
+//! creates a *copy* whose generation is one higher. A cluster that *yields* stops permanently.
 //!
-//! | rivals | who gives way |
+//! When servers of two rivals meet, they exchange their [`Claim`]s, and each decides independently:
+//!
+//! | Rivals | Who yields |
 //! | --- | --- |
-//! | a copy that has taken a write, and an earlier generation | the earlier one |
-//! | a copy without a write, and an earlier generation with a leader | the copy |
-//! | a copy without a write, and an earlier generation without a leader | nobody yet: only one serves |
-//! | two copies of one generation, of which one has taken a write | the other one |
-//! | two copies of one generation, of which both or neither have | the one with the lower id |
+//! | a copy that has accepted a write, and an earlier generation | the earlier generation |
+//! | a copy without writes, and an earlier generation with a leader | the copy |
+//! | a copy without writes, and an earlier generation without a leader | neither yet: only one serves |
+//! | two copies of one generation, of which one has accepted a write | the copy without writes |
+//! | two copies of one generation, of which both or neither have writes | the one with the lower id |
 //!
-//! **Invariant.** Two rivals never both give way, however old the claims are. A cluster that has
-//! taken a write says so for ever. Only a cluster's own leader concludes that it has taken none,
-//! and from then on it refuses writes.
+//! **Invariant.** Two rivals never both yield, however outdated their claims are. Once a cluster
+//! has accepted a write, all its later claims say so. Only a cluster's own leader can conclude that
+//! it has accepted none, and it refuses writes from then on.
 
 use std::net::SocketAddr;
 
@@ -38,7 +39,7 @@ pub struct Fork {
     pub peers: Vec<SocketAddr>,
 }
 
-/// What a server tells a rival, or `store recover`, about itself and its cluster.
+/// A server's description of itself and its cluster, sent to a rival or to `store recover`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Claim {
     /// The server's cluster.
@@ -61,25 +62,26 @@ pub struct Claim {
     pub forks: Vec<Fork>,
     /// Whether a leader has confirmed the server's settings, so that `forks` is complete.
     pub knows_forks: bool,
-    /// Whether the server has given way to the receiver of this claim. These figures are then
-    /// final.
+    /// Whether the server has yielded to the receiver of this claim. If so, the figures in the
+    /// claim are final.
     pub has_stopped: bool,
     /// The UDP addresses of the cluster's members.
     pub members: Vec<SocketAddr>,
 }
 
-/// Whether a cluster gives way to a rival.
+/// Whether a cluster yields to a rival.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
     /// The cluster keeps running.
     Stays,
-    /// The cluster stops for good.
+    /// The cluster stops permanently.
     GivesWay,
-    /// The cluster stops for good if its leader confirms that it has taken no write.
+    /// The cluster stops permanently if its leader confirms that it has accepted no write.
     GivesWayIfUnwritten,
 }
 
-/// The survivor's record of a cluster that has given way. It stays until an operator clears it.
+/// The surviving cluster's record of a rival that has yielded. It is kept until an operator clears
+/// it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StoppedRival {
     /// The id of the stopped cluster.
@@ -88,21 +90,23 @@ pub struct StoppedRival {
     pub server: String,
     /// That server's UDP address.
     pub peer: SocketAddr,
-    /// The last entry that both clusters share. `None`: an earlier release did the recovery.
+    /// The index of the last entry that both clusters share. `None` if an earlier release performed
+    /// the recovery.
     pub shared_index: Option<u64>,
     /// The number of client writes that the stopped cluster has and the survivor lacks.
     pub writes: u64,
-    /// Further entries that the survivor lacks, and whose writes were not counted.
+    /// The number of additional entries that the survivor lacks, whose writes were not counted.
     pub uncounted_entries: u64,
 }
 
-/// Decodes a setting that lists forks or stopped rivals. A missing or invalid one lists none.
+/// Decodes a setting that lists forks or stopped rivals. A missing or invalid setting yields an
+/// empty list.
 pub fn decode<T: DeserializeOwned>(setting: Option<String>) -> Vec<T> {
     setting.and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default()
 }
 
 impl Claim {
-    /// Decides whether this server's cluster gives way to `rival`.
+    /// Decides whether this server's cluster yields to `rival`.
     pub fn verdict(&self, rival: &Claim) -> Verdict {
         if !self.cluster.is_rival_of(rival.cluster) || rival.has_stopped {
             return Verdict::Stays;
@@ -122,23 +126,23 @@ impl Claim {
         }
     }
 
-    /// The recovery by which this cluster diverged from the `rival`, if it was recorded.
+    /// Returns the recovery in which this cluster diverged from `rival`, if it was recorded.
     fn fork_from(&self, rival: &Claim) -> Option<&Fork> {
         let is_shared = |id| id == rival.cluster || rival.forks.iter().any(|it| it.to == id);
         let first = self.forks.iter().find(|fork| !is_shared(fork.to))?;
         (!first.from.supersedes(rival.cluster)).then_some(first)
     }
 
-    /// Whether this recovered cluster is known to have taken a write since it diverged from the
-    /// `rival`. A cluster that an earlier release recovered counts as written, because that release
-    /// let it stay.
+    /// Returns whether this recovered cluster is known to have accepted a write since it diverged
+    /// from `rival`. A cluster that an earlier release recovered counts as having done so, because
+    /// that release would have kept it running.
     fn has_written_since(&self, rival: &Claim) -> bool {
         let has_more = |fork: &Fork| self.writes > fork.writes.unwrap_or(0);
         self.fork_from(rival).map_or(self.knows_forks, has_more)
     }
 
-    /// What this server has that the `survivor` lacks. `None` if it has nothing more, and also no
-    /// leader under which clients were served.
+    /// Describes the data that this server has and `survivor` lacks. Returns `None` if there is no
+    /// such data and the server also has no leader that could have been serving clients.
     pub fn loss_for(&self, survivor: &Claim) -> Option<StoppedRival> {
         let forks = self.fork_from(survivor).into_iter().chain(survivor.fork_from(self));
         let fork = forks.min_by_key(|fork| fork.index);
@@ -158,7 +162,8 @@ impl Claim {
 }
 
 impl StoppedRival {
-    /// Whether this record makes `other` redundant: same cluster, and at least as large a loss.
+    /// Returns whether this record makes `other` redundant, because it is for the same cluster and
+    /// reports at least as large a loss.
     pub fn covers(&self, other: &StoppedRival) -> bool {
         let size = |it: &StoppedRival| (it.writes, it.uncounted_entries);
         self.cluster == other.cluster && size(self) >= size(other)
@@ -170,7 +175,7 @@ mod tests {
     use super::Verdict::{GivesWay, GivesWayIfUnwritten, Stays};
     use super::*;
 
-    /// A cluster with one entry for each write.
+    /// Returns the claim of an original cluster with one log entry per write.
     fn original(writes: u64) -> Claim {
         Claim {
             cluster: ClusterId(7),
@@ -187,7 +192,8 @@ mod tests {
         }
     }
 
-    /// A recovered copy of `source`, after `more` writes of its own.
+    /// Returns the claim of a recovered copy of `source` that has accepted `more` writes of its
+    /// own.
     fn copy(source: &Claim, random: u64, more: u64) -> Claim {
         let to = source.cluster.successor(random);
         let mut forks = source.forks.clone();

@@ -1,4 +1,4 @@
-//! The load of a cluster over time: a sample for each second of the last minutes, for charts.
+//! A per-second history of the cluster's load over the last few minutes, for charts.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -9,10 +9,10 @@ use super::control::LbPort;
 use super::ids::FolderId;
 use super::status::{Said, State, Status};
 
-/// Most samples: five minutes.
+/// The maximum number of samples kept, which covers five minutes.
 const MAX_SAMPLES: usize = 300;
 
-/// The cluster within one second. Unknown values are `null`.
+/// The cluster's load during one second. Unknown values are serialized as `null`.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub struct Sample {
     /// Unix time in milliseconds.
@@ -23,47 +23,49 @@ pub struct Sample {
     pub writes: f64,
     /// Requests that were answered with `SERVER_ERROR` each second, at servers and load balancers.
     pub errors: f64,
-    /// The part of the read keys that were found.
+    /// The fraction of read keys that were found.
     pub hits: Option<f64>,
-    /// Half of the requests took at most this time, in microseconds.
+    /// The median request latency, in microseconds.
     pub p50_us: Option<f64>,
-    /// 99 of 100 requests took at most this time, in microseconds.
+    /// The 99th percentile of the request latency, in microseconds.
     pub p99_us: Option<f64>,
     /// Open connections of clients, at servers and load balancers.
     pub connections: u64,
     /// Memory of the largest server process, in bytes.
     pub memory_bytes: u64,
-    /// Bytes written to a log each second. All servers write nearly the same, so the highest counts.
+    /// The highest rate at which any server writes to its log, in bytes per second. All servers
+    /// write nearly the same amount.
     pub log_written_bytes: f64,
     /// Disk space of the largest log, in bytes.
     pub log_bytes: u64,
     /// The largest of the servers' last checkpoints, in bytes.
     pub checkpoint_bytes: u64,
-    /// Microseconds for a write to the log with its sync, on the slowest server.
+    /// The time to write and sync the log on the slowest server, in microseconds.
     pub sync_us: u64,
 }
 
-/// A server's report, and when it was made.
+/// A server's report at the previous sample, and the time at which it was made.
 struct Before {
     said: Said,
     at_ms: u64,
 }
 
-/// Makes samples out of what servers have counted since they started.
+/// Derives per-second samples from the nodes' cumulative counters.
 #[derive(Default)]
 pub struct Samples {
     list: VecDeque<Sample>,
     servers: HashMap<FolderId, Before>,
-    /// The request times of the load balancer's port.
+    /// The latency histogram of this load balancer's client port at the previous sample.
     lb_times: Option<Durations>,
-    /// The errors at that port, and when there were so many.
+    /// The error count of this load balancer's client port at the previous sample, and the time of
+    /// that sample.
     lb_errors: Option<(u64, u64)>,
     /// The counters of the other load balancers at the previous sample.
     other_lb_ports: Vec<LbPort>,
 }
 
 impl Samples {
-    /// All samples, oldest first.
+    /// Returns all samples, oldest first.
     pub fn list(&self) -> &VecDeque<Sample> {
         &self.list
     }
@@ -106,8 +108,8 @@ impl Samples {
             log_bytes = log_bytes.max(said.disk.log_bytes);
             checkpoint_bytes = checkpoint_bytes.max(said.disk.checkpoint_bytes);
             sync_us = sync_us.max(said.sync_us);
-            // A server that has just appeared has counted for longer than this second, and one that
-            // has restarted has begun again at zero.
+            // Skip servers that have just appeared, whose counters cover more than this interval,
+            // and servers that have restarted, whose counters were reset.
             if let Some(before) = self.servers.get(&server.folder)
                 && before.said.pid == said.pid
                 && at_ms > before.at_ms
@@ -161,7 +163,8 @@ mod tests {
     use crate::control::{MemberInfo, Report};
     use crate::ids::{ClusterId, ServerId};
 
-    /// A server with this process id that has read so many keys, and found half of them.
+    /// Builds the report of a server with process id `pid` that has read `reads` keys and found
+    /// half of them.
     fn report(pid: u32, reads: u64) -> Report {
         let address = "127.0.0.1:1".parse().unwrap();
         let (folder, name) = (FolderId(1), "srv-1".to_owned());
@@ -206,7 +209,7 @@ mod tests {
 
     #[test]
     fn samples_count_each_other_load_balancer_once() {
-        // Two servers pass on the counters, and the first one has older ones.
+        // Two servers relay the load balancer's counters, and the first server's copy is older.
         let status = |process, seconds: u64| {
             let reports = [seconds - 1, seconds].map(|seconds| {
                 let times = Histogram::default();

@@ -1,9 +1,10 @@
-//! The state of a cluster as data.
+//! A serializable description of the state of a cluster.
 //!
-//! A load balancer answers `stats json` with a [`Status`], and a server with the [`Report`] that it
-//! sends to load balancers. Each is one line, `STAT status {...}` or `STAT report {...}`, then
-//! `END`. `store status` shows a status, and `store status --json` prints it. `stats json events`
-//! answers a load balancer's latest [`ClusterEvent`]s in the same way.
+//! A load balancer replies to `stats json` with a [`Status`], and a server replies with the
+//! [`Report`] that it sends to load balancers. The reply is one line, `STAT status {...}` or `STAT
+//! report {...}`, followed by `END`. `store status` displays a status, and `store status --json`
+//! prints it as JSON. `stats json events` returns a load balancer's latest [`ClusterEvent`]s in the
+//! same format.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -26,16 +27,16 @@ use super::ids::{ClusterId, FolderId, ServerId};
 use super::json::Json;
 use super::rivals::{self, StoppedRival};
 
-/// What to ask a server for with `stats`, to get its [`Report`] only once it has applied everything
-/// that was acknowledged before.
+/// The argument to `stats` that makes a server return its [`Report`] only after it has applied
+/// every write acknowledged before the request.
 pub const CURRENT: &str = "json current";
 
-/// What a process of a cluster is.
+/// The kind of a cluster node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NodeKind {
-    /// A server: it stores items and executes requests.
+    /// A server, which stores items and executes requests.
     Server,
-    /// A load balancer: it knows the servers.
+    /// A load balancer, which tracks the servers and routes requests to them.
     LoadBalancer,
 }
 
@@ -51,14 +52,14 @@ pub struct Status {
     pub leader: Option<String>,
     /// The load balancer that made this status. `None` if it is made from the servers' own reports.
     pub lb: Option<Balancer>,
-    /// The load balancers that run or are missed, as the leader lists them.
+    /// The leader's list of the load balancers that are running or unexpectedly absent.
     #[serde(default)]
     pub load_balancers: Vec<ListedLb>,
     /// The counters of all load balancers except [`Status::lb`], as the servers pass them on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_lb_ports: Vec<LbPort>,
-    /// The servers by name. If several have the same name, the live one keeps it, and the others are
-    /// `NAME#ID`, as operators name them in orders.
+    /// The servers by name. If several servers share a name, the live one is listed under that name
+    /// and the others as `NAME#ID`, which is also how operators refer to them in orders.
     pub servers: BTreeMap<String, Server>,
     /// The cluster's settings. Earlier releases have none.
     #[serde(default)]
@@ -66,83 +67,84 @@ pub struct Status {
     /// How many voters the cluster should have.
     #[serde(default)]
     pub wanted_voters: Option<usize>,
-    /// The future voters, while a switchover is under way.
+    /// The future voters, while a switchover is in progress.
     #[serde(default)]
     pub switchover: Option<String>,
-    /// The clusters that have given way to this one, until an operator clears them.
+    /// The rival clusters that have yielded to this one. They are listed until an operator clears
+    /// them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stopped_rivals: Vec<StoppedRival>,
 }
 
-/// A load balancer.
+/// The state of a load balancer.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Balancer {
-    /// Its name.
+    /// The name of the load balancer.
     pub name: String,
-    /// Its TCP address for clients.
+    /// The TCP address for clients.
     pub client: SocketAddr,
-    /// Its UDP address for servers.
+    /// The UDP address for servers.
     pub peer: SocketAddr,
-    /// The address of its dashboard and metrics, if it serves them.
+    /// The address of the dashboard and metrics, if they are served.
     pub http: Option<SocketAddr>,
-    /// Its process id.
+    /// The process id.
     pub pid: u32,
     /// Seconds since the process started.
     pub uptime_secs: u64,
-    /// The version of its program.
+    /// The version of the executable.
     pub version: String,
-    /// Whether it is in contact with the leader itself, and not only with followers.
+    /// Whether the load balancer is in direct contact with the leader, rather than only with
+    /// followers.
     pub leader_seen: bool,
     /// The server that relays messages to the leader while the load balancer cannot see the leader.
     pub relay: Option<String>,
     /// Open connections of clients.
     pub connections: u64,
-    /// Whether everybody on other hosts who reaches its port for clients can read and write
-    /// everything.
+    /// Whether anyone on another host who can reach the client port can read and write all data.
     pub open_to_all: bool,
-    /// How many requests of its clients took up to 50 µs, up to 100 µs, and so on: see
-    /// [`Durations`].
+    /// A histogram of client request latencies. See [`Durations`] for the buckets.
     pub request_times: Durations,
-    /// How many requests of its clients were answered with `SERVER_ERROR`.
+    /// The number of client requests that failed with `SERVER_ERROR`.
     #[serde(default)]
     pub errors: u64,
-    /// How many fresh servers form a new cluster.
+    /// The number of servers that must register before a new cluster is formed.
     pub expect: usize,
-    /// Rises with every change of the rotation.
+    /// A counter that increases whenever the set of servers in rotation changes.
     pub config_version: u64,
-    /// The version of the cluster's settings that it has.
+    /// The version of the cluster's settings that the load balancer has.
     #[serde(default)]
     pub settings_version: u64,
-    /// Its options that differ from the cluster's settings.
+    /// The load balancer's options that differ from the cluster's settings.
     #[serde(default)]
     pub conflicts: Vec<Conflict>,
-    /// The directives of its host that clients have overridden.
+    /// The host's configuration directives that clients have overridden.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub overridden: Vec<Conflict>,
-    /// Why it serves no clients, if it cannot honour the cluster's settings.
+    /// Why the load balancer is not serving clients, if it cannot comply with the cluster's
+    /// settings.
     #[serde(default)]
     pub closed: Option<String>,
-    /// What it measures of its process.
+    /// Measurements of the load balancer's process.
     #[serde(flatten)]
     pub vitals: Vitals,
-    /// The requests on their way through it.
+    /// Statistics about the requests that the load balancer routes.
     #[serde(flatten)]
     pub routing: Routing,
 }
 
-/// What a load balancer has routed since it started, and what waits there now, in batches.
+/// A load balancer's routing counters since startup, and the number of batches currently waiting.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Routing {
-    /// Requests that were sent to servers by the policy.
+    /// Requests that were sent to the server chosen by the routing policy.
     pub routed_reads: u64,
-    /// Requests that were sent to the leader, because a write was among them.
+    /// Requests that were sent to the leader because their batch contained a write.
     pub routed_writes: u64,
-    /// Reads that took one round trip, because followers confirmed the leader meanwhile.
+    /// Reads that took one round trip, because followers confirmed the leader in parallel.
     #[serde(default)]
     pub one_trip_reads: u64,
     /// Batches that were sent again.
     pub repeats: u64,
-    /// Batches that wait for a server's answer, without the polls of watches.
+    /// Batches that are awaiting a server's reply, excluding watch polls.
     pub waiting_sent: usize,
     /// Batches that wait for a leader.
     pub waiting_parked: usize,
@@ -152,30 +154,30 @@ pub struct Routing {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// In contact.
+    /// The server is in contact.
     Live,
-    /// In contact, but in no cluster yet.
+    /// The server is in contact, but is not a member of a cluster yet.
     Fresh,
-    /// Not heard for a long time, or never.
+    /// The server has not reported for a long time, or has never reported.
     Silent,
-    /// Stopped on purpose.
+    /// The server was stopped deliberately.
     Stopped,
 }
 
-/// A server's place in the membership.
+/// A server's status in the membership.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Vote {
-    /// It votes.
+    /// The server is a voter.
     Voter,
-    /// It does not vote. Unless it is a standby, it will once it has caught up.
+    /// The server does not vote. Unless it is a standby, it is promoted once it has caught up.
     Learner,
-    /// It was a member, but is none any more.
+    /// The server is no longer a member.
     Removed,
 }
 
 impl Vote {
-    /// The place as one word.
+    /// Returns the lowercase name of the status.
     pub fn name(self) -> &'static str {
         match self {
             Vote::Voter => "voter",
@@ -185,75 +187,76 @@ impl Vote {
     }
 }
 
-/// A server.
+/// The state of one server in a `Status`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Server {
-    /// Whether it is in contact.
+    /// Whether the server is in contact.
     pub state: State,
-    /// Its role, while it is in contact.
+    /// The server's role, while it is in contact.
     pub role: Option<Role>,
-    /// Its id in the cluster.
+    /// The server's id in the cluster.
     pub id: Option<ServerId>,
-    /// Its place in the membership.
+    /// The server's status in the membership.
     pub vote: Option<Vote>,
-    /// Whether it is a standby.
+    /// Whether the server is a standby.
     #[serde(default)]
     pub standby: bool,
-    /// How far it is behind as a standby, if the leader knows.
+    /// The server's replication lag, if it is a standby and the leader knows its lag.
     #[serde(default)]
     pub standby_lag: Option<StandbyLag>,
-    /// The id of its folder.
+    /// The id of the server's data directory.
     pub folder: FolderId,
-    /// Its TCP address for clients.
+    /// The TCP address for clients.
     pub client: SocketAddr,
-    /// Its UDP address for servers and load balancers.
+    /// The UDP address for other servers and load balancers.
     pub peer: SocketAddr,
-    /// Its last report, if there ever was one.
+    /// The contents of the server's last report, if it has ever reported.
     #[serde(flatten)]
     pub said: Option<Said>,
 }
 
-/// A server's report of itself. Counts and times are those of its process.
+/// The contents of a server's last report. Counters and times refer to the current process.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Said {
-    /// Its Raft term.
+    /// The server's Raft term.
     pub term: u64,
-    /// The id of the leader that it follows, or its own if it leads.
+    /// The id of the leader known to the server, which may be the server itself.
     pub leader: Option<ServerId>,
-    /// The last entry of its log.
+    /// The index of the last log entry.
     pub last_index: u64,
-    /// The last entry that it knows to be committed.
+    /// The highest index known to be committed.
     pub commit_index: u64,
-    /// The last entry that it has applied.
+    /// The highest applied index.
     pub applied_index: u64,
-    /// By how many entries its log is behind the leader's. The precision is the time between two
-    /// reports.
+    /// The number of entries by which the server's log is behind the leader's. This is only as
+    /// precise as the interval between reports.
     pub lag: Option<u64>,
-    /// Its problem, if it has one.
+    /// The server's current problem, if any.
     pub trouble: Option<Trouble>,
-    /// The scheduled backups, if it writes any.
+    /// The state of scheduled backups, if the server writes any.
     pub backups: Option<Backups>,
-    /// How many items it holds.
+    /// The number of items that the server holds.
     pub keys: u64,
-    /// How many bytes the items take in memory.
+    /// The memory used by items, in bytes.
     pub memory_bytes: u64,
-    /// Bytes of memory that the process takes; 0 before the first measurement.
+    /// The resident memory of the process in bytes, or 0 before the first measurement.
     pub resident_bytes: u64,
-    /// Bytes on disk that its files take; 0 before the first measurement.
+    /// The disk space used by the server's files in bytes, or 0 before the first measurement.
     pub disk_bytes: u64,
-    /// What it writes to its disk.
+    /// Statistics about the log and the checkpoints.
     #[serde(flatten)]
     pub disk: WrittenToDisk,
-    /// What it measures of its process.
+    /// Measurements of the server's process.
     #[serde(flatten)]
     pub vitals: Vitals,
-    /// What else its health is judged by.
+    /// Further inputs to the health checks.
     #[serde(flatten)]
     pub condition: Condition,
-    /// Its watches, and their history.
+    /// Statistics about watches and the event history.
     #[serde(flatten)]
     pub watches: WatchCounts,
-    /// Its long and its public lists, streams and sorted sets: in this order, each by falling length.
+    /// The longest and the public lists, streams and sorted sets. They are grouped by type in that
+    /// order, and sorted by descending length within each type.
     #[serde(default)]
     pub longest: Vec<Queue>,
     /// How many keys were read.
@@ -262,82 +265,81 @@ pub struct Said {
     pub hits: u64,
     /// How many requests went through the log.
     pub writes: u64,
-    /// Microseconds from a request to its answer, as a moving average.
+    /// The moving average of the request latency, in microseconds.
     pub request_us: u64,
-    /// How many requests took up to 50 µs, up to 100 µs, and so on: see [`Durations`].
+    /// A histogram of request latencies. See [`Durations`] for the buckets.
     pub request_times: Durations,
-    /// How many requests of its clients were answered with `SERVER_ERROR`.
+    /// The number of client requests that failed with `SERVER_ERROR`.
     #[serde(default)]
     pub errors: u64,
-    /// Microseconds for a write to the log with its sync, as a moving average.
+    /// The moving average of the time to write and sync the log, in microseconds.
     pub sync_us: u64,
     /// Open connections of clients.
     pub connections: u64,
-    /// Whether everybody on other hosts who reaches its port for clients can read and write
-    /// everything.
+    /// Whether anyone on another host who can reach the client port can read and write all data.
     pub open_to_all: bool,
-    /// Its process id.
+    /// The process id.
     pub pid: u32,
     /// Seconds since the process started.
     pub uptime_secs: u64,
-    /// The version of its program.
+    /// The version of the executable.
     pub version: String,
-    /// The version of the cluster's settings that it has.
+    /// The version of the cluster's settings that the server has.
     #[serde(default)]
     pub settings_version: u64,
-    /// Its options that differ from the cluster's settings.
+    /// The server's options that differ from the cluster's settings.
     #[serde(default)]
     pub conflicts: Vec<Conflict>,
-    /// Why it serves no clients, if it cannot honour the cluster's settings.
+    /// Why the server is not serving clients, if it cannot comply with the cluster's settings.
     #[serde(default)]
     pub closed: Option<String>,
-    /// Whether it was started with `--standby`.
+    /// Whether the server was started with `--standby`.
     #[serde(default)]
     pub standby_option: bool,
-    /// The voters that it has had no link to for some seconds.
+    /// The voters to which the server has had no link for several seconds.
     #[serde(default)]
     pub unlinked: Vec<ServerId>,
-    /// Milliseconds since this report.
+    /// The age of this report in milliseconds.
     pub heard_ms: u64,
 }
 
 /// An event that a load balancer has seen.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct ClusterEvent {
-    /// The number, counted from 1 since the load balancer started.
+    /// The sequence number of the event, counted from 1 since the load balancer started.
     pub number: u64,
     /// Milliseconds since the event.
     pub ago_ms: u64,
-    /// Whether it needs attention.
+    /// Whether the event needs an operator's attention.
     pub is_warning: bool,
-    /// The event as a sentence for people.
+    /// A human-readable description of the event.
     pub text: String,
-    /// Whether it says that another leader has taken over, or the same one in a later term.
+    /// Whether the event is the election of a new leader, or of the same leader in a later term.
     #[serde(default)]
     pub is_failover: bool,
-    /// The events that have led to it, oldest first. It takes their place in the list.
+    /// The events that led to this one, oldest first. This event replaces them in the list.
     #[serde(default)]
     pub steps: Vec<ClusterEvent>,
 }
 
-/// A server that has reported.
+/// A server's last report, together with its age and the server's contact state.
 #[derive(Clone, Copy, Debug)]
 pub struct Heard<'a> {
-    /// Its last report.
+    /// The server's last report.
     pub report: &'a Report,
-    /// Whether it is in contact.
+    /// Whether the server is in contact.
     pub state: State,
-    /// The time since that report.
+    /// The age of the report.
     pub ago: Duration,
 }
 
 impl Status {
-    /// Makes the status from the servers' own reports, which have just arrived.
+    /// Builds a status from reports that were just fetched directly from the servers.
     pub fn of_servers(reports: &[Report]) -> Status {
         let furthest = reports.iter().max_by_key(|report| (report.commit_index, report.term));
         let members = furthest.map_or(&[][..], |report| &report.members);
-        // A server follows a leader only after hearing from it in that term, so the newest term
-        // counts.
+        // A server only follows a leader after hearing from it in that term, so trust the report
+        // with the highest term.
         let leader = reports.iter().filter_map(|report| Some((report.term, report.leader?))).max();
         let record = leader.and_then(|(_, id)| members.iter().find(|member| member.id == id));
         let leads = |report: &&Report| {
@@ -367,7 +369,7 @@ impl Status {
         }
     }
 
-    /// The number of live voters, of all voters, and of those that a leader needs.
+    /// Returns the number of live voters, the total number of voters, and the size of a majority.
     pub fn voters(&self) -> (usize, usize, usize) {
         let servers = self.servers.values();
         let voters: Vec<_> = servers.filter(|server| server.vote == Some(Vote::Voter)).collect();
@@ -375,13 +377,14 @@ impl Status {
         (live, voters.len(), voters.len() / 2 + 1)
     }
 
-    /// The scheduled backups, as all servers together know them. `None`: there is no schedule.
+    /// Returns the combined view of all servers on the scheduled backups, or `None` if none are
+    /// scheduled.
     pub fn backups(&self) -> Option<Backups> {
         let said = self.servers.values().filter_map(|server| server.said.as_ref());
         Backups::together(said.filter_map(|said| said.backups.as_ref()))
     }
 
-    /// The names of the nodes at which everybody can read and write everything.
+    /// Returns the names of the nodes through which anyone can read and write all data.
     pub fn open_to_all(&self) -> Vec<&str> {
         let lb = self.lb.iter().filter(|lb| lb.open_to_all).map(|lb| &*lb.name);
         let is_open = |server: &Server| server.said.as_ref().is_some_and(|said| said.open_to_all);
@@ -390,27 +393,28 @@ impl Status {
         lb.chain(servers).collect()
     }
 
-    /// The leader, if it is among the servers.
+    /// Returns the leader, if it is among the listed servers.
     pub fn leader(&self) -> Option<&Server> {
         self.servers.get(self.leader.as_ref()?)
     }
 }
 
-/// The answer to `stats json`: one value with this name.
+/// Builds the reply to `stats json`: a single statistic called `name`, with `value` as JSON.
 pub fn json_statistics(name: &str, value: &impl Json) -> Statistics {
     let mut statistics = Statistics::default();
     statistics.put(name, value.to_json());
     statistics
 }
 
-/// Reads [`json_statistics`] as a client gets them. `None` if it is another one.
+/// Parses a [`json_statistics`] reply as a client receives it. Returns `None` if the reply is
+/// malformed or is not for `name`.
 pub fn read_json<T: Json>(name: &str, answer: &[u8]) -> Option<T> {
     let line = answer.strip_prefix(b"STAT ")?.strip_prefix(name.as_bytes())?;
     let end = line.windows(2).position(|end| end == b"\r\n")?;
     T::from_json(&line[..end]).ok()
 }
 
-/// The newest settings that a server has reported. Of equal ones, the leader's count.
+/// Returns the newest settings that any server has reported. The leader's report wins a tie.
 pub fn newest_settings(heard: &[Heard<'_>]) -> SettingsReport {
     let newest = heard.iter().max_by_key(|Heard { report, state, .. }| {
         let is_member = report.member.is_some();
@@ -419,7 +423,7 @@ pub fn newest_settings(heard: &[Heard<'_>]) -> SettingsReport {
     newest.map(|heard| heard.report.settings.clone()).unwrap_or_default()
 }
 
-/// The newest counters of each load balancer that a live server has reported, except those of the
+/// Returns the newest counters of each load balancer as reported by the live servers, omitting the
 /// process `except`.
 pub fn lb_ports(heard: &[Heard<'_>], except: Option<u64>) -> Vec<LbPort> {
     let live = heard.iter().filter(|heard| heard.state.is_live());
@@ -446,7 +450,8 @@ pub fn servers(
         (info, Server::new(info, record).heard(heard, !members.is_empty(), leader))
     });
     let mut all: Vec<_> = all.chain(unheard).collect();
-    // A live server keeps its own name, even if another one had it before.
+    // Insert live servers first, so that they keep their plain name even if another server had it
+    // before.
     all.sort_by_key(|(_, server)| !server.state.is_live());
     let mut servers = BTreeMap::new();
     let lags = leader.map_or(&[][..], |leader| &leader.standbys);
@@ -464,14 +469,14 @@ pub fn servers(
 }
 
 impl State {
-    /// Whether the server is in contact.
+    /// Returns whether the server is in contact.
     pub fn is_live(self) -> bool {
         matches!(self, State::Live | State::Fresh)
     }
 }
 
 impl Server {
-    /// A server that has never reported.
+    /// Creates the entry for a server that has never reported.
     fn new(info: &MemberInfo, record: Option<&MemberRecord>) -> Server {
         Server {
             state: State::Silent,
@@ -537,41 +542,44 @@ impl Server {
     }
 }
 
-/// What a server knows of its items, its clock and its place in the log.
+/// Facts about a server's items, clock and log position that the health checks use.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Condition {
-    /// The limit for the memory of the items; 0 for none.
+    /// The memory limit for items in bytes, or 0 if there is none.
     pub limit_bytes: u64,
-    /// Whether items are evicted at that limit.
+    /// Whether items are evicted when the memory limit is reached.
     pub evicts: bool,
-    /// Seconds since it last refused a write at that limit, unless room was made since.
+    /// Seconds since a write was last refused at the memory limit. `None` if none was, or if memory
+    /// has been freed since.
     pub refused_ago_secs: Option<u64>,
-    /// The most memory of items for which its disk has room, once that is less than 1 GiB away.
+    /// The maximum size of the items for which the disk has space. Only set once the items are
+    /// within 1 GiB of that size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_limit_bytes: Option<u64>,
     /// The cluster's time at the report, in Unix milliseconds.
     pub time_ms: Option<u64>,
-    /// How many milliseconds its clock is behind the cluster's time.
+    /// How many milliseconds the server's clock is behind the cluster's time.
     pub clock_behind_ms: u64,
-    /// How many milliseconds its clock is ahead of the cluster's time.
+    /// How many milliseconds the server's clock is ahead of the cluster's time.
     pub clock_ahead_ms: u64,
-    /// Its commit index of five to ten seconds ago.
+    /// The commit index as of five to ten seconds ago.
     pub earlier_commit_index: Option<u64>,
-    /// For how many seconds it has committed nothing as the leader, although entries wait.
+    /// How many seconds this leader has gone without committing while entries were waiting.
     pub commit_stalled_secs: u64,
-    /// Whether no majority had the same data in the last check that it knows of.
+    /// Whether the last integrity check known to this server found no majority with the same data.
     pub data_disagree: bool,
-    /// The blocking pops that no node has acknowledged in time.
+    /// The number of blocking pops whose delivery no node acknowledged in time.
     pub pops_in_doubt: u64,
-    /// The databases in which a move has ended without releasing the expiries, as bits. Bit 15 also
-    /// stands for all higher ones.
+    /// A bit mask of the databases in which a migration from Redis ended without re-enabling
+    /// expiry. Bit 15 also covers all higher databases.
     pub unfinished_moves: u16,
-    /// Whether Redis's folder has files that the store has neither loaded nor written.
+    /// Whether the Redis data directory contains files that the store has neither loaded nor
+    /// written.
     pub foreign_redis_files: bool,
-    /// Whether the Redis before this store could not load its data.
+    /// Whether the Redis that this store replaced would be unable to load the current data.
     pub no_way_back: bool,
-    /// Whether it has no files, and so takes no peer.
+    /// Whether the server keeps its data in memory only, in which case it accepts no peers.
     pub memory_only: bool,
 }
 
@@ -598,13 +606,13 @@ impl Condition {
     }
 }
 
-/// The load balancers in the newest list that these servers report.
+/// Returns the load balancers in the newest list found in `reports`.
 fn load_balancers(reports: &[Report]) -> Vec<ListedLb> {
     let lists = reports.iter().filter_map(|report| report.lb_list.as_ref());
     lists.max_by_key(|list| list.version).map_or_else(Vec::new, |list| list.balancers.clone())
 }
 
-/// What servers and load balancers report alike.
+/// The fields that servers and load balancers both report.
 pub(crate) struct Node<'a> {
     pub(crate) name: &'a str,
     pub(crate) version: &'a str,
@@ -615,28 +623,29 @@ pub(crate) struct Node<'a> {
 }
 
 impl Status {
-    /// Whether its nodes have different IP addresses.
+    /// Returns whether the nodes have more than one distinct IP address.
     pub fn is_on_several_hosts(&self) -> bool {
         let servers = self.servers.values().map(|server| server.peer.ip());
         let mut hosts = servers.chain(self.lb.iter().map(|lb| lb.peer.ip()));
         hosts.next().is_some_and(|first| hosts.any(|host| host != first))
     }
 
-    /// The host of a node. `None` also if the whole cluster is at one loopback address.
+    /// Returns the IP address of the named node. Returns `None` if the node is unknown, or if the
+    /// whole cluster is on a single loopback address.
     pub fn host_of(&self, node: &str) -> Option<IpAddr> {
         let lb = self.lb.as_ref().filter(|lb| lb.name == node).map(|lb| lb.peer);
         let host = self.servers.get(node).map(|server| server.peer).or(lb)?.ip();
         (!host.is_loopback() || self.is_on_several_hosts()).then_some(host)
     }
 
-    /// The servers that are in contact and not removed, with their names and reports.
+    /// Returns the servers that are in contact and not removed, with their names and reports.
     pub(crate) fn live(&self) -> impl Iterator<Item = (&str, &Server, &Said)> {
         let live = self.servers.iter();
         let live = live.filter(|(_, it)| it.state.is_live() && it.vote != Some(Vote::Removed));
         live.filter_map(|(name, server)| Some((name.as_str(), server, server.said.as_ref()?)))
     }
 
-    /// The load balancer, and the [live](Status::live) servers.
+    /// Returns the load balancer and the [live](Status::live) servers.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = Node<'_>> {
         let lb = self.lb.iter().map(|lb| Node {
             name: &lb.name,
@@ -656,7 +665,8 @@ impl Status {
         }))
     }
 
-    /// False for the [status of one server](crate::health::status_of_server) among several.
+    /// Returns whether every live server has a report. This is false for the [status of one
+    /// server](crate::health::status_of_server) in a larger cluster.
     pub(crate) fn has_all_reports(&self) -> bool {
         self.servers.values().all(|server| server.said.is_some() || !server.state.is_live())
     }
@@ -689,7 +699,7 @@ mod tests {
 
     #[test]
     fn the_newest_term_says_who_leads() {
-        // The third has heard of a later election, and of no leader yet.
+        // The third server is in a later term, but knows no leader for it yet.
         let reports = [report(1, 4, Some(1)), report(2, 5, Some(2)), report(3, 6, None)];
         let status = Status::of_servers(&reports);
         assert_eq!((status.cluster, status.leader.as_deref()), (Some(ClusterId(9)), Some("srv-2")));

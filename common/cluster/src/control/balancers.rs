@@ -1,87 +1,94 @@
-//! The cluster's list of its load balancers, and what each one reports for it.
+//! The cluster's list of load balancers, and the reports from which it is built.
 //!
-//! Only the leader changes the list. It is in no log: every server and load balancer keeps the newest
-//! version that it has seen, and passes it on. So it lasts while one node runs.
+//! Only the leader changes the list, and it is not stored in the Raft log. Every server and load
+//! balancer keeps the newest version that it has seen and passes it on, so the list survives as
+//! long as any node is running. The *master* is the load balancer to which Redis Sentinel clients
+//! are directed.
 
 use std::net::SocketAddr;
 
 use base::telemetry::histogram::Durations;
 use serde::{Deserialize, Serialize};
 
-/// The load balancers that run or are missed, and the one that sentinels name.
+/// The load balancers that are running or unexpectedly absent, and which of them is the master.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct LbList {
-    /// The term of the last change, and the number of changes. The higher version is the newer.
+    /// The term of the last change and the total number of changes. A higher version is newer.
     pub version: (u64, u64),
-    /// How often a master was named.
+    /// The number of times that a master has been chosen.
     pub epoch: u64,
-    /// The load balancers, by name. One that has stopped on purpose is not among them.
+    /// The load balancers, sorted by name. A load balancer that stopped deliberately is not listed.
     pub balancers: Vec<ListedLb>,
 }
 
 /// A load balancer in the list.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ListedLb {
-    /// Its name.
+    /// The name of the load balancer.
     pub name: String,
-    /// Its TCP address for clients.
+    /// The TCP address for clients.
     pub client: SocketAddr,
-    /// What it does.
+    /// The current state of the load balancer.
     pub state: LbState,
-    /// Whether it may be the master: it serves clients of all hosts, and is a sentinel. If there is no
-    /// sentinel, cluster clients need any other one.
+    /// Whether this load balancer can become the master, which requires that it serves clients on
+    /// all hosts and is a sentinel. If there are no sentinels, any other load balancer qualifies,
+    /// because cluster clients still need a master.
     pub may_be_master: bool,
-    /// Whether sentinels name it.
+    /// Whether sentinels report this load balancer as the master.
     pub is_master: bool,
-    /// Whether all servers on its host are standbys. Sentinels then name it only if no other serves.
+    /// Whether all servers on this load balancer's host are standbys. If so, it becomes the master
+    /// only if no other load balancer is serving.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_standby: bool,
-    /// Whether another one with its name or its address was added since its last report. If it stays
-    /// silent, that one is its successor.
+    /// Whether another load balancer with the same name or address was added since this one last
+    /// reported. If this one stays silent, the other is treated as its replacement.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_have_moved: bool,
-    /// Set if its certificate for clients lacks the IP address of `client`.
+    /// Set if the load balancer's client-facing certificate does not include the IP address of
+    /// `client`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_gap: Option<CertificateGap>,
 }
 
-/// What a certificate has in place of its node's IP address.
+/// Describes what a certificate lists instead of its node's IP address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CertificateGap {
-    /// The addresses of other hosts. So clients probably check addresses.
+    /// The certificate lists the addresses of other hosts, which suggests that clients verify
+    /// addresses.
     OtherAddresses,
-    /// Only names, or loopback addresses. Clients may check a fixed name, as on Kubernetes.
+    /// The certificate lists only names or loopback addresses. Clients may be verifying a fixed
+    /// name, as on Kubernetes.
     OnlyNames,
 }
 
-/// What a load balancer does.
+/// The lifecycle state of a load balancer.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LbState {
-    /// It serves clients.
+    /// The load balancer is serving clients.
     #[default]
     Live,
-    /// Its process ends, and its clients wait for the next one.
+    /// The process is exiting, and its clients are waiting for the replacement process.
     Restarting,
-    /// It refuses new clients, and closes the connections of the others.
+    /// The load balancer refuses new clients and is closing its existing connections.
     Draining,
-    /// It has closed all connections, and ends.
+    /// The load balancer has closed all connections and is exiting.
     Stopped,
-    /// The leader does not hear it.
+    /// The leader is not receiving reports from the load balancer.
     Silent,
 }
 
 /// A load balancer's report to the servers.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LbReport {
-    /// The sender. It does not name itself the master.
+    /// The sender's own list entry. The sender never marks itself as the master.
     pub own: ListedLb,
-    /// The newest list that it has seen.
+    /// The newest list that the sender has seen.
     pub list: LbList,
-    /// The master's address for clients, if the sender has seen its process end.
+    /// The master's client address, if the sender has seen the master's process exit.
     pub gone: Option<SocketAddr>,
-    /// Whether the receiver should pass this on, because the sender cannot reach the leader.
+    /// Whether the receiver should relay this report to the leader, which the sender cannot reach.
     pub needs_relay: bool,
     /// The counters of the sender's client port. Releases before format 8 send none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -93,7 +100,7 @@ pub struct LbReport {
 pub struct LbPort {
     /// The random id of the load balancer's process. The counters start at zero in each process.
     pub process: u64,
-    /// The age of that process when it read the counters, in milliseconds.
+    /// The uptime of the process when it read the counters, in milliseconds.
     pub uptime_ms: u64,
     /// The number of open client connections.
     pub connections: u64,
@@ -104,7 +111,7 @@ pub struct LbPort {
 }
 
 impl LbList {
-    /// Becomes `other` if that is newer. Returns whether it was.
+    /// Replaces this list with `other` if `other` is newer. Returns whether it was replaced.
     pub fn merge(&mut self, other: &LbList) -> bool {
         let is_newer = other.version > self.version;
         if is_newer {
@@ -113,15 +120,16 @@ impl LbList {
         is_newer
     }
 
-    /// The load balancer that sentinels name.
+    /// Returns the load balancer that sentinels report as the master.
     pub fn master(&self) -> Option<&ListedLb> {
         self.balancers.iter().find(|lb| lb.is_master)
     }
 }
 
 impl ListedLb {
-    /// Whether both are the same load balancer. Those of different hosts may share a name, or a
-    /// loopback address.
+    /// Returns whether both entries describe the same load balancer. Both the name and the address
+    /// must match, because load balancers on different hosts may share a name or a loopback
+    /// address.
     pub fn is(&self, other: &ListedLb) -> bool {
         (&self.name, self.client) == (&other.name, other.client)
     }

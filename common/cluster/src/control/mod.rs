@@ -1,6 +1,8 @@
-//! The messages between servers and load balancers, sent over UDP as JSON frames on
-//! `Lane::Control`. They are few and small, and easy to read in a
-//! trace.
+//! The control messages between servers and load balancers.
+//!
+//! They are sent over UDP as JSON frames on `Lane::Control`. The messages are few and small, and
+//! JSON is easy to read in a trace. A *fresh* server is one that has registered with a load
+//! balancer but is not a member of a cluster yet.
 
 mod balancers;
 mod peer;
@@ -27,113 +29,119 @@ pub use save::{FileChange, Save};
 /// The first frame on every link, in both directions.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Hello {
-    /// The versions that the sender speaks. If they share none, there is no link.
+    /// The protocol versions that the sender supports. The link is refused if the two ends have
+    /// none in common.
     pub versions: Versions,
-    /// The sender.
+    /// The identity of the sender.
     pub from: Party,
 }
 
 impl Hello {
-    /// The hello of this program as `from`.
+    /// Creates a greeting from `from` that advertises this build's protocol versions.
     pub fn new(from: Party) -> Hello {
         Hello { versions: Versions::own(), from }
     }
 }
 
-/// One end of a link.
+/// The identity of one end of a link.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Party {
     /// A load balancer.
     LoadBalancer {
-        /// Its name, for logs.
+        /// The name of the load balancer, used in logs.
         name: String,
-        /// Its TCP address for clients.
+        /// The TCP address for clients.
         client: SocketAddr,
-        /// Drawn at random by its process. Its addresses do not identify it: several that only serve
-        /// their own hosts have the same.
+        /// A random id of the load balancer's process. Addresses are not unique enough, because
+        /// load balancers that serve only their own hosts can have the same addresses.
         process: u64,
-        /// Its TCP address for Sentinel's protocol, if it has one.
+        /// The TCP address for the Sentinel protocol, if enabled.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         sentinel: Option<SocketAddr>,
     },
     /// A server that is a member of a cluster.
     Member {
-        /// The cluster.
+        /// The id of the server's cluster.
         cluster: ClusterId,
-        /// Its id in the cluster.
+        /// The server's id within the cluster.
         id: ServerId,
-        /// Its folder.
+        /// The id of the server's data directory.
         folder: FolderId,
-        /// Its UDP address.
+        /// The server's UDP address.
         peer: SocketAddr,
-        /// The incarnations of its folder, oldest first, the sender's own last.
+        /// The incarnations of the server's data directory, oldest first and ending with the
+        /// current one.
         incarnations: Vec<Incarnation>,
-        /// How far its disk had come when its process started. Earlier releases may send `None`
-        /// before they have read it, which servers refuse.
+        /// The state of the server's disk when its process started. Earlier releases may send
+        /// `None` before they have read their disk, which servers reject.
         disk: Option<Reached>,
     },
     /// A server that is not a member yet, and talks only to load balancers.
     Fresh {
-        /// Its folder.
+        /// The id of the server's data directory.
         folder: FolderId,
     },
-    /// An operator's command. It asks one thing of one server, and is not part of the cluster.
+    /// An operator's command, which sends one request to one server and is not part of the cluster.
     Operator {
-        /// Who runs the command, as it says itself: `alice@host-1`.
+        /// The self-reported identity of the operator, such as `alice@host-1`.
         name: String,
     },
 }
 
-/// One start of a server's process on a folder.
+/// One start of a server process on a data directory.
 ///
-/// The folder records its past incarnations ([`Incarnations`](super::incarnations::Incarnations)).
-/// The membership records the newest one that the cluster has noted. So the cluster can tell two
-/// copies of a folder apart: only one of them can have run last.
+/// The directory records its past incarnations
+/// ([`Incarnations`](super::incarnations::Incarnations)), and the membership records the newest one
+/// known to the cluster. This lets the cluster tell two copies of a directory apart, because only
+/// one of them can contain the recorded incarnation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Incarnation {
-    /// One more than the count of the folder's previous incarnation. The first one has 1.
+    /// The sequence number of this incarnation in its directory, starting at 1.
     pub count: u64,
-    /// Drawn at random, because incarnations of two copies of a folder have the same counts.
+    /// A random number that distinguishes copies of a directory, whose counts would otherwise be
+    /// equal.
     pub nonce: u64,
 }
 
-/// How far a server has come. The higher term counts, and in the same term the end of the log, as
-/// in elections. Its index alone says little: a log often gets shorter when a new leader replaces
-/// its last entries.
+/// How far a server's persistent state has progressed.
+///
+/// Values are ordered by term, and then by the end of the log as in elections. The index alone is
+/// not meaningful, because a log often gets shorter when a new leader replaces its last entries.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Reached {
-    /// The highest term on its disk.
+    /// The highest term on the server's disk.
     pub term: u64,
-    /// The term of the last entry of its log.
+    /// The term of the last log entry.
     pub log_term: u64,
-    /// The index of that entry.
+    /// The index of the last log entry.
     pub index: u64,
 }
 
-/// How to find a server. This is the `info` of a Raft member, as JSON.
+/// The identity and addresses of a server. Encoded as JSON, this is the `info` of a Raft member.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MemberInfo {
-    /// Its folder.
+    /// The id of the server's data directory.
     pub folder: FolderId,
-    /// Its name, e.g. `srv-1`.
+    /// The server's name, such as `srv-1`.
     pub name: String,
-    /// Its UDP address for servers and load balancers.
+    /// The UDP address for other servers and load balancers.
     pub peer: SocketAddr,
-    /// Its TCP address for clients.
+    /// The TCP address for clients.
     pub client: SocketAddr,
-    /// In the membership: the newest incarnation that the cluster has noted. In a report: the
-    /// incarnation that reports. Format 0 calls it `run`.
+    /// In the membership, the newest incarnation that the cluster has recorded. In a report, the
+    /// incarnation of the reporting process. Format 0 calls this field `run`.
     #[serde(alias = "run")]
     pub incarnation: Option<Incarnation>,
-    /// In the membership: it is a learner that is neither promoted, nor removed for its silence. In a
-    /// report: it was started with `--standby`. Since version 6.
+    /// In the membership, whether the server is a standby: a learner that is never promoted, and
+    /// never removed for being silent. In a report, whether the server was started with
+    /// `--standby`. Since version 6.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub standby: bool,
 }
 
 impl MemberInfo {
-    /// Whether `other` has the same folder, name and addresses.
+    /// Returns whether `other` has the same data directory, name and addresses.
     pub fn is_found_like(&self, other: &MemberInfo) -> bool {
         let MemberInfo { folder, name, peer, client, incarnation: _, standby: _ } = self;
         (folder, name, peer, client) == (&other.folder, &other.name, &other.peer, &other.client)
@@ -143,19 +151,19 @@ impl MemberInfo {
 /// A member in the replicated configuration.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MemberRecord {
-    /// Its id.
+    /// The member's id.
     pub id: ServerId,
-    /// Whether it votes. Otherwise it is a learner.
+    /// Whether the member is a voter rather than a learner.
     pub voter: bool,
-    /// How to find it.
+    /// The member's identity and addresses.
     pub info: MemberInfo,
 }
 
 impl MemberRecord {
-    /// Whether this removed member was the process that reports `process`.
+    /// Returns whether `process` is the process that was removed with this record.
     ///
-    /// It was if the folder is the same and the incarnation is not later than the removed one. A
-    /// later incarnation was started on purpose after the removal.
+    /// That is the case if it has the same data directory and its incarnation is not later than the
+    /// removed one. A later incarnation was started deliberately after the removal.
     pub fn was(&self, process: &MemberInfo) -> bool {
         let count = |info: &MemberInfo| info.incarnation.map_or(0, |incarnation| incarnation.count);
         self.info.folder == process.folder && count(process) <= count(&self.info)
@@ -166,20 +174,21 @@ impl MemberRecord {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// It has registered, and waits for the cluster to be formed or for its admission.
+    /// The server has registered, and is waiting for a cluster to be formed or to be admitted to
+    /// one.
     Fresh,
-    /// It receives the log without voting.
+    /// The server receives the log but does not vote.
     Learner,
-    /// It follows a leader, or waits for one.
+    /// The server follows a leader, or is waiting for one.
     Follower,
-    /// It campaigns.
+    /// The server is campaigning for leadership.
     Candidate,
-    /// It leads.
+    /// The server is the leader.
     Leader,
 }
 
 impl Role {
-    /// The role as one word.
+    /// Returns the lowercase name of the role.
     pub fn name(self) -> &'static str {
         match self {
             Role::Fresh => "fresh",
@@ -191,41 +200,42 @@ impl Role {
     }
 }
 
-/// A problem of a running server.
+/// A problem that a running server reports about itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Trouble {
-    /// Its data differ from those of the others. It serves nothing, and fetches the data again.
+    /// The server's data differs from that of the other servers. It serves nothing while it fetches
+    /// the data again.
     DataDiffer,
-    /// Its disk has no room for the log. With this and the next six problems, a leader refuses
-    /// writes.
+    /// The disk has no space for the log. A leader refuses writes while it has this problem or any
+    /// of those from `OverQuota` to `DiskFails`.
     DiskFull,
-    /// The quota of its user is used up.
+    /// The disk quota of the server's user is exhausted.
     OverQuota,
-    /// Its file system is read-only.
+    /// The file system is read-only.
     ReadOnly,
-    /// It cannot open more files.
+    /// The server has reached the limit on open files.
     TooManyFiles,
-    /// The system has no memory for its files.
+    /// A file operation failed because the system is out of memory.
     NoMemory,
-    /// It has no permission to write to its folder.
+    /// The server lacks permission to write to its data directory.
     NoPermission,
-    /// Its disk refuses for another reason, which the server's log names.
+    /// Disk writes fail for another reason, which is given in the server's log.
     DiskFails,
-    /// No checkpoint can be written, so the log-file grows.
+    /// Checkpoints cannot be written, so the log keeps growing.
     NoCheckpoint,
-    /// It has lost a part of its data, and is receiving it again.
+    /// The server has lost part of its data and is receiving it again.
     Repairing,
-    /// Its disk has been slow for a while.
+    /// The disk has been slow for a sustained period.
     SlowDisk,
-    /// Its process has often stood still for a while, for want of CPU.
+    /// The process has stalled repeatedly for lack of CPU time.
     SlowCpu,
-    /// Its links have been slow for a while, or have lost packets.
+    /// The server's links have been slow or lossy for a sustained period.
     SlowNetwork,
 }
 
 impl Trouble {
-    /// Whether a leader with this problem could not execute writes.
+    /// Returns whether a leader with this problem would be unable to execute writes.
     pub fn prevents_leading(self) -> bool {
         match self {
             Trouble::DataDiffer
@@ -243,12 +253,12 @@ impl Trouble {
         }
     }
 
-    /// Whether a server with this problem is alive and well, but slow.
+    /// Returns whether a server with this problem works correctly, but slowly.
     pub fn is_slowness(self) -> bool {
         matches!(self, Trouble::SlowDisk | Trouble::SlowCpu | Trouble::SlowNetwork)
     }
 
-    /// The problem as one word.
+    /// Returns the kebab-case name of the problem.
     pub fn name(self) -> &'static str {
         match self {
             Trouble::DataDiffer => "data-differ",
@@ -275,37 +285,39 @@ pub enum ToLb {
     /// The first report on a link registers the server. Further reports follow on every change, and
     /// at least every [`REPORT_INTERVAL`](model::limits::REPORT_INTERVAL).
     Report(Box<Report>),
-    /// The sender stops on purpose.
+    /// The sender is shutting down deliberately.
     Goodbye,
-    /// A leader's answer to [`ToServer::Admit`].
+    /// The leader's reply to [`ToServer::Admit`].
     Admitted {
-        /// The folder of the server to admit.
+        /// The data directory id of the server that was to be admitted.
         folder: FolderId,
         /// The id of the admitted server, or the reason for the refusal.
         result: Result<ServerId, String>,
     },
     /// An operator's order for the leader.
     Operate(Order),
-    /// From `store recover`, since version 7. A server answers with [`ToServer::Claim`], a load
-    /// balancer with [`ToServer::Meet`].
+    /// Asks about the receiver's cluster on behalf of `store recover`. A server replies with
+    /// [`ToServer::Claim`], and a load balancer with [`ToServer::Meet`]. Since version 7.
     Survey,
-    /// From another node, since version 7. A server answers with [`ToServer::Operated`].
+    /// Asks the receiver to update its host's redis.conf or ACL file. A server replies with
+    /// [`ToServer::Operated`]. Since version 7.
     Save(Box<Save>),
-    /// The answer to [`ToServer::AskSettings`].
+    /// The reply to [`ToServer::AskSettings`].
     Settings {
-        /// The cluster's settings, as the sender has them.
+        /// The sender's copy of the cluster's settings.
         settings: Box<ClusterSettings>,
     },
-    /// A leader's answer to [`ToServer::Operate`].
+    /// The leader's reply to [`ToServer::Operate`].
     Operated {
-        /// The load balancer's number of the order.
+        /// The number that the load balancer gave the order.
         number: u64,
         /// The outcome of the order.
         outcome: OrderOutcome,
     },
 }
 
-/// An operator's order. All orders are idempotent, so they are repeated until they are carried out.
+/// An administrative request from an operator. All orders are idempotent, and are resent until they
+/// have been carried out.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "what")]
 pub enum Order {
@@ -313,42 +325,43 @@ pub enum Order {
     Remove {
         /// The server's name or id. `#5` is always an id.
         server: String,
-        /// Remove it even if few voters are left.
+        /// Whether to remove the server even if few voters would remain.
         force: bool,
-        /// Only say which server is meant ([`OrderOutcome::Removes`]), and change nothing. The
-        /// operator's command then repeats its order with `#ID`, which never means another server.
+        /// Whether to only resolve the name ([`OrderOutcome::Removes`]) without changing anything.
+        /// The operator's command then repeats the order with `#ID`, which can never refer to
+        /// another server.
         only_look: bool,
     },
-    /// Forget a silent load balancer. Since version 5.
+    /// Remove a silent load balancer from the list. Since version 5.
     RemoveLb {
-        /// Its name.
+        /// The name of the load balancer.
         name: String,
     },
-    /// Hand leadership over to another server.
+    /// Transfer leadership to another server.
     Transfer {
-        /// The new leader's name or id. The default is the voter that is furthest along.
+        /// The new leader's name or id. Defaults to the most up-to-date voter.
         to: Option<String>,
     },
     /// Make these members the voters, and all others standbys. Since version 6.
     Switchover {
-        /// Their names or ids.
+        /// The names or ids of the new voters.
         to: Vec<String>,
-        /// Do it even if a single voter is left.
+        /// Whether to proceed even if only one voter would remain.
         force: bool,
     },
     /// Have a server write the next scheduled backup now.
     BackUp,
-    /// Set the cluster's time back to that of the servers' clocks.
+    /// Set the cluster's time back to match the servers' clocks.
     ResetTime,
     /// Change the cluster's settings.
     Configure {
-        /// The change.
+        /// The change to apply.
         change: Change,
     },
-    /// Tell the cluster's settings, as JSON.
+    /// Return the cluster's settings as JSON.
     ReadSettings,
-    /// Have all servers register with this load balancer, too. The load balancer that gets the order
-    /// carries it out.
+    /// Have all servers register with an additional load balancer. This order is carried out by the
+    /// load balancer that receives it.
     Introduce {
         /// The new load balancer's address for servers.
         lb: SocketAddr,
@@ -359,30 +372,32 @@ pub enum Order {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "is", content = "text")]
 pub enum OrderOutcome {
-    /// The order is carried out.
+    /// The order has been carried out.
     Done(String),
-    /// Leadership is going to this server. Repeat the order with this name until it leads.
+    /// Leadership is being transferred to the named server. Repeat the order with this name until
+    /// that server is the leader.
     HandsOver(String),
-    /// This member is meant. Its removal is under way or done, unless the order was only a look.
+    /// Identifies the member that the order refers to. Unless `only_look` was set, its removal is
+    /// in progress or complete.
     ///
-    /// Repeat the order with `#ID` until the server is unknown, because its name may soon mean
+    /// Repeat the order with `#ID` until the server is unknown, because its name may soon refer to
     /// another member.
     Removes {
-        /// Its id.
+        /// The member's id.
         id: ServerId,
-        /// Its folder.
+        /// The id of the member's data directory.
         folder: FolderId,
-        /// Its name.
+        /// The member's name.
         name: String,
     },
-    /// The server is no longer a member, and its process is told to stop. Repeat the order until
-    /// the process is gone.
+    /// The server is no longer a member, and its process has been told to stop. Repeat the order
+    /// until the process has exited.
     Stops(String),
-    /// The order is under way, or has to be repeated.
+    /// The order is in progress, or must be repeated.
     Pending(String),
     /// No member has that name or id.
     Unknown(String),
-    /// The order must not be carried out, or cannot.
+    /// The order is not allowed, or cannot be carried out.
     Refused(String),
 }
 
@@ -390,93 +405,95 @@ pub enum OrderOutcome {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "operation")]
 pub enum ToServer {
-    /// The answer to the first report on a link.
+    /// The reply to the first report on a link.
     Registered {
         /// The load balancer's name.
         lb: String,
-        /// Its cluster, if it knows one.
+        /// The load balancer's cluster, if it knows of one.
         cluster: Option<ClusterId>,
-        /// What the server waits for, if it is fresh.
+        /// What the server is waiting for, if it is not a member yet.
         waiting_for: Option<Waiting>,
     },
-    /// The registration is refused. The server stops with this reason.
+    /// The registration is refused. The server exits and reports the reason.
     Refused {
         /// The reason, and what to do about it.
         why: String,
-        /// The load balancer's cluster, if it has one. It cannot judge who belongs to another
-        /// cluster.
+        /// The load balancer's cluster, if any. A load balancer has no authority over the members
+        /// of another cluster.
         cluster: Option<ClusterId>,
-        /// Whether an operator has removed this process. The cluster has then noted its
-        /// incarnation.
+        /// Whether an operator has removed this process from the cluster. If so, the cluster has
+        /// recorded the process's incarnation.
         dismissed: bool,
     },
-    /// Become a member of this cluster. Sent to the first voters when a cluster is formed, and to a
-    /// fresh server that the leader has admitted. Idempotent. A server with another cluster's data
-    /// refuses.
+    /// Tells the receiver to become a member of this cluster. Sent to the initial voters when a
+    /// cluster is formed, and to a fresh server that the leader has admitted. The message is
+    /// idempotent, and is refused by a server that holds another cluster's data.
     Adopt {
-        /// The cluster.
+        /// The id of the cluster.
         cluster: ClusterId,
         /// The receiver's id.
         id: ServerId,
-        /// The first membership, if this forms a cluster. Empty for a server that joins one and
-        /// learns the membership from its log.
+        /// The initial membership, if this message forms a cluster. Empty for a server that joins
+        /// an existing cluster, which learns the membership from the log.
         voters: Vec<MemberRecord>,
-        /// Whether to campaign at once. Only the server that registered first is told to.
+        /// Whether to campaign immediately. Only set for the server that registered first.
         campaign: bool,
-        /// The newest format that each of the `voters` has reported. So the first leader need not meet
-        /// them all before it writes in that format.
+        /// The newest format that each of the `voters` has reported. This lets the first leader
+        /// write in that format before it has been in contact with all of them.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         formats: Vec<(ServerId, u32)>,
     },
     /// An operator's order, for the leader.
     Operate {
-        /// The sender's number of the order.
+        /// The number that the sender gave the order, which is echoed in the reply.
         number: u64,
-        /// The order.
+        /// The order to carry out.
         wanted: Order,
-        /// The latest incarnations that the load balancer has heard of. The membership may not have
-        /// the newest ones yet.
+        /// The latest incarnations reported to the load balancer, which may not be in the
+        /// membership yet.
         incarnations: Vec<(FolderId, Incarnation)>,
     },
-    /// For an operator's command: the outcome of its order.
+    /// The outcome of an order, sent to the operator's command.
     Operated(OrderOutcome),
-    /// From a server, for a rival or for `store recover`. Since version 7.
+    /// A server's description of its cluster, sent to a rival cluster or to `store recover`. Since
+    /// version 7.
     Claim(Box<Claim>),
-    /// For a server of a rival cluster, in place of a refusal: the servers decide which cluster stays.
-    /// Since version 7.
+    /// Sent instead of a refusal to a server of a rival cluster, so that it can contact this
+    /// cluster's servers and decide with them which cluster keeps running. Since version 7.
     Meet {
         /// The UDP addresses of the servers that the sender knows.
         servers: Vec<SocketAddr>,
     },
-    /// Send the settings whose version was in the report.
+    /// Asks for the settings whose version the server has reported.
     AskSettings,
-    /// The sender's regular report, for a server that reports a list of load balancers.
+    /// The load balancer's periodic report. Only sent to servers whose own reports include a list
+    /// of load balancers.
     LbReport {
         /// The report.
         report: Box<LbReport>,
     },
-    /// Register with this load balancer, too.
+    /// Tells the server to register with an additional load balancer.
     RegisterWith {
-        /// Its address for servers.
+        /// The address at which that load balancer accepts servers.
         lb: SocketAddr,
     },
-    /// The leader of this term is gone, and the receiver has the longest log of the servers that
-    /// say so. It campaigns at once if it still has no leader in that term.
+    /// The leader of `term` has exited, and the receiver has the longest log among the servers that
+    /// reported this. The receiver campaigns immediately if it still has no leader in that term.
     Campaign {
-        /// The term of the gone leader.
+        /// The term of the leader that exited.
         term: u64,
     },
-    /// For the leader: admit a fresh server as a learner, or record the new addresses of a member.
-    /// Idempotent for each folder.
+    /// Asks the leader to admit a fresh server as a learner, or to record a member's new addresses.
+    /// Idempotent for each data directory.
     Admit {
         /// The server to admit.
         info: MemberInfo,
-        /// The incarnations of its folder, oldest first, as the server has reported them. The
-        /// leader may have noted one that the sender does not know of.
+        /// The incarnations of the server's data directory as it reported them, oldest first. The
+        /// leader may have recorded an incarnation that the sender does not know about.
         incarnations: Vec<Incarnation>,
     },
-    /// For a member without a leader: the current addresses of the other servers that report here.
-    /// The member may only know their old addresses.
+    /// Gives a member that has no leader the current addresses of the other servers that report to
+    /// this load balancer, in case it only knows outdated ones.
     Whereabouts {
         /// The ids and UDP addresses of the other servers.
         members: Vec<(ServerId, SocketAddr)>,

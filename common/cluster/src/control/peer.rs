@@ -8,113 +8,118 @@ use serde::{Deserialize, Serialize};
 use super::{Backups, LbList, LbReport, ToLb, ToServer, Trouble};
 use crate::rivals::{Claim, StoppedRival};
 
-/// Messages between servers on the same lane: settings, backups, pings, the time, and the orders of load
-/// balancers that cannot reach the leader themselves. A follower relays these to the leader. No
-/// order is relayed twice.
+/// Control messages between servers, covering settings, backups, pings, clocks, and the orders of
+/// load balancers that cannot reach the leader. A follower relays such an order to the leader, and
+/// an order is never relayed more than once.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "operation")]
 pub enum ToPeer {
-    /// For the leader: a [`ToServer::Operate`] or [`ToServer::Admit`].
+    /// A [`ToServer::Operate`] or [`ToServer::Admit`] that is relayed to the leader.
     Order {
-        /// The load balancer that gave the order, by its address as the sender knows it.
+        /// The address of the load balancer that sent the order, as the relaying server knows it.
         lb: SocketAddr,
-        /// The order.
+        /// The relayed message.
         order: Box<ToServer>,
     },
-    /// From the leader: an answer for that load balancer.
+    /// The leader's reply to a relayed order, to be passed back to the load balancer.
     Answer {
-        /// The load balancer.
+        /// The address of the load balancer, copied from the order.
         lb: SocketAddr,
-        /// The answer.
+        /// The reply to pass on.
         answer: Box<ToLb>,
     },
-    /// For the leader, since version 2: the sender's options.
+    /// Reports the sender's options to the leader. Since version 2.
     Options {
-        /// The version of its settings, once a leader has confirmed them.
+        /// The version of the sender's settings, once a leader has confirmed them.
         confirmed: Option<u64>,
-        /// Its options that differ from these settings.
+        /// The sender's options that differ from those settings.
         differing: Options,
     },
-    /// From the leader: the answer for a server whose settings are old or not confirmed.
+    /// The leader's reply to a server whose settings are outdated or unconfirmed.
     Settings {
         /// The committed settings.
         settings: Box<ClusterSettings>,
     },
-    /// For the leader: what the sender knows of scheduled backups.
+    /// Reports the sender's view of the scheduled backups to the leader.
     Backups(Backups),
-    /// From the leader: write a scheduled backup now.
+    /// Tells the receiver to write a scheduled backup now. Sent by the leader.
     BackUp,
-    /// For the leader, since version 5. It is repeated while the sender cannot write its log.
+    /// Tells the leader that the sender cannot write its log. Repeated for as long as that lasts.
+    /// Since version 5.
     LogTrouble {
-        /// Why it cannot. `None` once it can again.
+        /// Why the log cannot be written, or `None` once it can be written again.
         trouble: Option<Trouble>,
-        /// Since version 6: it still has room for deletes.
+        /// Whether the sender still has space for deletes. Since version 6.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         takes_deletes: bool,
     },
-    /// For the leader, since version 7. It is repeated while the data are near the limit.
+    /// Tells the leader how much data the sender's disk can hold. Repeated while the data is near
+    /// that limit. Since version 7.
     DiskLimit {
-        /// The most data for which the sender's disk has room.
+        /// The maximum size of the data for which the sender's disk has space.
         bytes: u64,
     },
-    /// For the leader, since version 5: the report of a load balancer that cannot reach it.
+    /// Relays to the leader the report of a load balancer that cannot reach it. Since version 5.
     LbReport {
         /// The report.
         report: Box<LbReport>,
     },
-    /// From the leader, since version 5.
+    /// Distributes the leader's list of load balancers. Since version 5.
     LbList {
-        /// Its list of load balancers.
+        /// The leader's current list.
         list: LbList,
     },
-    /// From the leader, since version 6: it hands over to the receiver because it is slow.
+    /// Tells the receiver that the leader is transferring leadership to it because the leader is
+    /// slow. Since version 6.
     TooSlow {
-        /// The term in which it leads.
+        /// The leader's term.
         term: u64,
     },
-    /// Since version 7: the sender has met a rival to which their cluster may have to give way.
+    /// Reports that the sender has met a rival cluster to which this cluster may have to yield.
+    /// Since version 7.
     Rival {
-        /// What the rival has said.
+        /// The rival's description of itself.
         claim: Box<Claim>,
-        /// The sender has given way.
+        /// Whether the sender has already yielded.
         is_decided: bool,
     },
-    /// For the leader, since version 7: record that this rival has given way.
+    /// Asks the leader to record that a rival cluster has stopped. Since version 7.
     StoppedRival(StoppedRival),
-    /// Measures the network. The receiver answers with a [`ToPeer::Pong`].
+    /// Measures network latency. The receiver replies with a [`ToPeer::Pong`].
     Ping {
-        /// The sender's time in microseconds, for the pong.
+        /// The sender's time in microseconds, which the pong echoes.
         sent_us: u64,
-        /// From the leader: answer only once pings of your own have reached a majority.
+        /// Set by the leader to make the receiver reply only after its own pings have reached a
+        /// majority.
         to_majority: bool,
     },
-    /// Answer to a [`ToPeer::Ping`].
+    /// The reply to a [`ToPeer::Ping`].
     Pong {
-        /// The time that was in the ping.
+        /// The `sent_us` of the ping.
         sent_us: u64,
-        /// The time until the sender's own pings had reached a majority, if the ping asked for that.
+        /// How long the sender's own pings took to reach a majority, if the ping set `to_majority`.
         majority_us: Option<u64>,
     },
-    /// From the leader, since version 2: asks for the receiver's clocks.
+    /// Asks for the receiver's clock readings. Sent by the leader. Since version 2.
     AskTime {
         /// The leader's term.
         term: u64,
-        /// Its monotonic time in microseconds, for the answer.
+        /// The leader's monotonic time in microseconds, which the reply echoes.
         sent_us: u64,
         /// The cluster's time on the replicated clock, if the leader knows it.
         time_ms: Option<u64>,
     },
-    /// Answer to a [`ToPeer::AskTime`].
+    /// The reply to a [`ToPeer::AskTime`].
     Time {
-        /// The term that was in the question.
+        /// The `term` of the request.
         term: u64,
-        /// The time that was in the question.
+        /// The `sent_us` of the request.
         sent_us: u64,
         /// The sender's wall clock, in Unix milliseconds.
         wall_ms: u64,
         /// The cluster's time when the sender last learned it, plus the time elapsed since.
         steady_ms: u64,
-        /// The latest time that a leader has told the sender.
+        /// The latest cluster time that the sender has received from a leader.
         told_ms: u64,
     },
 }

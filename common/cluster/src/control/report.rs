@@ -16,125 +16,132 @@ use crate::ids::{ClusterId, ServerId};
 /// A server's own view of itself and its cluster.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Report {
-    /// How to find the server.
+    /// The server's identity and addresses.
     pub info: MemberInfo,
-    /// Its cluster and id; `None` for a fresh server.
+    /// The server's cluster and id, or `None` if it is not a member yet.
     pub member: Option<(ClusterId, ServerId)>,
-    /// Its current role.
+    /// The server's current role.
     pub role: Role,
-    /// Its Raft term.
+    /// The server's Raft term.
     pub term: u64,
-    /// The leader that it follows, or itself if it leads.
+    /// The leader known to the server, which may be the server itself.
     pub leader: Option<ServerId>,
-    /// The last index in its log.
+    /// The index of the last log entry.
     pub last_index: u64,
-    /// The highest index that it knows to be committed.
+    /// The highest index known to be committed.
     pub commit_index: u64,
-    /// The highest index that it has applied.
+    /// The highest applied index.
     pub applied_index: u64,
-    /// Its log is synced up to here. `None` for a fresh server, and from earlier releases.
+    /// The index up to which the log is synced. `None` for a server that is not a member yet, and
+    /// in reports from earlier releases.
     #[serde(default)]
     pub durable_index: Option<u64>,
     /// The committed membership.
     pub members: Vec<MemberRecord>,
-    /// The version of its voters as a [`ServerList`](crate::discovery::ServerList). 0 if there are
-    /// none, and from earlier releases.
+    /// The version of the [`ServerList`](crate::discovery::ServerList) of the voters. This is 0 if
+    /// there are no voters, and in reports from earlier releases.
     #[serde(default)]
     pub list_version: u64,
-    /// How many keys the keystore has.
+    /// The number of keys in the keystore.
     pub keys: u64,
-    /// How many bytes the items take in memory.
+    /// The memory used by items, in bytes.
     pub memory_bytes: u64,
-    /// The limit for that; 0 for none.
+    /// The limit on `memory_bytes`, or 0 if there is none.
     pub limit_bytes: u64,
-    /// Whether items are evicted at that limit.
+    /// Whether items are evicted when the memory limit is reached.
     pub evicts: bool,
-    /// For how many seconds nobody had used the item that it has evicted last, as the leader.
+    /// How many seconds the item that this server last evicted as leader had been idle.
     pub evicted_idle_s: u64,
     /// Seconds since the process started.
     pub uptime_secs: u64,
-    /// Requests answered since the process started.
+    /// Request counters since the process started.
     pub counts: Counts,
     /// Open client connections.
     pub connections: u64,
-    /// Whether everybody on other hosts who reaches its port for clients can read and write
-    /// everything.
+    /// Whether anyone on another host who can reach the client port can read and write all data.
     pub open_to_all: bool,
-    /// Microseconds from a request to its answer, as a moving average.
+    /// The moving average of the request latency, in microseconds.
     pub request_us: u64,
-    /// The same as a histogram of all requests.
+    /// A histogram of the latencies of all requests.
     pub request_times: Durations,
-    /// How many requests of its clients were answered with `SERVER_ERROR`.
+    /// The number of client requests that failed with `SERVER_ERROR`.
     #[serde(default)]
     pub errors: u64,
-    /// Microseconds for a write to the log with its sync, as a moving average.
+    /// The moving average of the time to write and sync the log, in microseconds.
     pub sync_us: u64,
-    /// Bytes of memory that the process takes; 0 before the first measurement.
+    /// The resident memory of the process in bytes, or 0 before the first measurement.
     pub resident_bytes: u64,
-    /// Bytes on disk that its files take; 0 before the first measurement.
+    /// The disk space used by the server's files in bytes, or 0 before the first measurement.
     pub disk_bytes: u64,
-    /// What it writes to its disk.
+    /// Statistics about the log and the checkpoints.
     pub disk: WrittenToDisk,
-    /// Its process id, shown to people.
+    /// The process id, for display.
     pub pid: u32,
-    /// The version of its program.
+    /// The version of the server's executable.
     pub version: String,
-    /// Whether the receiver has the smallest address in the server's list of load balancers. Only
-    /// that one may form a cluster with the server.
+    /// Whether the receiver has the lowest address among the server's load balancers. Only that
+    /// load balancer may form a new cluster with the server.
     pub may_found: bool,
-    /// For a fresh server: the cluster that another load balancer has told it of.
+    /// For a server that is not a member yet, the cluster that another load balancer has told it
+    /// about.
     pub heard_of: Option<ClusterId>,
-    /// For a fresh server: its other load balancers that have not yet said whether they know a
-    /// cluster. No cluster is formed until all of them have.
+    /// For a server that is not a member yet, its other load balancers that have not yet replied
+    /// whether they know of a cluster. No cluster is formed until all of them have replied.
     pub unheard: Vec<SocketAddr>,
-    /// Its problem, if it has one.
+    /// The server's current problem, if any.
     pub trouble: Option<Trouble>,
-    /// It was slow within the last seconds. If that lasts, it becomes its problem.
+    /// Whether the server was slow in the last few seconds. If that persists, it is reported in
+    /// `trouble`.
     pub was_slow: bool,
-    /// The scheduled backups, if it writes any.
+    /// The state of scheduled backups, if the server writes any.
     pub backups: Option<Backups>,
-    /// The last leader and its term, if this server has seen that process end and knows no other
-    /// leader yet. A server without a leader and without this field may only have lost contact.
+    /// The id and term of the last leader, if this server has seen its process exit and knows of no
+    /// new leader yet. If both this and `leader` are `None`, the server may merely have lost
+    /// contact.
     pub gone_leader: Option<(ServerId, u64)>,
-    /// Why it was elected, if it leads and knows that.
+    /// Why this server was elected, if it is the leader and knows the reason.
     pub elected: Option<Cause>,
-    /// The term in which it last handed leadership over, and why.
+    /// The term in which this server last transferred its leadership, and the reason.
     pub handed_over: Option<(u64, HandOver)>,
-    /// The members that operators have removed, as committed, like `members`. Their processes must
-    /// stop, and are not admitted again ([`MemberRecord::was`]).
+    /// The members that operators have removed, according to the committed membership. Their
+    /// processes must stop, and are not readmitted (see [`MemberRecord::was`]).
     pub dismissed: Vec<MemberRecord>,
-    /// The incarnations of its folder, oldest first, the current one last.
+    /// The incarnations of the data directory, oldest first and ending with the current one.
     pub incarnations: Vec<Incarnation>,
-    /// What it measures of its process.
+    /// Measurements of the server's process.
     #[serde(default)]
     pub vitals: Vitals,
-    /// Its long and its public lists, streams and sorted sets: in this order, each by falling length.
+    /// The longest and the public lists, streams and sorted sets. They are grouped by type in that
+    /// order, and sorted by descending length within each type.
     #[serde(default)]
     pub longest: Vec<Queue>,
-    /// What its driver counts, for metrics.
+    /// The counters of the server's driver, for metrics.
     pub driver: DriverCounts,
-    /// The cluster's settings, as it knows them.
+    /// The server's view of the cluster's settings.
     #[serde(default)]
     pub settings: SettingsReport,
-    /// Why it serves no clients, if it cannot honour these settings.
+    /// Why the server is not serving clients, if it cannot comply with the cluster's settings.
     #[serde(default)]
     pub closed: Option<String>,
-    /// The newest [format](model::version) that its program speaks; 0 before format 3.
+    /// The newest [format](model::version) that the server supports. Releases before format 3
+    /// report 0.
     #[serde(default)]
     pub newest_format: u32,
-    /// The voters that it has had no link to for some seconds.
+    /// The voters to which the server has had no link for several seconds.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unlinked: Vec<ServerId>,
-    /// The sentinels among the load balancers that it has links to. So these learn of each other.
+    /// The sentinels among the load balancers connected to this server. This is how sentinels
+    /// discover each other.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sentinels: Vec<SentinelInfo>,
-    /// The newest list of load balancers that it has seen. `None` if it, or its leader, keeps none.
+    /// The newest list of load balancers that the server has seen. `None` if the server or its
+    /// leader keeps no list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lb_list: Option<LbList>,
     /// The latest counters of each load balancer that reports to this server.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lb_ports: Vec<LbPort>,
-    /// If it leads: the lag of each standby that has answered it.
+    /// On the leader, the lag of each standby that has replied to it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub standbys: Vec<(ServerId, StandbyLag)>,
 }
@@ -142,38 +149,38 @@ pub struct Report {
 /// The part of the leader's log that a standby has not acknowledged as durable.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct StandbyLag {
-    /// The age of its oldest entry, in milliseconds.
+    /// The age of the oldest unacknowledged entry, in milliseconds.
     pub ms: u64,
-    /// Its size.
+    /// The total size of the unacknowledged entries.
     pub bytes: u64,
 }
 
 /// A load balancer that speaks Sentinel's protocol.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct SentinelInfo {
-    /// Its address for clients.
+    /// The load balancer's address for clients.
     pub client: SocketAddr,
-    /// Its address for that protocol.
+    /// The load balancer's address for the Sentinel protocol.
     pub sentinel: SocketAddr,
 }
 
-/// Why a server asked to be elected.
+/// The reason why a server campaigned for leadership.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Cause {
-    /// The process of this leader had ended.
+    /// The process of the given leader had exited.
     Gone(ServerId),
-    /// It had heard no leader for so many milliseconds.
+    /// The server had not heard from a leader for this many milliseconds.
     Silence(u64),
-    /// This leader handed over to it.
+    /// The given leader transferred its leadership to the server.
     HandOver(ServerId),
 }
 
-/// Why a leader handed over.
+/// The reason why a leader transferred its leadership.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum HandOver {
-    /// An operator asked for it.
+    /// An operator requested the transfer.
     Operator,
     /// The leader was asked to stop.
     Stop,
@@ -181,36 +188,36 @@ pub enum HandOver {
     Trouble(Trouble),
 }
 
-/// A server's log and checkpoints. Counts are those of its process.
+/// Statistics about a server's log and checkpoints. The counters start at zero in each process.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct WrittenToDisk {
     /// Bytes of entries that were written to the log.
     pub log_written_bytes: u64,
-    /// How often the log was synced after a write.
+    /// The number of times that the log was synced after a write.
     pub log_syncs: u64,
     /// The disk space of the log in bytes.
     pub log_bytes: u64,
-    /// How many segments the log has.
+    /// The number of log segments.
     pub log_segments: u64,
-    /// How many checkpoints were written.
+    /// The number of checkpoints written.
     pub checkpoints: u64,
-    /// When the last one was complete, in Unix milliseconds; 0: there was none.
+    /// The completion time of the last checkpoint in Unix milliseconds, or 0 if there was none.
     pub checkpoint_at_ms: u64,
-    /// How long writing it has taken, in milliseconds.
+    /// How long the last checkpoint took to write, in milliseconds.
     pub checkpoint_took_ms: u64,
-    /// Its length in bytes.
+    /// The size of the last checkpoint in bytes.
     pub checkpoint_bytes: u64,
 }
 
-/// What a server's driver counts since the process started, and what waits there now.
+/// The counters and gauges of a server's driver. The counters start at zero in each process.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DriverCounts {
-    /// Malformed messages of other servers.
+    /// The number of malformed messages received from other servers.
     pub refused_messages: u64,
-    /// Checks in which its data differed from that of a majority.
+    /// The number of integrity checks in which this server's data differed from the majority's.
     pub integrity_failures: u64,
-    /// Checks in which no majority had the same data.
+    /// The number of integrity checks in which no majority had the same data.
     pub integrity_disagreements: u64,
     /// Batches that wait for a commit.
     pub waiting_proposed: usize,
@@ -218,47 +225,50 @@ pub struct DriverCounts {
     pub waiting_reads: usize,
     /// Batches that wait for a leader.
     pub waiting_parked: usize,
-    /// How many milliseconds its clock is behind the cluster's.
+    /// How many milliseconds the server's clock is behind the cluster's time.
     pub clock_behind_ms: u64,
-    /// How many milliseconds its clock is ahead of the cluster's.
+    /// How many milliseconds the server's clock is ahead of the cluster's time.
     pub clock_ahead_ms: u64,
     /// The cluster's time, in Unix milliseconds.
     pub time_ms: Option<u64>,
-    /// Seconds since it last refused a write at the memory limit, unless room was made since.
+    /// Seconds since a write was last refused at the memory limit. `None` if none was, or if memory
+    /// has been freed since.
     pub refused_ago_secs: Option<u64>,
-    /// The most memory of items for which its disk has room, once that is less than 1 GiB away.
+    /// The maximum size of the items for which the disk has space. Only set once the items are
+    /// within 1 GiB of that size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_limit_bytes: Option<u64>,
-    /// Its commit index of five to ten seconds ago.
+    /// The commit index as of five to ten seconds ago.
     pub earlier_commit_index: Option<u64>,
-    /// For how many seconds it has committed nothing as the leader, although entries wait.
+    /// How many seconds this leader has gone without committing while entries were waiting.
     pub commit_stalled_secs: u64,
-    /// Whether no majority had the same data in the last check that it knows of.
+    /// Whether the last integrity check known to this server found no majority with the same data.
     pub data_disagree: bool,
-    /// The blocking pops that no node has acknowledged in time.
+    /// The number of blocking pops whose delivery no node acknowledged in time.
     pub pops_in_doubt: u64,
-    /// The databases in which a move has ended without releasing the expiries, as bits. Bit 15 also
-    /// stands for all higher ones.
+    /// A bit mask of the databases in which a migration from Redis ended without re-enabling
+    /// expiry. Bit 15 also covers all higher databases.
     pub unfinished_moves: u16,
-    /// Whether Redis's folder has files that the store has neither loaded nor written.
+    /// Whether the Redis data directory contains files that the store has neither loaded nor
+    /// written.
     pub foreign_redis_files: bool,
-    /// Whether the Redis before this store could not load its data.
+    /// Whether the Redis that this store replaced would be unable to load the current data.
     pub no_way_back: bool,
-    /// Whether it has no files, and so takes no peer.
+    /// Whether the server keeps its data in memory only, in which case it accepts no peers.
     pub memory_only: bool,
-    /// Its watches, and their history.
+    /// Statistics about watches and the event history.
     pub watches: WatchCounts,
 }
 
-/// The polls of watches at a server, and its history. Earlier releases report zeros.
+/// Statistics about a server's watches and its event history. Earlier releases report zeros.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct WatchCounts {
-    /// Polls that wait for an event.
+    /// The number of watch polls that are waiting for an event.
     pub watch_polls: u64,
-    /// The size of the history.
+    /// The size of the event history in bytes.
     pub history_bytes: u64,
-    /// Its limit in bytes; 0 if there are no watches.
+    /// The size limit of the history in bytes, or 0 if watches are disabled.
     pub history_limit_bytes: u64,
     /// The oldest revision that a watch can resume after.
     pub history_oldest_revision: u64,
@@ -267,7 +277,7 @@ pub struct WatchCounts {
 }
 
 impl WatchCounts {
-    /// The figures by their names in `stats`.
+    /// Returns each value with the name under which `stats` reports it.
     pub fn named(&self) -> [(&'static str, u64); 5] {
         [
             ("watch_polls", self.watch_polls),
@@ -280,7 +290,7 @@ impl WatchCounts {
 }
 
 impl Report {
-    /// The report of a server that is in no cluster and holds nothing.
+    /// Creates the report of a server that is not in a cluster and has no data.
     pub fn fresh(info: MemberInfo, pid: u32) -> Self {
         Report {
             newest_format: model::version::NEWEST,
@@ -338,45 +348,46 @@ impl Report {
     }
 }
 
-/// What a fresh server waits for.
+/// What a server that is not a member yet is waiting for.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Waiting {
-    /// The reason in words, e.g. "1 more server".
+    /// A human-readable description, such as "1 more server".
     pub what: String,
     /// How many servers an operator still has to add. 0 if the server needs only to wait.
     pub missing_servers: usize,
 }
 
 impl Waiting {
-    /// Waiting for something that happens by itself.
+    /// Describes a wait that ends without any action by an operator.
     pub fn for_what(what: impl Into<String>) -> Self {
         Waiting { what: what.into(), missing_servers: 0 }
     }
 }
 
-/// A server's knowledge of the scheduled backups. It tells its leader, which decides who writes the
-/// next one, and its load balancers.
+/// A server's view of the scheduled backups. The server reports this to its load balancers, and to
+/// the leader, which chooses the server that writes the next backup.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Backups {
     /// Seconds between two backups.
     pub every_secs: u64,
-    /// When the newest complete backup was taken, in unix milliseconds. `None`: there is none.
+    /// The time at which the newest complete backup was taken, in Unix milliseconds, if there is
+    /// one.
     pub last_ms: Option<u64>,
-    /// The length of that backup.
+    /// The size of the newest complete backup in bytes.
     pub last_bytes: u64,
-    /// How often this server has failed to write one since its process started.
+    /// The number of backups that this server has failed to write since its process started.
     pub failures: u64,
-    /// Why its last attempt failed. `None` once one succeeds.
+    /// Why the last attempt failed. Cleared by the next successful attempt.
     pub failed: Option<String>,
-    /// Whether this server writes one, or still looks which ones there are.
+    /// Whether this server is writing a backup, or is still listing the existing ones.
     pub is_busy: bool,
-    /// The log beside the backups has everything up to this time, in unix milliseconds. 0: nothing
-    /// yet. `None`: no log is kept there.
+    /// The time up to which the log stored with the backups is complete, in Unix milliseconds. This
+    /// is 0 if nothing has been stored yet, and `None` if no log is kept there.
     pub log_ms: Option<u64>,
 }
 
 impl Backups {
-    /// The schedule of a server that knows no backup yet.
+    /// Creates the state for a schedule with an interval of `secs` seconds and no known backup.
     pub fn every(secs: u64) -> Backups {
         Backups {
             every_secs: secs,
@@ -389,7 +400,7 @@ impl Backups {
         }
     }
 
-    /// What several servers know together. `None` if none of them has a schedule.
+    /// Combines the views of several servers. Returns `None` if `all` is empty.
     pub fn together<'a>(all: impl Iterator<Item = &'a Backups>) -> Option<Backups> {
         all.cloned().reduce(|one, other| {
             let failures = one.failures + other.failures;
@@ -403,61 +414,63 @@ impl Backups {
         })
     }
 
-    /// When the next backup is due, in unix milliseconds.
+    /// Returns the time at which the next backup is due, in Unix milliseconds.
     pub fn due_ms(&self) -> u64 {
         self.last_ms.map_or(0, |last| last + self.every_secs * 1000)
     }
 
-    /// Whether the newest complete backup is older than two periods.
+    /// Returns whether there is no complete backup from the last two intervals.
     pub fn are_late(&self, now_ms: u64) -> bool {
         now_ms > self.due_ms() + self.every_secs * 1000
     }
 }
 
-/// The state of the log in a repository.
+/// The state of the log stored in a backup repository.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Shipped {
-    /// Its last entry.
+    /// The index of the last stored entry.
     pub last: u64,
-    /// Entries before were removed from the server's own log too early. Only a backup leads to what
-    /// is behind them.
+    /// Whether earlier entries were removed from the server's own log before they could be stored.
+    /// The entries after such a gap can only be restored on top of a later backup.
     pub has_gap: bool,
 }
 
 /// A scheduled backup that is complete.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct WrittenBackup {
-    /// When it was taken, in Unix milliseconds.
+    /// The time at which the backup was taken, in Unix milliseconds.
     pub taken_ms: u64,
-    /// Its length.
+    /// The size of the backup in bytes.
     pub bytes: u64,
 }
 
-// The long and the public queues in a server's report. All users and all who reach an HTTP port can
-// read reports, so these have only the keys that the setting `public-queues` matches.
+// The longest and the public queues in a server's report. Reports are readable by every user and by
+// anyone who can reach an HTTP port, so they only include keys that match the `public-queues`
+// setting.
 
-/// A longer key is not reported. That bounds reports and labels.
+/// The maximum length of a reported key, which bounds the size of reports and metric labels.
 const MAX_KEY_BYTES: usize = 200;
 
-/// A list, a stream or a sorted set.
+/// A summary of a list, stream or sorted set, as included in a report.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Queue {
     /// `list`, `stream` or `zset`.
     #[serde(rename = "type")]
     pub type_name: String,
-    /// Its database.
+    /// The number of the database that holds the queue.
     pub db: u8,
-    /// Its key, if that is public, and a short line of text.
+    /// The key, provided that it is public and is a short, single line of text.
     pub key: Option<String>,
-    /// The number of its elements.
+    /// The number of elements.
     pub length: u64,
-    /// What waits in it. Servers before format 5 do not tell.
+    /// The queue's backlog. Servers before format 5 do not report it.
     #[serde(default)]
     pub backlog: Option<Backlog>,
 }
 
 impl Queue {
-    /// What everybody may know of these queues.
+    /// Summarizes `longest` for a report, omitting the key and consumer group of each queue that is
+    /// not public.
     pub fn public(longest: &[Measured], settings: &ClusterSettings) -> Vec<Queue> {
         let pattern = settings.entry(PUBLIC_QUEUES).map_or("", |entry| &entry.value);
         let is_public = |key: &&str| {

@@ -2,31 +2,33 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A node asks each server for this, when a client sends `CONFIG REWRITE`, `ACL SAVE` or `ACL LOAD`.
+/// A request that a node sends to every server when a client runs `CONFIG REWRITE`, `ACL SAVE` or
+/// `ACL LOAD`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Save {
-    /// Greater than that of the last save.
+    /// The id of this request, which is greater than that of the previous one.
     pub id: u64,
-    /// The version of the settings from which the change was made. A server with newer ones declines.
+    /// The version of the settings on which the change is based. A server with newer settings
+    /// declines the request.
     pub settings_version: u64,
-    /// What the file must say.
+    /// The required contents of the file.
     pub change: FileChange,
 }
 
-/// What a host's file must say.
+/// The required contents of a host's configuration file.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FileChange {
-    /// Some lines of redis.conf. `None` removes one.
+    /// Updates individual lines of redis.conf. A value of `None` removes the line.
     Conf {
         /// The values of directives.
         parameters: Vec<(String, Option<String>)>,
         /// The rules of users.
         users: Vec<(String, Option<Vec<String>>)>,
     },
-    /// The whole ACL file.
+    /// Replaces the whole ACL file.
     Acl {
-        /// `None`: the host only reads its file again.
+        /// The new contents, or `None` to only reload the existing file.
         text: Option<String>,
     },
 }

@@ -1,11 +1,13 @@
-//! What a forwarder does with a batch after each attempt to send it.
+//! Decides what a forwarder does with a batch after each attempt to send it.
 //!
-//! An example: a load balancer sends `incr n 1` to the leader, and the link breaks before the
-//! answer. The write may have been executed. But the load balancer has given it ids, so it sends
-//! the write to the next leader at once, with the same ids, marked as *possibly executed*. That
-//! leader applies it, or finds it applied already. The answer is the same.
+//! For example, a load balancer sends `incr n 1` to the leader, and the link breaks before the
+//! reply arrives. The write may have been executed. Because the load balancer assigned ids to the
+//! write, it can immediately resend it to the next leader with the same ids, marked as *possibly
+//! executed*. That leader either applies the write or finds it already applied, and the reply is
+//! the same in both cases.
 //!
-//! All cases ([`Attempt::on`]), by who gave the ids to the writes:
+//! This table lists all cases of [`Attempt::on`]. The columns distinguish who assigned the ids to
+//! the writes:
 //!
 //! | how the attempt ended | only reads | this forwarder | the sender | no ids |
 //! | --- | --- | --- | --- | --- |
@@ -16,10 +18,10 @@
 //! | unanswered: link or leader gone | retry | retry, marked | retry, marked | unknown |
 //! | deadline reached | `no leader, not executed` | unknown | unknown | unknown |
 //!
-//! - *Retry*: send again at once.
-//! - *Park*: wait until something has changed, or a moment has passed. An immediate retry would get
-//!   the same answer.
-//! - *Unknown*: answer the writes with `outcome unknown`.
+//! - *Retry*: resend immediately.
+//! - *Park*: wait for a state change or a short delay, because an immediate retry would get the
+//!   same reply.
+//! - *Unknown*: fail the writes with `outcome unknown`.
 //! - *Marked*: the writes count as possibly executed.
 
 use model::response::Refusal;
@@ -32,7 +34,7 @@ use super::{Rejection, WriteIds};
 pub struct Attempt {
     /// The ids of the first unanswered request. Session 0 means that the writes have no ids.
     pub(super) ids: WriteIds,
-    /// Set if a session of this forwarder gave the ids.
+    /// Set if the ids were assigned by this forwarder's own session.
     pub(super) reservation: Option<Reservation>,
 }
 
@@ -43,14 +45,14 @@ pub enum Ended {
     NotExecuted,
     /// The batch was not executed, because the session of its writes is not open.
     SessionUnknown,
-    /// The session is not open, and the receiver has itself forwarded the batch more than once. So
+    /// The session is not open, and the receiver has itself forwarded the batch more than once, so
     /// the writes may have been executed.
     SessionOver,
     /// The receiver cannot say whether the batch was executed.
     Lost,
-    /// No answer will come: the link is gone, or another server leads.
+    /// No reply will arrive, because the link is gone or the leader has changed.
     Unanswered,
-    /// The deadline came before an answer.
+    /// The deadline passed before a reply arrived.
     Overdue,
 }
 
@@ -59,13 +61,13 @@ pub enum Ended {
 pub enum Next {
     /// Send the batch again at once.
     Retry,
-    /// Send the batch again when something has changed, or in a moment.
+    /// Send the batch again after a state change or a short delay.
     Park,
-    /// Answer the batch with these refusals.
+    /// Fail the batch with these refusals.
     Fail(Failure),
 }
 
-/// The refusals that answer a batch without replies.
+/// The refusals with which the requests of a failed batch are answered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Failure {
     /// The refusal for each write.
@@ -79,7 +81,7 @@ impl Failure {
     pub const UNKNOWN: Failure =
         Failure { writes: Refusal::OutcomeUnknown, others: Refusal::NoLeader };
 
-    /// Nothing was executed, for the reason `why`.
+    /// Creates a failure that reports that nothing was executed, for the reason `why`.
     pub fn not_executed(why: Refusal) -> Self {
         Failure { writes: why, others: why }
     }
@@ -96,8 +98,8 @@ impl From<Rejection> for Ended {
 }
 
 impl Ended {
-    /// What a refusal says about the attempt. `None` means that the refusal is the final answer,
-    /// for example because the value is too large.
+    /// Classifies a refusal as the outcome of an attempt. Returns `None` if the refusal is the
+    /// final reply, for example because the value is too large.
     pub fn of_refusal(refusal: Refusal) -> Option<Self> {
         match refusal {
             Refusal::NoLeader
@@ -117,8 +119,8 @@ impl Ended {
         }
     }
 
-    /// The rejection that reports this outcome to the forwarder that sent the batch here. That
-    /// forwarder decides for itself what to do.
+    /// Returns the rejection that reports this outcome to the upstream forwarder, which then
+    /// decides for itself whether to retry.
     pub fn rejection(self) -> Rejection {
         match self {
             Ended::NotExecuted => Rejection::NotLeader,
@@ -137,28 +139,30 @@ impl Attempt {
         Attempt { ids, reservation: None }
     }
 
-    /// The ids of the first unanswered request. Session 0 means that the writes have no ids.
+    /// Returns the ids of the first unanswered request. Session 0 means that the writes have no
+    /// ids.
     pub fn ids(&self) -> WriteIds {
         self.ids
     }
 
-    /// The ids of the request that is `ahead` places after the first unanswered one.
+    /// Returns the ids of the request that is `ahead` places after the first unanswered one, or
+    /// `None` if the writes have no ids.
     pub fn id_of(&self, ahead: usize) -> Option<WriteIds> {
         let first_sequence = self.ids.first_sequence.wrapping_add(ahead as u64);
         self.is_named().then_some(WriteIds { first_sequence, ..self.ids })
     }
 
-    /// Whether the writes have ids.
+    /// Returns whether the writes have ids.
     pub fn is_named(&self) -> bool {
         self.ids.session != 0
     }
 
-    /// Whether a session of this forwarder gave the ids.
+    /// Returns whether the ids were assigned by this forwarder's own session.
     pub fn is_named_here(&self) -> bool {
         self.reservation.is_some()
     }
 
-    /// Whether an earlier attempt may have executed the writes.
+    /// Returns whether an earlier attempt may have executed the writes.
     pub fn is_exposed(&self) -> bool {
         self.ids.again
     }
@@ -168,8 +172,8 @@ impl Attempt {
         self.ids.first_sequence = self.ids.first_sequence.wrapping_add(requests as u64);
     }
 
-    /// Decides the next step by the table at the top of this file. `has_writes` says whether the
-    /// unanswered requests include a write.
+    /// Decides the next step according to the table in the module documentation. `has_writes` is
+    /// whether the unanswered requests include a write.
     pub fn on(&mut self, ended: Ended, has_writes: bool) -> Next {
         let may_be_executed = matches!(ended, Ended::Lost | Ended::Unanswered);
         if has_writes && !self.is_named() && ended != Ended::NotExecuted {
@@ -199,8 +203,8 @@ impl Attempt {
         }
     }
 
-    /// The answer to a batch that is not sent again, for the reason `why`. Nothing of it was
-    /// executed, unless by an earlier attempt.
+    /// Returns the refusals for a batch that is abandoned for the reason `why`. If an earlier
+    /// attempt may have executed the writes, their outcome is reported as unknown.
     pub fn give_up(&self, why: Refusal) -> Failure {
         Failure {
             writes: if self.is_exposed() { Refusal::OutcomeUnknown } else { why },
@@ -251,8 +255,8 @@ mod tests {
         }
     }
 
-    /// The table at the top of this file: the next step, and whether the writes then count as
-    /// possibly executed.
+    /// Returns what the table in the module documentation prescribes: the next step, and whether
+    /// the writes then count as possibly executed.
     fn expected(ended: Ended, by: By, exposed: bool, has_writes: bool) -> (Next, bool) {
         let fail = |writes| Next::Fail(Failure { writes, others: Refusal::NoLeader });
         match (ended, by) {

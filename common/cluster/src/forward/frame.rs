@@ -1,6 +1,5 @@
-//! Frames on `Lane::Request`: forwarded batches of requests, and the
-//! answers to them. Large answers have the same form, and go on
-//! `Lane::Large`.
+//! The frames on `Lane::Request`: forwarded batches of requests, and their replies. Large replies
+//! have the same format, but are sent on `Lane::Large`.
 //!
 //! ```text
 //! requests         1  number u64  session u64  first_sequence u64  done_below u64  requests
@@ -22,25 +21,28 @@
 //! ```
 //!
 //! Integers are little-endian. `requests` has the format of [`encode_requests`]. `replies` are the
-//! bytes for the client, in order. "Done in part" also says how many requests are left, and how
-//! many keys of the first of them ([`Left`]). Since version 6, Redis's clients get "answered" in place
-//! of both. It has the [causes](ErrorCause) of the errors among the replies.
+//! bytes to send to the client, in order. "Done in part" also gives the number of requests that
+//! remain, and the number of keys that remain in the first of them ([`Left`]). Since version 6,
+//! batches from Redis clients get "answered" instead of either, which includes the
+//! [causes](ErrorCause) of any errors among the replies.
 //!
-//! A *forwarder* (a load balancer, or a server that does not lead) numbers its sendings, and an
-//! answer carries the number of its sending. A batch that is sent again gets another number. So a
-//! late answer to the first sending is recognised and dropped.
+//! A *forwarder* (a load balancer, or a server that is not the leader) numbers each attempt to send
+//! a batch, and the reply carries that number. A resent batch gets a new number, so a late reply to
+//! an earlier attempt is recognized and dropped.
 //!
-//! A digest is for the leader, and is not answered. The server has computed it at the integrity
-//! check with that index in the log.
+//! A digest frame is sent to the leader and gets no reply. It holds the digest that the server
+//! computed for the integrity check at the given log index.
 //!
-//! A pace is for the leader, too: it says how fast the server works.
+//! A pace frame is also sent to the leader, and reports how fast the server is running.
 //!
-//! Progress is for forwarders, since version 4: their batches wait in a queue that moves. Syncing says
-//! that they wait for slow disks. Programs before version 7 read it as progress.
+//! Since version 4, a progress frame tells forwarders that their batches are in a queue that is
+//! still moving. A syncing frame tells them that the batches are waiting for slow disks. Releases
+//! before version 7 interpret it as progress.
 //!
-//! Reads, questions and confirmations are for a [`Mandate`], since version 5. Between a load balancer
-//! and a server, short frames may then also arrive on `Lane::Urgent`.
-//! A batch there is a lone read, and one on `Lane::Large` its repetition.
+//! Since version 5, the reads, question and confirmation frames implement reads under a
+//! [`Mandate`]. Between a load balancer and a server, short frames may then also arrive on
+//! `Lane::Urgent`. A batch on that lane is a single read, and a batch on `Lane::Large` is a
+//! retransmission of such a read.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use model::operation::{OpenSession, Operation, put_fields};
@@ -61,36 +63,36 @@ use crate::ids::ServerId;
 pub enum ForwardFrame {
     /// Requests to execute.
     Requests {
-        /// The sender's number of this sending.
+        /// The number that the sender gave this attempt.
         number: u64,
-        /// The ids of the writes among them.
+        /// The ids of the writes in the batch.
         ids: WriteIds,
         /// The requests, encoded by [`encode_requests`].
         requests: Bytes,
     },
-    /// Reads for which the sender confirms the leader.
+    /// Reads for which the sender itself confirms the receiver's leadership.
     Reads {
-        /// The sender's number of this sending.
+        /// The number that the sender gave this attempt.
         number: u64,
-        /// Their name in the logs. They have no session.
+        /// The id under which the reads appear in logs. Reads have no session.
         ids: WriteIds,
-        /// The receiver refuses them unless it has this mandate.
+        /// The mandate that the receiver must hold. Otherwise, it refuses the reads.
         mandate: Mandate,
         /// The requests, encoded by [`encode_requests`].
         requests: Bytes,
     },
-    /// Asks whether a mandate still holds. If not, there is no answer.
+    /// Asks whether a mandate still holds. The receiver replies only if it does.
     Question {
-        /// The number of the sender's last reads.
+        /// The number of the last `Reads` frame that the sender has sent.
         number: u64,
-        /// Their mandate.
+        /// The mandate under which those reads were sent.
         mandate: Mandate,
     },
-    /// The answer to a question.
+    /// The reply to a `Question`.
     Confirmation(Confirmation),
-    /// The answer to a sending of the receiver.
+    /// The reply to a batch that the receiver forwarded.
     Reply {
-        /// The receiver's number of that sending.
+        /// The number of the attempt that this frame replies to.
         number: u64,
         /// The outcome.
         reply: ForwardReply,
@@ -102,28 +104,27 @@ pub enum ForwardFrame {
         /// The digest of the sender's data at that entry.
         digest: u64,
     },
-    /// How fast the sender works.
+    /// Reports how fast the sender is running.
     Pace(Pace),
-    /// Long work is under way at the sender, or a long frame is arriving from it.
+    /// The sender is busy with a long-running task, or a long frame from it is still arriving.
     Progress,
-    /// The leader has its majority, and waits for slow disks.
+    /// The leader is in contact with a majority, but is waiting for slow disks.
     Syncing,
 }
 
-/// How fast a server works, in microseconds. A healthy one has some hundred for `sync_us`, and
-/// hardly anything else.
+/// Latency measurements of a server, in microseconds. On a healthy server, `sync_us` is a few
+/// hundred and the other values are close to zero.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Pace {
-    /// The time in each of the last seconds for which its process stood still.
+    /// The time for which the process was stalled in each of the last few seconds.
     pub stalled_us: u64,
-    /// The time for which it waits whenever it needs a processor, on average.
+    /// The average time that the process waits for a CPU when it becomes runnable.
     pub queued_us: u64,
-    /// The time for a write to the log with its sync, as a moving average.
+    /// The moving average of the time to write and sync the log.
     pub sync_us: u64,
-    /// The additional delay until it reaches a majority of the servers, compared with its best
-    /// time.
+    /// How much longer than its best time the server currently takes to reach a majority.
     pub majority_us: u64,
-    /// The additional delay by packets that it loses on the way to the receiver.
+    /// The extra delay caused by packet loss on the path to the receiver.
     pub lossy_us: u64,
 }
 
@@ -132,24 +133,24 @@ pub struct Pace {
 pub enum ForwardReply {
     /// The batch was executed, with these reply bytes.
     Done(Relayed),
-    /// The beginning of the batch was executed, with these reply bytes. The rest was not, and is to
-    /// be sent again.
+    /// Only the start of the batch was executed, with these reply bytes. The remainder must be sent
+    /// again.
     DoneInPart(Left, Relayed),
-    /// The batch was not executed, or not to its end.
+    /// The batch was rejected without replies.
     Refused(Rejection),
-    /// The batch is the first poll of a [waiter](model::request::waiter), and stays at the leader. Its
-    /// outcome follows.
+    /// The batch is the first poll of a [waiter](model::request::waiter), and the leader has parked
+    /// it. The final outcome follows in a later frame.
     Receipt(Box<KeysAnswer>),
 }
 
 impl ForwardReply {
-    /// Whether the reply says that a session was opened.
+    /// Returns whether this reply to a request to open a session reports success.
     pub fn is_ok(&self) -> bool {
         matches!(self, ForwardReply::Done(replies) if result_of_write(&replies.bytes).is_ok())
     }
 
-    /// Why no session was opened, if the leader refuses all writes for that reason. It is also the
-    /// answer to the writes that wait for the session.
+    /// If a session could not be opened because the leader refuses all writes, returns that
+    /// refusal. The writes that are waiting for the session fail with the same refusal.
     pub fn refusal_of_all_writes(&self) -> Option<Refusal> {
         let ForwardReply::Done(replies) = self else { return None };
         let why = result_of_write(&replies.bytes).err()?;
@@ -160,25 +161,26 @@ impl ForwardReply {
 /// The reason why a forwarded batch has no replies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rejection {
-    /// This sending was certainly not executed: the peer does not lead, or has no room for it.
+    /// This attempt was certainly not executed: the peer is not the leader, or has no capacity for
+    /// the batch.
     NotLeader,
-    /// This sending was certainly not executed: the session was never opened, or has expired.
+    /// This attempt was certainly not executed: the session was never opened, or has expired.
     SessionUnknown,
-    /// The batch may have been executed, or a part of it: the peer lost leadership meanwhile. It
-    /// should be sent again with the same ids.
+    /// Some or all of the batch may have been executed, because the peer lost its leadership while
+    /// processing it. The batch should be resent with the same ids.
     Lost,
 }
 
 /// The reason why bytes are not a valid frame of the request lane.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ForwardError {
-    /// The frame ends early.
+    /// The frame is truncated.
     #[error("a frame of the request lane is cut short")]
     Short,
     /// This version does not know the kind of the frame.
     #[error("a frame of the request lane has the unknown kind {0}; is the peer a newer version?")]
     UnknownKind(u8),
-    /// The cause of an error is unknown, or out of order.
+    /// An error cause has an unknown code, or the causes are not in order of offset.
     #[error("an answer has an invalid cause of an error; is the peer a newer version?")]
     Cause,
     /// Bytes follow the end of the frame.
@@ -202,7 +204,7 @@ const CONFIRMATION: u8 = 22;
 const RECEIPT: u8 = 11;
 const ANSWERED: u8 = 12;
 
-/// By their codes in a frame. New ones go to the end.
+/// The error causes, indexed by their code in a frame. Add new causes at the end.
 const CAUSES: [ErrorCause; 11] = [
     ErrorCause::Limit,
     ErrorCause::Refused(Refusal::NoLeader),
@@ -223,11 +225,11 @@ pub const PROGRESS_FRAME: &[u8] = &[PROGRESS, 0, 0, 0, 0, 0, 0, 0, 0];
 /// The bytes of [`ForwardFrame::Syncing`].
 pub const SYNCING_FRAME: &[u8] = &[PROGRESS, 1, 0, 0, 0, 0, 0, 0, 0];
 
-/// The number of bytes before the requests of a [`ForwardFrame::Requests`]. This is the longest
-/// head of all frames, apart from causes.
+/// The size of the header of a [`ForwardFrame::Requests`]. This is the longest header of any
+/// request or reply frame, not counting error causes.
 pub const HEAD_BYTES: usize = 1 + 4 * 8;
 
-/// Begins a [`ForwardFrame::Requests`]. The caller appends the encoded requests.
+/// Encodes the header of a [`ForwardFrame::Requests`]. The caller appends the encoded requests.
 pub fn encode_requests_head(number: u64, ids: &WriteIds, out: &mut impl BufMut) {
     put_fields::<HEAD_BYTES>(out, |out| {
         put_head(if ids.again { REQUESTS_AGAIN } else { REQUESTS }, number, out);
@@ -237,17 +239,17 @@ pub fn encode_requests_head(number: u64, ids: &WriteIds, out: &mut impl BufMut) 
     });
 }
 
-/// Whether a frame on `Lane::Request` has requests of clients.
+/// Returns whether a frame on `Lane::Request` contains client requests.
 pub fn is_requests(frame: &[u8]) -> bool {
     matches!(frame.first(), Some(&(REQUESTS | REQUESTS_AGAIN | READS)))
 }
 
-/// The number of a frame with requests of clients.
+/// Returns the attempt number of a frame that contains client requests, or `None` for other frames.
 pub fn number_of_requests(frame: &[u8]) -> Option<u64> {
     frame.get(1..).filter(|_| is_requests(frame))?.try_get_u64_le().ok()
 }
 
-/// Begins a [`ForwardFrame::Reads`]. The caller appends the encoded requests.
+/// Encodes the header of a [`ForwardFrame::Reads`]. The caller appends the encoded requests.
 pub fn encode_reads_head(number: u64, ids: &WriteIds, mandate: Mandate, out: &mut impl BufMut) {
     put_fields::<HEAD_BYTES>(out, |out| {
         put_head(READS, number, out);
@@ -264,7 +266,7 @@ pub fn encode_question(number: u64, mandate: Mandate, out: &mut impl BufMut) {
     out.put_u64_le(mandate.voters);
 }
 
-/// Whether a frame is a [`ForwardFrame::Question`].
+/// Returns whether a frame is a [`ForwardFrame::Question`].
 pub fn is_question(frame: &[u8]) -> bool {
     frame.first() == Some(&QUESTION)
 }
@@ -275,7 +277,7 @@ pub fn encode_confirmation(confirmation: Confirmation, out: &mut impl BufMut) {
     out.put_u64_le(confirmation.by.0);
 }
 
-/// The request that opens `session`, which must not be 0.
+/// Builds the request that opens `session`, which must not be 0.
 pub fn open_session(session: u64) -> Request {
     let operation = Operation::OpenSession(OpenSession { session });
     Request::Write { operation, confirm: Confirm::Outcome }
@@ -287,24 +289,24 @@ pub fn encode_open_session(number: u64, session: u64, out: &mut impl BufMut) {
     encode_requests(&[open_session(session)], OLDEST, out);
 }
 
-/// The replies to a forwarded batch, on their way back.
+/// The replies to a forwarded batch, ready to be encoded for the forwarder.
 #[derive(Default, Debug)]
 pub struct BatchAnswer {
-    /// The requests that are not answered.
+    /// The requests that remain unanswered.
     pub left: Left,
-    /// The replies to the others.
+    /// The replies to the requests that were executed.
     pub replies: Replies,
-    /// See [`Request::wants_causes`].
+    /// Whether the frame includes the causes of errors. See [`Request::wants_causes`].
     pub has_causes: bool,
 }
 
 impl BatchAnswer {
-    /// An upper bound for the length of its frame.
+    /// Returns an upper bound for the length of the encoded frame.
     pub fn frame_bytes(&self) -> usize {
         HEAD_BYTES + 5 * self.replies.count_causes() + self.replies.len()
     }
 
-    /// Encodes all that comes before the replies.
+    /// Encodes the part of the frame that precedes the replies.
     #[inline]
     pub fn encode_head(&self, number: u64, out: &mut impl BufMut) {
         if !self.has_causes {
@@ -317,12 +319,12 @@ impl BatchAnswer {
         });
         for (offset, cause) in self.replies.causes() {
             out.put_u32_le(offset as u32);
-            // The other refusals are limits.
+            // Refusals that are not in `CAUSES` are encoded as `ErrorCause::Limit`.
             out.put_u8(CAUSES.iter().position(|it| *it == cause).unwrap_or(0) as u8);
         }
     }
 
-    /// Encodes its frame, as the answer to the sending `number`.
+    /// Encodes the whole frame as the reply to attempt `number`.
     #[inline]
     pub fn encode(self, number: u64, out: &mut impl BufMut) {
         self.encode_head(number, out);
@@ -330,7 +332,7 @@ impl BatchAnswer {
     }
 }
 
-/// Encodes [`ForwardReply::Done`], or [`ForwardReply::DoneInPart`] if something is left.
+/// Encodes [`ForwardReply::Done`], or [`ForwardReply::DoneInPart`] if any requests remain.
 pub fn encode_done(number: u64, left: Left, replies: impl Buf, out: &mut impl BufMut) {
     if left == Left::default() {
         put_head(DONE, number, out);

@@ -1,12 +1,12 @@
-//! Batches that were sent and are not answered.
+//! Tracks the batches that have been sent and are awaiting a reply.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Pending;
 
-/// The batches by the number of their last sending, each with its receiver. `L` is a server or a
-/// link.
+/// The batches awaiting a reply, keyed by the number of their latest attempt. `L` identifies the
+/// server or link to which a batch was sent.
 #[derive(Debug)]
 pub struct InFlight<L, J> {
     last_number: u64,
@@ -14,13 +14,14 @@ pub struct InFlight<L, J> {
 }
 
 impl<L: Copy + PartialEq, J: Pending> InFlight<L, J> {
-    /// Starts with numbers above `last_number`. They must differ from the numbers of the process's
-    /// earlier lives, because late answers to those may still arrive.
+    /// Creates an empty set whose attempt numbers start above `last_number`. The numbers must
+    /// differ from those used before a restart, because late replies to those attempts may still
+    /// arrive.
     pub fn new(last_number: u64) -> Self {
         InFlight { last_number, sent: BTreeMap::new() }
     }
 
-    /// The number of the next sending.
+    /// Allocates the number for the next attempt.
     pub fn number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
@@ -31,8 +32,8 @@ impl<L: Copy + PartialEq, J: Pending> InFlight<L, J> {
         self.sent.insert(number, (over, job));
     }
 
-    /// Removes the batch that `from` answers. `None` if that receiver was not asked, or its answer
-    /// is no longer awaited.
+    /// Removes and returns the batch to which `from` has replied. Returns `None` if attempt
+    /// `number` was not sent to `from`, or is no longer awaiting a reply.
     pub fn take(&mut self, from: L, number: u64) -> Option<J> {
         if self.sent.get(&number)?.0 != from {
             return None;
@@ -51,22 +52,22 @@ impl<L: Copy + PartialEq, J: Pending> InFlight<L, J> {
         self.take_if(|_, job| job.deadline() <= now)
     }
 
-    /// All batches.
+    /// Returns an iterator over all batches.
     pub fn jobs_mut(&mut self) -> impl Iterator<Item = &mut J> {
         self.sent.values_mut().map(|(_, job)| job)
     }
 
-    /// The batches that were sent to `over`.
+    /// Returns an iterator over the batches that were sent to `over`.
     pub fn sent_to(&mut self, over: L) -> impl Iterator<Item = &mut J> {
         self.sent.values_mut().filter(move |(to, _)| *to == over).map(|(_, job)| job)
     }
 
-    /// The number of batches.
+    /// Returns the number of batches.
     pub fn len(&self) -> usize {
         self.sent.len()
     }
 
-    /// Whether there are no batches.
+    /// Returns whether there are no batches.
     pub fn is_empty(&self) -> bool {
         self.sent.is_empty()
     }

@@ -1,7 +1,8 @@
-//! Linearizable reads in one round trip from a load balancer, without clocks.
+//! Linearizable reads in one round trip from a load balancer, without relying on clocks.
 //!
-//! A leader may answer a read only if no newer leader had been elected when the read began. Usually
-//! it has a majority confirm that after the read has arrived. A load balancer can ask sooner:
+//! A leader may answer a read only if no newer leader had been elected when the read began.
+//! Normally, it asks a majority to confirm this after the read arrives. A load balancer can obtain
+//! the confirmation in parallel with the read:
 //!
 //! ```text
 //! load balancer --- read 7, under this mandate ----> leader      answers at its commit index
@@ -9,38 +10,41 @@
 //!               <-- the client gets the reply once both have answered
 //! ```
 //!
-//! A *mandate* is a term with its voters. The leader answers only if it leads in that term, has
-//! committed an entry of it, and these voters are its newest membership, which is committed. A
-//! follower confirms only if it is one of these voters, and follows a leader in that term.
+//! A *mandate* is a term together with its voters. The leader answers only if it is the leader of
+//! that term, has committed an entry of that term, and those voters form its newest membership,
+//! which is committed. A follower confirms only if it is one of those voters and follows a leader
+//! in that term.
 //!
 //! # Why such a read is linearizable
 //!
-//! The read and the question leave after the read began, and terms only grow. So when it began, a
-//! majority of the voters was in no later term: the leader, and the followers that confirm.
+//! The read and the question are sent after the read began, and terms only increase. So when the
+//! read began, a majority of the voters (the leader and the confirming followers) was not in a
+//! later term.
 //!
-//! Suppose that a leader of a later term had been elected by then, and take the first such leader.
-//! Its log had the mandate's membership, because that membership is committed. It had no newer
-//! membership, which only the answering leader could have made. So it needed a vote from that
-//! majority, in a later term. That is a contradiction.
+//! Suppose that a leader of a later term had been elected by then, and consider the first such
+//! leader. Its log contained the mandate's membership, because that membership is committed. It
+//! contained no newer membership, which only the answering leader could have created. It therefore
+//! needed a vote in a later term from a member of that majority, which is a contradiction.
 //!
-//! So this leader or an earlier one had committed every entry that was committed when the read
-//! began. The leader's commit index covers those entries, and it applies them before it answers.
+//! Hence every entry that was committed when the read began was committed by the answering leader
+//! or an earlier one. The leader's commit index covers those entries, and it applies them before it
+//! answers.
 //!
-//! | what happens | why reads stay correct |
+//! | Situation | Why reads stay correct |
 //! | --- | --- |
-//! | the leader is new, or changes the membership | it refuses, and the read takes the usual way |
-//! | the load balancer's knowledge is outdated | servers compare the mandate with their own state |
-//! | a follower has served a read | it has its commit index from this leader or an earlier one |
-//! | the leader hands over | its successor needs the votes of a majority like any other |
-//! | a confirmation is late or duplicated | a question has the number of the last read before it, and counts for no later read |
-//! | a follower restarts | its term was durable before it voted |
-//! | a follower has lost its disk | it returns under another id, which is not among the voters |
-//! | a follower runs on an older copy of its directory | it follows only once the leader has accepted its link, as for a heartbeat. The mandate also covers the voters' incarnations |
-//! | a key is about to expire | the leader waits for an entry with the time, as for any read |
-//! | a read turns out to be a write, or to need another server | the leader refuses, as the reply may be dropped |
-//! | the followers do not answer | the question goes to the leader, too, which confirms its term by a round of Raft |
+//! | The leader is new, or is changing the membership | It refuses, and the read takes the normal path. |
+//! | The load balancer's state is outdated | Servers compare the mandate with their own state. |
+//! | A follower has served a read | Its commit index came from this leader or an earlier one. |
+//! | The leader transfers leadership | Its successor needs a majority's votes like any other. |
+//! | A confirmation is late or duplicated | It only counts for reads sent before its question. |
+//! | A follower restarts | Its term was durable before it voted. |
+//! | A follower has lost its disk | It rejoins under a new id, which is not among the voters. |
+//! | A follower runs on an older copy of its directory | It follows only after the leader has accepted its link, as for a heartbeat. The mandate also covers the voters' incarnations. |
+//! | A key is about to expire | The leader waits for an entry with the time, as for any read. |
+//! | A read turns out to write, or to need another server | The leader refuses, as the reply may be dropped. |
+//! | The followers do not reply | The leader is asked too, and confirms its term with a Raft round. |
 //!
-//! A read takes the usual way if it goes to a follower or is relayed by one, if the leader has
+//! A read takes the normal path if it is sent to or relayed by a follower, if the leader uses
 //! leases or is the only voter, or if the leader or too many followers run an earlier release.
 
 use ring::digest::{Context, SHA256};
@@ -48,7 +52,7 @@ use ring::digest::{Context, SHA256};
 use crate::control::MemberRecord;
 use crate::ids::ServerId;
 
-/// A term, with the voters that could end it.
+/// A leader's term, together with the voters that could elect a successor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Mandate {
     /// The leader's term.
@@ -58,7 +62,8 @@ pub struct Mandate {
 }
 
 impl Mandate {
-    /// A digest of the ids and incarnations of the voters among `members`, which are sorted by id.
+    /// Computes a digest of the ids and incarnations of the voters among `members`, which must be
+    /// sorted by id.
     pub fn digest_of(members: &[MemberRecord]) -> u64 {
         let mut digest = Context::new(&SHA256);
         for voter in members.iter().filter(|member| member.voter) {
@@ -74,7 +79,8 @@ impl Mandate {
 pub struct Confirmation {
     /// The number of the question.
     pub number: u64,
-    /// The confirming server. A follower speaks for itself, the leader for a majority.
+    /// The confirming server. A follower's confirmation counts only for itself, while the leader's
+    /// stands for a majority.
     pub by: ServerId,
 }
 

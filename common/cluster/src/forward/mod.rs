@@ -1,38 +1,39 @@
-//! Forwarding: sending requests to a server that executes them.
+//! Forwarding of requests to the server that executes them.
 //!
-//! Three kinds of processes forward requests: load balancers, servers that do not lead, and the
-//! client library. Each of them sends a write again if its answer is lost, and the write takes
-//! effect once. The rules for that are in this module. They are pure, and the same for all three. A
-//! forwarder decides only where to send.
+//! There are three kinds of *forwarders*: load balancers, servers that are not the leader, and the
+//! client library. Each resends a write whose reply was lost, in a way that makes the write take
+//! effect only once. This module implements the rules for that. They perform no I/O and are shared
+//! by all three, so a forwarder only has to decide where to send a batch.
 //!
-//! - [`Session`] gives ids to writes. [`Attempt`] holds what is known of one batch, and decides
-//!   what to do after each sending.
-//! - [`ParkingLot`] holds batches that wait for a server. [`InFlight`] holds batches that were sent
-//!   and are not answered.
-//! - A load balancer confirms the leader's [`Mandate`] for its reads itself (`mandate.rs`).
-//! - Servers and load balancers exchange frames (`frame.rs`). The client library speaks the text
-//!   protocol ([`write_token`](protocol::memcached::write_token)).
+//! - [`Session`] assigns ids to writes. [`Attempt`] tracks one batch, and decides what to do after
+//!   each attempt to send it.
+//! - [`ParkingLot`] holds batches that are waiting for a server. [`InFlight`] holds batches that
+//!   are awaiting a reply.
+//! - For reads, a load balancer confirms the leader's [`Mandate`] itself (`mandate.rs`).
+//! - Servers and load balancers exchange binary frames (`frame.rs`). The client library uses the
+//!   text protocol ([`write_token`](protocol::memcached::write_token)).
 //!
 //! # Sessions
 //!
-//! A *write* keeps its [`WriteIds`] over all its sendings:
+//! A write keeps its [`WriteIds`] across all attempts:
 //!
-//! 1. The forwarder draws a random id, which is not 0, and opens a session with it.
-//! 2. It numbers the requests that it sends in this session. The requests of a batch, reads
-//!    included, have consecutive sequences from `first_sequence` on, in their order.
-//! 3. If a write is sent again with the same ids, it takes effect once.
+//! 1. The forwarder picks a random nonzero id and opens a session with it.
+//! 2. It numbers the requests that it sends in this session. The requests of a batch, including
+//!    reads, get consecutive sequence numbers starting at `first_sequence`.
+//! 3. A write that is resent with the same ids takes effect only once.
 //!
-//! A receiver that does not know the session says so, and has executed nothing. Session 0 means no
-//! session. It is for batches that only read, and for the request that opens a session. Batches that
-//! only read have a random first sequence, by which the logs of all nodes name them
+//! A receiver that does not know the session reports this and executes nothing. Session 0 means no
+//! session, and is used for read-only batches and for the request that opens a session. A read-only
+//! batch has a random first sequence number, which identifies it in the logs of all nodes
 //! ([`TraceId`](model::request::TraceId)).
 //!
-//! If the outcome of a sending is unknown, the batch may have taken effect: it is *exposed*. From
-//! then on, it is sent as *requests again*. A receiver without room for it may then only say that
-//! this sending was not executed, not that the requests were not.
+//! If the outcome of an attempt is unknown, the batch may have taken effect, and is called
+//! *exposed*. From then on, it is sent in *requests again* frames. A receiver that has no capacity
+//! for such a batch may only report that this attempt was not executed, not that the requests never
+//! were.
 //!
-//! A forwarder never duplicates a sending, and takes only the answer to the latest one. The leader
-//! relies on both when it answers a write without effects, and keeps no record of it.
+//! A forwarder never duplicates an attempt, and only accepts the reply to the latest one. The
+//! leader relies on both when it answers a write that has no effects without recording it.
 
 mod attempt;
 mod frame;
@@ -63,10 +64,10 @@ pub use session::{Session, Unnamed};
 
 /// A batch that waits in a forwarder.
 pub trait Pending {
-    /// When the client must have its answer, by the forwarder's own clock.
+    /// Returns the time by which the client must have its reply, on the forwarder's own clock.
     fn deadline(&self) -> Duration;
 
-    /// The approximate memory that the batch holds.
+    /// Returns the approximate memory that the batch holds, in bytes.
     fn bytes(&self) -> usize;
 }
 

@@ -1,4 +1,4 @@
-//! Batches that wait for a server, within bounds.
+//! A bounded queue of batches that are waiting for a server.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -7,8 +7,8 @@ use model::limits::{MAX_PARKED_BATCHES, MAX_PARKED_BYTES};
 
 use super::Pending;
 
-/// Batches that wait for a leader, in order of arrival. There are at most [`MAX_PARKED_BATCHES`],
-/// with at most [`MAX_PARKED_BYTES`].
+/// The batches that are waiting for a leader, in order of arrival. The queue holds at most
+/// [`MAX_PARKED_BATCHES`] batches and [`MAX_PARKED_BYTES`] bytes.
 #[derive(Debug)]
 pub struct ParkingLot<J> {
     waiting: VecDeque<J>,
@@ -25,7 +25,7 @@ impl<J: Pending> ParkingLot<J> {
     /// Adds a batch.
     ///
     /// # Errors
-    /// Returns the batch if there is no room.
+    /// Returns the batch if the queue is full.
     pub fn park(&mut self, job: J) -> Result<(), J> {
         let bytes = self.bytes + job.bytes();
         if self.waiting.len() >= MAX_PARKED_BATCHES || bytes > MAX_PARKED_BYTES {
@@ -58,22 +58,22 @@ impl<J: Pending> ParkingLot<J> {
         taken
     }
 
-    /// All batches. Their sizes must not change.
+    /// Returns an iterator over all batches. The caller must not change their sizes.
     pub fn jobs_mut(&mut self) -> impl Iterator<Item = &mut J> {
         self.waiting.iter_mut()
     }
 
-    /// The size of all batches, counted one by one.
+    /// Returns the total size of all batches, computed by iterating over them.
     pub fn held_bytes(&self) -> usize {
         self.waiting.iter().map(Pending::bytes).sum()
     }
 
-    /// The number of batches.
+    /// Returns the number of batches.
     pub fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Whether there are no batches.
+    /// Returns whether there are no batches.
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
@@ -83,7 +83,7 @@ impl<J: Pending> ParkingLot<J> {
 mod tests {
     use super::*;
 
-    /// Its deadline in seconds, and its size.
+    /// A test batch with a deadline in seconds and a size in bytes.
     #[derive(Clone, PartialEq, Debug)]
     struct Job(u64, usize);
 

@@ -1,7 +1,7 @@
-//! A batch of requests in a frame between servers.
+//! The binary encoding of a forwarded batch of requests.
 //!
-//! The follower or load balancer that received the requests has parsed them. The leader gets the
-//! fields, not the text:
+//! The follower or load balancer that received the requests has already parsed them, so the leader
+//! receives their fields rather than their text:
 //!
 //! ```text
 //! batch      count:u32 request*
@@ -29,7 +29,8 @@
 //! ```
 //!
 //! Other requests have no fields. Integers are little-endian. Decoded keys and values are slices of
-//! the frame. All lengths are checked against the frame; the caller checks the limit for values.
+//! the frame. All lengths are checked against the frame, but the caller must enforce the size limit
+//! for values.
 
 use std::sync::Arc;
 
@@ -46,10 +47,10 @@ use model::version::{
 };
 use protocol::{Replies, memcached};
 
-/// `noreply` of a request, or `silent` of an answered one.
+/// The bit of the kind byte that encodes a request's `noreply`, or an answered request's `silent`.
 const QUIET: u8 = 0x80;
 
-/// In the form of a transaction.
+/// The bit of a transaction's form byte that indicates that the user's ACL rules follow.
 const HAS_RULES: u8 = 0x40;
 
 const GET: u8 = 1;
@@ -73,7 +74,7 @@ const META_DEBUG: u8 = 15;
 const LIST: u8 = 16;
 const METADUMP: u8 = 17;
 const MGDUMP: u8 = 18;
-/// An `mg` of a client that must not write.
+/// An `mg` from a client that is not allowed to write.
 const META_ONLY_GET: u8 = 19;
 /// A get with [`Form::Typed`].
 const GET_TYPED: u8 = 20;
@@ -83,11 +84,11 @@ const REPLIED: u8 = 23;
 const TRANSACTION_WITH_ORIGIN: u8 = 24;
 const POLL: u8 = 25;
 
-/// [`Transaction::peeks`], in the byte of the form.
+/// The bit of a transaction's form byte that encodes [`Transaction::peeks`].
 const PEEKS: u8 = 0x80;
 const MONITORED: u8 = 0x20;
 
-/// By their codes.
+/// The reply forms, indexed by their code in a frame.
 const REPLY_FORMS: [ReplyForm; 3] = [ReplyForm::Packed, ReplyForm::Resp2, ReplyForm::Resp3];
 
 /// The reason why a frame is not a batch of requests.
@@ -96,13 +97,13 @@ pub enum DecodeError {
     /// The frame ends within a request.
     #[error("a batch of requests ends early: request {0} is cut off")]
     Short(
-        /// The number of the request, from 0.
+        /// The zero-based position of the request in the batch.
         u32,
     ),
     /// An unknown kind of request.
     #[error("request {0} of a batch has the unknown kind {1}; is the peer a newer version?")]
     UnknownKind(
-        /// The number of the request, from 0.
+        /// The zero-based position of the request in the batch.
         u32,
         /// The kind without the quiet bit.
         u8,
@@ -110,7 +111,7 @@ pub enum DecodeError {
     /// An invalid write or key.
     #[error("request {0} of a batch: {1}")]
     Operation(
-        /// The number of the request, from 0.
+        /// The zero-based position of the request in the batch.
         u32,
         /// The error.
         OperationError,
@@ -118,7 +119,7 @@ pub enum DecodeError {
     /// An invalid transaction.
     #[error("request {0} of a batch: {1}")]
     Transaction(
-        /// The number of the request, from 0.
+        /// The zero-based position of the request in the batch.
         u32,
         /// The error.
         TransactionError,
@@ -126,7 +127,7 @@ pub enum DecodeError {
     /// An invalid poll.
     #[error("request {0} of a batch is a malformed poll")]
     Poll(
-        /// The number of the request, from 0.
+        /// The zero-based position of the request in the batch.
         u32,
     ),
     /// Bytes after the last request.
@@ -137,8 +138,8 @@ pub enum DecodeError {
     ),
 }
 
-/// Writes a batch for a receiver that speaks `version`. Values must be shorter than 4 GiB, which
-/// the parser ensures.
+/// Encodes a batch for a receiver that supports protocol `version`. Values must be shorter than 4
+/// GiB, which the parser ensures.
 pub fn encode_requests(requests: &[Request], version: u32, out: &mut impl BufMut) {
     out.put_u32_le(requests.len() as u32);
     for request in requests {
@@ -240,7 +241,8 @@ fn encode(request: &Request, version: u32, out: &mut impl BufMut) {
     }
 }
 
-/// Writes a poll: for an earlier release, as the transaction that stands for it.
+/// Encodes a poll. For releases that predate polls, this encodes the equivalent transaction
+/// instead.
 #[inline(never)]
 fn put_poll(poll: &Poll, version: u32, out: &mut impl BufMut) {
     if version < POLLS {
@@ -257,7 +259,7 @@ fn put_poll(poll: &Poll, version: u32, out: &mut impl BufMut) {
     put_value(&encoded, out);
 }
 
-/// Writes all that comes before the bytes of the body.
+/// Encodes the part of a transaction that precedes the bytes of its body.
 #[inline]
 fn put_transaction_head(transaction: &Transaction, version: u32, out: &mut impl BufMut) {
     let Transaction { form, max_value_bytes, scope, .. } = transaction;
@@ -306,10 +308,11 @@ pub fn decode_requests(frame: Bytes) -> Result<Vec<Request>, DecodeError> {
     decode_batch(frame).map(|(requests, _)| requests)
 }
 
-/// Like [`decode_requests`]. It also returns the writes as they came.
+/// Like [`decode_requests`], but also returns the writes in their encoded form.
 pub fn decode_batch(mut frame: Bytes) -> Result<(Vec<Request>, EncodedWrites), DecodeError> {
     let count = frame.try_get_u32_le().map_err(|_| DecodeError::Short(0))?;
-    // A wrong count must not reserve memory for requests that were never sent.
+    // Cap the allocation, so that a corrupt count cannot reserve memory for requests that were
+    // never sent.
     let mut requests = Vec::with_capacity((count as usize).min(MAX_BATCH_REQUESTS));
     let mut writes = EncodedWrites::default();
     for index in 0..count {
@@ -321,18 +324,19 @@ pub fn decode_batch(mut frame: Bytes) -> Result<(Vec<Request>, EncodedWrites), D
     Ok((requests, writes))
 }
 
-/// The operations of a batch in their binary form, which was found to be valid. A leader proposes
-/// these bytes.
+/// The validated binary encodings of the write operations in a batch. The leader proposes these
+/// bytes without encoding the operations again.
 #[derive(Default, Debug)]
 pub struct EncodedWrites(Vec<Bytes>);
 
 impl EncodedWrites {
-    /// The bytes of the request at `position`, if it came as a write.
+    /// Returns the encoded operation of the request at `position`, if that request arrived as a
+    /// write.
     pub fn get(&self, position: usize) -> Option<&[u8]> {
         self.0.get(position).map(|write| &write[..]).filter(|write| !write.is_empty())
     }
 
-    /// Forgets the requests from `position` on.
+    /// Drops the encodings of the requests from `position` on.
     pub fn truncate(&mut self, position: usize) {
         self.0.truncate(position);
     }
@@ -403,7 +407,8 @@ impl Decoder<'_> {
             (if head[1] >> 7 == 0 { TRANSACTIONS } else { COLLECTIONS }, head)
         } else {
             let [origin, head @ ..] = self.array::<7>()?;
-            // This node may relay it, and cannot vouch for commands that it does not know.
+            // Cap the origin at this node's version. This node may relay the transaction, and
+            // cannot vouch for commands that it does not know.
             (NEWEST.min(origin.into()), head)
         };
         let max_value_bytes = u32::from_le_bytes(limit) as usize;
@@ -639,7 +644,8 @@ mod tests {
         }
     }
 
-    /// A batch with one transaction of so many `GET`s, for a receiver of this version.
+    /// Encodes a batch that holds one transaction of `commands` `GET`s, for a receiver of
+    /// `version`.
     fn forwarded(commands: usize, origin: u32, version: u32) -> Bytes {
         let mut builder = Builder::default();
         (0..commands).for_each(|_| builder.then(&["get", "k"]));

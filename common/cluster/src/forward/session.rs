@@ -1,4 +1,4 @@
-//! The session in which a forwarder sends writes; pure.
+//! The session in which a forwarder numbers its writes. This module performs no I/O.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,38 +8,39 @@ use model::limits::{MAX_UNANSWERED_WRITES, SESSION_RENEWED_AFTER};
 
 use super::{Attempt, Ended, Next, WriteIds};
 
-/// If an open shows no effect in this time, another one follows.
+/// The initial time after which an unanswered request to open a session is repeated.
 const REPEAT_AFTER: Duration = Duration::from_millis(500);
 
-/// That time doubles with each unanswered open, up to this. Only the answer to the last open counts,
-/// so with a fixed time, a cluster that commits more slowly would never get a write.
+/// The limit up to which the retry delay doubles with each unanswered request to open a session.
+/// Only the reply to the latest request counts, so with a fixed delay, a cluster that takes longer
+/// to commit would never receive a write.
 const MAX_REPEAT_AFTER: Duration = Duration::from_secs(4);
 
-/// A forwarder's session, and the sequences that it has assigned. `L` is the link or the server
-/// that is asked to open one.
+/// A forwarder's session and the sequence numbers that it has assigned. `L` identifies the link or
+/// server that is asked to open the session.
 ///
-/// Each attempt to open a session uses a new id. Otherwise a late open could reopen a session that
-/// has ended. The cluster would have forgotten the session's writes, and might apply them again.
+/// Each attempt to open a session uses a new id. Otherwise, a delayed request could reopen a
+/// session that has ended. The cluster would have forgotten that session's writes, and might apply
+/// them again.
 #[derive(Debug)]
 pub struct Session<L> {
     state: SessionPhase<L>,
-    /// The id of the session that is open, or was asked for last.
+    /// The id of the open session, or of the one most recently requested.
     id: u64,
     /// The state of the generator for ids.
     random: u64,
     next_sequence: u64,
-    /// The first sequences of the unanswered batches.
+    /// The first sequence number of each unanswered batch.
     unanswered: BTreeSet<u64>,
-    /// The batches that were answered since the last look.
+    /// The batches that have completed since the last call to `note_answered`.
     answered: Answered,
     used: Duration,
 }
 
-/// The sessions and first sequences of answered batches.
+/// The session id and first sequence number of each completed batch.
 type Answered = Arc<Mutex<Vec<(u64, u64)>>>;
 
-/// Reports that a batch is answered. It does so when it is dropped with the batch, in whatever way
-/// the batch ends.
+/// A guard that marks its batch as answered when dropped, however the batch ends.
 #[derive(Debug)]
 pub(super) struct Reservation {
     batch: (u64, u64),
@@ -52,7 +53,7 @@ impl Drop for Reservation {
     }
 }
 
-/// The reason why a batch has no ids yet.
+/// The reason why ids cannot be assigned to a batch yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Unnamed {
     /// No session is open. One must be opened first.
@@ -64,7 +65,7 @@ pub enum Unnamed {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum SessionPhase<L> {
     Closed,
-    /// `over` was asked to open it at `at`, with `number`.
+    /// A request to open the session was sent to `over` at time `at`, as attempt `number`.
     Opening {
         over: L,
         number: u64,
@@ -75,8 +76,8 @@ enum SessionPhase<L> {
 }
 
 impl<L: Copy + PartialEq> Session<L> {
-    /// Creates a closed session. All ids are derived from `seed`, which must be random: neither two
-    /// forwarders nor two lives of one may use the same ids.
+    /// Creates a closed session. All ids are derived from `seed`, which must be random, because ids
+    /// must not repeat between forwarders or across restarts.
     pub fn new(seed: u64) -> Self {
         Session {
             state: SessionPhase::Closed,
@@ -89,8 +90,8 @@ impl<L: Copy + PartialEq> Session<L> {
         }
     }
 
-    /// Whether the session can assign ids. A session that was not used for a long time counts as
-    /// closed, because it might end while a write waits for an answer.
+    /// Returns whether the session can assign ids. A session that has been idle for a long time is
+    /// closed, because it might expire while a write is awaiting its reply.
     pub fn is_open(&mut self, now: Duration) -> bool {
         if self.state == SessionPhase::Open && now >= self.used + SESSION_RENEWED_AFTER {
             self.state = SessionPhase::Closed;
@@ -98,8 +99,8 @@ impl<L: Copy + PartialEq> Session<L> {
         self.state == SessionPhase::Open
     }
 
-    /// Returns the id of a new session to open now, if one is needed. The caller asks `over` for
-    /// it, with `number`.
+    /// Returns the id of a new session, if one should be opened now. The caller must then send the
+    /// request to `over` as attempt `number`.
     pub fn open(&mut self, now: Duration, over: L, number: u64) -> Option<u64> {
         let repeat_after = match self.state {
             SessionPhase::Closed => REPEAT_AFTER,
@@ -115,8 +116,8 @@ impl<L: Copy + PartialEq> Session<L> {
         Some(self.id)
     }
 
-    /// Notes that `link` is busy with long work. An open that waits there is not repeated, because
-    /// each new one would go to the end of the queue.
+    /// Records that `link` is busy with long-running work. This postpones repeating an open request
+    /// that is queued there, because each new request would go to the back of the queue.
     pub fn progressed(&mut self, now: Duration, link: L) {
         if let SessionPhase::Opening { over, at, .. } = &mut self.state
             && *over == link
@@ -125,43 +126,43 @@ impl<L: Copy + PartialEq> Session<L> {
         }
     }
 
-    /// Whether this is the answer to the last open.
+    /// Returns whether a reply from `by` to attempt `answer` belongs to the latest open request.
     pub fn is_opening(&self, by: L, answer: u64) -> bool {
         matches!(self.state, SessionPhase::Opening { over, number, .. } if (over, number) == (by, answer))
     }
 
-    /// Whether `by` was asked to open this session, and has not answered yet.
+    /// Returns whether `by` was asked to open `session` and has not replied yet.
     pub fn has_asked_for(&self, by: L, session: u64) -> bool {
         self.id == session && matches!(self.state, SessionPhase::Opening { over, .. } if over == by)
     }
 
-    /// Handles the answer to the open: `is_open` says whether the session is open now.
+    /// Handles the reply to the open request. `is_open` is whether the request succeeded.
     pub fn opened(&mut self, now: Duration, is_open: bool) {
         self.state = if is_open { SessionPhase::Open } else { SessionPhase::Closed };
         self.used = now;
     }
 
-    /// Handles the loss of `link`, which will bring no more answers.
+    /// Handles the loss of `link`, by abandoning any open request that was sent over it.
     pub fn link_lost(&mut self, link: L) {
         if matches!(self.state, SessionPhase::Opening { over, .. } if over == link) {
             self.state = SessionPhase::Closed;
         }
     }
 
-    /// Forgets an open that was sent to another than `over`.
+    /// Abandons a pending open request unless it was sent to `over`.
     pub fn ask_only(&mut self, over: L) {
         if matches!(self.state, SessionPhase::Opening { over: other, .. } if other != over) {
             self.state = SessionPhase::Closed;
         }
     }
 
-    /// Returns the ids for a batch of `requests` requests that is sent now.
+    /// Returns the ids for a batch of `requests` requests that is about to be sent.
     ///
-    /// Assigns new ids, unless the batch has ids that must stay: those from the client, or those of
-    /// a sending that may have taken effect.
+    /// New ids are assigned unless the batch must keep its current ones, which is the case if the
+    /// client supplied them or an earlier attempt may have taken effect.
     ///
     /// # Errors
-    /// The reason why no ids can be assigned now.
+    /// Fails if no session is open, or too many writes are unanswered.
     pub fn name(
         &mut self,
         now: Duration,
@@ -183,10 +184,11 @@ impl<L: Copy + PartialEq> Session<L> {
         Ok(WriteIds { done_below, ..attempt.ids })
     }
 
-    /// Like [`Session::name`], for one write that is not sent: the attempt itself gets all of its ids.
+    /// Like [`Session::name`], but for a single write that is logged locally instead of being sent.
+    /// The complete ids are stored in `attempt`.
     ///
     /// # Errors
-    /// The reason why no ids can be assigned now.
+    /// Fails if no session is open, or too many writes are unanswered.
     pub fn name_for_own_log(
         &mut self,
         now: Duration,
@@ -196,12 +198,13 @@ impl<L: Copy + PartialEq> Session<L> {
         Ok(())
     }
 
-    /// Returns ids for a batch that only reads. It is in no session.
+    /// Returns ids for a read-only batch, which belongs to no session.
     pub fn name_reads(&mut self) -> WriteIds {
         WriteIds { first_sequence: draw(&mut self.random), ..WriteIds::default() }
     }
 
-    /// Decides what to do with a batch after a sending: see [`Attempt::on`].
+    /// Decides what to do with a batch after a failed attempt (see [`Attempt::on`]), and closes the
+    /// session if the receiver no longer knows it.
     pub fn ended(&mut self, attempt: &mut Attempt, ended: Ended, has_writes: bool) -> Next {
         let is_over = matches!(ended, Ended::SessionUnknown | Ended::SessionOver);
         if is_over && self.gave(&attempt.ids) {
@@ -210,7 +213,7 @@ impl<L: Copy + PartialEq> Session<L> {
         attempt.on(ended, has_writes)
     }
 
-    /// Whether `ids` belong to the open session.
+    /// Returns whether `ids` belong to the open session.
     fn gave(&self, ids: &WriteIds) -> bool {
         self.state == SessionPhase::Open && ids.session == self.id
     }
@@ -244,7 +247,7 @@ impl<L: Copy + PartialEq> Session<L> {
     }
 }
 
-/// Draws the next id, never 0 (SplitMix64).
+/// Generates the next nonzero id with SplitMix64.
 fn draw(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut id = *state;
@@ -259,7 +262,7 @@ mod tests {
 
     const SOON: Duration = Duration::from_secs(1);
 
-    /// One that server 7 has opened, and its id.
+    /// Returns a session that server 7 has opened, and its id.
     fn open() -> (Session<u64>, u64) {
         let mut session = Session::new(5);
         let id = session.open(SOON, 7, 1).unwrap();
@@ -268,7 +271,7 @@ mod tests {
         (session, id)
     }
 
-    /// A batch that is named now, and its ids.
+    /// Assigns ids to a new batch of `requests` requests.
     fn send(session: &mut Session<u64>, requests: usize) -> Result<(Attempt, WriteIds), Unnamed> {
         let mut attempt = Attempt::default();
         let ids = session.name(SOON, &mut attempt, requests)?;
@@ -336,7 +339,7 @@ mod tests {
         assert_eq!(session.ended(&mut twice, Ended::Lost, true), Next::Park);
         assert_eq!(session.name(SOON, &mut of_sender, 1), Ok(ids));
 
-        // The session is over.
+        // The receiver reports that a session has ended.
         assert_eq!(session.ended(&mut of_sender, Ended::SessionUnknown, false), Next::Park);
         assert!(session.is_open(SOON), "another one was");
         let (mut unlucky, _) = send(&mut session, 1).unwrap();
@@ -349,7 +352,7 @@ mod tests {
         let next = session.open(SOON, 7, 2).unwrap();
         session.opened(SOON, true);
         assert_eq!(session.name(SOON, &mut once, 1).unwrap().session, next);
-        // What is told late of the old one changes nothing.
+        // A late report about the old session does not affect the new one.
         assert_ne!(session.ended(&mut twice, Ended::SessionUnknown, true), Next::Retry);
         drop(twice);
         assert!(session.is_open(SOON));

@@ -1,16 +1,17 @@
-//! Limits that are reached, or soon will be: of the items, of memory, disks and connections.
+//! Checks for limits that have been or will soon be reached: item memory, process memory, disk
+//! space and connections.
 
 use super::finding::{Finding, Kind};
 use crate::status::{Said, Status};
 
-/// A limit is near from this percentage on.
+/// The percentage of a limit at which usage counts as near the limit.
 const NEAR_PERCENT: u64 = 90;
 
-/// A store with less room than this takes hardly any item.
+/// The free memory below which the store counts as full, because hardly any item would fit.
 const NO_ROOM_BYTES: u64 = 1024;
 
-/// A store that has refused a write for want of memory counts as full for this time, unless room is
-/// made. It may have room for smaller items.
+/// How long the store counts as full after refusing a write for lack of memory, unless memory is
+/// freed. Smaller items may still fit during that time.
 const REFUSED_WITHIN_SECS: u64 = 5 * 60;
 
 pub(super) fn check(status: &Status) -> Vec<Finding> {
@@ -36,7 +37,7 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
             found.push(Finding::new(Kind::ConnectionsNearLimit, cause, advice).at(name));
         }
     }
-    // Once a write has failed, the server's trouble says so.
+    // Skip servers that report a problem. Once a write has failed, that report covers the disk.
     for (name, _, said) in status.live().filter(|(.., said)| said.trouble.is_none()) {
         if let Some(limit) =
             said.condition.disk_limit_bytes.filter(|limit| is_near(said.memory_bytes, *limit))
@@ -58,9 +59,9 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
     found
 }
 
-/// The memory limit of a store that evicts nothing. For a cache, it is normal to be full.
+/// Checks the memory limit of a store that does not evict. A cache is expected to be full.
 fn items(status: &Status) -> Option<Finding> {
-    // Only the leader's limit counts, and its items are the newest.
+    // Prefer the leader's report, because only its limit is enforced and its data is the newest.
     let said = status.leader().and_then(|leader| leader.said.as_ref());
     let said = said.or_else(|| status.live().map(|it| it.2).max_by_key(|it| it.applied_index))?;
     let (used, limit) = (said.memory_bytes, said.condition.limit_bytes);
@@ -68,9 +69,10 @@ fn items(status: &Status) -> Option<Finding> {
         return None;
     }
     let is_lately = |ago_secs| ago_secs < REFUSED_WITHIN_SECS;
-    // It may have been an earlier leader.
+    // Check all servers, because an earlier leader may have refused the write.
     let has_refused = |said: &Said| said.condition.refused_ago_secs.is_some_and(is_lately);
-    // A store that is half empty is not full because of one huge item.
+    // A store that is more than half empty does not count as full just because one huge item was
+    // refused.
     let refuses = used >= limit / 2 && status.live().any(|(.., said)| has_refused(said));
     let taken = format!("its data take {} of {}", size(used), size(limit));
     let (kind, cause) = if refuses || used.saturating_add(NO_ROOM_BYTES) > limit {
@@ -88,7 +90,7 @@ fn items(status: &Status) -> Option<Finding> {
     Some(Finding::new(kind, cause, advice))
 }
 
-/// A `limit` of 0 is none.
+/// Returns whether `used` has reached `NEAR_PERCENT` of `limit`. A `limit` of 0 means unlimited.
 fn is_near(used: u64, limit: u64) -> bool {
     limit > 0 && u128::from(used) * 100 >= u128::from(limit) * u128::from(NEAR_PERCENT)
 }

@@ -1,4 +1,5 @@
-//! Data that may be missing: backups, moves from a Redis, and jobs in doubt.
+//! Checks for data that is at risk or missing: backups, migrations from Redis, and blocking pops
+//! whose delivery is in doubt.
 
 use base::os::time::in_words;
 
@@ -8,17 +9,17 @@ use crate::status::Status;
 
 // Scheduled backups.
 
-/// The log beside the backups is late if it lacks everything since this time.
+/// The lag above which the log stored with the backups is reported as outdated.
 const LOG_LATE_AFTER_SECS: u64 = 5 * 60;
 
-/// A new schedule has at least this time for its first backup.
+/// The minimum time that a new schedule is given to produce its first backup.
 const FIRST_WITHIN_SECS: u64 = 60;
 
 const ADVICE: &str = "make room at the place of the backups, or let the servers write there; see \
                       `scheduled backup` in their server.log. They try again by themselves";
 
 pub(super) fn check_backups(status: &Status) -> Vec<Finding> {
-    // A server knows only of the backups that it has written itself.
+    // A server only knows about the backups that it wrote itself, so all reports are needed.
     if !status.has_all_reports() {
         return Vec::new();
     }
@@ -29,7 +30,7 @@ pub(super) fn check_backups(status: &Status) -> Vec<Finding> {
     found.into_iter().flatten().collect()
 }
 
-/// An empty store has nothing to lose, and a cache may lose everything.
+/// Reports that no backups are scheduled, unless the store is empty or is a cache.
 fn unscheduled(status: &Status) -> Option<Finding> {
     let said = status.leader()?.said.as_ref()?;
     (said.keys > 0 && !said.condition.evicts).then(|| {
@@ -55,7 +56,7 @@ fn newest(status: &Status, backups: &Backups) -> Option<Finding> {
             (is_late, "there is no backup yet".to_owned())
         }
     };
-    // The leader prefers servers that have not failed, so one server's failure may be long past.
+    // The leader prefers servers that have not failed, so a single server's failure may be old.
     let all_fail = scheduled().all(|(_, own)| own.failed.is_some());
     let cause = format!("{state}, and one is due every {every}");
     match &backups.failed {
@@ -69,7 +70,7 @@ fn newest(status: &Status, backups: &Backups) -> Option<Finding> {
 }
 
 fn log(now_ms: u64, backups: &Backups) -> Option<Finding> {
-    // A log that has not begun lacks everything since the backup.
+    // If no log has been stored yet, measure the lag from the last backup.
     let ends_ms = Some(backups.log_ms?).filter(|ms| *ms > 0).or(backups.last_ms)?;
     let age_secs = now_ms.saturating_sub(ends_ms) / 1000;
     (age_secs > LOG_LATE_AFTER_SECS).then(|| {
@@ -82,7 +83,7 @@ fn log(now_ms: u64, backups: &Backups) -> Option<Finding> {
     })
 }
 
-// Data of a Redis that have not arrived: files that were not loaded, and a move that was killed.
+// Redis data that was not imported: files that were not loaded, and interrupted migrations.
 
 pub(super) fn check_moves(status: &Status) -> Vec<Finding> {
     let beside_files = status.live().filter(|(.., said)| said.condition.foreign_redis_files);

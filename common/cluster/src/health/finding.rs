@@ -1,8 +1,8 @@
-//! What a finding is, and which ones there are.
+//! The `Finding` type, and the list of all kinds of findings.
 
 use serde::{Serialize, Serializer};
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
@@ -10,12 +10,12 @@ pub enum Severity {
     Hint,
     /// Something needs an operator, or clients may soon get errors.
     Warning,
-    /// Clients get errors, or data are in danger.
+    /// Clients are getting errors, or data is at risk.
     Critical,
 }
 
 impl Severity {
-    /// The severity as one word.
+    /// Returns the lowercase name of the severity.
     pub fn name(self) -> &'static str {
         match self {
             Severity::Hint => "hint",
@@ -24,16 +24,16 @@ impl Severity {
         }
     }
 
-    /// Whether a cluster with such a finding is not well.
+    /// Returns whether a finding of this severity makes the cluster unhealthy.
     pub fn is_problem(self) -> bool {
         self > Severity::Hint
     }
 }
 
-/// Defines the kinds, each with its id, its severity and its subject.
+/// Defines `Kind` from a table of variant, id, severity and subject.
 macro_rules! kinds {
     ($($kind:ident $id:literal $severity:ident $subject:expr;)*) => {
-        /// A kind of finding. Alerts and scripts rely on its id, so that never changes.
+        /// A kind of finding. Alerts and scripts depend on the ids, so they never change.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         #[non_exhaustive]
         pub enum Kind {
@@ -44,17 +44,18 @@ macro_rules! kinds {
             /// All kinds.
             pub const ALL: &[Kind] = &[$(Kind::$kind),*];
 
-            /// The id, as in JSON and in metrics.
+            /// Returns the id used in JSON and in metrics.
             pub fn name(self) -> &'static str {
                 match self { $(Kind::$kind => $id,)* }
             }
 
-            /// The severity of all findings of this kind.
+            /// Returns the severity of all findings of this kind.
             pub fn severity(self) -> Severity {
                 match self { $(Kind::$kind => Severity::$severity,)* }
             }
 
-            /// The subject under which it is listed. `None`: under the name of its node.
+            /// Returns the subject under which the finding is listed, or `None` to list it under
+            /// its node.
             fn subject(self) -> Option<&'static str> {
                 match self { $(Kind::$kind => $subject,)* }
             }
@@ -121,25 +122,26 @@ impl Serialize for Kind {
     }
 }
 
-/// Something that is wrong with a cluster, or could be better.
+/// A problem with a cluster, or a suggested improvement.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Finding {
-    /// Its kind.
+    /// The kind of finding.
     pub id: Kind,
-    /// The severity of its kind.
+    /// The severity, which is determined by the kind.
     pub severity: Severity,
-    /// The node that has it. `None`: the cluster as a whole.
+    /// The affected node, or `None` if the finding concerns the whole cluster.
     pub node: Option<String>,
-    /// What is wrong: a sentence that names the node, without a capital and a full stop.
+    /// A description of the problem that names the node, with no initial capital or final period.
     pub cause: String,
-    /// What to do, in the same form. Commands are in backquotes.
+    /// The recommended action, in the same form as `cause`. Commands are enclosed in backticks.
     pub advice: String,
 }
 
 impl Finding {
     pub(super) fn new(id: Kind, cause: impl AsRef<str>, advice: impl AsRef<str>) -> Finding {
-        // They quote nodes, whose texts may quote a file or a remote service.
+        // Strip control characters, because the texts include messages from nodes, which may in
+        // turn quote a file or a remote service.
         let one_line = |text: &str| text.replace(char::is_control, " ");
         let (cause, advice) = (one_line(cause.as_ref()), one_line(advice.as_ref()));
         Finding { id, severity: id.severity(), node: None, cause, advice }
@@ -149,7 +151,8 @@ impl Finding {
         Finding { node: Some(node.to_owned()), ..self }
     }
 
-    /// One word for what it is about: a subject such as `backups`, a node's name, or `cluster`.
+    /// Returns a one-word label for the finding: a subject such as `backups`, a node's name, or
+    /// `cluster`.
     pub fn about(&self) -> &str {
         self.id.subject().or(self.node.as_deref()).unwrap_or("cluster")
     }

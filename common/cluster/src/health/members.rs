@@ -1,4 +1,4 @@
-//! The leader, the voters, each server's part in replication, and the load balancers.
+//! Checks of the leader, the voters, each server's replication state, and the load balancers.
 
 use model::limits::UNSEEN_AFTER;
 
@@ -6,11 +6,12 @@ use super::finding::{Finding, Kind};
 use crate::control::{LbState, ListedLb, Trouble};
 use crate::status::{Said, Server, State, Status, Vote};
 
-/// A leader of an earlier release does not say what it had committed some seconds ago. Then a server
-/// is behind with this lag, which is more than is written between two reports.
+/// The lag at which a server counts as behind if the leader runs an earlier release that does not
+/// report its earlier commit index. This is more than is written between two reports.
 const FAR_BEHIND_ENTRIES: u64 = 100_000;
 
-/// After so long without a commit, writes have missed their default deadline.
+/// The time without a commit after which writes count as stalled. By then, they have missed their
+/// default deadline.
 const STALLED_AFTER_SECS: u64 = 5;
 
 pub(super) fn check(status: &Status) -> Vec<Finding> {
@@ -18,7 +19,8 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
         return vec![no_cluster(status)];
     }
     let unseen = unseen_leader(status);
-    // To start it again would be the wrong advice.
+    // Do not also report an unreachable leader as down, because restarting it would be the wrong
+    // advice.
     let is_explained = |name: &String| unseen.is_some() && status.leader.as_ref() == Some(name);
     let members = status.servers.iter();
     let members =
@@ -33,7 +35,8 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
     found
 }
 
-/// The one that tells this status runs, although the leader may not have heard that yet.
+/// Reports a silent load balancer. The one that produced this status is exempt: it is evidently
+/// running, even if the leader does not know that yet.
 fn lb_away(status: &Status, lb: &ListedLb) -> Option<Finding> {
     let ListedLb { name, client, state, .. } = lb;
     let answers = status.lb.as_ref().is_some_and(|own| (&own.name, &own.client) == (name, client));
@@ -62,8 +65,9 @@ fn no_cluster(status: &Status) -> Finding {
     Finding::new(Kind::NoCluster, cause, advice)
 }
 
-/// A leader that others follow, although the load balancer has not heard it for a while. During a
-/// failover, the followers' reports name the old or the new leader for a moment only.
+/// Reports a leader that other servers follow, but that the load balancer has not heard from for a
+/// while. The delay avoids false alarms during a failover, when the followers briefly name a leader
+/// that the load balancer cannot see.
 fn unseen_leader(status: &Status) -> Option<Finding> {
     let (lb, name, leader) = (status.lb.as_ref()?, status.leader.as_ref()?, status.leader()?);
     let silent_ms = leader.said.as_ref().map_or(lb.uptime_secs * 1000, |said| said.heard_ms);
@@ -81,8 +85,8 @@ fn unseen_leader(status: &Status) -> Option<Finding> {
     Some(Finding::new(kind, cause, advice).at(&lb.name))
 }
 
-/// Two live voters that both miss their link. One report is not enough: the other voter may have just
-/// started.
+/// Reports two live voters that both have no link to each other. One side's report is not enough,
+/// because the other voter may have just started.
 fn unlinked(status: &Status) -> Option<Finding> {
     let voters = || status.live().filter(|(_, it, _)| it.vote == Some(Vote::Voter));
     let misses = |said: &Said, peer: &Server| peer.id.is_some_and(|id| said.unlinked.contains(&id));
@@ -99,7 +103,7 @@ fn unlinked(status: &Status) -> Option<Finding> {
     })
 }
 
-/// The most important finding about one server.
+/// Returns the most important finding about one server.
 fn server(status: &Status, name: &str, server: &Server) -> Option<Finding> {
     match server.state {
         State::Silent => return Some(away(status, name, "it is silent")),
@@ -133,7 +137,8 @@ fn server(status: &Status, name: &str, server: &Server) -> Option<Finding> {
 fn away(status: &Status, name: &str, how: &str) -> Finding {
     let place = status.host_of(name).map(|ip| format!("on its host, {ip}: ")).unwrap_or_default();
     let cause = format!("{name} is down: {how}");
-    // `removesrv` would take the name for that of the successor. The leader removes the other one.
+    // If another server has taken over the name, `removesrv` would remove that successor, so do not
+    // suggest it. The leader removes the old server by itself.
     let shares_name = name.contains('#');
     let name = name.split('#').next().unwrap_or_default();
     let mut advice =
@@ -144,8 +149,9 @@ fn away(status: &Status, name: &str, how: &str) -> Finding {
     Finding::new(Kind::ServerAway, cause, advice)
 }
 
-/// By how many entries a server is behind, if it has not applied what was committed seconds ago. The
-/// lag alone says little: two reports are not of the same moment.
+/// Returns how many entries a server is behind, if it has not applied what was committed several
+/// seconds ago. The current lag alone would be misleading, because the two reports were made at
+/// different times.
 fn behind(said: &Said, leader: &Said) -> Option<u64> {
     let entries = leader.commit_index.saturating_sub(said.applied_index);
     let is_behind = match leader.condition.earlier_commit_index {
@@ -176,7 +182,8 @@ fn remedy(trouble: Trouble) -> &'static str {
     }
 }
 
-/// On several hosts, no command is right wherever it is typed: a second voter fails with its host.
+/// Returns advice for adding a server. In a multi-host cluster, no single command is right on every
+/// host, because a second voter on the same host would fail together with the first.
 fn add_a_server(status: &Status) -> String {
     if !status.is_on_several_hosts() {
         return "add a server with `store addsrv`".to_owned();
@@ -209,7 +216,8 @@ fn fewer_voters(status: &Status) -> Option<Finding> {
     ))
 }
 
-/// Whether a majority can commit writes, and still can if one more server fails.
+/// Checks whether a majority can commit writes, and whether it still could if one more server
+/// failed.
 fn majority(status: &Status) -> Option<Finding> {
     let (live, all, needed) = status.voters();
     let Some(leader) = &status.leader else { return Some(no_leader(status)) };
@@ -250,7 +258,7 @@ fn majority(status: &Status) -> Option<Finding> {
     })
 }
 
-/// A leader that commits nothing, although no server reports a reason.
+/// Reports a leader that commits nothing even though no server reports a cause.
 fn stalled(status: &Status, leader: &str) -> Option<Finding> {
     let (.., said) = status.live().find(|(name, ..)| *name == leader)?;
     let secs = said.condition.commit_stalled_secs;
@@ -263,7 +271,8 @@ fn stalled(status: &Status, leader: &str) -> Option<Finding> {
     })
 }
 
-/// A server that repairs its data may not lead, but writes its log.
+/// Returns whether `trouble` keeps a server from writing its log. A server that is repairing its
+/// data cannot lead, but can still write.
 fn prevents_writing(trouble: Trouble) -> bool {
     trouble.prevents_leading() && trouble != Trouble::Repairing
 }

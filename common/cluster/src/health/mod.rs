@@ -1,25 +1,22 @@
-//! The health of a cluster: one pure function from its [`Status`] to [`Finding`]s.
+//! Cluster health checks, implemented as a pure function from a [`Status`] to [`Finding`]s.
 //!
 //! ```text
 //! warning  fewer-voters  the cluster has 2 voters, but 3 are wanted
 //!                        -> replace what was lost with `store addsrv`, or accept it with ...
 //! ```
 //!
-//! `store status`, `store doctor`, the dashboard, the metrics and `/health/cluster` show these
-//! findings, and judge nothing about the cluster themselves. Nothing here reads a clock or remembers
-//! anything: a check that needs history gets it as a fact in the servers' reports.
+//! `store status`, `store doctor`, the dashboard, the metrics and `/health/cluster` all display
+//! these findings, and have no cluster checks of their own. The checks read no clock and keep no
+//! state. Any history that a check needs is included in the servers' reports.
 //!
-//! | file | judges |
+//! | File | Checks |
 //! | --- | --- |
-//! | `members.rs` | the leader, the voters, and each server's part in replication, load balancers |
-//! | `standbys.rs` | the lag of standbys, and the option that makes them |
-//! | `rivals.rs` | writes that were left in a cluster that has given way to this one |
-//! | `capacity.rs` | the memory limit, the memory of processes, connections |
-//! | `nodes.rs` | certificates, settings, open ports, versions |
-//! | `nodes.rs` | the cluster's time, and the nodes' clocks |
-//! | `data.rs` | scheduled backups |
-//! | `data.rs` | pops in doubt |
-//! | `data.rs` | unfinished moves from a Redis |
+//! | `members.rs` | the leader, the voters, each server's replication state, load balancers |
+//! | `standbys.rs` | the lag of standbys, and the `--standby` option |
+//! | `rivals.rs` | writes left behind in a rival cluster that has yielded to this one |
+//! | `capacity.rs` | the memory limit, process memory, disk space, connections |
+//! | `nodes.rs` | certificates, settings, open ports, versions, the cluster's time, clocks |
+//! | `data.rs` | scheduled backups, pops in doubt, unfinished migrations from Redis |
 //!
 //! A new check needs a [`Kind`], a test, and a row in `docs/reference/health.md`.
 
@@ -40,7 +37,7 @@ use super::status::{State, Status};
 
 pub use finding::{Finding, Kind, Severity};
 
-/// Everything that is wrong with the cluster or could be better, the worst first.
+/// Runs all checks and returns their findings, most severe first.
 pub fn findings(status: &Status) -> Vec<Finding> {
     let checks = [
         members::check,
@@ -59,7 +56,8 @@ pub fn findings(status: &Status) -> Vec<Finding> {
     found
 }
 
-/// Advice about a node is read on any host, but must be followed on the node's own.
+/// Appends the node's host to the advice, because the advice can be read on any host but must be
+/// carried out on the node's own.
 fn name_host(status: &Status, finding: &mut Finding) {
     if let Some(node) = &finding.node
         && let Some(host) = status.host_of(node)
@@ -69,8 +67,8 @@ fn name_host(status: &Status, finding: &mut Finding) {
     }
 }
 
-/// The status as one server knows it. It has no reports of the others, so they count as live, and
-/// [`findings`] says nothing that would need their reports.
+/// Builds a status from the report of a single server. The other servers have no reports and are
+/// assumed to be live, so [`findings`] skips the checks that would need their reports.
 pub fn status_of_server(report: &Report) -> Status {
     let mut status = Status::of_servers(std::slice::from_ref(report));
     for server in status.servers.values_mut().filter(|server| server.said.is_none()) {
@@ -79,7 +77,7 @@ pub fn status_of_server(report: &Report) -> Status {
     status
 }
 
-/// The finding in place of all others, if a node gives no status.
+/// Returns the only finding to show when a node does not provide a status.
 pub fn no_answer() -> Finding {
     Finding::new(
         Kind::NoAnswer,
@@ -88,7 +86,7 @@ pub fn no_answer() -> Finding {
     )
 }
 
-/// Whether there is nothing but hints.
+/// Returns whether the cluster is healthy, meaning that all findings are hints.
 pub fn is_well(findings: &[Finding]) -> bool {
     !findings.iter().any(|finding| finding.severity.is_problem())
 }

@@ -1,4 +1,4 @@
-//! How the nodes are set up: certificates, settings, open ports, versions.
+//! Checks of the nodes' configuration: certificates, settings, open ports, versions and clocks.
 
 use std::collections::BTreeMap;
 
@@ -54,8 +54,9 @@ fn certificates(node: &Node<'_>, now_ms: u64) -> impl Iterator<Item = Finding> {
     })
 }
 
-/// Sentinels and `CLUSTER SLOTS` send clients to the master's IP address. Without this finding, a
-/// certificate that lacks it would show only in a failover.
+/// Reports a certificate that lacks its load balancer's IP address. Sentinels and `CLUSTER SLOTS`
+/// direct clients to the master's IP address, so the problem would otherwise only surface in a
+/// failover.
 fn certificate_gap(lb: &ListedLb) -> Option<Finding> {
     let gap = lb.certificate_gap.filter(|_| lb.state != LbState::Silent)?;
     let (kind, alternative) = match (gap, lb.may_be_master) {
@@ -75,7 +76,8 @@ fn certificate_gap(lb: &ListedLb) -> Option<Finding> {
     Some(Finding::new(kind, cause, advice).at(&lb.name))
 }
 
-/// Only a hint, as anybody can show an expired certificate.
+/// Reports a client certificate that has expired or will soon. This is only a hint, because anyone
+/// can present an expired certificate.
 fn client_certificate(node: &Node<'_>, now_ms: u64) -> Option<Finding> {
     let ClientCertificate { from, expires_ms } = node.vitals.expiring_client_cert?;
     let time = in_words(expires_ms.abs_diff(now_ms) / 1000);
@@ -90,8 +92,9 @@ fn client_certificate(node: &Node<'_>, now_ms: u64) -> Option<Finding> {
     ))
 }
 
-/// A node's options that are not the cluster's. That is as intended where an operator has changed
-/// the setting since, unless the node's own files still decide who gets in.
+/// Reports a node's options that differ from the cluster's settings. A difference is expected, and
+/// only a hint, if an operator has since changed the setting. Access control settings are the
+/// exception, because the node's own files still decide who can connect.
 fn conflicts(status: &Status, node: &Node<'_>) -> impl Iterator<Item = Finding> {
     let is_overridden = |conflict: &&Conflict| {
         let is_set = |it: &Shown| it.name == conflict.setting && it.source.starts_with("set by ");
@@ -138,7 +141,8 @@ fn closed(node: &Node<'_>) -> Option<Finding> {
     Some(Finding::new(Kind::NodeClosed, cause, advice))
 }
 
-/// Until a cluster has settings of its own, each server has its own memory limit.
+/// Reports differing memory limits. Until a cluster has its own settings, each server uses its own
+/// limit.
 fn limits(status: &Status) -> Option<Finding> {
     if status.wanted_voters.is_some() {
         return None;
@@ -175,7 +179,8 @@ fn versions(status: &Status) -> Option<Finding> {
     ))
 }
 
-/// Lists each value with the nodes that have it. `None` if all have the same.
+/// Formats each distinct value with the nodes that have it. Returns `None` if all nodes have the
+/// same value.
 fn groups<'a>(values: impl Iterator<Item = (String, &'a str)>) -> Option<String> {
     let mut names = BTreeMap::<_, Vec<_>>::new();
     for (value, name) in values {
@@ -185,12 +190,13 @@ fn groups<'a>(values: impl Iterator<Item = (String, &'a str)>) -> Option<String>
     (names.len() > 1).then(|| each.collect::<Vec<_>>().join(", "))
 }
 
-// The cluster's time, and the nodes' clocks.
+// Checks of the cluster's time and the nodes' clocks.
 //
-// The cluster's time follows the clocks of a majority, but never goes back. So if it is ahead of most
-// clocks, it is wrong itself. Otherwise, a clock that differs from it is.
+// The cluster's time follows the clocks of a majority, but never goes backwards. If it is ahead of
+// most clocks, the cluster's time itself is wrong. Otherwise, any clock that differs from it is
+// wrong.
 
-/// A clock may differ from the cluster's time by less than this.
+/// The difference from the cluster's time at which a clock is reported.
 const OFF_MS: u64 = 2000;
 
 pub(super) fn check_clocks(status: &Status) -> Vec<Finding> {
@@ -216,12 +222,13 @@ pub(super) fn check_clocks(status: &Status) -> Vec<Finding> {
     servers.chain(balancer(status)).collect()
 }
 
-/// The load balancer's clock shows it if the clocks of all servers are wrong alike.
+/// Compares the load balancer's clock with the cluster's time. This also detects the case where all
+/// servers' clocks are off by the same amount.
 fn balancer(status: &Status) -> Option<Finding> {
     let (name, own_ms) = (&status.lb.as_ref()?.name, status.at_ms);
     let times = status.live().map(|(.., said)| said);
     let times = times.filter_map(|it| Some(it.condition.time_ms?.saturating_add(it.heard_ms)));
-    // A server whose loop stands still repeats its last report.
+    // Use the closest time, because a server whose loop is stalled repeats its last report.
     let time_ms = times.min_by_key(|time_ms| time_ms.abs_diff(own_ms))?;
     clock(name, own_ms.saturating_sub(time_ms), time_ms.saturating_sub(own_ms))
 }

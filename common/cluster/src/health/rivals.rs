@@ -1,4 +1,4 @@
-//! Writes that were left in a cluster that has given way to this one.
+//! Reports writes left behind in a rival cluster that has yielded to this one.
 
 use super::finding::{Finding, Kind};
 use crate::rivals::StoppedRival;

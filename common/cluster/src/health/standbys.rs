@@ -1,9 +1,10 @@
-//! The lag of standbys, and the option that makes them.
+//! Checks of the standbys' lag and of the `--standby` option.
 
 use super::finding::{Finding, Kind};
 use crate::status::{Said, Server, Status};
 
-/// A standby with this lag is behind. Lost packets on a long path explain about a second.
+/// The lag at which a standby is reported as behind. Packet loss on a long-distance link accounts
+/// for about a second.
 const BEHIND_MS: u64 = 10_000;
 
 pub(super) fn check(status: &Status) -> Vec<Finding> {
@@ -23,7 +24,8 @@ fn behind(name: &str, server: &Server) -> Option<Finding> {
     ))
 }
 
-/// A switchover or a recovery changes no command line.
+/// Reports a server whose `--standby` option no longer matches its role. A switchover or a recovery
+/// changes roles, but not command lines.
 fn option_differs(name: &str, server: &Server, said: &Said) -> Option<Finding> {
     (server.vote.is_some() && server.standby != said.standby_option).then(|| {
         let (is, other, option) = match server.standby {

@@ -1,4 +1,4 @@
-//! Each state of a cluster, made from reports as servers send them.
+//! Tests of the health checks, using cluster states built from server reports.
 
 use std::net::SocketAddr;
 
@@ -28,7 +28,7 @@ fn member(id: u64) -> MemberRecord {
     MemberRecord { id: ServerId(id), voter: true, info }
 }
 
-/// The report of one of so many voters. The first one leads.
+/// Builds the report of server `id` in a cluster of `voters` voters, led by server 1.
 fn report(id: u64, voters: u64) -> Report {
     let mut report = Report {
         member: Some((ClusterId(9), ServerId(id))),
@@ -43,7 +43,7 @@ fn report(id: u64, voters: u64) -> Report {
 }
 
 fn balancer() -> Balancer {
-    // As a load balancer of release a4e95f79 says it.
+    // These are the fields that a load balancer of release a4e95f79 reports.
     let fields = serde_json::json!({
         "name": "lb-1", "client": address(5002), "peer": address(5001), "pid": 1,
         "uptime_secs": 60, "version": env!("CARGO_PKG_VERSION"), "leader_seen": true,
@@ -54,7 +54,8 @@ fn balancer() -> Balancer {
     serde_json::from_value(fields).unwrap()
 }
 
-/// Of so many voters, the `live` ones have reported to a load balancer, each with a `change`.
+/// Builds the status of a cluster of `voters` voters, of which those in `live` have reported to a
+/// load balancer. `change` is applied to each report.
 fn cluster(voters: u64, live: &[u64], change: impl Fn(u64, &mut Report)) -> Status {
     let changed = |&id: &u64| {
         let mut report = report(id, voters);
@@ -69,7 +70,7 @@ fn three(change: impl Fn(u64, &mut Report)) -> Status {
     cluster(3, &[1, 2, 3], change)
 }
 
-/// Three voters, of which those `named` have a `change`.
+/// Builds the status of three voters, applying `change` to the reports of those in `named`.
 fn three_with(named: &[u64], change: impl Fn(&mut Report)) -> Status {
     three(|id, report| {
         if named.contains(&id) {
@@ -78,7 +79,7 @@ fn three_with(named: &[u64], change: impl Fn(&mut Report)) -> Status {
     })
 }
 
-/// The id of each finding, with its node.
+/// Returns the id of each finding, followed by its node.
 fn ids(status: &Status) -> Vec<String> {
     let id = |it: Finding| format!("{} {}", it.id.name(), it.node.unwrap_or_default());
     findings(status).into_iter().map(|finding| id(finding).trim().to_owned()).collect()
@@ -267,7 +268,7 @@ fn a_store_is_full_if_it_has_no_room_or_has_just_refused_a_write() {
     let with = |used, evicts, refused_ago_secs| {
         three(|id, report| {
             (report.memory_bytes, report.limit_bytes, report.evicts) = (used, 10 * MIB, evicts);
-            // It was the leader then.
+            // Server 2 was the leader when the write was refused.
             report.driver.refused_ago_secs = if id == 2 { refused_ago_secs } else { None };
         })
     };
