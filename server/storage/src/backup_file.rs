@@ -1,7 +1,7 @@
-//! Backups: the whole keystore as of one index, in one file.
+//! Backup files, which hold the entire keystore as of one log index.
 //!
-//! [`write_to`] writes one from a frozen keystore, [`read()`] loads one, and [`about`] reads only its
-//! head.
+//! [`write_to`] writes a backup of a frozen keystore, [`read()`] loads a backup, and [`about`]
+//! reads only its header.
 //!
 //! # Format, version 1
 //!
@@ -17,9 +17,10 @@
 //! text      {"cluster", "server", "id", "index", "term", "clock_ms",
 //!           "items", "hidden_items", "memory_bytes", "taken_ms", "program"}
 //! ```
-//! The keystore-file has a checksum for each block, and a footer with a digest of the whole. So a
-//! backup that was cut or changed is never loaded. It contains the membership of its cluster, which
-//! a restore replaces.
+//!
+//! The embedded keystore-file has a checksum for each block and a footer with a digest of all
+//! blocks, so a truncated or modified backup is never loaded. It also contains the membership of
+//! the original cluster, which a restore replaces.
 
 use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
@@ -37,45 +38,50 @@ use crate::keystore_file::{
 const MAGIC: &[u8; 8] = b"STOREBAK";
 const VERSION: u32 = 1;
 
-/// Magic, version, length of the text.
+/// The size of the fixed part of the header: the magic, the version and the length of the JSON
+/// text.
 const HEAD_BYTES: usize = 16;
 
-/// Longest accepted text.
+/// The maximum accepted size of the header's JSON text.
 const MAX_TEXT_BYTES: usize = 64 * 1024;
 
 const WAY_OUT: &str = "use another copy of it, or take a new backup";
 
-/// The origin of a backup.
+/// Describes where and when a backup was taken. Stored as JSON in the backup's header.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct BackupMeta {
-    /// The cluster.
+    /// The id of the cluster that was backed up, if known.
     pub cluster: Option<ClusterId>,
-    /// The server that it was taken from, e.g. `srv-2`.
+    /// The name of the server that the backup was taken from, e.g. `srv-2`.
     pub server: String,
-    /// That server's id.
+    /// The id of the server that the backup was taken from, if known.
     pub id: Option<ServerId>,
-    /// Index of the last entry that it contains.
+    /// The index of the last log entry included in the backup.
     pub index: u64,
-    /// Term of that entry.
+    /// The term of the entry at `index`.
     pub term: u64,
-    /// The cluster's time at that entry, unix milliseconds.
+    /// The cluster's clock as of the entry at `index`, in Unix milliseconds.
     pub clock_ms: u64,
-    /// All items in it. People are told [`BackupMeta::visible_items`].
+    /// The number of items, including hidden ones. Show [`BackupMeta::visible_items`] to users
+    /// instead.
     pub items: u64,
-    /// Those that hold scripts, subscriptions and unacknowledged pops. Heads before format 5 lack it.
+    /// The number of hidden items, which hold scripts, subscriptions and unacknowledged pops.
+    /// Headers written before format 5 lack this field.
     #[serde(default)]
     pub hidden_items: u64,
-    /// The memory of the items in bytes.
+    /// The memory used by the items, in bytes.
     pub memory_bytes: u64,
-    /// When it was taken, unix milliseconds.
+    /// The time at which the backup was taken, in Unix milliseconds.
     pub taken_ms: u64,
-    /// Version of the program that wrote it.
+    /// The version of the program that wrote the backup.
     pub program: String,
 }
 
 impl BackupMeta {
-    /// Describes `frozen` as of `meta`, taken at `taken_ms`. The keystore must be settled, because
-    /// the file has only visible items.
+    /// Describes a backup of `frozen` at the position `meta`, taken at `taken_ms`.
+    ///
+    /// The keystore must be settled. Otherwise its counts include items that are logically deleted
+    /// and are not written to the file.
     pub fn new(frozen: &Frozen, meta: &CheckpointMeta, taken_ms: u64) -> Self {
         debug_assert!(frozen.is_settled(), "items are counted that are gone");
         let position = frozen.position();
@@ -94,25 +100,25 @@ impl BackupMeta {
         }
     }
 
-    /// The number of the clients' items.
+    /// Returns the number of items that clients can see.
     pub fn visible_items(&self) -> u64 {
         self.items.saturating_sub(self.hidden_items)
     }
 
-    /// The approximate length of the file, for a progress bar.
+    /// Estimates the size of the file, for use in a progress bar.
     pub fn expected_bytes(&self) -> u64 {
         self.memory_bytes.saturating_sub(self.items * 48) + 4096
     }
 }
 
-/// A backup, in memory.
+/// A backup that has been loaded into memory.
 #[derive(Debug)]
 pub struct Backup {
-    /// Its origin.
+    /// Where and when the backup was taken.
     pub about: BackupMeta,
     /// The restored keystore.
     pub keystore: Keystore,
-    /// The position, and the membership of the original cluster.
+    /// The log position of the backup and the membership of the original cluster.
     pub meta: CheckpointMeta,
 }
 
@@ -130,8 +136,8 @@ pub fn write_to<W: Write>(
     keystore_file::write_to(out, &frozen.clone().without_history(), meta).map(|(out, _)| out)
 }
 
-/// Writes a backup to the empty `file` at the pace of a checkpoint, beside the work for clients.
-/// The caller makes it durable.
+/// Writes a backup to the empty `file`, throttled like a checkpoint so that the server can keep
+/// serving clients. The caller must sync the file.
 pub fn write_beside_log(
     file: &File,
     frozen: Frozen,
@@ -157,36 +163,37 @@ fn head(about: &BackupMeta) -> io::Result<Vec<u8>> {
     Ok(head)
 }
 
-/// Reads and checks the whole backup at `path`.
+/// Loads and verifies the backup at `path`.
 ///
 /// # Errors
-/// [`KeystoreFileError`]. Nothing of a damaged backup is returned.
+/// Returns a [`KeystoreFileError`] if the file is unreadable or damaged. A damaged backup is never
+/// loaded partially.
 pub fn read(path: &Path) -> Result<Backup, KeystoreFileError> {
     Opened::open(path)?.read(path)
 }
 
-/// The origin of the backup at `path`. Does not read its contents.
+/// Reads only the header of the backup at `path`.
 ///
 /// # Errors
-/// As [`read`].
+/// Fails like [`read`].
 pub fn about(path: &Path) -> Result<BackupMeta, KeystoreFileError> {
     Opened::open(path).map(|opened| opened.about)
 }
 
-/// A backup whose head was read.
+/// A backup whose header has been read and verified.
 pub struct Opened<R> {
-    /// Its origin.
+    /// Where and when the backup was taken.
     pub about: BackupMeta,
-    /// The keystore-file in it.
+    /// A reader positioned at the start of the embedded keystore-file.
     pub rest: BufReader<R>,
-    /// The offset of the keystore-file.
+    /// The size of the header, which is also the offset of the embedded keystore-file.
     pub head_bytes: u64,
-    /// The size of the whole file.
+    /// The size of the entire file, in bytes.
     pub size: u64,
 }
 
 impl Opened<File> {
-    /// Reads the head of the backup at `path`.
+    /// Opens the backup at `path` and reads its header.
     pub fn open(path: &Path) -> Result<Self, KeystoreFileError> {
         let io = |source| KeystoreFileError::Io { file: path.to_owned(), source };
         let file = File::open(path).map_err(io)?;
@@ -196,7 +203,8 @@ impl Opened<File> {
 }
 
 impl<R: Read> Opened<R> {
-    /// Opens a backup of `size` bytes. `path` is only for error messages, here and below.
+    /// Reads the header of a backup of `size` bytes from `file`. `path` is used only in error
+    /// messages.
     pub fn new(path: &Path, file: R, size: u64) -> Result<Self, KeystoreFileError> {
         let io = |source| KeystoreFileError::Io { file: path.to_owned(), source };
         let truncated = |offset| {
@@ -239,12 +247,12 @@ impl<R: Read> Opened<R> {
         Ok(Opened { about, rest: file, head_bytes: head.len() as u64, size })
     }
 
-    /// Reads and checks the rest.
+    /// Loads and verifies the embedded keystore-file. `path` is used only in error messages.
     pub fn read(self, path: &Path) -> Result<Backup, KeystoreFileError> {
         let Opened { about, rest, head_bytes, size } = self;
         let read = keystore_file::read_from(path, rest, size - head_bytes);
         let (keystore, meta) = read.map_err(|error| shifted(error, head_bytes))?;
-        // The head counts scripts and subscriptions, too.
+        // The header's item count includes hidden items, such as scripts and subscriptions.
         let items = keystore.position().sum.items;
         if (about.index, about.term, about.items) != (meta.index, meta.term, items) {
             return Err(damaged(path, 0, "its head describes other contents"));
@@ -253,7 +261,7 @@ impl<R: Read> Opened<R> {
         Ok(Backup { about, keystore, meta })
     }
 
-    /// Like [`keystore_file::read_in_parts`].
+    /// Visits the backup's items a few groups at a time, like [`keystore_file::read_in_parts`].
     pub fn read_in_parts(
         self,
         path: &Path,
@@ -265,7 +273,8 @@ impl<R: Read> Opened<R> {
     }
 }
 
-/// Corrects the offset in an error of the keystore-file, which begins at byte `by` of the backup.
+/// Converts an error of the embedded keystore-file, which starts at byte `by`, into an error of the
+/// backup by adjusting its offset and advice.
 pub fn shifted(mut error: KeystoreFileError, by: u64) -> KeystoreFileError {
     match &mut error {
         KeystoreFileError::Damaged { offset, way_out, .. }

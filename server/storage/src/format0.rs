@@ -1,8 +1,7 @@
-//! The converter for format 0, which the release b67f1a9 wrote. It is pure: old bytes in, new bytes
-//! out.
+//! Converts data in format 0, which release b67f1a9 wrote. All functions here are pure.
 //!
-//! The files of format 0 say "version 1", and its identity says 2. So they are recognised by their
-//! shape:
+//! Format 0 files claim to be version 1, and the identity claims version 2, so they are recognized
+//! by their structure:
 //!
 //! | file | format 0, if | converted by |
 //! | --- | --- | --- |
@@ -10,28 +9,29 @@
 //! | a checkpoint or backup | its position has no time of a flush | `position` and `item` |
 //! | the identity | its `format` is 2 | `convert_identity` |
 //!
-//! The readers of these files convert what they read. So every command reads format 0, finds damage
-//! at its real offset, and needs no room for a copy.
+//! The readers of these files convert on the fly. As a result, every command can read format 0,
+//! damage is reported at its real offset, and no disk space is needed for a converted copy.
 //!
-//! The folder of an embedded replica has another layout: the server's
-//! `runtime/startup/embedded_format0.rs` rewrites it.
+//! The directory of an embedded replica has a different layout, which the server's
+//! `runtime/startup/embedded_format0.rs` rewrites.
 //!
 //! # The first start
 //!
-//! No original is rewritten. Each step is one that every server takes, and is as safe in a crash:
+//! No original file is rewritten in place. Each step is an ordinary server operation, and is just
+//! as crash-safe:
 //!
-//! 1. The identity is replaced. The old program refuses the folder from then on.
-//! 2. The high-water files are created. Until then, the identity vouches for the log.
-//! 3. The first write seals the old segment, so a segment never has entries of two formats.
-//! 4. Some day, a checkpoint replaces the old one, and the old segments are freed or archived.
+//! 1. The identity is replaced. From then on, the old program refuses the directory.
+//! 2. The high-water files are created. Until then, the identity is the evidence that a log exists.
+//! 3. The first write seals the old segment, so that no segment mixes entries of two formats.
+//! 4. Eventually a new checkpoint replaces the old one, and the old segments are freed or archived.
 //!
-//! # Why the servers stay equal
+//! # Why the replicas stay consistent
 //!
-//! Each server converts alone, with its checkpoint and the end of its log wherever they were. One
-//! finds a write in its checkpoint, another one in its log, a third one gets it from the leader. An
-//! entry keeps its index and term, and its conversion depends on nothing but its bytes. So the logs
-//! match as before. And applying a converted write gives exactly what converting a checkpoint with
-//! that write gives: see [`Action::Format0`].
+//! Each server converts independently, and the servers' checkpoints and logs may end at different
+//! indexes. The same write may be in one server's checkpoint, in another's log, and reach a third
+//! from the leader. An entry keeps its index and term, and its conversion depends only on its
+//! bytes, so the logs still match. Applying a converted write also yields exactly the same state as
+//! converting a checkpoint that includes the write: see [`Action::Format0`].
 
 use bytes::{Buf, BufMut, Bytes};
 use model::limits::MAX_KEY_BYTES;
@@ -42,19 +42,20 @@ use serde_json::{Value, json};
 use state::command::{Action, Command, Payload, RequestId, STAMP_BYTES};
 use state::keystore::format0::ITEM_INDEX;
 
-/// A deadline as Unix time in seconds, in entries and checkpoints alike; 0 for never. Only programs
-/// could set one: the servers of that release refused expiry times.
+/// Converts a deadline from an entry or a checkpoint to Unix seconds, where 0 means no expiry. Only
+/// embedding programs could set a deadline, because the servers of that release refused expiry
+/// times.
 fn expiry_s(deadline_ms: u64) -> u64 {
-    /// Lower numbers would be relative.
+    /// The smallest absolute expiry time. memcached interprets smaller values as relative.
     const EARLIEST: u64 = 30 * 24 * 60 * 60 + 1;
     if deadline_ms == 0 { 0 } else { deadline_ms.div_ceil(1000).clamp(EARLIEST, u64::MAX / 1000) }
 }
 
-/// The length of the body of a segment's start record.
+/// The length of the body of a segment's start record in format 0.
 pub(crate) const START_BODY_BYTES: usize = 72;
 
-// The blocks of a checkpoint of format 0, converted to those of format 1. The header, the frames
-// of the blocks and the footer are the same in both.
+// Conversion of checkpoint blocks from format 0 to format 1. The header, the block framing and the
+// footer are the same in both formats.
 //
 // ```text
 // position  index:u64 term:u64 cas counter:u64 clock_ms:u64 items:u64 seed:u64 id:u64 membership
@@ -64,16 +65,18 @@ pub(crate) const START_BODY_BYTES: usize = 72;
 // uses      count:u32, then for each session the index of its last use:u64
 // ```
 
-/// The kind of the block that follows the sessions.
+/// The kind of the `uses` block, which follows the sessions block.
 pub(crate) const USES: u32 = 1 << 31 | 1;
 
-/// The offset in a position at which format 1 has the time of a later flush.
+/// The offset in the position block at which format 1 stores the time of a delayed flush.
 const FLUSH_AT: usize = 4 * 8;
 
-/// The beginning of 2020. Format 1 counts most deadlines in half seconds from then on.
+/// The start of 2020 in Unix seconds. Format 1 stores most deadlines as half seconds since this
+/// time.
 const ORIGIN_S: u64 = 1_577_836_800;
 
-/// The codes of replies. The last one was "too large", of an append or prepend.
+/// The outcome for each format 0 reply code. The last code meant that an append or prepend was too
+/// large.
 const OUTCOMES: [Outcome; 8] = [
     Outcome::Stored,
     Outcome::NotStored,
@@ -85,13 +88,13 @@ const OUTCOMES: [Outcome; 8] = [
     Outcome::NotStored,
 ];
 
-/// Converts the first block.
+/// Converts the position block, which is the first block of a checkpoint.
 pub(crate) fn position(old: &[u8]) -> Option<Vec<u8>> {
     let (before, after) = old.split_at_checked(FLUSH_AT)?;
     Some([before, &0_u64.to_le_bytes(), after].concat())
 }
 
-/// Converts an item into `out`, in the layout of format 1.
+/// Converts an item to the layout of format 1, replacing the contents of `out`.
 pub(crate) fn item(mut old: &[u8], out: &mut Vec<u8>) -> Option<()> {
     let cas = old.try_get_u64_le().ok()?;
     let expiry_s = expiry_s(old.try_get_u64_le().ok()?);
@@ -117,7 +120,8 @@ pub(crate) fn item(mut old: &[u8], out: &mut Vec<u8>) -> Option<()> {
     Some(())
 }
 
-/// The part that a block of items has in the `contents` of the footer: the sum of their XXH3-64.
+/// Returns an item block's contribution to the footer's `contents` field, which is the sum of the
+/// XXH3-64 hashes of its items.
 pub(crate) fn contents(block: &[u8]) -> u64 {
     let mut items = block.get(size_of::<u32>()..).unwrap_or_default();
     let next = || {
@@ -127,7 +131,8 @@ pub(crate) fn contents(block: &[u8]) -> u64 {
     std::iter::from_fn(next).map(xxhash_rust::xxh3::xxh3_64).fold(0, u64::wrapping_add)
 }
 
-/// Converts the sessions. Without the block of their `uses`, each was last used at index 0.
+/// Converts the sessions block. If there is no `uses` block, every session counts as last used at
+/// index 0.
 pub(crate) fn sessions(mut old: &[u8], uses: Option<&[u8]>) -> Option<Vec<u8>> {
     let count = old.try_get_u32_le().ok()?;
     let mut uses = match uses {
@@ -153,7 +158,7 @@ pub(crate) fn sessions(mut old: &[u8], uses: Option<&[u8]>) -> Option<Vec<u8>> {
     old.is_empty().then_some(out)
 }
 
-// The commands in the entries of format 0.
+// Conversion of the commands in format 0 log entries.
 //
 // ```text
 // command    [once] op:u8 clock_ms:u64 body
@@ -171,17 +176,19 @@ pub(crate) fn sessions(mut old: &[u8], uses: Option<&[u8]>) -> Option<Vec<u8>> {
 
 const ONCE: u8 = 17;
 
-/// The longest result of an append or prepend, whatever the largest value was.
+/// The maximum size of the result of an append or prepend in format 0, regardless of the value size
+/// limit.
 const MAX_JOINED_BYTES: u32 = 1024 * 1024;
 
-/// The same command in today's form. `None`: the bytes are no command of format 0.
+/// Re-encodes a format 0 command in the current format. Returns `None` if `bytes` is not a valid
+/// format 0 command.
 pub(crate) fn convert_command(bytes: &[u8]) -> Option<Payload> {
     let mut converted = Vec::with_capacity(STAMP_BYTES + bytes.len());
     decode(bytes)?.encode(&mut converted);
     Some(Payload(Bytes::from(converted)))
 }
 
-/// Whether the bytes are a command of format 0.
+/// Returns whether `bytes` is a valid format 0 command.
 pub(crate) fn is_command(bytes: &[u8]) -> bool {
     decode(bytes).is_some()
 }
@@ -244,21 +251,24 @@ fn take_u64(bytes: &mut &[u8]) -> Option<u64> {
     bytes.try_get_u64_le().ok()
 }
 
-// The identity of format 0. It calls incarnations `runs`, and says nothing about the log.
+// Conversion of the format 0 identity, which calls incarnations `runs` and does not record the end
+// of the log.
 
-/// Its `format`.
+/// The value of the `format` field in a format 0 identity.
 pub(crate) const FORMAT: u32 = 2;
 
-/// The `format` with which it is written again. The fields are those of format 1. But the folder
-/// has files that only this program and later ones read, and both earlier releases refuse this
-/// number before they touch them.
+/// The `format` written when a format 0 identity is saved again. Its fields are those of format 1,
+/// but the directory contains files that both earlier releases cannot read. Those releases reject
+/// this number before touching the files.
 pub(crate) const CONVERTED: u32 = 3;
 
-/// Gives the object of an identity today's fields. Its `format` stays until it is written.
+/// Converts the JSON object of a format 0 identity to the current fields. `format` is left
+/// unchanged until the identity is saved.
 pub(crate) fn convert_identity(identity: &mut Value) {
     identity["incarnations"] = identity["runs"].take();
     if !identity["cluster"].is_null() {
-        // A member had created its log. There are no high-water files that would say more.
+        // A cluster member must have created its log. Format 0 has no high-water files to show how
+        // far the log reached, so record only its start.
         identity["log"] = json!({ "segment": 1, "offset": 64 });
     }
 }

@@ -1,12 +1,12 @@
-//! A server's folder and its identity.
+//! A server's data directory and the identity stored in it.
 //!
-//! The file `identity` is JSON: `{"crc32c": "…", "identity": {…}}`. The checksum covers the inner
-//! object as compact JSON with sorted keys.
+//! The file `identity` holds JSON of the form `{"crc32c": "…", "identity": {…}}`. The checksum
+//! covers the inner object, serialized as compact JSON with sorted keys.
 //!
-//! A server that does not know for certain who it is must not vote. So there is a second copy,
-//! `identity.copy`, and each write replaces first one, then the other (`base::os::files`). If one
-//! copy is damaged or missing, the other counts. If they differ, the later one counts. In these
-//! cases, both are written anew.
+//! A server that is unsure of its identity must not vote, so there is a second copy,
+//! `identity.copy`. Each write replaces the copies one after the other (see `base::os::files`). If
+//! one copy is damaged or missing, the other is used, and if they differ, the newer one is used. In
+//! either case, both copies are then rewritten.
 
 use std::io;
 use std::net::SocketAddr;
@@ -29,36 +29,38 @@ use crate::log_file::{LogEnd, REJOIN};
 const IDENTITY: &str = "identity";
 const COPY: &str = "identity.copy";
 
-/// Version of the file's format. The numbers 2 and 3 belong to folders from [`format0`].
+/// The version of the identity file's format. Versions 2 and 3 are reserved for directories from
+/// [`format0`].
 const FORMAT: u32 = 1;
 
-/// The identity of the server in a folder.
+/// The persistent identity of the server that owns a data directory.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Identity {
     /// Version of the file's format.
     pub format: u32,
-    /// Drawn at random when the folder is created. It never changes.
+    /// The directory's id, which is chosen at random when the directory is created and never
+    /// changes.
     pub folder: FolderId,
     /// The server's name, e.g. `srv-1`.
     pub name: String,
-    /// UDP address for servers and load balancers.
+    /// The UDP address for other servers and load balancers.
     pub peer: SocketAddr,
-    /// TCP address for clients.
+    /// The TCP address for clients.
     pub client: SocketAddr,
-    /// Load balancers that it registers with.
+    /// The load balancers that the server registers with.
     pub lbs: Vec<SocketAddr>,
-    /// The server's cluster, once it has one.
+    /// The id of the server's cluster, or `None` until it has joined one.
     pub cluster: Option<ClusterId>,
     /// The server's id in the cluster.
     pub server: Option<ServerId>,
-    /// The incarnations of the folder.
+    /// The incarnations of the directory. Each start of a server on it is one incarnation.
     pub incarnations: Incarnations,
-    /// The end of the log when this was written.
+    /// The end of the log at the time the identity was written.
     pub log: Option<LogEnd>,
 }
 
 impl Identity {
-    /// The identity of a new folder, with a folder id drawn at random.
+    /// Creates the identity for a new directory, with a random directory id.
     pub fn new(name: &str, peer: SocketAddr, client: SocketAddr, lbs: Vec<SocketAddr>) -> Self {
         Identity {
             format: FORMAT,
@@ -74,26 +76,26 @@ impl Identity {
         }
     }
 
-    /// Whether the release with format 0 has created the folder.
+    /// Returns whether the directory was created by the release that wrote format 0.
     pub fn is_from_format0(&self) -> bool {
         matches!(self.format, format0::FORMAT | CONVERTED)
     }
 }
 
-/// The reason why a folder cannot be opened.
+/// An error from opening a data directory or saving its identity.
 #[derive(Debug, thiserror::Error)]
 pub enum FolderError {
-    /// Another process uses it, or it cannot be locked.
+    /// The directory is in use by another process or cannot be locked.
     #[error(transparent)]
     Lock(#[from] FolderLockError),
     /// The operating system reported an error.
     #[error("{what} {path}: {source}", path = path.display())]
     Io {
-        /// The failed call.
+        /// A description of the operation that failed.
         what: &'static str,
-        /// The file or folder.
+        /// The file or directory being accessed.
         path: PathBuf,
-        /// The system's error.
+        /// The underlying error.
         source: io::Error,
     },
     /// Both copies of the identity are damaged or missing.
@@ -101,48 +103,49 @@ pub enum FolderError {
         "{file} is damaged: {what}; put a copy of it back, or {way_out}", file = file.display()
     )]
     Damaged {
-        /// The file of the identity.
+        /// The path of the identity file.
         file: PathBuf,
-        /// The damage.
+        /// A description of the damage.
         what: String,
-        /// The way out.
+        /// Advice on how to recover.
         way_out: &'static str,
     },
-    /// A later version of this program wrote it.
+    /// The identity was written by a newer version of this program.
     #[error(
         "{file} has format version {version}, this program reads up to {CONVERTED}: \
          start the newer program again", file = file.display()
     )]
     NewerVersion {
-        /// The file of the identity.
+        /// The path of the identity file.
         file: PathBuf,
-        /// The version of its format.
+        /// The format version found in the file.
         version: u32,
     },
 }
 
 impl FolderError {
-    /// Whether nothing can be written for now, though the old contents can be read.
+    /// Returns whether the error is a temporary inability to write, such as a full disk. Existing
+    /// files can still be read.
     pub fn is_want_of_room(&self) -> bool {
         let FolderError::Io { source, .. } = self else { return false };
         judge(source).meaning == Meaning::Wait
     }
 }
 
-/// A server's folder, locked by this process.
+/// A server's data directory, locked by this process.
 #[derive(Debug)]
 pub struct Folder {
     dir: PathBuf,
     identity: Option<Identity>,
-    /// The number of writes of the identity.
+    /// The sequence number of the latest write of the identity.
     writes: u64,
-    /// Declared before the lock, so that a pending write ends before the lock is released.
+    /// Declared before `lock` so that dropping waits for a pending write before releasing the lock.
     saving: Saving,
-    /// `None`: the server has no files, and its identity is only in memory.
+    /// `None` if the server has no files and keeps its identity only in memory.
     lock: Option<FolderLock>,
 }
 
-/// A thread that writes the identity. Dropping this waits for it.
+/// A background thread that writes the identity. Dropping this value joins the thread.
 #[derive(Debug, Default)]
 struct Saving(Option<JoinHandle<()>>);
 
@@ -156,10 +159,11 @@ impl Drop for Saving {
 }
 
 impl Folder {
-    /// Creates the folder `dir` if necessary, locks it and reads its identity.
+    /// Creates the directory `dir` if necessary, locks it and reads its identity.
     ///
     /// # Errors
-    /// [`FolderError`]: in use, damaged, of a newer version.
+    /// Returns a [`FolderError`] if the directory is in use, or if its identity is damaged or was
+    /// written by a newer version.
     pub fn open(dir: &Path) -> Result<Folder, FolderError> {
         let io = |what, path: &Path| {
             let path = path.to_owned();
@@ -188,7 +192,8 @@ impl Folder {
         Ok(Folder { dir: dir.to_owned(), identity, writes, saving, lock: Some(lock) })
     }
 
-    /// Stands in for the folder of a server without files. It never touches a disk.
+    /// Creates a substitute for the directory of a memory-only server, which never accesses the
+    /// disk.
     pub fn in_memory() -> Folder {
         Folder {
             dir: PathBuf::new(),
@@ -199,47 +204,49 @@ impl Folder {
         }
     }
 
-    /// Reads the identity in `dir` without a lock, and changes nothing. `None`: there is none.
+    /// Reads the identity in `dir` without locking or modifying anything. Returns `None` if there
+    /// is no identity.
     ///
     /// # Errors
-    /// As [`Folder::open`].
+    /// Fails like [`Folder::open`].
     pub fn look(dir: &Path) -> Result<Option<Identity>, FolderError> {
         Ok(Copies::read(dir)?.choose()?.map(|(_, identity)| identity))
     }
 
-    /// Reads both copies of the identity separately, to check them. Returns them in the order of
-    /// their writes.
+    /// Reads the two copies of the identity separately, so that each can be verified. Returns them
+    /// in the order in which they are written.
     pub fn look_at_copies(dir: &Path) -> [(PathBuf, Result<Option<Written>, FolderError>); 2] {
-        // In this order, a server that writes meanwhile cannot make the first copy seem older.
+        // Read in the reverse of the write order, so that a concurrent write cannot make the first
+        // copy appear older than the second.
         let [second, first] =
             [COPY, IDENTITY].map(|name| (dir.join(name), Copies::read_one(dir, name)));
         [first, second]
     }
 
-    /// The id of the process that uses the folder, if it is alive.
+    /// Returns the id of the live process that holds the lock on `dir`, if any.
     pub fn read_pid(dir: &Path) -> Option<u32> {
         holder(dir)
     }
 
-    /// Whether it is a real folder.
+    /// Returns whether the directory exists on disk, as opposed to being an in-memory substitute.
     pub fn is_on_disk(&self) -> bool {
         self.lock.is_some()
     }
 
-    /// The folder's path.
+    /// Returns the path of the directory.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// The server's identity. `None` in a new folder.
+    /// Returns the server's identity, or `None` if the directory is new.
     pub fn identity(&self) -> Option<&Identity> {
         self.identity.as_ref()
     }
 
-    /// Writes the identity, durably.
+    /// Writes the identity durably.
     ///
     /// # Errors
-    /// Those of the file system. The old identity then stays in place.
+    /// Returns any file system error. The old identity then remains in effect.
     pub fn save(&mut self, mut identity: Identity) -> Result<(), FolderError> {
         if self.identity.as_ref().is_some_and(Identity::is_from_format0) {
             identity.format = CONVERTED;
@@ -259,13 +266,16 @@ impl Folder {
         Ok(())
     }
 
-    /// The cluster has recorded this incarnation. A separate thread writes that down. Nothing waits
-    /// for it, and if it is lost, only more incarnations are kept.
+    /// Notes that the cluster has recorded `incarnation`.
+    ///
+    /// The identity is saved on a background thread, and the caller does not wait for it. If the
+    /// write is lost, the only consequence is that more incarnations are retained.
     pub fn confirm(&mut self, incarnation: Incarnation) {
         self.write_confirmed(|incarnations| incarnations.confirm(incarnation));
     }
 
-    /// Notes that the cluster has recorded the last incarnation, by its removal.
+    /// Notes that the cluster has recorded the latest incarnation, which follows from the cluster
+    /// having removed this server.
     pub fn confirm_last(&mut self) {
         self.write_confirmed(Incarnations::confirm_last);
     }
@@ -279,7 +289,7 @@ impl Folder {
         self.writes += 1;
         let (dir, identity, writes) = (self.dir.clone(), identity.clone(), self.writes);
         let write = move || {
-            // The new thread waits for the earlier write, as the caller must not.
+            // Wait for the previous write on the new thread, because the caller must not block.
             drop(earlier);
             if let Err(error) = replace(&dir, &identity, writes) {
                 tracing::warn!(dir = %dir.display(), %error, "the confirmed incarnation could not be recorded");
@@ -291,15 +301,16 @@ impl Folder {
         }
     }
 
-    /// Treats the folder as a new one, because its contents were set aside.
+    /// Forgets the identity so that the directory is treated as new. Used after its contents have
+    /// been set aside.
     pub fn forget(&mut self) {
         self.identity = None;
     }
 
-    /// Durably records the server's cluster, its id there, and the end of its log.
+    /// Durably records the server's cluster, its id in that cluster and the end of its log.
     ///
     /// # Errors
-    /// As [`Folder::save`]; also when the folder has no identity yet.
+    /// Fails like [`Folder::save`], and also if the directory has no identity yet.
     pub fn adopt(
         &mut self,
         cluster: ClusterId,
@@ -322,7 +333,8 @@ fn checksum(identity: &Value) -> String {
     format!("{:08x}", crc32c::crc32c(identity.to_string().as_bytes()))
 }
 
-/// Writes both copies. `writes` tells which one is later when they differ.
+/// Writes both copies of the identity. The sequence number `writes` identifies the newer copy if
+/// they differ later.
 fn replace(dir: &Path, identity: &Identity, writes: u64) -> io::Result<()> {
     let format = if identity.is_from_format0() { CONVERTED } else { identity.format };
     let mut identity = serde_json::to_value(identity)?;
@@ -334,18 +346,21 @@ fn replace(dir: &Path, identity: &Identity, writes: u64) -> io::Result<()> {
     Disk::replace_twice(&dir.join(IDENTITY), &bytes)
 }
 
-/// An identity, and its number among the writes, from 1 on.
+/// An identity together with the sequence number of the write that stored it, starting at 1.
 pub type Written = (u64, Identity);
 
-/// The two copies of the identity in a folder.
+/// The results of reading the two copies of the identity.
 struct Copies {
     first: Result<Option<Written>, FolderError>,
     second: Result<Option<Written>, FolderError>,
 }
 
 impl Copies {
+    /// Reads both copies.
+    ///
     /// # Errors
-    /// When one cannot be read, or a newer program wrote it.
+    /// Fails if a copy cannot be read or was written by a newer version. A damaged copy is not an
+    /// error here.
     fn read(dir: &Path) -> Result<Copies, FolderError> {
         let read = |name| match Self::read_one(dir, name) {
             found @ (Ok(_) | Err(FolderError::Damaged { .. })) => Ok(found),
@@ -366,7 +381,7 @@ impl Copies {
         }
     }
 
-    /// The reason for writing both copies anew, if there is one.
+    /// Returns the reason why both copies must be rewritten, if there is one.
     fn need_repair(&self) -> Option<String> {
         match (&self.first, &self.second) {
             (Ok(first), Ok(second)) if first == second => None,
@@ -376,7 +391,7 @@ impl Copies {
         }
     }
 
-    /// The copy that counts.
+    /// Returns the newest valid copy.
     fn choose(self) -> Result<Option<Written>, FolderError> {
         match (self.first, self.second) {
             (Ok(Some(first)), Ok(Some(second))) if second.0 > first.0 => Ok(Some(second)),
@@ -463,7 +478,7 @@ mod tests {
             let mut flipped = whole.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
             let parsed = parse(&file, &flipped);
-            // White space may change, nothing else.
+            // Only changes to whitespace may go undetected.
             assert!(parsed.is_err() || parsed.ok().map(|(_, identity)| identity) == saved);
         }
         for end in 0..whole.len() - 1 {
@@ -495,7 +510,7 @@ mod tests {
                 assert_eq!(fs::read(&second).unwrap(), whole);
             }
         }
-        // A crash between the two, or an older state of either: the later one counts.
+        // The newer copy wins after a crash between the two writes, or if either copy is reverted.
         let newer = Identity { name: "srv-2".to_owned(), ..saved.unwrap() };
         Folder::open(dir.path()).unwrap().save(newer.clone()).unwrap();
         for older in [&first, &second] {
@@ -549,7 +564,7 @@ mod tests {
         let second = identity.incarnations.begin(2);
         folder.save(identity.clone()).unwrap();
         folder.confirm(second);
-        // Whatever is written next is written after it.
+        // A later write must be ordered after the background write.
         folder.adopt(ClusterId(7), ServerId(3), None).unwrap();
         folder.confirm(first);
         drop(folder);

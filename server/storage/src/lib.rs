@@ -1,18 +1,18 @@
-//! A server's files, and how it starts from them.
+//! A server's files, and recovery from them at startup.
 //!
-//! Each room may use those above it:
+//! Each module may use only the modules listed above it:
 //!
-//! | room | contents |
+//! | module | contents |
 //! | --- | --- |
-//! | [`files`] | access to the file system, with faults for tests |
-//! | [`format0`] | converts what the first release stored, for the readers below; pure |
-//! | [`recovery`] | decides how a server starts from a damaged disk; pure |
+//! | [`files`] | file system access, with fault injection for tests |
+//! | [`format0`] | pure conversion of the first release's data, used by the readers below |
+//! | [`recovery`] | pure logic that decides how a server starts from a damaged disk |
 //! | [`log_file`] | the write-ahead log |
 //! | [`keystore_file`] | the checkpoint of the keystore |
-//! | [`backup_file`] | a checkpoint with its origin |
-//! | [`identity`] | the folder of a server, and its identity |
-//! | [`superseded`] | the mark of a server whose cluster has given way to a rival |
-//! | [`replay`] | the state that checkpoint and log amount to |
+//! | [`backup_file`] | a checkpoint with a header that describes its origin |
+//! | [`identity`] | a server's data directory and identity |
+//! | [`superseded`] | the marker for a server whose cluster has yielded to a rival cluster |
+//! | [`replay`] | rebuilds the state from the checkpoint and the log |
 
 pub mod backup_file;
 pub mod files;

@@ -1,7 +1,7 @@
-//! Reads a server's state from its files: the checkpoint, with the committed entries after it
-//! applied.
+//! Rebuilds a server's state from its files by loading the checkpoint and applying the committed
+//! entries after it.
 //!
-//! This takes no lock and changes no file, so the server may be running.
+//! Reading the state takes no lock and modifies no file, so the server may be running.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -14,62 +14,62 @@ use crate::keystore_file::{self, CheckpointMeta, KeystoreFileError, WriteError, 
 use crate::log_file::{LogEnd, LogError, LogFile, LogOpener, LogReader, look};
 use crate::recovery::{FoundCheckpoint, LogRepair, LogScan, Recovery};
 
-/// Bytes of the log per read.
+/// The number of log bytes read at a time.
 const READ_BYTES: usize = 1024 * 1024;
 
-/// The time that a running server gets to write entries that are committed already.
+/// How long to wait for a running server to write entries that are already committed.
 const WRITTEN: Duration = Duration::from_secs(1);
 
-/// The pause between two looks at its log.
+/// The interval at which a running server's log is polled.
 const AGAIN: Duration = Duration::from_millis(2);
 
-/// The reason why the files give no state.
+/// An error from rebuilding the state from a server's files.
 #[derive(Debug, thiserror::Error)]
 pub enum OfflineError {
-    /// An error of the log-file.
+    /// The log-file could not be read.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// An error of the keystore-file.
+    /// The keystore-file could not be read.
     #[error(transparent)]
     Keystore(#[from] KeystoreFileError),
-    /// An entry does not contain a command.
+    /// An entry's command could not be decoded.
     #[error("entry {index}: {source}")]
     Command {
         /// The entry's index.
         index: Index,
-        /// The error in it.
+        /// The decoding error.
         source: CommandError,
     },
 }
 
-/// A state, to which entries can be applied.
+/// A keystore with its log position, to which further entries can be applied.
 #[derive(Debug)]
 pub struct ReplayedState {
     /// The items, sessions and counters.
     pub keystore: Keystore,
-    /// Index and term of the last applied entry, and the membership at that point.
+    /// The index and term of the last applied entry, and the membership at that point.
     pub meta: CheckpointMeta,
 }
 
 impl ReplayedState {
-    /// The state before the first entry.
+    /// Returns the state before the first entry.
     pub fn empty() -> ReplayedState {
         let keystore = Keystore::new(KeystoreLimits::default());
         ReplayedState { keystore, meta: CheckpointMeta::default() }
     }
 
-    /// The state at the last committed entry, according to the files. The caller may know a higher
-    /// commit index, `committed`.
+    /// Rebuilds the state as of the last entry that the files show to be committed. Pass a higher
+    /// commit index as `committed` if one is known.
     ///
     /// # Errors
-    /// [`OfflineError`]: a file is damaged or missing.
+    /// Returns an [`OfflineError`] if a file is damaged or missing.
     pub fn of_files(
         keystore_file: &Path,
         log_file: &Path,
         committed: Index,
     ) -> Result<ReplayedState, OfflineError> {
-        // A running server may free a segment that is being read, once it has a newer checkpoint.
-        // Real damage is still there at the second attempt.
+        // Retry once, because a running server may free a segment while it is being read, after
+        // writing a newer checkpoint. Real damage also fails the second attempt.
         match Self::read_files(keystore_file, log_file, committed) {
             Err(OfflineError::Log(_)) => Self::read_files(keystore_file, log_file, committed),
             result => result,
@@ -81,7 +81,8 @@ impl ReplayedState {
         log_file: &Path,
         committed: Index,
     ) -> Result<ReplayedState, OfflineError> {
-        // The log comes first: a checkpoint that is written meanwhile is only newer.
+        // Open the log first. A checkpoint written in the meantime can only be newer, so it leaves
+        // no gap before the log.
         let (reader, commit) = look_up_to(log_file, committed)?;
         let mut state = match keystore_file::load(keystore_file)? {
             Some((keystore, meta)) => ReplayedState { keystore, meta },
@@ -96,7 +97,7 @@ impl ReplayedState {
     /// Applies the next entry.
     ///
     /// # Errors
-    /// [`OfflineError::Command`] when it contains no command.
+    /// Returns [`OfflineError::Command`] if the entry's command cannot be decoded.
     pub fn apply(&mut self, entry: &Entry<Payload>) -> Result<(), OfflineError> {
         match &entry.body {
             Body::Command(payload) => {
@@ -112,7 +113,8 @@ impl ReplayedState {
         Ok(())
     }
 
-    /// Goes on as if so many entries without a command had been applied, at least one.
+    /// Advances the state as if `entries` no-op entries had been applied. `entries` must be at
+    /// least 1.
     pub fn skip(&mut self, entries: u64) {
         self.meta.index += entries;
         self.meta.term = self.meta.term.max(1);
@@ -120,12 +122,13 @@ impl ReplayedState {
     }
 }
 
-/// Opens a log and returns its last committed entry. The caller knows that entries up to `known`
-/// are committed, whatever the log says. A leader may commit them before its own disk has them, so
-/// this waits for them for a moment.
+/// Opens a log for reading and returns the index of its last committed entry.
+///
+/// Entries up to `known` count as committed regardless of the log's commit marks. A leader may
+/// commit entries before its own disk has them, so this function waits briefly for them to appear.
 ///
 /// # Errors
-/// As [`look`].
+/// Fails like [`look`].
 pub fn look_up_to(log_file: &Path, known: Index) -> Result<(LogReader, Index), LogError> {
     let until = Instant::now() + WRITTEN;
     loop {
@@ -138,10 +141,10 @@ pub fn look_up_to(log_file: &Path, known: Index) -> Result<(LogReader, Index), L
     }
 }
 
-/// Calls `visit` for the entries `from..=to`.
+/// Calls `visit` for each entry in `from..=to`.
 ///
 /// # Errors
-/// When they cannot be read, or `visit` fails.
+/// Fails if an entry cannot be read or `visit` fails.
 pub fn each<E: From<LogError>>(
     reader: &LogReader,
     from: Index,
@@ -159,18 +162,19 @@ pub fn each<E: From<LogError>>(
     Ok(())
 }
 
-/// The command in the entry at `index`.
+/// Decodes the command in the entry at `index`.
 ///
 /// # Errors
-/// [`OfflineError::Command`] when it contains no command.
+/// Returns [`OfflineError::Command`] if the payload is not a valid command.
 pub fn command(index: Index, payload: &Payload) -> Result<Command<'_>, OfflineError> {
     Command::decode(&payload.0).map_err(|source| OfflineError::Command { index, source })
 }
 
-// The state of a server that starts. It advances along the log while that is read.
+// Replay at server startup, where the state advances while the log is being read.
 //
-// For example, a server has 5 GiB of items, and 5 GiB of log after its checkpoint: the next
-// checkpoint is due when the log has grown by the size of the data.
+// This matters because the log can be as large as the data: the next checkpoint is only due once
+// the log has grown by the size of the data. For example, a server may have 5 GiB of items and 5
+// GiB of log after its checkpoint.
 //
 // | moment | in memory |
 // | --- | --- |
@@ -178,24 +182,26 @@ pub fn command(index: Index, payload: &Payload) -> Result<Command<'_>, OfflineEr
 // | the log is read | the items, three segments, and the entries that are not applied yet |
 // | the server runs | the items, and the newest entries (`raft::Config::cache_bytes`) |
 //
-// After each segment, `Replaying::take` applies the committed entries, except the newest ones:
-// slow peers ask for them. So the log needs no memory beyond some segments, however long it is:
-// nearly each batch in it marks the ones before as committed.
+// After each segment, `Replaying::take` applies the committed entries except the newest ones, which
+// slow peers may ask for. Nearly every batch in the log marks the earlier batches as committed, so
+// the log needs only a few segments of memory however long it is.
 //
-// # Why that is safe
+// # Why this is safe
 //
-// - A committed entry is never replaced, so the state is right whatever follows in the log, and
-//   whatever is damaged. `recovery` then decides as if the checkpoint ended
-//   there.
-// - The disk still has the older checkpoint, and the log after it. If the log stays as it is, the
-//   next start does all of this again. Otherwise the state becomes a checkpoint before the log is
-//   repaired (`Replaying::prepare`), so the new log has little more than uncommitted entries.
+// - A committed entry is never replaced, so the state is correct regardless of what follows in the
+//   log and of any damage. `recovery` then decides as if the checkpoint ended at the last applied
+//   entry.
+// - The disk still holds the older checkpoint and the log after it. If the log needs no repair, the
+//   next start simply repeats the replay. Otherwise the state is written as a checkpoint before the
+//   log is repaired (`Replaying::prepare`), so the new log holds little more than the uncommitted
+//   entries.
 
-/// Entries of this size are in memory after a start, the newest ones. The core keeps as many
-/// (`raft::Config::cache_bytes`).
+/// The total size of the newest entries that stay in memory after startup. The Raft core caches the
+/// same amount (`raft::Config::cache_bytes`).
 pub const NEWEST_BYTES: u64 = 4 * 1024 * 1024;
 
-/// The size of an entry, as checkpoints and starts count it.
+/// Returns the size of an entry as counted for checkpoints and startup, which is the length of its
+/// command.
 pub fn entry_bytes(entry: &Entry<Payload>) -> u64 {
     match &entry.body {
         Body::Command(payload) => payload.0.len() as u64,
@@ -203,22 +209,24 @@ pub fn entry_bytes(entry: &Entry<Payload>) -> u64 {
     }
 }
 
-/// For each applied entry, so many slots of the table are searched for items that have expired. So
-/// these never take more than a part of the memory.
+/// The number of table slots swept for expired items per applied entry. This keeps expired items
+/// from taking more than a fraction of the memory.
 const SWEPT_SLOTS: usize = 8;
 
-/// Reads the log after a checkpoint, and applies what is committed to `state`. That is then the
-/// `checkpoint` for [`recovery`](crate::recovery). Without a state, all entries stay in memory.
+/// Reads the log after a checkpoint and applies its committed entries to `state`. The resulting
+/// position is stored in `checkpoint`, for use by [`recovery`](crate::recovery). If `state` is
+/// `None`, all entries stay in memory.
 ///
 /// # Errors
-/// As [`LogFile::scan`].
+/// Fails like [`LogFile::scan`].
 pub fn read_log(
     state: &mut Option<Replaying>,
     checkpoint: &mut FoundCheckpoint,
     log_file: &Path,
     told: Option<LogEnd>,
 ) -> Result<(LogScan<Payload>, LogOpener), LogError> {
-    // If the checkpoint is lost, at most the list of members is left. It ends before entry 1.
+    // If the checkpoint is lost, at most the members file remains, which counts as a checkpoint at
+    // index 0.
     let Some(state) = state else { return LogFile::scan_told(log_file, 0, told) };
     let after = state.checkpoint;
     let mut take = |entries: &mut _, commit| state.take(entries, commit);
@@ -227,65 +235,65 @@ pub fn read_log(
     Ok(read)
 }
 
-/// A state, and how far it is ahead of its checkpoint.
+/// The state of a starting server, and how far it has advanced beyond its checkpoint.
 #[derive(Debug)]
 pub struct Replaying {
     state: ReplayedState,
-    /// The end of the checkpoint on the disk.
+    /// The last entry in the checkpoint on disk.
     checkpoint: Position,
-    /// Size of the data in it.
+    /// The size of the data in the checkpoint on disk.
     data_bytes: u64,
-    /// Entries of this size stay in memory, the newest ones.
+    /// The total size of the newest entries that are left unapplied in memory.
     newest_bytes: u64,
-    /// Number of entries that were applied.
+    /// The number of entries applied so far.
     applied: u64,
-    /// Size of the entries between the checkpoint and the state, as [`entry_bytes`] counts it.
+    /// The size of the entries applied since the checkpoint, as measured by [`entry_bytes`].
     applied_bytes: u64,
 }
 
 impl Replaying {
-    /// The state of the checkpoint on the disk.
+    /// Starts a replay from `state`, which must be the state of the checkpoint on disk.
     pub fn new(state: ReplayedState, newest_bytes: u64) -> Self {
         let checkpoint = Position { index: state.meta.index, term: state.meta.term };
         let data_bytes = state.keystore.memory_bytes();
         Replaying { state, checkpoint, data_bytes, newest_bytes, applied: 0, applied_bytes: 0 }
     }
 
-    /// The last index in the checkpoint on the disk.
+    /// Returns the last index in the checkpoint on disk.
     pub fn checkpoint(&self) -> Index {
         self.checkpoint.index
     }
 
-    /// Size of the data in that checkpoint.
+    /// Returns the size of the data in the checkpoint on disk.
     pub fn data_bytes(&self) -> u64 {
         self.data_bytes
     }
 
-    /// Number of entries that were applied.
+    /// Returns the number of entries applied so far.
     pub fn applied(&self) -> u64 {
         self.applied
     }
 
-    /// Size of the log between the checkpoint on the disk and the state.
+    /// Returns the size of the entries applied since the checkpoint on disk.
     pub fn applied_bytes(&self) -> u64 {
         self.applied_bytes
     }
 
-    /// The items.
+    /// Returns the keystore as replayed so far.
     pub fn keystore(&self) -> &Keystore {
         &self.state.keystore
     }
 
-    /// The items, with which the server goes on.
+    /// Ends the replay and returns the keystore for the running server.
     pub fn into_keystore(self) -> Keystore {
         self.state.keystore
     }
 
-    /// Applies and removes the first of these entries, up to `commit`, until only the newest ones
-    /// are left. Returns the position of the last one that was ever applied.
+    /// Applies and removes entries from the front of `entries`, up to `commit`, until only
+    /// `newest_bytes` of entries remain. Returns the position of the last entry applied so far.
     ///
-    /// An entry that cannot be applied stays, with all after it. The driver finds it again, and says
-    /// what to do.
+    /// An entry that cannot be applied stays in the vector with all later entries. The driver
+    /// encounters it again and reports the problem.
     fn take(&mut self, entries: &mut Vec<Entry<Payload>>, commit: Index) -> Position {
         let mut left = entries.iter().map(memory_bytes).sum::<u64>();
         let is_due = |entry: &&Entry<Payload>| {
@@ -331,13 +339,14 @@ impl Replaying {
         self.state.keystore.prefetch_hashes(&hashes[..entries.len()]);
     }
 
-    /// Makes the disk ready for what was decided, before the log-file is touched. `path` is that of
-    /// the keystore-file.
+    /// Prepares the disk for the recovery plan `found`. Must be called before the log-file is
+    /// modified. `path` is the path of the keystore-file.
     ///
-    /// The state becomes a checkpoint if the log will no longer have all entries between the two.
+    /// The state is written as a new checkpoint if the log will no longer contain all entries
+    /// between the old checkpoint and the state.
     ///
     /// # Errors
-    /// [`WriteError`]. Nothing has changed then.
+    /// Returns a [`WriteError`], in which case nothing has changed.
     pub fn prepare(
         &mut self,
         path: &Path,
@@ -349,14 +358,14 @@ impl Replaying {
         let first = restored.spans.first().map(|(first, _)| *first);
         if *repair == LogRepair::Keep && (!is_ahead || first.is_some_and(|at| at <= index + 1)) {
             if is_ahead && index > 0 && first == Some(index + 1) {
-                // The core does not know the term before the log. It would take the first entry for
-                // one that peers cannot get, and the checkpoint before it for one that is too old
-                // for them.
+                // Tell the Raft core the term of the entry before the log. Without it, the core
+                // would consider the first entry unavailable to peers, and the checkpoint too old
+                // to send to them.
                 restored.spans.insert(0, (index, term));
             }
             return Ok(());
         }
-        // Damage may have hidden until now that these are committed.
+        // Damage may have prevented the scan from recognizing these entries as committed.
         let applied = self.take(&mut restored.entries, restored.commit).index;
         restored.memberships.retain(|(index, _)| *index > applied);
         restored.snapshot = self.state.meta.clone();
@@ -372,7 +381,7 @@ impl Replaying {
     }
 }
 
-/// The memory that an entry takes.
+/// Returns the memory that an entry occupies.
 fn memory_bytes(entry: &Entry<Payload>) -> u64 {
     size_of_val(entry) as u64 + entry_bytes(entry)
 }
@@ -387,7 +396,7 @@ mod tests {
         indexes.map(|index| Entry { index, term: 2, body: Body::Noop }).collect()
     }
 
-    /// A state that ends with entry 10, as does its checkpoint.
+    /// Returns a replay whose state and checkpoint both end at entry 10.
     fn at_ten(newest_bytes: u64) -> Replaying {
         let mut state = ReplayedState::empty();
         state.keystore.advance(10);
@@ -419,8 +428,8 @@ mod tests {
         assert_eq!(entries.len(), 7);
     }
 
-    /// A log that begins directly after the checkpoint still does so for the core, and the
-    /// checkpoint can become a snapshot.
+    /// If the log begins directly after the checkpoint, the Raft core must still see it that way
+    /// after a replay, so that the checkpoint can serve as a snapshot.
     #[test]
     fn peers_can_get_the_whole_log() {
         let mut state = at_ten(0);

@@ -1,5 +1,5 @@
-//! The mark in the folder of a server whose cluster has given way to a rival. With it, the server
-//! does not start, even while it cannot reach that cluster.
+//! The marker file in the directory of a server whose cluster has yielded to a rival cluster. The
+//! marker prevents the server from starting, even while the rival is unreachable.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -9,10 +9,11 @@ use cluster::ids::ClusterId;
 
 use crate::files::{self, Disk};
 
-/// Only its presence counts. It has the id of the rival, for people.
+/// The name of the marker file. Only its presence matters, but it contains the rival's id for
+/// operators.
 const FILE_NAME: &str = "superseded";
 
-/// Why the server of a folder must not serve.
+/// The error returned for a directory whose cluster has been superseded by a rival.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "after a recovery, another cluster has taken the place of this server's cluster, so it serves no \
@@ -22,7 +23,8 @@ const FILE_NAME: &str = "superseded";
 )]
 pub struct Superseded(PathBuf);
 
-/// Marks the folder `dir`, durably. If the disk refuses, the server ends again at the next meeting.
+/// Durably marks `dir` as superseded by the cluster `by`. If the marker cannot be written, the
+/// server exits again the next time it meets the rival.
 pub fn record(dir: &Path, by: ClusterId) -> Superseded {
     if let Err(error) = Disk::replace(&dir.join(FILE_NAME), format!("{by}\n").as_bytes()) {
         tracing::error!(%error, "cannot record that this server is superseded: do not start it again");
@@ -30,10 +32,10 @@ pub fn record(dir: &Path, by: ClusterId) -> Superseded {
     Superseded(dir.to_owned())
 }
 
-/// Checks that the folder `dir` has no mark.
+/// Checks that `dir` is not marked as superseded.
 ///
 /// # Errors
-/// It has one.
+/// Fails if the marker exists.
 pub fn check(dir: &Path) -> Result<(), Superseded> {
     match fs::metadata(dir.join(FILE_NAME)) {
         Ok(_) => Err(Superseded(dir.to_owned())),
@@ -41,10 +43,10 @@ pub fn check(dir: &Path) -> Result<(), Superseded> {
     }
 }
 
-/// Removes the mark of a server that has become a cluster of its own.
+/// Removes the marker from a server that has become a cluster of its own.
 ///
 /// # Errors
-/// Those of the file system.
+/// Returns any file system error.
 pub fn clear(dir: &Path) -> io::Result<()> {
     if check(dir).is_ok() {
         return Ok(());

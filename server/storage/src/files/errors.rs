@@ -1,53 +1,54 @@
-//! Decides how a server reacts to an error of the file system.
+//! Decides how a server reacts to a file system error.
 //!
 //! | error | meaning |
 //! | --- | --- |
-//! | no room, no quota, read-only, too many files, no memory, try again | [`Meaning::Wait`] |
-//! | not permitted, not there, too large | [`Meaning::Refuse`] |
-//! | input/output error, anything else | [`Meaning::Restart`] |
+//! | disk full, over quota, read-only, too many files, out of memory, try again | [`Meaning::Wait`] |
+//! | permission denied, not found, file too large | [`Meaning::Refuse`] |
+//! | I/O error, anything else | [`Meaning::Restart`] |
 //!
-//! After the first two, a running server waits: it refuses writes, serves reads and tries again,
-//! because somebody may correct the permissions. A server that starts waits after the first, and
-//! ends after the second with advice.
+//! A running server treats `Wait` and `Refuse` alike, because an operator may still fix the
+//! permissions: it refuses writes, serves reads and retries. A starting server waits after a `Wait`
+//! error, but exits with advice after a `Refuse` error.
 //!
-//! A failed *sync* always means to begin again, whatever the error is. The system may have dropped
-//! the pages that it could not write, and the next sync would report success without them. So the
-//! content of the file is uncertain: a file that is being made is written again, and a server whose
-//! log is affected restarts from its disk.
+//! A failed *sync* is never retried, whatever the error. The kernel may have dropped the pages that
+//! it could not write, and the next sync would then report success without them. Because the file's
+//! contents are uncertain, a file that was being created is written again from the start, and a
+//! server whose log is affected restarts from its disk.
 
 use std::io::{self, ErrorKind};
 
 use cluster::control::Trouble;
 
-/// Too many open files in the whole system. The number is the same on Linux, the BSDs and macOS.
+/// The errno for too many open files in the system. It has the same value on Linux, the BSDs and
+/// macOS.
 const ENFILE: i32 = 23;
-/// Too many open files in this process.
+/// The errno for too many open files in this process.
 const EMFILE: i32 = 24;
 
-/// The reaction to an error.
+/// How a server should react to a file system error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Meaning {
-    /// Repeat the call until it works, for example when there is room again. Earlier writes are not
-    /// affected.
+    /// The error is temporary, as with a full disk, so retry the call until it succeeds. Earlier
+    /// writes are unaffected.
     Wait,
-    /// The content of the file is uncertain.
+    /// The file's contents are uncertain, so the file must be rewritten or the server restarted.
     Restart,
     /// An operator must solve the problem.
     Refuse,
 }
 
-/// The reaction to an error, with advice.
+/// The classification of a file system error, with advice for the operator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Diagnosis {
-    /// What it takes for the error to pass.
+    /// How the server should react to the error.
     pub meaning: Meaning,
     /// The name of the problem in `store status`.
     pub(crate) trouble: Trouble,
-    /// Advice for people, which follows the error.
+    /// Advice for the operator, which is printed after the error.
     pub(crate) advice: &'static str,
 }
 
-/// Judges the error of any call except a sync.
+/// Classifies an error from any file system call other than a sync.
 pub fn judge(error: &io::Error) -> Diagnosis {
     use Meaning::{Refuse, Restart, Wait};
     let (meaning, trouble, advice) = match (error.kind(), error.raw_os_error()) {

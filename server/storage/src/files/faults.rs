@@ -1,8 +1,8 @@
-//! Watched folders, for tests. Calls on their files can be refused, delayed or recorded in a
-//! journal.
+//! Fault injection for tests. File system calls within a watched directory can be failed, delayed
+//! or recorded in a journal.
 //!
-//! A test watches its own folder with [`Faults::watch`]. Calls on other files are not affected, so
-//! tests can run in parallel. Files that were opened before are not watched.
+//! Each test watches its own directory with [`Faults::watch`]. Calls on other files are unaffected,
+//! so tests can run in parallel. Files that were opened before the watch began are not watched.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use super::Mode;
 
 pub use crashed_disk::{FileId, Op};
 
-/// Errors of the operating system, with their numbers on Linux.
+/// The errors that can be injected, with their errno values on Linux.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Errno {
     /// Operation not permitted.
@@ -43,26 +43,27 @@ pub enum Errno {
     Quota = 122,
 }
 
-/// A kind of call.
+/// A category of file system calls.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
     /// Reading from a file.
     Read,
     /// Writing to a file or changing its length.
     Write,
-    /// Syncing a file or a folder.
+    /// Syncing a file or a directory.
     Sync,
-    /// Creating, renaming and removing files and folders.
+    /// Creating, renaming or removing a file or a directory.
     Name,
 }
 
-/// Watches a folder until it is dropped.
+/// Injects faults into the calls within a directory until this value is dropped.
 #[derive(Debug)]
 pub struct Faults {
     root: Arc<Root>,
 }
 
-/// The watched folder and the id of an open file, if it is watched.
+/// The watched directory that an open file belongs to and the file's id, or `None` if the file is
+/// not watched.
 #[derive(Debug)]
 pub(super) struct Watch(Option<(Arc<Root>, FileId)>);
 
@@ -84,7 +85,7 @@ struct WatchedFolder {
     calls: [u64; 4],
 }
 
-/// The next `skip` calls of a kind succeed, then `times` calls fail.
+/// A scheduled failure: the next `skip` calls of `kind` succeed, and then `times` calls fail.
 #[derive(Debug)]
 struct Failure {
     kind: Kind,
@@ -96,7 +97,7 @@ struct Failure {
 static ROOTS: Mutex<Vec<Arc<Root>>> = Mutex::new(Vec::new());
 
 impl Faults {
-    /// Watches the existing folder `dir` from now on.
+    /// Starts watching `dir`, which must exist.
     pub fn watch(dir: &Path) -> Faults {
         let state = WatchedFolder { journal: Journal::begin(dir), ..WatchedFolder::default() };
         let root = Arc::new(Root { dir: dir.to_owned(), state: Mutex::new(state) });
@@ -109,7 +110,8 @@ impl Faults {
         lock(&self.root.state).failures.push(Failure { kind, skip, times, errno });
     }
 
-    /// Lets the next sync of this file fail, whatever other threads sync before.
+    /// Makes the next sync of the file at `path` fail, regardless of which other files are synced
+    /// first.
     pub fn fail_sync_of(&self, path: &Path) {
         let mut state = lock(&self.root.state);
         state.failing_sync = Some(state.journal.opened(path, Mode::Read));
@@ -120,18 +122,18 @@ impl Faults {
         lock(&self.root.state).read_only = read_only;
     }
 
-    /// Limits the total length of all files. Beyond that, the disk is full. `None` removes the
-    /// limit.
+    /// Simulates a disk that is full once the total length of all files reaches `bytes`. `None`
+    /// removes the limit.
     pub fn quota(&self, bytes: Option<u64>) {
         lock(&self.root.state).quota = bytes;
     }
 
-    /// Total length of all files.
+    /// Returns the total length of all files in the watched directory.
     pub fn used(&self) -> u64 {
         lock(&self.root.state).journal.used()
     }
 
-    /// Makes every sync take this much longer.
+    /// Delays every sync by the given duration.
     pub fn slow_sync(&self, by: Duration) {
         lock(&self.root.state).slow_sync = by;
     }
@@ -143,23 +145,23 @@ impl Faults {
         *state = WatchedFolder { journal, calls, ..WatchedFolder::default() };
     }
 
-    /// Number of calls of this kind, including failed ones.
+    /// Returns the number of calls of `kind` so far, including failed ones.
     pub fn calls(&self, kind: Kind) -> u64 {
         lock(&self.root.state).calls[kind as usize]
     }
 
-    /// Starts a journal with the current content of the folder.
+    /// Starts recording a journal, which begins with the current contents of the directory.
     pub fn record(&self) {
         let mut state = lock(&self.root.state);
         state.journal.record(&self.root.dir);
     }
 
-    /// Adds a note of the test to the journal.
+    /// Adds a marker chosen by the test to the journal.
     pub fn note(&self, what: u64) {
         lock(&self.root.state).journal.push(Op::Note(what));
     }
 
-    /// Ends the journal and returns it.
+    /// Stops recording and returns the journal.
     pub fn journal(&self) -> Vec<Op> {
         lock(&self.root.state).journal.end()
     }
@@ -172,7 +174,7 @@ impl Drop for Faults {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A test that panics must not affect others.
+    // Ignore poisoning so that a panicking test does not affect other tests.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -185,7 +187,7 @@ fn refuse(errno: Errno) -> io::Result<()> {
 }
 
 impl WatchedFolder {
-    /// Counts a call, and fails it if the test wants that.
+    /// Counts a call and returns an error if a fault applies to it.
     fn admit(&mut self, kind: Kind) -> io::Result<()> {
         self.calls[kind as usize] += 1;
         let mut answer = Ok(());
@@ -205,14 +207,15 @@ impl WatchedFolder {
         answer
     }
 
-    /// By how many bytes a file may grow.
+    /// Returns the number of bytes left under the quota.
     fn room(&self) -> u64 {
         self.quota.map_or(u64::MAX, |quota| quota.saturating_sub(self.journal.used()))
     }
 }
 
 impl Root {
-    /// Only the thread that syncs is delayed.
+    /// Sleeps for the configured sync delay without holding the lock, so that only the syncing
+    /// thread is delayed.
     fn sync_slowly(&self) {
         let slow_sync = lock(&self.state).slow_sync;
         if !slow_sync.is_zero() {
@@ -291,8 +294,8 @@ impl Watch {
         act()
     }
 
-    /// A disk that becomes full writes the part that fits. A write that is to fail writes its first
-    /// half.
+    /// Performs a write, subject to faults. A write that exceeds the quota writes the part that
+    /// fits, and a write with an injected error writes its first half.
     pub(super) fn write(
         &self,
         bytes: &[u8],
@@ -334,8 +337,8 @@ impl Watch {
         Ok(())
     }
 
-    /// A watched file always uses the cache, because a write that fails in the middle may end
-    /// anywhere.
+    /// Does nothing for a watched file. Such a file always uses the page cache, because a simulated
+    /// partial write may end at an unaligned offset.
     pub(super) fn set_direct(&self, act: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         if self.0.is_some() { Ok(()) } else { act() }
     }
@@ -356,20 +359,20 @@ impl Watch {
     }
 }
 
-/// A change of names.
+/// An operation on directory entries.
 #[derive(Clone, Copy, Debug)]
 enum Change<'a> {
-    /// A folder and missing folders above it are created.
+    /// Creates a directory and any missing parents.
     MakeDirs(&'a Path),
-    /// A file or folder is renamed, and replaces what had that name.
+    /// Renames a file or directory, replacing the destination.
     Rename(&'a Path, &'a Path),
-    /// A name is removed.
+    /// Removes a file or directory.
     Remove(&'a Path),
-    /// The names in a folder become durable.
+    /// Makes the entries of a directory durable.
     SyncDir(&'a Path),
 }
 
-/// Names and lengths are always tracked, operations only while recording.
+/// Tracks the names and lengths of the watched files and, while recording, the operations on them.
 #[derive(Debug, Default)]
 struct Journal {
     dir: PathBuf,
@@ -387,7 +390,8 @@ impl Journal {
         journal
     }
 
-    /// Notes all existing files, with their content while recording.
+    /// Registers all existing files under `dir`. While recording, their contents are added to the
+    /// journal as well.
     fn look_around(&mut self, dir: &Path) {
         for item in fs::read_dir(dir).into_iter().flatten().flatten() {
             let path = item.path();
@@ -433,7 +437,7 @@ impl Journal {
         }
     }
 
-    /// Total length of all files that have names.
+    /// Returns the total length of all files that have not been unlinked.
     fn used(&self) -> u64 {
         self.names.values().map(|id| self.len(*id)).sum()
     }
@@ -482,7 +486,7 @@ impl Journal {
         }
     }
 
-    /// Finds out which folders a change will create, before it is done.
+    /// Returns the directories that `change` will create. Must be called before the change is made.
     fn before(&self, change: Change<'_>, root: &Path) -> Vec<PathBuf> {
         let Change::MakeDirs(dir) = change else {
             return Vec::new();
@@ -514,7 +518,8 @@ impl Journal {
         }
     }
 
-    /// Renames a folder with everything in it.
+    /// Updates the tracked names after a rename, including those of all files inside a renamed
+    /// directory.
     fn move_names(&mut self, from: &Path, to: &Path) {
         let inside: BTreeSet<_> =
             self.names.keys().filter(|name| name.starts_with(from)).cloned().collect();
@@ -606,7 +611,7 @@ mod tests {
         file.write_all_at(b"abc", 0).unwrap();
         assert_eq!(errno(&file.write_all_at(b"defg", 3).unwrap_err()), Some(28));
         assert_eq!(files::read(&dir.path().join("a")).unwrap(), b"abcde");
-        // Existing bytes can be overwritten without room.
+        // Overwriting existing bytes needs no free space.
         file.write_all_at(b"xyz", 0).unwrap();
         faults.quota(Some(7));
         file.write_all_at(b"fg", 5).unwrap();

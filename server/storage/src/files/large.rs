@@ -8,53 +8,56 @@ use std::time::Duration;
 
 use super::File;
 
-// Writes a large file while the log is synced on the same disk.
+// Direct writes, for writing a large file while the log is being synced on the same disk.
 //
-// A sync of the log waits until the disk has everything that was written before, also to other
-// files. So a large file must never leave much to be written at once. The system's cache would
-// collect it and write it in bursts. Here each small part goes directly to the disk.
+// A sync of the log waits until the disk has stored everything written before it, including writes
+// to other files. A large file must therefore never have much data pending. The page cache would
+// accumulate the data and flush it in bursts, so each small part is written directly to the disk
+// instead.
 
-/// Size of one write. A larger one delays the log more, and a smaller one takes hardly less time.
+/// The size of each direct write. Larger writes delay the log more, while smaller ones are hardly
+/// any quicker.
 const PART_BYTES: usize = 64 * 1024;
 
-/// Bytes between two syncs if there are no direct writes. One sync at the end would block the log for a
-/// long time.
+/// The number of bytes between syncs when direct writes are unavailable. A single sync at the end
+/// would block the log for a long time.
 const SYNC_EVERY_BYTES: u64 = 16 * 1024 * 1024;
 
-/// Direct writes must begin and end at multiples of this, in memory and in the file. Few disks need
-/// more.
+/// The alignment of direct writes, both in memory and in the file. Few disks require more.
 const BLOCK_BYTES: usize = 4096;
 
-/// Writes to the empty `file` what `fill` produces. It is then complete, but not durable.
+/// Writes the output of `fill` to the empty `file`, bypassing the page cache where possible. The
+/// caller must sync the file afterwards.
 ///
 /// # Errors
-/// Those of `fill` and of the operating system.
+/// Returns any error from `fill` or the operating system.
 pub fn write_directly<T, E: From<io::Error>>(
     file: &File,
     fill: impl FnOnce(&mut DirectWriter<'_>) -> Result<T, E>,
 ) -> Result<T, E> {
-    // Not every file system has direct writes. Others get the same writes through the cache.
+    // If the file system does not support direct I/O, make the same writes through the page cache.
     let is_direct = file.set_direct(true).is_ok();
     let memory = vec![0; PART_BYTES + BLOCK_BYTES];
     let begin = memory.as_ptr().align_offset(BLOCK_BYTES).min(BLOCK_BYTES);
     let mut out = DirectWriter { file, memory, begin, length: 0, offset: 0, synced: 0, is_direct };
     let filled = fill(&mut out)?;
-    // The end of a file is seldom that of a block.
+    // The last part is usually not a multiple of the block size, so it cannot be written directly.
     file.set_direct(false)?;
     out.write_part()?;
     Ok(filled)
 }
 
-/// Takes the bytes of a file, in order.
+/// A sequential writer that writes a file in small, aligned parts. See `write_directly`.
 pub struct DirectWriter<'a> {
     file: &'a File,
-    /// Has the next part at `begin`, which is aligned.
+    /// The buffer. The next part starts at `begin`, which is an aligned address.
     memory: Vec<u8>,
     begin: usize,
     length: usize,
-    /// The place of the next part in the file.
+    /// The file offset of the next part.
     offset: u64,
-    /// Everything before this place is on the disk, if the writes go through the cache.
+    /// The offset up to which the file has been synced. Only used when writing through the page
+    /// cache.
     synced: u64,
     is_direct: bool,
 }
@@ -64,7 +67,7 @@ impl DirectWriter<'_> {
         let part = &self.memory[self.begin..][..self.length];
         let mut done = self.file.write_all_at(part, self.offset);
         if done.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput) {
-            // This disk has larger blocks.
+            // The disk requires a larger alignment, so fall back to the page cache.
             self.file.set_direct(false)?;
             self.is_direct = false;
             done = self.file.write_all_at(part, self.offset);
@@ -97,14 +100,16 @@ impl Write for DirectWriter<'_> {
     }
 }
 
-// Writes a large file as fast as the disk can, and leaves it in the system's cache for its reader.
+// Cached writes, for writing a large file at full disk speed and leaving it in the page cache for
+// its reader.
 //
-// That delays other syncs on the same disk. Beside a log, use `write_directly`.
+// This delays other syncs on the same disk. Use `write_directly` if a log is being written there.
 
-/// After so many bytes, a second thread begins to sync them.
+/// The number of bytes after which the background thread starts another sync.
 const CACHED_SYNC_BYTES: u64 = 16 * 1024 * 1024;
 
-/// Writes to the empty `file` what `fill` produces. It is then complete, but not durable.
+/// Writes the output of `fill` to the empty `file` through the page cache. The caller must sync the
+/// file afterwards.
 pub(crate) fn write_cached<T, E: From<io::Error>>(
     file: &File,
     fill: impl FnOnce(CachedWriter<'_>) -> Result<T, E>,
@@ -114,13 +119,13 @@ pub(crate) fn write_cached<T, E: From<io::Error>>(
         let sync = move || wanted.iter().try_for_each(|()| file.sync_data());
         let syncer = thread::Builder::new().spawn_scoped(scope, sync)?;
         let filled = fill(CachedWriter { file, offset: 0, syncs })?;
-        // A later sync would not report this error again.
+        // Propagate the background thread's error, because a later sync would not report it again.
         syncer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
         Ok(filled)
     })
 }
 
-/// Takes the bytes of a file, in order.
+/// A sequential writer that periodically asks a background thread to sync the file.
 pub(crate) struct CachedWriter<'a> {
     file: &'a File,
     offset: u64,
@@ -133,7 +138,7 @@ impl Write for CachedWriter<'_> {
         let before = self.offset / CACHED_SYNC_BYTES;
         self.offset += bytes.len() as u64;
         if self.offset / CACHED_SYNC_BYTES > before {
-            // A sync that has yet to begin covers these bytes, too.
+            // If the channel is full, the sync that is already queued will cover these bytes too.
             let _ = self.syncs.try_send(());
         }
         Ok(bytes.len())
@@ -144,38 +149,41 @@ impl Write for CachedWriter<'_> {
     }
 }
 
-// Frees the room of a large file that another one has replaced, a little at a time.
+// Gradual freeing of a large file that has been replaced.
 //
-// A file system that tells its disk about freed blocks (`discard`) does so for all at once, and
-// syncs of the log wait meanwhile: 36 to 72 ms for a checkpoint of 140 MiB on ext4. In small steps,
-// none waits for more than a few milliseconds. RocksDB's `DeleteScheduler` does the same.
+// A file system mounted with `discard` reports all freed blocks to the disk at once, which stalls
+// syncs of the log: 36 to 72 ms for a 140 MiB checkpoint on ext4. If the file is truncated in small
+// steps, no sync waits more than a few milliseconds. RocksDB's `DeleteScheduler` does the same.
 //
-// Somebody may still read the old file, also in another process. So `File::open` takes a shared
-// lock, and a file is only cut under an exclusive one, once it has lost its name.
+// The old file may still have readers, even in other processes. `File::open` therefore takes a
+// shared lock, and a file is truncated only under an exclusive lock and after it has been unlinked.
 
-/// So much is freed by one step.
+/// The number of bytes freed in each step.
 const STEP_BYTES: u64 = 2 * 1024 * 1024;
 
-/// A file of this size is freed at once, when it is closed.
+/// Truncation stops at this size. The remainder is freed all at once when the file is closed.
 const SMALL_BYTES: u64 = 8 * 1024 * 1024;
 
-/// The pause after a step, in which the log has the disk to itself. So 100 MiB take about a second.
+/// The pause after each step, during which the log has the disk to itself. Freeing 100 MiB takes
+/// about a second.
 const PAUSE: Duration = Duration::from_millis(16);
 
 impl File {
-    /// Keeps [`File::free_slowly`] from cutting this file. Returns false if it may be too late,
-    /// because the file has lost its name.
+    /// Takes a shared lock that prevents [`File::free_slowly`] from truncating this file. Returns
+    /// `false` if the file has already been unlinked, in which case truncation may have begun.
     pub(super) fn hold(&self) -> bool {
-        // Where locks fail, nothing is cut either.
+        // Ignoring an error is safe: where locking does not work, `free_slowly` cannot lock the
+        // file either and does not truncate it.
         let _ = self.inner.try_lock_shared();
         !self.is_nameless()
     }
 
-    /// Closes a file that was opened for writing. If it has no name and no reader any more, it is
-    /// first cut step by step, unless the caller `hurries`. The loss of its name must be durable.
+    /// Closes a file that was opened for writing. If the file is unlinked and has no readers, it is
+    /// first truncated in steps until it is small or `hurries` returns `true`. The unlink must
+    /// already be durable.
     ///
     /// # Errors
-    /// Those of the operating system. The room is freed all the same.
+    /// Returns any error from the operating system. The space is freed regardless.
     pub fn free_slowly(self, hurries: impl Fn() -> bool) -> io::Result<()> {
         if !self.is_nameless() || self.inner.try_lock().is_err() {
             return Ok(());
@@ -184,7 +192,7 @@ impl File {
         while left > SMALL_BYTES && !hurries() {
             left -= STEP_BYTES;
             self.set_len(left)?;
-            // Without it, the file system would collect the steps.
+            // Without a sync, the file system would batch the steps and free their blocks together.
             self.sync_data()?;
             std::thread::sleep(PAUSE);
         }
@@ -254,7 +262,8 @@ mod tests {
 
     const LARGE_BYTES: u64 = SMALL_BYTES + 3 * STEP_BYTES;
 
-    /// The length of a large file after it was freed. `meanwhile` runs while it still has its name.
+    /// Returns the length of a large file after `free_slowly`. `meanwhile` runs before the file is
+    /// unlinked.
     fn left_after<T>(meanwhile: impl FnOnce(&Path) -> T) -> u64 {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");

@@ -1,12 +1,12 @@
-//! All file access of this crate: a thin layer over `std::fs`.
+//! A thin layer over `std::fs` through which this crate performs all file access.
 //!
-//! In the product, every function here only calls `std::fs`, so a preloaded library sees each write
-//! and sync. With the feature `faults`, a test can watch a folder (see `faults`): record the calls in a
-//! journal, slow them down, or let them fail. This is not a feature of the crate, because Cargo
-//! unifies features over a build: a test that enabled it would put it into the product's binaries
-//! of that build.
+//! In production builds, these functions only forward to `std::fs`, so a preloaded library can
+//! observe every write and sync. With the `faults` feature, a test can watch a directory (see the
+//! `faults` module) to record calls in a journal, delay them or fail them. Note that Cargo unifies
+//! features across a build, so a test that enables the feature also enables it in the product
+//! binaries of that build.
 //!
-//! `tests/tidy.rs` checks that other modules use only this one.
+//! The tidy tests check that other modules access files only through this one.
 
 pub mod errors;
 #[cfg(any(test, feature = "faults"))]
@@ -34,17 +34,17 @@ use plain::Watch;
 /// How to open a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Mode {
-    /// It must exist, and is only read.
+    /// Open an existing file for reading.
     Read,
-    /// It must exist.
+    /// Open an existing file for reading and writing.
     Write,
-    /// It is created, or emptied if it exists.
+    /// Create the file, or truncate it if it exists.
     Create,
-    /// It must not exist.
+    /// Create the file, failing if it exists.
     CreateNew,
 }
 
-/// An open file. Like `std::fs::File`, it needs only a shared reference.
+/// An open file. As with `std::fs::File`, positioned reads and writes need only a shared reference.
 #[derive(Debug)]
 pub struct File {
     inner: fs::File,
@@ -52,13 +52,14 @@ pub struct File {
 }
 
 impl File {
-    /// Opens a file for reading. It stays whole, even if another one replaces it.
+    /// Opens a file for reading. The contents remain intact even if the file is later replaced.
     pub fn open(path: &Path) -> io::Result<File> {
         let file = Self::open_as(path, Mode::Read)?;
         if file.hold() {
             return Ok(file);
         }
-        // It was replaced this very moment. The new one lasts for much longer.
+        // The file was replaced just after it was opened. Retry once, since the replacement will
+        // not be replaced again so soon.
         Self::open_as(path, Mode::Read).inspect(|file| _ = file.hold())
     }
 
@@ -68,13 +69,12 @@ impl File {
         Self::open_as(path, Mode::Write)
     }
 
-    /// Creates or empties a file, for reading and writing.
+    /// Creates or truncates a file and opens it for reading and writing.
     #[inline]
     pub fn create(path: &Path) -> io::Result<File> {
         Self::open_as(path, Mode::Create)
     }
 
-    /// Opens `path` in this mode.
     #[inline]
     pub(crate) fn open_as(path: &Path, mode: Mode) -> io::Result<File> {
         let (inner, watch) = Watch::open(path, mode, || {
@@ -86,14 +86,14 @@ impl File {
         Ok(File { inner, watch })
     }
 
-    /// The length in bytes.
+    /// Returns the length of the file in bytes.
     #[inline]
     #[expect(clippy::len_without_is_empty, reason = "as `std::fs::Metadata`")]
     pub fn len(&self) -> io::Result<u64> {
         Ok(self.inner.metadata()?.len())
     }
 
-    /// Reads exactly `bytes` at `offset`.
+    /// Fills `bytes` with the data at `offset`.
     #[inline]
     pub fn read_exact_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
         self.watch.read(|| self.inner.read_exact_at(bytes, offset))
@@ -105,13 +105,13 @@ impl File {
         self.watch.write(bytes, || Ok(offset), |bytes| self.inner.write_all_at(bytes, offset))
     }
 
-    /// Cuts the file to this length, or extends it with zeros.
+    /// Truncates the file to the given length, or extends it with zeros.
     #[inline]
     pub fn set_len(&self, bytes: u64) -> io::Result<()> {
         self.watch.set_len(bytes, || self.inner.set_len(bytes))
     }
 
-    /// Lets the following writes go to the disk at once, or again through the system's cache.
+    /// Enables or disables `O_DIRECT`, which makes subsequent writes bypass the page cache.
     fn set_direct(&self, direct: bool) -> io::Result<()> {
         let flags = if direct { OFlag::O_DIRECT } else { OFlag::empty() };
         self.watch.set_direct(|| {
@@ -120,7 +120,7 @@ impl File {
         })
     }
 
-    /// Makes the content durable, and the metadata that is needed to read it.
+    /// Makes the file's contents durable, along with the metadata needed to read them.
     #[inline]
     pub fn sync_data(&self) -> io::Result<()> {
         self.watch.sync(|| self.inner.sync_data())
@@ -165,7 +165,7 @@ impl Seek for File {
     }
 }
 
-/// Reads a whole file.
+/// Reads an entire file.
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut file = File::open(path)?;
     let mut bytes = Vec::with_capacity(file.len()? as usize + 1);
@@ -173,7 +173,7 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The paths in the folder `dir`, sorted by name.
+/// Returns the paths of the entries in `dir`, sorted by name.
 pub fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let items = fs::read_dir(dir)?.map(|item| item.map(|item| item.path()));
     let mut paths = items.collect::<io::Result<Vec<_>>>()?;
@@ -181,13 +181,14 @@ pub fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// Creates the folder `dir` and missing folders above it.
+/// Creates the directory `dir` and any missing parents.
 #[inline]
 pub fn create_dir_all(dir: &Path) -> io::Result<()> {
     Watch::make_dirs(dir, || make_dirs(dir))
 }
 
-/// The file system for small files that are written beside and renamed: [`FileSystem::replace`].
+/// The file system implementation for [`FileSystem::replace`], which replaces a small file by
+/// writing a temporary file and renaming it.
 #[derive(Clone, Copy, Debug)]
 pub struct Disk;
 
@@ -215,7 +216,7 @@ impl FileSystem for Disk {
     }
 }
 
-/// Renames `from` to `to`, and replaces what had that name.
+/// Renames `from` to `to`, replacing `to` if it exists.
 #[inline]
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     Watch::rename(from, to, || fs::rename(from, to))
@@ -227,7 +228,7 @@ pub fn remove_file(path: &Path) -> io::Result<()> {
     Watch::remove(path, || fs::remove_file(path))
 }
 
-/// Removes a file, or a folder with its content, if it exists. This is not atomic.
+/// Removes a file or a directory tree, if it exists. The removal is not atomic.
 pub fn remove_all(path: &Path) -> io::Result<()> {
     let removed = Watch::remove(path, || match path.is_dir() {
         true => fs::remove_dir_all(path),
@@ -239,32 +240,34 @@ pub fn remove_all(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Makes the names in `dir` durable.
+/// Makes the entries of the directory `dir` durable.
 #[inline]
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     Watch::sync_dir(dir, || base::os::files::Disk::sync_dir(dir))
 }
 
-/// See the top of this file.
+/// The owner, group and permissions of a file, so that they can be copied to another file.
 #[derive(Clone, Copy, Debug)]
 pub struct Ownership {
-    /// The permissions to read and to write.
+    /// The read and write permission bits.
     pub mode: u32,
-    /// The owner.
+    /// The user id of the owner.
     pub uid: u32,
-    /// The group.
+    /// The group id.
     pub gid: u32,
 }
 
 impl Ownership {
-    /// That of a file or a folder.
+    /// Reads the ownership of a file or directory.
     pub fn of(path: &Path) -> io::Result<Ownership> {
         let found = fs::metadata(path)?;
         Ok(Ownership { mode: found.mode() & 0o666, uid: found.uid(), gid: found.gid() })
     }
 
-    /// Gives it to a file or a folder that this process has made. Only root changes the owner: Debian's
-    /// unit for Redis kills a process that even tries.
+    /// Applies this ownership to a file or directory that this process has created.
+    ///
+    /// The owner is changed only when running as root, because Debian's systemd unit for Redis
+    /// kills a process that even attempts `chown`.
     pub fn give_to(self, path: &Path) -> io::Result<()> {
         let made = Ownership::of(path)?;
         if made.uid == 0 && (made.uid, made.gid) != (self.uid, self.gid) {
@@ -275,19 +278,19 @@ impl Ownership {
     }
 }
 
-/// Whether both exist, on the same file system.
+/// Returns whether both paths exist and are on the same file system.
 pub fn is_same_disk(first: &Path, second: &Path) -> bool {
     matches!((first.metadata(), second.metadata()), (Ok(first), Ok(second)) if first.dev() == second.dev())
 }
 
-/// The space that the files in a folder use, without those in its subfolders.
+/// Returns the disk space used by the files in `dir`, excluding the files in its subdirectories.
 pub fn bytes_of_files_in(dir: &Path) -> u64 {
     let entries = dir.read_dir().into_iter().flatten().flatten();
-    // These blocks have 512 bytes, whatever the block size of the disk is.
+    // `blocks` counts in units of 512 bytes, regardless of the disk's block size.
     entries.flat_map(|entry| entry.metadata()).map(|about| about.blocks() * 512).sum()
 }
 
-/// Durably gives a file a second name, or makes a copy where there are no hard links.
+/// Durably creates a hard link to a file, falling back to a copy if linking fails.
 pub fn link_or_copy(from: &Path, to: &Path) -> io::Result<()> {
     let mut file = File::open(from)?;
     match fs::hard_link(from, to) {
@@ -296,7 +299,8 @@ pub fn link_or_copy(from: &Path, to: &Path) -> io::Result<()> {
     }
 }
 
-/// The space that the removal of a file would free.
+/// Returns the disk space that removing a file would free, which is zero if it has other hard
+/// links.
 pub fn unshared_bytes(path: &Path) -> u64 {
     path.metadata().ok().filter(|it| it.nlink() == 1).map_or(0, |it| it.blocks() * 512)
 }

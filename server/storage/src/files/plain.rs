@@ -1,4 +1,4 @@
-//! The product's side of `faults`: no file is watched.
+//! The replacement for the `faults` module in production builds, where no file is watched.
 
 use std::fs;
 use std::io;
@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::Mode;
 
-/// Takes no memory and no time.
+/// A zero-cost watch that passes every call straight through.
 #[derive(Debug)]
 pub(super) struct Watch;
 

@@ -20,7 +20,7 @@ use crate::log_file::{REJOIN, take_membership};
 
 pub(super) const BAD_CRC: &str = "the checksum of the block does not match";
 
-/// The content of the first block.
+/// The decoded position block, which is the first block of a checkpoint.
 pub(super) struct Start {
     pub(super) position: Position,
     pub(super) hasher: KeyHasher,
@@ -75,14 +75,14 @@ fn take_footer(mut body: &[u8]) -> Option<[u64; 4]> {
     body.is_empty().then_some(numbers)
 }
 
-/// A block that is not checked yet.
+/// A block whose checksum has not been verified yet.
 pub(super) struct Block {
     number: u64,
     pub(super) offset: u64,
     header: [u8; BLOCK_HEADER_BYTES],
     pub(super) kind: u32,
     pub(super) body: Vec<u8>,
-    /// Its file has format 0.
+    /// Whether the block comes from a format 0 file.
     pub(super) is_format0: bool,
 }
 
@@ -93,7 +93,7 @@ impl Block {
     }
 }
 
-/// The blocks of a file.
+/// A sequential reader of the blocks in a checkpoint.
 pub(super) struct Blocks<'a, R> {
     path: &'a Path,
     file: R,
@@ -105,9 +105,10 @@ pub(super) struct Blocks<'a, R> {
     pub(super) digest: u64,
     pub(super) sections: Sections,
     has_sessions: bool,
-    /// The pieces so far of a program's state.
+    /// The pieces of an embedding program's state that have been read so far.
     pub(super) program: BytesMut,
-    /// `Some` if the file has format 0: the block of its sessions, which the next one completes.
+    /// `Some` if the file is in format 0. Holds the sessions block, which must be decoded again
+    /// together with the `uses` block that follows it.
     format0: Option<Vec<u8>>,
 }
 
@@ -117,7 +118,7 @@ impl<'a, R: Read> Blocks<'a, R> {
         Blocks { path, file, size, at, number, digest, sections, has_sessions, program, format0 }
     }
 
-    /// Reads the blocks before the items.
+    /// Reads and verifies the file header and the position block.
     pub(super) fn start(&mut self) -> Result<Start, KeystoreFileError> {
         let version = self.header()?;
         let first = self.next(Vec::new())?;
@@ -126,7 +127,7 @@ impl<'a, R: Read> Blocks<'a, R> {
         start.flatten().ok_or_else(|| self.damaged(&first, "it does not begin with its position"))
     }
 
-    /// Decodes the first block, whose length tells format 0 from the others.
+    /// Decodes the position block. Format 0 is detected here, by the length of this block.
     fn position(&mut self, body: &[u8], version: u32) -> Option<Start> {
         take_start(Bytes::copy_from_slice(body), version).or_else(|| {
             let converted = format0::position(body).filter(|_| version == 1)?;
@@ -135,7 +136,7 @@ impl<'a, R: Read> Blocks<'a, R> {
         })
     }
 
-    /// Decodes a block with sessions, or with their uses.
+    /// Decodes a sessions block, or the `uses` block that follows it in format 0.
     fn sessions_with(&mut self, block: &Block) -> Option<Sessions> {
         let Some(old) = &mut self.format0 else { return Sessions::decode(&block.body) };
         if block.kind == SESSIONS {
@@ -145,7 +146,7 @@ impl<'a, R: Read> Blocks<'a, R> {
         Sessions::decode(&format0::sessions(old, uses)?)
     }
 
-    /// Adds a block to the sections. The error says what is wrong with it.
+    /// Decodes a block into `self.sections`. On failure, returns a description of the problem.
     fn take_section(&mut self, block: &Block) -> Result<(), &'static str> {
         let Sections { settings, databases, history, ring, parts, .. } = &mut self.sections;
         let mut body = &block.body[..];
@@ -184,8 +185,10 @@ impl<'a, R: Read> Blocks<'a, R> {
         Ok(())
     }
 
-    /// Handles a block without items. `number` and `digest` are of the blocks before it. Returns
-    /// the footer.
+    /// Verifies and processes a block that holds no items. Returns `Some` if the block is the
+    /// footer.
+    ///
+    /// `count` and `digest` are the number and the digest of the preceding blocks.
     pub(super) fn beside_items(
         &mut self,
         block: Block,
@@ -210,7 +213,7 @@ impl<'a, R: Read> Blocks<'a, R> {
         Ok(Some(Footer { items, contents, block }))
     }
 
-    /// Returns the version.
+    /// Reads and verifies the file header, and returns the format version.
     fn header(&mut self) -> Result<u32, KeystoreFileError> {
         let mut header = [0; HEADER_BYTES];
         self.read(&mut header)?;
@@ -231,7 +234,7 @@ impl<'a, R: Read> Blocks<'a, R> {
         Ok(version)
     }
 
-    /// Reads the next block into `body`, without checking it.
+    /// Reads the next block without verifying it, reusing `body` as the buffer.
     pub(super) fn next(&mut self, mut body: Vec<u8>) -> Result<Block, KeystoreFileError> {
         let (number, offset) = (self.number, self.at);
         let mut header = [0; BLOCK_HEADER_BYTES];

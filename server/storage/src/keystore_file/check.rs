@@ -1,5 +1,5 @@
-//! Checks a checkpoint without loading it, before it is sent to a peer, and before an interrupted
-//! transfer continues.
+//! Verifies a checkpoint without loading it. This is done before sending a checkpoint to a peer and
+//! before resuming an interrupted transfer.
 
 use std::io::{BufReader, Read};
 use std::path::Path;
@@ -13,11 +13,11 @@ use crate::files::File;
 
 const READ_BYTES: usize = 64 * 1024;
 
-/// Checks a checkpoint of `size` bytes, and returns its position. `path` is only for error
+/// Verifies a checkpoint of `size` bytes and returns its metadata. `path` is used only in error
 /// messages.
 ///
 /// # Errors
-/// [`KeystoreFileError`] if even one bit has changed.
+/// Returns a [`KeystoreFileError`] if even a single bit has changed.
 pub fn verify<R: Read>(
     path: &Path,
     file: R,
@@ -43,22 +43,24 @@ pub fn verify<R: Read>(
 /// The result of [`examine`].
 #[derive(Debug, Default)]
 pub struct Checked {
-    /// The position, if it can be read.
+    /// The checkpoint's position and membership, if the first block is readable.
     pub meta: Option<CheckpointMeta>,
     /// Number of items, according to the first block.
     pub items: u64,
-    /// All damage, in the order of the file.
+    /// All damage found, in file order.
     pub flaws: Vec<KeystoreFileError>,
 }
 
-/// Like [`verify`], but continues after a damaged block, if its length leads to another block.
+/// Verifies a checkpoint like [`verify`], but continues past a damaged block as long as its length
+/// field leads to another block.
 pub fn examine<R: Read>(path: &Path, file: R, size: u64) -> Checked {
     let mut blocks = Blocks::new(path, BufReader::with_capacity(READ_BYTES, file), size);
     let mut checked = Checked::default();
     match blocks.start() {
         Ok(start) => (checked.meta, checked.items) = (Some(start.meta), start.position.sum.items),
         Err(error) => {
-            // Stop if the first block is damaged or nothing else can be read.
+            // Continue only if the first block could be read, so that the start of the next block
+            // is known.
             let go_on = blocks.number > 0;
             checked.flaws.push(error);
             if !go_on {
@@ -80,7 +82,7 @@ pub fn examine<R: Read>(path: &Path, file: R, size: u64) -> Checked {
             checked.flaws.extend(blocks.check(&block).err());
             buffer = block.body;
             if blocks.at == size && !checked.flaws.is_empty() {
-                // The damaged block was the footer, or its length is wrong.
+                // Either the damaged block was the footer, or its length field is wrong.
                 return checked;
             }
             continue;
@@ -89,7 +91,8 @@ pub fn examine<R: Read>(path: &Path, file: R, size: u64) -> Checked {
             Ok(None) => {}
             Ok(Some(_)) => return checked,
             Err(error) => {
-                // After damage, the footer does not match anyway.
+                // A footer mismatch is expected after earlier damage, so do not report it
+                // separately.
                 if checked.flaws.is_empty() {
                     checked.flaws.push(error);
                 }
@@ -99,16 +102,18 @@ pub fn examine<R: Read>(path: &Path, file: R, size: u64) -> Checked {
     }
 }
 
-/// Reads only the position and the membership of the checkpoint at `path`. `None` if the file is
-/// missing, or its beginning is damaged.
+/// Reads only the position and the membership of the checkpoint at `path`. Returns `None` if the
+/// file is missing or its beginning is damaged.
 pub fn read_meta(path: &Path) -> Option<CheckpointMeta> {
     let file = File::open(path).ok()?;
     let size = file.len().ok()?;
     Blocks::new(path, BufReader::new(file), size).start().ok().map(|start| start.meta)
 }
 
-/// Finds out how much of an incomplete checkpoint is valid. Returns its position, and the end of
-/// its last valid block. `None` if nothing of it can be used.
+/// Determines how much of an incomplete checkpoint is valid.
+///
+/// Returns the checkpoint's metadata and the end offset of its last valid block, or `None` if no
+/// part of the file is usable.
 pub fn verified_prefix(path: &Path) -> Option<(CheckpointMeta, u64)> {
     let file = File::open(path).ok()?;
     let size = file.len().ok()?;
@@ -126,18 +131,18 @@ pub fn verified_prefix(path: &Path) -> Option<(CheckpointMeta, u64)> {
     Some((start.meta, whole))
 }
 
-// The progress of a checkpoint that is being received.
+// Progress estimation for a checkpoint that is being received.
 
-/// A block's header, and the number of its group if it holds items.
+/// The size of a block header plus the group number with which an item block begins.
 const HEAD_BYTES: usize = BLOCK_HEADER_BYTES + 4;
 
-/// Follows a file that is being written.
+/// Estimates the progress of a checkpoint file that is still being written.
 ///
-/// Its final size is not known, but it has one group of items after the other, all of similar size,
-/// and each block has the number of its group. Nothing is checked here.
+/// The final size is unknown. However, the groups of items are written in order and have similar
+/// sizes, so the group number in the latest block indicates the progress. Nothing is verified here.
 #[derive(Debug)]
 pub struct Growth {
-    /// The start of the next block.
+    /// The offset of the next block.
     next: u64,
     permille: u16,
 }
@@ -149,7 +154,8 @@ impl Default for Growth {
 }
 
 impl Growth {
-    /// The received part of the file at `path` in thousandths. `length` is its current length.
+    /// Returns how much of the file at `path` has been received, in thousandths. `length` is the
+    /// file's current length.
     pub fn look(&mut self, path: &Path, length: u64) -> u16 {
         if let Ok(file) = File::open(path) {
             while self.next + HEAD_BYTES as u64 <= length && self.pass(&file) {}
@@ -157,7 +163,8 @@ impl Growth {
         self.permille
     }
 
-    /// Skips one block. Returns false if it cannot be read.
+    /// Updates the estimate from the next block and skips past it. Returns `false` if the block
+    /// cannot be read.
     fn pass(&mut self, file: &File) -> bool {
         let mut head = [0; HEAD_BYTES];
         if file.read_exact_at(&mut head, self.next).is_err() {

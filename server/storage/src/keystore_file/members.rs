@@ -1,4 +1,4 @@
-//! The list of members beside the keystore-file.
+//! The file next to the keystore-file that lists the cluster's members.
 
 use std::path::Path;
 
@@ -8,14 +8,14 @@ use state::keystore::{Keystore, KeystoreLimits};
 
 use super::{CheckpointMeta, WriteError, load, write};
 
-/// The suffix of a file beside the keystore-file that lists the members. It is an empty checkpoint
-/// at index 0. A server that has lost its checkpoint finds its peers by it.
+/// The suffix of the file that lists the members. A server that has lost its checkpoint uses this
+/// file to find its peers. It has the format of an empty checkpoint at index 0.
 pub const MEMBERS: &str = ".members";
 
-/// Writes the list of members, if it has changed.
+/// Writes the members file next to the keystore-file at `path`, unless it is already up to date.
 ///
 /// # Errors
-/// The file cannot be written.
+/// Fails if the file cannot be written.
 pub fn write_members(path: &Path, membership: &Membership) -> Result<(), WriteError> {
     let members = beside(path, MEMBERS);
     if let Ok(Some((_, meta))) = load(&members)

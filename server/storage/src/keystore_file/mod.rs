@@ -1,13 +1,13 @@
-//! The keystore-file: the keystore as of one index of the log.
+//! The keystore-file, which is a checkpoint of the keystore as of one log index.
 //!
-//! [`write_paced`] writes a [`Frozen`] keystore to a side file, syncs it, renames it, and syncs the
-//! folder. So there is always a complete checkpoint under the name, either the old or the new one.
-//! [`read()`] loads it.
+//! [`write_paced`] writes a [`Frozen`] keystore to a temporary file, syncs it, renames it and syncs
+//! the directory. The path therefore always refers to a complete checkpoint, either the old or the
+//! new one. [`read()`] loads the checkpoint.
 //!
 //! # Format
 //!
-//! Integers are little-endian. `NAME.tmp` is an unfinished checkpoint, and is ignored. Files of
-//! format 0 have the header of version 1: see `crate::format0`.
+//! Integers are little-endian. `NAME.tmp` is an unfinished checkpoint and is ignored. Format 0
+//! files have a version 1 header: see `crate::format0`.
 //!
 //! ```text
 //! file      header block* (kinds: one 1, any number of others, one 3 at the end)
@@ -46,16 +46,16 @@
 //!           the file ends behind it
 //! ```
 //!
-//! - **`id`** is random for each checkpoint.
-//! - **Groups.** The group of a key is in bits 47 to 56 of its XXH3-64 with `seed`, exclusive-or
-//!   the id of its database. The blocks of a group can be read independently of all others, so several
-//!   threads can read a file. The items of a group have no particular order.
-//! - **`contents`** is the wrapping sum of a hash of each item: XXH3-64 of its bytes behind the
-//!   deadline, hashed again with the deadline as seed. The keystore maintains it while it applies
-//!   entries, and the writer computes it again from the items. If the two differ, there is a memory
-//!   error, and no checkpoint is written.
-//! - **`digest`** covers all blocks before. It begins with 0. For each block, it becomes the
-//!   XXH3-64 of the block's first 12 bytes, with the previous digest as seed.
+//! - **`id`** is chosen at random for each checkpoint.
+//! - **Groups.** A key's group is bits 47 to 56 of its XXH3-64 hash with `seed`, XORed with the id
+//!   of its database. Each group's blocks can be read independently, so several threads can load a
+//!   file. The items within a group are unordered.
+//! - **`contents`** is the wrapping sum of the items' hashes. An item's hash is the XXH3-64 of the
+//!   bytes after its deadline, hashed again with the deadline as the seed. The keystore maintains
+//!   the sum as it applies entries, and the writer recomputes it from the items. A mismatch
+//!   indicates memory corruption, and no checkpoint is written.
+//! - **`digest`** covers all preceding blocks. It starts at 0, and each block replaces it with the
+//!   XXH3-64 of the block's first 12 bytes, seeded with the previous digest.
 
 mod blocks;
 mod check;
@@ -86,7 +86,7 @@ pub use write::{
 use state::keystore::Frozen;
 
 const MAGIC: &[u8; 8] = b"STOREKEY";
-/// The newest version.
+/// The newest format version that this program can read and write.
 const VERSION: u32 = model::version::NEWEST;
 const HEADER_BYTES: usize = 16;
 const BLOCK_HEADER_BYTES: usize = 12;
@@ -103,30 +103,30 @@ const VERSIONS: u32 = 9;
 const MESSAGES: u32 = 10;
 const DATABASES: u32 = 11;
 
-/// The digest after one more block, given the first bytes of that block.
+/// Extends the digest `before` with the header of one more block.
 fn digest_of(header: &[u8], before: u64) -> u64 {
     xxhash_rust::xxh3::xxh3_64_with_seed(header, before)
 }
 
-/// The reason why a checkpoint or a backup cannot be read.
+/// An error from reading a checkpoint or a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum KeystoreFileError {
     /// The operating system returned an error.
     #[error("cannot read {file}: {source}", file = file.display())]
     Io {
-        /// The file.
+        /// The path of the file being read.
         file: PathBuf,
-        /// The error.
+        /// The underlying error.
         source: io::Error,
     },
     /// The file is damaged.
     #[error("{file} is damaged at byte {offset}: {what}; {way_out}", file = file.display())]
     Damaged {
-        /// The file.
+        /// The path of the damaged file.
         file: PathBuf,
-        /// The start of the damaged block.
+        /// The offset of the damaged block.
         offset: u64,
-        /// The kind of damage.
+        /// A description of the damage.
         what: &'static str,
         /// Advice for the operator.
         way_out: &'static str,
@@ -134,19 +134,19 @@ pub enum KeystoreFileError {
     /// The end of the file is missing.
     #[error("{file} ends at byte {offset}, before its footer; {way_out}", file = file.display())]
     Truncated {
-        /// The file.
+        /// The path of the truncated file.
         file: PathBuf,
-        /// Its length.
+        /// The length of the file.
         offset: u64,
         /// Advice for the operator.
         way_out: &'static str,
     },
-    /// The file has another format.
+    /// The file is not of the expected type.
     #[error("{file} {what}", file = file.display())]
     Foreign {
-        /// The file.
+        /// The path of the file.
         file: PathBuf,
-        /// The missing property.
+        /// The rest of the error message, which says what the file was expected to be.
         what: &'static str,
     },
     /// The file was written by a newer program.
@@ -155,7 +155,7 @@ pub enum KeystoreFileError {
          start the newer program again", file = file.display()
     )]
     NewerVersion {
-        /// The file.
+        /// The path of the file.
         file: PathBuf,
         /// The version of the file.
         version: u32,
@@ -173,18 +173,19 @@ impl KeystoreFileError {
         KeystoreFileError::Damaged { file: file.to_owned(), offset, what, way_out: REJOIN }
     }
 
-    /// Whether the disk cannot read the file any more.
+    /// Returns whether the error is a disk failure, as opposed to a temporary condition or a
+    /// configuration problem.
     fn is_unreadable(&self) -> bool {
         matches!(self, KeystoreFileError::Io { source, .. } if judge(source).meaning == Meaning::Restart)
     }
 
-    /// Whether the file may be whole, and only cannot be read for now.
+    /// Returns whether the error is temporary, in which case the file may be intact.
     pub fn passes(&self) -> bool {
         matches!(self, KeystoreFileError::Io { source, .. } if judge(source).meaning == Meaning::Wait)
     }
 }
 
-/// The name of a checkpoint while it is being written.
+/// Returns the temporary path under which a checkpoint is written.
 fn side_path(path: &Path) -> PathBuf {
     base::os::files::beside(path, ".tmp")
 }

@@ -13,26 +13,29 @@ use super::{CheckpointMeta, ITEMS, KeystoreFileError, side_path};
 use crate::files::{self, File};
 use crate::format0;
 
-/// Smaller files are read by one thread, because starting others would take longer.
+/// The minimum file size for reading in parallel. For smaller files, starting threads costs more
+/// time than it saves.
 const PARALLEL_BYTES: u64 = 1024 * 1024;
 
-/// More threads would only wait for the one that reads the file.
+/// The maximum number of worker threads. Additional workers would only wait for the thread that
+/// reads the file.
 const MAX_THREADS: usize = 6;
 
-/// Most blocks that wait for one thread. Consecutive blocks mostly go to the same one, and a group
-/// usually has fewer.
+/// The capacity of each worker's queue, in blocks. Consecutive blocks mostly belong to one group
+/// and go to the same worker, and a group usually has fewer blocks than this.
 const QUEUED_BLOCKS: usize = 32;
 
-/// The size of the smallest item with its length, in bytes. It limits the number of items in a
-/// file.
+/// The size of the smallest item including its length prefix. Used to bound the number of items
+/// that a file can hold.
 const SMALLEST_ITEM_BYTES: u64 = 13;
 
-/// Reads the checkpoint at `path` when a server starts, and removes an unfinished one. `None` if
-/// there is none. What the disk cannot read counts as damaged.
+/// Loads the checkpoint at `path` during server startup, and removes any unfinished checkpoint.
+/// Returns `None` if there is no checkpoint. A file that the disk repeatedly fails to read is
+/// reported as damaged.
 ///
 /// # Errors
-/// [`KeystoreFileError`], with file, offset and advice. Nothing of a damaged checkpoint is
-/// returned.
+/// Returns a [`KeystoreFileError`] with the file, the offset and advice. A damaged checkpoint is
+/// never loaded partially.
 pub fn read(path: &Path) -> Result<Option<(Keystore, CheckpointMeta)>, KeystoreFileError> {
     let side = side_path(path);
     match files::remove_file(&side) {
@@ -46,16 +49,16 @@ pub fn read(path: &Path) -> Result<Option<(Keystore, CheckpointMeta)>, KeystoreF
         false => error,
     };
     match load(path) {
-        // A disk may fail once, and then never again.
+        // Retry once, because the I/O error may be transient.
         Err(error) if error.is_unreadable() => load(path).map_err(damaged),
         read => read,
     }
 }
 
-/// Reads the checkpoint at `path` without changing anything.
+/// Loads the checkpoint at `path` without modifying any files.
 ///
 /// # Errors
-/// As [`read`].
+/// Fails like [`read`].
 pub fn load(path: &Path) -> Result<Option<(Keystore, CheckpointMeta)>, KeystoreFileError> {
     let file = match File::open(path) {
         Ok(file) => file,
@@ -66,10 +69,10 @@ pub fn load(path: &Path) -> Result<Option<(Keystore, CheckpointMeta)>, KeystoreF
     read_from(path, file, size).map(Some)
 }
 
-/// Reads a checkpoint of `size` bytes from `file`. `path` is only for error messages.
+/// Loads a checkpoint of `size` bytes from `file`. `path` is used only in error messages.
 ///
 /// # Errors
-/// As [`read`].
+/// Fails like [`read`].
 pub fn read_from<R: Read>(
     path: &Path,
     file: R,
@@ -80,14 +83,14 @@ pub fn read_from<R: Read>(
     let expected = start.position.sum.items.min(size / SMALLEST_ITEM_BYTES);
     let threads = match size {
         PARALLEL_BYTES.. => thread::available_parallelism().map_or(1, |n| n.get().min(MAX_THREADS)),
-        // The question alone would take longer than reading a small file.
+        // Even querying the number of CPUs would take longer than reading a small file.
         _ => 1,
     };
     thread::scope(|scope| {
         let mut crew = Crew::new(scope, threads, || Restorer::new(start.hasher, expected));
         let mut contents = None;
         let read = read_items(&mut blocks, &mut crew, &mut contents);
-        // The first error in the order of the file is the cause of the others.
+        // Report the error that comes first in the file, since it causes the later ones.
         let (footer, parts) = match (read, crew.finish()) {
             (Ok(footer), Ok(parts)) => (footer, parts),
             (Err(error), Ok(_)) => return Err(error),
@@ -108,8 +111,10 @@ pub fn read_from<R: Read>(
     })
 }
 
-/// Distributes the blocks up to the footer. For items of format 0, which have another hash, it adds
-/// up their `contents`.
+/// Reads all blocks up to the footer and hands the item blocks to `crew`.
+///
+/// Format 0 hashes items differently, so for such a file the expected sum is computed here and
+/// stored in `contents`.
 fn read_items<R: Read>(
     blocks: &mut Blocks<'_, R>,
     crew: &mut Crew<'_>,
@@ -123,7 +128,8 @@ fn read_items<R: Read>(
                 let sum = contents.get_or_insert(0);
                 *sum = sum.wrapping_add(format0::contents(&block.body));
             }
-            // A thread that found damage has ended, and reports it below.
+            // A worker found damage and exited. The caller reports the worker's error in place of
+            // this one.
             if !crew.give(block) {
                 return Err(blocks.truncated());
             }
@@ -168,8 +174,8 @@ pub(super) fn restore(restorer: &mut Restorer, block: &Block) -> Result<(), Flaw
     take().map_err(|what| Flaw { offset: block.offset, what })
 }
 
-/// The threads that check blocks and fill the tables. Each thread has its own groups, so they never
-/// wait for each other.
+/// The workers that verify item blocks and fill the hash tables. Each worker owns a disjoint set of
+/// groups, so they never wait for each other.
 enum Crew<'scope> {
     Here { restorer: Box<Restorer>, flaw: Option<Flaw>, spare: Vec<u8> },
     Threads { threads: Vec<Worker<'scope>>, spare: Receiver<Vec<u8>> },
@@ -199,7 +205,7 @@ impl<'scope> Crew<'scope> {
         Crew::Threads { threads: (0..threads).map(start).collect(), spare }
     }
 
-    /// A used buffer, if there is one.
+    /// Returns a recycled buffer, or an empty one if none is available.
     fn buffer(&mut self) -> Vec<u8> {
         match self {
             Crew::Here { spare, .. } => std::mem::take(spare),
@@ -207,7 +213,8 @@ impl<'scope> Crew<'scope> {
         }
     }
 
-    /// Returns false if damage was found and no more blocks are needed.
+    /// Hands a block to its worker. Returns `false` if damage has been found and reading should
+    /// stop.
     fn give(&mut self, block: Block) -> bool {
         match self {
             Crew::Here { restorer, flaw, spare } => {
@@ -216,7 +223,8 @@ impl<'scope> Crew<'scope> {
                 flaw.is_none()
             }
             Crew::Threads { threads, .. } => {
-                // The number is not checked yet. A wrong one only leads to the wrong thread.
+                // The group number is not verified yet, but a corrupt one merely selects a
+                // different worker.
                 let group = block.body.first_chunk().map_or(0, |group| u32::from_le_bytes(*group));
                 let worker = &threads[group as usize % threads.len()];
                 worker.blocks.send(block).is_ok()
@@ -224,7 +232,7 @@ impl<'scope> Crew<'scope> {
         }
     }
 
-    /// The tables, or the first damage in the order of the file.
+    /// Waits for the workers and returns their tables, or the damage that comes first in the file.
     fn finish(self) -> Result<Vec<Restorer>, Flaw> {
         let results = match self {
             Crew::Here { flaw: Some(flaw), .. } => vec![Err(flaw)],
@@ -260,22 +268,25 @@ fn work(
 ) -> Result<Restorer, Flaw> {
     for block in blocks {
         restore(&mut restorer, &block)?;
-        // At the end, the receiver is gone.
+        // The receiver has been dropped if reading has finished.
         let _ = give_back.send(block.body);
     }
     Ok(restorer)
 }
 
-// Reads a checkpoint a few groups at a time, for tools that need not hold all of it.
+// Incremental reading, for tools that do not need the entire checkpoint in memory at once.
 
-/// A part ends with the group in which it reaches this size.
+/// The target size of a part. A part ends at the first group boundary after it reaches this size.
 const PART_BYTES: usize = 8 * 1024 * 1024;
 
-/// Visits keystores that have the items of a checkpoint of `size` bytes among them, each with the
-/// clock of the whole. `path` is only for error messages.
+/// Reads a checkpoint of `size` bytes a few groups at a time, and calls `visit` with a keystore for
+/// each part.
+///
+/// Together the parts hold all items, and each part has the clock of the full checkpoint. `path` is
+/// used only in error messages.
 ///
 /// # Errors
-/// [`KeystoreFileError`]. The parts so far must not be used then.
+/// Returns a [`KeystoreFileError`], in which case the parts already visited must not be used.
 pub fn read_in_parts<R: Read>(
     path: &Path,
     file: R,

@@ -1,6 +1,7 @@
-//! The file beside the keystore-file that carries the usage of items over a clean restart.
+//! The file next to the keystore-file that preserves the usage statistics of items across a clean
+//! restart.
 //!
-//! It is not synced and has no checksum, because it only ranks items for eviction.
+//! The file is not synced and has no checksum, because it only affects the order of eviction.
 
 use std::io::{self, BufWriter, Write as _};
 use std::path::Path;
@@ -10,13 +11,13 @@ use state::keystore::Keystore;
 
 use crate::files::{self, File};
 
-/// The suffix of that file.
+/// The suffix of the usage file.
 pub const USAGES: &str = ".usages";
 
-/// Writes the file, if the keystore evicts by usage.
+/// Writes the usage file next to the keystore-file at `path`, if the keystore evicts by usage.
 ///
 /// # Errors
-/// The file cannot be written. No part of it is left then.
+/// Fails if the file cannot be written. A partial file is removed.
 pub fn save_usages(path: &Path, keystore: &Keystore) -> io::Result<()> {
     if !keystore.evicts_by_usage() {
         return Ok(());
@@ -27,10 +28,11 @@ pub fn save_usages(path: &Path, keystore: &Keystore) -> io::Result<()> {
     written.inspect_err(|_| drop(files::remove_file(&path)))
 }
 
-/// Gives the keystore the usages in the file, and removes it: after a crash they would be outdated.
+/// Loads the usage file into `keystore` and removes the file, because it would be stale after a
+/// later crash.
 ///
 /// # Errors
-/// The file exists, and cannot be read or removed.
+/// Fails if the file exists but cannot be read or removed.
 pub fn restore_usages(path: &Path, keystore: &mut Keystore) -> io::Result<()> {
     let path = beside(path, USAGES);
     match files::read(&path) {

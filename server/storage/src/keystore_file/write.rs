@@ -17,63 +17,65 @@ use super::{
 use crate::files::{DirectWriter, Disk, write_cached, write_directly};
 use crate::log_file::put_membership;
 
-/// A block ends when its items have this size.
+/// The size at which an item block is ended and a new one started.
 const BLOCK_BYTES: usize = 256 * 1024;
 
-/// Size of one write, after each of which `pace` is called. It is small, because on few cores a
-/// long computation here would delay the thread that serves clients.
+/// The amount of buffered data that triggers a write, after which `pace` is called. It is small
+/// because, on a machine with few cores, a long computation here would delay the thread that serves
+/// clients.
 const WRITE_BYTES: usize = 64 * 1024;
 
-/// The speed of a server's checkpoints, unless items are overwritten fast. A million small items take
-/// four seconds. At four times this speed, clients notice.
+/// The rate at which a server writes checkpoints, unless items are being overwritten quickly. A
+/// million small items take four seconds. At four times this rate, clients are noticeably affected.
 pub const CHECKPOINT_BYTES_PER_SECOND: u64 = 32 * 1024 * 1024;
 
-/// A checkpoint writes at least so many bytes for each one that is overwritten before its turn. If
-/// writes go to random items, at most a twentieth of them then exist twice: 1 / (8 e).
+/// The minimum number of bytes that a checkpoint writes for each byte that is overwritten before
+/// the checkpoint reaches it. With writes to random items, at most 1 / (8 e), or about a twentieth,
+/// of the items then exist twice in memory.
 const AHEAD_OF_WRITES: u64 = 8;
 
-/// A finished checkpoint.
+/// Statistics about a finished checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Written {
-    /// Size of the file.
+    /// The size of the file in bytes.
     pub bytes: u64,
-    /// Items in it.
+    /// The number of items in the file.
     pub items: u64,
 }
 
 /// The progress of a checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Progress {
-    /// Bytes written.
+    /// The number of bytes written so far.
     pub bytes: u64,
-    /// Bytes of items that were replaced since the keystore was frozen. This is the additional
-    /// memory that the checkpoint needs at most.
+    /// The size of the items that have been replaced since the keystore was frozen. This is an
+    /// upper bound on the extra memory that the checkpoint needs.
     pub kept_bytes: u64,
 }
 
 impl Progress {
-    /// Whether so much was overwritten that the checkpoint must go on at once, even if it delays
-    /// others.
+    /// Returns whether so much has been overwritten that the checkpoint must continue without
+    /// pausing, even if that delays other work.
     pub fn hurries(&self) -> bool {
         self.bytes < AHEAD_OF_WRITES * self.kept_bytes
     }
 }
 
-/// The reason why no checkpoint was written. The old one is unchanged.
+/// An error from writing a checkpoint. The previous checkpoint is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
     /// An error of the operating system or of `pace`.
     #[error("the checkpoint cannot be written: {0}")]
     Io(#[from] io::Error),
-    /// The index in `meta` is wrong.
+    /// The index in the metadata differs from the keystore's applied index.
     #[error("a checkpoint at {meta} of a keystore at {keystore}")]
     Index {
-        /// Index of the meta data.
+        /// The index in the metadata.
         meta: u64,
-        /// Index of the keystore.
+        /// The keystore's applied index.
         keystore: u64,
     },
-    /// The items have changed through a memory error.
+    /// The items do not match the keystore's running hash, which indicates memory corruption.
     #[error(
         "the items in memory are not those that were applied up to index {index} (their hash is \
          {found:016x}, not {applied:016x}): check this machine's memory; the server must fetch its \
@@ -98,9 +100,11 @@ impl From<WriteError> for io::Error {
     }
 }
 
-/// A pace for [`write_paced`]: at most this many bytes per second, unless there is a hurry.
+/// Returns a pacing callback for [`write_paced`] that limits the rate to `bytes_per_second`, except
+/// while `Progress::hurries` is true.
 pub fn at_rate(bytes_per_second: u64) -> impl FnMut(Progress) -> io::Result<()> {
-    // The time and the bytes at the start, or at the last hurry.
+    // The time and byte count from which the rate is measured. They are reset whenever the
+    // checkpoint has to hurry.
     let mut since = (Instant::now(), 0);
     move |progress| {
         if progress.hurries() {
@@ -112,18 +116,19 @@ pub fn at_rate(bytes_per_second: u64) -> impl FnMut(Progress) -> io::Result<()> 
     }
 }
 
-/// Like [`write_paced`], at full speed.
+/// Writes a checkpoint like [`write_paced`], but without a rate limit.
 ///
 /// # Errors
-/// As [`write_paced`].
+/// Fails like [`write_paced`].
 pub fn write(path: &Path, frozen: &Frozen, meta: &CheckpointMeta) -> Result<Written, WriteError> {
     write_paced(path, frozen.clone(), meta, &mut |_| Ok(()))
 }
 
-/// Like [`write()`], for a new server that reads the file next.
+/// Writes a checkpoint like [`write()`], but leaves it in the page cache for a new server that is
+/// about to read it.
 ///
 /// # Errors
-/// As [`write_paced`].
+/// Fails like [`write_paced`].
 pub fn write_first(
     path: &Path,
     frozen: &Frozen,
@@ -134,14 +139,14 @@ pub fn write_first(
     })
 }
 
-/// Durably writes `frozen` as the checkpoint at `path`, and replaces the old one. Frees `frozen`
-/// part by part. `meta.index` must be `frozen.applied()`.
+/// Durably writes `frozen` as the checkpoint at `path`, replacing the old one. Each part of
+/// `frozen` is released once it is written. `meta.index` must equal `frozen.applied()`.
 ///
-/// This takes long for large stores, so call it on its own thread. `pace` is called after each
-/// write. It may sleep, or end the writing with an error.
+/// This is slow for a large store, so call it on a dedicated thread. `pace` is called after each
+/// write, and may sleep or abort the checkpoint by returning an error.
 ///
 /// # Errors
-/// [`WriteError`]. The old checkpoint is then unchanged.
+/// Returns a [`WriteError`], in which case the old checkpoint is unchanged.
 pub fn write_paced(
     path: &Path,
     frozen: Frozen,
@@ -179,7 +184,7 @@ pub fn write_to<W: Write>(
     stream(file, frozen.clone(), meta, &mut |_| Ok(()))
 }
 
-/// Calls `pace` after each write.
+/// Encodes the checkpoint into `file`, calling `pace` after each write.
 fn stream<W: Write>(
     file: W,
     frozen: Frozen,
@@ -268,7 +273,7 @@ struct Blocks<'a, W> {
     file: W,
     pace: &'a mut dyn FnMut(Progress) -> io::Result<()>,
     kept: Kept,
-    /// Complete blocks that are not written yet, and the current one.
+    /// The finished blocks that have not been written yet, followed by the current block.
     buffer: Vec<u8>,
     /// Bytes written.
     bytes: u64,
@@ -291,7 +296,7 @@ impl<W: Write> Blocks<'_, W> {
         self.buffer.extend_from_slice(&header);
     }
 
-    /// Begins a block. Returns its position in the buffer.
+    /// Starts a block and returns its offset in the buffer.
     fn begin(&mut self, kind: u32) -> usize {
         let begin = self.buffer.len();
         self.buffer.put_bytes(0, 4);
@@ -306,7 +311,7 @@ impl<W: Write> Blocks<'_, W> {
         begin
     }
 
-    /// Begins another block for the items of a group if the one at `begin` is full.
+    /// Starts a new item block for `group` if the block at `begin` is full.
     fn continue_items(&mut self, begin: &mut usize, group: usize) -> io::Result<()> {
         if self.buffer.len() - *begin >= BLOCK_BYTES {
             self.end(*begin)?;
@@ -315,7 +320,7 @@ impl<W: Write> Blocks<'_, W> {
         Ok(())
     }
 
-    /// Returns the totals of what it has written.
+    /// Writes the elements of `tree` and returns their recomputed totals.
     fn tree(&mut self, tree: &Tree, begin: &mut usize, group: usize) -> io::Result<Totals> {
         let mut totals = Totals::default();
         for piece in tree.pieces() {
@@ -327,7 +332,7 @@ impl<W: Write> Blocks<'_, W> {
         Ok(totals)
     }
 
-    /// A piece of the history or of the ring.
+    /// Writes a block with one piece of the history or of the message ring.
     fn piece(&mut self, kind: u32, oldest: EventId, piece: &[u8]) -> io::Result<()> {
         let begin = self.begin(kind);
         self.buffer.put_u64_le(oldest.revision);

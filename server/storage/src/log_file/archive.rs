@@ -1,4 +1,4 @@
-//! Reads all entries that were ever kept, from archived and current segments.
+//! Reads all retained entries, from both archived and current segments.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -11,14 +11,14 @@ use super::reader::LogReader;
 use super::scan::{Depth, scan};
 use crate::recovery::Damage;
 
-/// Bytes of log that are read at a time.
+/// The number of log bytes read at a time.
 const READ_BYTES: usize = 1024 * 1024;
 
-/// The archived and current entries of a log as one. This locks and changes nothing, so the server
-/// may be running.
+/// A read-only view of a log's archived and current entries as a single sequence. It takes no
+/// locks, so the server may be running.
 ///
-/// It begins where the log last began anew: after a snapshot from another server, or after damage
-/// that was repaired. For earlier entries, another server's archive is needed.
+/// The sequence starts where the log was last reset, which happens when a snapshot is installed or
+/// damage is repaired. Earlier entries must be read from another server's archive.
 #[derive(Debug)]
 pub struct LogArchive {
     reader: LogReader,
@@ -28,19 +28,19 @@ pub struct LogArchive {
 }
 
 impl LogArchive {
-    /// Finds out which entries the folder `dir` of a log-file has.
+    /// Scans the log directory `dir` to find the available entries.
     ///
     /// # Errors
-    /// As [`LogFile::scan`](super::LogFile::scan).
+    /// Fails like [`LogFile::scan`](super::LogFile::scan).
     pub fn open(dir: &Path) -> Result<LogArchive, LogError> {
         LogArchive::open_up_to(dir, 0)
     }
 
-    /// Like [`LogArchive::open`], but the entries up to `known` count as committed, whatever the
-    /// log says.
+    /// Like [`LogArchive::open`], but treats the entries up to `known` as committed even if the log
+    /// records a lower commit index.
     ///
     /// # Errors
-    /// As [`LogFile::scan`](super::LogFile::scan).
+    /// Fails like [`LogFile::scan`](super::LogFile::scan).
     pub fn open_up_to(dir: &Path, known: Index) -> Result<LogArchive, LogError> {
         let (found, scan) = scan(dir, Index::MAX, Depth::History, None)?;
         let (first, last) = scan.index.range();
@@ -49,20 +49,21 @@ impl LogArchive {
         Ok(LogArchive { reader, first, last, damage: found.damage })
     }
 
-    /// The first entry, and the last one that is known to be committed. `(n + 1, n)` if there is
-    /// none.
+    /// Returns the index of the first entry and of the last entry known to be committed, or `(n +
+    /// 1, n)` if there are none.
     pub fn range(&self) -> (Index, Index) {
         (self.first, self.last.max(self.first - 1))
     }
 
-    /// The damage that was noticed. Entries before the last damaged place are not in
-    /// [`LogArchive::range`]. Other damage shows as an error when an entry is read.
+    /// Returns the damage found while opening. [`LogArchive::range`] excludes the entries before
+    /// the last damaged place. Damage that was not found while opening causes an error when the
+    /// entry is read.
     pub fn damage(&self) -> &[Damage] {
         &self.damage
     }
 
-    /// The committed entries of a range, in order. At most a megabyte of them, or one larger entry,
-    /// is in memory at a time. An error ends the iteration.
+    /// Iterates over the committed entries in `range`. At most a megabyte of entries, or a single
+    /// larger entry, is in memory at a time. The iteration ends after an error.
     pub fn entries(
         &self,
         range: RangeInclusive<Index>,

@@ -1,4 +1,4 @@
-//! The errors of a log-file, with advice.
+//! Errors of the log-file, with advice for the operator.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,76 +11,76 @@ use crate::files::errors::{Meaning, judge};
 pub const REJOIN: &str = "if the other servers are healthy, move this server's directory away \
      and start it again: it joins as a new server and fetches everything from them";
 
-/// The reason why the log-file cannot be opened, read or written.
+/// An error from opening, reading or writing the log-file.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
     /// The operating system reported an error.
     #[error("{what} {path}: {source}", path = path.display())]
     Io {
-        /// The failed call, e.g. `cannot write`.
+        /// A description of the operation that failed, e.g. `cannot write`.
         what: &'static str,
-        /// The file or folder.
+        /// The file or directory being accessed.
         path: PathBuf,
-        /// The system's error.
+        /// The underlying error.
         source: io::Error,
     },
-    /// There is no room, or something else is short that a write needs (see `files::errors`). The
-    /// call had no effect. It can be repeated, and works once there is room.
+    /// The disk is full, or a write is temporarily impossible for another reason (see
+    /// `files::errors`). The call had no effect, and can be retried until the condition clears.
     #[error(
         "{path} cannot be written for now: {source}; {advice}, then writes resume",
         path = path.display(), advice = judge(source).advice
     )]
     NoRoom {
-        /// The file, or the folder of the segments.
+        /// The file being written, or the log directory.
         path: PathBuf,
-        /// The system's error.
+        /// The underlying error.
         source: io::Error,
     },
-    /// Durable bytes have changed.
+    /// Data that was already durable has been corrupted.
     #[error("{file} is damaged at byte {offset}: {what}; {way_out}", file = file.display())]
     Damaged {
-        /// The segment.
+        /// The path of the damaged segment.
         file: PathBuf,
         /// The offset of the first bad record.
         offset: u64,
-        /// The damage.
+        /// A description of the damage.
         what: String,
-        /// The way out.
+        /// Advice on how to recover.
         way_out: &'static str,
     },
-    /// A segment is missing, although earlier or later ones need it.
+    /// A segment is missing, although other segments show that it must exist.
     #[error("{file} is missing: {what}; put it back, or {way_out}", file = file.display())]
     MissingSegment {
         /// The missing segment.
         file: PathBuf,
-        /// The evidence for that.
+        /// The evidence that the segment must exist.
         what: String,
-        /// The way out.
+        /// Advice on how to recover.
         way_out: &'static str,
     },
     /// A file is not a segment of this log.
     #[error("{file} is not a segment of this log: {what}; move it away", file = file.display())]
     Foreign {
-        /// The file.
+        /// The path of the file.
         file: PathBuf,
-        /// The evidence for that.
+        /// The reason why the file cannot belong to this log.
         what: String,
     },
-    /// A later version of this program wrote it.
+    /// A segment was written by a newer version of this program.
     #[error(
         "{file} has format version {version}, this program reads up to {known}: \
          start the newer program again", file = file.display()
     )]
     NewerVersion {
-        /// The segment.
+        /// The path of the segment.
         file: PathBuf,
-        /// The version of its format.
+        /// The format version found in the segment.
         version: u32,
         /// The newest version that this program can read.
         known: u32,
     },
-    /// An earlier write or sync failed. It is unknown how much of it reached the disk, so nothing
-    /// more may be promised because of this file.
+    /// An earlier write or sync failed. It is unknown how much of it reached the disk, so the log
+    /// can no longer guarantee durability.
     #[error(
         "an earlier write or sync of the log failed: the server must restart with the data of its \
          disk"
@@ -96,7 +96,7 @@ pub enum LogError {
         /// The highest commit index in the log.
         commit: u64,
     },
-    /// These entries are not, or no longer, in the log.
+    /// The requested entries are not in the log, or have already been removed.
     #[error("entries {from}..={to} are not in the log, which holds {first}..={last}")]
     NotHere {
         /// The first requested index.
@@ -111,8 +111,8 @@ pub enum LogError {
 }
 
 impl LogError {
-    /// The error for a failed call that writes or renames `path`. It tells whether the call may be
-    /// repeated.
+    /// Creates the error for a failed write or rename of `path`. The result is `NoRoom` if the call
+    /// may be retried, and `Io` otherwise.
     pub fn of_call(what: &'static str, path: &Path, source: io::Error) -> Self {
         let path = path.to_owned();
         match judge(&source).meaning {
@@ -121,7 +121,8 @@ impl LogError {
         }
     }
 
-    /// Whether entries are lost, because they have changed or the disk refuses to read them.
+    /// Returns whether entries have been lost, because they are corrupt or the disk fails to read
+    /// them.
     pub fn is_damage(&self) -> bool {
         match self {
             LogError::Io { source, .. } => judge(source).meaning == Meaning::Restart,
@@ -129,7 +130,7 @@ impl LogError {
         }
     }
 
-    /// The name of the trouble in `store status`.
+    /// Returns the condition that `store status` reports for this error.
     pub fn trouble(&self) -> Trouble {
         match self {
             LogError::Io { source, .. } | LogError::NoRoom { source, .. } => judge(source).trouble,
@@ -142,9 +143,9 @@ impl LogError {
     }
 }
 
-/// Adds the call and the path to IO errors.
+/// Adds the operation and the path to I/O errors.
 pub trait Context<T> {
-    /// Adds what was done, and to which file.
+    /// Converts an error to `LogError::Io`, with `what` describing the failed operation on `path`.
     fn context(self, what: &'static str, path: &Path) -> Result<T, LogError>;
 }
 

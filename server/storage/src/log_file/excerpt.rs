@@ -1,5 +1,5 @@
-//! Excerpts: committed entries in a file of their own. Beside a backup, they lead to any moment
-//! after it.
+//! Excerpts, which are standalone files of committed entries. Together with a backup, they allow
+//! restoring to any point in time after the backup.
 //!
 //! # Format, version 1
 //!
@@ -25,7 +25,7 @@ const MAGIC: &[u8; 8] = b"STOREEXC";
 const VERSION: u32 = 1;
 const HEAD_BYTES: usize = 32;
 
-/// Encodes `entries`, which follow each other.
+/// Encodes `entries`, which must be consecutive, as an excerpt.
 pub fn write_excerpt(entries: &[Entry<Payload>]) -> Vec<u8> {
     let index = |entry: Option<&Entry<Payload>>| entry.map_or(0, |entry| entry.index);
     let length = entries.iter().map(entry_bytes).sum::<usize>();
@@ -42,10 +42,10 @@ pub fn write_excerpt(entries: &[Entry<Payload>]) -> Vec<u8> {
     out
 }
 
-/// Decodes a whole excerpt.
+/// Decodes a complete excerpt.
 ///
 /// # Errors
-/// What is wrong with it. Nothing of a damaged excerpt is returned.
+/// Returns a description of the problem. A damaged excerpt is never decoded partially.
 pub fn read_excerpt(bytes: &Bytes) -> Result<Vec<Entry<Payload>>, &'static str> {
     let head = bytes.get(..HEAD_BYTES).ok_or("it ends within its head")?;
     let mut fields = head.strip_prefix(MAGIC).ok_or("it is no excerpt of a log")?;

@@ -1,4 +1,4 @@
-//! Segments of [format 0](crate::format0): recognises them, and has their entries converted.
+//! Detects segments in [format 0](crate::format0) and converts their entries.
 
 use raft::{Body, Entry};
 
@@ -8,13 +8,13 @@ use super::segment::HEADER_BYTES;
 use super::walk::Walk;
 use crate::format0::{self, START_BODY_BYTES};
 
-/// Whether this is the head of a start record of format 0.
+/// Returns whether `head` is the header of a format 0 start record.
 pub(super) fn starts(head: Head) -> bool {
     head.kind == START && head.length == START_BODY_BYTES
 }
 
-/// Whether the segment with these bytes has format 0. If its start record is damaged, the commands
-/// in it tell.
+/// Returns whether the segment in `bytes` is in format 0. If its start record is damaged, the
+/// format is inferred from its commands.
 pub(super) fn is_segment(bytes: &[u8], walk: &Walk) -> bool {
     let (mut gaps, mut at, mut has_commands) = (walk.gaps.iter().peekable(), HEADER_BYTES, false);
     while at < walk.end {
@@ -26,7 +26,7 @@ pub(super) fn is_segment(bytes: &[u8], walk: &Walk) -> bool {
         let body = &bytes[at + HEAD_BYTES..][..head.length];
         match head.kind {
             START => return starts(head),
-            // An entry begins with its index and term.
+            // Skip the entry's index and term, which take 16 bytes.
             COMMAND if body.get(16..).is_some_and(format0::is_command) => has_commands = true,
             COMMAND => return false,
             _ => {}
@@ -36,7 +36,8 @@ pub(super) fn is_segment(bytes: &[u8], walk: &Walk) -> bool {
     has_commands
 }
 
-/// A record in today's form, if it comes from a segment that `is_format0`. `None`: it is not valid.
+/// Converts `record` to the current format if `is_format0` is set. Returns `None` if the record
+/// holds an invalid format 0 command.
 pub(super) fn convert(is_format0: bool, record: Record) -> Option<Record> {
     match record {
         Record::Entry(Entry { index, term, body: Body::Command(old) }) if is_format0 => {

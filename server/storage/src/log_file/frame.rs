@@ -1,41 +1,42 @@
-//! Frames: the bytes around the body of each record. They distinguish a damaged record from one
-//! that was never written completely. The page of [`log_file`](super) has the layout.
+//! The framing around each record's body, which makes it possible to tell a damaged record from one
+//! that was never completely written. See [`log_file`](super) for the layout.
 
 use bytes::{Buf, BufMut};
 
-/// The length of a record's head, which lies before its body.
+/// The length of the header that precedes a record's body.
 pub(super) const HEAD_BYTES: usize = 20;
 
-/// The last byte of each record. A record that loses its end, whatever that is, changes in more
-/// than one bit.
+/// The last byte of every record. It ensures that a record with a missing tail differs in more than
+/// one bit, whatever its body ends with.
 const END: u8 = 0xa5;
 
 /// The length of a record without its body.
 pub(super) const FRAME_BYTES: usize = HEAD_BYTES + 1;
 
-/// The offset of the kind in the head.
+/// The offset of the kind within the record header.
 const KIND_AT: usize = 18;
 
-/// The highest kind.
+/// The highest valid record kind.
 pub(super) const LAST_KIND: u8 = 10;
 
-/// CRC32C (Castagnoli), reflected.
+/// The CRC32C (Castagnoli) polynomial, in reflected form.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
-/// What the head of a record takes from its position in the log.
+/// The inputs to a record's header that depend on its position in the log.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FrameContext {
-    /// The segment's seed. It differs each time a file is used.
+    /// The segment's checksum seed, which changes each time the file is reused.
     pub(super) seed: u32,
     /// The record's offset in the file.
     pub(super) offset: u32,
     /// Everything before this offset is known to be durable.
     pub(super) durable: u32,
-    /// The number of promises in the stream before the record, modulo 65536.
+    /// The number of promise records (term and vote) that precede the record in the log,
+    /// modulo 65536.
     pub(super) votes: u16,
 }
 
-/// The head of a record, whose own checksum is right.
+/// A decoded record header whose own checksum is valid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Head {
     pub(super) kind: u8,
@@ -46,24 +47,24 @@ pub(super) struct Head {
 }
 
 impl Head {
-    /// The distance from this record to the next one.
+    /// Returns the length of the record including its framing.
     pub(super) fn total(&self) -> usize {
         FRAME_BYTES.saturating_add(self.length)
     }
 }
 
-/// The bytes at a place in a segment.
+/// What was found at an offset in a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Found {
-    /// A whole record.
+    /// An intact record.
     Record(Head),
-    /// The head of a record, but not with its body.
+    /// A valid record header whose body is missing or damaged.
     HeadAlone(Head),
     /// No record begins here.
     Nothing,
 }
 
-/// Appends a record to `out`. `context` is that of `out[0]`.
+/// Appends a framed record to `out`. `context.offset` must be the file offset of `out[0]`.
 pub(super) fn put(
     out: &mut Vec<u8>,
     context: FrameContext,
@@ -86,20 +87,20 @@ pub(super) fn put(
     head[..4].copy_from_slice(&check.to_le_bytes());
 }
 
-/// Examines the beginning of `bytes`, which lies at `offset` in a segment.
+/// Checks whether a record starts at the beginning of `bytes`, which is at `offset` in its segment.
 ///
-/// Bytes of the same length always get different checksums from different starting values. So a
-/// record from another use of the file, or one that was copied to another offset, is never valid.
+/// For inputs of the same length, different CRC seeds always produce different checksums. A record
+/// from an earlier use of the file, or one copied to another offset, is therefore never valid.
 pub(super) fn look(bytes: &[u8], seed: u32, offset: usize) -> Found {
     let Some(head) = head(bytes, seed, offset) else { return Found::Nothing };
     if body_holds(bytes, head, seed, offset) { Found::Record(head) } else { Found::HeadAlone(head) }
 }
 
-/// The valid head at the beginning of `bytes`, if there is one.
+/// Returns the record header at the beginning of `bytes`, if it is valid.
 pub(super) fn head(bytes: &[u8], seed: u32, offset: usize) -> Option<Head> {
     let head = bytes.get(..HEAD_BYTES)?;
     let parsed = parse(head);
-    // Cheap tests come first, and refuse most garbage.
+    // Reject most garbage with cheap checks before computing the checksum.
     if !(1..=LAST_KIND).contains(&parsed.kind)
         || head[HEAD_BYTES - 1] != 0
         || parsed.durable as usize > offset
@@ -110,7 +111,7 @@ pub(super) fn head(bytes: &[u8], seed: u32, offset: usize) -> Option<Head> {
     ((&head[..4]).get_u32_le() == check).then_some(parsed)
 }
 
-/// Reads the fields of a head without checking them.
+/// Decodes a record header without validating it.
 pub(super) fn parse(head: &[u8]) -> Head {
     let mut fields = &head[8..HEAD_BYTES];
     let length = fields.get_u32_le() as usize;
@@ -123,35 +124,35 @@ fn body_holds(bytes: &[u8], head: Head, seed: u32, offset: usize) -> bool {
     body_difference(bytes, head, seed, offset) == Some(0)
 }
 
-/// The difference between the body's checksum in the head and the actual one. `None`: the file ends
-/// before the body does.
+/// Returns the XOR of the body's stored and actual checksums, or `None` if the file ends before the
+/// body does.
 fn body_difference(bytes: &[u8], head: Head, seed: u32, offset: usize) -> Option<u32> {
     let body = bytes.get(HEAD_BYTES..head.total())?;
     let stored = (&bytes[4..8]).get_u32_le();
     Some(stored ^ crc32c::crc32c_append(seed ^ offset as u32, body))
 }
 
-/// The one bit by which a record differs from its checksums.
+/// The single flipped bit that explains why a record fails its checksums.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WrongBit {
-    /// The record's correct head.
+    /// The record's header, with the bit corrected.
     pub(super) head: Head,
-    /// The offset of the bit's byte in the record.
+    /// The offset, within the record, of the byte that contains the bit.
     pub(super) at: usize,
     pub(super) mask: u8,
 }
 
-/// Finds the wrong bit of the record at the beginning of `bytes`, if it is off by exactly one.
+/// Locates the flipped bit if the record at the beginning of `bytes` is wrong by exactly one bit.
 ///
-/// Any other change looks like that with a probability of 2⁻³² for each bit of the record. That is too
-/// much to correct the bit.
+/// Any other corruption mimics a single flip with a probability of 2⁻³² per bit of the record. That
+/// is too likely for the result to be used to correct the record.
 pub(super) fn one_bit_off(bytes: &[u8], seed: u32, offset: usize) -> Option<WrongBit> {
     if let Some(head) = head(bytes, seed, offset) {
         let difference = body_difference(bytes, head, seed, offset)?;
         let from_end = bit_for(difference, head.total() - HEAD_BYTES)?;
         let last = head.total() - 1;
         let bit = WrongBit { head, at: last - from_end / 8, mask: 0x80 >> (from_end % 8) };
-        // A record that also lacks its end matches only by chance.
+        // If the end marker is wrong as well, the checksum matched a single flip only by chance.
         let end = if bit.at == last { END ^ bit.mask } else { END };
         return (bytes[last] == end).then_some(bit);
     }
@@ -166,7 +167,7 @@ pub(super) fn one_bit_off(bytes: &[u8], seed: u32, offset: usize) -> Option<Wron
     None
 }
 
-/// The head of the record at `bytes`, if `other` is the right head for its body.
+/// Returns the decoded header if `other` is a valid header for the body of the record in `bytes`.
 fn head_and_body(other: &[u8], bytes: &[u8], seed: u32, offset: usize) -> Option<Head> {
     let head = head(other, seed, offset)?;
     let body = bytes.get(HEAD_BYTES..head.total())?;
@@ -174,9 +175,11 @@ fn head_and_body(other: &[u8], bytes: &[u8], seed: u32, offset: usize) -> Option
     (stored == crc32c::crc32c_append(seed ^ offset as u32, body)).then_some(head)
 }
 
-/// The bit among `length` bytes, counted from their end, whose flip changes a CRC by `difference`. A
-/// CRC is linear, so the effect of a bit does not depend on the others. Each bit further from the end
-/// is one more step of the division.
+/// Finds the bit whose flip changes the CRC of `length` bytes by `difference`, and returns its
+/// position counted from the end.
+///
+/// A CRC is linear, so the effect of flipping a bit does not depend on the other bits. Each bit
+/// further from the end adds one step of the polynomial division.
 fn bit_for(difference: u32, length: usize) -> Option<usize> {
     let mut change = POLYNOMIAL;
     for from_end in 0..length * 8 {
@@ -188,12 +191,12 @@ fn bit_for(difference: u32, length: usize) -> Option<usize> {
     None
 }
 
-/// The first place from `from` on where a whole record begins.
+/// Returns the offset of the first intact record at or after `from`.
 pub(super) fn next_record(bytes: &[u8], seed: u32, from: usize) -> Option<usize> {
     next(bytes, from, |at| matches!(look(&bytes[at..], seed, at), Found::Record(_)))
 }
 
-/// The first place from `from` on where a valid head lies, and that head.
+/// Returns the first valid record header at or after `from`, with its offset.
 pub(super) fn next_head(bytes: &[u8], seed: u32, from: usize) -> Option<(usize, Head)> {
     let at = next(bytes, from, |at| head(&bytes[at..], seed, at).is_some())?;
     head(&bytes[at..], seed, at).map(|head| (at, head))
@@ -204,7 +207,7 @@ fn next(bytes: &[u8], from: usize, is_it: impl Fn(usize) -> bool) -> Option<usiz
     let mut kind_at = from + KIND_AT;
     while kind_at < bytes.len() {
         let end = bytes.len().min(kind_at + STEP);
-        // No record begins among zeros, because its kind is not 0.
+        // Skip runs of zeros, because no record has kind 0.
         if !is_zero(&bytes[kind_at..end]) {
             let plausible = |at: &usize| (1..=LAST_KIND).contains(&bytes[at + KIND_AT]);
             let found = (kind_at - KIND_AT..end - KIND_AT).filter(plausible).find(|at| is_it(*at));
@@ -217,8 +220,8 @@ fn next(bytes: &[u8], from: usize, is_it: impl Fn(usize) -> bool) -> Option<usiz
     None
 }
 
-/// Whether all of `bytes` are zeros.
+/// Returns whether `bytes` contains only zeros.
 pub(super) fn is_zero(bytes: &[u8]) -> bool {
-    // In steps that the compiler turns into wide operations.
+    // Fold fixed-size chunks so that the compiler can vectorize the loop.
     bytes.chunks(256).all(|step| step.iter().fold(0, |all, byte| all | byte) == 0)
 }

@@ -1,8 +1,8 @@
-//! The high-water files: a second place that records which position the stream has reached at
-//! least.
+//! The high-water files, which independently record a position that the log is known to have
+//! reached.
 //!
-//! The page of [`log_file`](super) has the layout, and the reason: see "What is not there tells
-//! nothing".
+//! See [`log_file`](super) for the layout, and its paragraph "Detecting lost data" for the
+//! rationale.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -16,37 +16,38 @@ use super::segment::HEADER_BYTES;
 use crate::files::{File, sync_dir};
 use crate::recovery::{Damage, LogScan};
 
-/// The two files, beside the segments.
+/// The names of the two high-water files in the log directory.
 pub(super) const COPIES: [&str; 2] = ["high-water", "high-water.copy"];
 
 const MAGIC: &[u8; 8] = b"STOREEND";
 const VERSION: u32 = 1;
 const BYTES: usize = 44;
 
-/// A position in the stream of a log-file. Everything before it was durable once. Of two positions,
-/// the greater one is later.
+/// A position in a log-file, before which everything was durable at some point. Later positions
+/// compare as greater.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct LogEnd {
-    /// Number of the segment.
+    /// The segment number.
     pub segment: u64,
-    /// The offset in its file, in bytes.
+    /// The byte offset within the segment.
     pub offset: u32,
 }
 
 impl LogEnd {
-    /// Whether there is any record before this position.
+    /// Returns whether any record precedes this position.
     pub fn is_behind_records(self) -> bool {
         (self.segment, self.offset as usize) > (1, HEADER_BYTES)
     }
 
-    /// The segment with the last record before this position, if there is one.
+    /// Returns the number of the segment that holds the last record before this position, or 1 if
+    /// there is no such record.
     pub(super) fn last_written(self) -> u64 {
         let is_begun = self.offset as usize > HEADER_BYTES;
         if is_begun { self.segment } else { (self.segment - 1).max(1) }
     }
 }
 
-/// The position that a certain log had reached.
+/// A position that a particular log is known to have reached.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct HighWater {
     pub(super) end: LogEnd,
@@ -66,7 +67,7 @@ impl HighWater {
         bytes
     }
 
-    /// `None`: the bytes have changed.
+    /// Decodes a high-water file. Returns `Ok(None)` if the file is corrupt.
     fn decode(bytes: &[u8; BYTES], path: &Path) -> Result<Option<Self>, LogError> {
         let (content, mut crc) = bytes.split_at(BYTES - 4);
         if !content.starts_with(MAGIC) || crc.get_u32_le() != crc32c::crc32c(content) {
@@ -83,10 +84,11 @@ impl HighWater {
     }
 }
 
-/// The later position in the two files of the folder `dir`. `None`: neither has one.
+/// Returns the later of the positions in the two high-water files in `dir`, or `None` if neither
+/// file is valid.
 ///
 /// # Errors
-/// When a newer program wrote one.
+/// Fails if a file was written by a newer version.
 pub(super) fn read(dir: &Path) -> Result<Option<HighWater>, LogError> {
     let mut known = None;
     for path in COPIES.map(|name| dir.join(name)) {
@@ -107,8 +109,8 @@ fn bytes_of(path: &Path) -> io::Result<[u8; BYTES]> {
     Ok(bytes)
 }
 
-/// If nothing tells which position the log had reached, there may have been more records, with an
-/// unknown vote.
+/// Marks the scan as damaged if `untold` is set, meaning that no source records how far the log had
+/// reached. Records may then be missing from its end, including a vote.
 pub(super) fn demand(dir: &Path, untold: bool, found: &mut LogScan<Payload>) {
     if untold {
         let what = "neither this file nor its copy tells how far the log had come".to_owned();
@@ -117,7 +119,7 @@ pub(super) fn demand(dir: &Path, untold: bool, found: &mut LogScan<Payload>) {
     }
 }
 
-/// The damage to the two files. The next start writes both anew.
+/// Returns the damage to the two high-water files. The next start rewrites both.
 pub(super) fn flaws(dir: &Path) -> Vec<Damage> {
     let flaw = |path: PathBuf| {
         let what = match bytes_of(&path) {
@@ -133,7 +135,7 @@ pub(super) fn flaws(dir: &Path) -> Vec<Damage> {
     COPIES.into_iter().filter_map(|name| flaw(dir.join(name))).collect()
 }
 
-/// Both copies, open for writing.
+/// Both high-water files, open for writing.
 #[derive(Debug)]
 pub(super) struct HighWaterFiles {
     files: [File; 2],
@@ -141,10 +143,10 @@ pub(super) struct HighWaterFiles {
 }
 
 impl HighWaterFiles {
-    /// Opens or creates both files, and durably writes `now` into them.
+    /// Opens or creates both files and durably writes `now` to them.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// Returns any file system error.
     pub(super) fn open(dir: &Path, now: HighWater) -> Result<Self, LogError> {
         let paths = COPIES.map(|name| dir.join(name));
         let open = |path: &Path| match File::open_rw(path) {
@@ -156,8 +158,8 @@ impl HighWaterFiles {
             open(first).context("cannot open", first)?,
             open(second).context("cannot open", second)?,
         ];
-        // The file with the later position is written last, so that a crash leaves one of the two
-        // positions intact.
+        // Overwrite the file with the later position last, so that a crash leaves either that
+        // position or the new one intact.
         if read_one(first)? > read_one(second)? {
             write(&files[1], now).context("cannot write", second)?;
         }
@@ -167,8 +169,8 @@ impl HighWaterFiles {
         Ok(opened)
     }
 
-    /// Writes one file after the other, so a crash damages at most one. They are overwritten in
-    /// place, which syncs fastest.
+    /// Writes and syncs the files one after the other, so that a crash damages at most one. They
+    /// are overwritten in place because that is the fastest to sync.
     pub(super) fn write(&self, now: HighWater) -> Result<(), LogError> {
         for (file, path) in self.files.iter().zip(&self.paths) {
             write(file, now).context("cannot write", path)?;

@@ -1,4 +1,4 @@
-//! The places of the entries.
+//! The in-memory index that maps log entries to their locations on disk.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use state::command::Payload;
 use super::record::entry_bytes;
 use super::segment::Segment;
 
-/// The distance between two points of the index in bytes of log. It is also the size of one read.
+/// The number of log bytes between two index points, and also the size of a single read.
 pub(super) const POINT_BYTES: usize = 64 * 1024;
 
-/// The place of an entry.
+/// The location of an entry on disk.
 #[derive(Clone, Copy, Debug)]
 struct Point {
     index: Index,
@@ -19,34 +19,36 @@ struct Point {
     offset: usize,
 }
 
-/// A sparse index of the stream. It has a point for each 64 KiB that was read or written, at each
-/// new segment, and wherever an entry replaced earlier ones. So between two points, the stream
-/// contains consecutive entries that are all in force.
+/// A sparse index of the log.
+///
+/// There is a point for every 64 KiB that has been read or written, at the start of each segment,
+/// and wherever an entry replaced earlier entries. Between two points, the log therefore holds
+/// consecutive entries, none of which has been replaced.
 #[derive(Debug, Default)]
 pub(super) struct LogIndex {
     /// The position just before the first entry.
     base: Position,
     last: Index,
-    /// The terms, each with the index of its first entry, ascending.
+    /// The index of the first entry of each term, with that term, in ascending order.
     spans: Vec<(Index, Term)>,
     points: Vec<Point>,
     segments: BTreeMap<u64, Segment>,
-    /// Bytes of entries that were written since the log was opened.
+    /// The number of bytes of entries written since the log was opened.
     written_bytes: u64,
-    /// Increases with each change that may invalidate entries which are just being read.
+    /// Incremented by every change that may invalidate the entries of a concurrent read.
     generation: u64,
 }
 
-/// A part of the stream with consecutive entries.
+/// A run of consecutive entries within one segment.
 pub(super) struct Span {
     pub(super) segment: Segment,
     pub(super) offset: usize,
-    /// The index of its last entry.
+    /// The index of the last entry in the run.
     pub(super) end: Index,
 }
 
 impl LogIndex {
-    /// The first and last index. An empty log gives `(last + 1, last)`.
+    /// Returns the first and last index, or `(last + 1, last)` if the log is empty.
     pub(super) fn range(&self) -> (Index, Index) {
         (self.base.index + 1, self.last)
     }
@@ -59,12 +61,12 @@ impl LogIndex {
         self.segments.insert(segment.number, segment);
     }
 
-    /// Bytes of entries that were written since the log was opened.
+    /// Returns the number of bytes of entries written since the log was opened.
     pub(super) fn written_bytes(&self) -> u64 {
         self.written_bytes
     }
 
-    /// The segments of the log, ascending by number.
+    /// Iterates over the log's segments in ascending order.
     pub(super) fn segments(&self) -> impl Iterator<Item = &Segment> {
         self.segments.values()
     }
@@ -90,8 +92,8 @@ impl LogIndex {
         self.last = index;
     }
 
-    /// Notes consecutive entries, which were written one behind the other from `offset` on. Most of
-    /// them change nothing but the end of the log.
+    /// Records consecutive entries that were written back to back starting at `offset`. Most
+    /// entries need no index point and only advance the end of the log.
     pub(super) fn appended_batch(
         &mut self,
         entries: &[Entry<Payload>],
@@ -113,7 +115,8 @@ impl LogIndex {
         }
     }
 
-    /// Notes that more entries of the same term follow the last one in its segment.
+    /// Extends the log to `last` with entries that have the same term and segment as the current
+    /// last entry.
     pub(super) fn appended_up_to(&mut self, last: Index) {
         self.last = last;
     }
@@ -135,7 +138,7 @@ impl LogIndex {
         self.generation += 1;
         self.base = base;
         let first = base.index + 1;
-        // The last point before `first` may be the one from which `first` is found.
+        // Keep the last point at or before `first`, because reading `first` starts from there.
         let gone = self.points.partition_point(|point| point.index <= first);
         self.points.drain(..gone.saturating_sub(1));
         let gone = self.spans.partition_point(|(begin, _)| *begin <= first);
@@ -149,7 +152,8 @@ impl LogIndex {
         std::mem::replace(&mut self.segments, kept).into_values().collect()
     }
 
-    /// The term of the entry at `index`, or of the one before the first.
+    /// Returns the term of the entry at `index`, which may also be the index just before the first
+    /// entry.
     pub(super) fn term_at(&self, index: Index) -> Option<Term> {
         if index == self.base.index {
             return Some(self.base.term);
@@ -161,7 +165,7 @@ impl LogIndex {
         span.checked_sub(1).map(|span| self.spans[span].1)
     }
 
-    /// The place from which to read to reach the entry `index`.
+    /// Returns the run of entries that must be read to reach the entry at `index`.
     pub(super) fn locate(&self, index: Index) -> Option<Span> {
         if index <= self.base.index || index > self.last {
             return None;
@@ -173,8 +177,8 @@ impl LogIndex {
         Some(Span { segment, offset: point.offset, end })
     }
 
-    /// Remembers the place of `index`, unless a known point is near. So a segment that was skipped
-    /// at the start is not searched again for each part that is read.
+    /// Adds a point for `index` unless there is one nearby. This avoids rescanning a segment that
+    /// was skipped at startup from its beginning on every read.
     pub(super) fn learn(&mut self, index: Index, segment: u64, offset: usize) {
         let after = self.points.partition_point(|point| point.index <= index);
         let Some(before) = after.checked_sub(1).map(|before| self.points[before]) else { return };

@@ -1,47 +1,50 @@
-//! The log-file: a write-ahead stream of entries, terms, votes, and marks for commits and
-//! compaction. It lies in a folder of segments.
+//! The log-file: a write-ahead log of entries, terms, votes, commit marks and compaction marks,
+//! stored as a directory of segments.
 //!
 //! # Contract
 //!
-//! **Writing.** One owner writes. [`LogFile::append`] puts a batch into the file with one write.
-//! [`LogFile::sync`] makes everything so far durable with one fdatasync. Group commit is the
-//! owner's task: append all that waits, then sync once. `LogFile` is `Send`, so the owner may call
-//! it inline or on another thread. [`LogReader`]s read from any thread meanwhile. With
-//! [`LogFile::append_overlapping`], several batches may be unsynced, and any of them may be torn.
+//! **Writing.** A single owner writes. [`LogFile::append`] adds a batch with one write, and
+//! [`LogFile::sync`] makes everything written so far durable with one fdatasync. Group commit is up
+//! to the owner, which should append everything pending and then sync once. `LogFile` is `Send`, so
+//! it can be driven inline or from another thread, while [`LogReader`]s read concurrently from any
+//! thread. With [`LogFile::append_overlapping`], several batches may be unsynced at once, and a
+//! crash may tear any of them.
 //!
 //! **Errors.**
 //!
-//! | a call failed | the `LogFile` | the owner |
+//! | failure | the `LogFile` | the owner |
 //! | --- | --- | --- |
-//! | with [`LogError::NoRoom`] | stays usable | may repeat the call |
-//! | because a sync failed, or the disk | refuses all further calls | starts again from the disk |
+//! | [`LogError::NoRoom`] | remains usable | may retry the call |
+//! | a failed sync or a disk error | rejects all further calls | must restart from the disk |
 //!
-//! After a failed sync, nothing is known about the disk, and a second fsync may report success for
-//! pages that the first one dropped. So it is never repeated. `NoRoom` means that there was no room
-//! for a write or for the next segment, or that something else was short for a moment
-//! (`files::errors` has the list).
+//! A failed sync is never retried, because the state of the disk is unknown and a second fsync may
+//! report success for pages that the first one dropped. `NoRoom` means that there was no space for
+//! a write or for the next segment, or that another resource was temporarily unavailable (see
+//! `files::errors`).
 //!
-//! **Starting** takes three steps. [`LogFile::scan`] reads the log, reports damage and changes
-//! nothing. [`recovery::decide`](crate::recovery::decide) decides what to do. [`LogOpener::repair`]
-//! does it. [`LogFile::open`] is for logs that must not need a repair.
+//! **Startup** has three steps. [`LogFile::scan`] reads the log and reports damage without
+//! modifying anything, [`recovery::decide`](crate::recovery::decide) chooses a repair, and
+//! [`LogOpener::repair`] carries it out. [`LogFile::open`] is for logs that must not need a repair.
 //!
 //! # Format, version 1
 //!
-//! A folder contains files `NNNNNNNNNN.segment`. Their numbers start from 1, or later once early
-//! ones are no longer needed. Beside them:
+//! The directory contains segments named `NNNNNNNNNN.segment`. They are numbered from 1, and the
+//! early ones disappear once they are no longer needed. The directory may also contain:
 //!
-//! - `*.segment.tmp`: an unfinished new segment. Its contents mean nothing.
-//! - `*.segment.free`: an old segment that waits to be reused. Its contents mean nothing.
-//! - `high-water` and `high-water.copy`: the least position that the stream had reached.
-//! - `archive/`: old segments that were kept ([`LogOptions::keep`]), under their names.
+//! - `*.segment.tmp`: an unfinished new segment, whose contents are ignored.
+//! - `*.segment.free`: an old segment that is waiting to be reused, whose contents are ignored.
+//! - `high-water` and `high-water.copy`: a position that the log is known to have reached.
+//! - `archive/`: old segments retained by [`LogOptions::keep`], under their original names.
 //!
-//! Integers are little-endian. The oldest segments may have format 0: see `crate::format0`.
+//! Integers are little-endian. The oldest segments may be in format 0: see `crate::format0`.
 //!
-//! A thread prepares the next segment while the current one is in use, because overwriting existing
-//! blocks syncs faster than growing a file. It fills a new file with zeros, or gives a free segment
-//! a new header. The segment is synced before it gets its name. The first segment is small, so that
-//! a new server starts at once. Each next one is twice as large, up to
-//! [`LogOptions::segment_bytes`].
+//! A background thread prepares the next segment while the current one is in use, because
+//! overwriting existing blocks syncs faster than growing a file. The thread either fills a new file
+//! with zeros or gives a free segment a new header, and syncs the segment before renaming it into
+//! place. The first segment is small so that a new server starts quickly. Each later segment is
+//! twice as large as the one before, up to [`LogOptions::segment_bytes`].
+//!
+//! In the layout below, a *promise* is the server's term, vote and floor (see `crate::recovery`).
 //!
 //! ```text
 //! segment   header record* rest
@@ -94,91 +97,93 @@
 //!             40  4  CRC32C of bytes 0..40
 //! ```
 //!
-//! An entry replaces every entry from its index on, so truncation costs nothing. A batch never
-//! spans segments. If a batch does not fit into a new segment, that segment is enlarged.
+//! An entry replaces all entries from its index on, so truncation is free. A batch never spans
+//! segments. If a batch is too large for a new segment, that segment is enlarged.
 //!
-//! **Old bytes never come back.** The salt invalidates records from an earlier use of the file, and
-//! the offset invalidates records that were copied to another place: with another seed, the
-//! checksum of the same bytes always differs. That is also why a free segment needs no zeros. When
-//! a torn tail is cut, it is overwritten with zeros before anything is appended.
+//! **Stale records are never valid.** The same bytes always have a different checksum under a
+//! different seed. The salt therefore invalidates records from an earlier use of the file, and the
+//! offset invalidates records that were copied elsewhere. This is also why a reused segment does
+//! not have to be zeroed. A torn tail is overwritten with zeros before anything is appended.
 //!
-//! **Zeros behind the records.** A write that reaches a new page of 4 KiB fills it up with zeros.
-//! Otherwise the system would first read the page from the disk, unless its cache still had it.
+//! **Padding.** A write that enters a new 4 KiB page fills the rest of that page with zeros.
+//! Otherwise the kernel would first have to read the page from disk unless it was still cached.
 //!
-//! **Writing again.** A write that finds no room may leave a part of its batch behind. The next
-//! write begins at the same place. Until then, that part is a torn tail, and nothing in it was
-//! promised:
+//! **Writing again.** A write that runs out of space may leave part of its batch on disk, and the
+//! next write starts at the same offset. Until then, the leftover is a torn tail in which nothing
+//! has been acknowledged:
 //!
-//! - Durable records are not touched. They end before that place, and no record claims that more is
+//! - Durable records are unaffected. They end before that offset, and no record claims that more is
 //!   durable.
-//! - A record in that part is valid where it lies, since it has the segment's salt and its own
-//!   offset. A crash at that moment brings it back, like any other write without a sync: a vote
-//!   that no server received, or an entry that no server counted.
-//! - After the next batch it must not come back, because its entries may be outdated by then. The
-//!   owner usually repeats the same batch. But a mark for a commit or a compaction, or the stop
-//!   record, may be written in its place. So the next write also covers everything that earlier
-//!   attempts may have left, with zeros after its own records.
+//! - A leftover record is valid, since it has the segment's salt and is at its own offset. A crash
+//!   at this point recovers it like any other unsynced write: it is a vote that no server received,
+//!   or an entry that no server counted.
+//! - After the next batch, the leftover must not be recovered, because its entries may be stale by
+//!   then. The owner usually retries the same batch, but a commit mark, a compaction mark or a stop
+//!   record may be written instead. The next write therefore appends enough zeros to cover
+//!   everything that earlier attempts may have left.
 //!
-//! **Torn tail or damage?** If the machine stops during a write, any part of it may be on the disk,
-//! even later pages without earlier ones. So valid records after a bad place prove nothing. But
-//! each record states how much was durable when it was written. A bad place is damage in these
-//! cases:
+//! **Torn tail or damage?** If the machine crashes during a write, any part of the write may have
+//! reached the disk, even later pages without earlier ones. Valid records after an invalid range
+//! therefore prove nothing by themselves. However, each record states how much of the file was
+//! durable when it was written. An invalid range counts as damage in any of these cases:
 //!
-//! - A later record states that this place was durable. A stop record proves that for everything
+//! - A later record states that the range was durable. A stop record proves this for everything
 //!   before it.
-//! - A later segment contains records: it is only begun once the segment before it is sealed and
+//! - A later segment contains records. A segment is only started once its predecessor is sealed and
 //!   synced.
-//! - The disk refuses to read the place.
-//! - The record is off by exactly one bit, and no unwritten sector explains that. So it was whole
-//!   once.
+//! - The disk fails to read the range.
+//! - The record is wrong by exactly one bit and no unwritten sector explains the difference, so it
+//!   must once have been intact.
 //!
-//! Otherwise it is a torn tail. Nothing in it was promised, and it is cut.
+//! Otherwise the range is a torn tail. Nothing in it was acknowledged, and it is discarded.
 //!
-//! **What damage hides.** The next record after the damage tells. It counts the promises before it,
-//! which reveals a lost one. And if the damaged place is too small for any other record, no other
-//! was lost. A start record or a promise after the damage states everything again.
+//! **What damage may hide.** The first record after the damage limits what can have been lost. It
+//! counts the promises before it, which reveals a lost promise. If the damaged range is too small
+//! to hold any other record, no other record was lost. A start record or a promise after the damage
+//! restates the lost state.
 //!
-//! After damage at the end of the stream, no record tells. Then the log's end is assumed to lie
-//! after all entries that could have fitted there. The promise is only certain if the head of the
-//! damaged record shows that the record was not a promise.
+//! Damage at the end of the log has no record after it. The log is then assumed to have contained
+//! as many entries as could fit into the damaged range. The promise is certain only if the header
+//! of the damaged record shows that the record was not a promise.
 //!
-//! **What is not there tells nothing.** Suppose that a process was killed while it wrote segment 1,
-//! with segment 2 prepared, and that segment 1 is lost. The rest looks like a log that was never
-//! written to. A server that believed this would vote a second time in its term. Likewise, an older
-//! state of segment 1, or one without its end, is whole by all its checksums.
+//! **Detecting lost data.** Suppose that a process is killed while writing segment 1, with segment
+//! 2 already prepared, and that segment 1 is then lost. What remains looks like a log that was
+//! never written to, and a server that believed this could vote twice in one term. Similarly, an
+//! older or truncated version of segment 1 passes all of its checksums.
 //!
-//! So term and vote only count as certain if something confirms them, and the position that the
-//! stream had reached is recorded in a second place. The later one of the two high-water files
-//! counts. A stream that ends before that position has lost its end, whatever is left. Without both
-//! files, the position in the server's identity counts, which is from its last start. Without that,
-//! nothing is certain.
+//! The term and vote therefore count as certain only if independent evidence confirms them, and the
+//! position that the log has reached is recorded outside the segments. The later of the two
+//! high-water files is used. A log that ends before that position has lost its end, however intact
+//! the rest is. If both files are gone, the position in the server's identity is used, which dates
+//! from the last start. Without that, nothing is certain.
 //!
-//! **When the high-water files are written.** They are created before the first record. They are
-//! written when a process starts, after a new record of its own, which distinguishes the file from
-//! its state before this start. They are also written after the first batch of a segment, after
-//! each new term or vote, reset and compaction, and when the process ends. The thread that prepares
-//! segments does this once the batch is durable, so no write waits for it. Between these points,
-//! only other servers can recognise an older state, while they know what this server has
-//! acknowledged (`replica::control::membership::incarnations`).
+//! **When the high-water files are written.** They are created before the first record. At each
+//! start, they are written after the process has appended a record of its own, which distinguishes
+//! the segment from its state before that start. They are also written after the first batch of a
+//! segment, after each new term or vote, after a reset or compaction, and at shutdown. The thread
+//! that prepares segments writes them once the batch is durable, so no append waits for them. A
+//! rollback to a state between these points can only be detected by other servers, as long as they
+//! remember what this server has acknowledged (`replica::control::membership::incarnations`).
 //!
-//! **Repair** ([`LogOpener::rebuild`]) writes what is left (the promise, the floor, and the entries
-//! after the checkpoint) into a new segment. Its start record says that no earlier segment is
-//! needed. The repair takes effect when the segment gets its name. Before that, nothing has
-//! changed. After it, the damage is no longer part of the log.
+//! **Repair** ([`LogOpener::rebuild`]) writes what has survived (the promise, the floor and the
+//! entries after the checkpoint) to a new segment, whose start record declares all earlier segments
+//! unnecessary. The repair takes effect atomically when the segment is renamed into place. From
+//! then on, the damage is no longer part of the log.
 //!
-//! **Compaction** ([`LogFile::compact`]) appends a compaction mark. Once that is durable, earlier
-//! segments are renamed to `*.segment.free` (a few, for reuse), moved into the archive, or removed.
-//! A segment below the first needed one is ignored, whatever its contents, and removed at the next
-//! start.
+//! **Compaction** ([`LogFile::compact`]) appends a compaction mark. Once the mark is durable, the
+//! earlier segments are renamed to `*.segment.free` (a few, for reuse), moved to the archive or
+//! removed. A segment before the first needed one is ignored regardless of its contents, and is
+//! removed at the next start.
 //!
-//! **Starting** reads only what is needed. A segment is skipped if the checkpoint contains its
-//! entries, and if its start record and the next segment's show that no entry was replaced in it
-//! and no term began. Damage in it is noticed when it is read, or by [`verify`].
+//! **Startup reads only what is needed.** A segment is skipped if the checkpoint covers its
+//! entries, and if its start record and that of the next segment show that no entry was replaced
+//! and no term began in it. Damage in a skipped segment is detected when the segment is read, or by
+//! [`verify`].
 //!
-//! Three segments are in memory at a time: one is read, one waits, and the records of one are
-//! processed. The entries after the checkpoint stay, and each one keeps the bytes of its segment in
-//! memory. So a server applies committed entries after each segment (`LogFile::scan_taking`), and
-//! only the newest ones stay.
+//! Three segments are in memory at a time: one being read, one waiting, and one whose records are
+//! being processed. Entries after the checkpoint are retained, and each of them keeps its entire
+//! segment's buffer alive. A server therefore applies committed entries after each segment
+//! (`LogFile::scan_taking`) and retains only the newest entries.
 
 mod archive;
 mod error;
@@ -223,10 +228,10 @@ pub use writer::LogFile;
 /// The options of a log-file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogOptions {
-    /// Size of a segment, in bytes.
+    /// The full size of a segment, in bytes.
     pub segment_bytes: usize,
-    /// Moves old segments into the folder `archive` below the log's, instead of reusing them. See
-    /// [`LogArchive`].
+    /// Whether to move old segments to the log's `archive` subdirectory instead of reusing them.
+    /// See [`LogArchive`].
     pub keep: bool,
 }
 
@@ -236,15 +241,15 @@ impl Default for LogOptions {
     }
 }
 
-/// Opens a log for reading while its owner may be writing. Returns a reader, and the highest commit
-/// index in the log.
+/// Opens a log for reading while its owner may still be writing. Returns a reader and the highest
+/// commit index in the log.
 ///
-/// The owner may finish one write and begin another while a file is read, which looks like damage.
-/// Real damage is still there at the second attempt, so it only counts once it was seen twice in
-/// the same place.
+/// The owner may finish one write and start another while a segment is being read, which looks like
+/// damage. Real damage persists, so an error is returned only if two consecutive attempts report
+/// the same one.
 ///
 /// # Errors
-/// As [`LogFile::open`]; also when there is no log.
+/// Fails like [`LogFile::open`], and also if there is no log.
 pub fn look(dir: &Path) -> Result<(LogReader, Index), LogError> {
     let mut seen = String::new();
     loop {
@@ -269,29 +274,30 @@ pub fn look(dir: &Path) -> Result<(LogReader, Index), LogError> {
     }
 }
 
-/// The least position that the log in `dir` had reached, by its high-water files. `None`: both are
-/// missing or cannot be read.
+/// Returns the position that the log in `dir` is known to have reached according to its high-water
+/// files, or `None` if both are missing or unreadable.
 ///
 /// # Errors
-/// When a newer program wrote one.
+/// Fails if a high-water file was written by a newer version.
 pub fn high_water(dir: &Path) -> Result<Option<LogEnd>, LogError> {
     Ok(high_water::read(dir)?.map(|known| known.end))
 }
 
-/// Whether `dir` has a log of format 0 that was never opened in a later one.
+/// Returns whether `dir` holds a format 0 log that has never been opened by a later release.
 ///
 /// # Errors
-/// As [`LogFile::scan`].
+/// Fails like [`LogFile::scan`].
 pub fn has_format0(dir: &Path) -> Result<bool, LogError> {
     let (_, scan) = scan::scan(dir, Index::MAX, Depth::Needed, None)?;
     let is_blank = scan.is_new && !scan.absent;
     Ok(is_blank || (scan.untold && scan.index.segments().any(|segment| segment.is_format0)))
 }
 
-/// Reads a log of format 0 whose entries are not commands of the store. Keeps those after `after`.
+/// Reads a format 0 log without converting its entries, for logs whose entries are not commands of
+/// the store. Keeps the entries after the index `after`.
 ///
 /// # Errors
-/// As [`LogFile::open`].
+/// Fails like [`LogFile::open`].
 pub fn read_unconverted(dir: &Path, after: Index) -> Result<LogScan<Payload>, LogError> {
     let (found, _) = scan::scan(dir, after, Depth::Unconverted, None)?;
     match found.damage.first() {
@@ -300,16 +306,17 @@ pub fn read_unconverted(dir: &Path, after: Index) -> Result<LogScan<Payload>, Lo
     }
 }
 
-/// The damage to the high-water files of the log in `dir`. The next start writes both anew.
+/// Returns the damage to the high-water files of the log in `dir`. The next start rewrites both
+/// files.
 pub fn stale_marks(dir: &Path) -> Vec<Damage> {
     high_water::flaws(dir)
 }
 
-/// Reads and checks every byte of the log in `dir`, and changes nothing. No process may be writing
-/// the log. `told` is as in [`LogFile::scan_told`].
+/// Reads and verifies every byte of the log in `dir` without modifying it. No process may be
+/// writing to the log. See [`LogFile::scan_told`] for the meaning of `told`.
 ///
 /// # Errors
-/// As [`LogFile::scan`].
+/// Fails like [`LogFile::scan`].
 pub fn verify(
     dir: &Path,
     told: Option<LogEnd>,

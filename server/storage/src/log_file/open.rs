@@ -1,4 +1,4 @@
-//! Opens a scanned log for writing, repaired if necessary.
+//! Opens a scanned log for writing, repairing it first if necessary.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,36 +23,38 @@ use super::writer::{LogFile, MAX_SEGMENT_BYTES};
 use crate::files::{self, File, sync_dir};
 use crate::recovery::{LogRepair, LogScan};
 
-/// Size of the first segment, in bytes. It is small, because the first start waits for it.
+/// The size of the first segment. It is small because a server's first start waits for it to be
+/// created.
 const FIRST_SEGMENT_BYTES: usize = 1024 * 1024;
 
-/// Bytes per write when a log is rebuilt.
+/// The number of bytes per write when rebuilding or rewriting a segment.
 const PIECE_BYTES: usize = 1024 * 1024;
 
 /// The contents of an undamaged log-file, as needed for `raft::Restored`.
 #[derive(Debug, Default)]
 pub struct Recovered {
-    /// There was no log at all, and a new one was created.
+    /// Whether no log existed and a new one was created.
     pub is_new: bool,
-    /// Term and vote.
+    /// The latest term and vote.
     pub hard_state: HardState,
-    /// The terms, each with the index of its first entry, ascending. May begin before the
-    /// checkpoint.
+    /// The index of the first entry of each term, with that term, in ascending order. May begin
+    /// before the checkpoint.
     pub spans: Vec<(Index, Term)>,
-    /// Memberships in entries after the checkpoint, ascending.
+    /// The membership changes after the checkpoint, in ascending order.
     pub memberships: Vec<(Index, Membership)>,
-    /// Entries after the checkpoint, consecutive.
+    /// The consecutive entries after the checkpoint.
     pub entries: Vec<Entry<Payload>>,
     /// The highest commit index in the log, or 0.
     pub commit: Index,
-    /// The end of the log before a part of it was lost, unless it has reached that again.
+    /// The position where the log ended before part of it was lost, or `None` if nothing was lost
+    /// or the log has caught up since.
     pub floor: Option<Position>,
-    /// The unfinished last write, if one was cut off.
+    /// The unfinished last write, if one was discarded.
     pub torn: Option<TornTail>,
 }
 
-/// A log that was read, but not changed yet. It can be opened as it is, or rebuilt from what is
-/// left.
+/// A log that has been scanned but not yet modified. It can be opened as it is, or rebuilt from its
+/// surviving contents.
 #[derive(Debug)]
 pub struct LogOpener {
     dir: PathBuf,
@@ -60,22 +62,23 @@ pub struct LogOpener {
 }
 
 impl LogFile {
-    /// Reads the log in the folder `dir`, and changes nothing. It keeps the entries after `after`,
-    /// where the checkpoint ends. Damage is not an error: it is reported, and the caller decides
-    /// what it means.
+    /// Reads the log in `dir` without modifying it, and keeps the entries after the checkpoint's
+    /// last index, `after`. Damage is reported in the result instead of as an error, so that the
+    /// caller can decide how to handle it.
     ///
     /// # Errors
-    /// [`LogError::Foreign`], [`LogError::NewerVersion`], [`LogError::Io`]. [`LogError::Damaged`]
-    /// only if all checksums are right, but the records contradict each other. No disk causes that.
+    /// Returns [`LogError::Foreign`], [`LogError::NewerVersion`] or [`LogError::Io`]. Returns
+    /// [`LogError::Damaged`] only if records with valid checksums contradict each other, which a
+    /// disk fault cannot cause.
     pub fn scan(dir: &Path, after: Index) -> Result<(LogScan<Payload>, LogOpener), LogError> {
         Self::scan_told(dir, after, None)
     }
 
-    /// Like [`LogFile::scan`], but `told` is a position that the log had reached at least,
-    /// according to another source than its own files.
+    /// Like [`LogFile::scan`], but also takes `told`, a position that the log is known to have
+    /// reached according to a source other than its own files.
     ///
     /// # Errors
-    /// As [`LogFile::scan`].
+    /// Fails like [`LogFile::scan`].
     pub fn scan_told(
         dir: &Path,
         after: Index,
@@ -84,14 +87,16 @@ impl LogFile {
         Ok(LogOpener::of(dir, scan(dir, after, Depth::Needed, told)?))
     }
 
-    /// Like [`LogFile::scan_told`], but `take` applies committed entries after each segment, so that
-    /// they need not stay in memory. The result is then as if the checkpoint ended with the last
-    /// entry that it took. That holds for damaged logs, too, as a committed entry is never replaced.
-    /// `after` is the end of the checkpoint. `take` gets nothing if the log says that another entry
-    /// was there.
+    /// Like [`LogFile::scan_told`], but passes committed entries to `take` after each segment, so
+    /// that they need not stay in memory.
+    ///
+    /// The result is the same as if the checkpoint ended at the last entry that `take` applied.
+    /// This holds even for a damaged log, because a committed entry is never replaced. `after` is
+    /// the checkpoint's last entry. If the log has a different term at that index, `take` is not
+    /// called.
     ///
     /// # Errors
-    /// As [`LogFile::scan`].
+    /// Fails like [`LogFile::scan`].
     pub(crate) fn scan_taking(
         dir: &Path,
         after: Position,
@@ -104,13 +109,13 @@ impl LogFile {
         ))
     }
 
-    /// Opens the log in the folder `dir`, or creates one, and reads the entries after the
-    /// checkpoint at `after` (0: none). Everything that it returns is durable. Any damage is an
-    /// error here, because this is for logs that must not need a repair.
+    /// Opens or creates the log in `dir` and reads the entries after the checkpoint at index
+    /// `after` (0 if there is no checkpoint). Everything returned is durable. This function is for
+    /// logs that must not need a repair, so any damage is an error.
     ///
     /// # Errors
-    /// [`LogError::Damaged`], [`LogError::MissingSegment`], [`LogError::Foreign`],
-    /// [`LogError::NewerVersion`] and [`LogError::Io`]. The disk is then unchanged.
+    /// Returns [`LogError::Damaged`], [`LogError::MissingSegment`], [`LogError::Foreign`],
+    /// [`LogError::NewerVersion`] or [`LogError::Io`]. The disk is then unchanged.
     pub fn open(
         dir: &Path,
         options: LogOptions,
@@ -166,28 +171,27 @@ impl LogOpener {
         (found, LogOpener { dir: dir.to_owned(), scan })
     }
 
-    /// Whether all traces say that there never was a log.
+    /// Returns whether all evidence indicates that no log was ever written here.
     pub fn is_new(&self) -> bool {
         self.scan.is_new
     }
 
-    /// Whether there is no log, or one that was never written to. For a server that must have a
-    /// log, this means that it is lost.
+    /// Returns whether there is no log, or only one that was never written to. For a server that
+    /// must have a log, this means that the log has been lost.
     pub fn is_missing(&self) -> bool {
         self.scan.is_new || self.scan.absent
     }
 
-    /// The unfinished last write, which will be cut off.
+    /// Returns the unfinished last write, which opening the log will discard.
     pub fn torn(&self) -> Option<&TornTail> {
         self.scan.torn.as_ref()
     }
 
-    /// Opens the log as it is, for writing after its end, or creates one. Only for a log that needs
-    /// no repair.
+    /// Opens the log for appending, or creates it. The log must not need a repair.
     ///
     /// # Errors
-    /// [`LogError::NoRoom`], [`LogError::Io`]. [`LogError::MissingSegment`] if the end of the log
-    /// is lost.
+    /// Returns [`LogError::NoRoom`] or [`LogError::Io`], or [`LogError::MissingSegment`] if the end
+    /// of the log has been lost.
     pub fn open(self, options: LogOptions) -> Result<LogFile, LogError> {
         let LogOpener { dir, mut scan } = self;
         files::create_dir_all(&dir).context("cannot make", &dir)?;
@@ -202,7 +206,7 @@ impl LogOpener {
         let active = match scan.active.take() {
             Some(active) => active,
             None if scan.is_new => {
-                // These files belong to a log that was just being created.
+                // These files are left over from an interrupted attempt to create the log.
                 for (_, path) in scan.leftovers.drain(..) {
                     files::remove_file(&path).context("cannot remove", &path)?;
                 }
@@ -223,9 +227,10 @@ impl LogOpener {
             active.erase(end, to).context("cannot cut the torn tail of", &active.path)?;
         }
         let file = active.open().context("cannot open", &active.path)?;
-        // If only the process died, there may be valid records that were never synced. From now on
-        // they count as promised. After a failed sync, the system may even treat them as written
-        // although only its memory has them. So they are written again.
+        // If only the process crashed, there may be valid records that were never synced, and from
+        // now on they count as durable. After a failed sync, the kernel may even consider their
+        // pages clean although they exist only in memory. Rewrite them so that the sync below
+        // really stores them.
         write_again(&file, end).context("cannot write again", &active.path)?;
         file.sync_data().context("cannot sync", &active.path)?;
         let mut end = end;
@@ -233,7 +238,7 @@ impl LogOpener {
             end += begin_span(&file, &active, end, scan.votes)
                 .context("cannot write", &active.path)?;
         }
-        // Before anything is written after it, and before old segments are removed.
+        // Record the position before anything is appended and before old segments are removed.
         let now = LogEnd { segment: active.number, offset: end as u32 };
         let high_water = HighWaterFiles::open(&dir, HighWater { end: now, log: scan.log })?;
         let spare = SpareMaker::start(yard(&dir, &scan, options, high_water));
@@ -271,11 +276,11 @@ impl LogOpener {
         Ok(log)
     }
 
-    /// Opens the log as [`recovery`](crate::recovery) has decided: unchanged, or rebuilt.
-    /// `restored` then describes exactly what the log contains.
+    /// Opens the log either unchanged or rebuilt, as [`recovery`](crate::recovery) has decided.
+    /// Afterwards, `restored` describes exactly what the log contains.
     ///
     /// # Errors
-    /// As [`LogOpener::open`] and [`LogOpener::rebuild`].
+    /// Fails like [`LogOpener::open`] and [`LogOpener::rebuild`].
     pub fn repair(
         self,
         options: LogOptions,
@@ -297,16 +302,16 @@ impl LogOpener {
         }
     }
 
-    /// Starts the log anew after the checkpoint, with the hard state, floor and entries of
-    /// `content`.
+    /// Replaces the log with a new one that starts after the checkpoint and holds the hard state,
+    /// floor and entries of `content`.
     ///
-    /// Everything goes into a new segment, which says that no earlier one is needed. It gets its
-    /// name once all of it is durable. Until then, nothing has changed. After that, the old
-    /// segments are removed. So the process may end at any time: the next start finds the old log
-    /// or the new one, and continues.
+    /// Everything is written to a new segment that declares all earlier segments unnecessary. The
+    /// segment is renamed into place once it is durable, and only then are the old segments
+    /// removed. The process can therefore crash at any point, and the next start finds either the
+    /// old log or the new one.
     ///
     /// # Errors
-    /// [`LogError::Io`]. Nothing has changed then.
+    /// Returns [`LogError::Io`], in which case the log is unchanged.
     pub fn rebuild(
         self,
         options: LogOptions,
@@ -333,13 +338,14 @@ impl LogOpener {
             fill(file, end, capacity, &AtomicBool::new(false))
         });
         made.context("cannot rebuild the log as", &path)?;
-        // The new segment is read again. It is short, and a bad disk shows at once.
+        // Read the new segment back. This is cheap because it is short, and it exposes a bad disk
+        // immediately.
         let (_, opener) = LogFile::scan(&dir, Index::MAX)?;
         opener.open(options)
     }
 }
 
-/// Writes the first `end` bytes of a file again, at the same place.
+/// Rewrites the first `end` bytes of `file` in place.
 fn write_again(file: &File, end: usize) -> io::Result<()> {
     let mut piece = vec![0; end.min(PIECE_BYTES)];
     for at in (0..end).step_by(PIECE_BYTES) {
@@ -350,8 +356,8 @@ fn write_again(file: &File, end: usize) -> io::Result<()> {
     Ok(())
 }
 
-/// Durably writes a record without new content, if there is room, and returns its length. By its
-/// end, the file differs from its state before this start.
+/// Durably appends a stop record if the segment has space for it, and returns the number of bytes
+/// written. The record makes the segment distinguishable from its state before this start.
 fn begin_span(file: &File, active: &Segment, end: usize, votes: u16) -> io::Result<usize> {
     if end + STOP_BYTES + LAST_BYTES > active.capacity {
         return Ok(0);
@@ -375,7 +381,8 @@ fn write_rebuilt(
     let base = Position { index: snapshot.index, term: snapshot.term };
     let mut end = HEADER_BYTES;
     let mut buffer = Vec::with_capacity(PIECE_BYTES);
-    // Never 0, so that a damaged start record is known to hide something.
+    // The count must not be 0, so that if the start record is damaged, the next record reveals that
+    // a promise was lost.
     let votes = scan.votes.wrapping_add(1).max(1);
     let context = |end: usize, durable: usize| FrameContext {
         seed,
@@ -408,7 +415,8 @@ fn write_rebuilt(
     file.write_all_at(&buffer, end as u64)?;
     end += buffer.len();
     buffer.clear();
-    // The file is not visible yet, and is durable when it gets its name.
+    // The stop record can claim that everything before it is durable, because the file is synced
+    // before it is renamed into place.
     put(&mut buffer, context(end, end), &Record::Stop);
     file.write_all_at(&buffer, end as u64)?;
     Ok(end + buffer.len())

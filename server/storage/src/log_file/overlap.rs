@@ -1,8 +1,9 @@
-//! Syncs that run while later batches are written. On a slow disk, a batch then waits for one sync, and not
-//! also for the rest of the one before.
+//! Syncs that run while later batches are being written. On a slow disk, a batch then waits only
+//! for its own sync, and not also for the remainder of the previous one.
 //!
-//! The system reports a failed write once to each open file. If two syncs shared one, the wrong one could
-//! get the error, and the other would report success. So each opens the segment before its batch is written.
+//! The kernel reports a failed write once per open file. If two syncs shared an open file, the
+//! wrong one could receive the error while the other reported success. Each sync therefore opens
+//! the segment separately, before its batch is written.
 
 use std::io;
 
@@ -13,7 +14,7 @@ use super::error::LogError;
 use super::writer::LogFile;
 use crate::files::File;
 
-/// The sync of one batch, for any thread.
+/// The pending sync of one batch, which can be run on any thread.
 #[derive(Debug)]
 pub struct PendingSync {
     file: File,
@@ -22,21 +23,22 @@ pub struct PendingSync {
 }
 
 impl PendingSync {
-    /// Waits for the disk. The result goes to [`LogFile::end_sync`].
+    /// Performs the sync, blocking until the disk has finished. Pass the result to
+    /// [`LogFile::end_sync`].
     ///
     /// # Errors
-    /// That of the system.
+    /// Returns any error from the operating system.
     pub fn run(&self) -> io::Result<()> {
         self.file.sync_data()
     }
 }
 
 impl LogFile {
-    /// Like [`LogFile::append`], and returns the batch's sync. `None`: it needs [`LogFile::sync`], after all
-    /// pending ones have ended.
+    /// Appends a batch like [`LogFile::append`] and returns its pending sync. If the result is
+    /// `None`, the caller must wait for all pending syncs to end and then call [`LogFile::sync`].
     ///
     /// # Errors
-    /// As [`LogFile::append`].
+    /// Fails like [`LogFile::append`].
     pub fn append_overlapping(
         &mut self,
         hard_state: Option<HardState>,
@@ -49,11 +51,11 @@ impl LogFile {
         Ok(file.ok().filter(|_| is_usual).map(|file| PendingSync { file, segment, end: self.end }))
     }
 
-    /// Takes the result of a sync. Call it in the order of the batches: one is durable only if all before it
-    /// are.
+    /// Records the result of a pending sync. Must be called in batch order, because a batch is
+    /// durable only if all earlier batches are.
     ///
     /// # Errors
-    /// As [`LogFile::sync`], also if an earlier sync has failed.
+    /// Fails like [`LogFile::sync`], and also if an earlier sync has failed.
     pub fn end_sync(&mut self, sync: &PendingSync, result: io::Result<()>) -> Result<(), LogError> {
         if self.poisoned {
             return Err(LogError::Poisoned);

@@ -1,4 +1,4 @@
-//! Reads entries back.
+//! Reads entries from the log on disk.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -14,14 +14,14 @@ use super::record::{Record, decode, entry_position, is_entry};
 use super::segment::Segment;
 use crate::files::File;
 
-/// The use of a disk by a log.
+/// Statistics about a log's disk usage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogUsage {
-    /// Bytes of entries that were written since the log was opened.
+    /// The number of bytes of entries written since the log was opened.
     pub written_bytes: u64,
-    /// The size of all segments, with what is free in them.
+    /// The total size of all segments, including their unused space.
     pub bytes: u64,
-    /// How many segments there are.
+    /// The number of segments.
     pub segments: u64,
 }
 
@@ -38,16 +38,16 @@ impl LogReader {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, LogIndex> {
-        // No code panics while it holds this lock and has changed only a part.
+        // Poisoning can be ignored, because no code panics in the middle of updating the index.
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The first and last index. An empty log gives `(last + 1, last)`.
+    /// Returns the first and last index, or `(last + 1, last)` if the log is empty.
     pub fn range(&self) -> (Index, Index) {
         self.lock().range()
     }
 
-    /// How much was written to the log, and how much room it takes.
+    /// Returns how much has been written to the log and how much disk space the log occupies.
     pub fn usage(&self) -> LogUsage {
         let index = self.lock();
         let (bytes, segments) = index
@@ -56,13 +56,16 @@ impl LogReader {
         LogUsage { written_bytes: index.written_bytes(), bytes, segments }
     }
 
-    /// Reads entries from `from` up to `to`, or to the end of the log if that comes first. It
-    /// returns at least one, and stops once they exceed `max_bytes`. All of them were in the log at
-    /// the same time.
+    /// Reads the entries from `from` through `to`, or through the end of the log if that comes
+    /// first.
+    ///
+    /// Returns at least one entry for a non-empty range, and stops once the entries reach
+    /// `max_bytes`. The result is consistent: all returned entries were in the log at the same
+    /// time.
     ///
     /// # Errors
-    /// [`LogError::NotHere`] when `from` is not in the log. [`LogError::Damaged`] when its bytes
-    /// have changed on disk.
+    /// Returns [`LogError::NotHere`] if `from` is not in the log, and [`LogError::Damaged`] if the
+    /// data on disk is corrupt.
     pub fn read(
         &self,
         from: Index,
@@ -110,7 +113,7 @@ impl LogReader {
     }
 }
 
-/// The entries read so far, and the limits.
+/// The entries collected by a read so far, and the limits of that read.
 struct Taken {
     entries: Vec<Entry<Payload>>,
     bytes: usize,
@@ -124,7 +127,7 @@ impl Taken {
         !self.entries.is_empty() && (self.next > self.to || self.bytes >= self.max_bytes)
     }
 
-    /// Takes the requested entries of a span. Returns the offset that it has reached.
+    /// Reads the requested entries from `span`. Returns the file offset at which reading stopped.
     fn span(&mut self, span: &Span) -> Result<usize, LogError> {
         let file = span.segment.file().context("cannot open", &span.segment.path)?;
         let mut offset = span.offset;
@@ -138,8 +141,8 @@ impl Taken {
         Ok(offset)
     }
 
-    /// Takes the whole records of `buffer`. Returns their length, and the length that the next
-    /// record needs.
+    /// Decodes the complete records in `buffer`. Returns the number of bytes consumed and the
+    /// number of bytes needed for the next record.
     fn buffer(
         &mut self,
         span: &Span,
@@ -188,7 +191,7 @@ impl Taken {
 }
 
 impl Segment {
-    /// Reads up to `want` bytes from `offset` on.
+    /// Reads up to `want` bytes starting at `offset`.
     fn read(&self, file: &File, offset: usize, want: usize) -> Result<Bytes, LogError> {
         let mut buffer = vec![0; want.min(self.capacity.saturating_sub(offset))];
         let read = file.read_exact_at(&mut buffer, offset as u64);

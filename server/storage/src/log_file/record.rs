@@ -1,4 +1,4 @@
-//! Encodes and decodes the bodies of records. The page of [`log_file`](super) has the layout.
+//! Encodes and decodes record bodies. See [`log_file`](super) for the layout.
 
 use bytes::{Buf, BufMut, Bytes};
 use raft::{Body, Entry, HardState, Index, Member, Membership, NodeId, Position, Suffrage};
@@ -17,32 +17,34 @@ pub(super) const SEAL: u8 = 8;
 const COMPACTED: u8 = 9;
 const STOP: u8 = 10;
 
-/// The state at the beginning of a segment. With it, earlier segments can be removed.
+/// The state of the log at the beginning of a segment. Recording it allows earlier segments to be
+/// removed.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) struct Start {
-    /// The end of the log.
+    /// The position of the last entry in the log.
     pub(super) last: Position,
     pub(super) promise: Promise,
     pub(super) commit: Index,
-    /// Number of the first segment that is still needed.
+    /// The number of the first segment that is still needed.
     pub(super) first_segment: u64,
-    /// How often entries were replaced or dropped so far. If two start records have the same
-    /// number, the segments between them only contain entries that follow each other.
+    /// The number of times that entries have been replaced or dropped. If two start records have
+    /// the same count, the segments between them contain only consecutive entries.
     pub(super) turns: u64,
-    /// The length of the segment's file. A shorter file was cut.
+    /// The length of the segment's file. A shorter file has been truncated.
     pub(super) bytes: u64,
 }
 
-/// The facts that a server must never forget.
+/// The state that a server must never forget: its term, its vote and its floor.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) struct Promise {
     pub(super) hard_state: HardState,
-    /// The end of the log before a part of it was lost. Zeros: nothing is lost.
+    /// The position where the log ended before part of it was lost, or all zeros if nothing is
+    /// missing.
     pub(super) floor: Position,
 }
 
 impl Promise {
-    /// The log has reached `last`. Removes the floor if the log has made up for its loss.
+    /// Clears the floor if the log, which now ends at `last`, has caught up with it.
     pub(super) fn reached(&mut self, last: Position) {
         if self.floor != Position::default() && last.covers(self.floor) {
             self.floor = Position::default();
@@ -50,27 +52,26 @@ impl Promise {
     }
 }
 
-/// A record of the stream.
+/// A decoded log record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Record {
-    /// The first record of each used segment.
+    /// The first record of every segment that has been written to.
     Start(Start),
     Promise(Promise),
-    /// Replaces all entries from its index on.
+    /// A log entry, which replaces all entries from its index on.
     Entry(Entry<Payload>),
     /// All entries up to this index are committed.
     Commit(Index),
     /// The log is empty and continues after this position.
     Reset(Position),
-    /// The segment ends here, and the next one continues.
+    /// The end of the segment. The log continues in the next segment.
     Seal,
     /// The log now begins after `base`. Segments before `segment` are not needed.
     Compacted {
         segment: u64,
         base: Position,
     },
-    /// Everything before is durable. Written when a process stops in good order, and when it
-    /// begins.
+    /// Everything before this record is durable. Written at a clean shutdown and at startup.
     Stop,
 }
 
@@ -81,25 +82,25 @@ pub(super) const RESET_BYTES: usize = FRAME_BYTES + 16;
 pub(super) const SEAL_BYTES: usize = FRAME_BYTES;
 pub(super) const COMPACTED_BYTES: usize = FRAME_BYTES + 24;
 pub(super) const STOP_BYTES: usize = FRAME_BYTES;
-/// The end of a segment is free for these: a seal, and before it a mark that old segments are not
-/// needed. On a full disk, that mark is what makes room for the next segment.
+/// The space reserved at the end of each segment for a compaction mark and a seal. On a full disk,
+/// the compaction mark is what frees the space for the next segment.
 pub(super) const LAST_BYTES: usize = COMPACTED_BYTES + SEAL_BYTES;
-/// The smallest record that changes the log.
+/// The size of the smallest record that changes the log's entries.
 pub(super) const CHANGE_BYTES: usize = FRAME_BYTES + 16;
 const _: () = assert!(CHANGE_BYTES <= RESET_BYTES);
 
-/// Whether a lost record of this kind does no harm, because a later start record or the counters in
-/// the heads repeat its contents.
+/// Returns whether losing a record of this kind is harmless, because a later start record or the
+/// counters in the record headers repeat its information.
 pub(super) fn is_harmless(kind: u8) -> bool {
     matches!(kind, COMMIT | SEAL | COMPACTED | STOP)
 }
 
-/// Whether records of this kind are entries.
+/// Returns whether records of this kind are log entries.
 pub(super) fn is_entry(kind: u8) -> bool {
     matches!(kind, NOOP | COMMAND | MEMBERSHIP)
 }
 
-/// The length of an entry in the stream. It is exact for commands and no-ops.
+/// Returns the size of an entry's record on disk. The result is exact for commands and no-ops.
 #[inline]
 pub(super) fn entry_bytes(entry: &Entry<Payload>) -> usize {
     CHANGE_BYTES
@@ -110,7 +111,7 @@ pub(super) fn entry_bytes(entry: &Entry<Payload>) -> usize {
         }
 }
 
-/// Appends a record to `out`. `context` is that of `out[0]`.
+/// Appends a record to `out`. `context.offset` must be the file offset of `out[0]`.
 pub(super) fn put(out: &mut Vec<u8>, context: FrameContext, record: &Record) {
     match record {
         Record::Start(start) => frame::put(out, context, START, |out| {
@@ -152,14 +153,14 @@ pub(super) fn put_entry(out: &mut Vec<u8>, context: FrameContext, entry: &Entry<
     });
 }
 
-/// The index and term of an entry, without decoding it. `body` begins after its head.
+/// Reads the index and term from an entry record's body without decoding the rest.
 pub(super) fn entry_position(mut body: &[u8]) -> Option<Position> {
     let index = body.try_get_u64_le().ok()?;
     Some(Position { index, term: body.try_get_u64_le().ok()? })
 }
 
-/// Decodes a record whose checksums are right. `body` begins after its head. `None`: there is no
-/// such record, although the checksums are right.
+/// Decodes the body of a record whose checksums are valid. Returns `None` if the body is
+/// nevertheless malformed.
 pub(super) fn decode(head: Head, mut body: Bytes) -> Option<Record> {
     let record = match head.kind {
         START => Record::Start(Start {
@@ -168,7 +169,7 @@ pub(super) fn decode(head: Head, mut body: Bytes) -> Option<Record> {
             commit: take_u64(&mut body)?,
             first_segment: take_u64(&mut body)?,
             turns: take_u64(&mut body)?,
-            // Format 0 does not have it.
+            // Start records in format 0 lack this field.
             bytes: if body.is_empty() { 0 } else { take_u64(&mut body)? },
         }),
         HARD_STATE => Record::Promise(take_promise(&mut body)?),
@@ -226,7 +227,7 @@ fn membership_bytes(membership: &Membership) -> usize {
     12 + members.chain(membership.dismissed.values()).map(|info| 13 + info.len()).sum::<usize>()
 }
 
-/// The value in place of the suffrage for members that an operator has removed.
+/// The suffrage byte that marks a former member that an operator has removed.
 pub const DISMISSED: u8 = 2;
 
 /// Appends a membership: `next_id:u64 count:u32`, then `id:u64 suffrage:u8 length:u32 info` for
@@ -247,7 +248,7 @@ pub fn put_membership(out: &mut impl BufMut, membership: &Membership) {
     }
 }
 
-/// Decodes a membership from [`put_membership`]. `None`: the bytes are something else.
+/// Decodes a membership written by [`put_membership`]. Returns `None` if the bytes are malformed.
 pub fn take_membership(bytes: &mut Bytes) -> Option<Membership> {
     let next_id = take_u64(bytes)?;
     let count = bytes.try_get_u32_le().ok()?;
@@ -277,7 +278,7 @@ pub fn take_membership(bytes: &mut Bytes) -> Option<Membership> {
 mod tests {
     use super::*;
 
-    /// `next_id`, `count`, then 2 (votes, "ab") and 3 (a learner).
+    /// The encoding of `next_id`, `count`, voter 2 with the info "ab", and learner 3.
     const BEFORE: &[u8] = b"\x05\0\0\0\0\0\0\0\x02\0\0\0\
         \x02\0\0\0\0\0\0\0\x01\x02\0\0\0ab\x03\0\0\0\0\0\0\0\0\0\0\0\0";
 

@@ -1,4 +1,7 @@
-//! Computes the state of the log from the records of the stream.
+//! Reconstructs the state of the log by replaying its records.
+//!
+//! Damage splits the log into *stretches*, which are runs of intact records. `crate::recovery`
+//! later decides which stretches can be joined.
 
 use std::path::Path;
 
@@ -19,19 +22,19 @@ use super::segment::{HEADER_BYTES, Segment};
 use super::walk::{Gap, Walk};
 use crate::recovery::{Damage, Stretch};
 
-/// The state after the records that were read so far.
+/// The state of the log after the records replayed so far.
 #[derive(Debug, Default)]
 pub(super) struct Replay {
-    /// Entries up to this index are not kept.
+    /// Entries up to this index are not kept in memory.
     after: Index,
-    /// Compacted segments are still there, and count.
+    /// Whether archived segments are being read, so that compaction marks do not discard entries.
     history: bool,
-    /// The stretches before damage. `stretch` is the current one.
+    /// The finished stretches, each of which was ended by damage. `stretch` is the current one.
     done: Vec<Stretch<Payload>>,
     stretch: Option<Stretch<Payload>>,
-    /// The damage with its segment, ascending.
+    /// The damage found so far with its segment numbers, in ascending order.
     damage: Vec<(u64, Damage)>,
-    /// Damage that no record has followed yet.
+    /// Damage that has not yet been followed by an intact record.
     open: Option<Open>,
     pub(super) promise: Promise,
     pub(super) promise_certain: bool,
@@ -39,26 +42,26 @@ pub(super) struct Replay {
     pub(super) commit: Index,
     pub(super) turns: u64,
     pub(super) first_segment: u64,
-    /// The end of the log, by the newest record that states it.
+    /// The end of the log according to the newest record that states it.
     last: Position,
-    /// The number of entries that may be hidden after `last`.
+    /// The maximum number of entries after `last` that damage may have hidden.
     hidden: Index,
     pub(super) index: LogIndex,
-    /// Whether any record was read.
+    /// Whether any record has been read.
     begun: bool,
-    /// Whether there was damage since the last start record.
+    /// Whether there has been damage since the last start record.
     doubt: bool,
 }
 
-/// Damage whose effect depends on the next record.
+/// Damage whose consequences are unknown until the next intact record is read.
 #[derive(Clone, Copy, Debug)]
 struct Open {
     bytes: usize,
-    /// The damage hides only a record of this kind.
+    /// The kind of the damaged record, if the damage is known to cover only one record.
     kind: Option<u8>,
 }
 
-/// The results of reading, without the parts that are needed for writing.
+/// The result of a replay, excluding the state that is only needed for writing.
 pub(super) struct Sum {
     pub(super) stretches: Vec<Stretch<Payload>>,
     pub(super) damage: Vec<Damage>,
@@ -71,7 +74,7 @@ impl Replay {
         Replay { after, history, ..Replay::default() }
     }
 
-    /// Processes the records of a segment.
+    /// Replays the records of a segment.
     pub(super) fn segment(
         &mut self,
         bytes: &Bytes,
@@ -98,7 +101,7 @@ impl Replay {
         Ok(())
     }
 
-    /// Notes a damaged place.
+    /// Records a damaged range.
     pub(super) fn gap(&mut self, segment: u64, path: &Path, gap: Gap) {
         let (bytes, offset) = (gap.end - gap.at, gap.at as u64);
         let known = if bytes >= usize::MAX / 2 { 0 } else { bytes as u64 };
@@ -110,14 +113,15 @@ impl Replay {
         self.open = Some(Open { bytes: bytes.saturating_add(before), kind });
     }
 
-    /// Notes damage that has hidden nothing.
+    /// Records damage that did not destroy any record.
     pub(super) fn note(&mut self, segment: u64, path: &Path, bytes: u64, what: &str) {
         let file = path.to_owned();
         self.damage.push((segment, Damage { file, offset: 0, bytes, what: what.to_owned() }));
     }
 
-    /// Finds out from the next record what the damage before it has hidden. The stretch ends,
-    /// unless the damage cannot have hidden a change of the log.
+    /// Uses the header of the next intact record to determine what the preceding damage may have
+    /// hidden. Ends the current stretch unless the damage cannot have hidden a change to the log's
+    /// entries.
     fn close(&mut self, head: Head, segment: u64) -> Result<(), String> {
         let lost = head.votes.wrapping_sub(self.votes);
         let Some(open) = self.open.take() else {
@@ -127,7 +131,8 @@ impl Replay {
             return Ok(());
         };
         if !self.begun {
-            // The first start record of a log states only known facts.
+            // The start record of segment 1 holds only the initial state, so losing it loses no
+            // promise.
             self.promise_certain = segment == 1;
         }
         self.promise_certain &= lost == 0;
@@ -215,7 +220,7 @@ impl Replay {
         Ok(())
     }
 
-    /// Begins a stretch after `base`.
+    /// Starts a new stretch whose first entry follows `base`.
     fn begin_stretch(&mut self, anew: bool, base: Position) {
         self.stretch = Some(Stretch {
             anew,
@@ -254,7 +259,8 @@ impl Replay {
         self.turns += 1;
     }
 
-    /// Segments before `segment` are not needed, so damage in them does not matter.
+    /// Handles a compaction mark. Segments before `segment` are no longer needed, so damage in them
+    /// is forgotten.
     fn compacted(&mut self, segment: u64, base: Position) {
         self.first_segment = self.first_segment.max(segment);
         if self.history {
@@ -301,8 +307,9 @@ impl Replay {
             return Err(format!("entry {index} follows entry {}", stretch.last));
         }
         if index < stretch.first {
-            // The segment with the replaced entries may be gone, because a later reset in this one
-            // says that it is not needed. Without such a reset, this stretch connects to nothing.
+            // The segment with the replaced entries may have been removed, because a later reset in
+            // this segment declares it unnecessary. Without such a reset, this stretch connects to
+            // nothing.
             stretch.anew = false;
             stretch.first = index;
             stretch.prev_term = None;
@@ -328,7 +335,7 @@ impl Replay {
         Ok(())
     }
 
-    /// Keeps an entry after the checkpoint.
+    /// Keeps an entry that follows the checkpoint in memory.
     fn keep(&mut self, record: Record) {
         let (Record::Entry(entry), Some(stretch)) = (record, &mut self.stretch) else { return };
         if let Body::Membership(membership) = &entry.body {
@@ -337,14 +344,16 @@ impl Replay {
         stretch.entries.push(entry);
     }
 
-    /// Lets `take` apply committed entries behind `applied`, so that they need not stay in memory.
-    /// The result is as if the checkpoint ended with the last one that it took, which is returned.
+    /// Passes the committed entries after `applied` to `take`, so that they need not stay in
+    /// memory. Returns the position of the last applied entry. The replay continues as if the
+    /// checkpoint ended there.
     ///
-    /// A mark for a commit counts only for the entries of its own stretch. Damage before it may hide
-    /// that earlier ones were replaced.
+    /// A commit mark applies only to the entries of its own stretch, because damage before the mark
+    /// may hide that earlier entries were replaced.
     pub(super) fn hand_over(&mut self, applied: Position, take: Take<'_>) -> Position {
         let Some(stretch) = &mut self.stretch else { return applied };
-        // The keystore-file may come from elsewhere. `recovery` decides what that means.
+        // The checkpoint disagrees with the log, perhaps because it came from elsewhere. Leave the
+        // decision to `recovery`.
         let is_other = stretch.term_at(applied.index).is_some_and(|term| term != applied.term);
         if is_other {
             return applied;
@@ -361,14 +370,16 @@ impl Replay {
             return applied;
         }
         if self.done.iter().all(|before| before.last + 1 < stretch.first) {
-            // Entries before these are lost, so they only show where the log ended.
+            // The preceding entries are lost, so these entries only serve to show where the log
+            // ended.
             stretch.entries.clear();
         }
         applied
     }
 
-    /// Skips a segment that need not be read. Between its start record and the next one's, entries
-    /// of one term follow each other, and the checkpoint contains them all.
+    /// Accounts for a segment without reading it. The start records of this segment and the next
+    /// must show that it holds consecutive entries of a single term, all of which the checkpoint
+    /// covers.
     pub(super) fn skip(
         &mut self,
         segment: &Segment,
@@ -399,7 +410,7 @@ impl Replay {
         Ok(())
     }
 
-    /// The end of the stream is lost, from `at` in this file on.
+    /// Records that the end of the log has been lost, starting at offset `at` in `file`.
     pub(super) fn end_lost(&mut self, file: &Path, at: usize, what: &'static str) {
         let gap = Gap { at, end: usize::MAX, kind: None, what };
         self.gap(u64::MAX, file, gap);
@@ -416,7 +427,7 @@ impl Replay {
             self.hidden = self.hidden.saturating_add(most as u64);
         }
         if !self.begun && self.damage.is_empty() {
-            // The log was created but never written to, so nothing was promised.
+            // The log was created but never written to, so no promise can have been lost.
             self.begin_stretch(true, Position::default());
             self.promise_certain = true;
         }
@@ -424,8 +435,8 @@ impl Replay {
         stretches.extend(self.stretch.take());
         let end = match self.hidden {
             0 => self.last,
-            // No entry has a later term than the hard state, which is written first. And a snapshot
-            // that replaced the log is the checkpoint.
+            // No lost entry can have a later term than the hard state, which is written first. If a
+            // lost record reset the log for a snapshot, that snapshot is the checkpoint at `after`.
             more => Position {
                 index: self.last.index.max(self.after).saturating_add(more),
                 term: self.last.term.max(self.promise.hard_state.term),

@@ -1,4 +1,4 @@
-//! Reads the whole stream: its contents and its end.
+//! Scans the log's segments to find its contents and its end.
 
 use std::collections::{BTreeMap, HashSet};
 use std::io::ErrorKind;
@@ -27,26 +27,27 @@ use crate::recovery::LogScan;
 /// The remains of an unfinished last write.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TornTail {
-    /// The segment.
+    /// The path of the segment.
     pub file: PathBuf,
-    /// The offset at which it begins.
+    /// The offset at which the torn write begins.
     pub offset: u64,
-    /// Its length.
+    /// The length of the torn write in bytes.
     pub bytes: u64,
 }
 
-/// The state that is needed to write after the end of the log.
+/// The state needed to continue appending to a scanned log.
 #[derive(Debug)]
 pub(super) struct Scan {
-    /// Nothing was ever written here, or only to a log that was being created.
+    /// Whether no record was ever written, either because there is no log or because its creation
+    /// was interrupted.
     pub(super) is_new: bool,
-    /// There is no segment.
+    /// Whether there are no segments at all.
     pub(super) absent: bool,
-    /// No source tells which position the log had reached.
+    /// Whether the log has been used, but no source records the position that it had reached.
     pub(super) untold: bool,
     pub(super) torn: Option<TornTail>,
     pub(super) log: u128,
-    /// The highest number that a segment has or had.
+    /// The highest segment number known to have been used.
     pub(super) highest: u64,
     pub(super) first_segment: u64,
     pub(super) promise: Promise,
@@ -55,18 +56,19 @@ pub(super) struct Scan {
     pub(super) commit: Index,
     pub(super) last: Position,
     pub(super) index: LogIndex,
-    /// The segment for the next write. `None`: it is lost.
+    /// The segment for the next write, or `None` if there is none or it has been lost.
     pub(super) active: Option<Active>,
     /// A prepared segment that was never used.
     pub(super) spare: Option<Segment>,
     /// Segments that are no longer needed.
     pub(super) leftovers: Vec<(u64, PathBuf)>,
-    /// Free segments. `side` has the unfinished files of a process that ended.
+    /// The segments waiting to be reused. `side` holds the unfinished files left by an earlier
+    /// process.
     pub(super) free: Vec<(u64, PathBuf)>,
     pub(super) side: Vec<PathBuf>,
 }
 
-/// The segment for the next write, with its offset.
+/// The segment and the offset at which the next write goes.
 #[derive(Debug)]
 pub(super) struct Active {
     pub(super) segment: Segment,
@@ -74,35 +76,35 @@ pub(super) struct Active {
     pub(super) started: bool,
 }
 
-/// How much of the stream to read.
+/// How much of the log to read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Depth {
-    /// Only what is needed. A segment without entries after the checkpoint is skipped if its
-    /// neighbours show its contents.
+    /// Skips a segment that has no entries after the checkpoint if its contents can be inferred
+    /// from the start records.
     Needed,
-    /// Every byte.
+    /// Reads every byte.
     Everything,
-    /// Archived segments too, as if the log had never been compacted. Segments may be skipped.
+    /// Includes archived segments, as if the log had never been compacted. Segments may be skipped.
     History,
-    /// As `Needed`, and the entries of format 0 stay as they are.
+    /// Like `Needed`, but leaves format 0 entries unconverted.
     Unconverted,
 }
 
-/// Applies committed entries while the log is read.
+/// A callback that applies committed entries while the log is being read.
 ///
-/// It gets all entries that are in memory, consecutive after the last one that it took, and the
-/// index up to which they are committed. It removes those that it applies from the front, and
-/// returns the position of the last entry that its state contains.
+/// It receives all entries in memory, which directly follow the last entry that it applied, and the
+/// commit index. It must remove the entries that it applies from the front of the vector, and
+/// return the position of the last entry included in its state.
 pub(crate) type Take<'a> = &'a mut (dyn FnMut(&mut Vec<Entry<Payload>>, Index) -> Position + 'a);
 
-/// The first bytes of a segment.
+/// The header and start record of a segment.
 #[derive(Debug)]
 struct Opening {
     path: PathBuf,
     size: usize,
     header: HeaderFound,
     start: Option<(Head, Start)>,
-    /// Whether there are zeros in the place of the first record.
+    /// Whether the space for the first record contains only zeros.
     blank: bool,
 }
 
@@ -111,7 +113,8 @@ impl Opening {
         let path = path.to_owned();
         let (bytes, size) = match read_head(&path, HEADER_BYTES + START_BYTES) {
             Ok(read) => read,
-            // Otherwise the file may be whole: too many files are open, or it is not this user's.
+            // Errors such as too many open files or denied permission do not mean that the file is
+            // damaged.
             Err(error) if judge(&error).meaning != Meaning::Restart => {
                 return Err(error).context("cannot open", &path);
             }
@@ -153,8 +156,8 @@ fn start_of(bytes: &[u8], seed: u32) -> Option<(Head, Start)> {
     }
 }
 
-/// Reads the log in `dir` and keeps the entries after `after`. `told` is a position that the log
-/// had reached at least, whatever its own files say.
+/// Reads the log in `dir` and keeps the entries after `after`. `told` is a position that the log is
+/// known to have reached, regardless of what its own files show.
 pub(super) fn scan(
     dir: &Path,
     after: Index,
@@ -164,8 +167,8 @@ pub(super) fn scan(
     scan_taking(dir, after, depth, told, None)
 }
 
-/// Like [`scan`], without the entries that `take` removes. With it comes the term of the entry at
-/// `after`.
+/// Like [`scan`], but passes committed entries to the callback in `take`, which is paired with the
+/// term of the entry at `after`.
 pub(super) fn scan_taking(
     dir: &Path,
     after: Index,
@@ -173,7 +176,8 @@ pub(super) fn scan_taking(
     told: Option<LogEnd>,
     take: Option<(Term, Take<'_>)>,
 ) -> Result<(LogScan<Payload>, Scan), LogError> {
-    // This comes first: a process that writes the log meanwhile can then only be further ahead.
+    // Read the high-water mark first, so that a concurrent writer can only move the log further
+    // past it.
     let high_water = high_water::read(dir)?;
     let known = high_water.map(|high_water| high_water.end).max(told);
     let mut listing = list_if_there(dir)?;
@@ -185,7 +189,7 @@ pub(super) fn scan_taking(
         openings.insert(*number, Opening::read(path, *number)?);
     }
     let log = same_log(&openings, high_water.map(|high_water| high_water.log))?;
-    // Nothing is written before the high-water mark exists.
+    // No record is written before the high-water files exist.
     let is_new = known.is_none() && openings.values().all(|opening| opening.blank);
     let started = openings.iter().filter(|(_, opening)| opening.start.is_some());
     let last_started = started.map(|(number, _)| *number).max();
@@ -255,7 +259,7 @@ fn first_to_read(openings: &BTreeMap<u64, Opening>, depth: Depth, known: Option<
     let starts = openings.iter().filter_map(|(number, found)| Some((*number, found.start?.1)));
     let lowest = openings.keys().next().copied().unwrap_or(1);
     if depth == Depth::History {
-        // If the log was begun anew after damage, its history begins there.
+        // If the log was rebuilt after damage, its history begins at the rebuilt segment.
         let anew = starts.filter(|(number, start)| start.first_segment == *number);
         anew.map(|(number, _)| number).max().unwrap_or(lowest).max(lowest)
     } else {
@@ -285,7 +289,7 @@ fn same_log(openings: &BTreeMap<u64, Opening>, mut known: Option<u128>) -> Resul
     Ok(known.unwrap_or_default())
 }
 
-/// A segment to read, with the facts that [`Known`] explains.
+/// A segment to be read, with what is already known about it. See [`Known`] for the fields.
 struct Wanted {
     segment: Segment,
     complete: bool,
@@ -293,7 +297,7 @@ struct Wanted {
     length: usize,
 }
 
-/// A segment whose bytes were read and whose records were found.
+/// The bytes of a segment and the locations of its records.
 struct Walked {
     bytes: Bytes,
     walk: Walk,
@@ -304,7 +308,7 @@ struct Reading<'a> {
     after: Index,
     depth: Depth,
     openings: &'a BTreeMap<u64, Opening>,
-    /// The last segment that has a start record, or had one.
+    /// The last segment that has, or once had, a start record.
     last_used: u64,
     known: Option<LogEnd>,
     replay: Replay,
@@ -316,8 +320,8 @@ struct Reading<'a> {
 }
 
 impl Reading<'_> {
-    /// Reads the segments from `first` on. One thread reads and checks bytes, while the other one
-    /// processes the records of the segment before.
+    /// Reads the segments from `first` on. A second thread reads and verifies the next segment
+    /// while this thread replays the records of the current one.
     fn run(&mut self, first: u64) -> Result<(), LogError> {
         let skipped: HashSet<u64> =
             (first..self.last_used).filter(|number| self.may_skip(*number)).collect();
@@ -326,8 +330,8 @@ impl Reading<'_> {
             .filter_map(|number| self.wanted(number))
             .collect();
         std::thread::scope(|scope| {
-            // The receiver is dropped at the end of this closure. So the thread does not wait
-            // forever if processing ends with an error.
+            // The receiver is dropped at the end of this closure, which unblocks the reading thread
+            // if the replay fails.
             let (sender, walked) = sync_channel(0);
             if wanted.len() <= 1 {
                 drop(sender);
@@ -356,7 +360,8 @@ impl Reading<'_> {
                 self.skip(number)?;
                 true
             } else if let Some(wanted) = self.wanted(number) {
-                // After the last segment with a start record, there is at most one more.
+                // The reading thread stops at `last_used`. At most one more segment follows, and it
+                // is read here.
                 let walked = walked.recv().unwrap_or_else(|_| read_and_walk(&wanted));
                 self.segment(wanted.segment, &walked?)?
             } else if number >= self.last_used {
@@ -376,7 +381,8 @@ impl Reading<'_> {
         }
     }
 
-    /// A segment that can be read, with the known facts about it.
+    /// Returns segment `number` and what is known about it, or `None` if it is missing or its
+    /// header is damaged.
     fn wanted(&self, number: u64) -> Option<Wanted> {
         let opening = self.openings.get(&number)?;
         let known = self.known.filter(|known| known.segment == number);
@@ -395,8 +401,8 @@ impl Reading<'_> {
         }
     }
 
-    /// Whether the segment's start record and the next one's show that nothing in the segment is
-    /// needed.
+    /// Returns whether the start records of this segment and the next show that nothing in this
+    /// segment is needed.
     fn may_skip(&self, number: u64) -> bool {
         let start = |number| Some(self.openings.get(&number)?.start?.1);
         let (Some(here), Some(next)) = (start(number), start(number + 1)) else { return false };
@@ -420,7 +426,7 @@ impl Reading<'_> {
         Ok(())
     }
 
-    /// Processes a segment. Returns whether another one follows.
+    /// Replays a segment. Returns whether the log continues in the next segment.
     fn segment(&mut self, mut segment: Segment, walked: &Walked) -> Result<bool, LogError> {
         let Walked { bytes, walk } = walked;
         let number = segment.number;

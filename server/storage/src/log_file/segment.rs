@@ -1,5 +1,5 @@
-//! Segments: files with a header, prepared before they are needed. Below the header are zeros, or
-//! old contents.
+//! Segment files, which are prepared before they are needed. In a prepared segment, the header is
+//! followed by zeros or by the stale contents of a reused file.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use super::high_water;
 use crate::files::errors::{Meaning, judge};
 use crate::files::{self, File, sync_dir};
 
-/// The offset of the first record.
+/// The size of a segment's header, which is also the offset of the first record.
 pub(super) const HEADER_BYTES: usize = 64;
 
 const MAGIC: &[u8; 8] = b"STORELOG";
@@ -24,26 +24,26 @@ const SUFFIX: &str = "segment";
 pub(super) const SIDE_SUFFIX: &str = "segment.tmp";
 /// The suffix of an old segment that waits to be reused.
 pub(super) const FREE_SUFFIX: &str = "segment.free";
-/// The folder below the log's for segments that are kept forever.
+/// The subdirectory of the log for segments that are kept permanently.
 pub(super) const ARCHIVE: &str = "archive";
 
-/// Zeros are written and synced in steps of this size. So the syncs of the segment in use never
-/// wait behind a large one.
+/// The number of zeros written between syncs when filling a segment. Small steps keep the syncs of
+/// the active segment from waiting for one large sync.
 const STEP_BYTES: usize = 256 * 1024;
 
-/// The size of a read where the disk cannot read a larger part.
+/// The size of each read when a file cannot be read in one piece.
 const BLOCK_BYTES: usize = 4096;
 
 /// The header of a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Header {
-    /// The id of the log, the same in all of its segments.
+    /// The id of the log, which is the same in all of its segments.
     pub(super) log: u128,
-    /// 1, 2, ...
+    /// The segment number, starting at 1.
     pub(super) number: u64,
-    /// The starting value for the checksums of its records.
+    /// The seed for the checksums of the segment's records.
     pub(super) seed: u32,
-    /// The file was filled with zeros, and not made from an old segment.
+    /// Whether the file was filled with zeros, as opposed to being reused from an old segment.
     pub(super) zeroed: bool,
 }
 
@@ -53,14 +53,14 @@ pub(super) struct Segment {
     pub(super) number: u64,
     pub(super) seed: u32,
     pub(super) zeroed: bool,
-    /// The size of the file, for all records and the seal.
+    /// The size of the file, which must hold all records including the seal.
     pub(super) capacity: usize,
     pub(super) path: Arc<Path>,
-    /// Open while the segment is being written. Other segments are opened for each read.
+    /// The open file, while the segment is being written. Other segments are opened for each read.
     pub(super) file: Option<Arc<File>>,
-    /// The last index of the log when the segment was begun, if it was.
+    /// The last index of the log before this segment, or `None` if the segment has no start record.
     pub(super) before: Option<Index>,
-    /// Its entries have format 0, so no others may be added.
+    /// Whether the entries are in format 0, in which case no new entries may be appended.
     pub(super) is_format0: bool,
 }
 
@@ -72,19 +72,19 @@ pub(super) fn named(dir: &Path, number: u64, suffix: &str) -> PathBuf {
     dir.join(format!("{number:010}.{suffix}"))
 }
 
-/// The segments in a log's folder, by number, ascending.
+/// The files in a log directory. Segments are sorted by number.
 #[derive(Debug, Default)]
 pub(super) struct Listing {
     pub(super) segments: Vec<(u64, PathBuf)>,
     pub(super) free: Vec<(u64, PathBuf)>,
-    /// Files of a process that ended while it created them.
+    /// Temporary files left by a process that exited while creating a segment.
     pub(super) side: Vec<PathBuf>,
 }
 
-/// Lists the segments in a folder.
+/// Lists the segments in `dir`.
 ///
 /// # Errors
-/// When the folder cannot be read, or contains other files.
+/// Fails if the directory cannot be read or contains unexpected files.
 pub(super) fn list(dir: &Path) -> Result<Listing, LogError> {
     let mut listing = Listing::default();
     for path in files::list(dir).context("cannot list", dir)? {
@@ -110,7 +110,7 @@ pub(super) fn list(dir: &Path) -> Result<Listing, LogError> {
 #[derive(Debug)]
 pub(super) enum HeaderFound {
     Good(Header),
-    /// One bit had changed. This is the original header.
+    /// The header had one flipped bit, which has been corrected here.
     Mended(Header),
     Damaged(&'static str),
 }
@@ -132,10 +132,10 @@ impl Header {
         header
     }
 
-    /// Reads and checks the header of the segment at `path`.
+    /// Decodes and verifies the header of segment `number`. `path` is used only in error messages.
     ///
     /// # Errors
-    /// When the file is not a segment of this log, or has a newer version.
+    /// Fails if the file is not this segment or was written by a newer version.
     pub(super) fn decode(bytes: &[u8], path: &Path, number: u64) -> Result<HeaderFound, LogError> {
         let header = bytes.get(..HEADER_BYTES).and_then(|bytes| bytes.try_into().ok());
         let Some(mut header): Option<[u8; HEADER_BYTES]> = header else {
@@ -189,8 +189,8 @@ fn is_whole(header: &[u8; HEADER_BYTES]) -> bool {
 }
 
 impl Segment {
-    /// Creates segment `number` with a header and zeros, durably, under its name. Gives up with
-    /// `Interrupted` once `stop` is set.
+    /// Durably creates segment `number`, filled with zeros. Aborts with `Interrupted` once `stop`
+    /// is set.
     pub(super) fn create(
         dir: &Path,
         log: u128,
@@ -201,8 +201,8 @@ impl Segment {
         Self::create_with(dir, log, number, |file, _| fill(file, 0, capacity, stop))
     }
 
-    /// Creates segment `number`, durably, under its name. `content` writes the file's contents,
-    /// given the starting value for checksums.
+    /// Durably creates segment `number`. `content` receives the file and the checksum seed, and
+    /// writes the contents.
     pub(super) fn create_with(
         dir: &Path,
         log: u128,
@@ -214,22 +214,22 @@ impl Segment {
         let made = File::create(&side)
             .and_then(|file| Self::take_into_use(dir, file, &side, header, content));
         if made.is_err() {
-            // On a full disk, the file must not use room that others need. If it cannot be removed
-            // now, the next start does that.
+            // Do not let a partial file occupy space on a full disk. If it cannot be removed now,
+            // the next start removes it.
             let _ = files::remove_file(&side);
         }
         made
     }
 
-    /// Creates segment `number` from a free one, durably, under its name. The blocks exist already,
-    /// and the new salt invalidates the old records.
+    /// Durably turns the free segment at `free` into segment `number`. Its blocks are already
+    /// allocated, and the new salt invalidates its old records.
     pub(super) fn recycle(dir: &Path, log: u128, number: u64, free: &Path) -> io::Result<Segment> {
         let header = Header { log, number, seed: 0, zeroed: false };
         Self::take_into_use(dir, File::open_rw(free)?, free, header, |_, _| Ok(()))
     }
 
-    /// Writes contents and header, and gives the file its name. Until then, nothing depends on its
-    /// contents.
+    /// Writes the contents and the header, syncs the file and renames it into place. Nothing
+    /// depends on the file's contents until the rename.
     fn take_into_use(
         dir: &Path,
         file: File,
@@ -250,14 +250,14 @@ impl Segment {
         Ok(Segment { number, seed, zeroed, capacity, path, file, before: None, is_format0: false })
     }
 
-    /// A segment whose header was already read.
+    /// Creates a handle for an existing segment whose header has been read.
     pub(super) fn found(path: &Path, header: Header, capacity: usize) -> Segment {
         let Header { number, seed, zeroed, .. } = header;
         let (path, is_format0) = (path.into(), false);
         Segment { number, seed, zeroed, capacity, path, file: None, before: None, is_format0 }
     }
 
-    /// Its file for writing, opened if necessary.
+    /// Returns the file for writing, opening it if necessary.
     pub(super) fn open(&mut self) -> io::Result<Arc<File>> {
         let file = match &self.file {
             Some(file) => Arc::clone(file),
@@ -267,12 +267,12 @@ impl Segment {
         Ok(file)
     }
 
-    /// A copy without the open file, for later reads.
+    /// Returns a handle for later reads that does not keep the file open.
     pub(super) fn closed(&self) -> Segment {
         Segment { file: None, ..self.clone() }
     }
 
-    /// Its file for reading, opened if necessary.
+    /// Returns the file for reading, opening it if necessary.
     pub(super) fn file(&self) -> io::Result<Arc<File>> {
         match &self.file {
             Some(file) => Ok(Arc::clone(file)),
@@ -301,8 +301,8 @@ impl Segment {
     }
 }
 
-/// Writes real zeros. So the blocks are allocated and initialised, and a later fdatasync has no
-/// metadata to write.
+/// Fills `from..to` with real zeros, so that the blocks are allocated and initialized and a later
+/// fdatasync has no metadata to write.
 pub(super) fn fill(file: &File, from: usize, to: usize, stop: &AtomicBool) -> io::Result<()> {
     let zeros = vec![0; STEP_BYTES.min(to.saturating_sub(from))];
     let mut at = from;
@@ -318,14 +318,15 @@ pub(super) fn fill(file: &File, from: usize, to: usize, stop: &AtomicBool) -> io
     Ok(())
 }
 
-/// The bytes of a file. Ranges that the disk could not read are listed, and contain zeros.
+/// The contents of a file. Ranges that the disk could not read are listed in `unreadable` and
+/// filled with zeros.
 #[derive(Debug)]
 pub(super) struct Content {
     pub(super) bytes: Bytes,
     pub(super) unreadable: Vec<(usize, usize)>,
 }
 
-/// Reads the whole file, or as much of it as possible.
+/// Reads an entire file, or as much of it as the disk can read.
 pub(super) fn read_all(path: &Path) -> Result<Content, LogError> {
     if let Ok(bytes) = files::read(path) {
         return Ok(Content { bytes: bytes.into(), unreadable: Vec::new() });

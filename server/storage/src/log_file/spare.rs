@@ -1,5 +1,5 @@
-//! A thread with three tasks: it prepares the next segment before the current one is full, removes
-//! old segments, and records in a second place how far the stream has come.
+//! The log's background thread, which prepares the next segment before the current one is full,
+//! disposes of old segments and updates the high-water files.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,38 +12,41 @@ use super::high_water::{HighWater, HighWaterFiles};
 use super::segment::{ARCHIVE, FREE_SUFFIX, Segment, named, path_of};
 use crate::files::{self, sync_dir};
 
-/// So many free segments are kept for reuse in any case. There may be as many as one checkpoint has
-/// freed: the log needs these again before the next one, and a new segment is written twice.
+/// The number of free segments that the pool may always hold.
+///
+/// The pool can grow to as many segments as the last checkpoint freed, because the log will need
+/// that many again before the next checkpoint, and a new segment has to be written twice (first
+/// with zeros).
 const POOL: usize = 4;
 
-/// The data of the thread.
+/// The state of the background thread.
 #[derive(Debug)]
 pub(super) struct Yard {
     pub(super) dir: PathBuf,
     pub(super) log: u128,
-    /// Old segments are kept forever, in a folder below the log's.
+    /// Whether old segments are moved to the archive directory and kept permanently.
     pub(super) keep: bool,
-    /// The usual size of a segment. Smaller ones are not kept for reuse.
+    /// The full size of a segment. Smaller segments are not kept for reuse.
     pub(super) usual_bytes: usize,
     /// The free segments, with their sizes.
     pub(super) pool: Vec<(PathBuf, usize)>,
     pub(super) high_water: HighWaterFiles,
 }
 
-/// An order for the thread.
+/// A request to the background thread.
 #[derive(Debug)]
 enum Task {
     Make {
         number: u64,
         capacity: usize,
     },
-    /// This is the usual size from now on.
+    /// Change the full segment size.
     Resize(usize),
     /// Remove these segments.
     Free(Vec<(u64, PathBuf)>),
-    /// Record in the high-water files how far the stream has come.
+    /// Write this position to the high-water files.
     Note(HighWater),
-    /// Report that all earlier orders are done.
+    /// Signal that all earlier requests have been handled.
     #[cfg(any(test, feature = "faults"))]
     Tell(Sender<()>),
 }
@@ -70,22 +73,23 @@ impl SpareMaker {
             for job in inbox {
                 match job {
                     Task::Make { number, capacity } => {
-                        // If this fails, nobody waits for the segment any more.
+                        // Sending fails only if nobody is waiting for the segment any more.
                         let _ = outbox.send(yard.make(number, capacity, &stopped));
                     }
                     Task::Free(mut segments) => {
-                        // Together with those that could not be removed before.
+                        // Also retry the segments that could not be removed earlier.
                         unneeded.append(&mut segments);
                         yard.free_all(&mut unneeded);
                     }
                     Task::Resize(bytes) => {
                         yard.usual_bytes = bytes;
-                        // The next start finds those that cannot be removed.
+                        // The next start finds any segments that cannot be removed now.
                         yard.pool.drain(..).for_each(|(path, _)| drop(files::remove_file(&path)));
                     }
                     Task::Note(now) => {
                         if let Err(error) = yard.high_water.write(now) {
-                            // The old position is still true, and the next one will replace it.
+                            // The old position is still a valid lower bound, and the next update
+                            // will replace it.
                             tracing::warn!(%error, "the position of the log is recorded in one place only");
                         }
                     }
@@ -98,40 +102,41 @@ impl SpareMaker {
         Ok(SpareMaker { orders, made, ordered: false, ready: None, stop, thread: Some(thread) })
     }
 
-    /// Takes over a prepared segment that was found on disk.
+    /// Adopts a prepared segment that was found on disk.
     pub(super) fn put(&mut self, segment: Segment) {
         self.ready = Some(segment);
     }
 
-    /// Orders segment `number`, unless one is ready or already ordered.
+    /// Requests segment `number`, unless a segment is already prepared or requested.
     pub(super) fn order(&mut self, number: u64, capacity: usize) {
         if self.ready.is_none() && !self.ordered {
             self.ordered = self.send(Task::Make { number, capacity });
         }
     }
 
-    /// Changes the usual size. It removes the free segments, and a prepared one that is much larger.
+    /// Changes the full segment size. Removes the free segments, and also the prepared segment if
+    /// it is more than twice the new size.
     pub(super) fn resize(&mut self, bytes: usize) {
         self.send(Task::Resize(bytes));
         if self.wait().is_ok_and(|it| it.capacity > 2 * bytes)
             && let Some(spare) = self.take()
         {
-            // If it stays, the next one replaces it.
+            // If the removal fails, the next prepared segment replaces this file.
             let _ = files::remove_file(&spare.path);
         }
     }
 
-    /// Orders the removal of segments, in this order.
+    /// Requests the removal of `segments`, in the given order.
     pub(super) fn free(&self, segments: Vec<(u64, PathBuf)>) {
         self.send(Task::Free(segments));
     }
 
-    /// Orders a record in the high-water files that everything up to this position is durable.
+    /// Requests an update of the high-water files. Everything up to `now` must be durable.
     pub(super) fn note(&self, now: HighWater) {
         self.send(Task::Note(now));
     }
 
-    /// Waits until all orders are done.
+    /// Waits until the thread has handled all requests.
     #[cfg(any(test, feature = "faults"))]
     pub(super) fn settle(&self) {
         let (done, told) = channel();
@@ -144,7 +149,7 @@ impl SpareMaker {
         self.orders.as_ref().is_some_and(|orders| orders.send(job).is_ok())
     }
 
-    /// Waits for the ordered segment. After an error, it must be ordered again.
+    /// Waits for the requested segment. After an error, the segment must be requested again.
     pub(super) fn wait(&mut self) -> io::Result<&mut Segment> {
         if self.ready.is_none() {
             let gone = || io::Error::other("the thread that makes segments has ended");
@@ -158,21 +163,22 @@ impl SpareMaker {
         self.ready.as_mut().ok_or_else(|| io::Error::other("no segment"))
     }
 
-    /// Takes the prepared segment into use.
+    /// Takes the prepared segment, if there is one.
     pub(super) fn take(&mut self) -> Option<Segment> {
         self.ready.take()
     }
 }
 
 impl Yard {
-    /// Takes over free segments that were found on disk, and removes those beyond the limit.
+    /// Adds the free segments found on disk to the pool, and removes those that are too small or
+    /// exceed its limit.
     pub(super) fn adopt(&mut self, free: &[(u64, PathBuf)]) {
         for (_, path) in free {
             let size = files::File::open(path).and_then(|file| file.len()).unwrap_or(0) as usize;
             if self.pool.len() < POOL && size >= self.usual_bytes {
                 self.pool.push((path.clone(), size));
             } else {
-                // If it cannot be removed, the next start finds it again.
+                // If the removal fails, the next start finds the file again.
                 let _ = files::remove_file(path);
             }
         }
@@ -183,23 +189,23 @@ impl Yard {
             let (free, _) = self.pool.swap_remove(at);
             match Segment::recycle(&self.dir, self.log, number, &free) {
                 Ok(segment) => return Ok(segment),
-                // Whatever the error is, a new segment may work.
+                // Whatever the error was, creating a new segment may still succeed.
                 Err(_) => drop(files::remove_file(&free)),
             }
         }
         Segment::create(&self.dir, self.log, number, capacity, stop)
     }
 
-    /// Removes segments, and keeps those in the list that have to stay for now.
+    /// Disposes of `segments`, leaving in the vector those that cannot be removed yet.
     fn free_all(&mut self, segments: &mut Vec<(u64, PathBuf)>) {
         let room = segments.len().max(POOL);
         for (path, _) in self.pool.drain(room.min(self.pool.len())..) {
-            // If it cannot be removed, the next start does that.
+            // If the removal fails, the next start removes the file.
             let _ = files::remove_file(&path);
         }
         segments.retain(|(number, path)| self.is_stuck(*number, path, room));
-        // One sync is enough for all of them: meanwhile, a segment that is needed may wait to be made.
-        // A segment whose move is lost is moved again by the next start.
+        // Sync once for all segments, because a request for a new segment may be waiting. If a
+        // crash undoes a move, the next start repeats it.
         if self.keep
             && let Err(error) = sync_dir(&self.dir.join(ARCHIVE)).and_then(|()| sync_dir(&self.dir))
         {
@@ -207,11 +213,11 @@ impl Yard {
         }
     }
 
-    /// Removes a segment. Returns whether it has to stay for now, because the disk refuses.
+    /// Tries to dispose of a segment. Returns `true` if that failed and must be retried later.
     fn is_stuck(&mut self, number: u64, path: &Path, room: usize) -> bool {
         match self.free(number, path, room) {
             Ok(()) => false,
-            // It was already renamed when a later step failed.
+            // An earlier attempt renamed the file and failed at a later step.
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,
             Err(error) => {
                 let file = path.display();
@@ -221,8 +227,9 @@ impl Yard {
         }
     }
 
-    /// Removes a segment, or keeps it if the pool has fewer than `room`. The log can be opened after
-    /// each step, because it already says durably that the segment is not needed.
+    /// Archives or removes a segment, or adds it to the pool if that has fewer than `room`
+    /// segments. A crash at any step is safe, because the log already records durably that the
+    /// segment is not needed.
     fn free(&mut self, number: u64, path: &Path, room: usize) -> io::Result<()> {
         if self.keep {
             let archive = self.dir.join(ARCHIVE);
@@ -235,8 +242,8 @@ impl Yard {
         }
         let free = named(&self.dir, number, FREE_SUFFIX);
         files::rename(path, &free)?;
-        // This comes before a new header is written: under the old name, a segment with that header
-        // would not belong here.
+        // The rename must be durable before a new header is written. Otherwise a crash could leave
+        // the new header under the old name, and the file would be rejected as foreign.
         sync_dir(&self.dir)?;
         self.pool.push((free, size));
         Ok(())
@@ -248,7 +255,7 @@ impl Drop for SpareMaker {
         self.stop.store(true, Ordering::Relaxed);
         self.orders = None;
         if let Some(thread) = self.thread.take() {
-            // A panic there leaves at most an unfinished file.
+            // A panic on that thread leaves at most an unfinished file.
             let _ = thread.join();
         }
     }

@@ -1,6 +1,5 @@
-//! Examines the bytes of a segment: where its records are, which parts are damaged, and where an
-//! unfinished write ends it. The meaning of the records does not matter here, so segments can be
-//! examined in parallel.
+//! Examines the bytes of a segment to find its records, its damaged ranges and any torn write at
+//! its end. Records are not interpreted here, so segments can be examined in parallel.
 
 use super::frame::{
     self, Found, HEAD_BYTES, Head, is_zero, look, next_head, next_record, one_bit_off,
@@ -18,29 +17,31 @@ pub(super) struct Gap {
     pub(super) what: &'static str,
 }
 
-/// The places of the records in a segment.
+/// The layout of a segment as found by `walk`.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(super) struct Walk {
-    /// Damaged places before `end`, ascending.
+    /// The damaged ranges before `end`, in ascending order.
     pub(super) gaps: Vec<Gap>,
     /// The end of the last record or gap.
     pub(super) end: usize,
     pub(super) sealed: bool,
-    /// If records from `end` on are known to be lost, the evidence for it. Their number is unknown.
+    /// A description of the evidence, if an unknown number of records starting at `end` has been
+    /// lost.
     pub(super) lost: Option<&'static str>,
     /// The end of the bytes that an unfinished write may have left after `end`.
     pub(super) torn_to: Option<usize>,
 }
 
-/// The known facts about a segment before its records are examined.
+/// What is known about a segment before its records are examined.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Known<'a> {
     pub(super) seed: u32,
-    /// The file was filled with zeros, and not made from an old segment.
+    /// Whether the file was filled with zeros, as opposed to being reused from an old segment.
     pub(super) zeroed: bool,
-    /// A later segment contains records, so this one was complete and durable.
+    /// Whether a later segment contains records, which proves that this segment was complete and
+    /// durable.
     pub(super) complete: bool,
-    /// Everything before this offset was durable once.
+    /// Everything before this offset is known to have been durable.
     pub(super) durable: usize,
     /// The length of the file when its first record was written.
     pub(super) length: usize,
@@ -76,7 +77,7 @@ pub(super) fn walk(bytes: &[u8], known: Known<'_>) -> Walk {
     walk
 }
 
-/// The smallest part of a write that a power cut can leave out.
+/// The smallest unit of a write that a power failure can omit.
 const SECTOR_BYTES: usize = 512;
 
 const WHAT: &str = "the checksum of the record does not match";
@@ -85,7 +86,7 @@ const ONE_BIT: &str = "one bit of the record has changed";
 const GONE: &str = "records that were here are gone";
 const CUT: &str = "the file was longer, and records may be gone with the rest";
 
-/// The offset of the next intact record after the invalid bytes at `at`.
+/// Returns the offset of the next intact record after the invalid bytes at `at`.
 fn behind(bytes: &[u8], seed: u32, at: usize, found: Found) -> Option<usize> {
     if let Found::HeadAlone(head) = found {
         let next = at.saturating_add(head.total());
@@ -96,7 +97,8 @@ fn behind(bytes: &[u8], seed: u32, at: usize, found: Found) -> Option<usize> {
     next_record(bytes, seed, at + 1)
 }
 
-/// The kind of a record of which only the head is intact, if the record is exactly `bytes` long.
+/// Returns the kind of a record whose header alone is intact, if the record is exactly `bytes`
+/// long.
 fn kind_of(found: Found, bytes: usize) -> Option<u8> {
     match found {
         Found::HeadAlone(head) if head.total() == bytes => Some(head.kind),
@@ -104,11 +106,12 @@ fn kind_of(found: Found, bytes: usize) -> Option<u8> {
     }
 }
 
-/// Decides for each gap whether it is damage or an unfinished write.
+/// Classifies each gap as either damage or a torn write.
 ///
-/// If the machine stops during a write, any part of the write may be on the disk, even later pages
-/// without earlier ones. But each record states how much was durable when it was written. A gap
-/// below that offset was valid once, so it is damage. A [`flipped_record`] is damage, too.
+/// If the machine crashes during a write, any part of the write may have reached the disk, even
+/// later pages without earlier ones. However, each record states how much was durable when it was
+/// written. A gap below that offset was once valid, so it is damage. A [`flipped_record`] is also
+/// damage.
 fn judge(bytes: &[u8], known: Known<'_>, durable: usize, walk: &mut Walk) {
     let was_good = |gap: &mut Gap| {
         let unreadable = overlaps(known.unreadable, gap.at, gap.end);
@@ -160,7 +163,8 @@ fn judge_tail(bytes: &[u8], known: Known<'_>, walk: &mut Walk) {
     if overlaps(known.unreadable, at, end) {
         damaged(if kind.is_some() { end } else { bytes.len() }, kind, UNREADABLE);
     } else if is_zero(&tail[..tail.len().min(HEAD_BYTES)]) {
-        // No record is only one bit away from zeros.
+        // This is unused space. It cannot be a flipped record, because no record is one bit away
+        // from all zeros.
     } else if let Some(head) = flipped_record(bytes, known, at) {
         damaged(at + head.total(), Some(head.kind), ONE_BIT);
     } else if kind.is_some() && at < known.durable && end <= bytes.len() {
@@ -176,12 +180,13 @@ fn judge_tail(bytes: &[u8], known: Known<'_>, walk: &mut Walk) {
     walk.torn_to = (used > walk.end).then_some(used);
 }
 
-/// The head of the record at `at`, if one of its bits has changed since it was written completely.
+/// Returns the header of the record at `at` if the record was completely written and one of its
+/// bits has flipped since.
 ///
-/// A torn record can also be off by one bit, if an unwritten sector differs from the file's earlier
-/// contents in only that bit. That is common for sparse bitmaps. The earlier contents of a reused
-/// segment are unknown. There, a sector may be unwritten if it repeats a single byte, either as
-/// found or with the bit corrected.
+/// A torn record can also be wrong by one bit, if a sector that was not written differs from its
+/// intended contents in only that bit. This is common for sparse bitmaps. In a reused segment the
+/// previous contents are unknown, so a sector counts as possibly unwritten if it repeats a single
+/// byte, either as found or with the bit corrected.
 fn flipped_record(bytes: &[u8], known: Known<'_>, at: usize) -> Option<Head> {
     let bit = one_bit_off(&bytes[at..], known.seed, at)?;
     let sector = (at + bit.at) / SECTOR_BYTES * SECTOR_BYTES;
@@ -199,8 +204,8 @@ fn overlaps(ranges: &[(usize, usize)], from: usize, to: usize) -> bool {
     ranges.iter().any(|range| range.0 < to && from < range.1)
 }
 
-/// The offset at which the bytes written after `end` stop. Leftovers from an earlier use of the
-/// file do not count.
+/// Returns the end of the bytes that have been written after `end`, ignoring leftovers from an
+/// earlier use of the file.
 fn used_to(bytes: &[u8], known: Known<'_>, end: usize) -> usize {
     let mut used = end;
     if known.zeroed {
@@ -241,8 +246,8 @@ mod tests {
         LaterBatch,
     }
 
-    /// Whether a segment with a sparse bitmap counts as torn, not as damaged, after a bit is
-    /// flipped.
+    /// Flips a bit in a segment that holds a sparse bitmap, and returns whether the segment is
+    /// classified as torn instead of damaged.
     fn is_torn((at, mask): (usize, u8), next: Next, zeroed: bool) -> bool {
         let mut bytes = vec![0; HEADER_BYTES];
         let mut context = FrameContext { seed: 7, offset: 0, durable: 0, votes: 0 };

@@ -1,4 +1,4 @@
-//! Writes the stream.
+//! Appends records to the log.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,16 +19,16 @@ use super::segment::{HEADER_BYTES, Segment};
 use super::spare::SpareMaker;
 use crate::files::File;
 
-/// The limit that follows from 32-bit offsets.
+/// The maximum size of a segment, which is limited by the 32-bit offsets in records.
 pub(super) const MAX_SEGMENT_BYTES: usize = 1 << 31;
 
-/// If large batches made the buffer larger than this, the rest is freed once they are small again.
+/// The capacity that the write buffer shrinks back to once batches are small again.
 const BUFFER_BYTES: usize = 1024 * 1024;
 
-/// A write that reaches a new page of the file fills it up with zeros.
+/// The page size. A write that enters a new page pads it with zeros.
 const PAGE_BYTES: usize = 4096;
 
-/// The write-ahead stream, open for writing. The [module's page](super) has its contract.
+/// The write-ahead log, open for writing. See the [module documentation](super) for its contract.
 #[derive(Debug)]
 pub struct LogFile {
     pub(super) dir: PathBuf,
@@ -53,33 +53,33 @@ pub struct LogFile {
     pub(super) turns: u64,
     pub(super) commit: Index,
     pub(super) first_segment: u64,
-    /// Segments that are no longer needed, as soon as the mark about that is durable.
+    /// Segments that can be freed once the compaction mark is durable.
     pub(super) freed: Vec<Segment>,
     pub(super) buffer: Vec<u8>,
     /// The end of the bytes that a failed attempt may have left after `end`.
     pub(super) left: usize,
     pub(super) spare: SpareMaker,
     pub(super) reader: LogReader,
-    /// The next sync must be recorded in the high-water files.
+    /// Whether the high-water files must be updated after the next sync.
     pub(super) noteworthy: bool,
     pub(super) poisoned: bool,
 }
 
 impl LogFile {
-    /// Waits until the thread that makes and frees segments has nothing to do. So a test has the
-    /// same order of operations each time.
+    /// Waits until the background thread that creates and frees segments is idle. Tests use this to
+    /// get a deterministic order of file operations.
     #[cfg(any(test, feature = "faults"))]
     pub fn settle(&self) {
         self.spare.settle();
     }
 
-    /// Writes a batch: first term and vote, then the entries, then a mark if `commit` has moved. It
-    /// is durable after the next [`LogFile::sync`]. An entry with an existing index replaces all
-    /// entries from there on.
+    /// Writes a batch consisting of the term and vote, the entries, and a commit mark if `commit`
+    /// has advanced. The batch is durable after the next [`LogFile::sync`]. An entry with an
+    /// existing index replaces all entries from that index on.
     ///
     /// # Errors
-    /// [`LogError::NoRoom`] and [`LogError::OutOfOrder`]: nothing was written. [`LogError::Io`]:
-    /// end the process.
+    /// After [`LogError::NoRoom`] or [`LogError::OutOfOrder`], the log is unchanged. After
+    /// [`LogError::Io`], the process must exit.
     pub fn append(
         &mut self,
         hard_state: Option<HardState>,
@@ -122,10 +122,11 @@ impl LogFile {
         Ok(())
     }
 
-    /// Makes everything so far durable, with one fdatasync.
+    /// Makes everything written so far durable, with one fdatasync.
     ///
     /// # Errors
-    /// [`LogError::Io`]: end the process, because nothing can be promised any more.
+    /// After [`LogError::Io`], the process must exit, because the log can no longer guarantee
+    /// durability.
     pub fn sync(&mut self) -> Result<(), LogError> {
         if self.poisoned {
             return Err(LogError::Poisoned);
@@ -149,11 +150,13 @@ impl LogFile {
         LogError::Io { what: "cannot sync", path: self.active.path.to_path_buf(), source }
     }
 
-    /// From now on, segments have at most this size, or that of the options. Much larger ones give their room
-    /// back: free ones at once, and the active one with the next compaction.
+    /// Limits new segments to `bytes`, or to the size in the options if that is smaller.
+    ///
+    /// Much larger existing segments release their space: free segments immediately, and the active
+    /// segment at the next compaction.
     ///
     /// # Errors
-    /// As [`LogFile::append`]. The limit holds all the same.
+    /// Fails like [`LogFile::append`]. The limit takes effect regardless.
     pub fn limit_segments(&mut self, bytes: usize) -> Result<(), LogError> {
         if self.poisoned {
             return Err(LogError::Poisoned);
@@ -163,7 +166,8 @@ impl LogFile {
         self.order_spare();
         if self.started && self.active.capacity > 2 * self.segment_bytes {
             self.roll(0)?;
-            // A compaction keeps the last segment that has its start record.
+            // Write the new segment's start record now, because compaction always keeps the last
+            // segment that has one.
             self.begin(0)?;
             self.write()?;
             self.sync()?;
@@ -171,12 +175,13 @@ impl LogFile {
         Ok(())
     }
 
-    /// Writes a mark that entries up to `commit` are committed. It needs no sync. Use it in idle
-    /// moments, so that commands which read the files see all committed entries. There is no mark
-    /// if the segment has no room for it.
+    /// Writes a commit mark for the entries up to `commit`, unless the active segment has no space
+    /// for it. The mark does not need a sync.
+    ///
+    /// Call this when idle, so that tools that read the files see all committed entries.
     ///
     /// # Errors
-    /// As [`LogFile::append`].
+    /// Fails like [`LogFile::append`].
     pub fn note_commit(&mut self, commit: Index) -> Result<(), LogError> {
         let commit = commit.min(self.last.index);
         if commit > self.commit && self.started && self.fits(COMMIT_BYTES) {
@@ -185,11 +190,11 @@ impl LogFile {
         Ok(())
     }
 
-    /// Empties the log and continues after `base`, where a snapshot ends. This is durable after the
-    /// next [`LogFile::sync`], which also frees the earlier segments.
+    /// Empties the log so that it continues after `base`, the last entry of a snapshot. The reset
+    /// is durable after the next [`LogFile::sync`], which also frees the earlier segments.
     ///
     /// # Errors
-    /// As [`LogFile::append`].
+    /// Fails like [`LogFile::append`].
     pub fn reset(&mut self, base: Position) -> Result<(), LogError> {
         let context = self.begin(RESET_BYTES + COMPACTED_BYTES)?;
         put(&mut self.buffer, context, &Record::Reset(base));
@@ -208,15 +213,15 @@ impl LogFile {
         Ok(())
     }
 
-    /// Frees the segments without entries from `first` on, and returns the first index that
-    /// remains. The freed entries must be committed and in a durable checkpoint. The active segment
-    /// always stays.
+    /// Frees the segments that hold only entries before `first`, and returns the first index that
+    /// remains. The freed entries must be committed and covered by a durable checkpoint. The active
+    /// segment is never freed.
     ///
-    /// This call writes a mark. After the next [`LogFile::sync`], another thread reuses, removes or
-    /// archives the segments.
+    /// This call only writes a compaction mark. After the next [`LogFile::sync`], the background
+    /// thread reuses, removes or archives the segments.
     ///
     /// # Errors
-    /// As [`LogFile::append`].
+    /// Fails like [`LogFile::append`].
     pub fn compact(&mut self, first: Index) -> Result<Index, LogError> {
         let first = first.min(self.commit + 1);
         let found = {
@@ -231,7 +236,7 @@ impl LogFile {
             })
         };
         let Some((segment, base)) = found else { return Ok(self.reader.range().0) };
-        // There is room for the mark beside that for other records.
+        // Every segment reserves space for this mark, so no extra space is requested.
         let context = self.begin(0)?;
         put(&mut self.buffer, context, &Record::Compacted { segment, base });
         self.write()?;
@@ -243,11 +248,11 @@ impl LogFile {
         Ok(base.index + 1)
     }
 
-    /// Durably ends the stream in good order. It is then known to be complete, so damage in the
-    /// last batch does not look like an unfinished write. More records may still follow.
+    /// Durably marks a clean shutdown. The log is then known to be complete, so damage in the last
+    /// batch is not mistaken for a torn write. More records may still be appended afterwards.
     ///
     /// # Errors
-    /// As [`LogFile::sync`].
+    /// Fails like [`LogFile::sync`].
     pub fn finish(&mut self) -> Result<(), LogError> {
         self.sync()?;
         if self.started && self.fits(STOP_BYTES) {
@@ -260,12 +265,13 @@ impl LogFile {
         self.sync()
     }
 
-    /// A reader for entries, for use on any thread.
+    /// Returns a reader that can be used on any thread.
     pub fn reader(&self) -> LogReader {
         self.reader.clone()
     }
 
-    /// The size of the log, without what is free in its segments: exact to about one segment.
+    /// Returns the size of the log excluding unused space in its segments, accurate to about one
+    /// segment.
     pub fn bytes(&self) -> u64 {
         let index = self.reader.lock();
         let full = index
@@ -274,7 +280,7 @@ impl LogFile {
         full.map(|segment| segment.capacity as u64).sum::<u64>() + self.end as u64
     }
 
-    /// Index of the last entry.
+    /// Returns the index of the last entry.
     pub fn last_index(&self) -> Index {
         self.last.index
     }
@@ -292,12 +298,13 @@ impl LogFile {
         Ok(last)
     }
 
-    /// Whether a record fits into the active segment, with those that may come last.
+    /// Returns whether `size` more bytes fit into the active segment without using the space
+    /// reserved at its end.
     fn fits(&self, size: usize) -> bool {
         self.end + size + LAST_BYTES <= self.active.capacity
     }
 
-    /// Makes room for `size` bytes of records, and begins a batch.
+    /// Starts a batch, moving to the next segment if the active one cannot hold `size` more bytes.
     fn begin(&mut self, size: usize) -> Result<FrameContext, LogError> {
         if self.poisoned {
             return Err(LogError::Poisoned);
@@ -321,11 +328,12 @@ impl LogFile {
         Ok(context)
     }
 
-    /// Writes the batch in the buffer at the end of the stream. It also overwrites everything that
-    /// an earlier attempt has left: see "Writing again" on the [module's page](super).
+    /// Writes the buffered batch at the end of the log, and overwrites anything left by an earlier
+    /// failed attempt. See "Writing again" in the [module documentation](super).
     fn write(&mut self) -> Result<(), LogError> {
         let end = self.end + self.buffer.len();
-        // If the system's cache lacks a page, a write to a part of it must read the page first.
+        // Pad a new page with zeros, because a partial write to an uncached page makes the kernel
+        // read the page first.
         let begins_page = (end - 1) / PAGE_BYTES * PAGE_BYTES >= self.end;
         let filled = if begins_page { end.next_multiple_of(PAGE_BYTES) } else { end };
         self.buffer.resize(filled.min(self.active.capacity).max(self.left) - self.end, 0);
@@ -341,7 +349,7 @@ impl LogFile {
         Ok(())
     }
 
-    /// Continues in the next segment, which must have room for `needed` bytes.
+    /// Moves to the next segment, ensuring that it has a capacity of at least `needed` bytes.
     fn roll(&mut self, needed: usize) -> Result<(), LogError> {
         if needed > MAX_SEGMENT_BYTES {
             return Err(self.no_room(std::io::ErrorKind::InvalidInput.into()));
@@ -371,7 +379,7 @@ impl LogFile {
         Ok(())
     }
 
-    /// Durably completes the active segment.
+    /// Appends a seal to the active segment and syncs it.
     fn seal(&mut self) -> Result<(), LogError> {
         self.buffer.clear();
         let context = self.context();

@@ -1,44 +1,44 @@
-//! Decides how a server starts, given what its disk still contains. This is pure: other modules
-//! read the disk, repair it and report.
+//! Decides how a server starts, given what has survived on its disk. This module is pure: other
+//! modules read the disk, repair it and report the outcome.
 //!
 //! # Outcomes
 //!
 //! | found | the server |
 //! | --- | --- |
-//! | nothing damaged | starts |
-//! | damage in entries that the checkpoint contains | starts; the log begins after the damage |
-//! | damage that hides only commit marks and the like | starts; the log is whole |
-//! | damage after the checkpoint | starts with the entries before the damage, below a floor |
-//! | checkpoint lost, log readable from its first entry | starts, and applies everything again |
-//! | checkpoint lost otherwise | starts empty, below a floor, and receives a snapshot |
-//! | a checkpoint that ends before the log begins | starts from it with a new log, below a floor |
-//! | term or vote in doubt, or no log at all | [`Decision::Amnesia`] |
-//! | a new loss, and there is no other voter | [`Decision::Refuse`]: nobody has what it lost |
+//! | no damage | starts |
+//! | damage in entries that the checkpoint covers | starts, and the log begins after the damage |
+//! | damage that hides only commit marks and similar records | starts with the complete log |
+//! | damage after the checkpoint | starts with the entries before the damage, and a floor |
+//! | checkpoint lost, log readable from its first entry | starts and applies the entire log again |
+//! | checkpoint lost otherwise | starts empty with a floor, and receives a snapshot |
+//! | a checkpoint that ends before the log begins | starts from it with a new log and a floor |
+//! | term or vote uncertain, or no log at all | [`Decision::Amnesia`] |
+//! | a new loss, and no other voter | [`Decision::Refuse`], since nobody has the lost data |
 //!
-//! # Why that is safe
+//! # Why this is safe
 //!
-//! A server has voted and acknowledged entries because of what was on its disk. If a part of that
-//! is lost, the server may only return under its id if it knows two things for certain:
+//! A server's votes and acknowledgements relied on the contents of its disk. If part of that data
+//! is lost, the server may rejoin under its old id only if it is certain of two things:
 //!
-//! - **Its term and vote** (the hard state). Without them it could vote twice in a term. If they
-//!   are lost or in doubt, the server has *amnesia* and must not return under its old id.
-//! - **Where its log ended**, or a later position. This becomes the *floor*
-//!   (`raft::Restored::floor`). While the log ends below the floor, the server does not campaign,
-//!   and votes only for candidates whose logs reach the floor. An undamaged server would have voted
-//!   in the same way. It follows the leader, receives what it lost, and acknowledges that again.
-//!   The page of `raft` has the whole argument.
+//! - **Its term and vote** (the hard state). Without them, it could vote twice in one term. If they
+//!   are lost or uncertain, the server has *amnesia* and must not rejoin under its old id.
+//! - **The position where its log ended**, or a later one. This position becomes the *floor*
+//!   (`raft::Restored::floor`). While its log ends below the floor, the server does not campaign,
+//!   and votes only for candidates whose logs reach the floor, just as an undamaged server would.
+//!   It follows the leader, receives the lost entries and acknowledges them again. The
+//!   documentation of the `raft` crate has the full argument.
 //!
-//! # How the parts of a damaged log are joined
+//! # Joining the parts of a damaged log
 //!
-//! Damage cuts the stream of records into [`Stretch`]es. The lost records may have replaced
-//! entries. So a later stretch only continues the earlier ones if that is certain, by two rules of
-//! Raft:
+//! Damage splits the log's records into [`Stretch`]es. The lost records may have replaced entries,
+//! so a later stretch continues the earlier ones only if two properties of Raft prove it:
 //!
-//! - An index and a term identify one entry and all entries before it (log matching).
-//! - The entries of one term are consecutive, because one leader created them.
+//! - An index and a term identify an entry and all entries before it (log matching).
+//! - The entries of one term are consecutive, because a single leader created them.
 //!
-//! So a stretch connects if it states the term of the entry before its first one, or if both parts
-//! meet within one term. Entries that do not connect only show at which position the log ended.
+//! A stretch therefore connects if it states a matching term for the entry before its first one, or
+//! if the two parts meet within one term. Entries that do not connect are used only to determine
+//! where the log ended.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -51,14 +51,14 @@ use raft::{
 #[cfg(test)]
 mod tests;
 
-/// A damaged place in a file.
+/// A damaged range in a file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Damage {
-    /// The file.
+    /// The path of the damaged file.
     pub file: PathBuf,
-    /// Where the damage begins.
+    /// The offset at which the damage begins.
     pub offset: u64,
-    /// Its length in bytes. 0: unknown.
+    /// The length of the damage in bytes, or 0 if unknown.
     pub bytes: u64,
     /// A description of the damage.
     pub what: String,
@@ -71,38 +71,39 @@ impl fmt::Display for Damage {
     }
 }
 
-/// A part of the stream without damage in it.
+/// A run of log records without damage.
 ///
-/// It describes the log as it is at the stretch's end: entries that the stretch itself replaces or
-/// truncates are left out. Bytes that were damaged once and then filled end a stretch, too. A part
-/// that says nothing about entries (no entry, no start, no truncation) is not a stretch.
+/// A stretch describes the log as of its last record, so it excludes entries that the stretch
+/// itself replaces or truncates. Damaged bytes that have since been filled also end a stretch. A
+/// run that says nothing about entries (no entry, start record or truncation) is not a stretch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Stretch<P> {
-    /// The log begins in this stretch: at the first record of the first segment, or anew after a
-    /// snapshot. Nothing before it belongs to the log.
+    /// Whether the log begins in this stretch, either at the first record of the first segment or
+    /// at a reset for a snapshot. If so, nothing before the stretch belongs to the log.
     pub anew: bool,
-    /// The index of its first entry, or of the next one if it has none. If the stretch truncates or
-    /// replaces earlier entries, this is the first index that it replaces.
+    /// The index of the stretch's first entry, or of the next entry if it has none. If the stretch
+    /// truncates or replaces earlier entries, this is the first replaced index.
     pub first: Index,
-    /// The term of the entry before `first`, if a record states it. The first entries of leaders
-    /// (no-ops, memberships) should state it. Then every case is certain, because all other entries
-    /// follow one of their own term.
+    /// The term of the entry before `first`, if a record states it.
+    ///
+    /// Ideally each leader's first entry (a no-op or membership) states it. Every case can then be
+    /// decided, because all other entries follow an entry of their own term.
     pub prev_term: Option<Term>,
-    /// Its terms, each with the index of its first entry.
+    /// The index of the first entry of each term, with that term.
     pub spans: Vec<(Index, Term)>,
-    /// Its last index; `first - 1` if it has no entries.
+    /// The index of the stretch's last entry, or `first - 1` if it has none.
     pub last: Index,
-    /// The memberships in it that are newer than the checkpoint.
+    /// The stretch's membership changes that are newer than the checkpoint.
     pub memberships: Vec<(Index, Membership)>,
-    /// Its entries after the checkpoint, consecutive up to `last`.
+    /// The stretch's entries after the checkpoint, which are consecutive up to `last`.
     pub entries: Vec<Entry<P>>,
-    /// The highest commit index that a record in it states, or 0.
+    /// The highest commit index recorded in the stretch, or 0.
     pub commit: Index,
 }
 
 impl<P> Stretch<P> {
-    /// The term of the entry at `index`, or of the one before its first. `None` if the stretch does
-    /// not tell.
+    /// Returns the term of the entry at `index`, which may also be the index just before `first`.
+    /// Returns `None` if the stretch does not record that term.
     pub fn term_at(&self, index: Index) -> Option<Term> {
         term_at(index, self.first..=self.last, self.prev_term, &self.spans)
     }
@@ -111,40 +112,43 @@ impl<P> Stretch<P> {
 /// The result of reading the log-file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogScan<P> {
-    /// The newest term and vote in the stream.
+    /// The newest term and vote in the log.
     pub hard_state: HardState,
-    /// Neither damage nor the end of the stream can hide a newer one.
+    /// Whether `hard_state` is certainly the newest, meaning that neither damage nor a lost end of
+    /// the log can hide a newer one.
     pub hard_state_certain: bool,
-    /// The stretches in the order of the stream. An undamaged log has only one.
+    /// The stretches in log order. An undamaged log has exactly one.
     pub stretches: Vec<Stretch<P>>,
-    /// The end of the log, by the newest record that states it. If damage may hide the end, this is
-    /// a later position. That is safe, but then the server may neither campaign nor vote until a
-    /// leader of a later term exists, and the cluster may be unable to elect one without it. So
-    /// records without entries should state the end, too.
+    /// The end of the log according to the newest record that states it, or a later position if
+    /// damage may hide the real end.
+    ///
+    /// Overestimating is safe but costly: the server can neither campaign nor vote until there is a
+    /// leader of a later term, and the cluster may be unable to elect one without this server.
+    /// Records without entries should therefore state the end as well.
     pub end: Position,
-    /// The floor that the stream records, unless the log has reached it since.
+    /// The floor recorded in the log, unless the log has since caught up with it.
     pub floor: Option<Position>,
-    /// The damage, without torn writes at the end.
+    /// All damage found, excluding a torn write at the end.
     pub damage: Vec<Damage>,
 }
 
-/// The log-file, as it was found.
+/// The state in which the log-file was found.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FoundLog<P> {
-    /// It does not exist, though the server is a member.
+    /// The log at this path does not exist, although the server is a cluster member.
     Missing(PathBuf),
-    /// It was read.
+    /// The log exists and was scanned.
     Read(LogScan<P>),
 }
 
-/// The keystore-file, as it was found.
+/// The state in which the keystore-file was found.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FoundCheckpoint {
-    /// Every checksum is right.
+    /// The checkpoint is intact.
     Whole(SnapshotMeta),
-    /// It does not exist, though the server is a member.
+    /// The checkpoint at this path does not exist, although the server is a cluster member.
     Missing(PathBuf),
-    /// It cannot be used. The log is then scanned as if the checkpoint were at index 0.
+    /// The checkpoint is unusable. The log is then scanned as if the checkpoint were at index 0.
     Damaged(Damage),
 }
 
@@ -153,45 +157,47 @@ pub enum FoundCheckpoint {
 pub struct Found<P> {
     /// The server's id.
     pub id: NodeId,
-    /// Its checkpoint.
+    /// The state of the server's checkpoint.
     pub checkpoint: FoundCheckpoint,
-    /// Its log.
+    /// The state of the server's log.
     pub log: FoundLog<P>,
 }
 
-/// The repair that the log-file needs before any other write. Hard state and floor are recorded
-/// first, so they are known throughout.
+/// The repair that the log-file needs before any other write. The hard state and the floor are
+/// recorded first, so that they are never lost during the repair.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LogRepair {
-    /// Nothing.
+    /// No repair is needed.
     Keep,
     /// Keep the entries `first ..= last`, remove the others, and fill damaged bytes.
     Cut {
         /// The first entry to keep.
         first: Index,
-        /// The last entry to keep. `first - 1`: none.
+        /// The last entry to keep, or `first - 1` to keep none.
         last: Index,
     },
-    /// Keep no entry, and continue after this index.
+    /// Discard all entries and continue after this index.
     Restart(Index),
 }
 
-/// The start of a server.
+/// The plan for starting a server.
 #[derive(Clone, Debug)]
 pub struct Recovery<P> {
     /// The state for the Raft node.
     pub restored: Restored<P>,
-    /// The checkpoint is lost, so the state machine starts empty.
+    /// Whether the checkpoint was lost, in which case the state machine starts empty.
     pub checkpoint_lost: bool,
-    /// The repair of the log-file. `restored.floor` is recorded with it.
+    /// The repair that the log-file needs. `restored.floor` is recorded as part of the repair.
     pub repair: LogRepair,
-    /// One line for the log about each damage and its consequences.
+    /// Messages for the server's log output that describe each piece of damage and its
+    /// consequences.
     pub notes: Vec<String>,
 }
 
 impl<P> Recovery<P> {
-    /// Discards the state, because it differs from the other servers'. Votes and acknowledgements
-    /// are kept. The server starts empty, below a floor, and receives a snapshot.
+    /// Discards the state machine's data because it has diverged from that of the other servers.
+    /// The server's votes and acknowledgements remain binding: it starts empty with a floor, and
+    /// receives a snapshot.
     pub fn forget_state(&mut self) {
         let restored = &mut self.restored;
         let last = restored.entries.last();
@@ -200,7 +206,8 @@ impl<P> Recovery<P> {
             |entry| Position { index: entry.index, term: entry.term },
         );
         restored.floor = Some(restored.floor.unwrap_or_default().furthest(last));
-        // The newest one: the others may have joined after the checkpoint, and have the data.
+        // Keep the newest membership, because the servers that have the data may have joined after
+        // the checkpoint.
         let newest = restored.memberships.pop().map(|(_, membership)| membership);
         let membership = newest.unwrap_or(std::mem::take(&mut restored.snapshot.membership));
         restored.snapshot = SnapshotMeta { index: 0, term: 0, membership };
@@ -213,16 +220,16 @@ impl<P> Recovery<P> {
     }
 }
 
-/// The decision about a start.
+/// The decision on whether and how a server can start.
 #[derive(Clone, Debug)]
 pub enum Decision<P> {
     /// The server starts.
     Start(Box<Recovery<P>>),
-    /// The server must not return under its id. Its data are set aside, and it joins as a new
-    /// server. The text gives the reason, with file and offset.
+    /// The server must not rejoin under its old id. Its data is set aside, and it joins as a new
+    /// server. The string gives the reason, including the file and offset.
     Amnesia(String),
-    /// The server cannot start, because no other server has what it lost. The text gives the
-    /// reason, with file and offset.
+    /// The server cannot start, because no other server has the data that it lost. The string gives
+    /// the reason, including the file and offset.
     Refuse(String),
 }
 
@@ -243,7 +250,8 @@ pub fn decide<P>(found: Found<P>) -> Decision<P> {
             "{damage}: this may hide what this server has voted, so that it must not vote again"
         ));
     }
-    // A term is written to the log before any entry of that term.
+    // A term is written to the log before any entry of that term, so a checkpoint with a later term
+    // proves that the log is outdated.
     if let FoundCheckpoint::Whole(SnapshotMeta { index, term, .. }) = found.checkpoint
         && term > scan.hard_state.term
     {
@@ -266,8 +274,8 @@ pub fn decide<P>(found: Found<P>) -> Decision<P> {
         }
     };
     let latest = latest_membership(&scan.stretches, checkpoint.as_ref());
-    // A recorded floor means that an earlier start found other voters. Its repair may have cut the
-    // entries that name them, so `latest` can be out of date.
+    // A recorded floor means that an earlier start found other voters. That start's repair may have
+    // removed the entries that name them, so `latest` can be out of date.
     let is_resumed = scan.floor.is_some();
     let damaged = !scan.damage.is_empty();
     let (end, floor) = (scan.end, scan.floor);
@@ -348,7 +356,8 @@ fn describe(
     ))
 }
 
-/// The newest membership in any readable part, connected or not.
+/// Returns the newest membership in any readable stretch, connected or not, falling back to the
+/// checkpoint's.
 fn latest_membership<P>(
     stretches: &[Stretch<P>],
     checkpoint: Option<&SnapshotMeta>,
@@ -363,8 +372,8 @@ fn has_voters(membership: &Membership) -> bool {
     membership.members.values().any(|member| member.suffrage == Suffrage::Voter)
 }
 
-/// The term of the entry at `index`, in a part of the log with the indexes `part`. `prev_term` is
-/// that of the entry before it.
+/// Returns the term of the entry at `index` in a part of the log that covers the indexes `part`.
+/// `prev_term` is the term of the entry just before that part.
 fn term_at(
     index: Index,
     part: RangeInclusive<Index>,
@@ -378,9 +387,9 @@ fn term_at(
     span.checked_sub(1).filter(|_| part.contains(&index)).map(|span| spans[span].1)
 }
 
-/// The part of the log that could be joined.
+/// The log that results from joining the stretches that connect.
 struct Log<P> {
-    /// The log certainly begins at `first`. Otherwise there is damage before it.
+    /// Whether the log is known to begin at `first`. If not, there is damage before that index.
     anew: bool,
     first: Index,
     prev_term: Option<Term>,
@@ -389,7 +398,7 @@ struct Log<P> {
     memberships: Vec<(Index, Membership)>,
     entries: Vec<Entry<P>>,
     commit: Index,
-    /// A stretch did not connect.
+    /// Whether some stretch did not connect and was dropped.
     left_out: bool,
 }
 
@@ -400,7 +409,7 @@ impl<P> Log<P> {
         Log { anew, first, prev_term, spans, last, memberships, entries, commit, left_out: false }
     }
 
-    /// An empty log after a checkpoint.
+    /// Creates an empty log that starts after `snapshot`.
     fn behind(snapshot: &SnapshotMeta) -> Self {
         Log {
             anew: true,
@@ -415,8 +424,8 @@ impl<P> Log<P> {
         }
     }
 
-    /// Joins the stretches that connect. A stretch that reaches the checkpoint needs nothing before
-    /// it.
+    /// Joins the stretches that connect to each other. A stretch that connects to the checkpoint
+    /// does not need any earlier stretch.
     fn join(stretches: Vec<Stretch<P>>, snapshot: &SnapshotMeta) -> Option<Self> {
         let mut log: Option<Log<P>> = None;
         let mut left_out = false;
@@ -475,16 +484,16 @@ impl<P> Log<P> {
         self.commit = self.commit.max(next.commit);
     }
 
-    /// Whether the log contains the checkpoint's last entry, or begins directly after it.
+    /// Returns whether the log contains the checkpoint's last entry or begins directly after it.
     fn connects_to(&self, snapshot: &SnapshotMeta) -> bool {
         if self.first > snapshot.index + 1 || self.last < snapshot.index {
             return false;
         }
         match self.term_at(snapshot.index) {
             Some(term) => term == snapshot.term,
-            // The log begins directly after the checkpoint, and does not state the term before it.
-            // After an installed snapshot, it connects. After damage, only the term of the first
-            // entry can prove that.
+            // The log begins directly after the checkpoint but does not state the preceding term.
+            // It connects if it was reset by installing a snapshot. After damage, it connects only
+            // if its first entry has the checkpoint's term.
             None => self.anew || self.spans.first().is_some_and(|(_, term)| *term == snapshot.term),
         }
     }

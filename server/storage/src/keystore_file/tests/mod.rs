@@ -1,4 +1,4 @@
-//! Checkpoints are written and read, and damaged in many ways.
+//! Tests that write, read and damage checkpoints.
 
 mod program;
 mod random;
@@ -115,7 +115,7 @@ fn sessions_are_read_back_and_still_know_what_was_applied() {
     let again = Command::write(clock_ms, Some(again), incr);
     assert_eq!(found.apply(15, &again), Applied::Done(Outcome::Number(6)));
     assert_eq!(found.get(b"n").unwrap().value, b"6");
-    // The transfer of half a checkpoint continues after its sessions.
+    // An interrupted transfer can resume beyond the sessions block.
     let bytes = fs::read(&path).unwrap();
     let side = dir.path().join("side");
     fs::write(&side, &bytes[..bytes.len() - 1]).unwrap();
@@ -145,7 +145,7 @@ fn what_was_written_is_read_back() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("keystore-file");
     assert!(read(&path).unwrap().is_none());
-    // One block, several blocks, items larger than a block.
+    // The cases cover one block, several blocks, and items larger than a block.
     for (items, value_bytes) in [(0, 0), (5, 100), (3000, 300), (3, 1 << 20)] {
         let keystore = keystore(items, value_bytes);
         let meta = meta(&keystore);
@@ -236,7 +236,7 @@ fn a_full_disk_is_an_error_and_leaves_nothing_behind() {
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
 }
 
-/// The start and the kind of each block of a checkpoint.
+/// Returns the offset and kind of each block in a checkpoint.
 fn blocks_of(bytes: &[u8]) -> Vec<(usize, u32)> {
     let number = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap());
     let (mut at, mut blocks) = (HEADER_BYTES, Vec::new());
@@ -247,7 +247,7 @@ fn blocks_of(bytes: &[u8]) -> Vec<(usize, u32)> {
     blocks
 }
 
-/// Large enough for several threads.
+/// Returns a checkpoint that is large enough to be read by several threads.
 fn large() -> (Vec<u8>, Keystore) {
     let keystore = keystore(3000, 700);
     let (bytes, _) = write_to(Vec::new(), &keystore.freeze(), &meta(&keystore)).unwrap();
@@ -270,7 +270,7 @@ fn damage_in_any_block_is_named_by_its_offset_however_many_threads_read() {
     assert_eq!(contents(&restored), contents(&keystore));
     assert_eq!(check_bytes(&whole).unwrap(), meta(&keystore));
     for (at, kind) in blocks_of(&whole).into_iter().step_by(37) {
-        // In the body, because a wrong length in the head would hide the end of the block.
+        // Damage the body, because a wrong length in the header would hide the end of the block.
         let mut damaged = whole.clone();
         damaged[at + BLOCK_HEADER_BYTES + 4] ^= 4;
         for error in [read_bytes(&damaged).unwrap_err(), check_bytes(&damaged).unwrap_err()] {
@@ -279,7 +279,7 @@ fn damage_in_any_block_is_named_by_its_offset_however_many_threads_read() {
             };
             assert_eq!(offset, at as u64);
         }
-        // With two damaged places, the first one counts.
+        // If two places are damaged, the first is reported.
         let later = whole.len() - 10;
         damaged[later] ^= 1;
         let error = read_bytes(&damaged).unwrap_err();
@@ -310,7 +310,7 @@ fn put_block(bytes: &mut Vec<u8>, number: u32, kind: u32, body: &[u8]) {
     bytes.extend_from_slice(&[&crc.to_le_bytes(), &rest[..]].concat());
 }
 
-/// Puts a valid block of `kind` before the footer.
+/// Inserts a block of `kind` with a valid checksum before the footer.
 fn with_block(whole: &[u8], kind: u32) -> Vec<u8> {
     let blocks = blocks_of(whole);
     let (footer, _) = blocks[blocks.len() - 1];
@@ -430,7 +430,8 @@ fn a_checkpoint_goes_at_the_pace_that_it_is_given() {
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
 }
 
-/// The other servers have what was there. A disk that recovers costs nothing.
+/// A persistent read error counts as damage, so that the server fetches the data from its peers. A
+/// single transient error does not.
 #[test]
 fn a_checkpoint_that_the_disk_cannot_read_is_damaged() {
     let dir = tempfile::tempdir().unwrap();

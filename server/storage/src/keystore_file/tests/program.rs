@@ -1,4 +1,4 @@
-//! The state of a program is part of a checkpoint.
+//! Tests that checkpoints include the state of an embedding program.
 
 use std::sync::{Arc, Mutex};
 
@@ -6,7 +6,7 @@ use state::keystore::Program;
 
 use super::*;
 
-/// Its commands, one after the other.
+/// A program whose state is the concatenation of its commands.
 #[derive(Clone, Default)]
 struct Text(Arc<Mutex<Vec<u8>>>);
 
@@ -48,7 +48,7 @@ fn a_program_goes_on_from_a_checkpoint() {
     keystore.run(Box::new(text.clone())).unwrap();
     let open = Operation::OpenSession(OpenSession { session: 42 });
     keystore.apply(1, &Command::write(1_000, None, open));
-    // More than a block has room for.
+    // This state is too large for a single block.
     let long = vec![b'a'; 1_000_000];
     say(&mut keystore, 1, &long);
     say(&mut keystore, 2, b"b");
@@ -58,7 +58,8 @@ fn a_program_goes_on_from_a_checkpoint() {
 
     let (mut found, _) = read(&path).unwrap().unwrap();
     let again = Text::default();
-    // The way of a snapshot from the leader: the program leaves the old state for this one.
+    // As when installing a snapshot from the leader, the program moves from the old keystore to the
+    // new one.
     let mut old = Keystore::new(KeystoreLimits::default());
     old.run(Box::new(again.clone())).unwrap();
     found.succeed(&mut old).unwrap();

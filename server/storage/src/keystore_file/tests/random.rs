@@ -1,4 +1,5 @@
-//! A keystore that restarts from its checkpoint after every command stays equal to one that runs on.
+//! Checks that a keystore that restarts from its checkpoint after every command stays equal to one
+//! that never restarts.
 
 use bytes::Bytes;
 use model::operation::{DeletePrefix, Flush, LOCK_SUFFIX, Stamp, strategies};
@@ -12,7 +13,7 @@ fn key() -> impl Strategy<Value = Bytes> {
         .prop_map(Bytes::from)
 }
 
-/// Mostly writes to few keys, with deadlines that pass during the test.
+/// Generates mostly writes to a few keys, with deadlines that pass during the test.
 fn operation() -> impl Strategy<Value = Operation<Bytes>> {
     let store = |(key, exptime)| {
         let value = Bytes::from_static(b"7");
@@ -49,7 +50,7 @@ proptest! {
             let (bytes, _) = write_to(Vec::new(), &restarted.freeze(), &meta(&restarted)).unwrap();
             restarted = read_bytes(&bytes).unwrap().0;
             steady.sweep(usize::MAX);
-            // After the delete of a prefix, the digest is known only once the sweep is done.
+            // After a prefix delete, the digest is only known once the sweep has finished.
             steady.settle();
             prop_assert_eq!(restarted.digest(), steady.digest());
             prop_assert_eq!(contents(&restarted).0, contents(&steady).0);

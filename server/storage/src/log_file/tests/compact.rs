@@ -1,4 +1,4 @@
-//! Compaction, recycled segments, the archive, and starts that skip segments.
+//! Tests of compaction, segment reuse, the archive, and skipping segments at startup.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use crate::files::faults::{Faults, Kind};
 
 const KEEP: LogOptions = LogOptions { segment_bytes: 2048, keep: true };
 
-/// A command with the time [`clock`].
+/// Returns a command entry whose timestamp is given by [`clock`].
 fn timed(index: Index, term: Term) -> Entry<Payload> {
     let key = format!("key-{index:0100}");
     let operation = Operation::Delete(Delete { key: key.as_bytes() });
@@ -20,7 +20,7 @@ fn timed(index: Index, term: Term) -> Entry<Payload> {
     command(index, term, &bytes)
 }
 
-/// Two consecutive entries have the same time.
+/// Returns the timestamp for `index`. Pairs of consecutive entries share a timestamp.
 fn clock(index: Index) -> u64 {
     1000 + index / 2 * 10
 }
@@ -46,7 +46,7 @@ fn free(dir: &TempDir) -> usize {
     list(dir.path()).unwrap().free.len()
 }
 
-/// Waits for the thread that removes segments.
+/// Waits until the background thread has made the condition true.
 fn eventually(what: impl Fn() -> bool) {
     let begun = Instant::now();
     while !what() {
@@ -80,7 +80,7 @@ fn whole_segments_below_an_index_are_freed_and_used_again() {
     assert_eq!((recovered.hard_state, recovered.commit), (state, 130));
     assert_eq!(recovered.entries.len(), 40);
     assert_eq!((recovered.spans, log.reader().range()), (vec![(first, 3)], (first, 130)));
-    // The active segment always stays.
+    // The active segment is never freed.
     let first = log.compact(u64::MAX).unwrap();
     log.sync().unwrap();
     assert!(first <= 130);
@@ -120,7 +120,7 @@ fn a_recycled_segment_shows_nothing_of_its_past() {
         log.compact(log.last_index().saturating_sub(10)).unwrap();
         log.sync().unwrap();
         if round % 3 == 0 {
-            // As after a crash: old records follow the end of the log.
+            // Simulate a crash, after which stale records follow the end of the log.
             drop(log);
             let after = model.commit - 5;
             let (opened, recovered) = open(&dir, after);
@@ -150,12 +150,12 @@ fn a_torn_write_on_a_recycled_segment_is_cut() {
     log.append(None, &batch, 0).unwrap();
     let file = OpenOptions::new().write(true).open(&log.active.path).unwrap();
     drop(log);
-    // The first page of the batch was not written: old bytes are there.
+    // Simulate that the first page of the batch was not written and still holds old bytes.
     file.write_all_at(&[0x55; 40], end as u64).unwrap();
     let (mut log, recovered) = open(&dir, last - 1);
     assert_eq!(recovered.torn.map(|torn| torn.offset), Some(end as u64));
     assert_eq!(log.last_index(), last);
-    // A record that ends where the second entry begins does not make that valid again.
+    // Writing a record that ends where the second entry begins must not revive that entry.
     log.append(None, &batch[..1], 0).unwrap();
     drop(log);
     let (log, recovered) = open(&dir, last);
@@ -184,7 +184,7 @@ fn closed_segments_are_archived_and_read_in_order() {
     assert_eq!(some, all[32..77]);
     let error = archive.entries(0..=1).next().unwrap().unwrap_err();
     assert!(matches!(error, LogError::NotHere { .. }), "{error}");
-    // A start does not need the archive.
+    // Startup does not need the archive.
     std::fs::remove_dir_all(dir.path().join("archive")).unwrap();
     let (_, recovered) = LogFile::open(dir.path(), KEEP, 95).unwrap();
     assert_eq!(recovered.entries.len(), 6);
@@ -209,7 +209,7 @@ fn a_reset_frees_everything_before_it() {
         (&[timed(501, 7)][..], (501, 501))
     );
     drop(log);
-    // The segment with the reset, the next one, and a prepared one.
+    // What remains is the segment with the reset, the next segment and a prepared one.
     assert!(numbers(&dir).len() <= 3, "{:?}", numbers(&dir));
 }
 
@@ -224,12 +224,13 @@ fn a_start_reads_only_what_is_behind_the_checkpoint() {
     let faults = Faults::watch(dir.path());
     let (log, recovered) = open(&dir, 195);
     assert_eq!(recovered.entries.len(), 5);
-    // It reads the head of each segment, and two whole ones: the last in use, and the one with the
-    // end of the checkpoint. A file is read by one call, and a second one finds its end. The
-    // segment in use is read again for writing; so are the two high-water files.
+    // Startup reads the beginning of every segment, and two segments in full: the active one and
+    // the one where the checkpoint ends. Reading a file takes two calls, the second of which
+    // detects its end. The active segment and the two high-water files are read again when they are
+    // opened for writing.
     let reads = faults.calls(Kind::Read);
     assert!(reads <= segments + 11, "{reads} reads, {segments} segments");
-    // The entries that were not read are available all the same.
+    // The skipped entries can still be read.
     assert_eq!((log.reader().range(), recovered.spans), ((1, 200), vec![(1, 3)]));
     let mut next = 1;
     while next <= 200 {
@@ -253,8 +254,8 @@ fn segments_that_nothing_needs_may_be_damaged_or_missing() {
     log.sync().unwrap();
     fill_to(&mut log, 120);
     drop(log);
-    // The process died while it removed segments: some are there, some are not, and one is half
-    // overwritten.
+    // Simulate a crash during the removal of segments: some remain, partly overwritten, and one is
+    // gone.
     for (number, (path, bytes)) in copies.iter().enumerate().take(4) {
         let mut bytes = bytes.clone();
         bytes[number * 300..number * 300 + 70].fill(0);

@@ -1,5 +1,5 @@
-//! Records everything that is written, synced and renamed, and tries a crash after each step, with
-//! any part of the unsynced data lost.
+//! Crash tests. Each test records every write, sync and rename, and then simulates a crash after
+//! each step in which a random part of the unsynced data is lost.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +9,12 @@ use super::*;
 use crate::files::faults::{Faults, FileId, Op};
 use crate::recovery::LogRepair;
 
-/// The content of a disk: durable, and possible.
+/// A model of a disk that separates durable state from unsynced changes.
 #[derive(Clone, Default)]
 struct Disk {
     files: BTreeMap<FileId, File>,
     names: BTreeMap<PathBuf, FileId>,
-    /// Changes of names that are not synced yet.
+    /// Changes to directory entries that have not been synced yet.
     pending: Vec<Op>,
 }
 
@@ -54,7 +54,7 @@ impl Disk {
                 }
             }
             Op::Rename(..) | Op::Remove(_) => self.pending.push(op.clone()),
-            // A rename between two folders is durable with either.
+            // Syncing either directory makes a rename between two directories durable.
             Op::SyncDir(_) => {
                 for op in std::mem::take(&mut self.pending) {
                     rename(&mut self.names, &op);
@@ -78,7 +78,7 @@ impl Disk {
             let file = &self.files[&id];
             let mut bytes = file.durable.clone();
             for (offset, data) in &file.writes {
-                // Sectors reach the disk in any order. Here they are small.
+                // Sectors reach the disk in any order. The model uses small sectors.
                 for (number, sector) in data.chunks(64).enumerate() {
                     if random.random_bool(keep) {
                         File::write(&mut bytes, offset + number as u64 * 64, sector);
@@ -97,7 +97,7 @@ fn rename(names: &mut BTreeMap<PathBuf, FileId>, op: &Op) {
         Op::Create(name, id) => drop(names.insert(name.clone(), *id)),
         Op::Remove(name) => drop(names.remove(name)),
         Op::Rename(from, to) => {
-            // This is lost together with the change that created the name.
+            // If the file's creation was lost, the rename is lost as well.
             if let Some(id) = names.remove(from) {
                 names.insert(to.clone(), id);
             }
@@ -106,8 +106,8 @@ fn rename(names: &mut BTreeMap<PathBuf, FileId>, op: &Op) {
     }
 }
 
-/// Crashes several times after each operation of the journal. `check` gets the folder and the last
-/// note.
+/// Simulates several crashes after each operation in the journal. `check` receives the resulting
+/// directory and the last note before the crash.
 fn crash_everywhere(ops: &[Op], seed: u64, mut check: impl FnMut(&TempDir, u64)) {
     let mut random = SmallRng::seed_from_u64(seed);
     let (mut disk, mut note) = (Disk::default(), 0);
@@ -138,9 +138,9 @@ fn compacted_everywhere(keep: bool) {
     for index in 1..=40u64 {
         log.append(None, &[command(index, 5, &[index as u8; 100])], index).unwrap();
         if index % 9 == 0 {
-            // A durable checkpoint contains every fifth entry by then.
+            // Pretend that a durable checkpoint covers all but the last five entries.
             log.compact(index - 4).unwrap();
-            // No segment is freed before the mark is durable.
+            // No segment may be freed before the compaction mark is durable.
             log.settle();
         }
         log.sync().unwrap();
@@ -179,7 +179,8 @@ fn compaction_and_recycling_survive_a_crash_anywhere() {
     compacted_everywhere(false);
 }
 
-/// A sync makes durable what was written when it began. So here it runs at once, and ends later.
+/// A sync only covers what was written before it began, so the test runs each sync immediately and
+/// reports its result later.
 #[test]
 fn several_torn_batches_are_no_damage() {
     let dir = tempfile::tempdir().unwrap();
@@ -304,7 +305,7 @@ fn repair_survives_a_crash_anywhere() {
     assert!(seen[0] > 5 && seen[1] > 5, "{seen:?}");
 }
 
-/// The same damage in another folder.
+/// Returns `report` with its paths moved to `dir`.
 fn damaged_in(
     dir: &TempDir,
     report: &crate::recovery::LogScan<Payload>,

@@ -1,4 +1,5 @@
-//! Torn tails, damage and foreign files: what a start cuts, repairs and refuses.
+//! Tests of which torn tails, damage and foreign files are discarded, repaired or refused at
+//! startup.
 
 use std::path::Path;
 
@@ -12,15 +13,15 @@ use crate::recovery::{Decision, Found, FoundCheckpoint, FoundLog, LogRepair, Rec
 
 pub(super) const TINY: LogOptions = LogOptions { segment_bytes: 640, keep: false };
 
-/// A log of several segments with its batches.
+/// A log with several segments, and its expected contents.
 pub(super) struct Written {
     pub(super) dir: TempDir,
     model: Model,
-    /// The content without the last batch.
+    /// The expected contents without the last batch.
     before_last: Model,
     pub(super) files: Vec<(PathBuf, Vec<u8>)>,
-    /// The high-water files of the new log, and those before the last batch, which may have been
-    /// under way when the machine stopped.
+    /// The high-water files of the newly created log. `marks` holds them as of before the last
+    /// batch, which may have been in flight during a crash.
     pub(super) first_marks: Vec<(PathBuf, Vec<u8>)>,
     marks: Vec<(PathBuf, Vec<u8>)>,
 }
@@ -81,7 +82,7 @@ fn restore(written: &Written) {
     put(&written.marks);
 }
 
-/// The decision of server 1 at its start, with a checkpoint that ends at `after`.
+/// Returns the recovery decision for server 1 with a checkpoint that ends at `after`.
 pub(super) fn decision(written: &Written, after: Index) -> (Decision<Payload>, LogOpener) {
     let (scan, opener) = LogFile::scan(written.dir.path(), after).unwrap();
     let term = written.model.entries[..after as usize].last().map_or(0, |entry| entry.term);
@@ -98,7 +99,7 @@ pub(super) fn recovery(written: &Written, after: Index) -> (Recovery<Payload>, L
     }
 }
 
-/// Checks that the server starts with a part of what was written, and with a floor that covers the
+/// Checks that the server starts with a prefix of the written entries and a floor that covers the
 /// rest.
 pub(super) fn check(written: &Written, restored: &Restored<Payload>) {
     let model = &written.model;
@@ -141,7 +142,7 @@ fn every_flipped_bit_is_repaired_or_known_to_be_beyond_repair() {
             file.write_all_at(&bytes[byte..=byte], byte as u64).unwrap();
         }
     }
-    // Only the newest record of term and vote has no later record that confirms it.
+    // Only the newest promise is unrecoverable, because no later record repeats it.
     assert_eq!(amnesia, PROMISE_BYTES * 8);
     assert!(repaired > 0 && irrelevant > 0);
 }
@@ -159,13 +160,14 @@ fn check_only_last_batch_cut(written: &Written, restored: &Restored<Payload>) {
     assert_eq!(restored.floor, None);
 }
 
-/// The last segment in use, with its bytes and the end of its records.
+/// Returns the path and bytes of the last used segment, and the offset at which its records end.
 pub(super) fn last_used(written: &Written) -> (&PathBuf, &[u8], usize) {
     let (path, bytes) = &written.files[written.files.len() - 2];
     (path, bytes, bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1)
 }
 
-/// The start of the last batch: term and vote, three entries, a mark.
+/// Returns the offset of the last batch, which consists of a promise, three entries and a commit
+/// mark.
 fn last_batch(written: &Written, end: usize) -> usize {
     let first = written.before_last.entries.len();
     let size: usize = written.model.entries[first..].iter().map(entry_bytes).sum();
@@ -192,7 +194,7 @@ fn every_beginning_of_the_stream_recovers() {
         assert_eq!(entries[..], written.model.entries[..entries.len()]);
         assert_eq!((recovery.repair, recovery.restored.floor), (LogRepair::Keep, None));
         seen.insert(entries.len());
-        // No crash can make the file shorter.
+        // A crash cannot shorten the file, so a shorter file counts as damage.
         fs::write(path, &bytes[..end]).unwrap();
         let is_cut = matches!(decision(&written, 0).0, Decision::Amnesia(_));
         assert_eq!(is_cut, end >= HEADER_BYTES + START_BYTES, "cut at {end}");
@@ -244,7 +246,8 @@ fn a_cut_tail_never_comes_back() {
     let tail = recovered.torn.clone().unwrap();
     assert_eq!((&tail.file, tail.offset), (path, begin as u64));
     written.before_last.check(&recovered, 0);
-    // A record of the same size replaces it. The old records after it must stay invalid.
+    // Overwrite the lost record with one of the same size. The old records after it must stay
+    // invalid.
     let state = HardState { term: 9, vote: None };
     log.append(Some(state), &[], 0).unwrap();
     drop(log);
@@ -285,7 +288,7 @@ fn a_repaired_log_goes_on_below_a_floor_until_it_is_reached() {
     drop(log);
     let (log, recovered) = LogFile::open(dir, TINY, 0).unwrap();
     assert_eq!((recovered.floor, recovered.entries), (None, written.model.entries.clone()));
-    // The damaged part does not belong to the log any more.
+    // The damaged segment is no longer part of the log.
     drop(log);
     assert!(verify(dir, None).unwrap().0.damage.is_empty() && !path.exists());
 }
@@ -312,7 +315,8 @@ fn the_disk_refusing_to_read_is_damage() {
         let faults = Faults::watch(written.dir.path());
         let head = fs::read(path).unwrap().len().min(HEADER_BYTES + START_BYTES);
         assert!(head > HEADER_BYTES);
-        // The marks and the heads are read, but nothing else of the first segment.
+        // Let the reads of the high-water files and the segment headers succeed, then fail the read
+        // of the first segment's records.
         let before = COPIES.len() + written.files.len();
         faults.fail(Kind::Read, before as u64, 2, Errno::Io);
         match decision(&written, 0).0 {
@@ -388,7 +392,7 @@ fn missing_segments_are_told_apart_by_what_they_held() {
     let written = written();
     let dir = written.dir.path();
     let [first, second, ..] = &written.files[..] else { panic!() };
-    // Without a segment in the middle, or the first one, only its entries are lost.
+    // Losing the first segment or a middle one loses only its entries.
     for lost in [first, second] {
         fs::remove_file(&lost.0).unwrap();
         let error = LogFile::open(dir, TINY, 0).unwrap_err();
@@ -397,7 +401,7 @@ fn missing_segments_are_told_apart_by_what_they_held() {
         check(&written, &recovery(&written, 12).0.restored);
         restore(&written);
     }
-    // Without the last segment, its content is unknown.
+    // If the last segment is lost, it may have held a vote.
     fs::remove_file(last_used(&written).0).unwrap();
     let Decision::Amnesia(why) = decision(&written, 0).0 else { panic!() };
     assert!(why.contains("segment"), "{why}");
@@ -408,7 +412,7 @@ fn missing_segments_are_told_apart_by_what_they_held() {
     let error = LogFile::open(dir, TINY, 5).unwrap_err();
     assert!(error.to_string().contains("missing"), "{error}");
     assert!(!LogFile::scan(dir, 5).unwrap().1.is_new());
-    // Without any record of it, there was no log.
+    // Without the high-water files, there is no evidence that a log existed.
     written.marks.iter().for_each(|(path, _)| fs::remove_file(path).unwrap());
     assert!(LogFile::scan(dir, 5).unwrap().1.is_new());
     let error = LogFile::open(dir, TINY, 5).unwrap_err();
@@ -458,8 +462,8 @@ fn a_segment_that_was_being_made_is_forgotten() {
     assert!(!side.exists());
 }
 
-/// A server applies committed entries while it reads the log, so that a long one needs little
-/// memory. That also holds for what follows a lost entry.
+/// A server applies committed entries while reading the log, so that a long log needs little
+/// memory. The bound also holds for the entries that follow a lost one.
 #[test]
 fn few_entries_stay_in_memory_while_the_log_is_read() {
     let dir = tempfile::tempdir().unwrap();

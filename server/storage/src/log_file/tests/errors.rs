@@ -1,11 +1,11 @@
-//! Errors of the file system at each call of a busy log.
+//! Tests that inject a file system error into each call that a busy log makes.
 
 use super::super::high_water::COPIES;
 use super::damage::written;
 use super::*;
 
-/// A log with its expected content. After an error for lack of room it repeats the call; after any
-/// other error it opens the log again.
+/// A log with its expected contents. It retries a call that fails with `NoRoom`, and reopens the
+/// log after any other error.
 struct Owner {
     dir: TempDir,
     log: Option<LogFile>,
@@ -14,21 +14,21 @@ struct Owner {
 }
 
 impl Owner {
-    /// The entries that a checkpoint would contain.
+    /// Returns the last index that a checkpoint would cover.
     fn after(&self) -> Index {
         self.model.commit.min(2)
     }
 
     fn log(&mut self) -> &mut LogFile {
         while self.log.is_none() {
-            // The error may last for some more calls.
+            // The injected error may persist for several more calls.
             let opened = LogFile::open(self.dir.path(), SMALL, self.after());
             self.log = opened.ok().map(|(log, _)| log);
         }
         self.log.as_mut().unwrap()
     }
 
-    /// Repeats `act` until it is durable.
+    /// Retries `act` until its result is durable.
     fn until_done(&mut self, act: impl Fn(&mut LogFile) -> Result<(), LogError>) {
         loop {
             let log = self.log();
@@ -55,12 +55,13 @@ impl Owner {
             let vote = Some(HardState { term, vote: Some(NodeId(term)) });
             let commit = first - 1;
             self.until_done(|log| match log.last_index() {
-                // The write had succeeded in spite of the error, and was found again.
+                // The write succeeded despite the error, and was recovered when the log was
+                // reopened.
                 last if last == first + 1 && log.commit >= commit => Ok(()),
                 _ => log.append(vote, &entries, commit),
             });
             self.model.append(vote, &entries, commit);
-            // A hint, which is not repeated.
+            // A commit mark is only a hint, so it is not retried.
             if matches!(self.log().note_commit(first), Err(LogError::Io { .. })) {
                 self.log = None;
             }
@@ -69,8 +70,8 @@ impl Owner {
     }
 }
 
-/// Works while the `nth` call of a kind and some after it fail. Returns whether that call was made,
-/// and how often the log was opened again.
+/// Runs the workload while `times` calls of `kind` fail, starting with the `nth`. Returns whether
+/// that call was reached, and how many times the log was reopened.
 fn survives(kind: Kind, nth: u64, times: u64, errno: Errno) -> (bool, u32) {
     let dir = tempfile::tempdir().unwrap();
     let (log, _) = open(&dir, 0);
@@ -106,7 +107,7 @@ fn nothing_is_lost_whichever_call_fails() {
                     break;
                 }
             }
-            // Only errors after which the disk's content is uncertain end a log.
+            // Only errors that leave the disk's contents uncertain force the log to be reopened.
             let in_doubt = kind == Kind::Sync || (kind == Kind::Write && errno == Errno::Io);
             assert_eq!(begun_again > 0, in_doubt, "{errno:?} at {kind:?}");
         }
@@ -123,17 +124,18 @@ fn what_a_failed_write_has_left_never_comes_back() {
     log.append(None, &first, 1).unwrap();
     model.append(None, &first, 1);
     log.sync().unwrap();
-    // Its first half has the complete entries 2 and 3.
+    // The first half of this batch, which the failing write stores, contains entries 2 and 3 in
+    // full.
     let many = [command(2, 1, b"old"), command(3, 1, b"old"), command(4, 1, &[0; 300])];
     log.settle();
     faults.fail(Kind::Write, 0, 1, Errno::NoSpace);
     assert!(matches!(log.append(None, &many, 1), Err(LogError::NoRoom { .. })));
-    // It is as long as the old entry 2, so the old entry 3 would follow it.
+    // This entry is as long as the old entry 2, so the old entry 3 would directly follow it.
     let one = [command(2, 2, b"new")];
     log.append(None, &one, 1).unwrap();
     model.append(None, &one, 1);
     log.sync().unwrap();
-    // Without a mark of a graceful stop, as after a crash.
+    // Copy the files of the open log, which has no stop record, to simulate a crash.
     let copy = tempfile::tempdir().unwrap();
     for item in fs::read_dir(dir.path()).unwrap() {
         let path = item.unwrap().path();
@@ -142,7 +144,7 @@ fn what_a_failed_write_has_left_never_comes_back() {
     model.check(&open(&copy, 0).1, 0);
 }
 
-/// The files are whole, so nothing may be given up.
+/// The files are intact, so a temporary error must not be treated as data loss.
 #[test]
 fn a_segment_that_cannot_be_read_for_now_is_an_error() {
     let written = written();

@@ -1,4 +1,4 @@
-//! Compares the log-file with a plain model, and tests its limits.
+//! Compares the log-file with a simple model and tests its edge cases.
 
 mod compact;
 mod crash;
@@ -96,7 +96,7 @@ impl Model {
     }
 }
 
-/// Appends a random batch, to the log and to the model.
+/// Appends a random batch to both the log and the model.
 fn random_batch(log: &mut LogFile, model: &mut Model, term: &mut Term, random: &mut SmallRng) {
     let mut next = model.entries.len() as u64 + 1;
     let mut hard_state = None;
@@ -253,7 +253,7 @@ fn readers_see_only_what_was_in_the_log_together() {
             for (entry, index) in entries.iter().zip(1..) {
                 assert_eq!(entry.index, index);
             }
-            // Each rewrite has its own term, from its first entry on.
+            // Each rewrite uses a higher term, so a consistent read has ascending terms.
             assert!(entries.is_sorted_by_key(|entry| entry.term));
             reads += 1;
         }
@@ -297,7 +297,7 @@ fn after_a_failed_write_nothing_is_accepted() {
 fn after_a_failed_sync_nothing_is_accepted() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, _) = open(&dir, 0);
-    // It accepts every write and refuses every sync.
+    // `/dev/null` accepts every write and fails every sync.
     replace_file(&mut log, "/dev/null");
     log.append(None, &[command(1, 1, b"a")], 0).unwrap();
     assert!(matches!(log.sync(), Err(LogError::Io { .. })));
@@ -319,7 +319,7 @@ fn without_room_for_a_segment_nothing_is_written_and_it_heals() {
         }
         result
     };
-    // The prepared segment is used up, then no other can be made.
+    // Use up the prepared segment while no further segment can be created.
     log.spare.wait().unwrap();
     fs::rename(&home, &away).unwrap();
     let error = loop {
@@ -358,7 +358,7 @@ fn a_read_only_disk_takes_nothing_and_it_heals() {
     model.append(None, &[command(2, 1, b"c")], 1);
     log.sync().unwrap();
     drop(log);
-    // Neither the refused vote nor the refused mark is there.
+    // Neither the rejected vote nor the rejected commit mark was stored.
     model.check(&open(&dir, 0).1, 0);
 }
 

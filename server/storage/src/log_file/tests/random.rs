@@ -1,4 +1,4 @@
-//! Compares random operations with a plain model, with restarts in between.
+//! Compares random operations, interleaved with restarts, against a simple model.
 
 use super::*;
 
@@ -6,9 +6,10 @@ use super::*;
 #[derive(Clone, Default)]
 struct Compacted {
     model: Model,
-    /// A snapshot has replaced the entries up to here. The model has others in their place.
+    /// The index up to which a snapshot has replaced the log. The model holds placeholders for
+    /// these entries.
     reset: Index,
-    /// The latest index at which the log may begin.
+    /// The last index covered by the checkpoint, which limits how far the log may be compacted.
     checkpoint: Index,
 }
 
@@ -44,7 +45,8 @@ impl Compacted {
     }
 }
 
-/// A snapshot replaces the log. The model's entries up to it do not matter any more.
+/// Simulates installing a snapshot, which replaces the log. The model's entries up to the snapshot
+/// become placeholders.
 fn install(log: &mut LogFile, state: &mut Compacted, term: Term, random: &mut SmallRng) {
     let index = state.last() + random.random_range(1..10);
     log.reset(Position { index, term }).unwrap();

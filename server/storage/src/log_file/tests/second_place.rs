@@ -1,4 +1,4 @@
-//! Lost ends of the stream that only the recorded length reveals.
+//! Tests of losses at the end of the log that only the high-water files reveal.
 
 use super::super::high_water::COPIES;
 use super::damage::{TINY, check, decision, last_used, marks, put, recovery, snapshot, written};
@@ -21,14 +21,15 @@ fn what_a_second_place_knows_of_is_missed() {
         other => panic!("{lost}: {other:?}"),
     };
     let name = |path: &Path| path.file_name().unwrap().to_string_lossy().into_owned();
-    // An earlier state, a file without its end, and an unused one.
+    // Replace the active segment with an older version, a version without its end, and an unused
+    // segment.
     let mut shorter = bytes.to_vec();
     shorter[end - 30..].fill(0);
     let prepared = [&bytes[..HEADER_BYTES], &vec![0; bytes.len() - HEADER_BYTES]].concat();
     for state in [bytes, &shorter, &prepared] {
         fs::write(active, state).unwrap();
         amnesia(&name(active));
-        // One copy is enough.
+        // One high-water file is enough to detect the loss.
         for (copy, _) in &told {
             fs::remove_file(copy).unwrap();
             amnesia(&name(active));
@@ -55,8 +56,8 @@ fn what_a_second_place_knows_of_is_missed() {
     check(&written, &recovery(&written, 0).0.restored);
 }
 
-/// The process ended when a segment was sealed, and again before it wrote to the next one. So the
-/// new segment says nothing about votes.
+/// The process exited right after sealing a segment, and again before writing to the next one. The
+/// new segment therefore holds no information about votes.
 #[test]
 fn a_segment_without_records_needs_the_one_before() {
     let written = written();
@@ -76,7 +77,7 @@ fn a_segment_without_records_needs_the_one_before() {
     }
 }
 
-/// A batch costs one sync. Recording the length costs two syncs on another thread.
+/// A batch costs one sync. Updating the high-water files costs two more, on another thread.
 #[test]
 fn no_batch_waits_for_the_second_place() {
     let dir = tempfile::tempdir().unwrap();

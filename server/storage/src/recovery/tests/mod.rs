@@ -1,5 +1,5 @@
-//! The decisions of a start: each outcome by hand, and random damage compared with a model that
-//! knows the true content.
+//! Tests of recovery decisions: an example for each outcome, and random damage checked against a
+//! model that knows the true log.
 
 use std::sync::Arc;
 
@@ -31,7 +31,8 @@ fn voters(ids: &[u64]) -> Membership {
     Membership::of_voters(ids.iter().map(|id| (NodeId(*id), Arc::from(&b"info"[..]))))
 }
 
-/// A stretch with entries of these terms from `first` on. Only those after `after` are kept.
+/// Builds a stretch with entries of the given terms, starting at index `first`. Only the entries
+/// after `after` are kept.
 fn stretch(first: Index, terms: &[Term], after: Index) -> Stretch<Cmd> {
     let entries: Vec<_> = (first..).zip(terms).map(|(index, term)| entry(index, *term)).collect();
     let mut spans: Vec<(Index, Term)> = Vec::new();
@@ -152,7 +153,7 @@ fn damage_right_before_the_first_entry_that_is_needed() {
     let recovery = start(checkpoint(5, 2), scan(log(Some(2)), at(6, 3)));
     assert_eq!(recovery.repair, LogRepair::Cut { first: 6, last: 6 });
     assert_eq!((recovery.restored.floor, indexes(&recovery)), (None, vec![6]));
-    // It may be another entry 5, unless the stream excludes that.
+    // Unless the log states its term, the lost entry 5 may differ from the checkpoint's.
     let recovery = start(checkpoint(5, 2), scan(log(None), at(6, 3)));
     assert_eq!(recovery.repair, LogRepair::Restart(5));
     assert_eq!(recovery.restored.floor, Some(at(6, 3)));
@@ -204,7 +205,8 @@ fn entries_replaced_behind_damage_are_replaced() {
     assert_eq!((recovery.restored.floor, indexes(&recovery)), (None, vec![1, 2, 3]));
     assert_eq!(recovery.restored.entries[2].term, 2);
     assert_eq!(recovery.restored.spans, [(1, 1), (3, 2)]);
-    // A truncation without entries, which has the last term of the log.
+    // The last stretch is a truncation without entries, which states the term of the log's last
+    // entry.
     let truncated = Stretch { prev_term: Some(1), ..stretch(3, &[], 0) };
     let log = vec![begin(stretch(1, &[1, 1, 1, 1], 0)), truncated];
     let recovery = start(checkpoint(0, 0), scan(log, at(2, 1)));
@@ -213,14 +215,14 @@ fn entries_replaced_behind_damage_are_replaced() {
 
 #[test]
 fn a_repair_that_was_interrupted_is_decided_again() {
-    // Floor and truncation are recorded, but the missing entries have not arrived.
+    // The floor and the truncation are recorded, but the missing entries have not arrived.
     let end = Stretch { prev_term: Some(1), ..stretch(3, &[], 0) };
     let log = vec![begin(stretch(1, &[1, 1], 0)), stretch(4, &[1], 0), end];
     let again = LogScan { floor: Some(at(4, 1)), ..scan(log.clone(), at(2, 1)) };
     let recovery = start(checkpoint(0, 0), again);
     assert_eq!(recovery.restored.floor, Some(at(4, 1)));
     assert_eq!(recovery.repair, LogRepair::Cut { first: 1, last: 2 });
-    // The missing entries have arrived. The floor is still recorded.
+    // The damage is gone, but the recorded floor still applies.
     let filled = LogScan { floor: Some(at(4, 1)), damage: Vec::new(), ..scan(log, at(2, 1)) };
     assert_eq!(start(checkpoint(0, 0), filled).restored.floor, Some(at(4, 1)));
 }
@@ -230,7 +232,7 @@ fn a_floor_in_force_survives_more_damage() {
     let log = vec![begin(stretch(1, &[1], 0)), stretch(3, &[1], 0)];
     let again = LogScan { floor: Some(at(9, 1)), ..scan(log, at(3, 1)) };
     assert_eq!(start(checkpoint(0, 0), again).restored.floor, Some(at(9, 1)));
-    // A floor that the log has reached does not matter any more.
+    // A floor that the log has caught up with is dropped.
     let whole = vec![begin(stretch(1, &[1, 2], 0))];
     let over = LogScan { floor: Some(at(9, 1)), ..scan(whole, at(2, 2)) };
     assert_eq!(start(checkpoint(0, 0), over).restored.floor, None);
@@ -275,7 +277,8 @@ fn an_old_checkpoint_before_the_log_is_a_loss() {
     assert_eq!((recovery.restored.floor, recovery.restored.commit), (Some(at(9, 2)), 4));
 }
 
-/// The others joined after the checkpoint. At the next start, they still are those who have the data.
+/// The other servers joined after the checkpoint. The next start must still know them, because they
+/// have the data.
 #[test]
 fn a_server_without_state_knows_the_newest_members() {
     let log =
@@ -316,7 +319,7 @@ fn the_only_voter_has_nobody_to_ask() {
     let log = || vec![begin(stretch(1, &[1, 1, 1], 2)), stretch(5, &[1], 2)];
     let Decision::Refuse(why) = decide(found(alone(), scan(log(), at(5, 1)))) else { panic!() };
     assert!(why.contains("offset 4711") && why.contains("up to entry 5"), "{why}");
-    // A later part of the stream shows that there may have been more entries.
+    // A later stretch shows that there may be another voter, so the server starts.
     let mut later = log();
     later[1].memberships.push((5, voters(&[1, 2])));
     assert_eq!(start(alone(), scan(later, at(5, 1))).restored.floor, Some(at(5, 1)));

@@ -1,13 +1,13 @@
-//! Compares random damage to random histories with the truth.
+//! Applies random damage to random log histories and checks the recovery against the true log.
 //!
-//! The histories are as in Raft: each leader begins with an entry that contains the previous term,
-//! keeps committed entries and replaces the rest.
+//! The histories follow Raft: each leader keeps the committed entries, may replace the rest, and
+//! begins with an entry that states the previous term.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// A record of the stream.
+/// A record in the modeled log.
 #[derive(Clone, Debug)]
 enum Record {
     Entry { index: Index, term: Term, prev_term: Option<Term> },
@@ -15,19 +15,19 @@ enum Record {
     HardState,
 }
 
-/// The stream of a follower.
+/// The records that a follower has written, and the resulting log.
 #[derive(Clone, Debug)]
 struct History {
     records: Vec<Record>,
-    /// The terms of the log at the end.
+    /// The term of each entry in the final log.
     log: Vec<Term>,
     committed: Index,
 }
 
-/// One step.
+/// An event in the generated history.
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// A leader of a later term, whose log has a part of the old one.
+    /// A leader of a later term takes over, keeping a prefix of the old log.
     Leader {
         keep: usize,
         skip: u64,
@@ -77,7 +77,7 @@ fn push(records: &mut Vec<Record>, log: &mut Vec<Term>, term: Term, leads: bool)
     records.push(Record::Entry { index: log.len() as u64, term, prev_term });
 }
 
-/// Reads the undamaged records, like a scan.
+/// Simulates a scan by reading the undamaged records.
 fn read(history: &History, damaged: &[bool], after: Index) -> LogScan<Cmd> {
     let mut stretches = Vec::new();
     let mut open: Option<Stretch<Cmd>> = Some(begin(stretch(1, &[], 0)));
@@ -116,7 +116,7 @@ fn read(history: &History, damaged: &[bool], after: Index) -> LogScan<Cmd> {
     let end = at(history.log.len() as u64, *history.log.last().expect("a leader began"));
     let damage = damaged.contains(&true).then(some_damage).into_iter().collect();
     let scan = scan(stretches, end);
-    // A replica records a term before it has entries of it.
+    // A replica records a term before it stores entries of that term.
     let term = scan.hard_state.term.max(end.term);
     let hard_state = HardState { term, ..scan.hard_state };
     LogScan { hard_state, hard_state_certain: !hidden, damage, ..scan }
@@ -125,8 +125,8 @@ fn read(history: &History, damaged: &[bool], after: Index) -> LogScan<Cmd> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 2_000, ..ProptestConfig::default() })]
 
-    /// With any damage, nothing wrong counts as committed, the kept entries are the log or a floor
-    /// covers its end, and the core accepts the result.
+    /// Whatever the damage, no wrong entry counts as committed, the kept entries are either the
+    /// complete log or have a floor that covers its end, and the Raft core accepts the result.
     #[test]
     fn nothing_is_lost_unnoticed(
         steps in steps(),
@@ -170,7 +170,7 @@ proptest! {
             prop_assert!(restored.spans.first().is_none_or(|(begin, _)| *begin == first));
             prop_assert!(restored.entries.last().is_none_or(|entry| entry.index == last));
         }
-        // The core accepts it: the entries are connected and without a gap.
+        // The Raft core accepts the result: the entries connect to the snapshot and have no gaps.
         prop_assert!(!restored.clone().discard_unconnected());
         let node = raft::Node::new(0, raft::Config::new(NodeId(1), 7), restored.clone());
         prop_assert_eq!(node.floor(), restored.floor);
