@@ -175,7 +175,7 @@ impl Folder {
         }
         let lock = FolderLock::acquire(dir)?;
         let copies = Copies::read(dir)?;
-        let repair = copies.need_repair();
+        let repair = copies.repair_reason();
         let (writes, identity) = copies.choose()?.unzip();
         let writes = writes.unwrap_or(0);
         if identity.is_none()
@@ -382,7 +382,7 @@ impl Copies {
     }
 
     /// Returns the reason why both copies must be rewritten, if there is one.
-    fn need_repair(&self) -> Option<String> {
+    fn repair_reason(&self) -> Option<String> {
         match (&self.first, &self.second) {
             (Ok(first), Ok(second)) if first == second => None,
             (Ok(Some(_)), Ok(Some(_))) => Some("they differ".to_owned()),
@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_remembers_who_it_is() {
+    fn identity_survives_reopening() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path().join("data").join("srv-1");
         let mut folder = Folder::open(&dir).unwrap();
@@ -468,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_identity_is_refused_with_a_way_out() {
+    fn open_rejects_a_damaged_identity_with_advice() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("identity");
         Folder::open(dir.path()).unwrap().save(identity()).unwrap();
@@ -491,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn either_copy_is_enough_and_both_are_there_afterwards() {
+    fn open_repairs_the_identity_from_either_copy() {
         let dir = tempfile::tempdir().unwrap();
         let (first, second) = (dir.path().join("identity"), dir.path().join("identity.copy"));
         Folder::open(dir.path()).unwrap().save(identity()).unwrap();
@@ -539,7 +539,7 @@ mod tests {
     }
 
     #[test]
-    fn the_run_of_one_that_was_dismissed_is_confirmed_on_the_disk() {
+    fn confirm_last_persists_the_incarnation_of_a_removed_server() {
         let dir = tempfile::tempdir().unwrap();
         let mut folder = Folder::open(dir.path()).unwrap();
         let mut identity = identity();
@@ -556,7 +556,7 @@ mod tests {
     }
 
     #[test]
-    fn a_confirmed_run_is_written_beside() {
+    fn confirm_saves_in_the_background_in_order_with_other_writes() {
         let dir = tempfile::tempdir().unwrap();
         let mut folder = Folder::open(dir.path()).unwrap();
         let mut identity = identity();

@@ -18,10 +18,10 @@ use crate::recovery::{FoundCheckpoint, LogRepair, LogScan, Recovery};
 const READ_BYTES: usize = 1024 * 1024;
 
 /// How long to wait for a running server to write entries that are already committed.
-const WRITTEN: Duration = Duration::from_secs(1);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The interval at which a running server's log is polled.
-const AGAIN: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// An error from rebuilding the state from a server's files.
 #[derive(Debug, thiserror::Error)]
@@ -130,14 +130,14 @@ impl ReplayedState {
 /// # Errors
 /// Fails like [`look`].
 pub fn look_up_to(log_file: &Path, known: Index) -> Result<(LogReader, Index), LogError> {
-    let until = Instant::now() + WRITTEN;
+    let until = Instant::now() + WRITE_TIMEOUT;
     loop {
         let (reader, commit) = look(log_file)?;
         let (_, last) = reader.range();
         if last >= known || Instant::now() >= until {
             return Ok((reader, commit.max(known.min(last))));
         }
-        std::thread::sleep(AGAIN);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_entries_and_those_that_are_not_committed_stay() {
+    fn take_keeps_the_newest_and_uncommitted_entries() {
         let each = memory_bytes(&noops(1..=1)[0]);
         let mut state = at_ten(3 * each);
         let mut entries = noops(11..=20);
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_that_cannot_be_read_stays_with_all_after_it() {
+    fn take_stops_at_an_undecodable_entry() {
         let mut state = at_ten(0);
         let mut entries = noops(11..=20);
         entries[3].body = Body::Command(Payload(b"of a newer program".as_slice().into()));

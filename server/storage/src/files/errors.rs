@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_error_has_its_meaning_and_its_name() {
+    fn judge_maps_each_errno_to_a_meaning_and_trouble() {
         let expected = [
             // EPERM, ENOENT, EINTR, EIO
             (1, Meaning::Refuse, "no-permission"),

@@ -386,18 +386,18 @@ struct Journal {
 impl Journal {
     fn begin(dir: &Path) -> Journal {
         let mut journal = Journal { dir: dir.to_owned(), ..Journal::default() };
-        journal.look_around(dir);
+        journal.register_existing_files(dir);
         journal
     }
 
     /// Registers all existing files under `dir`. While recording, their contents are added to the
     /// journal as well.
-    fn look_around(&mut self, dir: &Path) {
+    fn register_existing_files(&mut self, dir: &Path) {
         for item in fs::read_dir(dir).into_iter().flatten().flatten() {
             let path = item.path();
             if path.is_dir() {
                 self.push(Op::PresentDir(self.relative(&path)));
-                self.look_around(&path);
+                self.register_existing_files(&path);
             } else {
                 self.found(&path);
             }
@@ -423,7 +423,7 @@ impl Journal {
     fn record(&mut self, dir: &Path) {
         self.recording = true;
         self.ops.clear();
-        self.look_around(dir);
+        self.register_existing_files(dir);
     }
 
     fn end(&mut self) -> Vec<Op> {
@@ -546,7 +546,7 @@ mod tests {
     }
 
     #[test]
-    fn the_journal_holds_each_operation_in_order() {
+    fn journal_records_operations_in_order() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("old"), b"old").unwrap();
         let faults = Faults::watch(dir.path());
@@ -583,7 +583,7 @@ mod tests {
     }
 
     #[test]
-    fn the_call_that_was_chosen_fails_and_no_other() {
+    fn only_the_scheduled_calls_fail() {
         let dir = tempfile::tempdir().unwrap();
         let elsewhere = tempfile::tempdir().unwrap();
         let faults = Faults::watch(dir.path());
@@ -603,7 +603,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_takes_what_fits_and_heals() {
+    fn quota_allows_partial_writes_and_recovers_with_space() {
         let dir = tempfile::tempdir().unwrap();
         let faults = Faults::watch(dir.path());
         let file = File::create(&dir.path().join("a")).unwrap();
@@ -621,7 +621,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_only_disk_can_be_read() {
+    fn read_only_mode_rejects_writes_but_allows_reads() {
         let dir = tempfile::tempdir().unwrap();
         let faults = Faults::watch(dir.path());
         let path = dir.path().join("a");
@@ -638,7 +638,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_disk_takes_its_time() {
+    fn slow_sync_delays_syncs() {
         let dir = tempfile::tempdir().unwrap();
         let faults = Faults::watch(dir.path());
         let file = File::create(&dir.path().join("a")).unwrap();

@@ -175,7 +175,7 @@ impl File {
         // Ignoring an error is safe: where locking does not work, `free_slowly` cannot lock the
         // file either and does not truncate it.
         let _ = self.inner.try_lock_shared();
-        !self.is_nameless()
+        !self.is_unlinked()
     }
 
     /// Closes a file that was opened for writing. If the file is unlinked and has no readers, it is
@@ -185,7 +185,7 @@ impl File {
     /// # Errors
     /// Returns any error from the operating system. The space is freed regardless.
     pub fn free_slowly(self, hurries: impl Fn() -> bool) -> io::Result<()> {
-        if !self.is_nameless() || self.inner.try_lock().is_err() {
+        if !self.is_unlinked() || self.inner.try_lock().is_err() {
             return Ok(());
         }
         let mut left = self.len()?;
@@ -199,7 +199,7 @@ impl File {
         Ok(())
     }
 
-    fn is_nameless(&self) -> bool {
+    fn is_unlinked(&self) -> bool {
         self.inner.metadata().is_ok_and(|about| about.nlink() == 0)
     }
 }
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_what_was_written_whatever_its_length() {
+    fn write_directly_round_trips_any_length() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         for length in [0, 1, PART_BYTES - 1, PART_BYTES, 3 * PART_BYTES + 4097] {
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_with_larger_blocks_is_written_through_the_cache_and_a_full_one_is_an_error() {
+    fn write_directly_falls_back_on_einval_and_fails_on_a_full_disk() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         let bytes = [7; 5 * PART_BYTES];
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_what_was_written_and_a_failed_sync_is_an_error() {
+    fn write_cached_round_trips_and_reports_failed_syncs() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         let bytes = b"0123456".repeat(CACHED_SYNC_BYTES as usize / 6);
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_file_without_name_and_reader_is_cut() {
+    fn free_slowly_truncates_only_unlinked_files_without_readers() {
         assert_eq!(left_after(|_| ()), SMALL_BYTES);
         assert_eq!(left_after(|path| File::open(path).unwrap()), LARGE_BYTES);
         let link = |path: &Path| fs::hard_link(path, path.with_extension("link")).unwrap();
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_comes_too_late_is_told() {
+    fn hold_returns_false_for_an_unlinked_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         let file = File::create(&path).unwrap();

@@ -158,14 +158,14 @@ impl Growth {
     /// file's current length.
     pub fn look(&mut self, path: &Path, length: u64) -> u16 {
         if let Ok(file) = File::open(path) {
-            while self.next + HEAD_BYTES as u64 <= length && self.pass(&file) {}
+            while self.next + HEAD_BYTES as u64 <= length && self.skip_block(&file) {}
         }
         self.permille
     }
 
     /// Updates the estimate from the next block and skips past it. Returns `false` if the block
     /// cannot be read.
-    fn pass(&mut self, file: &File) -> bool {
+    fn skip_block(&mut self, file: &File) -> bool {
         let mut head = [0; HEAD_BYTES];
         if file.read_exact_at(&mut head, self.next).is_err() {
             return false;

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_excerpt_is_read_back_whole_or_not_at_all() {
+    fn excerpt_round_trips_and_rejects_any_damage() {
         let membership = Membership::of_voters([(NodeId(3), b"there".as_slice().into())]);
         let bodies = [
             Body::Noop,

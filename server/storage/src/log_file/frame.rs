@@ -93,7 +93,7 @@ pub(super) fn put(
 /// from an earlier use of the file, or one copied to another offset, is therefore never valid.
 pub(super) fn look(bytes: &[u8], seed: u32, offset: usize) -> Found {
     let Some(head) = head(bytes, seed, offset) else { return Found::Nothing };
-    if body_holds(bytes, head, seed, offset) { Found::Record(head) } else { Found::HeadAlone(head) }
+    if body_is_valid(bytes, head, seed, offset) { Found::Record(head) } else { Found::HeadAlone(head) }
 }
 
 /// Returns the record header at the beginning of `bytes`, if it is valid.
@@ -120,7 +120,7 @@ pub(super) fn parse(head: &[u8]) -> Head {
     Head { kind: fields.get_u8(), durable, votes, length }
 }
 
-fn body_holds(bytes: &[u8], head: Head, seed: u32, offset: usize) -> bool {
+fn body_is_valid(bytes: &[u8], head: Head, seed: u32, offset: usize) -> bool {
     body_difference(bytes, head, seed, offset) == Some(0)
 }
 

@@ -235,7 +235,7 @@ impl LogOpener {
         file.sync_data().context("cannot sync", &active.path)?;
         let mut end = end;
         if started {
-            end += begin_span(&file, &active, end, scan.votes)
+            end += write_startup_marker(&file, &active, end, scan.votes)
                 .context("cannot write", &active.path)?;
         }
         // Record the position before anything is appended and before old segments are removed.
@@ -358,7 +358,7 @@ fn write_again(file: &File, end: usize) -> io::Result<()> {
 
 /// Durably appends a stop record if the segment has space for it, and returns the number of bytes
 /// written. The record makes the segment distinguishable from its state before this start.
-fn begin_span(file: &File, active: &Segment, end: usize, votes: u16) -> io::Result<usize> {
+fn write_startup_marker(file: &File, active: &Segment, end: usize, votes: u16) -> io::Result<usize> {
     if end + STOP_BYTES + LAST_BYTES > active.capacity {
         return Ok(0);
     }

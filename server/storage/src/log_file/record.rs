@@ -298,13 +298,13 @@ mod tests {
     }
 
     #[test]
-    fn without_dismissed_it_is_as_it_always_was() {
+    fn membership_without_dismissed_keeps_its_original_encoding() {
         assert_eq!(written(&membership()), BEFORE);
         assert_eq!(take_membership(&mut Bytes::from_static(BEFORE)), Some(membership()));
     }
 
     #[test]
-    fn the_dismissed_stand_behind_the_members() {
+    fn dismissed_members_are_encoded_after_current_members() {
         let mut with = membership();
         with.dismissed.insert(NodeId(1), b"xyz".as_slice().into());
         let mut expected = BEFORE.to_vec();

@@ -141,12 +141,12 @@ impl Header {
         let Some(mut header): Option<[u8; HEADER_BYTES]> = header else {
             return Ok(HeaderFound::Damaged("it is shorter than its header"));
         };
-        if is_whole(&header) {
+        if checksum_matches(&header) {
             return Ok(HeaderFound::Good(Self::parse(&header, path, number)?));
         }
         for bit in 0..HEADER_BYTES * 8 {
             header[bit / 8] ^= 1 << (bit % 8);
-            if &header[..8] == MAGIC && is_whole(&header) {
+            if &header[..8] == MAGIC && checksum_matches(&header) {
                 return Ok(HeaderFound::Mended(Self::parse(&header, path, number)?));
             }
             header[bit / 8] ^= 1 << (bit % 8);
@@ -183,7 +183,7 @@ impl Header {
     }
 }
 
-fn is_whole(header: &[u8; HEADER_BYTES]) -> bool {
+fn checksum_matches(header: &[u8; HEADER_BYTES]) -> bool {
     let (bytes, mut crc) = header.split_at(HEADER_BYTES - 4);
     crc.get_u32_le() == crc32c::crc32c(bytes)
 }

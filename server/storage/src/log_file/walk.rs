@@ -67,13 +67,13 @@ pub(super) fn walk(bytes: &[u8], known: Known<'_>) -> Walk {
                 }
             }
             found => {
-                let Some(next) = behind(bytes, known.seed, at, found) else { break };
+                let Some(next) = next_intact_record(bytes, known.seed, at, found) else { break };
                 walk.gaps.push(Gap { at, end: next, kind: kind_of(found, next - at), what: WHAT });
                 at = next;
             }
         }
     }
-    judge(bytes, known, durable, &mut walk);
+    classify_gaps(bytes, known, durable, &mut walk);
     walk
 }
 
@@ -87,7 +87,7 @@ const GONE: &str = "records that were here are gone";
 const CUT: &str = "the file was longer, and records may be gone with the rest";
 
 /// Returns the offset of the next intact record after the invalid bytes at `at`.
-fn behind(bytes: &[u8], seed: u32, at: usize, found: Found) -> Option<usize> {
+fn next_intact_record(bytes: &[u8], seed: u32, at: usize, found: Found) -> Option<usize> {
     if let Found::HeadAlone(head) = found {
         let next = at.saturating_add(head.total());
         if matches!(look(bytes.get(next..).unwrap_or_default(), seed, next), Found::Record(_)) {
@@ -112,7 +112,7 @@ fn kind_of(found: Found, bytes: usize) -> Option<u8> {
 /// later pages without earlier ones. However, each record states how much was durable when it was
 /// written. A gap below that offset was once valid, so it is damage. A [`flipped_record`] is also
 /// damage.
-fn judge(bytes: &[u8], known: Known<'_>, durable: usize, walk: &mut Walk) {
+fn classify_gaps(bytes: &[u8], known: Known<'_>, durable: usize, walk: &mut Walk) {
     let was_good = |gap: &mut Gap| {
         let unreadable = overlaps(known.unreadable, gap.at, gap.end);
         if unreadable {
@@ -144,11 +144,11 @@ fn judge(bytes: &[u8], known: Known<'_>, durable: usize, walk: &mut Walk) {
         walk.end = bytes.len();
         return;
     }
-    judge_tail(bytes, known, walk);
+    classify_tail(bytes, known, walk);
 }
 
 /// Examines the bytes after the last record of a segment that is still being written.
-fn judge_tail(bytes: &[u8], known: Known<'_>, walk: &mut Walk) {
+fn classify_tail(bytes: &[u8], known: Known<'_>, walk: &mut Walk) {
     let at = walk.end;
     let tail = bytes.get(at..).unwrap_or_default();
     let here = look(tail, known.seed, at);

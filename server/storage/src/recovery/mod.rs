@@ -245,7 +245,7 @@ pub fn decide<P>(found: Found<P>) -> Decision<P> {
         }
     };
     if !scan.hard_state_certain {
-        let damage = list(&scan.damage);
+        let damage = format_damage(&scan.damage);
         return Decision::Amnesia(format!(
             "{damage}: this may hide what this server has voted, so that it must not vote again"
         ));
@@ -325,7 +325,7 @@ pub fn decide<P>(found: Found<P>) -> Decision<P> {
     Decision::Start(Box::new(Recovery { restored, checkpoint_lost, repair, notes }))
 }
 
-fn list(damage: &[Damage]) -> String {
+fn format_damage(damage: &[Damage]) -> String {
     let places: Vec<String> = damage.iter().map(ToString::to_string).collect();
     if places.is_empty() { "the end of the log-file is lost".to_owned() } else { places.join("; ") }
 }

@@ -59,7 +59,7 @@ fn contents(keystore: &Keystore) -> (Contents, [u64; 5]) {
 }
 
 #[test]
-fn the_history_is_read_back_unless_the_format_or_a_backup_has_none() {
+fn history_round_trips_except_in_backups_and_old_formats() {
     for (version, is_backup, has_history) in [(3, false, true), (3, true, false), (2, false, false)]
     {
         let mut keystore = keystore(2000, 100);
@@ -87,7 +87,7 @@ fn the_history_is_read_back_unless_the_format_or_a_backup_has_none() {
 }
 
 #[test]
-fn sessions_are_read_back_and_still_know_what_was_applied() {
+fn restored_sessions_deduplicate_retries() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("keystore-file");
     let mut keystore = keystore(10, 10);
@@ -124,7 +124,7 @@ fn sessions_are_read_back_and_still_know_what_was_applied() {
 }
 
 #[test]
-fn a_growing_file_tells_how_much_of_it_is_there() {
+fn growth_estimates_the_progress_of_a_partial_file() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("keystore-file");
     let keystore = keystore(3000, 300);
@@ -141,7 +141,7 @@ fn a_growing_file_tells_how_much_of_it_is_there() {
 }
 
 #[test]
-fn what_was_written_is_read_back() {
+fn checkpoints_round_trip() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("keystore-file");
     assert!(read(&path).unwrap().is_none());
@@ -160,7 +160,7 @@ fn what_was_written_is_read_back() {
 }
 
 #[test]
-fn no_flipped_bit_and_no_lost_end_goes_unnoticed() {
+fn load_detects_every_bit_flip_and_truncation() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("keystore-file");
     let keystore = keystore(4, 20);
@@ -204,7 +204,7 @@ fn foreign_and_newer_files_are_told_apart_from_damage() {
 }
 
 #[test]
-fn a_write_that_fails_or_never_ends_leaves_the_old_checkpoint() {
+fn failed_or_unfinished_write_keeps_the_old_checkpoint() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("keystore-file");
     let old = keystore(3, 10);
@@ -264,7 +264,7 @@ fn check_bytes(bytes: &[u8]) -> Result<CheckpointMeta, KeystoreFileError> {
 }
 
 #[test]
-fn damage_in_any_block_is_named_by_its_offset_however_many_threads_read() {
+fn parallel_read_reports_the_offset_of_the_first_damaged_block() {
     let (whole, keystore) = large();
     let (restored, _) = read_bytes(&whole).unwrap();
     assert_eq!(contents(&restored), contents(&keystore));
@@ -290,7 +290,7 @@ fn damage_in_any_block_is_named_by_its_offset_however_many_threads_read() {
 }
 
 #[test]
-fn blocks_that_are_missing_or_change_places_are_damage() {
+fn missing_or_reordered_blocks_are_detected() {
     let (whole, _) = large();
     let blocks = blocks_of(&whole);
     let block = |number: usize| &whole[blocks[number].0..blocks[number + 1].0];
@@ -359,7 +359,7 @@ fn swapped_databases_are_read_back_under_their_new_numbers() {
 }
 
 #[test]
-fn the_whole_beginning_of_what_has_arrived_can_be_gone_on_with() {
+fn verified_prefix_ends_at_the_last_complete_block() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("keystore-file.new");
     assert!(verified_prefix(&path).is_none());
@@ -376,7 +376,7 @@ fn the_whole_beginning_of_what_has_arrived_can_be_gone_on_with() {
 }
 
 #[test]
-fn memory_that_has_changed_makes_no_checkpoint() {
+fn write_fails_on_memory_corruption() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("keystore-file");
     let mut keystore = keystore(100, 10);
@@ -391,7 +391,7 @@ fn memory_that_has_changed_makes_no_checkpoint() {
 }
 
 #[test]
-fn a_checkpoint_goes_at_the_pace_that_it_is_given() {
+fn write_paced_reports_progress_and_can_be_aborted() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("keystore-file");
     let mut keystore = keystore(20_000, 500);

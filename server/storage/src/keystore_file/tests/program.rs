@@ -40,7 +40,7 @@ fn say(keystore: &mut Keystore, sequence: u64, value: &[u8]) {
 }
 
 #[test]
-fn a_program_goes_on_from_a_checkpoint() {
+fn program_resumes_from_a_checkpoint() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("keystore-file");
     let mut keystore = Keystore::new(KeystoreLimits::default());

@@ -56,7 +56,7 @@ fn eventually(what: impl Fn() -> bool) {
 }
 
 #[test]
-fn whole_segments_below_an_index_are_freed_and_used_again() {
+fn compact_frees_complete_segments_below_an_index() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, _) = open(&dir, 0);
     let state = HardState { term: 3, vote: Some(NodeId(2)) };
@@ -90,7 +90,7 @@ fn whole_segments_below_an_index_are_freed_and_used_again() {
 }
 
 #[test]
-fn as_many_segments_are_kept_as_the_log_needs_until_the_next_checkpoint() {
+fn pool_size_follows_the_segments_freed_per_checkpoint() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, _) = open(&dir, 0);
     let mut free_after = |last| {
@@ -105,7 +105,7 @@ fn as_many_segments_are_kept_as_the_log_needs_until_the_next_checkpoint() {
 }
 
 #[test]
-fn a_recycled_segment_shows_nothing_of_its_past() {
+fn recycled_segments_never_expose_stale_records() {
     let dir = tempfile::tempdir().unwrap();
     let mut model = Model::default();
     let (mut log, _) = open(&dir, 0);
@@ -214,7 +214,7 @@ fn a_reset_frees_everything_before_it() {
 }
 
 #[test]
-fn a_start_reads_only_what_is_behind_the_checkpoint() {
+fn open_skips_segments_covered_by_the_checkpoint() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, _) = open(&dir, 0);
     fill_to(&mut log, 200);
@@ -241,7 +241,7 @@ fn a_start_reads_only_what_is_behind_the_checkpoint() {
 }
 
 #[test]
-fn segments_that_nothing_needs_may_be_damaged_or_missing() {
+fn open_ignores_damaged_or_missing_compacted_segments() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, _) = open(&dir, 0);
     fill_to(&mut log, 100);
@@ -270,7 +270,7 @@ fn segments_that_nothing_needs_may_be_damaged_or_missing() {
 }
 
 #[test]
-fn the_room_that_the_log_takes_is_known() {
+fn usage_reports_written_bytes_and_disk_space() {
     let dir = TempDir::new().unwrap();
     let (mut log, _) = open(&dir, 0);
     let entries: Vec<_> = (1..=40).map(|index| command(index, 1, &[7; 280])).collect();

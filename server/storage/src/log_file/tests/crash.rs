@@ -182,7 +182,7 @@ fn compaction_and_recycling_survive_a_crash_anywhere() {
 /// A sync only covers what was written before it began, so the test runs each sync immediately and
 /// reports its result later.
 #[test]
-fn several_torn_batches_are_no_damage() {
+fn torn_overlapping_batches_are_not_reported_as_damage() {
     let dir = tempfile::tempdir().unwrap();
     let options = LogOptions { segment_bytes: 4096, keep: false };
     let faults = Faults::watch(dir.path());

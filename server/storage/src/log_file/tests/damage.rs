@@ -175,7 +175,7 @@ fn last_batch(written: &Written, end: usize) -> usize {
 }
 
 #[test]
-fn every_beginning_of_the_stream_recovers() {
+fn every_prefix_of_the_log_recovers() {
     let written = written();
     let (path, bytes) = &written.files[0];
     let mut seen = std::collections::BTreeSet::new();
@@ -232,7 +232,7 @@ fn any_pages_of_the_last_batch_may_be_missing() {
 }
 
 #[test]
-fn a_cut_tail_never_comes_back() {
+fn discarded_torn_tail_is_never_recovered() {
     let written = written();
     let dir = written.dir.path();
     let (path, bytes, end) = last_used(&written);
@@ -258,7 +258,7 @@ fn a_cut_tail_never_comes_back() {
 }
 
 #[test]
-fn a_repaired_log_goes_on_below_a_floor_until_it_is_reached() {
+fn repaired_log_keeps_its_floor_until_it_catches_up() {
     let written = written();
     let dir = written.dir.path();
     let (path, bytes) = &written.files[0];
@@ -294,7 +294,7 @@ fn a_repaired_log_goes_on_below_a_floor_until_it_is_reached() {
 }
 
 #[test]
-fn damage_that_the_checkpoint_contains_costs_nothing() {
+fn damage_covered_by_the_checkpoint_loses_no_entries() {
     let written = written();
     let (path, bytes) = &written.files[0];
     let mut damaged = bytes.clone();
@@ -309,7 +309,7 @@ fn damage_that_the_checkpoint_contains_costs_nothing() {
 }
 
 #[test]
-fn the_disk_refusing_to_read_is_damage() {
+fn read_errors_count_as_damage() {
     let written = written();
     for (path, _) in &written.files[..written.files.len() - 1] {
         let faults = Faults::watch(written.dir.path());
@@ -350,7 +350,7 @@ fn one_flipped_bit_in_the_very_last_record_is_no_torn_write() {
 }
 
 #[test]
-fn a_stop_mark_proves_the_last_batch() {
+fn stop_record_distinguishes_damage_from_a_torn_last_batch() {
     let written = written();
     let (mut log, _) = LogFile::open(written.dir.path(), TINY, 0).unwrap();
     log.finish().unwrap();
@@ -388,7 +388,7 @@ fn records_of_another_use_of_a_file_are_invalid() {
 }
 
 #[test]
-fn missing_segments_are_told_apart_by_what_they_held() {
+fn recovery_depends_on_which_segment_is_missing() {
     let written = written();
     let dir = written.dir.path();
     let [first, second, ..] = &written.files[..] else { panic!() };
@@ -453,7 +453,7 @@ fn foreign_files_and_newer_versions_are_refused() {
 }
 
 #[test]
-fn a_segment_that_was_being_made_is_forgotten() {
+fn open_removes_unfinished_segments() {
     let written = written();
     let side = written.dir.path().join("0000000009.segment.tmp");
     fs::write(&side, b"unfinished").unwrap();

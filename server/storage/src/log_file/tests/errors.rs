@@ -115,7 +115,7 @@ fn nothing_is_lost_whichever_call_fails() {
 }
 
 #[test]
-fn what_a_failed_write_has_left_never_comes_back() {
+fn leftovers_of_a_failed_write_are_never_recovered() {
     let dir = tempfile::tempdir().unwrap();
     let faults = Faults::watch(dir.path());
     let (mut log, _) = open(&dir, 0);
@@ -146,7 +146,7 @@ fn what_a_failed_write_has_left_never_comes_back() {
 
 /// The files are intact, so a temporary error must not be treated as data loss.
 #[test]
-fn a_segment_that_cannot_be_read_for_now_is_an_error() {
+fn scan_fails_on_a_temporary_read_error() {
     let written = written();
     for segment in 0..written.files.len() {
         let faults = Faults::watch(written.dir.path());

@@ -126,7 +126,7 @@ fn random_batch(log: &mut LogFile, model: &mut Model, term: &mut Term, random: &
 }
 
 #[test]
-fn what_was_appended_is_read_back_after_any_restart() {
+fn appended_entries_survive_restarts() {
     for seed in 0..12 {
         let mut random = SmallRng::seed_from_u64(seed);
         let dir = tempfile::tempdir().unwrap();
@@ -152,7 +152,7 @@ fn what_was_appended_is_read_back_after_any_restart() {
 }
 
 #[test]
-fn a_new_log_is_empty_and_says_so() {
+fn new_log_is_empty_and_reported_as_new() {
     let dir = tempfile::tempdir().unwrap();
     let (log, recovered) = open(&dir, 0);
     assert!(recovered.is_new);
@@ -197,7 +197,7 @@ fn a_commit_mark_needs_no_sync_and_no_entry() {
 }
 
 #[test]
-fn a_log_behind_its_checkpoint_goes_on_behind_it() {
+fn log_that_lags_its_checkpoint_resumes_after_the_checkpoint() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, _) = open(&dir, 0);
     log.append(None, &[command(1, 1, b"a"), command(2, 1, b"b")], 2).unwrap();
@@ -239,7 +239,7 @@ fn entries_out_of_order_are_refused() {
 }
 
 #[test]
-fn readers_see_only_what_was_in_the_log_together() {
+fn concurrent_reads_return_a_consistent_log() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, _) = open(&dir, 0);
     log.append(None, &[command(1, 1, &1u64.to_le_bytes())], 0).unwrap();
@@ -306,7 +306,7 @@ fn after_a_failed_sync_nothing_is_accepted() {
 }
 
 #[test]
-fn without_room_for_a_segment_nothing_is_written_and_it_heals() {
+fn append_fails_without_a_new_segment_and_recovers() {
     let dir = tempfile::tempdir().unwrap();
     let (home, away) = (dir.path().join("log"), dir.path().join("away"));
     let (mut log, _) = LogFile::open(&home, SMALL, 0).unwrap();
@@ -338,7 +338,7 @@ fn without_room_for_a_segment_nothing_is_written_and_it_heals() {
 }
 
 #[test]
-fn a_read_only_disk_takes_nothing_and_it_heals() {
+fn append_fails_on_a_read_only_disk_and_recovers() {
     let dir = tempfile::tempdir().unwrap();
     let faults = Faults::watch(dir.path());
     let (mut log, _) = open(&dir, 0);

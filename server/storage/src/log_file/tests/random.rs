@@ -71,7 +71,7 @@ fn step(log: &mut LogFile, state: &mut Compacted, term: &mut Term, random: &mut 
 }
 
 #[test]
-fn any_operations_lead_to_what_the_model_says() {
+fn random_operations_match_the_model() {
     for seed in 0..12 {
         let mut random = SmallRng::seed_from_u64(seed);
         let dir = tempfile::tempdir().unwrap();

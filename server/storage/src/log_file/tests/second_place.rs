@@ -7,7 +7,7 @@ use crate::files::faults::{Faults, Kind};
 use crate::recovery::Decision;
 
 #[test]
-fn what_a_second_place_knows_of_is_missed() {
+fn high_water_files_reveal_a_lost_end() {
     let written = written();
     let dir = written.dir.path();
     let (active, bytes, end) = last_used(&written);
@@ -79,7 +79,7 @@ fn a_segment_without_records_needs_the_one_before() {
 
 /// A batch costs one sync. Updating the high-water files costs two more, on another thread.
 #[test]
-fn no_batch_waits_for_the_second_place() {
+fn ordinary_batches_do_not_sync_the_high_water_files() {
     let dir = tempfile::tempdir().unwrap();
     let faults = Faults::watch(dir.path());
     let (mut log, _) = LogFile::open(dir.path(), LogOptions::default(), 0).unwrap();

@@ -105,7 +105,7 @@ fn an_undamaged_log_is_taken_as_it_is() {
 }
 
 #[test]
-fn an_empty_log_behind_a_snapshot_is_whole() {
+fn empty_log_after_a_snapshot_needs_no_repair() {
     // The first record may lack the last term of the snapshot.
     let recovery = start(checkpoint(4, 3), scan(vec![begin(stretch(5, &[], 4))], at(4, 0)));
     assert_eq!((recovery.repair, recovery.restored.floor), (LogRepair::Keep, None));
@@ -124,7 +124,7 @@ fn a_state_machine_ahead_of_its_log_begins_a_new_one() {
 }
 
 #[test]
-fn a_log_that_contradicts_the_snapshot_gives_way() {
+fn log_that_contradicts_the_snapshot_is_discarded() {
     // A snapshot was installed, and the crash came before the new log was begun. The old log ended
     // in a later term, so there is a floor, to be safe.
     let log = begin(stretch(1, &[1, 1, 3, 3], 2));
@@ -160,7 +160,7 @@ fn damage_right_before_the_first_entry_that_is_needed() {
 }
 
 #[test]
-fn damage_behind_the_checkpoint_cuts_the_log_below_a_floor() {
+fn damage_after_the_checkpoint_truncates_the_log_and_sets_a_floor() {
     let first = Stretch { commit: 4, ..begin(stretch(1, &[1, 1, 1, 1], 2)) };
     let next = Stretch { commit: 7, ..stretch(6, &[1, 1, 1], 2) };
     let recovery = start(checkpoint(2, 1), scan(vec![first, next], at(8, 1)));
@@ -181,7 +181,7 @@ fn damage_that_hides_no_entry_costs_nothing() {
 }
 
 #[test]
-fn entries_of_another_term_behind_damage_may_not_belong_to_what_is_before() {
+fn new_term_after_damage_connects_only_with_a_matching_prev_term() {
     // The damage may hide that entry 3 was replaced by one of term 3 or 4.
     let log = |prev_term| {
         let next = Stretch { commit: 3, prev_term, ..stretch(4, &[4], 0) };
@@ -198,7 +198,7 @@ fn entries_of_another_term_behind_damage_may_not_belong_to_what_is_before() {
 }
 
 #[test]
-fn entries_replaced_behind_damage_are_replaced() {
+fn truncation_after_damage_replaces_earlier_entries() {
     let truncated = Stretch { prev_term: Some(1), ..stretch(3, &[2], 0) };
     let log = vec![begin(stretch(1, &[1, 1, 1, 1], 0)), truncated];
     let recovery = start(checkpoint(0, 0), scan(log, at(3, 2)));
@@ -239,7 +239,7 @@ fn a_floor_in_force_survives_more_damage() {
 }
 
 #[test]
-fn a_log_begun_anew_needs_nothing_of_before() {
+fn reset_log_ignores_earlier_stretches() {
     let log = vec![begin(stretch(1, &[1], 5)), begin(stretch(6, &[3], 5))];
     let recovery = start(checkpoint(5, 2), scan(log, at(6, 3)));
     assert_eq!(recovery.repair, LogRepair::Cut { first: 6, last: 6 });
@@ -311,7 +311,7 @@ fn a_repair_resumes_though_it_has_cut_the_entries_that_name_the_other_voters() {
 }
 
 #[test]
-fn the_only_voter_has_nobody_to_ask() {
+fn sole_voter_refuses_to_start_after_losing_entries() {
     let alone = || {
         let membership = voters(&[1]);
         FoundCheckpoint::Whole(SnapshotMeta { index: 2, term: 1, membership })
